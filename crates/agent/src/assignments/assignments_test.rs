@@ -29,7 +29,7 @@ fn uids(all: &Assignments) -> Vec<String> {
 }
 
 #[test]
-fn a_full_set_replaces_and_a_change_adds() {
+fn full_sync_replaces_and_delta_adds() {
     let mut all = Assignments::default();
     let set = vec![object("Pod", "a", "1"), object("Pod", "b", "2"), object("Node", "n", "9")];
     let change = all.apply(message(1, true, set)).unwrap();
@@ -45,7 +45,7 @@ fn a_full_set_replaces_and_a_change_adds() {
 }
 
 #[test]
-fn routes_to_other_nodes_change_one_by_one_and_are_kept() {
+fn routes_update_incrementally_and_persist() {
     let route = |node: &str, range: &str| v1::NodeRoute {
         node: node.into(),
         address: "192.0.2.7".into(),
@@ -71,7 +71,7 @@ fn routes_to_other_nodes_change_one_by_one_and_are_kept() {
 }
 
 #[test]
-fn an_older_term_is_refused_also_after_a_restart() {
+fn rejects_older_term_even_after_restart() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("assignments.json");
     let mut all = Assignments::default();
@@ -86,7 +86,7 @@ fn an_older_term_is_refused_also_after_a_restart() {
 }
 
 #[test]
-fn reporting_what_is_held_adopts_no_term() {
+fn listing_cached_objects_does_not_adopt_term() {
     let mut all = Assignments::default();
     let mut pod = object("Pod", "a", "1");
     pod.json = serde_json::to_vec(&json!({
@@ -112,7 +112,7 @@ fn reporting_what_is_held_adopts_no_term() {
 }
 
 #[test]
-fn more_than_a_master_takes_is_not_told() {
+fn oversized_cache_listing_is_not_sent() {
     let mut all = Assignments::default();
     let name = |number: usize| format!("{number:0>200}");
     let services = (0..6000).map(|number| object("Service", &name(number), "1")).collect();
@@ -123,7 +123,7 @@ fn more_than_a_master_takes_is_not_told() {
 }
 
 #[test]
-fn a_late_removal_spares_the_next_pod_of_the_name() {
+fn stale_removal_spares_recreated_pod() {
     let mut all = Assignments::default();
     all.apply(message(1, true, vec![object("Pod", "a", "1")])).unwrap();
     let mut change = message(1, false, vec![object("Pod", "a", "2")]);
@@ -144,7 +144,7 @@ fn a_late_removal_spares_the_next_pod_of_the_name() {
 }
 
 #[test]
-fn a_missing_or_damaged_cache_is_empty_and_a_damaged_object_is_left_out() {
+fn load_tolerates_missing_or_corrupt_cache() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("assignments.json");
     assert!(uids(&Assignments::load(&file).unwrap()).is_empty());
@@ -164,7 +164,7 @@ fn a_missing_or_damaged_cache_is_empty_and_a_damaged_object_is_left_out() {
 }
 
 #[test]
-fn a_file_of_format_1_opens_and_stays_readable_as_format_1() {
+fn cache_file_stays_compatible_with_format_1() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join(FILE);
     std::fs::write(&file, r#"{"term":3,"revision":1,"objects":[],"routes":{}}"#).unwrap();
@@ -178,7 +178,7 @@ fn a_file_of_format_1_opens_and_stays_readable_as_format_1() {
 }
 
 #[test]
-fn policies_survive_a_restart_and_an_older_leader() {
+fn policies_survive_restart_and_older_release_leader() {
     let peer = |address| v1::Peer { address, ..Default::default() };
     let policy = v1::AssignedPolicy {
         policy: Some(object("NetworkPolicy", "p", "1")),
@@ -211,7 +211,7 @@ fn policies_survive_a_restart_and_an_older_leader() {
 }
 
 #[test]
-fn secrets_move_to_memory_and_are_known_to_be_lost_after_a_reboot() {
+fn secrets_stay_off_disk_and_reboot_marks_them_lost() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join(FILE);
     let secret = json!({"kind": "Secret", "data": {"key": "aHVudGVy"},

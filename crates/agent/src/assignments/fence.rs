@@ -24,7 +24,7 @@ pub struct Fence {
     foreign_nodes: Vec<String>,
 }
 
-/// Why a master's message is not acted on.
+/// Why a master's message is rejected.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Rejection {
     /// A deposed leader; this is part of a normal failover.
@@ -33,10 +33,12 @@ pub enum Rejection {
     /// Another cluster with the same id.
     #[error("its cluster has incarnation {theirs}, this node's has {pinned}")]
     OtherIncarnation { theirs: u64, pinned: u64 },
-    /// It has lost state. A real leader catches up with all earlier terms before it sends anything.
+    /// The sender has lost state: a real leader catches up with all earlier terms before it sends
+    /// anything.
     #[error("its revision {revision} is behind revision {newest}, which this node has seen")]
     Behind { revision: u64, newest: u64 },
-    /// A cluster that was behind before, and in which this node is another object.
+    /// The message carries a Node uid that was seen earlier from another cluster, whose revision
+    /// was behind.
     #[error("its Node object (uid {uid}) belongs to another cluster with the same id")]
     ForeignNode { uid: String },
 }
@@ -51,7 +53,7 @@ impl Fence {
     /// Checks the incarnation that a master reports; masters of protocol version 1 report none.
     ///
     /// # Errors
-    /// When it differs from the pinned one.
+    /// If it differs from the pinned incarnation.
     pub fn check_incarnation(&self, theirs: Option<u64>) -> Result<(), Rejection> {
         match (theirs, self.incarnation) {
             (Some(theirs), Some(pinned)) if theirs != pinned => {
@@ -65,7 +67,7 @@ impl Fence {
     /// message changes neither term, revision nor incarnation.
     ///
     /// # Errors
-    /// Why it must not be applied.
+    /// If the message is stale or comes from another cluster.
     pub fn check(
         &mut self,
         message: &v1::Assignments,
@@ -79,7 +81,8 @@ impl Fence {
             other_node.filter(|uid| !verified && own_node.is_some_and(|own| own != *uid));
         let foreign = other_node.filter(|uid| self.foreign_nodes.contains(uid));
         let behind = message.revision < self.revision;
-        // In the real cluster a Node that is created again has a later revision.
+        // In the real cluster a recreated Node has a later revision, so this Node belongs to
+        // another cluster.
         if behind && foreign.is_none() {
             self.foreign_nodes.extend(other_node.cloned());
             if self.foreign_nodes.len() > MAX_FOREIGN_NODES {

@@ -16,7 +16,7 @@ fn offer(
 }
 
 #[test]
-fn the_first_incarnation_is_pinned_and_none_is_tolerated() {
+fn pins_first_incarnation_and_accepts_missing_one() {
     let fence = &mut Fence::default();
     offer(fence, (1, 10), None, "own").unwrap();
     offer(fence, (2, 20), Some(7), "own").unwrap();
@@ -27,7 +27,7 @@ fn the_first_incarnation_is_pinned_and_none_is_tolerated() {
 }
 
 #[test]
-fn a_leader_that_is_behind_is_refused_until_it_has_caught_up() {
+fn rejects_lagging_leader_until_caught_up() {
     for incarnation in [None, Some(7)] {
         let fence = &mut Fence::default();
         offer(fence, (1, 100), incarnation, "own").unwrap();
@@ -39,7 +39,7 @@ fn a_leader_that_is_behind_is_refused_until_it_has_caught_up() {
 }
 
 #[test]
-fn a_second_cluster_without_an_incarnation_stays_refused_when_it_overtakes() {
+fn foreign_cluster_stays_rejected_at_higher_revision() {
     let fence = &mut Fence::default();
     offer(fence, (2, 100), None, "own").unwrap();
     offer(fence, (1, 30), None, "other").unwrap_err();

@@ -47,39 +47,39 @@ pub type Key = (String, String);
 /// The route to the pods of a node.
 #[derive(Debug, Default, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeRoute {
-    /// The node's address.
+    /// The node's IP address.
     pub address: String,
-    /// Where its pods have theirs.
+    /// The node's pod CIDR.
     pub range: String,
-    /// Its WireGuard key; empty without encryption.
+    /// The node's WireGuard public key; empty without encryption.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub public_key: String,
-    /// It is Ready and runs the network check.
+    /// Whether the node is Ready and runs the network check.
     #[serde(default)]
     pub answers_checks: bool,
 }
 
-/// The routes to other nodes, by name.
+/// Routes to other nodes, by node name.
 pub type NodeRoutes = BTreeMap<String, NodeRoute>;
 
-/// What a message changed.
+/// The parts of the cache that a message changed.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct Change {
-    /// Pods came, changed or went.
+    /// Pods were added, updated or removed.
     pub pods: bool,
-    /// What pods refer to changed: ConfigMaps, Secrets, claims.
+    /// ConfigMaps, Secrets or PVCs changed.
     pub configs: bool,
     /// PersistentVolumes changed.
     pub volumes: bool,
     /// Services or EndpointSlices changed.
     pub services: bool,
-    /// The node's own object changed.
+    /// This node's Node object changed.
     pub node: bool,
-    /// Pods of other nodes are elsewhere.
+    /// Routes to other nodes changed.
     pub routes: bool,
     /// NetworkPolicies or their peers changed.
     pub policies: bool,
-    /// See [`Assignments::is_confirmed`]: it is so from now on.
+    /// [`Assignments::is_confirmed`] became true with this message.
     pub confirmed: bool,
 }
 
@@ -91,7 +91,7 @@ struct CachedObject<T> {
     record: Arc<Record>,
 }
 
-/// All objects that concern the node.
+/// All objects that this node needs.
 #[derive(Debug, Default, Clone)]
 pub struct Assignments {
     fence: Fence,
@@ -102,7 +102,8 @@ pub struct Assignments {
     slices: BTreeMap<Key, CachedObject<EndpointSlice>>,
     config_maps: BTreeMap<Key, CachedObject<ConfigMap>>,
     secrets: BTreeMap<Key, CachedObject<Secret>>,
-    /// Secrets that were held before a reboot, until a leader has sent everything again.
+    /// Secrets whose content was lost in a reboot. Cleared when a leader has sent the complete
+    /// assignments.
     lost_secrets: BTreeSet<SecretId>,
     claims: BTreeMap<Key, CachedObject<PersistentVolumeClaim>>,
     volumes: BTreeMap<Key, CachedObject<PersistentVolume>>,
@@ -110,7 +111,7 @@ pub struct Assignments {
     policies: Option<Arc<Policies>>,
 }
 
-/// The file.
+/// The format of `assignments.json`.
 #[derive(Serialize, Deserialize)]
 struct Stored<T> {
     #[serde(flatten)]
@@ -120,16 +121,17 @@ struct Stored<T> {
     routes: NodeRoutes,
     #[serde(default)]
     policies: Option<Policies>,
-    /// Which Secrets belong to `objects`. Their content is not in this file.
+    /// The identities of the cached Secrets. Their content is not in this file.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     secrets: BTreeSet<SecretId>,
 }
 
 impl Assignments {
-    /// Reads the stored cache. What is missing or damaged is left out, and the leader sends it again.
+    /// Reads the stored cache. Missing or corrupt objects are skipped, and the leader sends them
+    /// again.
     ///
     /// # Errors
-    /// When the file cannot be read.
+    /// If the file cannot be read.
     pub fn load(path: &Path) -> io::Result<Self> {
         let text = match std::fs::read(path) {
             Ok(text) => text,
@@ -165,10 +167,10 @@ impl Assignments {
         Ok(all)
     }
 
-    /// Writes everything down. Slow: the disk.
+    /// Persists the cache. Blocks on disk I/O.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If a write fails.
     pub fn save(&self, path: &Path) -> io::Result<()> {
         let (contents, objects): (Vec<&Record>, Vec<&Record>) =
             self.records().partition(|record| record.header.kind == "Secret");
@@ -195,16 +197,16 @@ impl Assignments {
     /// Checks that a message is from the leader of this node's cluster; see [`Fence::check`].
     ///
     /// # Errors
-    /// Why it must not be applied.
+    /// If the message is stale or comes from another cluster.
     pub fn check(&mut self, message: &v1::Assignments) -> Result<(), Rejection> {
         let node = self.node.as_ref().and_then(|node| node.typed.metadata.uid.as_deref());
         self.fence.check(message, node)
     }
 
-    /// Takes a leader's message.
+    /// Applies a leader's message to the cache.
     ///
     /// # Errors
-    /// As [`Self::check`]; no object changes then.
+    /// If [`Self::check`] rejects the message. No object changes in that case.
     pub fn apply(&mut self, message: v1::Assignments) -> Result<Change, Rejection> {
         self.check(&message)?;
         self.fence.advance(&message);
@@ -237,8 +239,9 @@ impl Assignments {
         Ok(change)
     }
 
-    /// What is held now, for the leader of `term`; none when that is more than a master takes in one
-    /// message. The term is not adopted: only assignments show whose leader it is.
+    /// Lists the cached objects for the leader of `term`; `None` if the list is too large for one
+    /// message. The term is not adopted, because only assignments show which cluster the leader
+    /// belongs to.
     #[must_use]
     pub fn holding(&self, term: u64) -> Option<v1::Holding> {
         let objects: Vec<v1::Held> = self.records().map(Record::held).collect();
@@ -246,7 +249,8 @@ impl Assignments {
         fits.then_some(v1::Holding { term, objects })
     }
 
-    /// Takes the routes to other nodes, `all` of them or some; did any change?
+    /// Updates the routes to other nodes, or replaces them if `all` is set. Returns whether any
+    /// changed.
     fn take_routes(&mut self, routes: Vec<v1::NodeRoute>, all: bool) -> bool {
         let before = self.routes.clone();
         if all {
@@ -262,8 +266,8 @@ impl Assignments {
         self.routes != before
     }
 
-    /// Applies changes of the policies, or `all` of them; did anything change? An older leader sends
-    /// none, and those of the last newer one stay in force.
+    /// Updates the policies, or replaces them if `all` is set. Returns whether anything changed. A
+    /// leader of an older release sends no policies, so the cached ones stay in force.
     fn take_policies(&mut self, changes: Option<v1::NetworkPolicies>, all: bool) -> bool {
         let before = self.policies.clone();
         if all && (changes.is_some() || before.is_none()) {
@@ -274,7 +278,7 @@ impl Assignments {
         self.policies != before
     }
 
-    /// All objects as they came.
+    /// All objects, as received.
     fn records(&self) -> impl Iterator<Item = &Record> {
         fn each<T>(map: &BTreeMap<Key, CachedObject<T>>) -> impl Iterator<Item = &Record> {
             map.values().map(|held| &*held.record)
@@ -313,7 +317,7 @@ impl Assignments {
         let kind = removed.kind.as_ref().map(|k| k.kind.as_str()).unwrap_or_default();
         match kind {
             "Pod" => {
-                // A pod of the same name may have followed already.
+                // The pod may already have been recreated under the same name.
                 let same = self.pods.get(&key).is_some_and(|held| {
                     removed.uid.is_empty() || held.typed.metadata.uid.as_ref() == Some(&removed.uid)
                 });
@@ -370,37 +374,35 @@ impl Assignments {
                     self.node = Some(held);
                 }
             }
-            // A newer master may send what we do not know.
+            // Ignore unknown kinds, which a newer master may send.
             _ => {}
         }
     }
 
-    /// What a leader has to match.
+    /// The fence that a leader's messages are checked against.
     #[must_use]
     pub fn fence(&self) -> &Fence {
         &self.fence
     }
 
-    /// Has a ready leader told everything since the agent started? Until then this is what the last
-    /// run kept, and pods may have gone elsewhere meanwhile.
+    /// Whether a ready leader has sent the complete assignments since the agent started. Until then
+    /// the cache dates from the previous run, and its pods may have been replaced on other nodes.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         self.confirmed
     }
 
-    /// The pods.
     pub fn pods(&self) -> impl Iterator<Item = &Arc<Pod>> {
         self.pods.values().map(|held| &held.typed)
     }
 
-    /// One pod.
     #[must_use]
     pub fn pod(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
         let key = (namespace.to_owned(), name.to_owned());
         self.pods.get(&key).map(|held| held.typed.clone())
     }
 
-    /// The range from which the node's pods get addresses, once the cluster has given one.
+    /// The node's pod CIDR, once it has been allocated.
     #[must_use]
     pub fn pod_cidr(&self) -> Option<String> {
         let spec = self.node.as_ref()?.typed.spec.as_ref()?;
@@ -420,32 +422,30 @@ impl Assignments {
         Encryption::of(self.config_maps.get(&key).map(|held| &*held.typed))
     }
 
-    /// The NetworkPolicies that select the node's pods; `None` until a leader has been heard.
+    /// The NetworkPolicies that select the node's pods; `None` until a leader has sent assignments.
     #[must_use]
     pub fn policies(&self) -> Option<Arc<Policies>> {
         self.policies.clone()
     }
 
-    /// The services.
     #[must_use]
     pub fn services(&self) -> Vec<Arc<Service>> {
         self.services.values().map(|held| held.typed.clone()).collect()
     }
 
-    /// The persistent volumes of the node's pods, and those whose data it is to remove.
+    /// The PersistentVolumes of the node's pods, and those whose data the node must delete.
     #[must_use]
     pub fn volumes(&self) -> Vec<Arc<PersistentVolume>> {
         self.volumes.values().map(|held| held.typed.clone()).collect()
     }
 
-    /// The endpoint slices.
     #[must_use]
     pub fn slices(&self) -> Vec<Arc<EndpointSlice>> {
         self.slices.values().map(|held| held.typed.clone()).collect()
     }
 }
 
-/// Bytes that it takes in a message, or some more.
+/// An upper estimate of the entry's encoded size, in bytes.
 fn size(held: &v1::Held) -> usize {
     let kind = held.kind.as_ref().map_or(0, |kind| kind.api_version.len() + kind.kind.len());
     kind + held.namespace.len() + held.name.len() + held.uid.len() + HELD_OVERHEAD_BYTES
@@ -454,7 +454,7 @@ fn size(held: &v1::Held) -> usize {
 /// Assignments shared between tasks; the lock is held only for a lookup.
 pub type SharedAssignments = Arc<parking_lot::RwLock<Assignments>>;
 
-/// Look-ups in what all tasks share.
+/// A [`Lookup`] backed by the shared assignments.
 pub struct SharedLookup(pub SharedAssignments);
 
 impl Lookup for SharedLookup {

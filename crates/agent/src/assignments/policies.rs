@@ -11,19 +11,18 @@ use quorate_proto::v1;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-/// One NetworkPolicy.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Policy {
     pub namespace: String,
     pub spec: NetworkPolicySpec,
     /// For each ingress rule, its key in [`Policies::groups`]; 0 if it has no group.
     pub ingress_groups: Vec<u64>,
-    /// The same for egress rules.
+    /// Like `ingress_groups`, for egress rules.
     pub egress_groups: Vec<u64>,
 }
 
 impl Policy {
-    /// Whether the policy applies to a pod. With an invalid selector it applies to its whole
+    /// Whether the policy applies to a pod. A policy with an invalid selector applies to its whole
     /// namespace.
     #[must_use]
     pub fn selects(&self, pod: &Pod) -> bool {
@@ -51,18 +50,18 @@ impl From<v1::Peer> for Peer {
     }
 }
 
-/// What a rule resolves to.
+/// The peers that a rule's selectors resolve to.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
 pub struct PeerGroup {
     pub peers: BTreeSet<Peer>,
-    /// The rule's selectors match the node's DNS server.
+    /// Whether the rule's selectors match the node's DNS server.
     pub cluster_dns: bool,
 }
 
 /// The node's policies and their peers.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
 pub struct Policies {
-    /// By "namespace/name".
+    /// Keyed by "namespace/name".
     pub by_name: BTreeMap<String, Policy>,
     pub groups: BTreeMap<u64, PeerGroup>,
 }

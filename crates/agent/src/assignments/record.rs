@@ -5,7 +5,7 @@ use quorate_proto::v1;
 use serde::{Deserialize, Serialize, Serializer};
 use serde_json::value::RawValue;
 
-/// An object's text and identity. It serializes as the object.
+/// An object's JSON text and identity. Serializes as the original JSON.
 #[derive(Debug)]
 pub(super) struct Record {
     json: Box<RawValue>,
@@ -42,7 +42,7 @@ impl Record {
         self.json.get().as_bytes()
     }
 
-    /// Its entry in the list that tells a new leader what the agent has.
+    /// The object's entry in the list of cached objects that the agent sends to a new leader.
     pub fn held(&self) -> v1::Held {
         let Header { api_version, kind, metadata } = &self.header;
         v1::Held {

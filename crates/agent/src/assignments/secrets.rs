@@ -14,7 +14,8 @@ use crate::data_dir::{PRIVATE_FILE_MODE, create_memory_dir, memory_dir};
 
 const FILE: &str = "secrets.json";
 
-/// Identifies a Secret. The uid keeps out what another cluster left for the same data directory.
+/// Identifies a Secret. The uid prevents loading a Secret left by another cluster that used the
+/// same data directory.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct SecretId {
     pub(super) namespace: String,

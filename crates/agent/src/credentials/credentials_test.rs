@@ -5,7 +5,7 @@ use quorate_pki::{CertificateAuthority, Profile};
 use super::*;
 
 #[test]
-fn hollow_nodes_need_a_certificate_that_fits_all_their_names() {
+fn certificate_must_cover_all_hollow_nodes() {
     let authority = CertificateAuthority::new().unwrap();
     let check = |profile: Profile, count| {
         let mut options = AgentOptions::new("h", Vec::new(), "".into(), [127, 0, 0, 1].into());
@@ -20,7 +20,7 @@ fn hollow_nodes_need_a_certificate_that_fits_all_their_names() {
 }
 
 #[tokio::test]
-async fn only_a_change_of_a_known_token_key_is_reported() {
+async fn reports_token_key_rotation_only() {
     let (publish, trust) = watch::channel(v1::Trust::default());
     let (out, reported) = mpsc::channel(8);
     let keys = async move {

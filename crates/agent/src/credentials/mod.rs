@@ -15,11 +15,11 @@ use tonic::transport::Channel;
 use self::renewal::Renewal;
 use crate::{AgentError, AgentOptions, HOLLOW_LABEL};
 
-/// The channels to the masters that have a session, by session.
+/// gRPC channels to the connected masters, by session.
 pub(crate) type Channels = BTreeMap<u64, Channel>;
 
 /// Starts the background task, if the node needs one, and returns the sender for its channels.
-/// `out` gets `token_key_changed()` whenever a new key signs service account tokens.
+/// Sends `token_key_changed()` to `out` whenever the service account signing key changes.
 pub(crate) fn start<E: Send + 'static>(
     options: &AgentOptions,
     out: &mpsc::Sender<E>,
@@ -28,7 +28,8 @@ pub(crate) fn start<E: Send + 'static>(
 ) -> watch::Sender<Channels> {
     let (sender, channels) = watch::channel(Channels::new());
     let Some(tls) = options.tls.clone() else { return sender };
-    // Thousands of hollow nodes share one certificate, which whoever issued it replaces.
+    // Thousands of hollow nodes share one certificate, and its issuer is responsible for replacing
+    // it.
     if options.labels.contains_key(HOLLOW_LABEL) && subject(options).is_some_and(|s| s.is_master())
     {
         return sender;
@@ -45,7 +46,8 @@ pub(crate) fn start<E: Send + 'static>(
     sender
 }
 
-/// The first key is not a change: a new agent has no cached tokens.
+/// Reports each change of the token signing key. The first key does not count, because a new agent
+/// has no cached tokens.
 async fn report_token_keys<E>(
     mut trust: watch::Receiver<v1::Trust>,
     out: mpsc::Sender<E>,
@@ -83,7 +85,7 @@ fn subject(options: &AgentOptions) -> Option<Subject> {
     Some(options.tls.as_ref()?.current().info()?.subject)
 }
 
-/// Whether it is the subject of this node's own certificate.
+/// Whether `subject` is that of this node's own certificate.
 fn is_node(subject: &Subject, node: &str) -> bool {
     subject.common_name.strip_prefix(NODE_PREFIX) == Some(node)
         && subject.organisations.iter().any(|group| group == NODES)

@@ -16,7 +16,7 @@ use super::{Channels, is_node};
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The longest time after a renewal during which the certificate's age is ignored.
+/// Upper bound of the cooldown after a renewal, during which the certificate's age is ignored.
 const MAX_REST: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, thiserror::Error)]
@@ -37,9 +37,11 @@ pub(super) struct Renewal {
     node: String,
     channels: watch::Receiver<Channels>,
     trust: watch::Receiver<v1::Trust>,
-    /// Each bundle is saved once: a master in the same directory may already have a newer one.
+    /// The last CA bundle saved. Each is saved only once, because a master that shares the
+    /// directory may have written a newer one since.
     saved_bundle: String,
-    /// On a machine whose clock is far ahead, every new certificate looks due.
+    /// End of the cooldown after a renewal. If the machine's clock is far ahead, every new
+    /// certificate looks due for renewal.
     rest_until: Instant,
 }
 
@@ -53,7 +55,7 @@ impl Renewal {
         Self { tls, node, channels, trust, saved_bundle: String::new(), rest_until: Instant::now() }
     }
 
-    /// Runs for ever, unless the certificates have no files.
+    /// Runs forever. Returns at once if the certificates are not backed by files.
     pub(super) async fn run(mut self) {
         if self.tls.directory().is_none() {
             return;
@@ -81,7 +83,7 @@ impl Renewal {
             self.write(move |dir, _| save_bundle(dir, &pem)).await?;
             self.saved_bundle = bundle;
         }
-        // Sessions report why no master is connected.
+        // Having no master is not an error here: the sessions report why none is connected.
         let channels = self.channels.borrow().clone();
         if channels.is_empty() || !self.needs_renewal(&signer) {
             return Ok(false);
@@ -106,7 +108,8 @@ impl Renewal {
         let valid = request_matches(&request, &tls.cert) && issuer_in(&tls.ca, &tls.cert).is_some();
         let lifetime =
             tls.info().filter(|_| valid).ok_or(RenewalError::InvalidResponse)?.lifetime();
-        // Otherwise the watch's bundle stands, which may be newer than this master's.
+        // Save the response's bundle only if the issuer is unknown: the bundle from the watch may
+        // be newer than this master's.
         let unknown_ca = issuer_in(&self.tls.current().ca, &tls.cert).is_none();
         self.write(move |dir, name| {
             if unknown_ca {
@@ -120,7 +123,7 @@ impl Renewal {
         Ok(())
     }
 
-    /// Calls `change` with the directory and name of the files, and publishes the result.
+    /// Calls `change` with the directory and name of the certificate files, then reloads them.
     async fn write(
         &self,
         change: impl FnOnce(&Path, &str) -> io::Result<()> + Send + 'static,
@@ -135,7 +138,7 @@ impl Renewal {
     }
 }
 
-/// Asks one master after the other: not all of them may have the CA's key.
+/// Sends the CSR to each master in turn, because some may not have the CA key.
 async fn ask(channels: &Channels, request: &str) -> Result<v1::RenewResponse, RenewalError> {
     let mut problems = Vec::new();
     for channel in channels.values() {

@@ -4,13 +4,13 @@ use quorate_pki::{CertificateAuthority, Profile, fingerprint};
 
 use super::*;
 
-/// The renewal of node `n1`, which has no master.
+/// A renewal task for node `n1`, with no master connected.
 fn renewal(tls: LiveTls, trust: v1::Trust) -> Renewal {
     Renewal::new(tls, "n1".to_owned(), watch::channel(Channels::new()).1, watch::channel(trust).1)
 }
 
 #[tokio::test]
-async fn only_the_nodes_own_certificate_is_renewed_when_due_or_of_the_old_ca() {
+async fn renews_own_certificate_when_due_or_ca_rotates() {
     let authority = CertificateAuthority::new().unwrap();
     let own = fingerprint(authority.certificate()).unwrap();
     let needs = |profile: Profile, signer: &str| {
@@ -26,7 +26,7 @@ async fn only_the_nodes_own_certificate_is_renewed_when_due_or_of_the_old_ca() {
 }
 
 #[tokio::test]
-async fn a_new_bundle_is_saved_once_and_published() {
+async fn saves_and_reloads_new_ca_bundle_once() {
     let [old, new] = [(); 2].map(|()| CertificateAuthority::new().unwrap());
     let dir = tempfile::tempdir().unwrap();
     save_bundle(dir.path(), old.certificate()).unwrap();
@@ -36,7 +36,7 @@ async fn a_new_bundle_is_saved_once_and_published() {
     let mut task = renewal(tls.clone(), v1::Trust { bundle: bundle.clone(), ..Default::default() });
     assert!(!task.reconcile().await.unwrap());
     assert_eq!(tls.current().ca, bundle);
-    // As a master in the same directory does when the rotation finishes.
+    // Simulate a master that shares the directory and finishes the CA rotation.
     save_bundle(dir.path(), new.certificate()).unwrap();
     task.reconcile().await.unwrap();
     assert_eq!(Tls::load(dir.path(), "node").unwrap().ca, new.certificate());

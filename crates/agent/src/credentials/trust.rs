@@ -13,11 +13,12 @@ use super::Channels;
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// For masters of an older release. An upgraded master restarts, which ends this wait.
+/// Retry delay if all masters are too old to support the watch. An upgraded master restarts, which
+/// cuts the wait short.
 const UNSUPPORTED_DELAY: Duration = Duration::from_secs(600);
 
-/// Publishes what the masters report. Starts over whenever the sessions change, so that the stream
-/// never keeps a connection with an old certificate open.
+/// Publishes the CAs and token key that the masters report. Restarts the watch whenever the
+/// sessions change, so that it never holds open a connection with an old certificate.
 pub(super) async fn follow(
     mut channels: watch::Receiver<Channels>,
     publish: watch::Sender<v1::Trust>,
@@ -33,7 +34,7 @@ pub(super) async fn follow(
     }
 }
 
-/// Watches one master after the other, each until it fails, and then pauses.
+/// Watches each master in turn until its stream ends or fails, then sleeps before the next round.
 async fn ask_in_turn(channels: &Channels, publish: &watch::Sender<v1::Trust>) {
     let mut delay = UNSUPPORTED_DELAY;
     for channel in channels.values() {
@@ -42,7 +43,7 @@ async fn ask_in_turn(channels: &Channels, publish: &watch::Sender<v1::Trust>) {
             continue;
         };
         tracing::debug!(error = status.message(), "failed to watch the cluster's CAs");
-        // An older master refuses a node every method that it does not know.
+        // An older master may answer a node's call to an unknown method with `PermissionDenied`.
         if !matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) {
             delay = RETRY_DELAY;
         }

@@ -12,14 +12,15 @@ const MAX_DELAY: SignedDuration = SignedDuration::from_secs(300);
 /// A container that ran this long has its failure count reset.
 const RESET_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
-/// The wait after so many failures in a row (the first failure: 0).
+/// The delay after a failure. `failures` counts the consecutive failures before it, so it is 0 for
+/// the first.
 #[must_use]
 pub fn delay(failures: u32) -> SignedDuration {
     let factor = 1i32.checked_shl(failures.min(16)).unwrap_or(i32::MAX);
     (INITIAL_DELAY * factor).min(MAX_DELAY)
 }
 
-/// Did a container that ran from `started` to `ended` run long enough to be forgiven?
+/// Whether a container that ran from `started` to `ended` ran long enough to reset its backoff.
 #[must_use]
 pub fn resets_backoff(started: Option<Timestamp>, ended: Timestamp) -> bool {
     started.is_some_and(|started| ended.duration_since(started) >= RESET_AFTER)
@@ -30,14 +31,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_doubles_up_to_five_minutes() {
+    fn delay_doubles_up_to_five_minutes() {
         let seconds: Vec<i64> = (0..12).map(|n| delay(n).as_secs()).collect();
         assert_eq!(seconds, [1, 2, 4, 8, 16, 32, 64, 128, 256, 300, 300, 300]);
         assert_eq!(delay(u32::MAX).as_secs(), 300);
     }
 
     #[test]
-    fn ten_minutes_of_running_are_good() {
+    fn ten_minute_run_resets_backoff() {
         let start = Timestamp::UNIX_EPOCH;
         assert!(resets_backoff(Some(start), start + SignedDuration::from_mins(10)));
         assert!(!resets_backoff(Some(start), start + SignedDuration::from_mins(9)));

@@ -6,11 +6,12 @@ use std::cell::Cell;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 use quorate_objects::size::{MAX_CONTAINERS, MAX_VOLUMES};
 
-/// Checks the counts of what costs the node a process, a directory or a mount each, outside the
-/// pod's resource limits. Masters of earlier releases stored such pods.
+/// Limits the number of containers, volumes, mounts and host ports. Each costs the node a process,
+/// directory or mount outside the pod's resource limits. Masters of earlier releases accepted pods
+/// over these limits.
 ///
 /// # Errors
-/// The message names the field, the limit and the remedy.
+/// If a count exceeds its limit. The message names the field, the limit and the remedy.
 pub fn check_counts(spec: &PodSpec) -> Result<(), String> {
     let containers = || spec.init_containers.iter().flatten().chain(&spec.containers);
     let mounts = |container: &Container| container.volume_mounts.as_ref().map_or(0, Vec::len);
@@ -31,15 +32,15 @@ pub fn check_counts(spec: &PodSpec) -> Result<(), String> {
     }
 }
 
-/// Bytes that may still be derived.
+/// The remaining size budget, in bytes.
 pub struct Budget {
     left: Cell<usize>,
     exceeded: &'static str,
 }
 
 impl Budget {
-    /// For a container's variables, or its command and arguments. Linux starts no process with more
-    /// than 6 MiB of them.
+    /// The budget for a container's environment variables, or for its command and arguments. Linux
+    /// cannot start a process with more than 6 MiB of them.
     #[must_use]
     pub fn environment() -> Self {
         let exceeded = "env, envFrom, command or args expand to more than 8 MiB; pass large values \
@@ -47,7 +48,8 @@ impl Budget {
         Self { left: Cell::new(8 << 20), exceeded }
     }
 
-    /// For the files of all of a pod's ConfigMap, Secret, downward API and projected volumes.
+    /// The budget for the files of all of a pod's ConfigMap, Secret, downward API and projected
+    /// volumes.
     #[must_use]
     pub fn volume_files() -> Self {
         let exceeded = "the pod's ConfigMap, Secret and downward API files exceed 32 MiB; put large \
@@ -56,7 +58,7 @@ impl Budget {
     }
 
     /// # Errors
-    /// If fewer bytes are left. The message names the limit and the remedy.
+    /// If the budget is exceeded. The message names the limit and the remedy.
     pub fn charge(&self, bytes: usize) -> Result<(), String> {
         self.left.set(self.left.get().checked_sub(bytes).ok_or(self.exceeded)?);
         Ok(())
@@ -68,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn too_many_containers_are_named() {
+    fn rejects_too_many_containers() {
         let spec =
             |count| PodSpec { containers: vec![Container::default(); count], ..PodSpec::default() };
         assert_eq!(check_counts(&spec(256)), Ok(()));

@@ -21,7 +21,7 @@ use crate::resources::{NodeResources, PodCgroups};
 use crate::runtime::{HostInfo, Runtime, RuntimeError};
 use crate::shutdown::Shutdown;
 
-/// A reference of the container leads nowhere.
+/// Waiting reason when a container's configuration cannot be resolved, such as a missing ConfigMap.
 pub const CONFIG_ERROR: &str = "CreateContainerConfigError";
 /// Waiting reason for a dependency that appears on its own, such as a PVC's volume; Kubernetes
 /// shows no more specific one.
@@ -31,43 +31,40 @@ pub const NETWORK_NOT_READY: &str = "NetworkNotReady";
 /// Waiting reason while the node cannot enforce a NetworkPolicy that selects the pod.
 pub const POLICY_NOT_ENFORCED: &str = "NetworkPolicyNotEnforced";
 
-/// What all workers of a node share.
+/// State shared by all pod workers of a node.
 pub struct Context {
-    /// The engine.
     pub runtime: Arc<dyn Runtime>,
     /// Objects that pods refer to.
     pub objects: SharedAssignments,
-    /// Where statuses go.
+    /// Queues statuses and Events for the leader.
     pub outbox: Arc<Outbox>,
-    /// Name of the node.
     pub node_name: String,
-    /// Its address.
     pub node_address: IpAddr,
-    /// The same on the machine's interface, for host ports and probes; it differs behind NAT.
+    /// The node's address on its own interface, for host ports and probes. Differs from
+    /// `node_address` behind NAT.
     pub local_address: IpAddr,
     /// Name of the pod bridge.
     pub bridge: String,
-    /// Has the pods' MTU.
+    /// Host network state, which provides the pod MTU.
     pub host_network: watch::Receiver<HostState>,
-    /// Tokens of the pods' service accounts.
+    /// Service account tokens.
     pub tokens: TokenCache,
-    /// Of the node's range, for its pods.
+    /// Allocates pod IPs from the node's pod CIDR.
     pub addresses: IpAllocator,
-    /// Where volumes are; none: the node has none.
+    /// The data directory, which holds the volumes; `None` if the node has none.
     pub data_dir: Option<PathBuf>,
-    /// Is there a pod network?
+    /// Whether the pod network is ready.
     pub network: watch::Receiver<NetworkState>,
     /// Holds containers back until their pod's NetworkPolicies are in force.
     pub policy: Arc<PolicyEnforcer>,
-    /// What the engine and its machine support.
+    /// Features that the container engine and its host support.
     pub host: HostInfo,
     /// The node's capacity and allocatable.
     pub resources: NodeResources,
-    /// The pods' cgroups.
     pub cgroups: Arc<PodCgroups>,
     /// Which pods must be evicted or refused.
     pub evictions: Arc<Evictions>,
-    /// How far a node shutdown has come.
+    /// Progress of a graceful node shutdown.
     pub shutdown: Shutdown,
     /// Links to the containers' logs, for log shippers.
     pub log_links: LogLinks,
@@ -81,7 +78,7 @@ pub struct Context {
 pub enum StepError {
     /// A fault of the runtime, not of the pod.
     Runtime(RuntimeError),
-    /// The pod's status tells it.
+    /// A failure that is reported in the pod's status.
     Failed { reason: &'static str, message: String },
 }
 

@@ -17,28 +17,26 @@ use crate::assignments::lookup::Lookup;
 use crate::resources::NodeResources;
 use crate::runtime::HostInfo;
 
-/// What a variable costs beside its name and value.
+/// Bytes charged per variable in addition to its name and value.
 const VARIABLE_OVERHEAD_BYTES: usize = 64;
 
 /// Values that are known only on the node.
 #[derive(Debug, Clone, Default)]
 pub struct NodeValues {
-    /// spec.nodeName
     pub node_name: String,
-    /// status.hostIP
     pub host_ip: String,
-    /// status.podIP
     pub pod_ip: String,
     /// The node's capacity and allocatable resources.
     pub resources: NodeResources,
-    /// What its container engine supports.
+    /// Features that the node's container engine supports.
     pub host: HostInfo,
 }
 
-/// The variables, in the order in which later ones replace earlier ones.
+/// Builds a container's environment: Service variables, then `envFrom`, then `env`. Later entries
+/// override earlier ones.
 ///
 /// # Errors
-/// When a reference leads nowhere and is not optional, or the variables exceed their budget.
+/// If a required reference cannot be resolved, or the variables exceed their size budget.
 pub fn variables(
     pod: &Pod,
     container: &Container,
@@ -128,9 +126,9 @@ fn from_source(
     Ok(Some(String::new()))
 }
 
-/// A container's request or limit as `resourceFieldRef` names it: in units of the divisor, rounded
-/// up. An unset limit is the pod's, or else what the node has allocatable. `own_container` is used
-/// if the selector names none.
+/// Resolves a `resourceFieldRef`: a container's request or limit in units of the divisor, rounded
+/// up. An unset limit falls back to the pod's limit, then to the node's allocatable.
+/// `own_container` is used if the selector names no container.
 ///
 /// # Errors
 /// If there is no such container or resource.
@@ -181,10 +179,10 @@ fn resources_of<'a>(pod: &'a Pod, name: &str) -> Result<Option<&'a ResourceRequi
     }
 }
 
-/// A field of the pod, as `fieldRef` and the downward API name it.
+/// Resolves a downward API `fieldRef` path against the pod.
 ///
 /// # Errors
-/// When there is no such field.
+/// If there is no such field.
 pub fn field(pod: &Pod, path: &str, node: &NodeValues) -> Result<String, String> {
     let meta = &pod.metadata;
     if let Some((map, key)) = path.strip_suffix("']").and_then(|p| p.split_once("['")) {
@@ -257,7 +255,7 @@ fn service_variables(
     links: bool,
     lookup: &dyn Lookup,
 ) {
-    // The API's own service is named in every pod, as clients in clusters expect.
+    // Every pod gets the variables of the `kubernetes` Service, which in-cluster clients expect.
     let mut services = lookup.services("default");
     services.retain(|s| s.metadata.name.as_deref() == Some("kubernetes"));
     if links {
@@ -308,10 +306,11 @@ fn link_variables(
     all.insert(name, port_url(address, port));
 }
 
-/// Replaces `$(NAME)`; `$$` is a dollar sign; an unknown name stays as it is.
+/// Expands `$(NAME)` references. `$$` is a literal dollar sign, and unknown names are left
+/// unchanged.
 ///
 /// # Errors
-/// When the result exceeds the budget.
+/// If the result exceeds the budget.
 pub(super) fn expand(
     text: &str,
     variables: &BTreeMap<String, String>,

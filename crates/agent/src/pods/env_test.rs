@@ -48,7 +48,7 @@ fn resolve(container: serde_json::Value) -> Result<BTreeMap<String, String>, Str
 }
 
 #[test]
-fn services_config_maps_fields_and_references_become_variables() {
+fn resolves_service_config_map_and_field_variables() {
     let all = resolve(json!({
         "name": "c",
         "envFrom": [{"prefix": "P_", "configMapRef": {"name": "cm"}}],
@@ -83,7 +83,7 @@ fn services_config_maps_fields_and_references_become_variables() {
 }
 
 #[test]
-fn a_missing_reference_is_named() {
+fn error_names_missing_reference() {
     let error = resolve(json!({"name": "c", "envFrom": [{"configMapRef": {"name": "no"}}]}));
     assert_eq!(error.unwrap_err(), "configmap \"no\" not found");
     let key = json!({"configMapKeyRef": {"name": "cm", "key": "no"}});
@@ -92,14 +92,14 @@ fn a_missing_reference_is_named() {
 }
 
 #[test]
-fn a_file_key_is_refused() {
+fn rejects_file_key_ref() {
     let file = json!({"fileKeyRef": {"volumeName": "v", "path": "p", "key": "K"}});
     let error = resolve(json!({"name": "c", "env": [{"name": "A", "valueFrom": file}]}));
     assert!(error.unwrap_err().contains("fileKeyRef is not supported"));
 }
 
 #[test]
-fn the_api_server_is_linked_even_without_service_links() {
+fn api_server_variables_ignore_enable_service_links() {
     let mut all = BTreeMap::new();
     service_variables(&mut all, "d", false, &Fixed);
     assert_eq!(all["KUBERNETES_PORT"], "tcp://10.9.0.7:5432");
@@ -107,7 +107,7 @@ fn the_api_server_is_linked_even_without_service_links() {
 }
 
 #[test]
-fn resource_fields_round_up_and_fall_back_to_the_pod_and_the_node() {
+fn resource_field_ref_rounds_up_and_defaults_limits() {
     let pod: Pod = serde_json::from_value(json!({"spec": {
         "resources": {"limits": {"memory": "1Gi"}},
         "initContainers": [{"name": "bare", "resources": {"limits": {"cpu": "0"}}}],
@@ -143,7 +143,7 @@ fn resource_fields_round_up_and_fall_back_to_the_pod_and_the_node() {
 }
 
 #[test]
-fn variables_that_multiply_fail_within_their_budget() {
+fn exponential_expansion_hits_size_budget() {
     let doubled =
         |n: u32| json!({"name": format!("V{n}"), "value": format!("$(V{0})$(V{0})", n - 1)});
     let env = |count: u32| {
@@ -159,7 +159,7 @@ fn variables_that_multiply_fail_within_their_budget() {
 }
 
 #[test]
-fn unclosed_references_stay_as_they_are() {
+fn unclosed_references_are_not_expanded() {
     let variables = BTreeMap::from([("A".to_owned(), "1".to_owned())]);
     let expand = |text: &str| expand(text, &variables, &Budget::environment()).unwrap();
     assert_eq!(expand("$(A)$()$$(A)$(A"), "1$()$(A)$(A");
@@ -168,7 +168,7 @@ fn unclosed_references_stay_as_they_are() {
 }
 
 #[test]
-fn a_withheld_secret_fails_even_an_optional_reference() {
+fn withheld_secret_fails_even_optional_reference() {
     let from = json!([{"secretRef": {"name": "withheld", "optional": true}}]);
     let error = resolve(json!({"name": "c", "envFrom": from})).unwrap_err();
     assert!(error.contains("secret \"withheld\" is not available: too large"), "{error}");

@@ -1,8 +1,8 @@
 //! A pod's `/etc/hostname`, `/etc/resolv.conf` and `/etc/hosts`, with the kubelet's rules and formats.
 //!
 //! Containers mount these files in place of Docker's, which would send queries to Docker's embedded
-//! resolver. That one answers for containers' names before it asks cluster DNS. Docker's
-//! files would also escape the pod's storage limit.
+//! resolver. That resolver answers for container names before it asks cluster DNS. Docker's files
+//! would also escape the pod's storage limit.
 
 use std::collections::HashSet;
 use std::fs;
@@ -22,7 +22,7 @@ const HOSTS_PATH: &str = "/etc/hosts";
 /// Each file's name in the pod's directory, and its path in containers.
 const FILES: [(&str, &str); 3] =
     [("resolv.conf", resolv_conf::PATH), ("hosts", HOSTS_PATH), ("hostname", "/etc/hostname")];
-/// The limit of a DNS label.
+/// Maximum length of a DNS label.
 const MAX_HOSTNAME_BYTES: usize = 63;
 /// The kernel's limit for a hostname.
 const MAX_FQDN_BYTES: usize = 64;
@@ -42,7 +42,7 @@ const STANDARD_HOSTS: &str = "127.0.0.1\tlocalhost\n\
 /// The sandbox that the files are for.
 #[derive(Clone, Copy)]
 pub struct Sandbox<'a> {
-    /// Its container ID.
+    /// The sandbox's container ID.
     pub id: &'a str,
     /// The pod IP.
     pub ip: &'a str,
@@ -50,11 +50,11 @@ pub struct Sandbox<'a> {
     pub dns_server: Option<Ipv4Addr>,
 }
 
-/// The mounts of the files, except those that the container mounts itself. The files are written
-/// once per sandbox, and its containers share them.
+/// Returns the bind mounts for the files, skipping paths that the container mounts itself. The
+/// files are written once per sandbox, and its containers share them.
 ///
 /// # Errors
-/// When the node's files cannot be read, or the pod's cannot be written.
+/// If the node's files cannot be read, or the pod's cannot be written.
 pub fn binds(
     data_dir: &Path,
     pod: &Pod,
@@ -72,7 +72,7 @@ pub fn binds(
         } else {
             hostname(pod) + "\n"
         };
-        // Those of earlier sandboxes.
+        // Remove the files of earlier sandboxes.
         let _ = fs::remove_dir_all(&parent);
         let temporary = parent.join("new");
         fs::create_dir_all(&temporary)?;
@@ -85,7 +85,7 @@ pub fn binds(
     let security = container.security_context.as_ref();
     let read_only = security.and_then(|s| s.read_only_root_filesystem) == Some(true);
     let mut binds = Vec::new();
-    // A sandbox of an earlier release has no `hostname`.
+    // A sandbox created by an earlier release has no `hostname` file.
     for (name, target) in FILES.into_iter().filter(|(name, _)| dir.join(name).exists()) {
         let mut mounts = container.volume_mounts.iter().flatten();
         if !mounts.any(|mount| Path::new("/").join(&mount.mount_path) == Path::new(target)) {
@@ -132,7 +132,7 @@ pub fn hostname(pod: &Pod) -> String {
 /// Checks that the kernel accepts the pod's hostname.
 ///
 /// # Errors
-/// If it is too long.
+/// If the hostname is too long.
 pub fn check_hostname(pod: &Pod) -> Result<(), String> {
     let name = hostname(pod);
     let host_network = pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true);
@@ -169,8 +169,8 @@ fn hosts(pod: &Pod, ip: &str, node_hosts: &str) -> String {
     text
 }
 
-/// The pod's resolver configuration: what its `dnsPolicy` selects, merged with its `dnsConfig`.
-/// `server` is cluster DNS, and `node` the node's own configuration.
+/// The pod's resolver configuration: the defaults of its `dnsPolicy`, merged with its `dnsConfig`.
+/// `server` is the cluster DNS server, and `node` is the node's own configuration.
 #[must_use]
 pub fn resolver(pod: &Pod, server: Option<Ipv4Addr>, node: &Dns) -> Dns {
     let Some(spec) = &pod.spec else { return Dns::default() };
@@ -208,8 +208,8 @@ pub fn resolver(pod: &Pod, server: Option<Ipv4Addr>, node: &Dns) -> Dns {
     dns
 }
 
-/// A pod reaches neither the node's loopback servers, such as systemd-resolved's stub, nor IPv6
-/// ones. Cluster DNS takes their place, and forwards to them.
+/// Replaces the name servers that a pod cannot reach (loopback, such as systemd-resolved's stub,
+/// and IPv6) with cluster DNS, which forwards to them.
 fn reachable_from_pod(node: &Dns, server: Ipv4Addr) -> Dns {
     let mut dns = node.clone();
     for address in &mut dns.servers {
@@ -224,7 +224,7 @@ fn reachable_from_pod(node: &Dns, server: Ipv4Addr) -> Dns {
     dns
 }
 
-/// Removes duplicates and what exceeds the limits. Returns whether anything exceeded them.
+/// Removes duplicates and entries over the limits. Returns whether any limit was exceeded.
 fn apply_limits(dns: &mut Dns) -> bool {
     for list in [&mut dns.servers, &mut dns.searches] {
         let mut seen = HashSet::new();

@@ -19,7 +19,7 @@ fn resolv(spec: Value) -> String {
 }
 
 #[test]
-fn the_policy_selects_the_resolver() {
+fn dns_policy_selects_resolver() {
     let cluster = format!("{CLUSTER}\nnameserver 10.1.0.1\noptions ndots:5\n");
     assert_eq!(resolv(json!({})), cluster);
     assert_eq!(
@@ -34,7 +34,7 @@ fn the_policy_selects_the_resolver() {
 }
 
 #[test]
-fn dns_config_is_merged_within_the_limits() {
+fn merges_dns_config_within_limits() {
     let config = json!({
         "nameservers": ["10.1.0.1", "192.0.2.2", "192.0.2.3", "192.0.2.4"],
         "searches": ["corp", "more"],
@@ -52,7 +52,7 @@ fn dns_config_is_merged_within_the_limits() {
 }
 
 #[test]
-fn hosts_has_the_fqdn_and_the_aliases() {
+fn hosts_file_has_fqdn_and_aliases() {
     let aliases = json!([{"ip": "192.0.2.5", "hostnames": ["a", "b"]}]);
     let tail = "\n# Entries added by HostAliases.\n192.0.2.5\ta\tb\n";
     let named = pod(json!({"hostname": "db-0", "subdomain": "db", "hostAliases": aliases}));
@@ -74,7 +74,7 @@ fn hosts_has_the_fqdn_and_the_aliases() {
 }
 
 #[test]
-fn the_files_last_as_long_as_the_sandbox() {
+fn files_are_written_once_per_sandbox() {
     let (dir, pod) = (tempfile::tempdir().unwrap(), pod(json!({})));
     let mounts = |container: Value, id: &str| {
         let container = serde_json::from_value(container).unwrap();

@@ -10,31 +10,30 @@ use super::cut;
 use super::outbox::Outbox;
 use crate::runtime::{PodRef, Role};
 
-/// Size limit of an Event message; masters store no more.
+/// Size limit of an Event message; masters do not store longer ones.
 const MAX_MESSAGE_BYTES: usize = 1024;
 
-/// Tells what happens to one pod.
+/// Records Events for one pod.
 #[derive(Clone)]
 pub struct Recorder {
-    /// None: nobody wants to hear of pods that only pretend to run.
+    /// `None` on hollow nodes: simulated pods record no Events.
     outbox: Option<Arc<Outbox>>,
     pod: PodRef,
 }
 
 impl Recorder {
-    /// For a pod of the node.
     #[must_use]
     pub fn new(context: &Context, pod: PodRef) -> Self {
         let outbox = context.runtime.runs_processes().then(|| Arc::clone(&context.outbox));
         Self { outbox, pod }
     }
 
-    /// As it should be. `container`: the part of the pod that is meant.
+    /// Records a Normal Event. `container` is the container that it concerns, if any.
     pub fn normal(&self, container: Option<(Role, &str)>, reason: &str, message: String) {
         self.record(container, false, reason, message);
     }
 
-    /// Someone may have to look.
+    /// Records a Warning Event.
     pub fn warning(&self, container: Option<(Role, &str)>, reason: &str, message: String) {
         self.record(container, true, reason, message);
     }
@@ -76,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_part_of_the_pod_is_named_as_kubectl_expects() {
+    fn field_path_matches_kubectl_format() {
         assert_eq!(path(Role::App, "web"), "spec.containers{web}");
         assert_eq!(path(Role::Init, "first"), "spec.initContainers{first}");
         assert_eq!(path(Role::Sandbox, ""), "");

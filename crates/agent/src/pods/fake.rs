@@ -26,24 +26,24 @@ pub(crate) struct State {
     pub(crate) stopped: Vec<String>,
     pub(crate) volumes: Vec<String>,
     pub(crate) down: bool,
-    /// How often it was asked what there is, whether it was down or not.
+    /// Number of `list` calls, including those made while `down`.
     pub(crate) looks: usize,
-    /// With which every exec ends.
+    /// Exit code of every exec.
     pub(crate) exec_code: i32,
-    /// Execs do not end.
+    /// Makes execs never exit.
     pub(crate) exec_runs: bool,
-    /// How long an exec writes before it ends.
+    /// How long an exec's output stream stays open.
     pub(crate) exec_takes: Duration,
     pub(crate) exec_output: Vec<Bytes>,
-    /// Execs cannot even be started in time.
+    /// Makes starting an exec time out.
     pub(crate) exec_stuck: bool,
-    /// How many there were.
+    /// Number of `exec` calls.
     pub(crate) execs: usize,
-    /// How long containers take to stop, within their grace.
+    /// How long a container takes to stop, capped by its grace period.
     pub(crate) stop_takes: Duration,
-    /// The grace of every stop.
+    /// The grace period of every `stop` call.
     pub(crate) graces: Vec<Duration>,
-    /// It takes questions, and does not answer.
+    /// Makes `info` and `events` hang forever.
     pub(crate) hangs: bool,
     /// The image store. `missing_images` alone decides whether an image can be used.
     pub(crate) images: Vec<StoredImage>,
@@ -66,7 +66,7 @@ pub(crate) struct State {
     next: u32,
 }
 
-/// The engine. Containers run until a test ends them.
+/// The fake runtime. Containers run until they are stopped or the test calls `exit`.
 #[derive(Default)]
 pub(crate) struct Fake {
     pub(crate) state: Mutex<State>,
@@ -97,7 +97,7 @@ impl Fake {
     }
 }
 
-/// A container that runs.
+/// Builds the record of a running container.
 pub(crate) fn record(uid: &str, role: Role, container: &str, attempt: u32) -> ContainerInfo {
     ContainerInfo {
         id: format!("{uid}-{}-{container}-{attempt}", role.as_str()),
@@ -126,7 +126,7 @@ pub(crate) fn record(uid: &str, role: Role, container: &str, attempt: u32) -> Co
     }
 }
 
-/// A pod with containers "a", "b", … of image img:1.
+/// Builds a pod with the named containers, all with image `img:1`.
 pub(crate) fn pod(uid: &str, policy: &str, containers: &[&str]) -> Pod {
     let containers: Vec<_> =
         containers.iter().map(|name| json!({"name": name, "image": "img:1"})).collect();

@@ -22,7 +22,7 @@ struct Handle {
     task: Id,
 }
 
-/// Starts, wakes and forgets workers.
+/// Starts, wakes and reaps pod workers.
 pub struct Manager {
     context: Arc<Context>,
     workers: BTreeMap<String, Handle>,
@@ -31,7 +31,6 @@ pub struct Manager {
 }
 
 impl Manager {
-    /// No workers yet.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self {
@@ -42,7 +41,7 @@ impl Manager {
         }
     }
 
-    /// These pods are assigned, and no others.
+    /// Sets the complete list of assigned pods. Workers of all other pods are told to remove them.
     pub fn assign(&mut self, pods: &[Arc<Pod>]) {
         self.context.metrics.pods.desired.set(pods.len() as i64);
         let mut assigned = BTreeSet::new();
@@ -59,8 +58,8 @@ impl Manager {
         }
     }
 
-    /// Removes containers and files of pods that are not assigned. Only to be called with what a ready
-    /// leader said in full: what masters that are away would say is not known.
+    /// Removes the containers and files of unassigned pods. Call only after a ready leader has sent
+    /// the complete assignments; without them, the agent cannot tell which pods are orphans.
     pub fn remove_orphans(&mut self, records: &[ContainerInfo]) {
         for record in records {
             if !self.workers.contains_key(&record.pod.uid) {
@@ -68,7 +67,8 @@ impl Manager {
                 self.want(record.pod.clone(), Desired::Removed);
             }
         }
-        // An agent may have ended between the containers of a pod and its files.
+        // A previous agent may have exited after removing a pod's containers but before removing
+        // its files.
         let folder = self.context.data_dir.as_ref().map(|folder| folder.join(data_dir::PODS_DIR));
         let left = folder.and_then(|folder| std::fs::read_dir(folder).ok());
         let uids =
@@ -108,22 +108,22 @@ impl Manager {
         self.workers.insert(pod.uid.clone(), Handle { pod, desired: sender, wake, task });
     }
 
-    /// Something happened to the containers of a pod.
+    /// Wakes a pod's worker after a change to its containers.
     pub fn wake(&self, uid: &str) {
         if let Some(handle) = self.workers.get(uid) {
             handle.wake.notify_one();
         }
     }
 
-    /// Something happened that concerns any pod.
+    /// Wakes all workers, after a change that may affect any pod.
     pub fn wake_all(&self) {
         for handle in self.workers.values() {
             handle.wake.notify_one();
         }
     }
 
-    /// Waits for a worker to end, and tidies up. A worker that died is started again: the
-    /// next one finds everything where it is.
+    /// Waits for a worker to exit, and reaps it. A crashed worker is restarted, and recovers its
+    /// state from the pod's containers and files.
     pub async fn finished(&mut self) {
         let (id, died) = match self.tasks.join_next_with_id().await {
             Some(Ok((id, ()))) => (id, false),
@@ -136,13 +136,14 @@ impl Manager {
         let uid = self.workers.iter().find(|(_, h)| h.task == id).map(|(uid, _)| uid.clone());
         let Some(handle) = uid.and_then(|uid| self.workers.remove(&uid)) else { return };
         let desired = handle.desired.borrow().clone();
-        // Assigned again while it was ending.
+        // Restart the worker if it crashed, or if the pod was reassigned while the worker was
+        // exiting.
         if died || matches!(desired, Desired::Assigned(_)) {
             self.want(handle.pod, desired);
         }
     }
 
-    /// Is there none?
+    /// Whether there are no workers.
     #[cfg(test)]
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -86,7 +86,7 @@ impl Fixture {
     }
 }
 
-/// A ready leader tells everything, which is this.
+/// Applies `all` as the complete assignments from a ready leader.
 fn confirm(objects: &SharedAssignments, all: &[Value]) {
     let object = |value: &Value| v1::Object {
         json: serde_json::to_vec(value).unwrap().into(),
@@ -97,14 +97,14 @@ fn confirm(objects: &SharedAssignments, all: &[Value]) {
     objects.write().apply(message).unwrap();
 }
 
-/// The newest status of the only pod, and whether it is terminated.
+/// The latest unacknowledged status of the only pod, and whether the pod is terminated.
 fn told(outbox: &Outbox) -> Option<(Value, bool)> {
     let batch = outbox.batch()?;
     let pod = batch.pods.first()?;
     Some((serde_json::from_slice(&pod.status_json).unwrap(), pod.terminated))
 }
 
-/// Waits until the worker has looked and done what follows from that: it looks a second time.
+/// Waits for one full sync: the worker has finished it once it lists the containers a second time.
 async fn sync_pod(fixture: &mut Fixture, down: bool) {
     {
         let mut state = fixture.fake.state.lock();
@@ -118,7 +118,7 @@ fn running(fake: &Fake, container: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_pod_comes_up_is_ready_and_goes_with_its_status() {
+async fn reports_status_from_start_to_deletion() {
     let mut fixture = fixture(Arc::default());
     let mut object = pod("p", "Always", &["a", "b"]);
     fixture.manager.assign(&[Arc::new(object.clone())]);
@@ -169,7 +169,7 @@ async fn a_pod_comes_up_is_ready_and_goes_with_its_status() {
     assert!(told(&fixture.outbox).is_none(), "a pod that is gone is not told of");
 }
 
-/// A pod with a preStop hook and a sidecar, which is to end within ten seconds.
+/// A pod with a preStop hook and a sidecar, and a terminating copy of it with a 10 s grace period.
 fn ending() -> (Pod, Pod) {
     let mut object = pod("p", "Always", &["a"]);
     let spec = object.spec.as_mut().unwrap();
@@ -183,7 +183,7 @@ fn ending() -> (Pod, Pod) {
     (object, ending)
 }
 
-/// The same pod after its status has been written.
+/// The pod as the leader sends it back after a status update.
 fn echo(pod: &Pod, message: &str) -> Arc<Pod> {
     let mut pod = pod.clone();
     pod.status.get_or_insert_default().message = Some(message.into());
@@ -191,7 +191,7 @@ fn echo(pod: &Pod, message: &str) -> Arc<Pod> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_of_a_pod_that_ends_disturbs_neither_its_hook_nor_its_grace() {
+async fn pod_update_does_not_restart_termination() {
     let mut fixture = fixture(Arc::default());
     let (object, ending) = ending();
     fixture.manager.assign(&[Arc::new(object)]);
@@ -214,7 +214,7 @@ async fn a_change_of_a_pod_that_ends_disturbs_neither_its_hook_nor_its_grace() {
         .await;
     let state = fixture.fake.state.lock();
     assert_eq!((state.execs, state.stopped.len()), (1, 2), "{:?}", state.stopped);
-    // Two seconds of the hook and five of the first stop: three are left for the sidecar.
+    // The hook took 2 s and the first stop 5 s, which leaves 3 s for the sidecar.
     let graces: Vec<u128> = state.graces.iter().map(Duration::as_millis).collect();
     assert!((7_000..=8_000).contains(&graces[0]), "{graces:?}");
     assert!((2_000..=3_000).contains(&graces[1]), "{graces:?}");
@@ -222,7 +222,7 @@ async fn a_change_of_a_pod_that_ends_disturbs_neither_its_hook_nor_its_grace() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_pod_that_ends_hears_of_a_shorter_grace() {
+async fn terminating_pod_honors_shortened_grace_period() {
     let mut fixture = fixture(Arc::default());
     let (object, mut ending) = ending();
     fixture.manager.assign(&[Arc::new(object)]);
@@ -237,7 +237,7 @@ async fn a_pod_that_ends_hears_of_a_shorter_grace() {
 }
 
 #[tokio::test]
-async fn a_restarted_agent_adopts_what_runs() {
+async fn restarted_agent_adopts_running_containers() {
     let fake: Arc<Fake> = Arc::default();
     fake.state.lock().records =
         vec![record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 4)];
@@ -256,7 +256,7 @@ async fn a_restarted_agent_adopts_what_runs() {
 }
 
 #[tokio::test]
-async fn what_may_run_elsewhere_by_now_waits_for_a_leader() {
+async fn stateful_and_job_pods_await_leader_confirmation() {
     for kind in ["StatefulSet", "Job"] {
         let mut fixture = fixture(Arc::default());
         let mut object = pod("p", "Always", &["a"]);
@@ -267,7 +267,8 @@ async fn what_may_run_elsewhere_by_now_waits_for_a_leader() {
         sync_pod(&mut fixture, false).await;
         sync_pod(&mut fixture, false).await;
         assert!(fixture.fake.records().is_empty(), "{kind}");
-        // One that has run all the time is nowhere else, and may start again what has ended.
+        // A pod whose sandbox kept running has not been replaced elsewhere, so its exited
+        // containers may restart.
         let mut ended = record("p", Role::App, "a", 0);
         ended.state = RunState::Exited;
         fixture.fake.state.lock().records = vec![record("p", Role::Sandbox, "", 0), ended];
@@ -282,14 +283,14 @@ async fn what_may_run_elsewhere_by_now_waits_for_a_leader() {
 }
 
 #[tokio::test]
-async fn a_pod_keeps_its_address_in_a_new_sandbox() {
+async fn pod_keeps_ip_in_new_sandbox() {
     let mut fixture = fixture(Arc::default());
     let mut old = pod("old", "Always", &["a"]);
     old.status = serde_json::from_value(json!({"podIP": "10.1.0.2"})).unwrap();
     let range = json!({"podCIDR": "10.1.0.0/24"});
     let node = json!({"kind": "Node", "metadata": {"name": "n"}, "spec": range});
     confirm(&fixture.objects, &[node, serde_json::to_value(&old).unwrap()]);
-    // The new one comes first, as it may after a loss of power.
+    // The new pod starts first, as can happen after a power loss.
     let new = Arc::new(pod("new", "Always", &["b"]));
     fixture.manager.assign(std::slice::from_ref(&new));
     fixture.until("running", |fake, _| running(fake, "b")).await;
@@ -303,7 +304,7 @@ async fn a_pod_keeps_its_address_in_a_new_sandbox() {
 }
 
 #[tokio::test]
-async fn a_crash_is_restarted_and_counted() {
+async fn restarts_crashed_container_with_backoff() {
     let mut fixture = fixture(Arc::default());
     fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
     fixture.until("running", |fake, _| running(fake, "a")).await;
@@ -323,7 +324,7 @@ async fn a_crash_is_restarted_and_counted() {
 }
 
 #[tokio::test]
-async fn orphans_go_only_when_asked_and_others_stay() {
+async fn removes_orphans_only_on_request() {
     let fake: Arc<Fake> = Arc::default();
     fake.state.lock().records = vec![
         record("mine", Role::Sandbox, "", 0),
@@ -342,7 +343,7 @@ async fn orphans_go_only_when_asked_and_others_stay() {
 }
 
 #[tokio::test]
-async fn files_of_a_pod_that_is_gone_go_too() {
+async fn removes_orphaned_pod_directory() {
     let mut fixture = fixture(Arc::default());
     let left = fixture.folder.path().join("pods/gone");
     std::fs::create_dir_all(left.join("volumes")).unwrap();
@@ -351,17 +352,17 @@ async fn files_of_a_pod_that_is_gone_go_too() {
 }
 
 #[tokio::test]
-async fn files_that_cannot_be_removed_are_tried_again() {
+async fn retries_failed_directory_cleanup() {
     let fake: Arc<Fake> = Arc::default();
     fake.state.lock().records = vec![record("orphan", Role::App, "a", 0)];
     let mut fixture = fixture(fake);
-    // No directory of a pod can be looked for in it.
+    // With a file in place of `pods/`, removing the pod's directory fails.
     let pods = fixture.folder.path().join("pods");
     std::fs::write(&pods, []).unwrap();
     let records = fixture.fake.records();
     fixture.manager.remove_orphans(&records);
     fixture.until("removed", |fake, _| fake.records().is_empty()).await;
-    // Its worker goes on looking.
+    // The worker keeps retrying.
     sync_pod(&mut fixture, false).await;
     sync_pod(&mut fixture, false).await;
     std::fs::remove_file(&pods).unwrap();
@@ -374,7 +375,7 @@ async fn files_that_cannot_be_removed_are_tried_again() {
 }
 
 #[tokio::test]
-async fn a_runtime_that_was_away_costs_no_container() {
+async fn containers_survive_runtime_outage() {
     let mut fixture = fixture(Arc::default());
     fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
     fixture.until("running", |fake, _| running(fake, "a")).await;
@@ -387,7 +388,7 @@ async fn a_runtime_that_was_away_costs_no_container() {
 }
 
 #[tokio::test]
-async fn a_missing_image_is_named_and_tried_again() {
+async fn reports_and_retries_failed_image_pull() {
     let fake: Arc<Fake> = Arc::default();
     fake.state.lock().missing_images.insert("img:1".into());
     let mut fixture = fixture(fake);

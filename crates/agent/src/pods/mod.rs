@@ -21,7 +21,7 @@ mod unenforced;
 pub mod volumes;
 pub mod worker;
 
-/// The beginning of a text, of at most so many bytes.
+/// Truncates `text` to at most `bytes` bytes, at a character boundary.
 fn cut(text: &mut String, bytes: usize) {
     text.truncate(text.floor_char_boundary(bytes));
 }

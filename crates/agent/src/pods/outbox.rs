@@ -24,31 +24,28 @@ struct Entry {
     pod: PodRef,
     status: PodStatus,
     terminated: bool,
-    /// Counts changes; an acknowledgement covers the change that was sent.
+    /// Incremented on every change. An acknowledgement covers only the version that was sent.
     version: u64,
-    /// The leader has confirmed this version.
+    /// The latest version that the leader has acknowledged.
     acked: u64,
 }
 
-/// A batch that is under way: which version of which pod it carries.
+/// An in-flight batch. It records which version of each pod's status it carries.
 pub struct Batch {
-    /// Statuses to send.
     pub pods: Vec<v1::PodStatus>,
-    /// Volumes whose data is gone.
+    /// Volumes whose data has been deleted.
     pub removed: Vec<v1::RemovedVolume>,
-    /// What happened.
     pub events: Vec<v1::PodEvent>,
-    /// The number of the first event that is not in it.
+    /// Sequence number of the first Event after this batch.
     events_until: u64,
     versions: BTreeMap<String, u64>,
 }
 
-/// The node's statuses, and which of them the leader must still hear.
+/// The node's pod statuses, deleted volumes and Events, tracked until the leader acknowledges them.
 #[derive(Default)]
 pub struct Outbox {
     entries: Mutex<BTreeMap<String, Entry>>,
     removed: Mutex<BTreeMap<String, v1::RemovedVolume>>,
-    /// With a number for each.
     events: Mutex<Events>,
     changed: Notify,
 }
@@ -57,12 +54,13 @@ pub struct Outbox {
 struct Events {
     waiting: VecDeque<v1::PodEvent>,
     throttle: Throttle,
-    /// How many were before the first that waits.
+    /// Number of Events acknowledged or dropped, which is the sequence number of the first one in
+    /// `waiting`.
     gone: u64,
 }
 
 impl Outbox {
-    /// Notes a pod's status. Only a change is sent.
+    /// Queues a pod's status, unless it is unchanged.
     pub fn put(&self, pod: &PodRef, status: &PodStatus, terminated: bool) {
         let mut entries = self.entries.lock();
         let entry = entries.entry(pod.uid.clone()).or_insert_with(|| Entry {
@@ -82,13 +80,13 @@ impl Outbox {
         self.changed.notify_one();
     }
 
-    /// The data of a volume is gone.
+    /// Queues a report that a volume's data has been deleted.
     pub fn removed(&self, volume: v1::RemovedVolume) {
         self.removed.lock().insert(volume.uid.clone(), volume);
         self.changed.notify_one();
     }
 
-    /// Something happened to a pod.
+    /// Queues a pod's Event, unless it is throttled.
     pub fn record(&self, event: v1::PodEvent) {
         let admitted = self.events.lock().throttle.admits(&event, Instant::now());
         if admitted {
@@ -96,7 +94,8 @@ impl Outbox {
         }
     }
 
-    /// Records a warning about the object "namespace/name" of another kind. It is not throttled.
+    /// Queues a Warning Event for an object other than a pod. `object` is "namespace/name". The
+    /// Event is not throttled.
     pub fn warn_about(&self, kind: &str, object: &str, reason: &str, message: String) {
         let (namespace, name) = object.split_once('/').unwrap_or_default();
         self.enqueue(v1::PodEvent {
@@ -121,13 +120,14 @@ impl Outbox {
         self.changed.notify_one();
     }
 
-    /// The pod is no longer assigned: nobody wants to hear of it.
+    /// Drops the status and throttle state of a pod that is no longer assigned.
     pub fn forget(&self, uid: &str) {
         self.entries.lock().remove(uid);
         self.events.lock().throttle.forget(uid);
     }
 
-    /// A leader told what it knows of a pod; when that is not what we last said, say it again.
+    /// Queues the pod's status again if the leader's copy, `known`, differs from it, or if the pod
+    /// is terminated but still assigned.
     pub fn compare(&self, uid: &str, known: Option<&PodStatus>) {
         let known = known.cloned().map(without_others);
         let mut entries = self.entries.lock();
@@ -182,7 +182,8 @@ impl Outbox {
         (!empty).then_some(batch)
     }
 
-    /// The leader wrote a batch, but for `retry`.
+    /// Marks a batch as stored by the leader, except for the pods and volumes whose uids are in
+    /// `retry`.
     pub fn acknowledge(&self, batch: &Batch, retry: &[String]) {
         let mut removed = self.removed.lock();
         for volume in batch.removed.iter().filter(|volume| !retry.contains(&volume.uid)) {
@@ -211,8 +212,8 @@ impl Outbox {
     }
 }
 
-/// As JSON. A status that no batch has room for is told without its containers, of which there are
-/// thousands then.
+/// Encodes a status as JSON. If it is too large for a batch, which takes thousands of containers,
+/// the container statuses are omitted.
 fn encode(status: &PodStatus) -> Vec<u8> {
     let all = serde_json::to_vec(status).unwrap_or_default();
     if all.len() <= MAX_BATCH_BYTES {
@@ -227,7 +228,7 @@ fn encode(status: &PodStatus) -> Vec<u8> {
     serde_json::to_vec(&brief).unwrap_or_default()
 }
 
-/// A status without the conditions that others have set.
+/// Strips the conditions that the agent does not own.
 fn without_others(mut status: PodStatus) -> PodStatus {
     if let Some(conditions) = &mut status.conditions {
         conditions.retain(|one| AGENT_CONDITIONS.contains(&one.type_.as_str()));

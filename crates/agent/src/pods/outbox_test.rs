@@ -13,14 +13,15 @@ fn status(phase: &str) -> PodStatus {
 }
 
 #[test]
-fn a_change_is_sent_until_it_is_acknowledged() {
+fn resends_status_until_acknowledged() {
     let outbox = Outbox::default();
     assert!(outbox.batch().is_none());
     outbox.put(&pod("1"), &status("Pending"), false);
     let lost = outbox.batch().unwrap();
     assert_eq!(lost.pods.len(), 1);
     let again = outbox.batch().unwrap();
-    // It changed while it was under way: the acknowledgement is for the old one.
+    // The status changes while the batch is in flight, so the acknowledgement covers only the old
+    // version.
     outbox.put(&pod("1"), &status("Running"), false);
     outbox.acknowledge(&again, &[]);
     let newer = outbox.batch().unwrap();
@@ -33,7 +34,7 @@ fn a_change_is_sent_until_it_is_acknowledged() {
 }
 
 #[test]
-fn events_and_removed_volumes_are_sent_until_they_are_acknowledged() {
+fn resends_events_and_volumes_until_acknowledged() {
     let outbox = Outbox::default();
     let event = |reason: &str| v1::PodEvent { reason: reason.into(), ..Default::default() };
     outbox.removed(v1::RemovedVolume { name: "v".into(), uid: "1".into() });
@@ -57,7 +58,7 @@ fn events_and_removed_volumes_are_sent_until_they_are_acknowledged() {
 }
 
 #[test]
-fn what_a_leader_does_not_know_is_said_again() {
+fn resends_status_when_leader_copy_differs() {
     let outbox = Outbox::default();
     outbox.put(&pod("1"), &status("Running"), false);
     outbox.acknowledge(&outbox.batch().unwrap(), &[]);
@@ -78,7 +79,7 @@ fn what_a_leader_does_not_know_is_said_again() {
 }
 
 #[test]
-fn a_batch_is_no_larger_than_masters_take() {
+fn batch_respects_size_limit() {
     let outbox = Outbox::default();
     let said = "\u{1}".repeat(20_000);
     for number in 0..40 {
@@ -94,7 +95,7 @@ fn a_batch_is_no_larger_than_masters_take() {
         outbox.acknowledge(&batch, &[]);
     }
     assert_eq!(told, 40, "each once");
-    // One that is too large by itself.
+    // A single status that exceeds the limit.
     let container = ContainerStatus { image: "i".repeat(200), ..ContainerStatus::default() };
     let many = PodStatus { container_statuses: Some(vec![container; 10_000]), ..status("Pending") };
     outbox.put(&pod("many"), &many, false);

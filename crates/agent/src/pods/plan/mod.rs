@@ -21,13 +21,11 @@ use crate::runtime::{ContainerInfo, Role, RunState};
 /// A failure to create a sandbox or container, which determines when to retry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StepFailure {
-    /// Kubernetes' word for it: "ErrImagePull", "CreateContainerConfigError", …
+    /// The Kubernetes reason: "ErrImagePull", "CreateContainerConfigError", …
     pub reason: &'static str,
-    /// In words.
     pub message: String,
-    /// When it happened.
     pub at: Timestamp,
-    /// Failures before this one, in a row.
+    /// Number of consecutive failures before this one.
     pub before: u32,
 }
 
@@ -36,7 +34,8 @@ impl StepFailure {
     #[must_use]
     pub fn retry_at(&self, now: Timestamp) -> Timestamp {
         let wait = match self.reason {
-            // What is missing may appear at any moment, and looking costs nothing.
+            // The missing dependency may appear at any moment, and checking is cheap, so there is
+            // no backoff.
             "CreateContainerConfigError" | "ContainerCreating" => SignedDuration::from_secs(2),
             _ => backoff::delay(self.before.saturating_add(1)),
         };
@@ -44,8 +43,8 @@ impl StepFailure {
     }
 }
 
-/// The end of a wait that began at `start`. When that lies further ahead than the wait is long,
-/// the clock has been turned back since, by nobody knows how much: the wait is over then.
+/// When a wait that began at `start` expires. If `start` is more than `wait` in the future, the
+/// clock was set back by an unknown amount, and the wait counts as expired.
 fn after(start: Timestamp, wait: SignedDuration, now: Timestamp) -> Timestamp {
     if start.duration_since(now) > wait {
         return now;
@@ -56,7 +55,8 @@ fn after(start: Timestamp, wait: SignedDuration, now: Timestamp) -> Timestamp {
 /// Reason of the `DisruptionTarget` condition of a pod that is evicted for node pressure.
 pub const TERMINATION_BY_NODE: &str = "TerminationByKubelet";
 
-/// The node's decision to end a pod. It is final: the pod fails once its containers have stopped.
+/// The node's decision to terminate a pod. It is final: the pod fails once its containers have
+/// stopped.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Termination {
     /// `activeDeadlineSeconds` has passed.
@@ -65,9 +65,9 @@ pub enum Termination {
     Shutdown,
     /// The pod is evicted, or was not admitted.
     Evicted {
-        /// For the pod's status.
+        /// The message for the pod's status.
         message: String,
-        /// The node is short of a resource; otherwise the pod exceeded a limit of its own.
+        /// True for node pressure; false if the pod exceeded one of its own limits.
         node_pressure: bool,
     },
 }
@@ -78,59 +78,58 @@ pub const SHUTDOWN_MESSAGE: &str = "Pod was terminated in response to imminent n
 /// Worker state that cannot be recovered from the containers.
 #[derive(Debug, Default)]
 pub struct WorkerState {
-    /// The sandbox could not be made.
+    /// The last failure to create the sandbox.
     pub sandbox: Option<StepFailure>,
-    /// Containers that could not be made, by name.
+    /// The last failure to create each container, by name.
     pub containers: HashMap<String, StepFailure>,
-    /// What probes say, by the id of the container.
+    /// Probe results, by container ID.
     pub probes: ProbeResults,
-    /// Last words of containers that have ended, by their ids.
+    /// Termination messages of exited containers, by container ID.
     pub messages: HashMap<String, String>,
-    /// Containers that the agent stops, or has stopped, in order to restart them, by their ids.
+    /// Containers that the agent is stopping or has stopped in order to restart them, by container
+    /// ID.
     pub kills: BTreeMap<String, Kill>,
-    /// Why the node ends the pod.
+    /// Why the node is terminating the pod.
     pub termination: Option<Termination>,
-    /// When the pod began on this node.
+    /// When the pod started on this node.
     pub started_at: Option<Timestamp>,
 }
 
-/// The next step.
+/// One action on a pod's containers.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
-    /// Nothing to do until something happens.
+    /// Nothing to do.
     Idle,
-    /// Make the pod's network.
+    /// Create and start the sandbox, which holds the pod's network.
     StartSandbox {
-        /// Number of the new sandbox.
+        /// Attempt number of the new sandbox.
         attempt: u32,
     },
-    /// Make and start a container.
+    /// Create and start a container.
     Start {
-        /// Init or app.
         role: Role,
-        /// Name in the spec.
+        /// The container's name in the pod spec.
         name: String,
-        /// Number of the new container.
+        /// Attempt number of the new container.
         attempt: u32,
-        /// Quick failures in a row before it.
+        /// Consecutive failures so far, which determine the backoff.
         failures: u32,
-        /// Id of the sandbox to join.
+        /// ID of the sandbox to join.
         sandbox: String,
     },
-    /// End these.
+    /// Stop the containers with these IDs.
     Stop(Vec<String>),
-    /// Remove these, which have ended.
+    /// Remove the containers with these IDs.
     Remove(Vec<String>),
-    /// Nothing is left.
+    /// All of the pod's containers have been removed.
     Gone,
 }
 
-/// A step, and when to look again at the latest.
+/// The next step, and the latest time at which to plan again.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Plan {
-    /// What to do now.
     pub step: Step,
-    /// Time alone will make something due then.
+    /// When the next backoff or deadline expires.
     pub wake: Option<Timestamp>,
 }
 
@@ -140,7 +139,7 @@ impl Plan {
     }
 }
 
-/// The newest container of a name.
+/// The newest container with this role and name.
 #[must_use]
 pub fn newest<'a>(
     records: &'a [ContainerInfo],
@@ -150,7 +149,7 @@ pub fn newest<'a>(
     records.iter().filter(|r| r.role == role && r.container == name).max_by_key(|r| r.attempt)
 }
 
-/// The one before the newest.
+/// The second-newest container with this role and name.
 #[must_use]
 pub fn previous<'a>(
     records: &'a [ContainerInfo],
@@ -164,7 +163,7 @@ pub fn previous<'a>(
         .max_by_key(|r| r.attempt)
 }
 
-/// Address of the running sandbox.
+/// IP address of the running sandbox.
 #[must_use]
 pub fn sandbox_ip(records: &[ContainerInfo]) -> Option<IpAddr> {
     records
@@ -174,20 +173,21 @@ pub fn sandbox_ip(records: &[ContainerInfo]) -> Option<IpAddr> {
         .and_then(|r| r.ip)
 }
 
-/// When the pod has been active for as long as it may.
+/// When the pod's `activeDeadlineSeconds` expires.
 #[must_use]
 pub fn deadline(pod: &Pod, started_at: Option<Timestamp>) -> Option<Timestamp> {
     let seconds = pod.spec.as_ref()?.active_deadline_seconds?;
     started_at?.checked_add(SignedDuration::from_secs(seconds)).ok()
 }
 
-/// Whether the pod has come to its end, so that none of its containers starts again.
+/// Whether the pod has finished or is being terminated by the node, so that none of its containers
+/// restarts.
 #[must_use]
 pub fn is_over(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState) -> bool {
     memory.termination.is_some() || is_terminal(pod) || outcome(pod, records, memory).is_some()
 }
 
-/// The next step for a pod that shall run.
+/// Plans the next step for a pod that is assigned and not being deleted.
 ///
 /// The pod's outcome is checked before its sandbox, so that a finished pod does not run again when
 /// a Docker restart loses the sandbox; a pod that does get a new sandbox reruns its init
@@ -195,12 +195,13 @@ pub fn is_over(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState) -> bo
 #[must_use]
 pub fn plan(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState, now: Timestamp) -> Plan {
     if is_over(pod, records, memory) {
-        // An interrupted start may still be under way in the engine.
+        // Remove containers that never started: an interrupted start may still be in flight in the
+        // engine.
         let unbegun = ids(records, |r| r.state == RunState::Created && !r.ended());
         if !unbegun.is_empty() {
             return Plan::now(Step::Remove(unbegun));
         }
-        // Its containers stay for their logs; its network has no more use.
+        // Stop everything, including the sandbox, but keep the containers for their logs.
         return Plan::now(next_to_stop(records).map_or(Step::Idle, Step::Stop));
     }
     let mut plan = plan_running(pod, records, memory, now);
@@ -224,7 +225,7 @@ pub fn next_to_stop(records: &[ContainerInfo]) -> Option<Vec<String>> {
     (!sandboxes.is_empty()).then_some(sandboxes)
 }
 
-/// The next step for a pod that has not come to its end.
+/// Plans the next step for a pod that has not finished.
 fn plan_running(
     pod: &Pod,
     records: &[ContainerInfo],
@@ -251,7 +252,7 @@ fn plan_running(
     containers(pod, records, memory, now, sandbox)
 }
 
-/// The running sandbox, or the step that leads to one.
+/// Returns the running sandbox, or else the next step towards creating one.
 fn sandbox<'a>(
     records: &'a [ContainerInfo],
     memory: &WorkerState,
@@ -262,7 +263,7 @@ fn sandbox<'a>(
     if let Some(sandbox) = newest.filter(|r| r.state == RunState::Running) {
         return Ok(sandbox);
     }
-    // What runs without its network cannot be reached: it ends with it.
+    // Containers are unreachable without their sandbox, so stop them too.
     let running = ids(records, |r| r.state == RunState::Running);
     if !running.is_empty() {
         return Err(Plan::now(Step::Stop(running)));
@@ -280,8 +281,8 @@ fn sandbox<'a>(
     Err(Plan::now(Step::StartSandbox { attempt }))
 }
 
-/// Containers that were made but never begun, and those older than the one before the
-/// newest (which is kept for its log).
+/// Containers to remove: those created but never started, and those older than the second-newest
+/// (which is kept for its log).
 fn stale_containers(records: &[ContainerInfo]) -> Option<Vec<String>> {
     let old = ids(records, |r| {
         if r.role == Role::Sandbox {
@@ -307,7 +308,7 @@ fn containers(
     let Some(spec) = pod.spec.as_ref() else { return Plan::now(Step::Idle) };
     let mut wake: Option<Timestamp> = None;
     for container in ephemeral(pod) {
-        // Each runs once, whatever the others do.
+        // An ephemeral container runs once, regardless of the other containers.
         if newest(records, Role::Ephemeral, &container.name).is_none() {
             match step_for(pod, &container, Role::Ephemeral, None, memory, now, sandbox) {
                 Ok(step) => return Plan::now(step),
@@ -315,14 +316,15 @@ fn containers(
             }
         }
     }
-    // Once the work has begun, what runs beside it no longer holds it up.
+    // Once an app container has started in this sandbox, sidecars no longer block the others.
     let begun = records.iter().any(|r| r.role == Role::App && r.sandbox == sandbox.id);
     for init in spec.init_containers.iter().flatten() {
         let record = newest(records, Role::Init, &init.name);
         let passed = if is_sidecar(init) {
             record.is_some_and(|r| has_started(init, r, memory))
         } else {
-            // What they prepare may be in memory or in the network, which go with a sandbox.
+            // Init containers rerun in a new sandbox: what they set up in memory or in the network
+            // is lost with the old one.
             begun
                 || record.is_some_and(|r| {
                     r.state == RunState::Exited && r.exit_code == 0 && r.sandbox == sandbox.id
@@ -350,14 +352,14 @@ fn containers(
     Plan { step: Step::Idle, wake }
 }
 
-/// Does it run, and has its startup probe succeeded, if it has one?
+/// Whether the container is running and has passed its startup probe, if it has one.
 #[must_use]
 pub fn has_started(container: &Container, record: &ContainerInfo, memory: &WorkerState) -> bool {
     let probed = || memory.probes.get(&record.id).is_some_and(|probed| probed.started);
     record.state == RunState::Running && (container.startup_probe.is_none() || probed())
 }
 
-/// The pod's ephemeral containers, in the form of the others: the fields have the same names.
+/// The pod's ephemeral containers, converted to `Container`, which has the same field names.
 #[must_use]
 pub fn ephemeral(pod: &Pod) -> Vec<Container> {
     let all = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
@@ -368,7 +370,8 @@ pub fn ephemeral(pod: &Pod) -> Vec<Container> {
     .collect()
 }
 
-/// The step for one container, or when it will need one.
+/// Returns the step for one container. If none is due, `Err` holds the time at which to plan again,
+/// if any.
 fn step_for(
     pod: &Pod,
     container: &Container,
@@ -381,7 +384,7 @@ fn step_for(
     if let Some(failure) = memory.containers.get(&container.name)
         && failure.retry_at(now) > now
     {
-        // One second after the failure its reason becomes "…BackOff".
+        // Wake 1 s after the failure, when its reason changes to "…BackOff".
         let shown = failure.at.saturating_add(SignedDuration::from_secs(1)).unwrap_or(now);
         return Err(Some(if shown > now { shown } else { failure.retry_at(now) }));
     }
@@ -394,12 +397,12 @@ fn step_for(
     };
     let Some(record) = record else { return Ok(start(0, 0)) };
     if record.state == RunState::Running {
-        // Only the image of a running pod's container may be changed.
+        // The image is the only field whose change replaces a running container.
         let changed = container.image.as_deref().is_some_and(|image| image != record.image);
         return if changed { Ok(Step::Stop(vec![record.id.clone()])) } else { Err(None) };
     }
     let again = restarts(pod, record, memory);
-    // A new network is no reason to do work again that is done.
+    // Completed app containers do not rerun in a new sandbox.
     let lost_sandbox = record.sandbox != sandbox.id && (again || role != Role::App);
     let changed = container.image.as_deref().is_some_and(|image| image != record.image);
     let kill = memory.kills.get(&record.id);
@@ -417,7 +420,7 @@ fn step_for(
     if due > now { Err(Some(due)) } else { Ok(start(record.attempt + 1, failures)) }
 }
 
-/// The next step for a pod that shall end: containers first, then their network.
+/// Plans the next teardown step: stop and remove the containers, then remove the sandbox.
 #[must_use]
 pub fn plan_end(records: &[ContainerInfo]) -> Step {
     let working = |r: &ContainerInfo| r.role != Role::Sandbox && r.state == RunState::Running;

@@ -29,7 +29,7 @@ fn ended(name: &str, attempt: u32, code: i32) -> ContainerInfo {
 }
 
 #[test]
-fn a_new_pod_gets_its_sandbox_then_each_container() {
+fn starts_sandbox_before_containers() {
     let pod = pod("p", "Always", &["a", "b"]);
     assert_eq!(step(&pod, &[]), Step::StartSandbox { attempt: 0 });
     let Step::Start { name, attempt: 0, .. } = step(&pod, &[sandbox()]) else { panic!() };
@@ -40,7 +40,7 @@ fn a_new_pod_gets_its_sandbox_then_each_container() {
 }
 
 #[test]
-fn what_runs_is_left_alone() {
+fn running_pod_needs_no_step() {
     let pod = pod("p", "Always", &["a"]);
     let records = [sandbox(), record("p", Role::App, "a", 3)];
     let plan = plan(&pod, &records, &WorkerState::default(), now());
@@ -48,7 +48,7 @@ fn what_runs_is_left_alone() {
 }
 
 #[test]
-fn a_failed_container_waits_and_starts_again_with_its_count() {
+fn failed_container_restarts_after_backoff() {
     let pod = pod("p", "Always", &["a"]);
     let mut failed = ended("a", 2, 1);
     failed.failures = 2;
@@ -60,7 +60,7 @@ fn a_failed_container_waits_and_starts_again_with_its_count() {
 }
 
 #[test]
-fn a_long_run_begins_the_count_anew() {
+fn long_run_resets_backoff() {
     let mut good = ended("a", 9, 1);
     good.failures = 9;
     good.started_at = Some(now() - 11.minutes());
@@ -68,7 +68,7 @@ fn a_long_run_begins_the_count_anew() {
 }
 
 #[test]
-fn a_clock_that_was_turned_back_keeps_nothing_waiting() {
+fn backoff_expires_when_clock_jumps_back() {
     let pod = pod("p", "Always", &["a"]);
     let records = [sandbox(), ended("a", 2, 1)];
     let before = plan(&pod, &records, &WorkerState::default(), now() - 1.hours());
@@ -80,7 +80,7 @@ fn a_clock_that_was_turned_back_keeps_nothing_waiting() {
 }
 
 #[test]
-fn restart_policies() {
+fn restart_policy_decides_restart_and_outcome() {
     for (policy, code, restart) in [
         ("Always", 0, true),
         ("Always", 1, true),
@@ -97,18 +97,18 @@ fn restart_policies() {
 }
 
 #[test]
-fn a_pod_that_came_to_its_end_keeps_its_containers_and_stays() {
+fn finished_pod_keeps_containers_and_never_restarts() {
     let mut pod = pod("p", "Never", &["a"]);
     let records = [sandbox(), ended("a", 0, 0)];
     assert_eq!(step(&pod, &records), Step::Stop(vec![records[0].id.clone()]));
     assert_eq!(step(&pod, &records[1..]), Step::Idle);
-    // Even when somebody removed them.
+    // The pod does not restart even if its containers were removed.
     pod.status = serde_json::from_value(serde_json::json!({"phase": "Succeeded"})).unwrap();
     assert_eq!(step(&pod, &[]), Step::Idle);
 }
 
 #[test]
-fn a_dead_sandbox_takes_its_containers_along_and_all_begin_again() {
+fn dead_sandbox_restarts_all_containers() {
     let pod = pod("p", "Always", &["a"]);
     let mut dead = sandbox();
     dead.state = RunState::Exited;
@@ -119,13 +119,13 @@ fn a_dead_sandbox_takes_its_containers_along_and_all_begin_again() {
     assert_eq!(step(&pod, std::slice::from_ref(&stopped)), Step::StartSandbox { attempt: 1 });
     let mut fresh = sandbox();
     fresh.id = "new".into();
-    // No back-off: the container did nothing wrong.
+    // No backoff, because the container itself did not fail.
     let next = step(&pod, &[fresh, stopped]);
     assert!(matches!(next, Step::Start { attempt: 1, failures: 0, .. }), "{next:?}");
 }
 
 #[test]
-fn init_containers_run_in_order_before_the_others() {
+fn init_containers_run_first_in_order() {
     let mut pod = pod("p", "Always", &["a"]);
     let inits = ["i", "j"].map(|name| Container {
         name: name.into(),
@@ -148,7 +148,7 @@ fn init_containers_run_in_order_before_the_others() {
 }
 
 #[test]
-fn a_changed_image_replaces_the_container() {
+fn image_change_replaces_container() {
     let mut pod = pod("p", "Always", &["a"]);
     pod.spec.as_mut().unwrap().containers[0].image = Some("img:2".into());
     let old = record("p", Role::App, "a", 0);
@@ -158,7 +158,7 @@ fn a_changed_image_replaces_the_container() {
 }
 
 #[test]
-fn failures_wait_and_the_reason_changes_after_a_second() {
+fn failed_step_wakes_for_status_then_retry() {
     let pod = pod("p", "Always", &["a"]);
     let mut memory = WorkerState::default();
     let failure =
@@ -173,7 +173,7 @@ fn failures_wait_and_the_reason_changes_after_a_second() {
 }
 
 #[test]
-fn only_the_last_two_containers_of_a_name_are_kept() {
+fn keeps_last_two_containers_per_name() {
     let pod = pod("p", "Always", &["a"]);
     let records = [sandbox(), ended("a", 0, 1), ended("a", 1, 1), record("p", Role::App, "a", 2)];
     assert_eq!(step(&pod, &records), Step::Remove(vec![records[1].id.clone()]));
@@ -181,7 +181,7 @@ fn only_the_last_two_containers_of_a_name_are_kept() {
 }
 
 #[test]
-fn the_end_goes_from_the_containers_to_the_network() {
+fn teardown_removes_containers_before_sandbox() {
     let (network, running) = (sandbox(), record("p", Role::App, "a", 0));
     assert_eq!(plan_end(&[network.clone(), running.clone()]), Step::Stop(vec![running.id]));
     let done = ended("a", 0, 143);
@@ -196,7 +196,7 @@ fn with_inits(inits: serde_json::Value) -> Pod {
     pod
 }
 
-/// The sandbox that follows after the first one.
+/// The pod's second sandbox.
 fn next_sandbox() -> ContainerInfo {
     let mut made = record("p", Role::Sandbox, "", 1);
     made.id = "next".into();
@@ -204,7 +204,7 @@ fn next_sandbox() -> ContainerInfo {
 }
 
 #[test]
-fn work_that_is_done_is_not_done_again_in_a_new_sandbox() {
+fn new_sandbox_skips_completed_containers() {
     for (policy, code) in [("OnFailure", 0), ("Never", 0), ("Never", 1)] {
         let pod = pod("p", policy, &["a", "b"]);
         let next = step(&pod, &[next_sandbox(), ended("a", 0, code)]);
@@ -212,7 +212,7 @@ fn work_that_is_done_is_not_done_again_in_a_new_sandbox() {
         let mut other = record("p", Role::App, "b", 0);
         other.sandbox = next_sandbox().id;
         assert_eq!(step(&pod, &[next_sandbox(), ended("a", 0, code), other]), Step::Idle);
-        // When all is done, there is not even a new sandbox.
+        // If all containers have completed, no new sandbox is created.
         let done = [ended("a", 0, code), ended("b", 0, 0)];
         assert_eq!(step(&pod, &done), Step::Idle, "{policy}");
     }
@@ -222,7 +222,7 @@ fn work_that_is_done_is_not_done_again_in_a_new_sandbox() {
 }
 
 #[test]
-fn a_new_sandbox_is_prepared_again_before_the_work() {
+fn new_sandbox_reruns_init_containers() {
     let mut pod = with_inits(json!([{"name": "i", "image": "img:1"},
         {"name": "s", "image": "img:1", "restartPolicy": "Always"}]));
     pod.spec.as_mut().unwrap().restart_policy = Some("Always".into());
@@ -250,13 +250,14 @@ fn a_new_sandbox_is_prepared_again_before_the_work() {
 }
 
 #[test]
-fn a_sidecar_runs_beside_the_work_and_ends_after_it() {
+fn sidecar_starts_first_and_stops_last() {
     let pod = with_inits(json!([{"name": "s", "image": "img:1", "restartPolicy": "Always"}]));
     assert!(matches!(step(&pod, &[sandbox()]), Step::Start { role: Role::Init, .. }));
     let side = record("p", Role::Init, "s", 0);
     let next = step(&pod, &[sandbox(), side.clone()]);
     assert!(matches!(next, Step::Start { role: Role::App, .. }), "{next:?}");
-    // It crashes: the work goes on, and it comes back, whatever the pod's policy.
+    // A crashed sidecar restarts regardless of the pod's restart policy, and the app container
+    // keeps running.
     let mut crashed = side.clone();
     (crashed.state, crashed.exit_code, crashed.finished_at) = (RunState::Exited, 1, Some(now()));
     let working = record("p", Role::App, "a", 0);
@@ -264,7 +265,7 @@ fn a_sidecar_runs_beside_the_work_and_ends_after_it() {
     assert_eq!(outcome(&pod, &records, &WorkerState::default()), None);
     let later = plan(&pod, &records, &WorkerState::default(), now() + 1.seconds());
     assert!(matches!(later.step, Step::Start { role: Role::Init, attempt: 1, .. }), "{later:?}");
-    // The work is done: the sidecar is stopped, then the network.
+    // After the app container completes, the sidecar is stopped, then the sandbox.
     let done = ended("a", 0, 0);
     assert_eq!(
         outcome(&pod, &[sandbox(), side.clone(), done.clone()], &WorkerState::default()),
@@ -278,7 +279,7 @@ fn a_sidecar_runs_beside_the_work_and_ends_after_it() {
 }
 
 #[test]
-fn a_sidecar_with_a_startup_probe_holds_the_work_until_that_succeeds() {
+fn sidecar_startup_probe_blocks_app_containers() {
     let pod = with_inits(json!([{"name": "s", "image": "img:1", "restartPolicy": "Always",
         "startupProbe": {"exec": {"command": ["x"]}}}]));
     let side = record("p", Role::Init, "s", 0);
@@ -291,7 +292,7 @@ fn a_sidecar_with_a_startup_probe_holds_the_work_until_that_succeeds() {
 }
 
 #[test]
-fn an_ephemeral_container_starts_once() {
+fn ephemeral_container_starts_once() {
     let mut pod = pod("p", "Always", &["a"]);
     pod.spec.as_mut().unwrap().ephemeral_containers =
         serde_json::from_value(json!([{"name": "debug", "image": "img:1"}])).unwrap();
@@ -305,7 +306,7 @@ fn an_ephemeral_container_starts_once() {
 }
 
 #[test]
-fn what_a_probe_condemned_is_stopped() {
+fn stops_container_after_failed_probe() {
     let pod = pod("p", "Always", &["a"]);
     let running = record("p", Role::App, "a", 0);
     let mut memory = WorkerState::default();
@@ -315,7 +316,7 @@ fn what_a_probe_condemned_is_stopped() {
 }
 
 #[test]
-fn a_deadline_is_waited_for_and_ends_everything() {
+fn active_deadline_stops_pod() {
     let mut pod = pod("p", "Always", &["a"]);
     pod.spec.as_mut().unwrap().active_deadline_seconds = Some(5);
     let mut memory = WorkerState { started_at: Some(now()), ..WorkerState::default() };
@@ -328,7 +329,7 @@ fn a_deadline_is_waited_for_and_ends_everything() {
 }
 
 #[test]
-fn a_liveness_kill_is_a_failure_whatever_the_exit_code() {
+fn liveness_kill_fails_despite_exit_zero() {
     let killed = ended("a", 0, 0);
     let mut memory = WorkerState::default();
     memory.kills.insert(killed.id.clone(), Kill::Unhealthy);
@@ -337,7 +338,7 @@ fn a_liveness_kill_is_a_failure_whatever_the_exit_code() {
 }
 
 #[test]
-fn a_containers_rules_and_policy_override_the_pods_policy() {
+fn container_restart_rules_override_pod_policy() {
     for (of_pod, own, operator, code, restart) in [
         ("Always", "Never", "In", 1, false),
         ("Always", "Never", "In", 42, true),

@@ -14,13 +14,14 @@ use crate::runtime::{ContainerInfo, Role};
 pub enum Kill {
     /// A liveness or startup probe failed. This is a failure whatever the exit code is.
     Unhealthy,
-    /// Its `resizePolicy` asks for a restart, which has no backoff.
+    /// The container's `resizePolicy` requires a restart. There is no backoff.
     Resize,
-    /// The node shuts down. It starts again afterwards, with no backoff, whatever the exit code is.
+    /// The node is shutting down. The container restarts afterwards without backoff, whatever its
+    /// exit code.
     Shutdown,
 }
 
-/// Whether a container that ended starts again.
+/// Whether an exited container should be restarted.
 #[must_use]
 pub fn restarts(pod: &Pod, record: &ContainerInfo, memory: &WorkerState) -> bool {
     let Some(spec) = pod.spec.as_ref() else { return false };
@@ -65,15 +66,14 @@ fn asks_restart(rule: &ContainerRestartRule, code: i32) -> bool {
     }
 }
 
-/// How long a container that ended waits before it starts again, and how many failures that
-/// makes.
+/// Returns the backoff before an exited container restarts, and the new failure count.
 #[must_use]
 pub fn restart_delay(record: &ContainerInfo) -> (SignedDuration, u32) {
     let failures = recent_failures(record);
     (backoff::delay(failures), failures + 1)
 }
 
-/// The failures before a container that ended, unless it ran long enough to reset the backoff.
+/// The consecutive failures before this container, or 0 if it ran long enough to reset the backoff.
 pub(super) fn recent_failures(record: &ContainerInfo) -> u32 {
     if backoff::resets_backoff(record.started_at, record.end_time()) { 0 } else { record.failures }
 }
@@ -88,7 +88,8 @@ pub fn restart_policy<'a>(pod: &'a Pod, name: &str) -> &'a str {
     policy.unwrap_or("Always")
 }
 
-/// Did the pod come to its end, by what its containers show? Some(true): all succeeded.
+/// The pod's outcome according to its containers: `Some(true)` if it succeeded, `Some(false)` if it
+/// failed, `None` if it has not finished.
 #[must_use]
 pub fn outcome(pod: &Pod, records: &[ContainerInfo], memory: &WorkerState) -> Option<bool> {
     let spec = pod.spec.as_ref()?;
