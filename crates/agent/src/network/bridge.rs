@@ -12,19 +12,18 @@ use super::{links, netlink};
 use crate::runtime::Runtime;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Interval at which a removed network is restored.
+/// Resync interval, after which a deleted network is recreated.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Whether the pod network can give sandboxes an IP.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum NetworkState {
-    /// Not yet, or not any more; why.
+    /// The pod network is unavailable, for the given reason.
     NotReady(String),
-    /// Yes.
     Ready,
 }
 
-/// Keeps the pod network in the range that the cluster gave.
+/// Spawns a task that reconciles the pod network with the node's pod CIDR.
 pub fn maintain(
     runtime: Arc<dyn Runtime>,
     mut cidr: watch::Receiver<Option<String>>,
@@ -63,7 +62,7 @@ pub fn maintain(
     tokio::spawn(cancel.run_until_cancelled_owned(work));
 }
 
-/// Makes a bridge pass its traffic through netfilter, which translates replies from Services.
+/// Passes the bridge's traffic through netfilter, so that replies from Services are reverse-NATed.
 pub async fn enable_netfilter(bridge: &str) {
     if let Err(error) = netlink::enable_bridge_netfilter(bridge).await {
         debug!(error, bridge, "failed to enable netfilter on the pod bridge");
@@ -73,7 +72,7 @@ pub async fn enable_netfilter(bridge: &str) {
 /// Lets every pod on a bridge reach itself through a Service.
 pub async fn enable_hairpin(bridge: &str) {
     let Some(index) = netlink::link_index(bridge) else { return };
-    // It fails without root, which the node's condition reports.
+    // This fails without root privileges, which the node condition already reports.
     if let Err(error) = links::enable_hairpin(index).await {
         debug!(error, bridge, "failed to enable hairpin mode");
     }

@@ -7,29 +7,29 @@ use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
-/// A command gets a second more for each such part of its input.
+/// The timeout grows by one second for each this many bytes of input.
 const INPUT_BYTES_PER_SECOND: u64 = 500_000;
-/// Characters of a command's error that go into a condition or an Event.
+/// Maximum number of characters of a command's error that go into a condition or an Event.
 pub const MAX_ERROR_CHARS: usize = 300;
 const TIMED_OUT: &str = " timed out";
 
-/// Whether an error of [`run`] says that the command was too slow, not that it failed.
+/// Whether an error from [`run`] is a timeout.
 pub fn is_timeout(error: &str) -> bool {
     error.ends_with(TIMED_OUT)
 }
 
-/// Runs a tool of the system, and answers what it wrote.
+/// Runs a system command and returns its stdout.
 ///
 /// # Errors
-/// What it said, when it failed, is missing or did not end in time.
+/// If the command cannot be started, times out or fails. On failure, the error is its stderr.
 pub async fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
     run_with(program, arguments, "").await
 }
 
-/// The same with something to read.
+/// Like [`run`], but writes `input` to the command's stdin.
 ///
 /// # Errors
-/// As [`run`].
+/// Same as [`run`].
 pub async fn run_with(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
     let talk = async {
         let mut child = Command::new(program)
@@ -42,7 +42,7 @@ pub async fn run_with(program: &str, arguments: &[&str], input: &str) -> Result<
         let stdin = child.stdin.take();
         let write = async move {
             if let Some(mut stdin) = stdin {
-                // Whoever ends without reading says why by itself.
+                // A command that exits without reading its input reports the reason itself.
                 let _ = stdin.write_all(input.as_bytes()).await;
             }
         };

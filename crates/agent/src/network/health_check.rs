@@ -22,16 +22,16 @@ use tracing::{debug, warn};
 
 use super::services::table::SERVICE_NAME;
 
-/// Limits on connections: how many are open on all ports together, and for how long each.
+/// Connection limits: the total across all ports, and the timeout of each connection.
 const MAX_CONNECTIONS: usize = 256;
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_REQUEST_BYTES: usize = 16 * 1024;
 const BIND_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// Limit on the problems that go into the node's condition.
+/// Maximum number of problems reported in the node condition.
 const MAX_PROBLEMS: usize = 10;
 
-/// What one port reports.
+/// The data served on one health check port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Check {
     namespace: String,
@@ -42,7 +42,7 @@ pub struct Check {
 /// The health checks by port.
 pub type Checks = BTreeMap<u16, Check>;
 
-/// The health checks of `node`.
+/// Builds the health checks that `node` must serve.
 #[must_use]
 pub fn build(services: &[Arc<Service>], slices: &[Arc<EndpointSlice>], node: &str) -> Checks {
     let checks = services.iter().filter_map(|service| {
@@ -72,7 +72,7 @@ pub fn build(services: &[Arc<Service>], slices: &[Arc<EndpointSlice>], node: &st
 pub struct HealthChecks {
     pub node_address: IpAddr,
     pub checks: watch::Receiver<Checks>,
-    /// Ports that are not served.
+    /// Errors for the ports that could not be bound.
     pub problems: watch::Sender<Vec<String>>,
 }
 
@@ -90,7 +90,7 @@ impl HealthChecks {
                     Ok(listener) => {
                         let stop = cancel.child_token();
                         let serve = accept(listener, port, self.checks.clone(), Arc::clone(&permits));
-                        // Task "health check listener": it retries whatever fails.
+                        // Task "health check listener": retries on errors.
                         tokio::spawn(stop.clone().run_until_cancelled_owned(serve));
                         listeners.insert(port, stop.drop_guard());
                     }
@@ -131,7 +131,7 @@ async fn accept(
         };
         let Ok(permit) = Arc::clone(&permits).acquire_owned().await else { return };
         let Some(check) = checks.borrow().get(&port).cloned() else { continue };
-        // Task "health check connection": its failure fails that one check.
+        // Task "health check connection": a failure affects only this check.
         tokio::spawn(async move {
             answer(stream, check).await;
             drop(permit);
@@ -152,7 +152,7 @@ async fn answer(stream: TcpStream, check: Check) {
     }
 }
 
-/// The response that kube-proxy gives, for any path.
+/// Builds the same response as kube-proxy, regardless of the request path.
 fn response(check: &Check) -> Response<String> {
     let body = serde_json::json!({
         "service": {"namespace": check.namespace, "name": check.name},
@@ -176,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_ready_endpoints_on_the_node_count() {
+    fn counts_only_ready_local_endpoints() {
         let service = json!({
             "metadata": {"name": "web", "namespace": "d"},
             "spec": {"type": "LoadBalancer", "externalTrafficPolicy": "Local", "healthCheckNodePort": 30100},

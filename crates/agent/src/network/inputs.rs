@@ -1,4 +1,4 @@
-//! What the parts of the node's network are built from.
+//! Shared dependencies of the node's network components.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -13,10 +13,10 @@ use quorate_objects::pod;
 
 /// Offset 0 is the network address and offset 1 the bridge.
 const FIRST_POD_OFFSET: u64 = 2;
-/// The network check's address and the broadcast address.
+/// Addresses reserved at the end of the CIDR: the network check's probe and the broadcast address.
 const RESERVED_AT_END: u64 = 2;
 
-/// The address from which a node checks its network. No pod gets it.
+/// The address of the network check's probe, which is never allocated to a pod.
 #[must_use]
 pub fn probe_address(range: Ipv4Net) -> Option<Ipv4Addr> {
     let offset = range.size().checked_sub(RESERVED_AT_END)?;
@@ -26,13 +26,13 @@ pub fn probe_address(range: Ipv4Net) -> Option<Ipv4Addr> {
 /// Allocates IPs from the node's pod CIDR round-robin, so that a released IP is reused last.
 #[derive(Default)]
 pub struct IpAllocator {
-    /// Given last.
+    /// The most recently allocated IP.
     last: Mutex<Option<Ipv4Addr>>,
 }
 
 impl IpAllocator {
-    /// The address to ask the engine for; none: any. A pod keeps what it `had`; a new one gets the next
-    /// that no other of the node's `pods` has.
+    /// Chooses the IP to request from the container engine; `None` lets the engine choose. A pod
+    /// keeps the IP that it `had`; a new pod gets the next IP that is not used by `pods`.
     pub fn choose<'a>(
         &self,
         range: Ipv4Net,
@@ -47,14 +47,14 @@ impl IpAllocator {
         if let Some(had) = had.filter(|had| place(*had).is_some()) {
             return Some(had);
         }
-        // The network of one that has ended is gone, and its address is in no service.
+        // A terminal pod's IP is free: its network is gone, and no Service lists it as an endpoint.
         let taken: BTreeSet<Ipv4Addr> = pods
             .filter(|pod| !pod::is_terminal(pod))
             .filter_map(|pod| pod::pod_ip(pod)?.parse::<Ipv4Addr>().ok())
             .filter(|address| place(*address).is_some())
             .collect();
         let mut last = self.last.lock();
-        // After a start of the agent the highest one is as good a guess as any.
+        // After an agent restart `last` is unknown, so resume after the highest IP in use.
         let begin = last.or(taken.last().copied()).and_then(place).map_or(0, |place| place + 1);
         let next = (0..count)
             .filter_map(|step| range.nth(FIRST_POD_OFFSET + (begin + step) % count))

@@ -14,7 +14,7 @@ fn address(last: u8) -> Ipv4Addr {
 }
 
 #[test]
-fn an_address_that_is_free_again_comes_last() {
+fn released_ip_is_reused_last() {
     // Four addresses for pods: .2 to .5.
     let range = "10.1.0.0/29".parse().unwrap();
     let addresses = IpAllocator::default();
@@ -33,13 +33,14 @@ fn an_address_that_is_free_again_comes_last() {
 }
 
 #[test]
-fn a_pod_keeps_its_address() {
+fn pod_keeps_previous_ip() {
     let range = "10.1.0.0/29".parse().unwrap();
     let addresses = IpAllocator::default();
     let choose = |had: Ipv4Addr| addresses.choose(range, Some(had), [].iter());
     assert_eq!(choose(address(5)), Some(address(5)));
     assert_eq!(choose(address(4)), Some(address(4)));
-    // The bridge's, the probe's, the broadcast address and one of another range: it counts as new.
+    // A pod whose previous IP is reserved (bridge, probe, broadcast) or outside the CIDR gets a new
+    // one.
     let others = [address(1), address(6), address(7), Ipv4Addr::new(10, 0, 0, 3)];
     for (next, other) in (2..).zip(others) {
         assert_eq!(choose(other), Some(address(next)), "{other}");
@@ -47,7 +48,7 @@ fn a_pod_keeps_its_address() {
 }
 
 #[test]
-fn a_range_without_room_gives_none() {
+fn too_small_cidr_yields_no_ip() {
     for range in ["10.1.0.0/31", "10.1.0.0/32"] {
         let range = range.parse().unwrap();
         assert_eq!(IpAllocator::default().choose(range, None, [].iter()), None);

@@ -15,18 +15,18 @@ use rtnetlink::{
 use super::netlink::{idempotent, link_index, request, request_in};
 use super::netns::Namespace;
 
-/// The device of a pod.
+/// Name of the network device inside a pod.
 const POD_DEVICE: &str = "eth0";
 
-/// What the agent maintains of a device.
+/// The attributes of a network device that the agent manages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Link {
     pub index: u32,
     pub mtu: u32,
     pub is_up: bool,
-    /// The bridge that it is a port of.
+    /// Index of the bridge that the device is attached to.
     pub bridge: Option<u32>,
-    /// The other end of a veth pair, in that end's namespace.
+    /// Index of the veth peer, in the peer's namespace.
     pub peer: Option<u32>,
 }
 
@@ -60,12 +60,12 @@ async fn raise(handle: &Handle, index: u32, mtu: u32) -> Result<(), Error> {
     handle.link().set(LinkUnspec::new_with_index(index).mtu(mtu).up().build()).execute().await
 }
 
-/// A device of the machine.
+/// Looks up a host device by name.
 pub async fn get(name: &str) -> Result<Link, String> {
     request(|handle| async move { by_name(&handle, name).await }).await
 }
 
-/// Makes a device of the machine be up with this MTU, and returns it as it was.
+/// Brings a host device up with the given MTU, and returns its previous state.
 pub async fn ensure_up(name: &str, mtu: u32) -> Result<Link, String> {
     request(|handle| async move {
         let link = by_name(&handle, name).await?;
@@ -77,7 +77,7 @@ pub async fn ensure_up(name: &str, mtu: u32) -> Result<Link, String> {
     .await
 }
 
-/// Gives a device an address, unless it has it.
+/// Adds an address to a device. Idempotent.
 pub async fn add_address(link: u32, ip: Ipv4Addr, prefix: u8) -> Result<(), String> {
     request(|handle| async move {
         idempotent(handle.address().add(link, ip.into(), prefix).execute().await)
@@ -119,7 +119,8 @@ pub async fn default_route_mtu() -> Result<Option<u32>, String> {
     .await
 }
 
-/// Lets a bridge send frames back through the ports that they came from.
+/// Enables hairpin mode on all ports of a bridge, so that frames can leave through the port they
+/// arrived on.
 pub async fn enable_hairpin(bridge: u32) -> Result<(), String> {
     let has_hairpin = |attribute: &LinkAttribute| {
         let LinkAttribute::LinkInfo(infos) = attribute else { return false };
@@ -141,7 +142,7 @@ pub async fn enable_hairpin(bridge: u32) -> Result<(), String> {
     .await
 }
 
-/// Creates a WireGuard device of the kernel.
+/// Creates an in-kernel WireGuard device.
 pub async fn add_wireguard(name: &str) -> Result<(), String> {
     request(|handle| handle.link().add(LinkWireguard::new(name).build()).execute()).await
 }
@@ -149,7 +150,7 @@ pub async fn add_wireguard(name: &str) -> Result<(), String> {
 /// How a namespace is connected to the pod bridge.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Attachment {
-    /// Name of the veth pair's end on the machine.
+    /// Name of the host end of the veth pair.
     pub port: String,
     pub bridge: u32,
     pub mtu: u32,
@@ -158,10 +159,11 @@ pub struct Attachment {
     pub gateway: Ipv4Addr,
 }
 
-/// Connects an empty namespace to the bridge as Docker connects a pod, in place of an earlier one.
+/// Connects an empty namespace to the bridge with a veth pair, as Docker connects a pod. Replaces
+/// any existing pair of that name.
 pub async fn attach(namespace: &Namespace, to: &Attachment) -> Result<(), String> {
     let Attachment { port, bridge, mtu, cidr, address, gateway } = to.clone();
-    // The inner end needs a name that is free on the machine until it has moved.
+    // The inner end is created on the host and then moved, so its name must be unique on the host.
     let inner = &format!("{port}i");
     let (port, descriptor) = (&port, namespace.descriptor());
     request(|handle| async move {

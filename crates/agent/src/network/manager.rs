@@ -1,5 +1,5 @@
-//! Network manager: starts the parts of the node's network, sends them updated assignments, and
-//! collects their problems for the node's conditions.
+//! Network manager: starts the node's network components, sends them updated assignments, and
+//! collects their errors for the node's conditions.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddrV4};
@@ -37,7 +37,7 @@ pub struct NetworkManager {
     /// The masters that the agent has sessions with.
     masters: BTreeSet<SocketAddrV4>,
     has_session: bool,
-    /// The masters that it was started with.
+    /// The masters from the agent's startup options.
     configured_masters: Vec<SocketAddrV4>,
     cidr: watch::Sender<Option<String>>,
     table: watch::Sender<Option<Plan>>,
@@ -47,13 +47,13 @@ pub struct NetworkManager {
     health_checks: watch::Sender<Checks>,
     dns: ClusterDns,
     pub policy: Arc<PolicyEnforcer>,
-    /// Do pods have a network?
+    /// Readiness of the pod network.
     pub state: watch::Receiver<NetworkState>,
     pub host: watch::Receiver<HostState>,
     pub problems: NetworkProblems,
 }
 
-/// What the parts of the network currently fail to do.
+/// The current errors of the network components.
 #[derive(Clone)]
 pub struct NetworkProblems {
     addresses: Vec<watch::Receiver<Vec<String>>>,
@@ -64,7 +64,7 @@ pub struct NetworkProblems {
 }
 
 impl NetworkProblems {
-    /// Waits until any part's problems change. Parts that do not run never do.
+    /// Waits until any component's errors change. Components that are not running are ignored.
     pub async fn changed(&mut self) {
         let lists = self.addresses.iter_mut().map(|part| part.changed().boxed());
         let texts = [&mut self.dns, &mut self.policy].map(|part| part.changed().boxed());
@@ -88,13 +88,14 @@ impl NetworkProblems {
     }
 }
 
-/// Where the host repair, the overlay and the check publish their results.
+/// Channels on which the host repair, the overlay and the network check publish their results.
 type Outputs =
     (watch::Sender<HostState>, watch::Sender<OverlayState>, watch::Sender<Option<Reported>>);
 
 impl NetworkManager {
-    /// Starts all parts, if the network is `enabled`. Those that serve Services end with `serving`,
-    /// the others with `cancel`. The caller awaits the returned task, which removes the proxy's routes.
+    /// Starts all components if the network is `enabled`. `serving` stops the components that serve
+    /// Services, and `cancel` stops the rest. The caller must await the returned task, which
+    /// removes the proxy's routes.
     pub fn start(
         enabled: bool,
         inputs: NetworkInputs<'_>,
@@ -148,8 +149,8 @@ impl NetworkManager {
         (manager, Some(proxy))
     }
 
-    /// Spawns the tasks that repair the host, keep the overlay, and check the result. Each reports
-    /// and retries what fails.
+    /// Spawns the host repair, overlay and network check tasks. Each reports and retries its own
+    /// failures.
     fn maintain(&self, inputs: NetworkInputs<'_>, outputs: Outputs, cancel: &CancellationToken) {
         let NetworkInputs { options, cluster, data_dir, runtime, assignments, .. } = inputs;
         let (host_state, overlay_state, condition) = outputs;
@@ -192,7 +193,7 @@ impl NetworkManager {
         }
     }
 
-    /// Spawns the tasks that serve Services' addresses. Each reports and retries what fails.
+    /// Spawns the tasks that serve Service addresses. Each reports and retries its own failures.
     fn serve(&mut self, inputs: NetworkInputs<'_>, cancel: CancellationToken) -> JoinHandle<()> {
         let NetworkInputs { options, cluster, metrics, outbox, .. } = inputs;
         let node_address = self.address;
@@ -229,7 +230,7 @@ impl NetworkManager {
         tokio::spawn(Proxy::new(cluster, listeners, unbound).run(cancel))
     }
 
-    /// Notes the URLs of the masters that the agent has sessions with.
+    /// Records the URLs of the masters that the agent has sessions with.
     pub fn set_masters<'a>(
         &mut self,
         urls: impl Iterator<Item = &'a str>,
@@ -245,7 +246,7 @@ impl NetworkManager {
     }
 
     fn update_services(&self, shared: &SharedAssignments) {
-        // A hollow node serves nothing.
+        // Hollow nodes do not serve Services.
         if self.table.is_closed() {
             return;
         }

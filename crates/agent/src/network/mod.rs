@@ -22,10 +22,10 @@ pub mod services;
 
 use tokio::sync::watch;
 
-/// Names in a message before the rest is only counted.
+/// Maximum number of names listed in a message; the rest become "and N more".
 const MAX_NAMES: usize = 5;
 
-/// Wakes the receivers only if the value is new, and returns whether it is.
+/// Stores a value, and notifies the receivers only if it changed. Returns whether it changed.
 fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) -> bool {
     sender.send_if_modified(|old| std::mem::replace(old, value) != *old)
 }

@@ -21,7 +21,8 @@ use rtnetlink::{
 use super::netns::Namespace;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Addresses with a longer lifetime are not ours, but a DHCP client's.
+/// Maximum lifetime of the agent's address leases. An address with a longer one belongs to a DHCP
+/// client.
 const MAX_LEASE_SECONDS: u32 = 60;
 /// The kernel's routing table of the machine's own addresses.
 const LOCAL_TABLE: u32 = 255;
@@ -35,7 +36,7 @@ where
     request_in(None, operation).await
 }
 
-/// A request in another namespace than the machine's.
+/// Runs a request in `namespace`, or on the host if it is `None`.
 pub(super) async fn request_in<T, F>(
     namespace: Option<&Namespace>,
     operation: impl FnOnce(Handle) -> F,
@@ -47,7 +48,8 @@ where
         Some(namespace) => namespace.run(rtnetlink::new_connection).await,
         None => rtnetlink::new_connection(),
     };
-    // The connection ends, and cuts responses short, once both of these are dropped.
+    // Keep `handle` and `_notifications` alive: once both are dropped, the connection ends and
+    // truncates pending responses.
     let (connection, handle, _notifications) =
         opened.map_err(|error| format!("failed to open a netlink socket: {error}"))?;
     tokio::select! {
@@ -60,7 +62,7 @@ where
     }
 }
 
-/// Treats the failure to add what exists, or to delete what does not, as success.
+/// Treats "already exists" and "not found" errors as success.
 pub(super) fn idempotent(result: Result<(), Error>) -> Result<(), Error> {
     let done = |message: &rtnetlink::packet_core::ErrorMessage| {
         let error = message.to_io();
@@ -79,7 +81,7 @@ pub fn link_index(name: &str) -> Option<u32> {
     nix::net::if_::if_nametoindex(name).ok()
 }
 
-/// Those of the devices that exist.
+/// Filters `devices` down to those that exist.
 pub fn existing_links(devices: &[String]) -> Vec<String> {
     devices.iter().filter(|device| link_index(device).is_some()).cloned().collect()
 }
@@ -121,7 +123,6 @@ pub async fn add_tunnel(name: &str, mtu: u32, port: u16) -> Result<(), String> {
     .await
 }
 
-/// Deletes a link.
 pub async fn delete_link(link: u32) -> Result<(), String> {
     request(|handle| async move { idempotent(handle.link().del(link).execute().await) }).await
 }
@@ -177,11 +178,12 @@ pub async fn delete_address(link: u32, ip: Ipv4Addr) -> Result<(), String> {
 /// Where the tunnel sends the packets for one network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TunnelRoute {
-    /// The machine at the other end. Unspecified: the device knows it.
+    /// The remote tunnel endpoint. Unspecified (0.0.0.0) if the device selects the peer, as
+    /// WireGuard does.
     pub remote: Ipv4Addr,
-    /// The source address of the encapsulated packets. Unspecified: the kernel chooses.
+    /// The outer source address. If unspecified (0.0.0.0), the kernel chooses.
     pub local: Ipv4Addr,
-    /// The source address of this machine's own packets inside the tunnel.
+    /// The inner source address of packets that the host itself sends through the tunnel.
     pub source: Ipv4Addr,
 }
 
@@ -221,7 +223,7 @@ fn tunnel_route(route: &RouteMessage) -> Option<(Ipv4Net, TunnelRoute)> {
     Some((network, TunnelRoute { remote, local, source: source? }))
 }
 
-/// Deletes, and adds or replaces, routes through a tunnel device.
+/// Deletes the `delete` routes of a tunnel device, and adds or replaces the `set` routes.
 pub async fn change_tunnel_routes(
     link: u32,
     delete: Vec<Ipv4Net>,
@@ -250,7 +252,7 @@ pub async fn change_tunnel_routes(
     .await
 }
 
-/// Makes the machine stop accepting the packets for some addresses, and start for others.
+/// Deletes and adds `local` routes, which make the host accept packets for an address.
 pub async fn change_local_routes(delete: Vec<Ipv4Addr>, add: Vec<Ipv4Addr>) -> Result<(), String> {
     let to = |ip| {
         let route = RouteMessageBuilder::<Ipv4Addr>::new().output_interface(LOOPBACK);
@@ -269,7 +271,8 @@ pub async fn change_local_routes(delete: Vec<Ipv4Addr>, add: Vec<Ipv4Addr>) -> R
     .await
 }
 
-/// Also matches routes that `ip route` added, as 77dfe58 does.
+/// Clears the route's protocol, so that a delete also matches routes that older releases added with
+/// `ip route`.
 fn any_origin(route: RouteMessageBuilder<Ipv4Addr>) -> RouteMessage {
     route.protocol(rtnetlink::packet_route::route::RouteProtocol::Unspec).build()
 }

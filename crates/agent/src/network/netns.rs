@@ -1,4 +1,5 @@
-//! Work inside another network namespace. A socket stays in the namespace that it was opened in.
+//! Runs code inside another network namespace. A socket stays in the namespace in which it was
+//! opened.
 
 use std::fs::File;
 use std::io;
@@ -15,12 +16,12 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Namespace(Arc<File>);
 
 impl Namespace {
-    /// That of a process.
+    /// Opens the network namespace of a process.
     pub fn of_process(pid: impl Into<i64>) -> io::Result<Self> {
         Ok(Self(Arc::new(File::open(format!("/proc/{}/ns/net", pid.into()))?)))
     }
 
-    /// A new, empty one.
+    /// Creates an empty network namespace.
     pub async fn create() -> io::Result<Self> {
         on_own_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
@@ -33,7 +34,7 @@ impl Namespace {
         self.0.as_raw_fd()
     }
 
-    /// Runs `work` inside. It may block, and may create Tokio's sockets.
+    /// Runs `work` inside the namespace. It may block, and may create Tokio sockets.
     pub async fn run<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
@@ -47,7 +48,8 @@ impl Namespace {
     }
 }
 
-/// The thread never returns to the node's network, so it cannot be one of a pool.
+/// Runs `work` on a dedicated thread. A pooled thread cannot be used, because it would never return
+/// to the host's namespace.
 async fn on_own_thread<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -60,10 +62,10 @@ async fn on_own_thread<T: Send + 'static>(
     receiver.await.map_err(io::Error::other)?
 }
 
-/// Connects to a port on the loopback address of a process's network, for port-forward.
+/// Connects to a loopback port in a process's network namespace, for port-forward.
 ///
 /// # Errors
-/// When the network cannot be entered, or nobody listens.
+/// If the namespace cannot be entered or the connection fails.
 pub async fn connect_inside(pid: i64, port: u16) -> io::Result<tokio::net::TcpStream> {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let connect = move || std::net::TcpStream::connect_timeout(&address, CONNECT_TIMEOUT);

@@ -7,10 +7,10 @@ use super::command::{MAX_ERROR_CHARS, is_timeout, run_with};
 
 /// Time after which the rules of quarantined objects are tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
-/// Dry runs in one search. One bad object among 5,000 takes about 25.
+/// Maximum dry runs per search. Finding one bad object among 5,000 takes about 25.
 const MAX_CHECKS: usize = 200;
 
-/// The objects of one table that are left out, by "namespace/name", each with nft's error.
+/// The objects excluded from one table, by "namespace/name", each with nft's error.
 #[derive(Default)]
 pub struct Quarantine {
     rejected: BTreeMap<String, String>,
@@ -18,7 +18,7 @@ pub struct Quarantine {
 }
 
 impl Quarantine {
-    /// Releases all objects if it is time to try them again.
+    /// Releases all objects once the retry interval has passed.
     pub fn expire(&mut self) {
         if self.since.take_if(|since| since.elapsed() >= RETRY_INTERVAL).is_some() {
             self.rejected.clear();
@@ -33,8 +33,8 @@ impl Quarantine {
         self.rejected.iter()
     }
 
-    /// Adds those of `names` that make a table fail, and returns whether there are any. `script`
-    /// renders the table with the given objects, which are sorted if `names` are.
+    /// Quarantines the objects in `names` that make the table fail, and returns whether it found
+    /// any. `script` renders the table for a subset of `names`, which is passed in the same order.
     pub async fn search(&mut self, names: &[String], script: impl Fn(&[String]) -> String) -> bool {
         let check = |names: &[String]| {
             let script = script(names);
@@ -50,8 +50,9 @@ impl Quarantine {
     }
 }
 
-/// The names that `check` rejects beside the accepted ones before them. None if it also rejects an
-/// empty table or times out, because no object is to blame then.
+/// Bisects `names` to find each one that `check` rejects when added to those accepted so far.
+/// Returns nothing if `check` also rejects an empty table or times out, because then no object is
+/// at fault.
 async fn bisect<F: Future<Output = Result<(), String>>>(
     names: &[String],
     check: impl Fn(&[String]) -> F,

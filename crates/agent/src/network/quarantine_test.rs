@@ -2,7 +2,7 @@ use std::future::ready;
 
 use super::*;
 
-/// The names among 5,000 that are blamed when `verdict` stands in for nft.
+/// Bisects 5,000 names with `verdict` as a mock of nft, and returns the rejected ones.
 async fn blamed(verdict: impl Fn(&[String]) -> Option<&'static str>) -> Vec<String> {
     let names: Vec<String> = (0..5000).map(|number| format!("{number:04}")).collect();
     let check = |names: &[String]| ready(verdict(names).map_or(Ok(()), |error| Err(error.into())));
@@ -14,26 +14,26 @@ fn has(names: &[String], wanted: &str) -> bool {
 }
 
 #[tokio::test]
-async fn only_bad_objects_are_blamed() {
+async fn rejects_only_bad_objects() {
     let found = blamed(|names| (has(names, "0000") || has(names, "3141")).then_some("bad")).await;
     assert_eq!(found, ["0000", "3141"]);
 }
 
 #[tokio::test]
-async fn a_conflict_costs_the_later_object() {
+async fn conflict_rejects_later_object() {
     let found = blamed(|names| (has(names, "0007") && has(names, "4000")).then_some("bad")).await;
     assert_eq!(found, ["4000"]);
 }
 
 #[tokio::test]
-async fn a_broken_or_slow_nft_blames_nobody() {
+async fn nft_failure_or_timeout_quarantines_nothing() {
     assert!(blamed(|_| Some("Operation not permitted")).await.is_empty());
     assert!(blamed(|names| (names.len() > 100).then_some("nft timed out")).await.is_empty());
 }
 
-/// Needs root and nftables, and passes without them.
+/// Needs root and nftables; passes trivially without them.
 #[tokio::test]
-async fn nft_names_the_reason() {
+async fn quarantine_records_nft_error() {
     if run_with("nft", &["--check", "-f", "-"], "add table ip quarantine_test\n").await.is_err() {
         return;
     }

@@ -1,5 +1,6 @@
-//! End-to-end network check: tests from inside the pod network what a pod needs, and reports the
-//! result in a node condition. It contacts nothing outside the cluster. See docs/hosts.md.
+//! End-to-end network check: tests DNS, ClusterIP and cross-node connectivity from inside the pod
+//! network, and reports the result in a node condition. It contacts nothing outside the cluster.
+//! See docs/hosts.md.
 
 mod peers;
 mod probe;
@@ -27,11 +28,12 @@ use crate::assignments::{NodeRoute, SharedAssignments};
 use crate::node::Reported;
 
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Rounds that a check must fail in a row. They outlast the repair of a flushed firewall.
+/// Consecutive failed rounds before a failure is reported: long enough for the agent to repair a
+/// flushed firewall first.
 const FAILURE_THRESHOLD: u32 = 4;
-/// While the API is reachable it is tried only in every third round, which spares the masters.
+/// While the API is reachable, it is checked only every third round, to reduce load on the masters.
 const API_ROUNDS: u32 = 3;
-/// Connections to the ClusterIP after a failure; one of its endpoints may be down.
+/// Connection attempts to the ClusterIP after a failure, since one of its endpoints may be down.
 const API_RETRIES: usize = 3;
 
 /// The `kubernetes` Service.
@@ -50,19 +52,19 @@ pub struct Check {
     pub assignments: SharedAssignments,
     pub network: watch::Receiver<NetworkState>,
     pub host: watch::Receiver<HostState>,
-    /// `None` while the agent itself reaches no master.
+    /// `None` while the agent itself cannot reach any master.
     pub api: watch::Receiver<Option<Api>>,
     pub condition: watch::Sender<Option<Reported>>,
 }
 
-/// What the check remembers from round to round.
+/// State that is carried across rounds.
 #[derive(Default)]
 struct History {
     round: u32,
     dns: u32,
     cluster_ip: u32,
     masters_reachable: bool,
-    /// An address that was never on an interface is behind NAT.
+    /// Whether the node's address was ever on an interface. If not, the node is behind NAT.
     had_address: bool,
 }
 
@@ -71,7 +73,7 @@ fn probe_of(route: &NodeRoute) -> Option<Ipv4Addr> {
 }
 
 impl Check {
-    /// Checks, and answers other nodes' checks, until it is dropped.
+    /// Runs the check, and responds to other nodes' checks, until the future is dropped.
     pub async fn run(self) {
         let (peers, mut history) = (Mutex::default(), History::default());
         loop {
@@ -97,7 +99,7 @@ impl Check {
         }
     }
 
-    /// Where the probe belongs; `None` while the node has no pod network.
+    /// How the probe attaches to the pod bridge; `None` while the node has no pod network.
     fn attachment(&self) -> Result<Option<Attachment>, String> {
         let all = self.assignments.read();
         let cidr = all.pod_cidr().and_then(|cidr| cidr.parse::<Ipv4Net>().ok());
@@ -121,14 +123,14 @@ impl Check {
         Ok(Some(Attachment { port, bridge, mtu, cidr, address, gateway }))
     }
 
-    /// Answers requests, and records answers. Only other nodes' probes count.
+    /// Responds to requests and records responses. Ignores senders other than the nodes' probes.
     async fn receive(&self, probe: &Probe, peers: &Mutex<Peers>) {
         loop {
             let Ok((from, message)) = probe.receive().await else {
                 tokio::time::sleep(probe::TIMEOUT).await;
                 continue;
             };
-            // Any pod can send here, so the cheap test comes first.
+            // Any pod can send to this port, so filter with a cheap address check first.
             let is_probe = probe_address(Ipv4Net::new(from, probe.attachment.cidr.prefix()));
             if is_probe != Some(from) {
                 continue;
@@ -149,7 +151,7 @@ impl Check {
             let next = tokio::time::sleep(INTERVAL);
             let findings = self.round(probe, peers, history).await;
             let condition = findings.condition().or_else(|| {
-                // An earlier failure is over, and the next is not certain yet.
+                // The result is undecided, so clear any earlier failure, which no longer applies.
                 let present = self.condition.borrow();
                 let failed = present.as_ref().is_some_and(|one| one.status == "False");
                 failed.then(|| Reported::passed("ChecksPassed"))

@@ -1,5 +1,5 @@
-//! Which other nodes the check asks, and what it concludes from their answers. No I/O and no clock:
-//! it counts rounds, so a stalled agent blames nobody for the time that it missed.
+//! Peer selection and verdicts for the network check. No I/O and no clock: it counts rounds, so a
+//! stalled agent does not mistake its own stall for a peer failure.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -8,32 +8,32 @@ use rand::seq::IteratorRandom as _;
 
 use super::FAILURE_THRESHOLD;
 
-/// Nodes of each kind that are asked in one round: failing ones, and others.
+/// Each round probes up to this many failing nodes, plus as many randomly chosen other nodes.
 const SAMPLE: usize = 3;
 
-/// Requests in a row that a node has not answered.
+/// Consecutive unanswered requests to one node, by packet size.
 #[derive(Clone, Copy, Default)]
 struct Missed {
     small: u32,
     full_size: u32,
 }
 
-/// The probes of the nodes that should answer, and the nodes' names.
+/// Maps the probe address of each node that should respond to the node's name.
 pub type Targets = BTreeMap<Ipv4Addr, String>;
 
 #[derive(Default)]
 pub struct Peers {
-    /// Only nodes that owe an answer.
+    /// Contains only nodes with an unanswered request.
     missed: BTreeMap<Ipv4Addr, Missed>,
-    /// Rounds in a row without any answer.
+    /// Consecutive rounds without a response from any node.
     silent_rounds: u32,
 }
 
-/// The result for other nodes.
+/// Result of the cross-node connectivity check.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Verdict {
     Reachable,
-    /// Some answer is missing, but not for long.
+    /// Some responses are missing, but the failure threshold has not been reached.
     Undecided,
     Isolated,
     Unreachable(Vec<String>),
@@ -41,10 +41,10 @@ pub enum Verdict {
 }
 
 impl Peers {
-    /// The probes to ask in this round.
+    /// Starts a round, and returns the probe addresses to send requests to.
     pub fn begin_round(&mut self, targets: &Targets) -> Vec<Ipv4Addr> {
         self.missed.retain(|address, _| targets.contains_key(address));
-        // With a single other node, nobody can tell which of the two is broken.
+        // With a single peer, it is impossible to tell which of the two nodes is broken.
         self.silent_rounds =
             if targets.len() < 2 { 0 } else { self.silent_rounds.saturating_add(1) };
         let mut failing: Vec<_> = self.missed.iter().map(|(ip, missed)| (*ip, *missed)).collect();
@@ -61,7 +61,7 @@ impl Peers {
         asked
     }
 
-    /// Records an answer, however late.
+    /// Records a response, even a late one.
     pub fn record_answer(&mut self, from: Ipv4Addr, is_full_size: bool) {
         self.silent_rounds = 0;
         if is_full_size {

@@ -4,7 +4,7 @@ fn nodes(count: u8) -> Targets {
     (1..=count).map(|n| (Ipv4Addr::new(10, 144, n, 254), format!("n{n}"))).collect()
 }
 
-/// Runs rounds in which node `n` answers a small or full-size request if `answers` says so.
+/// Runs `rounds` rounds. `answers(node, is_full_size)` decides whether a request gets a response.
 fn run(
     peers: &mut Peers,
     targets: &Targets,
@@ -24,7 +24,7 @@ fn run(
 }
 
 #[test]
-fn isolation_takes_several_rounds_and_ends_at_once() {
+fn isolation_needs_threshold_and_clears_immediately() {
     let (mut peers, targets) = (Peers::default(), nodes(200));
     assert_eq!(run(&mut peers, &targets, 1, |_, _| true), Verdict::Reachable);
     assert_eq!(run(&mut peers, &targets, FAILURE_THRESHOLD - 1, |_, _| false), Verdict::Undecided);
@@ -41,13 +41,13 @@ fn broken_peers_do_not_isolate_a_healthy_node() {
 }
 
 #[test]
-fn lost_large_packets_are_told_apart() {
+fn detects_loss_of_large_packets() {
     let verdict = run(&mut Peers::default(), &nodes(2), 5, |node, large| node == 1 || !large);
     assert_eq!(verdict, Verdict::LargePacketsLost(vec!["n2".into()]));
 }
 
 #[test]
-fn a_node_that_is_no_longer_ready_is_forgotten() {
+fn forgets_peer_that_is_no_longer_ready() {
     let mut peers = Peers::default();
     assert_ne!(run(&mut peers, &nodes(3), 5, |node, _| node != 3), Verdict::Reachable);
     assert_eq!(run(&mut peers, &nodes(2), 1, |node, _| node != 3), Verdict::Reachable);

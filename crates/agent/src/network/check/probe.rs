@@ -11,15 +11,15 @@ use tokio::time::timeout;
 use crate::network::links::{self, Attachment};
 use crate::network::netns::Namespace;
 
-/// Probes listen on this UDP port, and send from the next. Nothing is ever sent to that one, so a
-/// stateful firewall takes answers for new flows, as it does a pod's connections.
+/// Probes listen on this UDP port and send from `PORT + 1`. Responses also go to this port, so a
+/// stateful firewall treats them as new flows, like a pod's connections.
 const PORT: u16 = 7203;
-/// IP and UDP headers.
+/// Combined size of the IP and UDP headers.
 const HEADER_BYTES: u32 = 28;
 /// A query for the TXT record `dns-version.cluster.local`, which needs no upstream server.
 const DNS_QUERY: &[u8] =
     b"qr\x01\0\0\x01\0\0\0\0\0\0\x0bdns-version\x07cluster\x05local\0\0\x10\0\x01";
-/// Time for one query or connection.
+/// Timeout of one DNS query or connection attempt.
 pub const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A datagram between probes: these two flags, and padding if it is full-size.
@@ -51,13 +51,13 @@ impl Probe {
         Ok(Self { namespace, attachment, listener, sender })
     }
 
-    /// Whether its device is still as it was created.
+    /// Whether the probe's device is still up and attached to the bridge.
     pub async fn is_intact(&self) -> bool {
         let Attachment { port, bridge, .. } = &self.attachment;
         links::get(port).await.is_ok_and(|link| link.is_up && link.bridge == Some(*bridge))
     }
 
-    /// A datagram that cannot be sent counts as lost.
+    /// Sends a datagram. A send error counts as packet loss.
     pub fn send(&self, to: Ipv4Addr, message: Message) {
         let mut bytes = vec![u8::from(message.is_answer), u8::from(message.is_full_size)];
         if message.is_full_size {
@@ -74,8 +74,8 @@ impl Probe {
         Ok((from, Message { is_answer: flags[0] != 0, is_full_size: flags[1] != 0 }))
     }
 
-    /// Whether cluster DNS answers. Each query has a new port, as a pod's has: a firewall would let
-    /// an established flow go on.
+    /// Whether cluster DNS responds. Each query uses a new source port, as a pod's would, because a
+    /// firewall would keep allowing an established flow.
     pub async fn resolves(&self) -> bool {
         let query = async {
             let socket = self.namespace.run(|| bind(0)).await?;

@@ -11,7 +11,7 @@ use crate::node::Reported;
 
 const FIREWALLS: &str = "see \"Firewalls\" in docs/hosts.md";
 
-/// The results of one round. The counts are failures in a row.
+/// The results of one round. The counts are consecutive failures.
 pub struct Findings {
     pub peers: Verdict,
     pub dns: u32,
@@ -26,7 +26,8 @@ pub struct Findings {
 }
 
 impl Findings {
-    /// `None` while a check has failed, but not yet often enough.
+    /// The node condition; `None` while a check is failing but is still below the failure
+    /// threshold.
     pub fn condition(&self) -> Option<Reported> {
         if let Some((reason, message)) = self.failure() {
             return Some(Reported::failed(reason, message));

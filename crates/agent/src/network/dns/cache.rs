@@ -10,11 +10,12 @@ use super::Transport;
 
 const MAX_ENTRIES: usize = 4096;
 const MAX_BYTES: usize = 2 << 20;
-/// Larger exchanges are not cached.
+/// Size limit of one entry, query included. Larger ones are not cached.
 const MAX_ENTRY_BYTES: usize = 8192;
-/// Seconds for which a response is kept at most.
+/// Maximum time that a response is cached, in seconds.
 const MAX_TTL: u32 = 30;
-/// The same for a negative response, so that a new name soon resolves.
+/// Maximum time that a negative response is cached, in seconds. Short, so that a new name resolves
+/// soon.
 const MAX_NEGATIVE_TTL: u32 = 5;
 /// Every client accepts a response of this size.
 const MIN_UDP_BYTES: usize = 512;
@@ -29,7 +30,7 @@ struct Entry {
     expires: Instant,
 }
 
-/// When it is full, the entry that expires first is evicted.
+/// Response cache. When it is full, the entry that expires first is evicted.
 #[derive(Default)]
 pub struct Cache {
     entries: HashMap<Key, Entry>,
@@ -38,7 +39,7 @@ pub struct Cache {
 }
 
 impl Cache {
-    /// The response to a query, with its ID and the remaining TTLs.
+    /// Returns the cached response, rewritten with the query's ID and the remaining TTLs.
     pub fn get(&self, query: &[u8], transport: Transport, now: Instant) -> Option<Vec<u8>> {
         let entry = self.entries.get(&key(query, transport)?).filter(|e| now < e.expires)?;
         let age = u32::try_from(now.duration_since(entry.stored).as_secs()).ok()?;
@@ -48,12 +49,13 @@ impl Cache {
         for record in sections.into_iter().flatten() {
             record.ttl = record.ttl.saturating_sub(age);
         }
-        // With less name compression than the server's, it might not fit the client's buffer.
+        // Re-encoding may compress names less than the server did, and overflow the client's
+        // buffer.
         let limit = entry.response.len().max(MIN_UDP_BYTES);
         message.to_vec().ok().filter(|bytes| bytes.len() <= limit)
     }
 
-    /// Stores a response, if it may be cached.
+    /// Stores a response if it is cacheable.
     pub fn insert(&mut self, query: &[u8], transport: Transport, response: &[u8], now: Instant) {
         let Some(key) = key(query, transport) else { return };
         let bytes = size(&key, response);
@@ -86,7 +88,7 @@ fn key(query: &[u8], transport: Transport) -> Option<Key> {
     Some(key)
 }
 
-/// The key is stored twice.
+/// Size of an entry in bytes. The key counts twice, because both indexes store it.
 fn size(key: &[u8], response: &[u8]) -> usize {
     2 * key.len() + response.len()
 }

@@ -23,7 +23,7 @@ fn exchange(name: &str, ttl: u32, count: u32) -> (Vec<u8>, Message) {
 }
 
 #[test]
-fn a_hit_has_the_querys_id_and_the_remaining_ttl() {
+fn hit_has_query_id_and_remaining_ttl() {
     let (mut cache, start) = (Cache::default(), Instant::now());
     let (mut query, response) = exchange("a.example.", 10, 1);
     cache.insert(&query, Transport::Udp, &response.to_vec().unwrap(), start);
@@ -36,7 +36,7 @@ fn a_hit_has_the_querys_id_and_the_remaining_ttl() {
 }
 
 #[test]
-fn only_complete_responses_to_the_query_are_cached() {
+fn caches_only_complete_matching_responses() {
     let (query, good) = exchange("a.example.", 3600, 1);
     let ttl = |response: &Message| lifetime(&query, &response.to_vec().unwrap());
     assert_eq!(ttl(&good), Some(MAX_TTL));

@@ -14,9 +14,10 @@ use quorate_objects::{Selector, pod};
 use super::records::{aliases, annotation};
 use crate::runtime::Dns;
 
-/// The label of the pods of Compose projects.
+/// Label that marks the pods of Compose projects.
 const PROJECT_LABEL: &str = "compose.quorate.dev/project";
-/// Annotation of a Service: with "true", its names resolve to the pod itself in each of its pods.
+/// Service annotation. If "true", each of the Service's pods resolves the Service's names to its
+/// own IP.
 const SELF_ANNOTATION: &str = "quorate.dev/dns-self";
 
 fn resolves_bare_names(pod: &Pod) -> bool {
@@ -34,7 +35,8 @@ pub fn bare_name_clients<'a>(
         .collect()
 }
 
-/// The configuration of the embedded resolver. With `ndots`, it forwards no name that lacks a dot.
+/// Returns the configuration for Docker's embedded resolver. Compose pods omit `ndots`, which would
+/// stop the resolver from forwarding single-label names.
 #[must_use]
 pub fn sandbox_resolver(pod: &Pod, mut dns: Dns) -> Dns {
     if resolves_bare_names(pod) {
@@ -43,8 +45,8 @@ pub fn sandbox_resolver(pod: &Pod, mut dns: Dns) -> Dns {
     dns
 }
 
-/// The pod, with a host alias for the names of its Services that ask for one. Unlike a DNS record,
-/// that is there before the pod's first process starts.
+/// Adds a host alias from the names of the pod's `dns-self` Services to its own IP. Unlike a DNS
+/// record, the alias exists before the pod's first process starts.
 #[must_use]
 pub fn with_own_names(pod: &Arc<Pod>, ip: &str, services: &[Arc<Service>]) -> Arc<Pod> {
     let own = services.iter().filter(|service| {

@@ -88,7 +88,7 @@ fn sockets(host: u8) -> (SocketAddr, (UdpSocket, TcpListener)) {
 }
 
 #[tokio::test]
-async fn each_kind_of_record_is_answered() {
+async fn answers_every_record_type() {
     let (_dir, resolver) = resolver(None);
     let web = RData::A(A(Ipv4Addr::new(10, 1, 0, 5)));
     let found = ask(&resolver, WEB, RecordType::A).await;
@@ -124,7 +124,7 @@ async fn negative_answers_carry_the_soa_record() {
 }
 
 #[tokio::test]
-async fn a_large_response_is_truncated_over_udp_only() {
+async fn truncates_large_response_only_over_udp() {
     let (_dir, resolver) = resolver(None);
     let query = question("many.default.svc.cluster.local.", RecordType::A);
     let udp = resolver.answer(&query, Ipv4Addr::LOCALHOST, Transport::Udp).await.unwrap();
@@ -139,7 +139,7 @@ async fn a_large_response_is_truncated_over_udp_only() {
 }
 
 #[tokio::test]
-async fn an_external_name_comes_with_its_addresses() {
+async fn external_name_includes_target_addresses() {
     let (_dir, resolver) = resolver(Some(mock_upstream(ResponseCode::NoError).await));
     let out = "out.default.svc.cluster.local.";
     let found = ask(&resolver, out, RecordType::A).await;
@@ -156,14 +156,14 @@ async fn an_external_name_comes_with_its_addresses() {
 }
 
 #[tokio::test]
-async fn an_external_name_that_does_not_exist_is_nxdomain() {
+async fn missing_external_name_target_is_nxdomain() {
     let (_dir, resolver) = resolver(Some(mock_upstream(ResponseCode::NXDomain).await));
     let found = ask(&resolver, "out.default.svc.cluster.local.", RecordType::A).await;
     assert_eq!((found.metadata.response_code, found.answers.len()), (ResponseCode::NXDomain, 1));
 }
 
 #[tokio::test]
-async fn cluster_names_are_answered_while_the_upstream_limit_is_reached() {
+async fn cluster_names_resolve_at_upstream_limit() {
     let (_dir, resolver) = resolver(None);
     let (address, sockets) = sockets(51);
     let permits: Vec<_> = std::iter::from_fn(|| resolver.upstream.permit()).collect();
@@ -179,7 +179,7 @@ async fn cluster_names_are_answered_while_the_upstream_limit_is_reached() {
 }
 
 #[tokio::test]
-async fn other_machines_get_no_answer() {
+async fn ignores_queries_from_other_machines() {
     let (_dir, resolver) = resolver(None);
     resolver.local.lock().push(Ipv4Addr::new(127, 0, 1, 2));
     let (address, sockets) = sockets(52);
@@ -196,7 +196,7 @@ async fn other_machines_get_no_answer() {
 }
 
 #[tokio::test]
-async fn a_handover_loses_no_queued_query() {
+async fn handover_loses_no_queued_queries() {
     let (_dir, resolver) = resolver(None);
     let (address, old) = sockets(53);
     let query = question(WEB, RecordType::A);
@@ -224,10 +224,10 @@ async fn a_handover_loses_no_queued_query() {
 }
 
 #[tokio::test]
-async fn the_zone_file_is_reloaded_unless_it_is_invalid() {
+async fn reloads_zone_file_unless_invalid() {
     let (dir, resolver) = resolver(None);
     files::replace(&dir.path().join(files::ZONE), b"{").unwrap();
-    // Longer than the interval between checks.
+    // Sleep for longer than the reload interval.
     tokio::time::sleep(Duration::from_millis(20)).await;
     assert_eq!(ask(&resolver, WEB, RecordType::A).await.answers.len(), 1);
     write_zone(&dir, &Records::default());
@@ -237,7 +237,7 @@ async fn the_zone_file_is_reloaded_unless_it_is_invalid() {
 }
 
 #[test]
-fn an_agent_that_ignores_the_directory_is_noticed() {
+fn detects_rollback_to_older_agent() {
     let data_dir = tempfile::tempdir().unwrap();
     let dir = data_dir.path().join(files::DIR);
     let opened = crate::data_dir::DataDir::open(data_dir.path()).unwrap();

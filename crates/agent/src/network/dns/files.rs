@@ -13,16 +13,16 @@ use tracing::warn;
 use super::zone::Zone;
 use crate::data_dir::PRIVATE_DIR_MODE;
 
-/// The directory. `quorate down` and `quorate purge` find the server by it.
+/// Name of the directory. `quorate down` and `quorate purge` use it to find the server.
 pub const DIR: &str = "dns";
-/// The records.
+/// The zone file, which holds the DNS records.
 pub const ZONE: &str = "zone.json";
 /// Process ID of the newest server. All other servers exit.
 pub const PID: &str = "pid";
 /// Standard error of the servers.
 pub const LOG: &str = "log";
-/// Every agent rewrites this file of the data directory when it starts. One that maintains the zone
-/// file also copies it to [`DIR`].
+/// File in the data directory that every agent rewrites at startup. Agents that maintain the zone
+/// file also copy it to [`DIR`].
 const INCARNATION: &str = "incarnation";
 /// Minimum interval between checks for a new zone file.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(5);
@@ -30,7 +30,7 @@ const RELOAD_INTERVAL: Duration = Duration::from_millis(5);
 /// Creates the directory, and records that the running agent maintains it.
 ///
 /// # Errors
-/// When the data directory is gone or cannot be written.
+/// If the data directory is missing or not writable.
 pub fn prepare(data_dir: &Path) -> io::Result<()> {
     let dir = data_dir.join(DIR);
     match fs::DirBuilder::new().mode(PRIVATE_DIR_MODE).create(&dir) {
@@ -40,7 +40,8 @@ pub fn prepare(data_dir: &Path) -> io::Result<()> {
     replace(&dir.join(INCARNATION), &fs::read(data_dir.join(INCARNATION))?)
 }
 
-/// Whether the last agent that started is of a release that serves DNS itself, as after a rollback.
+/// Whether the most recently started agent is an older release that serves DNS in-process, as after
+/// a rollback.
 pub fn is_abandoned(dir: &Path) -> bool {
     match (fs::read(dir.join(INCARNATION)), fs::read(dir.with_file_name(INCARNATION))) {
         (Ok(copy), Ok(original)) => copy != original,
@@ -58,21 +59,21 @@ pub fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
 /// The zone file, reloaded when it is replaced.
 pub struct ZoneFile {
     path: PathBuf,
-    /// The last version seen. While it is open, no later version can get its inode number.
+    /// The last version read. Keeping it open prevents a later version from reusing its inode
+    /// number.
     file: File,
     zone: Arc<Zone>,
     checked: Instant,
 }
 
 impl ZoneFile {
-    /// Loads the file.
     pub fn open(path: PathBuf) -> io::Result<Self> {
         let mut file = File::open(&path)?;
         let zone = load(&mut file)?;
         Ok(Self { path, file, zone, checked: Instant::now() })
     }
 
-    /// The newest zone that could be loaded.
+    /// Returns the newest zone that loaded successfully.
     pub fn current(&mut self) -> Arc<Zone> {
         if self.checked.elapsed() >= RELOAD_INTERVAL {
             match self.reload() {

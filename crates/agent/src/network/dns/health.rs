@@ -12,7 +12,7 @@ use super::Transport;
 pub const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const MAX_TRACKED: usize = 64;
 
-/// The servers that are down, each with the time of its next probe. One may be down for TCP only.
+/// The servers that are down, per transport, each with the time of its next probe.
 #[derive(Default)]
 pub struct Health(HashMap<(SocketAddr, Transport), Instant>);
 
@@ -47,7 +47,7 @@ impl Health {
         }
     }
 
-    /// Records a response.
+    /// Marks a server as healthy after a response.
     pub fn responded(&mut self, server: SocketAddr, transport: Transport) {
         if self.0.remove(&(server, transport)).is_some() {
             info!(%server, ?transport, "upstream DNS server recovered");
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_that_is_down_goes_last_until_a_probe_succeeds() {
+    fn down_server_goes_last_until_recovered() {
         let [first, second] = [1, 2].map(|host: u8| SocketAddr::from(([127, 0, 0, host], 53)));
         let (mut health, start) = (Health::default(), Instant::now());
         let order = |health: &mut Health, transport: Transport, now: Instant| {

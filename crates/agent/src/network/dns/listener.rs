@@ -19,17 +19,17 @@ use super::query::PendingQuery;
 use super::upstream::{MAX_UPSTREAM_QUERIES, Upstream, read_message, write_message};
 use super::{MAX_MESSAGE_BYTES, Transport};
 
-/// Concurrent TCP connections. At most half can be waiting for upstream servers.
+/// Maximum concurrent TCP connections. At most half can be waiting for upstream servers.
 const MAX_CONNECTIONS: usize = 2 * MAX_UPSTREAM_QUERIES;
 const BACKLOG: i32 = 128;
 /// Timeout for receiving the next query, and for sending a response, over TCP.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// At shutdown, the UDP socket counts as drained after this time without a query.
 const QUIET_PERIOD: Duration = Duration::from_millis(50);
-/// Time that queries in flight get at shutdown.
+/// Timeout for in-flight queries at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// The sources of answers, and the clients that get them.
+/// The zone, the upstream forwarder, and the client addresses that are allowed to query.
 pub struct Resolver {
     pub zone: Mutex<ZoneFile>,
     pub upstream: Upstream,
@@ -39,7 +39,7 @@ pub struct Resolver {
 }
 
 impl Resolver {
-    /// The client's address, if it gets answers.
+    /// Returns the client's IP if the client is allowed to query.
     fn allowed(&self, client: SocketAddr) -> Option<Ipv4Addr> {
         let IpAddr::V4(ip) = client.ip() else { return None };
         (self.pod_cidr.contains(ip) || self.local.lock().contains(&ip)).then_some(ip)
@@ -50,7 +50,8 @@ impl Resolver {
         PendingQuery::read(bytes, client, &zone)
     }
 
-    /// The response to a message; none if it is not a query, or exceeds the upstream limit.
+    /// Returns the response, or `None` if the message is not a query or the upstream concurrency
+    /// limit is reached.
     pub async fn answer(
         &self,
         bytes: &[u8],
@@ -66,7 +67,7 @@ impl Resolver {
     }
 }
 
-/// Binds both transports with `SO_REUSEPORT`, beside the server that may be running there.
+/// Binds UDP and TCP with `SO_REUSEPORT`, so that the address can be shared with a running server.
 pub fn bind(address: SocketAddr) -> io::Result<(UdpSocket, TcpListener)> {
     let open = |kind: Type| -> io::Result<Socket> {
         let socket = Socket::new(Domain::IPV4, kind, None)?;

@@ -9,8 +9,8 @@ use hickory_proto::rr::{RData, Record};
 /// The address that Debian and Ubuntu give the machine's names in `/etc/hosts`.
 const DEBIAN_HOST: Ipv4Addr = Ipv4Addr::new(127, 0, 1, 1);
 
-/// The response without such answers; none if it has none. Other loopback answers stay, because
-/// `localhost` and DNS blocklists depend on them.
+/// Removes answers that map the node's name to loopback; returns `None` if there are none. Other
+/// loopback answers are kept, because `localhost` and DNS blocklists depend on them.
 pub fn without_node(response: &[u8], hostname: impl Fn() -> String) -> Option<Vec<u8>> {
     let mut message = Message::from_vec(response).ok()?;
     let before = message.answers.len();

@@ -29,7 +29,7 @@ pub use self::process::{DnsOptions, run_dns};
 pub use self::records::fittest;
 pub use self::supervisor::ClusterDns;
 
-/// The domain of every cluster.
+/// The cluster domain, which is the same in every cluster.
 pub const DOMAIN: &str = "cluster.local";
 const PORT: u16 = 53;
 const MAX_MESSAGE_BYTES: usize = 65_535;
@@ -40,7 +40,7 @@ enum Transport {
     Tcp,
 }
 
-/// Address of the DNS server in a node's pod CIDR: that of the node's bridge.
+/// The DNS server's address in a node's pod CIDR, which is the bridge's address.
 #[must_use]
 pub fn address(cidr: &str) -> Option<Ipv4Addr> {
     let network: Ipv4Addr = cidr.split_once('/')?.0.parse().ok()?;

@@ -19,19 +19,19 @@ use super::{PORT, local_addresses, resolv_conf};
 
 /// Interval between checks whether the server is still needed.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Consecutive checks for which a condition that may be temporary must hold.
+/// Consecutive checks for which a possibly transient condition must hold before the server exits.
 const GRACE_CHECKS: u32 = 5;
 /// The log is emptied when it exceeds this size.
 const MAX_LOG_BYTES: u64 = 1 << 20;
 
-/// How a DNS server runs. The agent passes these as flags.
+/// DNS server options, which the agent passes as flags.
 #[derive(Debug, Clone)]
 pub struct DnsOptions {
     /// The directory with the zone file.
     pub dir: PathBuf,
     /// The node's pod CIDR. The server listens on its first address.
     pub pod_cidr: Ipv4Net,
-    /// The interface that has this address.
+    /// The bridge interface that has the listen address.
     pub bridge: String,
 }
 
@@ -39,7 +39,7 @@ pub struct DnsOptions {
 /// Prints one line to standard output when it is ready.
 ///
 /// # Errors
-/// When the zone file cannot be loaded or the address cannot be bound.
+/// If the zone file cannot be loaded or the address cannot be bound.
 pub async fn run_dns(options: DnsOptions, cancel: CancellationToken) -> io::Result<()> {
     let failed = |what: String, error: io::Error| {
         io::Error::new(error.kind(), format!("failed to {what}: {error}"))
@@ -77,7 +77,7 @@ pub async fn run_dns(options: DnsOptions, cancel: CancellationToken) -> io::Resu
     Ok(())
 }
 
-/// Returns why the server should exit. Does the periodic housekeeping until then.
+/// Runs periodic housekeeping until the server should exit, and returns the reason.
 async fn until_unneeded(
     options: &DnsOptions,
     resolver: &Resolver,
@@ -118,7 +118,7 @@ fn refresh_addresses(resolver: &Resolver, bridge: &str, ip: Ipv4Addr) -> bool {
     addresses.contains(&(bridge.to_owned(), ip))
 }
 
-/// Writers have the log open for appending, so they continue at its new end.
+/// Truncates an oversized log. Writers use append mode, so they continue at the new end.
 fn limit_log(path: &Path) -> io::Result<()> {
     if fs::metadata(path).is_ok_and(|log| log.len() > MAX_LOG_BYTES) {
         fs::File::create(path)?;

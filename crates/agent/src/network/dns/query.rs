@@ -11,7 +11,7 @@ use super::upstream::Upstream;
 use super::zone::{Answer, REVERSE_DOMAIN, Zone};
 use super::{DOMAIN, MAX_MESSAGE_BYTES, Transport};
 
-/// Seconds for which an answer may be cached, be it positive or negative.
+/// TTL of positive and negative answers, in seconds.
 const TTL: u32 = 5;
 /// Maximum length of a CNAME chain.
 pub const MAX_CNAME_CHAIN: usize = 8;
@@ -22,11 +22,11 @@ const MAX_UDP_BYTES: u16 = 1232;
 
 /// A query and the part of its response that is known so far.
 pub struct PendingQuery {
-    /// As received.
+    /// The raw query.
     bytes: Vec<u8>,
     response: Message,
     max_udp_bytes: u16,
-    /// The name, or the end of its CNAME chain, if the upstream servers are responsible for it.
+    /// The name to resolve upstream, if any: the queried name or the end of its CNAME chain.
     foreign: Option<Name>,
 }
 
@@ -63,11 +63,11 @@ impl PendingQuery {
         self.foreign.is_some()
     }
 
-    /// The response, completed by the upstream servers.
+    /// Completes the response by querying the upstream servers.
     pub async fn forward(mut self, upstream: &Upstream, transport: Transport) -> Option<Vec<u8>> {
         let name = self.foreign.take()?;
         if self.response.answers.is_empty() {
-            // No part of it is the cluster's: query and response pass through unchanged.
+            // The zone contributed nothing, so the query and response pass through unchanged.
             let response = upstream.forward(&self.bytes, transport).await;
             return response.or_else(|| self.fail(transport));
         }
@@ -92,8 +92,8 @@ impl PendingQuery {
         self.encode(transport)
     }
 
-    /// The response as far as it is known. A truncated one keeps the answers that fit, for clients
-    /// that do not retry over TCP.
+    /// Encodes the response built so far. A truncated response keeps the answers that fit, for
+    /// clients that do not retry over TCP.
     pub fn encode(self, transport: Transport) -> Option<Vec<u8>> {
         let mut response = self.response;
         let limit = match transport {
@@ -119,7 +119,8 @@ impl PendingQuery {
     }
 }
 
-/// Adds the zone's records to the response. Returns the name that is left for the upstream servers.
+/// Adds the zone's records to the response. Returns the name that must be resolved upstream, if
+/// any.
 fn resolve(query: &Query, client: Ipv4Addr, zone: &Zone, response: &mut Message) -> Option<Name> {
     let (mut name, kind) = (query.name().clone(), query.query_type());
     // Stub resolvers do not follow aliases themselves.
@@ -137,7 +138,7 @@ fn resolve(query: &Query, client: Ipv4Addr, zone: &Zone, response: &mut Message)
         }
         let data = record_data(found, kind, &mut response.additionals);
         if data.is_empty() {
-            // Tells caches for how long the negative answer holds.
+            // The SOA record gives caches the TTL of the negative answer.
             let apex = if text.ends_with(REVERSE_DOMAIN) { REVERSE_DOMAIN } else { DOMAIN };
             response.authorities.push(Record::from_rdata(absolute(apex)?, TTL, soa()?));
         }
@@ -148,7 +149,7 @@ fn resolve(query: &Query, client: Ipv4Addr, zone: &Zone, response: &mut Message)
     None
 }
 
-/// The records of the wanted kind. The addresses of SRV targets go to `additionals`.
+/// Returns the records of type `kind`. The addresses of SRV targets go to `additionals`.
 fn record_data(found: Answer, kind: RecordType, additionals: &mut Vec<Record>) -> Vec<RData> {
     let wants = |wanted: RecordType| kind == wanted || kind == RecordType::ANY;
     match found {

@@ -12,22 +12,22 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use serde::{Deserialize, Serialize};
 
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
-/// Annotation of a Service: further names in its namespace, separated by commas.
+/// Service annotation: comma-separated aliases for the Service in its namespace.
 const ALIASES_ANNOTATION: &str = "quorate.dev/dns-aliases";
-/// Annotation of a Service that publishes unready addresses: with "true", it does so only
-/// while it has no better ones.
+/// Annotation for a Service that publishes unready addresses. If "true", they are published only
+/// while the Service has no healthier endpoints.
 const PREFER_READY_ANNOTATION: &str = "quorate.dev/dns-prefer-ready";
-/// Limits on the aliases of one Service. Every node holds those of all Services.
+/// Limits on the aliases of one Service, because every node stores the aliases of all Services.
 const MAX_ALIASES: usize = 64;
 const MAX_ALIAS_BYTES: usize = 253;
-/// As many as `HOST.SERVICE` has. Every pod searches `svc.cluster.local`, so with more, the alias
-/// `db.prod.svc.cluster` in a namespace `local` would capture another namespace's Service.
+/// Same label count as `HOST.SERVICE`. Every pod searches `svc.cluster.local`, so with more labels,
+/// the alias `db.prod.svc.cluster` in a namespace `local` would hijack another namespace's Service.
 const MAX_ALIAS_LABELS: usize = 2;
 
 /// Everything that the DNS server knows about the cluster.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Records {
-    /// By `name.namespace`. A headless Service without ready endpoints is left out.
+    /// Keyed by `name.namespace`. A headless Service without ready endpoints is left out.
     pub services: BTreeMap<String, Entry>,
     /// For each `alias.namespace`, the keys of the Services that have it.
     #[serde(default)]
@@ -39,7 +39,7 @@ pub struct Records {
     pub bare_name_clients: BTreeMap<Ipv4Addr, String>,
 }
 
-/// One Service.
+/// The DNS data of one Service.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Entry {
     ClusterIp(Ipv4Addr, Vec<Port>),
@@ -54,7 +54,7 @@ pub type Port = (String, String, u16);
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Slice {
     pub ports: Vec<Port>,
-    /// The hostname, or the address with dashes; and the address.
+    /// Pairs of host label (the hostname, or else the IP with dashes) and IP.
     pub endpoints: Vec<(String, Ipv4Addr)>,
 }
 
@@ -89,7 +89,7 @@ pub fn build(
             records.services.insert(key, entry);
         }
     }
-    // A Service keeps its name even while it has no endpoints.
+    // An alias never shadows a Service's name, even while that Service has no endpoints.
     if !records.aliases.is_empty() {
         for meta in services.iter().map(|service| &service.metadata) {
             let (Some(name), Some(namespace)) = (&meta.name, &meta.namespace) else { continue };
@@ -111,7 +111,7 @@ pub(super) fn aliases(service: &Service) -> impl Iterator<Item = String> {
     listed.map(str::trim).filter(usable).take(MAX_ALIASES).map(str::to_ascii_lowercase)
 }
 
-/// How fit an endpoint is for new connections, from best to worst.
+/// An endpoint's suitability for new connections, from best to worst.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Fitness {
     Serving,
@@ -127,7 +127,8 @@ fn fitness(endpoint: &Endpoint) -> Fitness {
     }
 }
 
-/// Selects the endpoints that a Service prefers; all, unless its annotation says otherwise.
+/// Returns an endpoint filter. It accepts all endpoints, or only the healthiest if the Service has
+/// the `dns-prefer-ready` annotation.
 pub fn fittest(service: &Service, slices: &[&EndpointSlice]) -> impl Fn(&Endpoint) -> bool + use<> {
     let mut best = None;
     if annotation(service, PREFER_READY_ANNOTATION) == Some("true") {
@@ -168,7 +169,7 @@ fn port(name: Option<&str>, protocol: Option<&str>, number: i32) -> Option<Port>
     Some((name.unwrap_or_default().to_owned(), protocol, u16::try_from(number).ok()?))
 }
 
-/// The `wanted` IPv4 endpoints of a slice; none if it has none.
+/// The `wanted` IPv4 endpoints of a slice, or `None` if there are none.
 fn slice(source: &EndpointSlice, wanted: impl Fn(&Endpoint) -> bool) -> Option<Slice> {
     let mut endpoints = Vec::new();
     for endpoint in source.endpoints.iter().flatten().filter(|endpoint| wanted(endpoint)) {

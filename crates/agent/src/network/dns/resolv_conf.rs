@@ -5,7 +5,7 @@ use crate::runtime::Dns;
 /// Location of the file, on the node and in a container.
 pub const PATH: &str = "/etc/resolv.conf";
 
-/// Parses the file. The last `search` line counts, and the last value of an option.
+/// Parses the file. The last `search` line wins, as does the last value of each option.
 #[must_use]
 pub fn parse(text: &str) -> Dns {
     let mut dns = Dns::default();
@@ -24,13 +24,12 @@ pub fn parse(text: &str) -> Dns {
     dns
 }
 
-/// Adds an option, `name` or `name:value`, in place of another of that name.
+/// Adds an option (`name` or `name:value`), replacing any option of the same name.
 pub fn set_option(dns: &mut Dns, option: String) {
     dns.options.retain(|known| known.split(':').next() != option.split(':').next());
     dns.options.push(option);
 }
 
-/// The text of the file.
 #[must_use]
 pub fn render(dns: &Dns) -> String {
     let line = |keyword: &str, words: &[String]| {

@@ -22,13 +22,14 @@ use crate::assignments::{Change, SharedAssignments};
 use crate::network::bridge::NetworkState;
 use crate::runtime::docker::spec::Owner;
 
-/// Minimum interval between two versions of the zone file.
+/// Minimum interval between writes of the zone file.
 const MIN_WRITE_INTERVAL: Duration = Duration::from_millis(20);
-/// Interval at which a failed write is retried, and a missing bridge is looked for.
+/// Interval for retrying a failed write and polling for a missing bridge.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout for a new server to become ready.
 const START_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay before a restart doubles between these. Running for the longer one resets it.
+/// Bounds of the exponential restart backoff. It resets once a server has run for the maximum
+/// delay.
 const MIN_RESTART_DELAY: Duration = Duration::from_millis(100);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(10);
 
@@ -40,8 +41,8 @@ pub struct ClusterDns {
 }
 
 impl ClusterDns {
-    /// Starts supervising, if the node has a data directory and a DNS program. `assignments` must
-    /// already hold the stored ones. The server keeps running after `cancel`.
+    /// Starts the supervisor if the node has a data directory and a DNS program. The stored
+    /// assignments must already be loaded. The server keeps running after `cancel`.
     pub fn start(
         options: &AgentOptions,
         data_dir: Option<&Path>,
@@ -66,7 +67,7 @@ impl ClusterDns {
                 delay: MIN_RESTART_DELAY,
             };
             let run = supervisor.run(Arc::clone(&dirty), network.clone(), report);
-            // Task "dns supervisor": it retries and reports whatever fails.
+            // Task "dns supervisor": retries and reports its own failures.
             tokio::spawn(cancel.clone().run_until_cancelled_owned(run));
         }
         Self { dirty, problem }
@@ -195,7 +196,8 @@ impl Supervisor {
         }
     }
 
-    /// The address alone is not enough: it may be another cluster's, whose port would be shared.
+    /// Whether this node's bridge has the DNS address. Checking the address alone could match
+    /// another cluster's bridge, and the two servers would share the port.
     fn has_bridge(&self, pod_cidr: Ipv4Net) -> bool {
         let Some(ip) = pod_cidr.nth(1) else { return false };
         local_addresses().is_ok_and(|all| all.contains(&(self.bridge.clone(), ip)))
@@ -206,7 +208,7 @@ impl Supervisor {
         let log = dir.join(files::LOG);
         let file = OpenOptions::new().create(true).append(true).open(&log)?;
         if self.failure.is_some() {
-            // Only a running server limits the log.
+            // Truncate the log, because only a running server limits its size.
             file.set_len(0)?;
         }
         let mut child = Command::new(&self.program)
@@ -237,7 +239,7 @@ impl Supervisor {
         if self.server.take().is_some_and(|server| server.started.elapsed() > MAX_RESTART_DELAY) {
             self.delay = MIN_RESTART_DELAY;
         }
-        // Its files may have been deleted.
+        // The server may have exited because its files were deleted, so rewrite them.
         self.written = None;
         self.back_off();
     }

@@ -1,5 +1,5 @@
-//! DNS forwarder: sends queries to the servers in the node's `resolv.conf`, in their order
-//! except that those that are down go last.
+//! DNS forwarder: tries the servers in the node's `resolv.conf` in order, with those that are down
+//! last.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV6};
@@ -18,11 +18,11 @@ use super::cache::Cache;
 use super::health::Health;
 use super::{MAX_MESSAGE_BYTES, Transport, loopback, resolv_conf};
 
-/// Concurrent upstream queries; further ones are dropped.
+/// Maximum concurrent upstream queries; further queries are dropped.
 pub const MAX_UPSTREAM_QUERIES: usize = 256;
 /// Timeout of a query to one upstream server.
 const UPSTREAM_TIMEOUT: Duration = Duration::from_secs(3);
-/// Further servers in a file are ignored.
+/// Maximum number of servers used from one file.
 const MAX_SERVERS: usize = 8;
 /// Lists the servers behind systemd-resolved's stub.
 const RESOLVED_UPLINKS: &str = "/run/systemd/resolve/resolv.conf";
@@ -36,12 +36,12 @@ pub struct Upstream {
     own: IpAddr,
     permits: Arc<Semaphore>,
     health: Arc<Mutex<Health>>,
-    /// With the servers that filled it.
+    /// The response cache, and the server list for which it is valid.
     cache: Mutex<(Vec<SocketAddr>, Cache)>,
 }
 
 impl Upstream {
-    /// The servers that the file `config` lists, at `port`.
+    /// Creates a forwarder to `port` on the servers listed in the file `config`.
     pub fn new(config: PathBuf, port: u16, own: IpAddr) -> Self {
         Self {
             config,
@@ -60,13 +60,13 @@ impl Upstream {
     }
 
     fn servers(&self, file: &Path) -> Vec<SocketAddr> {
-        // Read in place: the file is tiny, and the process has no thread pool.
+        // A blocking read is fine: the file is tiny, and the process has no thread pool.
         let config = resolv_conf::parse(&std::fs::read_to_string(file).unwrap_or_default());
         let servers = config.servers.iter().filter_map(|server| parse_server(server, self.port));
         servers.filter(|server| server.ip() != self.own).take(MAX_SERVERS).collect()
     }
 
-    /// The response from the cache, or from the first server that has one.
+    /// Returns the response from the cache, or from the first server that responds.
     pub async fn forward(&self, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
         let servers = self.servers(&self.config);
         if let Some(response) = self.cached(&servers, query, transport) {
@@ -102,7 +102,7 @@ impl Upstream {
         cache.1.get(query, transport, Instant::now())
     }
 
-    /// The first response, and its server.
+    /// Tries the servers in order, and returns the first one that responds, with its response.
     async fn ask_in_turn(
         &self,
         mut servers: Vec<SocketAddr>,
@@ -121,7 +121,8 @@ impl Upstream {
         }
         for (index, &server) in servers.iter().enumerate() {
             let Some(response) = ask(server, query, transport).await else { continue };
-            // Only now are the others to blame: some names time out on every server.
+            // Mark the earlier servers as down only once a later one responds, because some names
+            // time out on every server.
             let mut health = self.health.lock();
             health.responded(server, transport);
             for silent in &servers[..index] {
@@ -142,8 +143,8 @@ fn parse_server(text: &str, port: u16) -> Option<SocketAddr> {
     Some(SocketAddr::V6(SocketAddrV6::new(ip.parse().ok()?, port, 0, scope)))
 }
 
-/// One exchange, with a timeout. It uses a random ID, so that a pod cannot forge a response to its
-/// own query and poison the cache.
+/// Sends one query, with a timeout. It uses a random ID, so that a pod cannot forge a response to
+/// its own query and poison the cache.
 async fn ask(server: SocketAddr, query: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let id = *query.first_chunk::<2>()?;
     let mut sent = query.to_vec();
@@ -165,7 +166,7 @@ async fn ask(server: SocketAddr, query: &[u8], transport: Transport) -> Option<V
     None
 }
 
-/// One exchange over UDP, without a timeout.
+/// Sends one query over UDP, without a timeout.
 pub async fn ask_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -175,7 +176,7 @@ pub async fn ask_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut buffer = vec![0; MAX_MESSAGE_BYTES];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        // The ID must match.
+        // Ignore responses whose ID differs from the query's.
         if buffer[..length].get(..2) == query.get(..2) {
             buffer.truncate(length);
             return Ok(buffer);
@@ -183,7 +184,7 @@ pub async fn ask_udp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     }
 }
 
-/// One exchange over TCP, without a timeout.
+/// Sends one query over TCP, without a timeout.
 pub async fn ask_tcp(server: SocketAddr, query: &[u8]) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     write_message(&mut stream, query).await?;

@@ -27,7 +27,8 @@ fn respond(query: &[u8], address: Ipv4Addr) -> Vec<u8> {
     response.to_vec().unwrap()
 }
 
-/// Answers with `address` after ignoring the first `ignored` queries, and counts them all.
+/// Mock server that drops the first `ignored` queries, then answers with `address`. Returns a
+/// counter of all queries.
 fn serve(socket: UdpSocket, address: Ipv4Addr, ignored: usize) -> Arc<AtomicUsize> {
     let count = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&count);
@@ -65,7 +66,7 @@ async fn resolve(upstream: &Upstream, name: &str) -> Vec<RData> {
 }
 
 #[tokio::test]
-async fn a_silent_server_is_skipped_until_it_responds_again() {
+async fn skips_unresponsive_server_until_it_recovers() {
     let (_dir, upstream, first, second) = fixture(1).await;
     let preferred = Ipv4Addr::new(192, 0, 2, 1);
     serve(first, preferred, 1);
@@ -83,7 +84,7 @@ async fn a_silent_server_is_skipped_until_it_responds_again() {
 }
 
 #[tokio::test]
-async fn a_repeated_query_is_answered_from_the_cache() {
+async fn repeated_query_hits_cache() {
     let (_dir, upstream, first, _second) = fixture(2).await;
     let count = serve(first, REAL, 0);
     for _ in 0..3 {
@@ -93,7 +94,7 @@ async fn a_repeated_query_is_answered_from_the_cache() {
 }
 
 #[tokio::test]
-async fn the_nodes_loopback_address_is_not_passed_on() {
+async fn filters_loopback_answer_for_node_name() {
     let (_dir, upstream, stub, uplink) = fixture(3).await;
     serve(stub, Ipv4Addr::new(127, 0, 1, 1), 0);
     serve(uplink, REAL, 0);
@@ -103,7 +104,7 @@ async fn the_nodes_loopback_address_is_not_passed_on() {
 }
 
 #[test]
-fn other_loopback_answers_stay() {
+fn keeps_unrelated_loopback_answers() {
     for (name, removed) in [("Node.lan.", true), ("localhost.", false), ("4.bl.example.", false)] {
         let response = respond(&query(name), Ipv4Addr::new(127, 0, 0, 2));
         let stripped = loopback::without_node(&response, || "node\n".to_owned());
@@ -112,7 +113,7 @@ fn other_loopback_answers_stay() {
 }
 
 #[test]
-fn a_server_may_have_a_scope() {
+fn parses_scoped_ipv6_server_address() {
     let scoped: SocketAddr = "[fe80::1%1]:53".parse().unwrap();
     assert_eq!(parse_server("fe80::1%1", 53), Some(scoped));
     assert_eq!(parse_server("fe80::1%lo", 53), Some(scoped));

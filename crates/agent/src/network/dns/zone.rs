@@ -10,7 +10,7 @@ use quorate_objects::net::Ipv4Net;
 use super::DOMAIN;
 use super::records::{Entry, Port, Records};
 
-/// The domain of reverse names.
+/// The reverse lookup domain.
 pub const REVERSE_DOMAIN: &str = "in-addr.arpa";
 /// Version of the specification, served at `dns-version`.
 const SCHEMA_VERSION: &str = "1.1.0";
@@ -36,7 +36,7 @@ pub enum Answer {
     /// An empty non-terminal: only names below it have records.
     NoData,
     NxDomain,
-    /// The upstream servers are responsible.
+    /// The name must be resolved upstream.
     OutOfZone,
 }
 
@@ -53,7 +53,6 @@ pub struct Zone {
 }
 
 impl Zone {
-    /// Indexes the records.
     #[must_use]
     pub fn new(records: Records) -> Self {
         let Records { services, aliases, pod_cidrs, bare_name_clients } = records;
@@ -64,7 +63,8 @@ impl Zone {
                 pointers.insert((*ip, key.clone()));
             }
         }
-        // Anyone can list any address as an endpoint; that must not rename a ClusterIP.
+        // Anyone can list any address as an endpoint; that must not change a ClusterIP's PTR
+        // record.
         let cluster_ips: BTreeSet<Ipv4Addr> = pointers.iter().map(|(ip, _)| *ip).collect();
         for (key, entry) in &services {
             let endpoints = endpoints(entry).filter(|(_, ip)| !cluster_ips.contains(ip));
@@ -106,8 +106,8 @@ impl Zone {
         }
     }
 
-    /// Like [`Self::look_up`], but some clients also get the addresses of their namespace's Services
-    /// for names without a domain.
+    /// Like [`Self::look_up`], but for `bare_name_clients` it also resolves unqualified names to
+    /// Services in the client's namespace.
     #[must_use]
     pub fn look_up_for(&self, client: Ipv4Addr, name: &str, kind: RecordType) -> Answer {
         let found = self.look_up(name, kind);
@@ -116,7 +116,7 @@ impl Zone {
         own.filter(|answer| matches!(answer, Answer::Addresses(_))).unwrap_or(found)
     }
 
-    /// The addresses of all Services that have a name as an alias.
+    /// The addresses of all Services that have `name` as an alias.
     fn alias(&self, name: &str) -> Option<Answer> {
         let keys = self.aliases.get(name.strip_suffix(DOMAIN)?.strip_suffix(".svc.")?)?;
         let mut found = BTreeSet::new();
@@ -155,13 +155,13 @@ fn qualified(name: &str) -> String {
     format!("{name}.svc.{DOMAIN}")
 }
 
-/// The endpoints that have names, which are those of a headless Service.
+/// The endpoints that have DNS names. Only headless Services have any.
 fn endpoints(entry: &Entry) -> impl Iterator<Item = &(String, Ipv4Addr)> {
     let slices = if let Entry::Headless(slices) = entry { slices.as_slice() } else { &[] };
     slices.iter().flat_map(|slice| &slice.endpoints)
 }
 
-/// The records of the name that has the labels `prefix` in front of a Service's name, if it exists.
+/// The records of `<prefix>.<service>`, or `None` if that name does not exist.
 fn in_service(key: &str, entry: &Entry, prefix: &[&str], kind: RecordType) -> Option<Answer> {
     match (prefix, entry) {
         ([], Entry::ExternalName(name, _)) => Some(Answer::Alias(name.clone())),

@@ -92,7 +92,7 @@ fn services_and_ready_endpoints_have_addresses() {
 }
 
 #[test]
-fn ports_are_found_by_name_and_at_the_service() {
+fn resolves_srv_by_port_and_service_name() {
     let record = |name: &str, port: u16, ip: [u8; 4]| Srv {
         port,
         target: in_default(name),
@@ -108,7 +108,7 @@ fn ports_are_found_by_name_and_at_the_service() {
 }
 
 #[test]
-fn addresses_have_reverse_names() {
+fn resolves_ptr_records() {
     let pointer = |name: &str| Answer::Pointers(BTreeSet::from([in_default(name)]));
     assert_eq!(look_up("5.0.1.10.in-addr.arpa"), pointer("web"));
     assert_eq!(look_up("1.0.2.10.IN-ADDR.arpa"), pointer("db-0.db"));
@@ -117,7 +117,7 @@ fn addresses_have_reverse_names() {
 }
 
 #[test]
-fn missing_names_differ_from_empty_non_terminals() {
+fn distinguishes_nxdomain_from_empty_non_terminals() {
     for name in ["x", "none", "db-2.db", "db-0.web", "_udp.web", "_http._udp.web", "_._tcp.web"] {
         assert_eq!(look_up(&in_default(name)), Answer::NxDomain, "{name}");
     }
@@ -143,7 +143,7 @@ fn answer(list: &[&str]) -> Answer {
 }
 
 #[test]
-fn aliases_resolve_in_their_namespace_and_never_replace_a_service() {
+fn aliases_are_namespaced_and_never_shadow_services() {
     let services = [
         annotated(
             "db",
@@ -169,7 +169,7 @@ fn aliases_resolve_in_their_namespace_and_never_replace_a_service() {
 }
 
 #[test]
-fn a_service_that_prefers_ready_endpoints_falls_back_to_the_others() {
+fn prefer_ready_falls_back_to_unready_endpoints() {
     let endpoint = |ip: &str, serving: bool, terminating: bool| {
         json!({"addresses": [ip],
             "conditions": {"ready": true, "serving": serving, "terminating": terminating}})
@@ -193,7 +193,7 @@ fn a_service_that_prefers_ready_endpoints_falls_back_to_the_others() {
 }
 
 #[test]
-fn the_zone_file_of_an_earlier_release_is_read() {
+fn reads_zone_file_of_older_release() {
     let file =
         json!({"services": {"web.default": {"ClusterIp": ["10.1.0.5", []]}}, "pod_cidrs": []});
     let zone = Zone::new(serde_json::from_value(file).unwrap());
@@ -201,7 +201,7 @@ fn the_zone_file_of_an_earlier_release_is_read() {
 }
 
 #[test]
-fn only_listed_clients_resolve_bare_names_and_only_in_their_namespace() {
+fn bare_names_resolve_only_in_client_namespace() {
     let [own, foreign, unlisted] = [2, 3, 4].map(|n| Ipv4Addr::new(10, 2, 0, n));
     let bare_name_clients = [(own, "default".into()), (foreign, "other".into())].into();
     let zone = Zone::new(Records { bare_name_clients, ..sample() });

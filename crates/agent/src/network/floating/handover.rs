@@ -1,7 +1,8 @@
 //! Connection handover for floating addresses that move off a node that is shutting down.
 //!
-//! Only the previous announcer has the conntrack entries of the connections that were open at the
-//! move. This node would reset them, so it passes their packets on until that node is gone.
+//! Only the previous announcer has conntrack entries for the connections that were open when the
+//! address moved. This node would reset them, so it forwards their packets to that node until it is
+//! gone.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -23,10 +24,11 @@ pub(super) fn predecessor(service: &Service) -> Option<Ipv4Addr> {
     condition(service, DRAINING)?.message.parse().ok()
 }
 
-/// A table of its own, so that a kernel without `nft_dup_ipv4` affects nothing else.
+/// Handover rules. They have their own nftables table, so that on a kernel without `nft_dup_ipv4`
+/// nothing else fails.
 pub(super) struct Handover {
     table: String,
-    /// `None` until the table that an earlier agent may have left is replaced.
+    /// `None` until the first apply, which replaces any table left by a previous agent.
     applied: Option<Predecessors>,
 }
 
@@ -35,7 +37,8 @@ impl Handover {
         Self { table: format!("{services_table}_handover"), applied: None }
     }
 
-    /// A failure is not retried: by then the connections have been reset.
+    /// Applies the rules. A failure is not retried, because the connections would already have been
+    /// reset.
     pub(super) async fn apply(&mut self, wanted: &Predecessors) {
         if self.applied.as_ref() == Some(wanted) {
             return;

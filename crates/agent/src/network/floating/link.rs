@@ -1,4 +1,4 @@
-//! Network interfaces for floating addresses: finds the one for an address, and sends gratuitous ARP.
+//! Interface selection and gratuitous ARP for floating addresses.
 
 use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd as _, OwnedFd};
@@ -27,7 +27,7 @@ pub struct HostAddress {
     pub link: Option<Link>,
 }
 
-/// The IPv4 addresses of this machine.
+/// Lists the IPv4 addresses of this machine.
 pub async fn host_addresses() -> Result<Vec<HostAddress>, String> {
     let listed = tokio::task::spawn_blocking(list).await.map_err(|panic| panic.to_string())?;
     listed.map_err(|error| format!("failed to list the network interfaces: {error}"))
@@ -52,8 +52,8 @@ fn list() -> nix::Result<Vec<HostAddress>> {
     Ok(addresses.collect())
 }
 
-/// The address whose interface gets `ip`: the one with the narrowest subnet that contains it, or else
-/// the node's own.
+/// Picks the host address whose interface should carry `ip`: the one with the narrowest subnet that
+/// contains `ip`, or else the node's address.
 pub fn neighbour(all: &[HostAddress], ip: Ipv4Addr, node: Ipv4Addr) -> Option<&HostAddress> {
     let in_subnet =
         all.iter().filter(|own| own.ip != ip && Ipv4Net::new(own.ip, own.prefix).contains(ip));
@@ -68,11 +68,11 @@ pub struct ArpSender {
 }
 
 impl ArpSender {
-    /// Tells the link's network that `ip` is here.
+    /// Broadcasts gratuitous ARP for `ip` on the link.
     pub fn announce(&mut self, link: &Link, ip: Ipv4Addr) -> nix::Result<()> {
         let open = match self.socket.take() {
             Some(open) => open,
-            // Without a protocol it receives nothing.
+            // A packet socket without a protocol is send-only.
             None => socket::socket(
                 AddressFamily::Packet,
                 SockType::Raw,
@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_goes_to_its_subnet_or_to_the_nodes_interface() {
+    fn picks_narrowest_subnet_or_node_interface() {
         let own = |ip: [u8; 4], prefix| HostAddress { ip: ip.into(), prefix, link: None };
         let all = [
             own([10, 0, 0, 1], 8),
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_gratuitous_request_has_the_address_as_sender_and_target() {
+    fn encodes_gratuitous_arp_request() {
         let frame = frame(ARP_REQUEST, [2; 6], Ipv4Addr::new(192, 0, 2, 9));
         assert_eq!(frame[..12], [255, 255, 255, 255, 255, 255, 2, 2, 2, 2, 2, 2]);
         assert_eq!(frame[12..22], [8, 6, 0, 1, 8, 0, 6, 4, 0, 1]);

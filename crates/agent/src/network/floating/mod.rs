@@ -27,12 +27,13 @@ const RENEW_INTERVAL: Duration = Duration::from_secs(5);
 /// Interval between retries, and between the first announcements of an address, which may be lost.
 const TICK: Duration = Duration::from_millis(500);
 const FIRST_ANNOUNCEMENTS: u32 = 5;
-/// Later announcements correct the ARP caches after a partition in which two nodes had the address.
+/// Periodic announcements fix ARP caches after a partition in which two nodes held the address.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(60);
-/// Limit on the problems that go into the node's condition.
+/// Maximum number of problems reported in the node condition.
 const MAX_PROBLEMS: usize = 10;
 
-/// Whether an agent with this address can announce. Agents on loopback addresses share a machine.
+/// Whether an agent with this node address can announce floating addresses. Agents on loopback
+/// addresses cannot, because they share a machine.
 #[must_use]
 pub fn is_supported(node_address: IpAddr) -> bool {
     node_address.is_ipv4() && !node_address.is_loopback() && nix::unistd::geteuid().is_root()
@@ -43,8 +44,8 @@ pub fn is_supported(node_address: IpAddr) -> bool {
 pub struct Assigned {
     addresses: BTreeSet<Ipv4Addr>,
     predecessors: Predecessors,
-    /// They are from a leader. Stored ones may have moved to another node meanwhile, so those are
-    /// only kept if they are still on an interface, and are not announced.
+    /// Whether a leader has confirmed the assignments. Addresses loaded from disk may have moved to
+    /// another node, so they are only renewed if still on an interface, and are not announced.
     confirmed: bool,
 }
 
@@ -79,12 +80,12 @@ pub struct Floating {
     pub table_name: String,
     /// `None` until the stored assignments are loaded.
     pub assigned: watch::Receiver<Option<Assigned>>,
-    /// Addresses that are not announced.
+    /// Errors for the addresses that could not be announced.
     pub problems: watch::Sender<Vec<String>>,
 }
 
 impl Floating {
-    /// Runs until cancelled, and leaves the addresses for the next agent.
+    /// Runs until cancelled. The addresses stay on their interfaces for the next agent.
     pub async fn run(mut self, cancel: CancellationToken) {
         let IpAddr::V4(node_address) = self.node_address else { return };
         if !is_supported(self.node_address) {
@@ -98,7 +99,8 @@ impl Floating {
         loop {
             let assigned = self.assigned.borrow_and_update().clone();
             if let Some(assigned) = assigned {
-                // Before the announcement, which brings the packets here.
+                // Install the handover rules first, because the announcement redirects traffic to
+                // this node.
                 handover.apply(&assigned.predecessors).await;
                 let mut problems = leases.sync(&assigned).await;
                 problems.truncate(MAX_PROBLEMS);
@@ -130,7 +132,7 @@ impl Lease {
     }
 }
 
-/// The floating addresses that this machine has.
+/// The floating addresses that this machine currently holds.
 struct Leases {
     node_address: Ipv4Addr,
     held: BTreeMap<Ipv4Addr, Lease>,
@@ -138,7 +140,7 @@ struct Leases {
 }
 
 impl Leases {
-    /// Takes over what the previous agent has left.
+    /// Adopts the addresses left by the previous agent.
     async fn adopt(&mut self) -> Result<(), String> {
         let all = link::host_addresses().await?;
         let links: BTreeSet<u32> = all
@@ -157,7 +159,8 @@ impl Leases {
         Ok(())
     }
 
-    /// Does what is due, and returns the problems. What has failed stays due.
+    /// Releases, renews and announces addresses as needed, and returns the errors. A failed renewal
+    /// or announcement is retried by the next call.
     async fn sync(&mut self, assigned: &Assigned) -> Vec<String> {
         let lost: Vec<Ipv4Addr> =
             self.held.keys().copied().filter(|ip| !assigned.addresses.contains(ip)).collect();
@@ -202,7 +205,7 @@ impl Leases {
         let now = Instant::now();
         let lease = self.held.entry(ip).or_insert_with(|| Lease::new(link.index, now));
         if lease.link != link.index {
-            // It expires on the other interface.
+            // The address on the old interface is left to expire.
             *lease = Lease::new(link.index, now);
         }
         if lease.renew_at <= now {
@@ -229,7 +232,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stored_assignments_only_renew_what_is_still_on_the_interface() {
+    fn unconfirmed_assignments_only_renew_held_addresses() {
         let (kept, gone) = (Ipv4Addr::new(192, 0, 2, 10), Ipv4Addr::new(192, 0, 2, 11));
         let now = Instant::now();
         let mut assigned = Assigned {

@@ -1,5 +1,5 @@
-//! Puts the tunnel's devices into firewalld's zone `trusted`. In the default zone, firewalld rejects
-//! what they forward to pods. Docker does the like for the bridge.
+//! Adds the overlay devices to firewalld's `trusted` zone, because the default zone rejects the
+//! traffic that they forward to pods. Docker does something similar for the bridge.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -10,18 +10,19 @@ use crate::network::command::run;
 
 /// firewalld creates this directory when it starts.
 const RUNTIME_DIR: &str = "/run/firewalld";
-/// Pause after a call whose effect cannot be seen in nftables, because `firewall-cmd` is expensive.
+/// Minimum interval between `firewall-cmd` calls, which are expensive, when their effect cannot be
+/// verified in nftables.
 const BLIND_RETRY: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub struct Firewalld {
-    /// Whether a device is in the zone.
+    /// Whether an overlay device is in the `trusted` zone.
     pub trusts_tunnel: bool,
     blind_call: Option<Instant>,
 }
 
 impl Firewalld {
-    /// Adds the devices to the runtime configuration, which each reload resets.
+    /// Adds the devices to firewalld's runtime configuration, which is reset by every reload.
     pub async fn repair(&mut self, devices: &[String]) -> Result<(), String> {
         if devices.is_empty() || !Path::new(RUNTIME_DIR).exists() {
             self.trusts_tunnel = false;

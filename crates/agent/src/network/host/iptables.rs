@@ -1,8 +1,8 @@
-//! iptables rules that let the pods' own traffic through Docker's firewall and ufw. A drop in their
-//! tables cannot be overruled from a table of ours.
+//! iptables rules that allow pod traffic through Docker's firewall and ufw. A drop in their tables
+//! cannot be overridden from a separate table.
 //!
-//! `qr+` are the pod bridges and the tunnel. The rules are the same for every agent on a machine,
-//! and stay when the agents exit.
+//! `qr+` matches the pod bridges and the overlay devices. The rules are the same for every agent on
+//! a machine, and stay when the agents exit.
 
 use std::collections::BTreeSet;
 
@@ -21,12 +21,13 @@ const RULES: [(&str, &str, &str); 12] = [
     ("filter", FIRST, "DOCKER-USER -m connmark --mark 0x4000/0x4000 -j ACCEPT"),
     ("filter", FIRST, "DOCKER-USER -i qr+ -o qr+ -j ACCEPT"),
     ("nat", FIRST, "POSTROUTING -o qr+ -j ACCEPT"),
-    // Since Docker 28.
+    // Needed since Docker 28.
     ("raw", FIRST, "PREROUTING -i qr+ -j ACCEPT"),
-    // Cluster DNS, and a master on this machine.
+    // Allow pods to reach cluster DNS and a master on this machine.
     ("filter", FIRST, "INPUT -i qr+ -p udp -m udp --dport 53 -j ACCEPT"),
     ("filter", FIRST, "INPUT -i qr+ -p tcp -m multiport --dports 53,7001 -j ACCEPT"),
-    // The rest stands in for rules of Docker, which restores none that a reload has removed.
+    // The remaining rules substitute for Docker's, which it does not restore after a firewall
+    // reload.
     ("filter", FIRST, "FORWARD -j DOCKER-USER"),
     ("filter", LAST, "FORWARD -i qr+ -j ACCEPT"),
     ("filter", LAST, "FORWARD -o qr+ -m conntrack --ctstate RELATED,ESTABLISHED -j ACCEPT"),
@@ -35,16 +36,16 @@ const RULES: [(&str, &str, &str); 12] = [
     ("nat", LAST, "OUTPUT ! -d 127.0.0.0/8 -m addrtype --dst-type LOCAL -j DOCKER"),
 ];
 
-/// Chains of every Docker version. It cannot publish a port without them.
+/// Chains that exist in every Docker version. Docker cannot publish ports without them.
 const DOCKER_CHAINS: [(&str, &str); 3] =
     [("filter", "DOCKER-USER"), ("filter", "DOCKER"), ("nat", "DOCKER")];
 
 /// Pairs of a table and a chain or rule.
 type Entries = BTreeSet<(String, String)>;
 
-/// Keeps the rules in place.
+/// Restores the rules when they go missing.
 pub struct Iptables {
-    /// Docker's chains, including all that were ever seen, because they differ by version.
+    /// Docker's chains. They differ by version, so every chain seen so far is remembered.
     chains: Entries,
 }
 
@@ -55,7 +56,7 @@ impl Default for Iptables {
 }
 
 impl Iptables {
-    /// Adds what is missing. One rule that fails does not keep out the others.
+    /// Adds missing chains and rules, continuing past any that fail.
     pub async fn repair(&mut self) -> Result<(), String> {
         let (chains, rules) = parse(&run("iptables-save", &[]).await?);
         self.chains.extend(chains.iter().filter(|(_, chain)| chain.starts_with("DOCKER")).cloned());
@@ -65,7 +66,7 @@ impl Iptables {
         }
         let mut result = Ok(());
         for (table, position, rule) in RULES {
-            // Another version may print a rule differently.
+            // Fall back to `-C`, because other iptables versions may print the rule differently.
             if rules.contains(&(table.into(), rule.into()))
                 || iptables(table, "-C", rule).await.is_ok()
             {
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn entries_belong_to_their_table() {
+    fn parses_chains_and_rules_per_table() {
         let saved = "# v1.8\n*nat\n:DOCKER - [0:0]\nCOMMIT\n*filter\n-A FORWARD -j DOCKER-USER\n";
         let (chains, rules) = parse(saved);
         assert_eq!(chains, [("nat".into(), "DOCKER".into())].into());

@@ -1,5 +1,5 @@
-//! Host repair: restores what pods need of the machine outside the agent's own nftables tables.
-//! Firewalls, network managers and operators undo these settings at any time.
+//! Host repair: restores the host settings that pods need outside the agent's own nftables tables.
+//! Firewalls, network managers and operators can undo these settings at any time.
 
 mod firewalld;
 pub mod iptables;
@@ -20,12 +20,12 @@ use super::services::RESYNC_INTERVAL;
 use super::{links, netlink, publish};
 use crate::runtime::Runtime;
 
-/// What other parts of the network need to know of the machine.
+/// Host facts that other network components depend on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct HostState {
     /// The pods' MTU; `None` until it is known.
     pub mtu: Option<u32>,
-    /// firewalld lets the tunnel reach all of the machine's ports.
+    /// Whether firewalld trusts the overlay, which exposes all of the machine's ports to it.
     pub trusted_tunnel: bool,
 }
 
@@ -33,7 +33,7 @@ pub struct HostState {
 pub struct Host {
     /// The node's address on one of the machine's interfaces.
     pub address: IpAddr,
-    /// `--mtu`.
+    /// The value of `--mtu`.
     pub fixed_mtu: Option<u32>,
     pub bridge: String,
     pub runtime: Arc<dyn Runtime>,
@@ -45,7 +45,7 @@ pub struct Host {
 }
 
 impl Host {
-    /// Repairs periodically. What it cannot repair shows in the network check.
+    /// Repairs the host periodically. Unrepaired problems surface in the network check.
     pub async fn run(mut self) {
         let (mut iptables, mut firewalld) = (Iptables::default(), Firewalld::default());
         let (mut pods_have, mut logged) = (None, None);
@@ -84,7 +84,7 @@ impl Host {
         }
     }
 
-    /// After an error, the previous one.
+    /// The configured or detected pod MTU. If detection fails, returns the previous value.
     async fn mtu(&self) -> Option<u32> {
         if self.fixed_mtu.is_some() {
             return self.fixed_mtu;

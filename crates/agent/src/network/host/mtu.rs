@@ -1,6 +1,7 @@
-//! The pods' MTU: how it follows from the machine's, and how a pod gets it.
+//! Pod MTU: derives it from the machine's interfaces and applies it to pods.
 //!
-//! Docker's own option is fixed when a network is created, so the agent sets each pod's device.
+//! Docker's MTU option cannot change after a network is created, so the agent sets the MTU on each
+//! pod's device.
 
 use std::net::IpAddr;
 
@@ -10,9 +11,10 @@ use crate::network::netns::Namespace;
 use crate::network::{links, netlink};
 use crate::runtime::{ContainerInfo, Role, RunState};
 
-/// Jumbo frames are used only on request, because every node and path must have them.
+/// Cap on the detected MTU. Jumbo frames are opt-in, because every node and path must support them.
 const ETHERNET: u32 = 1500;
-/// WireGuard's headers, which are longer than VXLAN-GPE's. So encryption changes no pod's MTU.
+/// Size of WireGuard's headers, which are longer than VXLAN-GPE's. It is always reserved, so that
+/// enabling encryption does not change the pod MTU.
 const TUNNEL_OVERHEAD: u32 = 60;
 
 /// The MTU for the pods of a node that has `address` on one of its interfaces.
@@ -27,7 +29,8 @@ pub async fn detect(address: IpAddr) -> Result<u32, String> {
     Ok(mtu.saturating_sub(TUNNEL_OVERHEAD))
 }
 
-/// `--mtu` is honoured even then, because the operator may be about to raise the interface's.
+/// Warns if `--mtu` is too large for the interface. The value is still used, because the operator
+/// may be about to raise the interface's MTU.
 pub async fn warn_if_too_large(mtu: u32, address: IpAddr) {
     let Some(interface) = netlink::interface_with(address) else { return };
     let Ok(link) = links::get(&interface).await else { return };
@@ -40,10 +43,11 @@ pub async fn warn_if_too_large(mtu: u32, address: IpAddr) {
     }
 }
 
-/// Gives the MTU to the running sandboxes among `records`. Where that fails, TCP is still clamped.
+/// Sets the MTU of the running sandboxes in `records`. If that fails, MSS clamping still protects
+/// TCP.
 pub async fn apply(records: &[ContainerInfo], bridge: &str, mtu: u32) {
     let Some(bridge) = netlink::link_index(bridge) else { return };
-    // A sandbox on the host's network has no address.
+    // Host-network sandboxes have no IP.
     let has_network = |record: &&ContainerInfo| {
         record.role == Role::Sandbox && record.state == RunState::Running && record.ip.is_some()
     };

@@ -1,4 +1,4 @@
-//! Kernel settings that pods' traffic needs.
+//! Kernel settings (sysctls) that pod traffic needs.
 
 use std::fs;
 use std::num::NonZero;
@@ -6,7 +6,7 @@ use std::num::NonZero;
 use tracing::{debug, info};
 
 const CONNTRACK_MAX: &str = "netfilter/nf_conntrack_max";
-/// kube-proxy's defaults.
+/// The conntrack table is sized with kube-proxy's defaults.
 const CONNTRACK_PER_CPU: u64 = 32_768;
 const MIN_CONNTRACK: u64 = 131_072;
 const CONNTRACK_FULL_PERCENT: u64 = 95;
@@ -20,7 +20,7 @@ pub fn repair() {
     let cpus = std::thread::available_parallelism().map_or(1, NonZero::get) as u64;
     let minimums = [
         ("ipv4/ip_forward", 1),
-        // Otherwise a segment outside the window is not translated, and its receiver resets the
+        // Without this, an out-of-window TCP segment skips NAT, and its receiver resets the
         // connection.
         ("netfilter/nf_conntrack_tcp_be_liberal", 1),
         (CONNTRACK_MAX, MIN_CONNTRACK.max(cpus * CONNTRACK_PER_CPU)),

@@ -26,14 +26,14 @@ use super::{dns, links, name_list, publish};
 use crate::assignments::{Assignments, NodeRoutes};
 use crate::node::Reported;
 
-/// The VXLAN device. Firewall rules know both tunnels by the prefix `qr-`.
+/// Name of the VXLAN device. Firewall rules match both tunnel devices by the prefix `qr-`.
 const DEVICE: &str = "qr-pods";
 /// The UDP port of VXLAN.
 pub const PORT: u16 = 7201;
-/// Delay before retrying a failed update, or looking for handshakes again.
+/// Delay before retrying a failed update or polling for WireGuard handshakes.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// What the cluster asks of the overlay.
+/// The overlay's desired state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
     pub routes: NodeRoutes,
@@ -46,10 +46,10 @@ impl Settings {
     }
 }
 
-/// What the node reports of it.
+/// The overlay status that the node reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OverlayState {
-    /// Why pods elsewhere cannot be reached.
+    /// Why pods on other machines are unreachable.
     pub problem: Option<String>,
     /// The condition [`pod_network::ENCRYPTED`].
     pub encryption: Option<Reported>,
@@ -62,15 +62,15 @@ pub struct Remote {
     pub node: String,
     pub address: Ipv4Addr,
     pub cidr: Ipv4Net,
-    /// Empty if it has none yet.
+    /// The node's WireGuard public key; empty if it has none yet.
     pub public_key: String,
 }
 
 /// The sync task's inputs and outputs.
 pub(crate) struct Overlay {
-    /// The address at which other nodes reach this one.
+    /// The address at which other nodes reach this node.
     pub own: IpAddr,
-    /// The same on the machine's interface; it differs behind NAT.
+    /// The node's address on the machine's interface. It differs from `own` behind NAT.
     pub local: IpAddr,
     pub wireguard: WireGuard,
     pub range: watch::Receiver<Option<String>>,
@@ -83,7 +83,7 @@ pub(crate) struct Overlay {
 }
 
 impl Overlay {
-    /// Keeps the devices and routes as they should be. A node on a loopback address has none.
+    /// Reconciles the overlay's devices and routes. A node on a loopback address has no overlay.
     pub async fn run(mut self) {
         if self.own.is_loopback() {
             return;
@@ -123,7 +123,7 @@ impl Overlay {
         };
         let (remotes, unknown) = remotes(&routes, self.own);
         let encrypted = self.sync_wireguard(&remotes, encryption, bridge, mtu).await;
-        // Whether or not WireGuard works, nothing falls back to plaintext.
+        // With encryption on, never fall back to plaintext VXLAN, even if WireGuard fails.
         let plain = if encryption == Encryption::WireGuard { &[][..] } else { &remotes };
         let failure = self.sync_vxlan(plain, bridge, mtu).await.err().map(|error| {
             format!(
@@ -156,7 +156,8 @@ impl Overlay {
             info!(device = DEVICE, mtu, port = PORT, "created VXLAN device");
         }
         let link = links::ensure_up(DEVICE, mtu).await?.index;
-        // Other nodes accept only the node's address.
+        // Pin the outer source address, because other nodes accept tunnel packets only from node
+        // addresses.
         let local = match self.local {
             IpAddr::V4(local) if netlink::interface_with(self.local).is_some() => local,
             _ => Ipv4Addr::UNSPECIFIED,
@@ -181,7 +182,7 @@ impl Overlay {
         }
         let synced = async {
             let (link, waiting) = self.wireguard.sync(remotes, mtu, !in_use).await?;
-            // A route replaces that through the other device, so no packet lacks one.
+            // Each route atomically replaces the VXLAN route, so no packet is left without a route.
             if in_use {
                 let none = Ipv4Addr::UNSPECIFIED;
                 let wanted = remotes.iter().map(|remote| (remote.cidr, none)).collect();
@@ -218,7 +219,7 @@ pub fn remotes(nodes: &NodeRoutes, own: IpAddr) -> (Vec<Remote>, Vec<String>) {
     let (mut remotes, mut unknown) = (Vec::new(), Vec::new());
     for (node, route) in nodes {
         match (route.address.parse::<IpAddr>(), route.range.parse::<Ipv4Net>()) {
-            // Its bridge is on this machine.
+            // The node runs on this machine, so it needs no tunnel route.
             (Ok(address), Ok(_)) if address == own || address.is_loopback() => {}
             (Ok(IpAddr::V4(address)), Ok(cidr)) => {
                 let (node, public_key) = (node.clone(), route.public_key.clone());
@@ -240,8 +241,8 @@ async fn sync_routes(
     netlink::change_tunnel_routes(link, delete, set).await
 }
 
-/// The routes to delete and to set for the node with this bridge. Those of other nodes on this
-/// machine have another source, and are left alone.
+/// Returns the routes to delete and to set for the node whose bridge IP is `bridge`. Routes of
+/// other nodes on this machine have a different source address, and are left alone.
 fn changes(
     present: &TunnelRoutes,
     wanted: &BTreeMap<Ipv4Net, Ipv4Addr>,

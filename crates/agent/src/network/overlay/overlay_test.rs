@@ -13,7 +13,7 @@ fn nodes(all: &[(&str, &str, &str)]) -> NodeRoutes {
 }
 
 #[test]
-fn only_nodes_on_other_machines_have_a_route() {
+fn routes_only_to_remote_nodes() {
     let nodes = nodes(&[
         ("here", "192.0.2.1", "10.144.1.0/24"),
         ("local", "127.36.0.2", "10.144.2.0/24"),
@@ -31,7 +31,7 @@ fn only_nodes_on_other_machines_have_a_route() {
 }
 
 #[test]
-fn only_own_routes_that_differ_are_changed() {
+fn updates_only_own_changed_routes() {
     let net = |third| Ipv4Net::new(Ipv4Addr::new(10, 144, third, 0), 24);
     let machine = |last| Ipv4Addr::new(192, 0, 2, last);
     let (bridge, other_bridge) = (Ipv4Addr::new(10, 144, 1, 1), Ipv4Addr::new(10, 144, 2, 1));

@@ -1,5 +1,5 @@
-//! WireGuard device of the encrypted overlay: the kernel's, or else that of a `wireguard-go`
-//! process, which outlives the agent. `wg` configures both.
+//! WireGuard device of the encrypted overlay. It uses the kernel module, and falls back to a
+//! `wireguard-go` process that outlives the agent. `wg` configures both.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -16,14 +16,15 @@ use crate::data_dir::PRIVATE_FILE_MODE;
 use crate::network::command::{run, run_with};
 use crate::network::{links, netlink};
 
-/// In the agent's data directory.
+/// Name of the private key file in the agent's data directory.
 pub const KEY_FILE: &str = "wireguard.key";
-/// The names of all WireGuard devices begin with this.
+/// Name prefix of all WireGuard devices.
 pub const DEVICE_PREFIX: &str = "qr-w";
-/// While encryption is prepared, keepalives make peers shake hands without traffic.
+/// Keepalive interval while encryption is being prepared. It triggers handshakes before there is
+/// any traffic.
 const KEEPALIVE_SECONDS: u32 = 25;
 
-/// How the devices of a cluster's nodes begin.
+/// Name prefix of one cluster's WireGuard devices.
 pub fn cluster_prefix(cluster: &str) -> String {
     format!("{DEVICE_PREFIX}{:06x}", fnv(cluster.as_bytes()) & 0xff_ffff)
 }
@@ -41,7 +42,7 @@ pub struct WireGuard {
     key_file: PathBuf,
     /// The private and the public key.
     keys: Option<(String, String)>,
-    /// The device's index and the configuration that it was last given.
+    /// The device's index and the last applied configuration.
     applied: Option<(u32, String)>,
 }
 
@@ -55,8 +56,8 @@ impl WireGuard {
         self.keys.as_ref().map(|(_, public)| public.clone())
     }
 
-    /// Sets up the device with exactly these peers. Returns its index, and the nodes that it has had
-    /// no handshake with.
+    /// Configures the device with exactly these peers. Returns its index, and the nodes that have
+    /// not completed a handshake.
     pub async fn sync(
         &mut self,
         remotes: &[Remote],
@@ -73,7 +74,7 @@ impl WireGuard {
         let keys: BTreeSet<&String> =
             remotes.iter().map(|remote| &remote.public_key).filter(|key| is_key(key)).collect();
         if self.applied.as_ref() != Some(&wanted) || !handshakes.keys().eq(keys) {
-            // Unlike `setconf`, it keeps the sessions of unchanged peers.
+            // Unlike `setconf`, `syncconf` keeps the sessions of unchanged peers.
             run_with("wg", &["syncconf", &self.device, "/proc/self/fd/0"], &wanted.1).await?;
             self.applied = Some(wanted);
         }
@@ -100,7 +101,7 @@ impl WireGuard {
         Ok(())
     }
 
-    /// Reads the key, or generates it.
+    /// Loads the private key, generating one if needed.
     async fn private_key(&mut self) -> Result<String, String> {
         if let Some((private, _)) = &self.keys {
             return Ok(private.clone());
@@ -150,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bad_key_leaves_out_only_its_node() -> Result<(), Box<dyn std::error::Error>> {
+    fn invalid_key_skips_only_that_peer() -> Result<(), Box<dyn std::error::Error>> {
         let (address, cidr) = ("192.0.2.2".parse()?, "10.144.2.0/24".parse()?);
         let good = format!("{}=", "A".repeat(43));
         let keys = [&good, "", &format!("{}=", "B".repeat(43)), &format!("{good}\n[Peer]")];

@@ -1,6 +1,6 @@
-//! Rules that every node has whether or not policies select its pods: MSS clamping, and those that
-//! protect the tunnel. Policies on other nodes trust the source addresses that leave this one and
-//! that come out of the tunnel.
+//! Baseline rules that every node has, with or without NetworkPolicies: MSS clamping, anti-spoofing
+//! and tunnel protection. Policies on other nodes trust the source addresses of packets that leave
+//! this node or arrive through the tunnel.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -12,11 +12,12 @@ use crate::network::host::HostState;
 use crate::network::overlay::wireguard::DEVICE_PREFIX;
 use crate::network::overlay::{PORT, Settings, remotes};
 
-/// IP and TCP headers.
+/// Combined size of the IP and TCP headers.
 const HEADER_BYTES: u32 = 40;
 const CIDR: &str = "ipv4_addr; flags interval; auto-merge";
 
-/// The table of a node with the address `own`. A node on a loopback address has no tunnel.
+/// Builds the guard table for the node with address `own`. A node on a loopback address gets no
+/// tunnel rules.
 pub fn build(network: PodNetwork<'_>, own: IpAddr, overlay: &Settings, host: HostState) -> Table {
     let from_pod = format!("iifname \"{}\"", network.bridge);
     let mut table = Table::default();
@@ -36,7 +37,8 @@ pub fn build(network: PodNetwork<'_>, own: IpAddr, overlay: &Settings, host: Hos
     let tunnel = format!("udp dport {PORT}");
     let mut input = vec![format!("{tunnel} drop")];
     if overlay.encryption == Encryption::WireGuard {
-        // Without its device, the packets would take the default route.
+        // If the WireGuard device is missing, pod packets would otherwise take the default route in
+        // plaintext.
         let (remotes, _) = remotes(&overlay.routes, own);
         table.set("remote-pods", CIDR, remotes.iter().map(|remote| remote.cidr.to_string()));
         let plaintext = format!("ip daddr @remote-pods oifname != \"{DEVICE_PREFIX}*\" drop");
@@ -48,8 +50,9 @@ pub fn build(network: PodNetwork<'_>, own: IpAddr, overlay: &Settings, host: Hos
         input.push("iifname \"qr-*\" ct state new meta l4proto != icmp drop".to_owned());
     }
     table.chain("input", Some(INPUT_HOOK), input);
-    // Packets of pods and of Services' clients would be masqueraded to this node's address. The
-    // destination is not checked, because the tunnel listens on every address of a node.
+    // Stop pods and Service clients from forging tunnel packets, which would be masqueraded to this
+    // node's address. The destination is not checked, because the tunnel listens on every address
+    // of a node.
     let leaving = format!("{tunnel} ct direction original oifname != \"qr*\"");
     let forward =
         vec![format!("{leaving} {from_pod} drop"), format!("{leaving} ct status dnat drop")];

@@ -40,7 +40,8 @@ const ADMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// started; such a node receives no policies, so nothing waits for it.
 #[derive(Default)]
 pub struct PolicyEnforcer {
-    /// Pod uid by sandbox IP. A pod's status is no source for this: it lags behind the sandbox.
+    /// Pod UID by sandbox IP. Pod status cannot be used for this, because it lags behind the
+    /// sandbox.
     sandboxes: Mutex<BTreeMap<Ipv4Addr, String>>,
     /// Workers that wait for the result of the next sync.
     waiting: Mutex<Vec<oneshot::Sender<Result<(), String>>>>,
@@ -73,7 +74,7 @@ impl PolicyEnforcer {
             reported: BTreeSet::new(),
             outbox: Arc::clone(outbox),
         };
-        // Task "network policy": what fails is retried, and selected pods wait meanwhile.
+        // Task "network policy": retries failures. Selected pods do not start until it succeeds.
         tokio::spawn(cancel.clone().run_until_cancelled_owned(task.run()));
     }
 
@@ -90,7 +91,7 @@ impl PolicyEnforcer {
         problem
     }
 
-    /// Records the IP of a pod's running sandbox, or that it has none.
+    /// Records the IP of a pod's running sandbox, or clears it if `ip` is `None`.
     pub fn set_sandbox(&self, uid: &str, ip: Option<IpAddr>) {
         let ip = ip.and_then(ipv4);
         let mut sandboxes = self.sandboxes.lock();
@@ -107,13 +108,13 @@ impl PolicyEnforcer {
     /// policies.
     ///
     /// # Errors
-    /// When a policy selects the pod and cannot be enforced.
+    /// If a policy selects the pod and cannot be enforced.
     pub async fn admit(&self, assignments: &SharedAssignments, pod: &Pod) -> Result<(), String> {
         let policies = assignments.read().policies();
         let Some(policies) = policies.filter(|policies| !policies.by_name.is_empty()) else {
             return Ok(());
         };
-        // Other pods wait too, so that they do not inherit the rules of a reused IP.
+        // Unselected pods wait too, so that they do not inherit the rules of a reused IP.
         let (sender, receiver) = oneshot::channel();
         self.waiting.lock().push(sender);
         self.wake();
@@ -149,12 +150,12 @@ struct SyncTask {
     host: watch::Receiver<HostState>,
     guard: KernelTable,
     policy: KernelTable,
-    /// The sandboxes that were running when the agent started are known.
+    /// Whether the sandboxes that were running at agent startup have been listed.
     listed: bool,
     /// Isolation of each sandbox at the last sync, by pod uid.
     isolation: BTreeMap<String, Vec<Direction>>,
     quarantine: Quarantine,
-    /// The quarantined policies that have had their Event.
+    /// The quarantined policies for which an Event has been emitted.
     reported: BTreeSet<String>,
     outbox: Arc<Outbox>,
 }
@@ -169,7 +170,7 @@ impl SyncTask {
                 Ok(()) = self.host.changed() => false,
                 _ = resync.tick() => true,
             };
-            // Taken before the state is read, so the sync covers what these workers have seen.
+            // Take the waiters before reading the state, so that the sync includes their changes.
             let waiting = std::mem::take(&mut *self.enforcer.waiting.lock());
             let starting = !waiting.is_empty();
             if periodic {
@@ -185,7 +186,7 @@ impl SyncTask {
                 None => Ok(()),
             };
             for worker in waiting {
-                // It may have timed out, or its pod may be gone.
+                // The worker may have timed out, or its pod may be gone.
                 let _ = worker.send(result.clone());
             }
             let problem = result.err();
@@ -212,14 +213,15 @@ impl SyncTask {
         Ok(())
     }
 
-    /// `starting`: a container waits for the result.
+    /// Syncs the policy table. `starting` means that a container start is waiting for the result.
     async fn sync_policies(&mut self, cidr: Ipv4Net, starting: bool) -> Result<(), String> {
         // The stored assignments may be older than the rules that the previous agent left.
         let confirmed = self.assignments.read().is_confirmed();
         if !confirmed && !starting && self.policy.is_inherited().await {
             return Ok(());
         }
-        // Pods and policies must be of the same message.
+        // Read pods and policies under one lock, so that they come from the same assignments
+        // message.
         let (policies, pods) = {
             let all = self.assignments.read();
             (all.policies(), all.pods().cloned().collect::<Vec<_>>())
@@ -242,7 +244,8 @@ impl SyncTask {
         Ok(())
     }
 
-    /// Applies the policies, except for what those allow whose rules nftables rejects.
+    /// Applies the policies. Any whose rules nftables rejects are quarantined, and allow no
+    /// traffic.
     async fn apply_accepted(
         &mut self,
         cidr: Ipv4Net,
@@ -278,7 +281,8 @@ impl SyncTask {
         }
     }
 
-    /// Learns the sandboxes whose workers have not reported yet, so that the first table is complete.
+    /// Lists the running sandboxes, so that the first table includes those whose workers have not
+    /// reported yet.
     async fn list_sandboxes(&mut self) -> Result<(), String> {
         let records = self.runtime.list(None).await;
         let records = records.map_err(|error| format!("failed to list pod sandboxes: {error}"))?;
@@ -299,7 +303,8 @@ impl SyncTask {
         let mut sandboxes = Vec::new();
         for (ip, uid) in running {
             let pod = pods.iter().find(|pod| pod.metadata.uid.as_ref() == Some(&uid)).cloned();
-            // A force-deleted pod runs on for its grace period, without its labels and policies.
+            // A force-deleted pod keeps running for its grace period, but its labels and policies
+            // are gone, so keep its last known isolation.
             let isolation = match (&pod, previous.remove(&uid)) {
                 (Some(pod), _) => ruleset::isolation(policies, pod),
                 (None, Some(previous)) => previous,

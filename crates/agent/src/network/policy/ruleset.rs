@@ -1,5 +1,5 @@
-//! nftables ruleset for NetworkPolicies. No I/O. It is made of addresses and numbers, never of
-//! users' text.
+//! nftables ruleset for NetworkPolicies. No I/O. The rules contain only addresses and numbers,
+//! never user-supplied text.
 //!
 //! Egress and ingress have separate base chains, so a packet between two local pods must pass both.
 //! Pods appear only as set elements, so their changes leave the chains alone. The node's own
@@ -16,7 +16,7 @@ use quorate_objects::net::Ipv4Net;
 use super::table::{FORWARD_HOOK, INPUT_HOOK, PREROUTING, PREROUTING_HOOK, Table};
 use crate::assignments::policies::{PeerGroup, Policies, Policy};
 
-/// Types of sets.
+/// nftables set types.
 pub const ADDRESS: &str = "ipv4_addr";
 const ADDRESS_PAIR: &str = "ipv4_addr . ipv4_addr";
 const DESTINATION: &str = "ipv4_addr . inet_proto . inet_service";
@@ -26,7 +26,7 @@ const DNS_PORT: u32 = 53;
 /// Protocols of the DNS server, and the names that its ports have in Kubernetes.
 const DNS_PORT_NAMES: [(&str, &str); 2] = [("UDP", "dns"), ("TCP", "dns-tcp")];
 
-/// First and last value.
+/// An inclusive range.
 type Range = (u32, u32);
 
 /// The node's pod network.
@@ -45,7 +45,8 @@ pub enum Direction {
 impl Direction {
     pub const BOTH: [Self; 2] = [Self::Ingress, Self::Egress];
 
-    /// Its name, and the packet fields with the local pod's and the peer's address.
+    /// The direction's name, and the packet fields that hold the local pod's and the peer's
+    /// address.
     fn fields(self) -> (&'static str, &'static str, &'static str) {
         match self {
             Self::Ingress => ("ingress", "ip daddr", "ip saddr"),
@@ -77,7 +78,8 @@ pub fn isolation(policies: &Policies, pod: &Pod) -> Vec<Direction> {
 /// A running sandbox.
 pub struct Sandbox {
     pub ip: Ipv4Addr,
-    /// `None` if it is no longer assigned; no rule allows anything for it then.
+    /// `None` if the pod is no longer assigned to the node, in which case no allow rule applies to
+    /// it.
     pub pod: Option<Arc<Pod>>,
     pub isolation: Vec<Direction>,
 }
@@ -111,8 +113,8 @@ fn rules<'a>(policies: &'a Policies, policy: &'a Policy, direction: Direction) -
     rules
 }
 
-/// The node's table; empty if no sandbox is isolated. A policy whose name is not `included` allows
-/// nothing, and its pods stay isolated.
+/// Builds the node's policy table, which is empty if no sandbox is isolated. A policy whose name is
+/// not `included` allows nothing, and its pods stay isolated.
 pub fn build(
     network: PodNetwork<'_>,
     policies: &Policies,
@@ -154,14 +156,14 @@ pub fn build(
     table
 }
 
-/// The bridge floods broadcasts and multicasts to isolated pods too.
+/// Rule that drops broadcasts and multicasts, which the bridge would also flood to isolated pods.
 fn drop_broadcasts(network: PodNetwork<'_>) -> Option<String> {
     let PodNetwork { bridge, cidr } = network;
     let (first, last) = (cidr.nth(1)?, cidr.nth(cidr.size().checked_sub(2)?)?);
     Some(format!("oifname \"{bridge}\" ip daddr != {first}-{last} drop"))
 }
 
-/// Adds the chain that accepts what a policy allows, and the set of the pods that it selects.
+/// Adds a policy's chain of accept rules, and the set of the pods that it selects.
 fn add_policy(
     table: &mut Table,
     chain: &str,
@@ -199,7 +201,8 @@ fn add_policy(
 }
 
 impl Rule<'_> {
-    /// Alternative matches for the peers; an empty one matches everything.
+    /// Match expressions for the rule's peers, one per alternative. An empty string matches
+    /// everything.
     fn peer_matches(&self, table: &mut Table, direction: Direction) -> Vec<String> {
         if self.peers.is_empty() {
             return vec![String::new()];
@@ -244,7 +247,8 @@ impl Rule<'_> {
         merge(ranges.collect())
     }
 
-    /// Alternative matches for the ports that have numbers; an empty one matches everything.
+    /// Match expressions for the rule's numeric ports, one per alternative. An empty string matches
+    /// everything.
     fn numeric_port_matches(&self) -> Vec<String> {
         if self.ports.is_empty() {
             return vec![String::new()];
@@ -324,7 +328,7 @@ fn contains(ranges: &[Range], value: u32) -> bool {
     ranges.iter().any(|(first, last)| (*first..=*last).contains(&value))
 }
 
-/// Sorts ranges and joins those that touch; nft rejects overlapping ones.
+/// Sorts ranges and merges adjacent or overlapping ones, because nft rejects overlaps.
 fn merge(mut ranges: Vec<Range>) -> Vec<Range> {
     ranges.sort_unstable();
     let mut merged: Vec<Range> = Vec::new();
@@ -337,7 +341,7 @@ fn merge(mut ranges: Vec<Range>) -> Vec<Range> {
     merged
 }
 
-/// What is left of a range without the merged ranges `except`.
+/// Subtracts `except`, which must be sorted and merged, from a range.
 fn subtract((mut first, last): Range, except: &[Range]) -> Vec<Range> {
     let mut rest = Vec::new();
     for &(from, to) in except {

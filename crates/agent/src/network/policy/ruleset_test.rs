@@ -34,7 +34,7 @@ fn table_with(spec: Value, hosts: &[u8], included: bool) -> Table {
 }
 
 #[test]
-fn ranges_are_merged_and_subtracted_up_to_the_limits() {
+fn range_merge_and_subtract_handle_bounds() {
     let max = u32::MAX;
     assert_eq!(merge(vec![(5, 9), (0, 4), (7, 8), (11, max), (max, max)]), [(0, 9), (11, max)]);
     assert_eq!(subtract((0, max), &[(0, 3), (9, 9), (20, max)]), [(4, 8), (10, 19)]);
@@ -43,12 +43,12 @@ fn ranges_are_merged_and_subtracted_up_to_the_limits() {
 }
 
 #[test]
-fn a_node_without_selected_pods_has_no_table() {
+fn no_table_without_selected_pods() {
     assert!(table(json!({"podSelector": {"matchLabels": {"app": "other"}}}), &[2]).is_empty());
 }
 
 #[test]
-fn a_change_of_pods_touches_only_set_elements() {
+fn pod_change_updates_only_set_elements() {
     let update = table(json!({}), &[3]).update("t", &table(json!({}), &[2])).unwrap();
     assert!(update.contains("delete element inet t isolated-ingress { 10.1.0.2 }"), "{update}");
     assert!(update.contains("add element inet t isolated-ingress { 10.1.0.3 }"), "{update}");
@@ -56,7 +56,7 @@ fn a_change_of_pods_touches_only_set_elements() {
 }
 
 #[test]
-fn a_rule_whose_peers_resolve_to_nothing_allows_nothing() {
+fn rule_without_matching_peers_allows_nothing() {
     for peer in [json!({"ipBlock": {"cidr": "::/0"}}), json!({"podSelector": {}})] {
         let script = table(json!({"ingress": [{"from": [peer]}]}), &[2]).create("t");
         assert!(!script.contains("add rule inet t ingress-0 "), "{script}");
@@ -64,7 +64,7 @@ fn a_rule_whose_peers_resolve_to_nothing_allows_nothing() {
 }
 
 #[test]
-fn ports_are_matched_by_protocol_and_names_stay_out_of_the_ruleset() {
+fn ports_match_by_protocol_and_number() {
     let ports = json!([
         {"port": 80, "endPort": 90}, {"port": 85}, {"protocol": "SCTP"},
         {"port": "dns", "protocol": "UDP"},
@@ -79,7 +79,7 @@ fn ports_are_matched_by_protocol_and_names_stay_out_of_the_ruleset() {
 }
 
 #[test]
-fn a_quarantined_policy_fails_closed() {
+fn quarantined_policy_fails_closed() {
     let script = table_with(json!({"ingress": [{}]}), &[2], false).create("t");
     assert!(script.contains("isolated-ingress { 10.1.0.2 }"), "{script}");
     assert!(script.contains("filter-ingress drop") && !script.contains("ingress-0"), "{script}");

@@ -1,5 +1,5 @@
-//! An nftables table of the `inet` family as a value, and the transactions that bring the kernel to
-//! it. A change of set elements alone is applied as a difference.
+//! In-memory model of an nftables `inet` table, and the transactions that apply it to the kernel.
+//! If only set elements change, they are applied as a diff.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,11 +7,11 @@ use tracing::{debug, warn};
 
 use crate::network::command::{MAX_ERROR_CHARS, run, run_with};
 
-/// Every table has this chain, with a `drop` rule whose absence shows that it was flushed.
+/// Every table has this chain, with a `drop` rule. If that rule is missing, the table was flushed.
 pub const PREROUTING: &str = "prerouting";
-/// Hook of that chain: before connection tracking.
+/// Hook of the [`PREROUTING`] chain, which runs before connection tracking.
 pub const PREROUTING_HOOK: &str = "prerouting priority -300";
-/// These run after DNAT, and before Docker's filters.
+/// These hooks run after DNAT and before Docker's filters.
 pub const FORWARD_HOOK: &str = "forward priority -5";
 pub const INPUT_HOOK: &str = "input priority -5";
 
@@ -21,10 +21,10 @@ struct Chain {
     rules: Vec<String>,
 }
 
-/// A table's content. An empty one does not exist in the kernel.
+/// A table's content. An empty table is deleted from the kernel.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Table {
-    /// Type and elements, by name. A name always has the same type.
+    /// Each set's type and elements, by name. A set never changes its type.
     sets: BTreeMap<String, (&'static str, BTreeSet<String>)>,
     chains: BTreeMap<String, Chain>,
 }
@@ -91,10 +91,10 @@ fn element_command<'a>(
     (!elements.is_empty()).then(command)
 }
 
-/// One table in the kernel.
+/// Tracks and updates one table in the kernel.
 pub struct KernelTable {
     name: String,
-    /// `None` while the content is unknown.
+    /// The last applied content; `None` while the kernel's content is unknown.
     applied: Option<Table>,
 }
 
@@ -125,7 +125,7 @@ impl KernelTable {
         }
     }
 
-    /// Brings the kernel to `table` in one transaction. After an error it has its previous rules.
+    /// Applies `table` in one transaction. On error, the kernel keeps its previous rules.
     pub async fn apply(&mut self, table: Table) -> Result<(), String> {
         if self.applied.as_ref() == Some(&table) {
             return Ok(());

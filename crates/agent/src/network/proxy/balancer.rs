@@ -20,7 +20,7 @@ struct State {
     clients: HashMap<IpAddr, (SocketAddr, Instant)>,
 }
 
-/// Remembers the turn, failures and clients of one frontend.
+/// Per-frontend balancing state: round-robin position, recent failures and client affinity.
 pub struct Balancer {
     state: Mutex<State>,
 }
@@ -62,12 +62,13 @@ impl Balancer {
         order
     }
 
-    /// A connection to this endpoint failed.
+    /// Records a failed connection to an endpoint.
     pub fn failed(&self, address: SocketAddr, now: Instant) {
         self.state.lock().suspects.insert(address, now);
     }
 
-    /// A connection of this client was made.
+    /// Records a successful connection: clears the endpoint's failure and updates the client's
+    /// affinity.
     pub fn connected(
         &self,
         address: SocketAddr,
@@ -99,7 +100,7 @@ mod tests {
     const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
 
     #[test]
-    fn each_has_its_turn() {
+    fn round_robins_across_endpoints() {
         let (balancer, now) = (Balancer::default(), Instant::now());
         let all = [address(1), address(2), address(3)];
         let mut first: Vec<SocketAddr> =
@@ -111,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_failed_is_tried_last_for_a_while() {
+    fn failed_endpoint_goes_last_until_penalty_expires() {
         let (balancer, now) = (Balancer::default(), Instant::now());
         let all = [address(1), address(2), address(3)];
         balancer.failed(address(2), now);
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_stays_where_it_was() {
+    fn session_affinity_holds_until_timeout() {
         let (balancer, now) = (Balancer::default(), Instant::now());
         let all = [address(1), address(2), address(3)];
         let limit = Some(Duration::from_secs(60));

@@ -26,14 +26,13 @@ const NO_ENDPOINT_TIMEOUT: Duration = Duration::from_secs(3);
 const ENDPOINT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// TCP keepalive interval; the connection is closed after nine unanswered probes.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
-/// Connections that wait to be accepted.
 const BACKLOG: u32 = 1024;
 
-/// Opens the listening socket. Addresses of the cluster are shared between the agents of a
-/// host; a node port is not, so that a conflict shows.
+/// Opens the listening socket. ClusterIPs are `shared` between the agents on a host with
+/// `SO_REUSEPORT`; NodePorts are not, so that a conflict fails the bind.
 ///
 /// # Errors
-/// Of the system: in use, not permitted, no such address.
+/// If the address is in use, not permitted or not available.
 pub fn bind(address: SocketAddr, shared: bool) -> io::Result<TcpListener> {
     let socket = if address.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
     socket.set_reuseaddr(true)?;
@@ -44,15 +43,15 @@ pub fn bind(address: SocketAddr, shared: bool) -> io::Result<TcpListener> {
 
 /// State that a listener shares with its connections.
 pub struct ListenerContext {
-    /// The newest word about the service.
+    /// The Service's current endpoints and settings.
     pub frontend: watch::Receiver<Frontend>,
-    /// For the connections of all listeners.
+    /// Connection limit shared by all listeners.
     pub limiter: Arc<ConnectionLimiter>,
-    /// The tasks of connections.
+    /// Tracks the connection tasks.
     pub tasks: TaskTracker,
 }
 
-/// Serves until cancelled. Connections go on after that.
+/// Accepts connections until cancelled. Open connections outlive the listener.
 pub async fn serve(listener: TcpListener, listening: ListenerContext, cancel: CancellationToken) {
     let balancer = Arc::new(Balancer::default());
     loop {
@@ -68,15 +67,15 @@ pub async fn serve(listener: TcpListener, listening: ListenerContext, cancel: Ca
                 continue;
             }
         };
-        // A listener that nobody connects to needs no place. Without one, this client waits here,
-        // and the next ones in the kernel's queue.
+        // Acquire the permit after accepting, so that idle listeners hold none. At the limit, this
+        // client waits here and later clients wait in the kernel's backlog.
         let permit = tokio::select! {
             () = cancel.cancelled() => return,
             permit = listening.limiter.take() => permit,
         };
         let Ok(permit) = permit else { return };
         let (balancer, frontend) = (balancer.clone(), listening.frontend.clone());
-        // A connection of a service; its failure is the client's to see, and is logged.
+        // Connection task: a failure is logged, and affects only this client.
         listening.tasks.spawn(async move {
             if let Err(error) = connection(client, from.ip(), &balancer, frontend).await {
                 debug!(%error, %from, "service connection failed");
@@ -98,8 +97,8 @@ async fn connection(
     tokio::io::copy_bidirectional(&mut client, &mut server).await.map(drop)
 }
 
-/// Nothing waits for more to be sent with it, and a machine that went without a word is found out:
-/// else its connection would keep its place for ever.
+/// Sets `TCP_NODELAY` and TCP keepalive. Without keepalive, a connection to a dead peer would hold
+/// its permit forever.
 fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let keepalive =
@@ -107,7 +106,7 @@ fn prepare(stream: &TcpStream) -> io::Result<()> {
     SockRef::from(stream).set_tcp_keepalive(&keepalive)
 }
 
-/// A connection to the first endpoint that answers.
+/// Connects to the first reachable endpoint.
 async fn connect(
     from: IpAddr,
     balancer: &Balancer,
@@ -150,7 +149,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_asks_whether_the_other_side_is_there() {
+    async fn connections_enable_tcp_keepalive() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         assert!(!SockRef::from(&stream).keepalive().unwrap());

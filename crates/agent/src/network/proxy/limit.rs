@@ -22,8 +22,8 @@ pub struct ConnectionLimiter {
 }
 
 impl Default for ConnectionLimiter {
-    /// As many as can be served with half of the files that this process may open: probes, sessions
-    /// and Docker need the others.
+    /// Sizes the limit to use at most half of `RLIMIT_NOFILE`. Probes, sessions and Docker need the
+    /// other file descriptors.
     fn default() -> Self {
         let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(u64::MAX, |(now, _)| now);
         Self::new(usize::try_from(files / 4).unwrap_or(MAX_CONNECTIONS).clamp(1, MAX_CONNECTIONS))

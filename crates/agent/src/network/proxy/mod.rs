@@ -34,7 +34,8 @@ struct Listener {
     cancel: CancellationToken,
 }
 
-/// Serves a table that changes, and tells what it cannot serve.
+/// The service proxy: keeps listeners in sync with the table, and reports addresses that it cannot
+/// serve.
 pub struct Proxy {
     table: watch::Receiver<Table>,
     problems: watch::Sender<Vec<String>>,
@@ -45,7 +46,6 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// A proxy that serves nothing yet.
     #[must_use]
     pub fn new(
         cluster: &str,
@@ -85,7 +85,7 @@ impl Proxy {
         self.routes.clear().await;
     }
 
-    /// Makes listeners match the table; answers whether all are there.
+    /// Reconciles the listeners with the table. Returns whether every address is served.
     async fn update(&mut self) -> bool {
         let table = self.table.borrow_and_update().clone();
         self.listeners.retain(|address, listener| {
@@ -97,7 +97,8 @@ impl Proxy {
         });
         let addresses: BTreeSet<IpAddr> =
             table.iter().filter(|(_, f)| f.cluster_address).map(|(a, _)| a.ip()).collect();
-        // Existing listeners first: their endpoints must not wait for a slow route.
+        // Update existing listeners first, so that slow route changes do not delay their endpoint
+        // updates.
         let mut missing = Vec::new();
         for (address, frontend) in table {
             match self.listeners.get(&address) {

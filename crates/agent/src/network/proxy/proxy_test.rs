@@ -7,7 +7,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 use super::*;
 
-/// A server that answers each connection with its name once the client has said its last.
+/// Starts a server that reads each connection to EOF, then replies with `name:bytes_read`.
 async fn server(name: &'static str) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -26,7 +26,8 @@ async fn server(name: &'static str) -> SocketAddr {
     address
 }
 
-/// An address where nobody listens. Held until the process ends, so that nobody else is given it.
+/// An address with no listener. It stays bound until the process exits, so that the port is not
+/// reassigned.
 fn dead() -> SocketAddr {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
@@ -84,7 +85,7 @@ async fn until_open(address: SocketAddr) {
 }
 
 #[tokio::test]
-async fn a_dead_endpoint_costs_no_request_and_the_others_share() {
+async fn balances_around_dead_endpoint() {
     let (one, two, gone) = (server("one").await, server("two").await, dead());
     let address = dead();
     let fixture = start(Table::from([(address, frontend(&[one, two, gone]))]));
@@ -101,7 +102,7 @@ async fn a_dead_endpoint_costs_no_request_and_the_others_share() {
 }
 
 #[tokio::test]
-async fn a_client_is_held_until_an_endpoint_appears() {
+async fn holds_client_until_endpoint_appears() {
     let address = dead();
     let fixture = start(Table::from([(address, frontend(&[]))]));
     until_open(address).await;
@@ -113,14 +114,14 @@ async fn a_client_is_held_until_an_endpoint_appears() {
 }
 
 #[tokio::test]
-async fn an_open_connection_survives_a_change_of_endpoints() {
+async fn open_connection_survives_endpoint_change() {
     let (one, two) = (server("one").await, server("two").await);
     let address = dead();
     let fixture = start(Table::from([(address, frontend(&[one]))]));
     until_open(address).await;
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(b"first").await.unwrap();
-    // It has reached its endpoint once another connection did, which was accepted later.
+    // Once a later connection has been served, `stream` has reached its endpoint too.
     assert_eq!(ask(address).await.unwrap(), "one:5");
     fixture.table.send_replace(Table::from([(address, frontend(&[two]))]));
     let deadline = tokio::time::Instant::now() + Duration::from_secs(10);
@@ -135,7 +136,7 @@ async fn an_open_connection_survives_a_change_of_endpoints() {
 }
 
 #[tokio::test]
-async fn a_taken_port_is_named_and_taken_over_when_free() {
+async fn port_conflict_is_reported_and_retried() {
     let address = dead();
     let holder = TcpListener::bind(address).await.unwrap();
     let mut fixture = start(Table::from([(address, frontend(&[server("one").await]))]));
@@ -151,7 +152,7 @@ async fn a_taken_port_is_named_and_taken_over_when_free() {
 }
 
 #[tokio::test]
-async fn only_connections_take_places() {
+async fn idle_listeners_hold_no_permits() {
     let (one, two) = (server("one").await, server("two").await);
     let (first, second) = (dead(), dead());
     let table = Table::from([(first, frontend(&[one])), (second, frontend(&[two]))]);
@@ -166,7 +167,7 @@ async fn only_connections_take_places() {
 }
 
 #[tokio::test]
-async fn a_listener_whose_client_waits_for_a_place_can_be_ended() {
+async fn listener_cancels_while_waiting_for_permit() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
     let (limiter, cancel) = (Arc::new(ConnectionLimiter::new(1)), CancellationToken::new());

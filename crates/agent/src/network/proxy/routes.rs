@@ -11,8 +11,8 @@ use tracing::warn;
 
 use crate::network::netlink;
 
-/// The routes of one agent, and its share in a lock of all agents of the cluster on this
-/// host: whoever goes last removes the routes.
+/// One agent's local routes. All of a cluster's agents on a host hold a shared file lock, and the
+/// last one to exit removes the routes.
 pub struct Routes {
     present: BTreeSet<IpAddr>,
     problem: Option<String>,
@@ -28,12 +28,12 @@ fn lock_path(cluster: &str) -> PathBuf {
 
 /// Removes the lock file of a cluster whose agents on this machine have exited.
 pub fn remove_lock(cluster: &str) {
-    // It does not exist if no agent has run since the last boot.
+    // The file does not exist if no agent has run since the last boot.
     let _ = std::fs::remove_file(lock_path(cluster));
 }
 
 impl Routes {
-    /// None yet.
+    /// Takes the shared lock, without adding any routes.
     #[must_use]
     pub fn new(cluster: &str) -> Self {
         let path = lock_path(cluster);
@@ -42,8 +42,8 @@ impl Routes {
         Self { present: BTreeSet::new(), problem: None, share }
     }
 
-    /// Adds and removes routes so that exactly these addresses are local. Answers what is
-    /// wrong, if anything.
+    /// Adds and removes routes so that exactly the `wanted` addresses are local. Returns the error,
+    /// if any.
     pub async fn set(&mut self, wanted: &BTreeSet<IpAddr>) -> Option<String> {
         let ipv4 = |ip: &IpAddr| if let IpAddr::V4(ip) = ip { Some(*ip) } else { None };
         let delete = self.present.difference(wanted).filter_map(ipv4).collect();
@@ -66,7 +66,7 @@ impl Routes {
         problem
     }
 
-    /// Forgets what is there, so that the next `set` writes it all again.
+    /// Forgets the installed routes, so that the next `set` adds them all again.
     pub fn recheck(&mut self) {
         self.present.clear();
     }

@@ -9,11 +9,12 @@ use std::time::Duration;
 pub struct Frontend {
     /// "namespace/name" of the Service, for messages.
     pub service: String,
-    /// A ClusterIP, which all agents of a host share; otherwise the node's own address.
+    /// Whether the address is a ClusterIP, shared by all agents on a host, rather than the node's
+    /// own address.
     pub cluster_address: bool,
     /// Ready endpoints.
     pub backends: Vec<SocketAddr>,
-    /// How long a client stays with its endpoint.
+    /// Session affinity timeout.
     pub affinity: Option<Duration>,
 }
 

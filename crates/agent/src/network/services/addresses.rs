@@ -1,5 +1,5 @@
-//! The machine's further addresses, such as a public one, at which NodePorts and load balancers
-//! answer as they do at the node's own.
+//! Selects the machine's additional addresses, such as a public IP, on which NodePorts and load
+//! balancers are served as well as on the node's address.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
@@ -8,22 +8,22 @@ use quorate_objects::net::Ipv4Net;
 
 use super::table::{Exposure, Plan, Table};
 
-/// Each address multiplies the rules of those Services.
+/// Limit on additional addresses, because each one duplicates the rules of those Services.
 const MAX_ADDRESSES: usize = 7;
-/// How the names of devices begin that lead only to containers.
+/// Name prefixes of the devices that lead only to containers.
 const INTERNAL_DEVICES: [&str; 3] = ["qr", "docker", "br-"];
 
 /// Which of the machine's addresses are served.
 #[derive(Clone, Debug)]
 pub struct Selection {
-    /// The node's address on its interface, which behind NAT is not the node's own.
+    /// The node's address on its interface. Behind NAT, it differs from the advertised address.
     pub local: IpAddr,
     /// `--nodeport-addresses`; empty allows all.
     pub allowed: Vec<Ipv4Net>,
 }
 
 impl Selection {
-    /// Chooses among the `machine`'s addresses, each with its device.
+    /// Selects the addresses to serve from `machine`, a list of (device, address) pairs.
     pub fn choose(&self, machine: Vec<(String, Ipv4Addr)>, plan: &Plan) -> Vec<Ipv4Addr> {
         if self.local.is_loopback() {
             return Vec::new();
@@ -46,7 +46,8 @@ impl Selection {
     }
 }
 
-/// Copies the frontends at the node's own address to `addresses`, except where another Service is.
+/// Copies the frontends on the node's address to each of `addresses`, without overwriting other
+/// Services.
 pub fn extend(table: &mut Table, addresses: &[Ipv4Addr]) {
     let own = table.iter().filter(|(_, one)| {
         !addresses.is_empty() && matches!(one.exposure, Exposure::NodePort | Exposure::OnNode)
@@ -65,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_outside_addresses_are_chosen() {
+    fn selects_only_external_addresses() {
         let ip = |first| Ipv4Addr::new(first, 0, 0, 1);
         let machine = [("lo", 127), ("eth0", 10), ("eth1", 203), ("docker0", 172), ("qr12", 11)];
         let plan = Plan { nodes: [ip(10)].into(), ..Plan::default() };

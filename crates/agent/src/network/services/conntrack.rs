@@ -25,10 +25,11 @@ use super::table::{Key, Protocol, Table, any_port};
 
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Deletes the stale flows to the addresses in `changed`, and returns their number. Blocks.
+/// Deletes the stale flows to the addresses in `changed`, and returns their count. This call
+/// blocks.
 ///
 /// # Errors
-/// When the kernel refuses.
+/// If a netlink request fails.
 pub fn delete_stale(table: &Table, changed: &BTreeSet<Key>) -> io::Result<usize> {
     let mut socket = Socket::new(NETLINK_NETFILTER)?;
     socket.bind_auto()?;
@@ -94,9 +95,9 @@ fn request(
 }
 
 struct Flow {
-    /// Where the client connected.
+    /// The original destination, before DNAT.
     key: Key,
-    /// Where its packets go.
+    /// The destination after DNAT.
     backend: SocketAddrV4,
     answered: bool,
 }
@@ -166,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_established_tcp_stays_with_an_endpoint_that_is_gone() {
+    fn only_established_tcp_survives_endpoint_removal() {
         let [service, live, gone] = [1, 2, 3].map(|n| SocketAddrV4::new([10, 0, 0, n].into(), 53));
         let frontend = Frontend {
             service: "d/s".into(),
@@ -182,7 +183,7 @@ mod tests {
             (Protocol::Tcp, live, false, false),
             (Protocol::Udp, gone, true, true),
             (Protocol::Udp, live, true, false),
-            // Sent before the Service had a rule, so not translated.
+            // The flow predates the Service's rule, so it was not translated.
             (Protocol::Tcp, service, false, true),
         ] {
             let table = Table::from([((service, protocol), frontend.clone())]);
