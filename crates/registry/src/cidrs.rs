@@ -14,10 +14,10 @@ use crate::error::RegistryError;
 use crate::txn::sealing::SealingProposer;
 use crate::txn::{Outcome, TxnBuilder};
 
-/// Beside the allocations, where clients of the etcd API cannot change them.
+/// Shares the allocations' prefix, which clients of the etcd API cannot write.
 const PREFIX: &str = "/registry-alloc/cidr/";
 
-/// What this master has read of them. They never change.
+/// The CIDRs that this master has read from the store. They are immutable.
 #[derive(Debug, Default)]
 pub(crate) struct Cidrs {
     pub pods: OnceLock<Cidr>,

@@ -8,7 +8,7 @@ use super::*;
 use crate::{Registry, RegistryOptions, WriteOptions};
 
 #[tokio::test]
-async fn a_master_with_other_flags_uses_the_clusters_cidrs_and_says_so() {
+async fn stored_cidrs_override_flags_with_warning() {
     let store = MemoryStore::new();
     let master = |cidr: &str| {
         let options = RegistryOptions { service_cidr: cidr.parse().unwrap(), ..Default::default() };

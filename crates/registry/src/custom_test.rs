@@ -77,7 +77,7 @@ impl Fixture {
         self.registry.create(value, &WriteOptions::default()).await
     }
 
-    /// Makes a definition and accepts it, as the controller does.
+    /// Creates a CRD and marks it established, as the controller does.
     async fn define(&self, group: &str) -> &'static Kind {
         let made = self.create(definition(group, "v1")).await.unwrap();
         assert_eq!(made.value()["status"], json!({"storedVersions": ["v1"]}));
@@ -93,7 +93,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn custom_objects_are_checked_and_kept() {
+async fn custom_resources_are_validated_and_stored() {
     let f = fixture().await;
     let group = "checked.example.com";
     let kind = f.define(group).await;
@@ -112,7 +112,8 @@ async fn custom_objects_are_checked_and_kept() {
     let pruned = f.registry.create(unknown, &loose).await.unwrap();
     assert_eq!(pruned.value()["spec"], json!({"size": 1, "mode": "fast"}));
 
-    // The spec counts for the generation, the status does not and cannot be written with it.
+    // A spec update increments the generation and ignores the status; a status update keeps both
+    // the generation and the spec.
     let mut changed = made.value();
     changed["spec"]["size"] = 3.into();
     changed["status"] = json!({"size": 9});
@@ -129,13 +130,13 @@ async fn custom_objects_are_checked_and_kept() {
     bad["status"] = json!({"size": "large"});
     let bad = f.registry.update_status(bad, &WriteOptions::default()).await.unwrap_err();
     assert!(bad.to_string().contains("status.size in body must be of type integer"), "{bad}");
-    // A second master reads it all, and knows the kind before it reads the objects.
+    // A second master loads the CRD first, and then all its objects.
     let (other, _stop) = open(&f.store).await;
     assert_eq!(other.cache().list(kind, None).len(), 2);
 }
 
 #[tokio::test]
-async fn objects_follow_their_definition() {
+async fn crd_update_redecodes_cached_objects() {
     let f = fixture().await;
     let group = "follow.example.com";
     let kind = f.define(group).await;
@@ -159,7 +160,7 @@ async fn objects_follow_their_definition() {
 }
 
 #[tokio::test]
-async fn nothing_is_made_of_a_kind_that_ends() {
+async fn rejects_create_while_crd_is_terminating() {
     let f = fixture().await;
     let group = "ends.example.com";
     f.define(group).await;
@@ -172,7 +173,7 @@ async fn nothing_is_made_of_a_kind_that_ends() {
 }
 
 #[tokio::test]
-async fn lists_of_custom_kinds_merge_as_their_schema_says() {
+async fn apply_merges_lists_by_crd_schema() {
     let f = fixture().await;
     let group = "merge.example.com";
     let kind = f.define(group).await;
@@ -233,7 +234,7 @@ impl remote::Remote for Tenfold {
 }
 
 #[tokio::test]
-async fn a_webhook_converts_objects_of_an_earlier_storage_version() {
+async fn webhook_converts_old_storage_version() {
     let f = fixture().await;
     let group = "convert.example.com";
     f.define(group).await;

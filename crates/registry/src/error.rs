@@ -8,13 +8,13 @@ use quorate_store::StoreError;
 /// One field that another manager owns and that the applied configuration would change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConflictCause {
-    /// Whose it is, as Kubernetes words it: `conflict with "kubectl" using apps/v1`.
+    /// Names the owning manager, in Kubernetes' format: `conflict with "kubectl" using apps/v1`.
     pub message: String,
-    /// The field: `.spec.replicas`
+    /// The field path, such as `.spec.replicas`.
     pub field: String,
 }
 
-/// The sort of a [`RegistryError`], for mapping to gRPC and HTTP codes.
+/// The category of a [`RegistryError`], for mapping to gRPC and HTTP codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[expect(missing_docs, reason = "each is the variant of RegistryError of the same name")]
 pub enum Code {
@@ -36,62 +36,54 @@ pub enum Code {
 /// Why a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RegistryError {
-    /// There is no such object.
     #[error("{resource} \"{name}\" not found")]
     NotFound {
-        /// `pods`, `deployments.apps`
+        /// Such as `pods` or `deployments.apps`.
         resource: String,
-        /// The object's name.
         name: String,
     },
-    /// The name is taken.
     #[error("{resource} \"{name}\" already exists")]
     AlreadyExists {
-        /// `pods`, `deployments.apps`
+        /// Such as `pods` or `deployments.apps`.
         resource: String,
-        /// The object's name.
         name: String,
     },
-    /// The object is not what the caller thinks it is.
+    /// The stored object does not match the request's preconditions.
     #[error("Operation cannot be fulfilled on {resource} \"{name}\": {message}")]
     Conflict {
-        /// `pods`, `deployments.apps`
+        /// Such as `pods` or `deployments.apps`.
         resource: String,
-        /// The object's name.
         name: String,
-        /// What differs.
         message: String,
     },
-    /// An applied configuration would change what others own.
+    /// A server-side apply would change fields that other managers own.
     #[error("{message}")]
     ApplyConflict {
-        /// The whole story, in Kubernetes' words.
+        /// A summary of all conflicts, in Kubernetes' format.
         message: String,
-        /// Each field.
+        /// One entry per conflicting field.
         causes: Vec<ConflictCause>,
     },
-    /// Fields are wrong.
+    /// The object failed validation.
     #[error(transparent)]
     Invalid(Invalid),
-    /// The revision is too old; list again.
+    /// The revision is too old; the client must relist.
     #[error("too old resource version: {requested} (oldest is {oldest})")]
     Gone {
-        /// Revision asked for.
         requested: u64,
         /// Oldest revision that can be watched from.
         oldest: u64,
     },
-    /// The object is larger than the store takes.
+    /// The object exceeds the store's size limit.
     #[error("Request entity too large: {what} is {size} bytes, limit is {limit}")]
     TooLarge {
-        /// What is too large.
         what: String,
-        /// Its size in bytes.
+        /// In bytes.
         size: usize,
-        /// The limit in bytes.
+        /// In bytes.
         limit: usize,
     },
-    /// Not allowed as things are (a terminating namespace).
+    /// The cluster's state forbids the request, for example because the namespace is terminating.
     #[error("{0}")]
     Forbidden(String),
     /// An admission plugin rejected the request, or failed. REST clients get exactly this `Status`.
@@ -101,16 +93,14 @@ pub enum RegistryError {
         code: u16,
         /// `Status.reason`; may be empty.
         reason: String,
-        /// `Status.message`
         message: String,
     },
-    /// The writer's term is over: nothing was written.
+    /// The writer's leadership term has ended; nothing was written.
     #[error("{0}")]
     Fenced(String),
     /// No leader or no quorum; nothing was written.
     #[error("{reason}")]
     Unavailable {
-        /// What is missing.
         reason: String,
         /// Client URL of the leader, when known.
         leader: Option<String>,
@@ -118,23 +108,22 @@ pub enum RegistryError {
     /// The write may or may not take effect.
     #[error("the outcome of the write is unknown: {0}")]
     OutcomeUnknown(String),
-    /// The deadline is over; nothing was written.
+    /// The deadline expired; nothing was written.
     #[error("timed out: {0}")]
     Timeout(String),
-    /// Not now: a disruption budget forbids it.
+    /// A PodDisruptionBudget does not currently allow the eviction.
     #[error("{message} {cause}")]
     TooManyRequests {
-        /// What was refused.
         message: String,
-        /// Why, in words for people.
+        /// A human-readable reason.
         cause: String,
-        /// When to try again; 0: nobody knows.
+        /// 0 if unknown.
         retry_after_seconds: u32,
     },
-    /// The request makes no sense.
+    /// The request is malformed.
     #[error("{0}")]
     BadRequest(String),
-    /// A bug or a broken disk.
+    /// A bug or a disk failure.
     #[error("internal error: {0}")]
     Internal(String),
 }
@@ -148,7 +137,6 @@ impl RegistryError {
         }
     }
 
-    /// The sort of error.
     #[must_use]
     pub fn code(&self) -> Code {
         match self {
@@ -172,7 +160,7 @@ impl RegistryError {
         }
     }
 
-    /// The reason in the words of Kubernetes' `Status`.
+    /// The `reason` of the Kubernetes `Status`.
     #[must_use]
     pub fn reason(&self) -> &'static str {
         match self.code() {
@@ -192,7 +180,7 @@ impl RegistryError {
         }
     }
 
-    /// The wrong fields, when that is what is wrong.
+    /// The field errors of a validation failure; empty for other errors.
     #[must_use]
     pub fn fields(&self) -> &[FieldError] {
         match self {
@@ -210,7 +198,7 @@ impl RegistryError {
         }
     }
 
-    /// May the same request be sent again without harm, and with hope?
+    /// Whether the request is safe to retry and may then succeed.
     #[must_use]
     pub fn retryable(&self) -> bool {
         matches!(self, Self::Unavailable { .. } | Self::Timeout(_))
@@ -225,13 +213,11 @@ impl RegistryError {
         }
     }
 
-    /// There is no such object.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
         self.code() == Code::NotFound
     }
 
-    /// The object is not what the caller thinks it is.
     #[must_use]
     pub fn is_conflict(&self) -> bool {
         self.code() == Code::Conflict
@@ -266,7 +252,8 @@ impl From<StoreError> for RegistryError {
         let text = error.to_string();
         match error {
             StoreError::Unavailable { leader, .. } => Self::Unavailable { reason: text, leader },
-            // Another master may be able to: a client that has several tries the next one.
+            // Another master may be able to serve the request; a client with several endpoints
+            // tries the next one.
             StoreError::Overloaded(_) | StoreError::NoSpace(_) | StoreError::Corrupt(_) => {
                 Self::Unavailable { reason: text, leader: None }
             }

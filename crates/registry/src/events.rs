@@ -12,17 +12,15 @@ use crate::object::Object;
 /// Events that can be queued for writing; further ones are dropped.
 const QUEUE_CAPACITY: usize = 1024;
 
-/// How serious an event is.
+/// The severity of an Event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EventType {
-    /// As it should be.
     Normal,
-    /// Someone may have to look.
     Warning,
 }
 
 impl EventType {
-    /// As the API writes it.
+    /// The value of the Event's `type` field.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -32,27 +30,25 @@ impl EventType {
     }
 }
 
-/// What happened to an object.
+/// An Event to be recorded.
 #[derive(Clone, Debug)]
 pub struct EventRecord {
-    /// What it happened to: kind, apiVersion, namespace, name, uid.
+    /// The involved object.
     pub object: ObjectReference,
-    /// How serious it is.
     pub event_type: EventType,
-    /// In one word: `Scheduled`, `FailedScheduling`.
+    /// A CamelCase reason, such as `Scheduled` or `FailedScheduling`.
     pub reason: String,
-    /// In a sentence.
     pub message: String,
-    /// Who says so: `scheduler`, `deployment-controller`.
+    /// The reporting component, such as `scheduler` or `deployment-controller`.
     pub component: String,
-    /// On which node, when it is said on one.
+    /// The reporting node, if any.
     pub host: Option<String>,
-    /// As in [`crate::WriteOptions`].
+    /// If set, the Event is written only while this leadership term lasts.
     pub fence: Option<Term>,
 }
 
 impl EventRecord {
-    /// About an object.
+    /// Creates a record with `object` as the involved object.
     pub fn about(
         object: &Object,
         event_type: EventType,
@@ -82,7 +78,7 @@ impl EventRecord {
     }
 }
 
-/// Takes events and returns at once.
+/// Queues Events without blocking.
 #[derive(Clone)]
 pub struct EventRecorder {
     queue: mpsc::Sender<EventRecord>,
@@ -95,7 +91,8 @@ impl EventRecorder {
         (Self { queue, dropped: Arc::default() }, receiver)
     }
 
-    /// Records an event, when there is room. The second half of the queue is for warnings.
+    /// Queues an event, or drops it if the queue is full. The second half of the queue is reserved
+    /// for warnings.
     pub fn record(&self, record: EventRecord) {
         let normal = record.event_type == EventType::Normal;
         if (normal && self.queue.capacity() < QUEUE_CAPACITY / 2)
@@ -105,7 +102,7 @@ impl EventRecorder {
         }
     }
 
-    /// How many events found no room, or were too many.
+    /// The number of events dropped because of a full queue or the rate limit.
     #[must_use]
     pub fn dropped(&self) -> u64 {
         self.dropped.load(Ordering::Relaxed)

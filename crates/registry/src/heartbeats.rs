@@ -13,11 +13,12 @@ use crate::peer_query::{self, Query, Response};
 /// A longer gap between heartbeats is an outage, not a stall, and does not extend the grace period.
 const MAX_STALL: Duration = Duration::from_secs(4);
 
-/// Liveness of nodes, fed by their sessions with this master, and by what other masters say when
-/// they are asked; read by the node monitor.
+/// Node liveness, read by the node monitor. It is updated by the nodes' sessions with this master
+/// and by queries to other masters.
 pub struct Heartbeats {
     nodes: RwLock<HashMap<String, LastHeartbeat>>,
-    /// Since when nodes have been connected without applying assignments from this master.
+    /// For each connected node that has not applied this master's assignments yet, when it
+    /// connected.
     unsynced: RwLock<HashMap<String, Instant>>,
     changes: watch::Sender<u64>,
 }
@@ -25,11 +26,11 @@ pub struct Heartbeats {
 /// The time of a node's last heartbeat.
 #[derive(Clone, Copy)]
 struct LastHeartbeat {
-    /// By this master, if it ever was.
+    /// The last heartbeat received by this master, if any.
     here: Option<Instant>,
-    /// By any master; never before `here`.
+    /// The last heartbeat received by any master; never earlier than `here`.
     anywhere: Instant,
-    /// The gaps between those that arrived here.
+    /// The gaps between heartbeats received by this master.
     stalls: StallHistory,
 }
 
@@ -58,12 +59,12 @@ impl Default for Heartbeats {
 }
 
 impl Heartbeats {
-    /// The node was heard here, now.
+    /// Records a heartbeat that this master has just received.
     pub fn record(&self, node: &str) {
         self.record_all([node], Instant::now());
     }
 
-    /// All of these nodes were heard here at `when`.
+    /// Records heartbeats that this master received at `when`.
     pub fn record_all<'a>(&self, nodes: impl IntoIterator<Item = &'a str>, when: Instant) {
         let heard = LastHeartbeat::first(Some(when), when);
         let mut known = self.nodes.write();
@@ -80,43 +81,43 @@ impl Heartbeats {
         }
     }
 
-    /// When the node was last heard by any master, as far as this one knows.
+    /// The node's last known heartbeat on any master.
     #[must_use]
     pub fn last(&self, node: &str) -> Option<Instant> {
         self.nodes.read().get(node).map(|heard| heard.anywhere)
     }
 
-    /// When the node was last heard by this master itself.
+    /// The node's last heartbeat received by this master.
     #[must_use]
     pub fn last_here(&self, node: &str) -> Option<Instant> {
         self.nodes.read().get(node)?.here
     }
 
-    /// How much longer than `grace` the node may be silent, because it or this master has stalled
-    /// recently. At most `grace` again.
+    /// The time to add to the node's `grace` period because it or this master has stalled recently.
+    /// At most `grace`.
     #[must_use]
     pub fn extra_grace(&self, node: &str, grace: Duration, now: Instant) -> Duration {
         let timeout = self.nodes.read().get(node).map(|heard| heard.stalls.timeout(grace, now));
         timeout.unwrap_or(grace).saturating_sub(grace).min(grace)
     }
 
-    /// The node has opened a session. One that reconnects without ever syncing keeps its first time.
+    /// Records that the node has opened a session. A node that reconnects without having synced
+    /// keeps its first timestamp.
     pub fn expect_sync(&self, node: &str) {
         self.unsynced.write().entry(node.to_owned()).or_insert_with(Instant::now);
     }
 
-    /// The node has applied this master's assignments.
+    /// Records that the node has applied this master's assignments.
     pub fn record_sync(&self, node: &str) {
         self.unsynced.write().remove(node);
     }
 
-    /// Since when the node has been connected without applying assignments, if it is.
+    /// When the node connected, if it has not applied its assignments yet.
     #[must_use]
     pub fn unsynced_since(&self, node: &str) -> Option<Instant> {
         self.unsynced.read().get(node).copied()
     }
 
-    /// Forgets a node.
     pub fn remove(&self, node: &str) {
         self.record_sync(node);
         if self.nodes.write().remove(node).is_some() {
@@ -124,7 +125,7 @@ impl Heartbeats {
         }
     }
 
-    /// Changes when a node is heard for the first time, or forgotten.
+    /// Notifies when a node sends its first heartbeat or is removed.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.changes.subscribe()
@@ -140,7 +141,7 @@ impl Heartbeats {
         recent: Duration,
         timeout: Duration,
     ) -> Vec<(MemberId, usize)> {
-        // Ages count from here: a little too old is on the safe side.
+        // Ages are measured back from the time of the query, which errs towards older heartbeats.
         let asked = Instant::now();
         let responses = peer_query::ask(store, &Query { nodes, topic: None }, timeout).await;
         let count = |(member, response): (MemberId, Response)| {
@@ -152,7 +153,8 @@ impl Heartbeats {
     /// Milliseconds since the last heartbeat of each of `nodes` that this master has seen.
     pub(crate) fn ages_ms(&self, nodes: Vec<String>) -> HashMap<String, u64> {
         let known = self.nodes.read();
-        // Only what was heard here: hearsay would go round for ever.
+        // Report only heartbeats received directly; relayed ones would circulate between masters
+        // forever.
         let age = |node: String| {
             let age = known.get(&node)?.here?.elapsed();
             Some((node, u64::try_from(age.as_millis()).unwrap_or(u64::MAX)))
@@ -165,7 +167,7 @@ impl Heartbeats {
         let mut heard = 0;
         for (node, age) in ages_ms {
             let age = Duration::from_millis(age);
-            // Before this machine was started: as good as never.
+            // Ignore a heartbeat from before this machine booted.
             let Some(when) = asked.checked_sub(age) else { continue };
             let entry = known.entry(node).or_insert(LastHeartbeat::first(None, when));
             entry.anywhere = entry.anywhere.max(when);

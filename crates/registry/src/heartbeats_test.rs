@@ -2,12 +2,12 @@ use super::*;
 
 fn heard(node: &str, ago: Duration) -> Heartbeats {
     let heartbeats = Heartbeats::default();
-    // The machine has been up for longer.
+    // Assumes that the machine's uptime exceeds `ago`.
     heartbeats.record_all([node], Instant::now().checked_sub(ago).expect("an earlier time"));
     heartbeats
 }
 
-/// Far more than a test takes.
+/// Much longer than a test runs.
 const GRACE: Duration = Duration::from_secs(10);
 
 fn note(ours: &Heartbeats, theirs: &Heartbeats) -> usize {
@@ -15,7 +15,7 @@ fn note(ours: &Heartbeats, theirs: &Heartbeats) -> usize {
 }
 
 #[test]
-fn what_another_master_hears_counts_but_is_not_heard_here() {
+fn peer_heartbeat_updates_last_but_not_last_here() {
     let (ours, theirs) = (heard("n1", 3 * GRACE), heard("n1", GRACE / 4));
     assert_eq!(note(&ours, &theirs), 1);
     assert!(ours.last("n1").expect("known").elapsed() < GRACE);
@@ -23,7 +23,7 @@ fn what_another_master_hears_counts_but_is_not_heard_here() {
 }
 
 #[test]
-fn what_nobody_hears_stays_silent_and_time_does_not_go_back() {
+fn older_peer_heartbeat_is_ignored() {
     let (ours, theirs) = (heard("n1", 3 * GRACE), heard("n1", 5 * GRACE));
     let before = ours.last("n1");
     assert_eq!(note(&ours, &theirs), 0);
@@ -31,7 +31,7 @@ fn what_nobody_hears_stays_silent_and_time_does_not_go_back() {
 }
 
 #[test]
-fn hearsay_is_not_passed_on() {
+fn peer_heartbeats_are_not_relayed() {
     let (deaf, hears) = (heard("n1", 3 * GRACE), heard("n1", Duration::ZERO));
     note(&deaf, &hears);
     let third = heard("n1", 3 * GRACE);
@@ -39,7 +39,7 @@ fn hearsay_is_not_passed_on() {
 }
 
 #[test]
-fn a_node_that_only_others_have_ever_heard_is_alive() {
+fn node_seen_only_by_peers_is_alive() {
     let (ours, theirs) = (Heartbeats::default(), heard("n1", Duration::ZERO));
     assert_eq!(note(&ours, &theirs), 1);
     assert!(ours.last("n1").expect("hearsay").elapsed() < GRACE);
@@ -47,7 +47,7 @@ fn a_node_that_only_others_have_ever_heard_is_alive() {
 }
 
 #[test]
-fn stalls_extend_the_grace_period_and_outages_do_not() {
+fn stalls_extend_grace_but_outages_do_not() {
     let (heartbeats, start, ms) = (Heartbeats::default(), Instant::now(), Duration::from_millis);
     heartbeats.record_all(["calm", "stalled", "starved", "rebooted"], start);
     for (node, gap, extra) in

@@ -10,38 +10,33 @@ use parking_lot::RwLock;
 /// Measurements older than this are ignored.
 pub const MAX_AGE: Duration = Duration::from_secs(60);
 
-/// A use of processor and memory.
+/// CPU and memory usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Billionths of a core.
     pub cpu_nanocores: u64,
-    /// Bytes of the working set.
+    /// The working set.
     pub memory_bytes: u64,
 }
 
-/// What a node's agent measured.
+/// One measurement by a node's agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeUsage {
     /// Unix time of the measurement, in milliseconds.
     pub time_ms: u64,
-    /// The time that the processor figures are an average of, in milliseconds.
+    /// The window over which CPU usage is averaged, in milliseconds.
     pub window_ms: u32,
-    /// The whole node.
+    /// Usage of the whole node.
     pub node: Usage,
-    /// Its pods.
     pub pods: Vec<PodUsage>,
 }
 
-/// What a pod's containers use.
+/// The usage of a pod's containers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PodUsage {
-    /// Namespace.
     pub namespace: String,
-    /// Name.
     pub name: String,
-    /// Uid.
     pub uid: String,
-    /// Name and use of each container that runs.
+    /// The name and usage of each running container.
     pub containers: Vec<(String, Usage)>,
 }
 
@@ -54,7 +49,7 @@ pub struct Metrics {
 }
 
 impl Metrics {
-    /// A node has measured.
+    /// Replaces a node's measurement.
     pub fn put(&self, node: &str, usage: NodeUsage) {
         let new: Vec<_> = usage.pods.iter().map(key).collect();
         let old = self.nodes.write().insert(node.to_owned(), (Instant::now(), Arc::new(usage)));
@@ -63,7 +58,6 @@ impl Metrics {
         pods.extend(new.into_iter().map(|key| (key, node.to_owned())));
     }
 
-    /// Forgets a node.
     pub fn remove(&self, node: &str) {
         let old = self.nodes.write().remove(node);
         forget(&mut self.pods.write(), node, old);
@@ -76,7 +70,7 @@ impl Metrics {
         nodes.get(node).filter(|(at, _)| at.elapsed() < MAX_AGE).map(|(_, usage)| Arc::clone(usage))
     }
 
-    /// The last measurement of each node that is not too old, in order of their names.
+    /// The last measurement of each node, unless it is too old, sorted by node name.
     #[must_use]
     pub fn all(&self) -> Vec<(String, Arc<NodeUsage>)> {
         let nodes = self.nodes.read();
@@ -103,8 +97,9 @@ fn key(pod: &PodUsage) -> (String, String) {
     (pod.namespace.clone(), pod.name.clone())
 }
 
-/// Takes out the pods of a node's measurement that are not on another node by now. (Not by a look
-/// at all pods there are: thousands of nodes come and go at once when a master has died.)
+/// Removes the pods of a node's old measurement from the index, unless they have moved to another
+/// node. Avoids scanning all pods, because thousands of nodes reconnect at once when a master
+/// fails.
 fn forget(
     pods: &mut HashMap<(String, String), String>,
     node: &str,
@@ -133,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_measurement_of_a_node_replaces_the_one_before() {
+    fn new_measurement_replaces_previous_one() {
         let metrics = Metrics::default();
         metrics.put("n1", usage(&["a", "b"]));
         metrics.put("n2", usage(&["b"]));

@@ -21,16 +21,16 @@ use crate::write::request_id::{RequestId, WriteEffect};
 /// Settings of a [`crate::Registry`].
 #[derive(Clone, Debug)]
 pub struct RegistryOptions {
-    /// Where Services get their addresses, unless the cluster has decided otherwise: see
+    /// The CIDR for ClusterIPs, unless the cluster has already stored another: see
     /// [`crate::Registry::service_cidr`].
     pub service_cidr: Ipv4Net,
-    /// Where Services get their node ports.
+    /// The range from which NodePorts are allocated.
     pub node_ports: RangeInclusive<u16>,
-    /// Changes kept for watchers, for each kind.
+    /// Number of changes retained per kind for watchers.
     pub watch_ring: usize,
     /// How long a request may take, retries included.
     pub request_timeout: Duration,
-    /// An idle watcher hears a bookmark this often.
+    /// The interval between bookmarks on an idle watch.
     pub bookmark_interval: Duration,
     /// Pod Security levels of namespaces without labels.
     pub pod_security: PodSecurityDefaults,
@@ -60,16 +60,16 @@ impl Default for RegistryOptions {
 pub struct WriteOptions {
     /// Whether the leader makes the write.
     pub origin: Origin,
-    /// Check everything, write nothing.
+    /// Validates the request without writing.
     pub dry_run: bool,
-    /// What unknown fields cause.
+    /// How unknown fields are handled.
     pub field_validation: FieldValidation,
-    /// Only when the object is at this revision.
+    /// Precondition: the object must be at this revision.
     pub revision: Option<u64>,
-    /// Who is to own the fields that change, in `metadata.managedFields`; `None`: nobody is
-    /// recorded, as for the cluster's own work.
+    /// The manager recorded in `metadata.managedFields` for the changed fields. `None` records no
+    /// ownership, as for internal writes.
     pub field_manager: Option<String>,
-    /// Asked before the object is written; `None`: nobody is asked.
+    /// An optional extra check that runs before the object is written.
     pub admission: Option<Admission>,
     /// Receives the warnings for the client.
     pub warnings: Warnings,
@@ -84,13 +84,13 @@ pub struct WriteOptions {
     pub request_id: Option<RequestId>,
 }
 
-/// On whose authority a write is made.
+/// The source of a write, which determines its fencing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Origin {
-    /// Any master's, whichever leads: client requests, for example.
+    /// Any master, leader or not, as for client requests.
     #[default]
     AnyMaster,
-    /// The leader's of this term: its controllers, scheduler and agent sessions.
+    /// The leader of this term: its controllers, scheduler and agent sessions.
     Leader(Term),
 }
 
@@ -108,8 +108,8 @@ impl Origin {
         matches!(self, Self::Leader(_))
     }
 
-    /// Whether new workloads and claims are copies of stored templates, which may predate a rule of
-    /// validation. A client cannot claim this.
+    /// Whether new workloads and PVCs are copies of stored templates, which may predate a
+    /// validation rule. Never true for client requests.
     pub(crate) fn copies_templates(self) -> bool {
         matches!(self, Self::Leader(_))
     }
@@ -126,12 +126,12 @@ pub type GroupVersion = (&'static str, &'static str);
 
 type Check = dyn Fn(&Value) -> Result<(), RegistryError> + Send + Sync;
 
-/// A check of objects as they are about to be written: complete, with defaults, valid.
+/// A check that runs on the final object, after defaulting and validation.
 #[derive(Clone)]
 pub struct Admission(Arc<Check>);
 
 impl Admission {
-    /// A check; it may run several times for one write.
+    /// `check` may run several times for one write.
     pub fn new(
         check: impl Fn(&Value) -> Result<(), RegistryError> + Send + Sync + 'static,
     ) -> Self {
@@ -146,7 +146,7 @@ impl fmt::Debug for Admission {
 }
 
 impl WriteOptions {
-    /// Of the leader's work in `term`.
+    /// Options for a write by the leader of `term`.
     #[must_use]
     pub fn fenced(term: Term) -> Self {
         Self { origin: Origin::Leader(term), ..Self::default() }
@@ -158,38 +158,37 @@ impl WriteOptions {
         self.request_id.as_ref().and_then(RequestId::effect) == Some(WriteEffect::Created)
     }
 
-    /// Asks whoever has to be asked.
+    /// Runs the `admission` check, if any.
     pub(crate) fn admit(&self, new: &Value) -> Result<(), RegistryError> {
         self.admission.as_ref().map_or(Ok(()), |admission| (admission.0)(new))
     }
 }
 
-/// What happens to the objects that a deleted one owns.
+/// How a deletion propagates to the object's dependents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Propagation {
-    /// They go after it.
+    /// Dependents are deleted after the owner.
     #[default]
     Background,
-    /// They go before it.
+    /// Dependents are deleted before the owner.
     Foreground,
-    /// They stay.
+    /// Dependents are kept.
     Orphan,
 }
 
 /// Options of a deletion.
 #[derive(Clone, Debug, Default)]
 pub struct DeleteOptions {
-    /// Only when it has this uid.
+    /// Precondition: the object must have this uid.
     pub uid: Option<String>,
-    /// Only when it is at this revision.
+    /// Precondition: the object must be at this revision.
     pub revision: Option<u64>,
-    /// Seconds a pod gets to stop; `None`: what the pod says; 0: gone at once.
+    /// A pod's termination grace period. `None` uses the pod's own, and 0 deletes it immediately.
     pub grace_seconds: Option<u32>,
-    /// What happens to what it owns.
     pub propagation: Propagation,
-    /// Only while this term is the newest.
+    /// If set, the deletion succeeds only while this leadership term lasts.
     pub fence: Option<Term>,
-    /// Check everything, delete nothing.
+    /// Validates the request without deleting.
     pub dry_run: bool,
     /// As in [`WriteOptions`].
     pub warnings: Warnings,
@@ -206,38 +205,34 @@ pub struct DeleteOptions {
 /// The revision that a list is served at.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ListRevision {
-    /// As fresh as the list's consistency asks for.
+    /// The latest revision, subject to the list's consistency level.
     #[default]
     Newest,
     /// This revision or a newer one.
     NotOlderThan(u64),
-    /// This revision.
     Exactly(u64),
 }
 
 /// Options of a list.
 #[derive(Clone, Debug, Default)]
 pub struct ListOptions {
-    /// Only objects with these labels.
     pub labels: Selector,
-    /// Only objects with these fields.
     pub fields: FieldSelector,
-    /// At most this many; 0 means all.
+    /// Maximum number of objects; 0 means no limit.
     pub limit: usize,
-    /// From [`crate::List::continue_token`]: goes on at the revision of the first page.
+    /// From [`crate::List::continue_token`]. The list continues at the revision of its first page.
     pub continue_token: Option<String>,
-    /// Which state.
     pub at: ListRevision,
 }
 
-/// How a patch is to be read.
+/// The format of a patch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PatchKind {
-    /// RFC 7396
+    /// JSON merge patch (RFC 7396).
     Merge,
-    /// RFC 6902
+    /// JSON patch (RFC 6902).
     Json,
-    /// Kubernetes' merge that knows the keys of lists.
+    /// Kubernetes strategic merge patch.
     Strategic,
 }
 
@@ -249,13 +244,13 @@ pub enum Subresource {
     Main,
     /// The status only.
     Status,
-    /// A pod's containers for debugging, which are only added.
+    /// A pod's ephemeral containers, which can only be added.
     EphemeralContainers,
     /// The CPU and memory of a pod's containers, and their resize policies.
     Resize,
     /// A namespace's finalizers.
     Finalize,
-    /// A pod's node, and its status with the condition that says so.
+    /// A pod's node name, and its status with the PodScheduled condition.
     #[doc(hidden)]
     Bind,
 }
@@ -266,42 +261,33 @@ pub enum Write {
     Create(Value),
     /// Replaces an object's status.
     UpdateStatus(Value),
-    /// Replaces the status of the pod with this uid, but for the conditions that are not its
-    /// agent's.
+    /// Replaces a pod's status, except for the conditions that its agent does not own.
     PodStatus {
-        /// The node whose agent says it: only when the pod is bound there.
+        /// The reporting agent's node. The pod must be bound to it.
         node: String,
-        /// The pod's namespace.
         namespace: String,
-        /// The pod's name.
         name: String,
-        /// Only when it has this uid.
+        /// Precondition: the pod must have this uid.
         uid: String,
         /// The JSON text of the new status.
         status: Bytes,
     },
-    /// Binds a pod to a node, when it is bound nowhere and is not being deleted.
+    /// Binds a pod to a node, unless it is already bound or is terminating.
     Bind {
-        /// The pod's namespace.
         namespace: String,
-        /// The pod's name.
         name: String,
-        /// Only when it has this uid; empty: whichever it is.
+        /// Precondition: the pod must have this uid, unless it is empty.
         uid: String,
-        /// Only when it is at this revision.
+        /// Precondition: the pod must be at this revision.
         revision: Option<u64>,
-        /// The node.
         node: String,
     },
     /// Deletes an object, bypassing webhooks and policies. The fence is that of the batch.
     Delete {
-        /// The kind.
         kind: &'static Kind,
-        /// "" for kinds without namespaces.
+        /// Empty for cluster-scoped kinds.
         namespace: String,
-        /// The name.
         name: String,
-        /// Preconditions, grace and propagation.
         options: DeleteOptions,
     },
 }

@@ -40,7 +40,7 @@ impl Fixture {
         created
     }
 
-    /// Both caches show everything.
+    /// Waits until both masters' caches have caught up with the store.
     async fn settle(&self) {
         for one in [&self.registry, &self.other] {
             let all = ListOptions::default();
@@ -53,14 +53,14 @@ impl Fixture {
         self.registry.get(kind, "default", name, consistency).await.unwrap().value()
     }
 
-    /// A pod that runs and is ready.
+    /// Creates a pod that is running and ready.
     async fn run(&self, name: &str) {
         self.create(pod_of(name, json!({}))).await.unwrap();
         self.begin(name).await;
         self.settle().await;
     }
 
-    /// The pod works from now on, which the caches need not show yet.
+    /// Marks the pod running and ready, without waiting for the caches.
     async fn begin(&self, name: &str) {
         let ready = |pod: &mut Pod| {
             pod::set_condition(pod, "Ready", "True", None, None);
@@ -71,7 +71,7 @@ impl Fixture {
         self.registry.modify_status(&kinds::POD, "default", name, &options, ready).await.unwrap();
     }
 
-    /// What the controller would write.
+    /// Writes the budget's status as the disruption controller would.
     async fn budget_status(&self, allowed: i32, healthy: i32) {
         let set = |budget: &mut PodDisruptionBudget| {
             let status = budget.status.get_or_insert_default();
@@ -109,9 +109,9 @@ fn budget() -> Value {
     )
 }
 
-/// The second master need not have heard of the budget yet.
+/// The second master's cache may not have the budget yet.
 #[tokio::test]
-async fn a_budget_counts_at_every_master_as_soon_as_it_is_made() {
+async fn new_pdb_applies_on_every_master() {
     let f = fixture().await;
     f.run("a").await;
     f.settle().await;
@@ -121,14 +121,14 @@ async fn a_budget_counts_at_every_master_as_soon_as_it_is_made() {
 }
 
 #[tokio::test]
-async fn evictions_use_up_the_budget_also_from_two_masters() {
+async fn concurrent_evictions_cannot_exceed_pdb() {
     let f = fixture().await;
     for name in ["a", "b", "c"] {
         f.run(name).await;
     }
     f.create(budget()).await.unwrap();
     let options = DeleteOptions::default();
-    // The budget is new and nobody has worked it out: wait.
+    // The controller has not computed the new budget's status yet, so the client must retry.
     let early = f.registry.evict("default", "a", &options).await.unwrap_err();
     assert_eq!(early.code(), Code::TooManyRequests, "{early}");
     f.budget_status(1, 3).await;
@@ -148,7 +148,7 @@ async fn evictions_use_up_the_budget_also_from_two_masters() {
     assert!(evicted["metadata"]["deletionTimestamp"].is_string());
     let conditions = evicted["status"]["conditions"].as_array().unwrap();
     assert!(conditions.iter().any(|one| one["type"] == "DisruptionTarget"));
-    // A trial costs nothing.
+    // A dry run is not charged to the budget.
     f.budget_status(1, 2).await;
     let trial = DeleteOptions { dry_run: true, ..DeleteOptions::default() };
     f.registry.evict("default", "c", &trial).await.unwrap();
@@ -157,7 +157,7 @@ async fn evictions_use_up_the_budget_also_from_two_masters() {
 }
 
 #[tokio::test]
-async fn pods_that_do_no_work_may_always_go() {
+async fn pending_pod_eviction_ignores_pdb() {
     let f = fixture().await;
     f.create(budget()).await.unwrap();
     f.budget_status(0, 1).await;
@@ -165,9 +165,9 @@ async fn pods_that_do_no_work_may_always_go() {
     f.registry.evict("default", "pending", &DeleteOptions::default()).await.unwrap();
 }
 
-/// Whatever it said last: the others are enough, and nobody counts on it.
+/// The pod's last reported readiness is ignored, and the other pods satisfy the budget.
 #[tokio::test]
-async fn a_pod_whose_node_does_not_answer_may_go() {
+async fn evicts_pod_on_unreachable_node() {
     let f = fixture().await;
     f.create(budget()).await.unwrap();
     f.run("a").await;
@@ -182,9 +182,9 @@ async fn a_pod_whose_node_does_not_answer_may_go() {
     f.registry.evict("default", "a", &options).await.unwrap();
 }
 
-/// The second master need not have heard that it does.
+/// The second master's cache may still show the pod as pending.
 #[tokio::test]
-async fn a_pod_that_has_just_begun_to_work_needs_leave_at_every_master() {
+async fn pdb_protects_newly_ready_pod_on_every_master() {
     let f = fixture().await;
     f.create(budget()).await.unwrap();
     f.create(pod_of("a", json!({}))).await.unwrap();
@@ -195,7 +195,7 @@ async fn a_pod_that_has_just_begun_to_work_needs_leave_at_every_master() {
 }
 
 #[tokio::test]
-async fn an_eviction_is_of_the_pod_that_is_meant_and_costs_nothing_else() {
+async fn failed_eviction_precondition_does_not_charge_pdb() {
     let f = fixture().await;
     f.create(budget()).await.unwrap();
     f.run("a").await;
@@ -222,7 +222,7 @@ fn quota(hard: Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_quota_is_never_exceeded_by_two_masters_together() {
+async fn concurrent_masters_cannot_exceed_quota() {
     let f = fixture().await;
     f.create(quota(json!({"pods": "5", "count/configmaps": "1"}))).await.unwrap();
     let names: Vec<String> = (0..12).map(|n| format!("p{n}")).collect();
@@ -249,7 +249,7 @@ async fn a_quota_is_never_exceeded_by_two_masters_together() {
 }
 
 #[tokio::test]
-async fn internal_writes_keep_the_field_owners() {
+async fn internal_writes_preserve_managed_fields() {
     let f = fixture().await;
     let client = WriteOptions { field_manager: Some("helm".into()), ..WriteOptions::default() };
     let created = f.registry.create(quota(json!({"pods": "5"})), &client).await.unwrap();
@@ -277,7 +277,7 @@ async fn internal_writes_keep_the_field_owners() {
 }
 
 #[tokio::test]
-async fn quotas_count_what_pods_request() {
+async fn quota_counts_pod_requests_and_limits() {
     let f = fixture().await;
     f.create(quota(json!({"requests.cpu": "1", "limits.memory": "1Gi"}))).await.unwrap();
     let silent = f.create(pod_of("silent", json!({}))).await.unwrap_err().to_string();
@@ -290,7 +290,7 @@ async fn quotas_count_what_pods_request() {
     let second = f.create(pod_of("second", resources)).await.unwrap_err().to_string();
     let wanted = "requested: requests.cpu=600m, used: requests.cpu=600m, limited: requests.cpu=1";
     assert!(second.contains(wanted), "{second}");
-    // A count from scratch says the same.
+    // A full recount gives the same usage.
     let counted = f.registry.cache().read(|view| {
         let object = view.get(&kinds::RESOURCE_QUOTA, "default", "few").unwrap();
         let quota = object.typed::<ResourceQuota>().unwrap();
@@ -299,7 +299,8 @@ async fn quotas_count_what_pods_request() {
     assert_eq!(serde_json::to_value(counted.used).unwrap(), used);
 }
 
-/// A sidecar runs beside the containers, and what surrounds a pod takes something as well.
+/// Sidecars run concurrently with the regular containers, so their resources add up, as does the
+/// pod overhead.
 #[tokio::test]
 async fn quotas_count_sidecars_and_overhead() {
     let f = fixture().await;
@@ -331,7 +332,7 @@ async fn quotas_count_sidecars_and_overhead() {
 }
 
 #[tokio::test]
-async fn init_containers_must_specify_what_a_quota_bounds() {
+async fn init_containers_must_specify_quota_resources() {
     let f = fixture().await;
     f.create(quota(json!({"limits.memory": "100Mi"}))).await.unwrap();
     for policy in [None, Some("Always")] {
@@ -344,7 +345,7 @@ async fn init_containers_must_specify_what_a_quota_bounds() {
 }
 
 #[tokio::test]
-async fn a_quota_can_forbid_affinity_across_namespaces() {
+async fn quota_can_forbid_cross_namespace_affinity() {
     let f = fixture().await;
     let mut none = quota(json!({"pods": "0"}));
     none["spec"]["scopes"] = json!(["CrossNamespacePodAffinity"]);
@@ -371,7 +372,7 @@ async fn a_quota_can_forbid_affinity_across_namespaces() {
 }
 
 #[tokio::test]
-async fn a_pod_that_enters_a_scope_is_charged_once() {
+async fn pod_entering_quota_scope_is_charged_once() {
     let f = fixture().await;
     let mut one = quota(json!({"pods": "1"}));
     one["spec"]["scopes"] = json!(["Terminating"]);
@@ -388,7 +389,7 @@ async fn a_pod_that_enters_a_scope_is_charged_once() {
 }
 
 #[tokio::test]
-async fn a_limit_range_bounds_the_expansion_of_a_claim() {
+async fn limit_range_bounds_pvc_expansion() {
     let f = fixture().await;
     let spec = json!({
         "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "2Gi"}},
@@ -407,9 +408,9 @@ async fn a_limit_range_bounds_the_expansion_of_a_claim() {
     assert!(error.contains("maximum storage usage"), "{error}");
 }
 
-/// It would count as less than nothing, and leave others more than there is.
+/// Negative overhead would reduce the counted usage and let pods exceed the quota.
 #[tokio::test]
-async fn no_overhead_gives_anything_back_to_a_quota() {
+async fn rejects_negative_pod_overhead() {
     let f = fixture().await;
     f.create(quota(json!({"requests.cpu": "1"}))).await.unwrap();
     let mut greedy = pod_of("greedy", json!({"requests": {"cpu": "10"}}));
@@ -419,7 +420,7 @@ async fn no_overhead_gives_anything_back_to_a_quota() {
 }
 
 #[tokio::test]
-async fn a_change_that_uses_more_than_a_quota_has_is_refused() {
+async fn rejects_update_that_exceeds_quota() {
     let f = fixture().await;
     let hard = json!({"services.nodeports": "2", "requests.storage": "3Gi"});
     f.create(quota(hard)).await.unwrap();
@@ -439,7 +440,7 @@ async fn a_change_that_uses_more_than_a_quota_has_is_refused() {
     let used = |quota: Value| quota["status"]["used"].clone();
     let now = used(f.get(&kinds::RESOURCE_QUOTA, "few").await);
     assert_eq!(now["services.nodeports"], "2");
-    // What does not use more is no question for a quota.
+    // An update that does not increase usage is admitted even at the limit.
     let mut labelled = service("NodePort", json!([port(1), port(2)]));
     labelled["metadata"]["labels"] = json!({"a": "b"});
     replace(labelled).await.unwrap();
@@ -464,7 +465,7 @@ async fn a_change_that_uses_more_than_a_quota_has_is_refused() {
 }
 
 #[tokio::test]
-async fn limit_ranges_fill_in_and_refuse() {
+async fn limit_range_applies_defaults_and_bounds() {
     let f = fixture().await;
     let item = json!({"type": "Container", "max": {"cpu": "1"}, "min": {"cpu": "100m"},
         "default": {"cpu": "500m"}, "defaultRequest": {"cpu": "200m"}});
@@ -486,10 +487,10 @@ async fn limit_ranges_fill_in_and_refuse() {
     );
 }
 
-/// A pod takes what its containers and sidecars take together, or what its largest init container
-/// does.
+/// A pod's total is the sum of its containers and sidecars, or its largest init container if that
+/// is larger.
 #[tokio::test]
-async fn limit_ranges_of_pods_count_what_runs_at_once() {
+async fn pod_limit_range_counts_concurrent_containers() {
     let f = fixture().await;
     let item = json!({"type": "Pod", "max": {"cpu": "1"}});
     f.create(named("v1", "LimitRange", "bounds", json!({"limits": [item]}))).await.unwrap();
@@ -511,7 +512,7 @@ async fn limit_ranges_of_pods_count_what_runs_at_once() {
 }
 
 #[tokio::test]
-async fn priorities_and_service_accounts() {
+async fn resolves_priority_class_and_service_account() {
     let f = fixture().await;
     let class = json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass",
         "metadata": {"name": "high"}, "value": 1000});
@@ -550,9 +551,9 @@ async fn priorities_and_service_accounts() {
     assert_eq!(secrets(f.create(pod).await.unwrap()), json!([{"name": "own"}]));
 }
 
-/// Only a class makes a pod important, whoever writes it and however.
+/// A pod's priority comes only from its PriorityClass, for both client and internal writes.
 #[tokio::test]
-async fn priorities_come_from_classes_only() {
+async fn priority_comes_only_from_priority_class() {
     let f = fixture().await;
     let class = |name: &str, value: i32, default: bool| {
         json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass",
@@ -587,7 +588,7 @@ async fn priorities_come_from_classes_only() {
     let plain = spec(f.create(pod("plain", None, None, None)).await.unwrap());
     assert_eq!(plain["priority"], 0);
     assert_eq!(plain["preemptionPolicy"], "PreemptLowerPriority");
-    // What is right may be said.
+    // Explicit values are accepted if they match the computed ones.
     f.create(pod("zero", None, Some(0), Some("PreemptLowerPriority"))).await.unwrap();
     let low = spec(f.create(pod("low", Some("low"), Some(10), None)).await.unwrap());
     assert_eq!(low["preemptionPolicy"], "Never");

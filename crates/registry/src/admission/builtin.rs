@@ -23,10 +23,10 @@ use crate::warnings::Warnings;
 
 type Quantities = BTreeMap<String, ApiQuantity>;
 
-/// The account of pods that name none.
+/// The ServiceAccount of pods that do not specify one.
 pub const DEFAULT_SERVICE_ACCOUNT: &str = "default";
 
-/// Priority classes that every cluster has, without objects of their own (Kubernetes' values).
+/// PriorityClasses that resolve even if their objects do not exist. The values are Kubernetes'.
 const SYSTEM_CLASSES: [(&str, i32); 2] =
     [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 
@@ -39,8 +39,9 @@ pub(crate) struct Admitter<'a> {
 }
 
 impl Admitter<'_> {
-    /// What does not depend on a pod's defaults is filled in before them, so that one look at the
-    /// pod completes and checks it. Says whether that was done.
+    /// Applies ServiceAccount and priority admission before defaulting, which they do not depend
+    /// on, so that a single decode can both default and validate the pod. Returns whether they were
+    /// applied.
     pub(crate) fn admit_first(
         &self,
         kind: &'static Kind,
@@ -48,7 +49,7 @@ impl Admitter<'_> {
     ) -> Result<bool, RegistryError> {
         let is_text = |value: &Value| value.is_null() || value.is_string();
         let spec = &value["spec"];
-        // What is of a wrong type is to be told of, not filled in.
+        // Leave fields of the wrong type for validation to report.
         let sound = spec.is_object()
             && value["metadata"]["namespace"].is_string()
             && (spec["priority"].is_null() || spec["priority"].is_i64())
@@ -63,7 +64,8 @@ impl Admitter<'_> {
         Ok(true)
     }
 
-    /// Will nothing be filled in any more? `first`: what [`Self::admit_first`] said.
+    /// Whether [`Self::mutate`] has nothing left to change. `first` is the result of
+    /// [`Self::admit_first`].
     pub(crate) fn is_admitted(&self, kind: &'static Kind, value: &Value, first: bool) -> bool {
         let filled = [&kinds::INGRESS, &kinds::PERSISTENT_VOLUME_CLAIM, &kinds::PERSISTENT_VOLUME];
         if *kind == kinds::POD {
@@ -72,13 +74,14 @@ impl Admitter<'_> {
         !filled.contains(&kind)
     }
 
-    /// Fills in a new object, after its defaults and before its validation. Idempotent.
+    /// Applies the built-in mutations to a new object, after defaulting and before validation.
+    /// Idempotent.
     pub(crate) fn mutate(
         &self,
         kind: &'static Kind,
         value: &mut Value,
     ) -> Result<(), RegistryError> {
-        // What is no object is the validation's to refuse.
+        // Validation rejects a spec that is not an object.
         if !value["spec"].is_object() {
             return Ok(());
         }
@@ -147,7 +150,7 @@ impl Admitter<'_> {
 
     fn service_account(&self, value: &mut Value) -> Result<(), RegistryError> {
         let spec = &mut value["spec"];
-        // The older of its two names.
+        // `serviceAccount` is the deprecated alias of `serviceAccountName`.
         if spec["serviceAccountName"].as_str().is_none_or(str::is_empty) {
             let older = spec["serviceAccount"].as_str().filter(|name| !name.is_empty());
             let name = older.unwrap_or(DEFAULT_SERVICE_ACCOUNT).to_owned();
@@ -156,7 +159,7 @@ impl Admitter<'_> {
         let account = spec["serviceAccountName"].as_str().unwrap_or_default().to_owned();
         spec["serviceAccount"] = account.clone().into();
         let namespace = value["metadata"]["namespace"].as_str().unwrap_or_default().to_owned();
-        // The default one comes by itself, soon after its namespace.
+        // The default ServiceAccount may be missing: it is created shortly after its namespace.
         let found = self.cache.get(&kinds::SERVICE_ACCOUNT, &namespace, &account);
         let found = found.and_then(|object| object.typed::<ServiceAccount>().ok());
         if let Some(found) = &found {
@@ -175,8 +178,8 @@ impl Admitter<'_> {
         ))
     }
 
-    /// A pod's class says how important it is, and nothing else does: else everybody could have
-    /// the pods of all others preempted.
+    /// Sets a pod's priority from its PriorityClass. If pods could set their own, any user could
+    /// preempt everyone else's pods.
     fn priority(&self, value: &mut Value) -> Result<(), RegistryError> {
         let classes = || self.cache.list(&kinds::PRIORITY_CLASS, None);
         let typed = |object: &Object| object.typed::<PriorityClass>().ok();
@@ -196,7 +199,7 @@ impl Admitter<'_> {
                 .iter()
                 .filter_map(|object| typed(object))
                 .filter(|class| class.global_default == Some(true))
-                // Of two defaults the lower counts, as in Kubernetes.
+                // With several global defaults the lowest value wins, as in Kubernetes.
                 .min_by_key(|class| class.value),
         };
         let mut priority = system.map_or(0, |(_, priority)| *priority);
@@ -210,7 +213,8 @@ impl Admitter<'_> {
         computed(value, "preemptionPolicy", "string value of PreemptionPolicy", policy.into())
     }
 
-    /// A claim that names no class (`""` is a name) gets the default one, when there is one.
+    /// Assigns the default StorageClass, if any, to a PVC without `storageClassName`. An explicit
+    /// `""` is kept.
     fn storage_class(&self, value: &mut Value) {
         let spec = &mut value["spec"];
         if !spec["storageClassName"].is_null() {
@@ -263,7 +267,8 @@ impl Admitter<'_> {
     }
 }
 
-/// Fills in what a pod's account says and the pod itself does not.
+/// Copies the ServiceAccount's token automount setting and image pull secrets to a pod that does
+/// not set its own.
 fn inherit(spec: &mut Value, account: &ServiceAccount) {
     const TOKEN: &str = "automountServiceAccountToken";
     const SECRETS: &str = "imagePullSecrets";
@@ -277,7 +282,7 @@ fn inherit(spec: &mut Value, account: &ServiceAccount) {
     }
 }
 
-/// The object stays as long as it is used; its controller takes the finalizer away.
+/// Adds a protection finalizer, which the controller removes once the object is no longer in use.
 fn protect(value: &mut Value, finalizer: &str) {
     let Some(metadata) = value["metadata"].as_object_mut() else { return };
     let list = metadata.entry("finalizers").or_insert_with(|| Value::Array(Vec::new()));
@@ -294,8 +299,8 @@ fn forbidden(kind: &Kind, value: &Value, message: &str) -> RegistryError {
     RegistryError::Forbidden(format!("{} \"{name}\" is forbidden: {message}", kind.resource()))
 }
 
-/// Sets a field of a pod that is computed; who gives it must give the same. `what`: it, in
-/// Kubernetes' words.
+/// Sets a computed field of a pod's spec, and rejects a pod that specifies a different value.
+/// `what` describes the field in Kubernetes' error message.
 fn computed(
     value: &mut Value,
     field: &str,
@@ -324,7 +329,8 @@ fn refuse(kind: &Kind, value: &Value, errors: &[String]) -> Result<(), RegistryE
     }
 }
 
-/// Containers that say nothing get what the ranges say, and the pod its class of service by that.
+/// Applies the LimitRanges' default requests and limits to containers, and recomputes the pod's QoS
+/// class.
 fn set_defaults(pod: &mut Pod, items: &[LimitRangeItem]) {
     let Some(spec) = &mut pod.spec else { return };
     let init = spec.init_containers.iter_mut().flatten();
@@ -379,10 +385,10 @@ fn pod_totals(spec: &PodSpec, bound: pod::Bound) -> Quantities {
     totals.map(|(name, amount)| (name, ApiQuantity(amount.to_string()))).collect()
 }
 
-/// What is outside the bounds of an item, in Kubernetes' words.
+/// The violations of a LimitRange item, with Kubernetes' messages.
 fn bounds(item: &LimitRangeItem, requests: &Quantities, limits: &Quantities) -> Vec<String> {
     let kind = item.type_.as_str();
-    // A claim has no limit: its request is what counts.
+    // For a PVC, the maximum applies to the request.
     let ceiling = if kind == "PersistentVolumeClaim" { requests } else { limits };
     let mut errors = Vec::new();
     for (name, min) in item.min.iter().flatten() {

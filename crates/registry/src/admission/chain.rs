@@ -92,7 +92,7 @@ impl Requester<'_> {
     }
 }
 
-/// What a request is about.
+/// The operation and target resource of a request.
 #[derive(Clone, Copy)]
 pub(crate) struct Subject<'a> {
     pub operation: Operation,
@@ -107,7 +107,7 @@ pub(crate) struct Chain<'a> {
     subject: Subject<'a>,
     requester: Requester<'a>,
     webhooks: Option<&'a Webhooks>,
-    /// The plugins, if a policy applies.
+    /// `Some` if a policy applies.
     policies: Option<&'a Plugins>,
     pod_security: Option<&'a PodSecurityDefaults>,
 }

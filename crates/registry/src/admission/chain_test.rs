@@ -83,7 +83,7 @@ fn pod(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn a_mutated_pod_is_defaulted_again() {
+async fn mutated_pod_is_defaulted_again() {
     let sidecar =
         json!({"name": "sidecar", "image": "proxy:1", "resources": {"requests": {"cpu": "1"}}});
     let (registry, server, _stop) =
@@ -102,7 +102,7 @@ async fn a_mutated_pod_is_defaulted_again() {
 }
 
 #[tokio::test]
-async fn bad_mutations_are_rejected() {
+async fn rejects_invalid_webhook_mutations() {
     for (path, value, expected) in [
         ("/metadata/name", "other", "name"),
         ("/metadata/namespace", "kube-system", "namespace"),
@@ -116,7 +116,7 @@ async fn bad_mutations_are_rejected() {
 }
 
 #[tokio::test]
-async fn only_the_control_planes_status_writes_and_bindings_are_exempt() {
+async fn internal_status_and_binding_writes_skip_webhooks() {
     let (registry, server, _stop) = start(Value::Null).await;
     let internal = WriteOptions::default();
     let key = registry.create(pod("web"), &internal).await.unwrap().key();
@@ -139,7 +139,7 @@ async fn only_the_control_planes_status_writes_and_bindings_are_exempt() {
 }
 
 #[tokio::test]
-async fn a_review_omits_empty_attributes() {
+async fn admission_review_omits_empty_fields() {
     let (registry, server, _stop) = start(Value::Null).await;
     let mut generated = pod("");
     generated["metadata"] = json!({"namespace": "default", "generateName": "web-"});
@@ -152,12 +152,13 @@ async fn a_review_omits_empty_attributes() {
 }
 
 #[tokio::test]
-async fn a_master_that_has_just_started_skips_no_webhook() {
+async fn restarted_master_does_not_skip_webhooks() {
     let (first, server, _stop) = start(Value::Null).await;
     let user = Some(Arc::new(UserInfo { username: Some("alice".into()), ..UserInfo::default() }));
     let cancel = CancellationToken::new();
     let _guard = cancel.clone().drop_guard();
-    // On this single thread, its cache stays empty until the request yields.
+    // The test runtime is single-threaded, so the new registry's cache stays empty until the
+    // request yields.
     let restarted = || {
         let store = Arc::clone(&first.inner.store);
         let registry = Registry::start(store, RegistryOptions::default(), cancel.clone());
@@ -177,7 +178,7 @@ async fn a_master_that_has_just_started_skips_no_webhook() {
 }
 
 #[tokio::test]
-async fn a_hanging_webhook_does_not_hold_the_quota_lock() {
+async fn hanging_webhook_does_not_hold_quota_lock() {
     let (registry, server, _stop) = start(Value::Null).await;
     let quota = json!({
         "apiVersion": "v1", "kind": "ResourceQuota",

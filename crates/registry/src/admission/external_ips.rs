@@ -1,5 +1,5 @@
-//! Admission of a Service's `externalIPs`. Nodes redirect traffic to those addresses, so one on a port
-//! of the cluster itself would cut machines off from the API that could delete it.
+//! Admission of a Service's `externalIPs`. Nodes redirect traffic for those addresses, so a Service
+//! on one of the cluster's own ports could cut off the API that is needed to delete it.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::error::RegistryError;
 use crate::registry::Registry;
 
-/// Checks what a write adds to a Service, so that a stored one stays editable.
+/// Checks only the IPs and ports that a write adds, so that an existing Service stays editable.
 pub(crate) fn check(
     registry: &Registry,
     old: Option<&Value>,
@@ -55,7 +55,7 @@ fn ports(service: &Value) -> BTreeSet<(u16, &str)> {
     .collect()
 }
 
-/// Address, port and protocol: the masters' listeners, and the reserved ports of every machine.
+/// The (address, port, protocol) of each master's listeners and each machine's reserved ports.
 fn used_ports(registry: &Registry) -> BTreeSet<(String, u16, &'static str)> {
     let members = registry.inner.store.status().members;
     let urls = members.iter().flat_map(|it| [&it.member.client_url, &it.member.peer_url]);
@@ -101,7 +101,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_reserved_port_of_a_machine_is_refused_unless_it_was_stored() {
+    async fn rejects_new_external_ip_on_reserved_port() {
         let (registry, options) = (start(false).await, WriteOptions::default());
         let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"},
             "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_switch_denies_only_new_addresses() {
+    async fn deny_external_ips_rejects_only_new_addresses() {
         let registry = start(true).await;
         let (one, two) = (service(&["192.0.2.1"], 80), service(&["192.0.2.1", "192.0.2.2"], 80));
         assert!(registry.create(one.clone(), &WriteOptions::default()).await.is_err());

@@ -13,7 +13,7 @@ pub(crate) struct NamespaceLocks {
 impl NamespaceLocks {
     pub fn of(&self, namespace: &str) -> Arc<tokio::sync::Mutex<()>> {
         let mut locks = self.locks.lock();
-        // Those that nobody waits for are forgotten.
+        // Drop the locks that no task holds or waits for.
         locks.retain(|_, lock| Arc::strong_count(lock) > 1);
         Arc::clone(locks.entry(namespace.to_owned()).or_default())
     }

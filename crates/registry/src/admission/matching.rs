@@ -11,8 +11,8 @@ use super::request::{AdmissionRequest, Operation};
 use crate::cache::Cache;
 use crate::options::GroupVersion;
 
-/// If a rule selects the request: the version in which the plugin wants its objects. That is the
-/// version of the request, or with `matchPolicy: Equivalent` another one that a rule names.
+/// The API version in which to send objects to the plugin, or `None` if no rule matches. It is the
+/// request's version or, with `matchPolicy: Equivalent`, another version that a rule names.
 pub(crate) fn matched_version(
     rules: &[RuleWithOperations],
     match_policy: Option<&str>,
@@ -36,7 +36,7 @@ pub(crate) fn matched_version(
     }
 }
 
-/// Does the rule select the resource, in any version and for any operation?
+/// Whether the rule matches the resource in any version, ignoring the operation.
 pub(crate) fn rule_covers(rule: &RuleWithOperations, kind: &Kind, subresource: &str) -> bool {
     let in_scope = match rule.scope.as_deref() {
         Some("Namespaced") => kind.namespaced,
@@ -76,7 +76,8 @@ fn lists(patterns: Option<&[String]>, value: &str) -> bool {
     patterns.unwrap_or_default().iter().any(|pattern| pattern == "*" || pattern == value)
 }
 
-/// Do both selectors select the request? The object selector needs the old or the new object.
+/// Whether both selectors match the request. The object selector may match either the old or the
+/// new object.
 pub(crate) fn selectors_match(
     cache: &Cache,
     namespace: Option<&LabelSelector>,
@@ -94,7 +95,8 @@ pub(crate) fn selectors_match(
         && restriction(namespace).is_none_or(|it| selects_namespace(cache, &it, request, object))
 }
 
-/// `None` if it selects everything. So does a broken one, which must not disable a check.
+/// `None` if the selector matches everything. An invalid selector also matches everything, so that
+/// it cannot disable a check.
 fn restriction(selector: Option<&LabelSelector>) -> Option<Selector> {
     Selector::from_label_selector(selector?).ok().filter(|selector| !selector.is_everything())
 }
@@ -112,7 +114,7 @@ fn selects_namespace(
     if !request.kind.namespaced {
         return true;
     }
-    // A namespace that the cache lacks matches, so that a lagging master skips no check.
+    // A namespace missing from the cache matches, so that a lagging master skips no check.
     let namespace = cache.get(&kinds::NAMESPACE, "", request.namespace);
     namespace.is_none_or(|namespace| selector.matches(namespace.labels()))
 }

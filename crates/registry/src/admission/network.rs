@@ -13,14 +13,14 @@ use crate::cache::Cache;
 use crate::object::Object;
 use crate::warnings::Warnings;
 
-/// Set to `true` on the IngressClass of Ingresses that name none.
+/// Set to `true` on the default IngressClass.
 const DEFAULT_CLASS_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-class";
 const NO_TOPOLOGY: &str = "endpoints are chosen regardless of zone; to keep traffic on a node, set \
                            the Service's spec.internalTrafficPolicy to Local";
 const INSTALL_CONTROLLER: &str =
     "install an ingress controller, such as Quorate's addons/traefik.yaml";
 
-/// Gives a new Ingress that names no class the default one, if there is one.
+/// Assigns the default IngressClass, if any, to a new Ingress without a class.
 pub(super) fn set_ingress_class(cache: &Cache, ingress: &mut Value) {
     if class_of(ingress).is_none()
         && let Some(name) = default_class(cache)
@@ -38,7 +38,8 @@ fn class_of(ingress: &Value) -> Option<(&str, String)> {
     Some((name, format!("metadata.annotations[{CLASS_ANNOTATION}]")))
 }
 
-/// Of several default classes the newest, and then the first by name, as in Kubernetes.
+/// The default IngressClass. If there are several, the newest wins, then the first by name, as in
+/// Kubernetes.
 fn default_class(cache: &Cache) -> Option<String> {
     let classes = cache.list(&kinds::INGRESS_CLASS, None);
     let defaults = classes.iter().filter(|class| {

@@ -54,7 +54,7 @@ fn class(name: &str, default: &str) -> Value {
 }
 
 #[tokio::test]
-async fn an_ingress_gets_the_default_class_or_a_warning() {
+async fn ingress_gets_default_class_or_warning() {
     let (registry, _stop) = start().await;
     create(&registry, class("other", "false")).await;
     let (stored, warnings) = create(&registry, ingress()).await;
@@ -82,7 +82,7 @@ async fn an_ingress_gets_the_default_class_or_a_warning() {
 }
 
 #[tokio::test]
-async fn ignored_settings_of_services_and_endpoints_cause_warnings() {
+async fn warns_about_ignored_service_and_endpoint_fields() {
     let (registry, _stop) = start().await;
     let service = json!({
         "metadata": {"annotations": {"service.kubernetes.io/topology-mode": "Auto"}},
@@ -102,7 +102,7 @@ async fn ignored_settings_of_services_and_endpoints_cause_warnings() {
 }
 
 #[tokio::test]
-async fn allocation_does_not_hide_an_ipv6_cluster_ip() {
+async fn rejects_ipv6_cluster_ip() {
     let (registry, _stop) = start().await;
     let spec = json!({"ports": [{"port": 80}], "clusterIPs": ["fd00::1"]});
     let service = object("v1", "Service", json!({"spec": spec}));

@@ -38,7 +38,7 @@ const BARE_NAME_RESOURCES: [&str; 7] = [
     "services",
 ];
 
-/// Whether an update can raise what the object uses of a quota, or bring it into a quota's scope.
+/// Whether an update can increase the object's quota usage or move it into a quota's scope.
 fn may_use_more(old: &Object, new: &Value, subresource: Subresource) -> bool {
     if *old.kind != kinds::POD {
         return [&kinds::SERVICE, &kinds::PERSISTENT_VOLUME_CLAIM].contains(&old.kind);
@@ -51,7 +51,7 @@ fn may_use_more(old: &Object, new: &Value, subresource: Subresource) -> bool {
 /// The ResourceQuotas that a write is charged to, with their new usage.
 #[derive(Default)]
 pub(crate) struct QuotaUpdates {
-    /// Key, revision that it was decided on, new content.
+    /// Each quota's key, the revision that the check read, and the updated object.
     quotas: Vec<(ObjectKey, u64, Value)>,
 }
 
@@ -72,7 +72,7 @@ pub(crate) struct QuotaCheck<'a> {
 }
 
 impl QuotaCheck<'_> {
-    /// Does the namespace have quotas?
+    /// Whether the namespace has any ResourceQuota.
     pub(crate) fn has_quotas(&self, namespace: &str) -> bool {
         // "" would mean all namespaces.
         !namespace.is_empty()
@@ -81,8 +81,8 @@ impl QuotaCheck<'_> {
                 .read(|view| view.iter(&kinds::RESOURCE_QUOTA, Some(namespace)).next().is_some())
     }
 
-    /// Checks a new object against the quotas of its namespace. `bypass_cache`: read them from the
-    /// store, because they have changed meanwhile.
+    /// Checks a new object against the quotas of its namespace. `bypass_cache` reads the quotas
+    /// from the store, for when the cached ones are stale.
     pub(crate) async fn count(
         &self,
         key: &ObjectKey,
@@ -96,8 +96,8 @@ impl QuotaCheck<'_> {
         self.charge(key, None, &object, bypass_cache).await
     }
 
-    /// Checks what an object would use more than before. (What it uses less is counted by the
-    /// quotas' controller.)
+    /// Checks the increase in usage that an update causes. The quota controller accounts for
+    /// decreases.
     pub(crate) async fn count_change(
         &self,
         key: &ObjectKey,
@@ -112,7 +112,8 @@ impl QuotaCheck<'_> {
         self.charge(key, Some(old), &object, true).await
     }
 
-    /// Charges each quota with what `object` uses beyond what that quota has counted of `old`.
+    /// Charges each quota with the usage of `object`, minus any usage of `old` that the quota
+    /// already counts.
     async fn charge(
         &self,
         key: &ObjectKey,
@@ -126,7 +127,7 @@ impl QuotaCheck<'_> {
         for quota in self.cache.list(&kinds::RESOURCE_QUOTA, Some(&key.namespace)) {
             let is_counted = |quota: &ResourceQuota| old.is_some_and(|old| applies(quota, old));
             let cached = quota.typed::<ResourceQuota>()?;
-            // Most updates change nothing for a quota, and are spared the read.
+            // Most updates do not affect the quota, so skip the store read.
             if old.is_some()
                 && more.is_empty()
                 && (is_counted(&cached) || !applies(&cached, object))
@@ -177,7 +178,7 @@ fn growth(before: &Amounts, after: &Amounts) -> Amounts {
     after.iter().filter_map(grown).collect()
 }
 
-/// What an object uses of quotas.
+/// An object's quota usage, by resource name.
 #[must_use]
 pub fn usage(object: &Object) -> Amounts {
     let one = Quantity::from_units(1);
@@ -225,7 +226,7 @@ fn pod_usage(object: &Pod, used: &mut Amounts) {
     }
     let mut limits = pod::held_totals(object, Bound::Limits);
     for (name, quantity) in overhead() {
-        // What is not limited is not limited by this either.
+        // Overhead is added only to resources that have a limit.
         if let Some(sum) = limits.get_mut(name).filter(|sum| **sum > Quantity::default()) {
             *sum = sum.plus(parsed(quantity));
         }
@@ -264,7 +265,7 @@ fn claim_usage(claim: &PersistentVolumeClaim, used: &mut Amounts) {
     }
 }
 
-/// Does the quota's scope include the object?
+/// Whether the quota's scopes include the object.
 fn applies(quota: &ResourceQuota, object: &Object) -> bool {
     let Some(spec) = &quota.spec else { return false };
     let listed = spec.scopes.iter().flatten().map(|scope| (scope.as_str(), "Exists", &[][..]));
@@ -323,7 +324,7 @@ fn has_cross_namespace_affinity(spec: &PodSpec) -> bool {
     })
 }
 
-/// What is used of a quota: what its status says, and for what it does not say, a count.
+/// A quota's current usage: `status.used`, or a recount if the status lacks any limited resource.
 fn known_usage(view: &View, quota: &ResourceQuota) -> Amounts {
     let hard = quota.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
     let used = quota.status.as_ref().and_then(|status| status.used.clone()).unwrap_or_default();
@@ -333,7 +334,7 @@ fn known_usage(view: &View, quota: &ResourceQuota) -> Amounts {
     counted_usage(view, quota)
 }
 
-/// What the objects of a quota's namespace use of it.
+/// Recounts a quota's usage from the objects in its namespace.
 #[must_use]
 pub fn counted_usage(view: &View, quota: &ResourceQuota) -> Amounts {
     let hard = quota.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
@@ -355,7 +356,7 @@ pub fn counted_usage(view: &View, quota: &ResourceQuota) -> Amounts {
     total
 }
 
-/// The status of a quota of which so much is used.
+/// Builds a quota's status for the given usage.
 #[must_use]
 pub fn status(quota: &ResourceQuota, used: &Amounts) -> ResourceQuotaStatus {
     let hard = quota.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
@@ -371,8 +372,9 @@ fn written(name: &str, amount: Quantity) -> ApiQuantity {
     ApiQuantity(amount.to_string())
 }
 
-/// The quota's status with the new object; `None`: it does not count it. The error says, in
-/// Kubernetes' words, what is exceeded. `enters`: the quota has not counted the object before.
+/// The quota's status after charging `new`, or `None` if the quota limits none of those resources.
+/// Errors use Kubernetes' messages. `enters` is true if the quota has not counted the object
+/// before.
 fn admit(
     quota: &ResourceQuota,
     known: Amounts,
@@ -416,8 +418,9 @@ fn admit(
     Ok(Some(status(quota, &total)))
 }
 
-/// Resources that the quota bounds, and that neither the pod nor all of its containers name. Init
-/// containers count only `with_init`: a stored pod cannot change most of theirs.
+/// The resources that the quota limits but that are specified neither at pod level nor by every
+/// container. Init containers are checked only if `with_init`, because most of their resources are
+/// immutable in an existing pod.
 fn unspecified(object: &Pod, hard: &Quantities, with_init: bool) -> Vec<String> {
     let mut missing = Vec::new();
     for resource in hard.keys() {

@@ -1,4 +1,4 @@
-//! Admission request: what every plugin is told about a write or a connection.
+//! Admission request: the attributes of a write or connection that every plugin receives.
 
 use k8s_openapi::api::authentication::v1::UserInfo;
 use quorate_objects::Kind;
@@ -10,14 +10,12 @@ use crate::warnings::Warnings;
 /// Longest key or value of an audit annotation.
 const MAX_ANNOTATION_CHARS: usize = 10 << 10;
 
-/// What a request does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Operation {
     /// Creates an object, an eviction, a binding or a token.
     Create,
     /// Updates, patches or applies to an existing object.
     Update,
-    /// Deletes an object.
     Delete,
     /// Opens an exec, attach, port-forward or proxy connection.
     Connect,
@@ -39,7 +37,6 @@ impl Operation {
 /// The attributes of a request under admission. The new object is passed separately.
 #[derive(Clone, Copy)]
 pub struct AdmissionRequest<'a> {
-    /// What the request does.
     pub operation: Operation,
     /// The kind of the resource; for a subresource, that of its parent.
     pub kind: &'static Kind,
@@ -51,7 +48,6 @@ pub struct AdmissionRequest<'a> {
     pub namespace: &'a str,
     /// Empty in the mutating phase if the name is generated.
     pub name: &'a str,
-    /// Who makes the request.
     pub user: &'a UserInfo,
     /// Whether the control plane itself makes the request.
     pub internal: bool,

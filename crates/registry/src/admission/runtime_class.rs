@@ -40,7 +40,7 @@ pub(crate) fn mutate(
     })
 }
 
-/// `spec` is an object.
+/// Merges the class into a pod's `spec`, which must be a JSON object.
 fn merge(spec: &mut Value, class: &RuntimeClass) -> Result<(), String> {
     let fixed = class.overhead.as_ref().and_then(|overhead| overhead.pod_fixed.as_ref());
     merge_overhead(spec, fixed)?;

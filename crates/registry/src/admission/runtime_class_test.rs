@@ -16,7 +16,7 @@ fn class() -> RuntimeClass {
 }
 
 #[test]
-fn a_class_is_merged_once() {
+fn runtime_class_merge_is_idempotent() {
     let mut spec = json!({"nodeSelector": {"zone": "z"}, "overhead": {"cpu": "1000m"}});
     let wanted = json!({
         "nodeSelector": {"zone": "z", "pool": "a", "runtime.quorate.dev/runsc": "true"},
@@ -29,7 +29,7 @@ fn a_class_is_merged_once() {
 }
 
 #[test]
-fn conflicts_are_refused() {
+fn rejects_pod_conflicting_with_runtime_class() {
     for (mut spec, wanted) in [
         (json!({"overhead": {"cpu": "2"}}), "doesn't match"),
         (json!({"nodeSelector": {"pool": "b"}}), "pod.spec.nodeSelector[pool] = b"),
@@ -41,7 +41,7 @@ fn conflicts_are_refused() {
 }
 
 #[tokio::test]
-async fn an_unknown_class_is_refused() {
+async fn rejects_unknown_runtime_class() {
     let fixture = fixture().await;
     let pod = json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p", "namespace": "default"},

@@ -29,7 +29,7 @@ use crate::txn::sealing::SealingProposer;
 use crate::write::{events, kind_of};
 
 impl Registry {
-    /// Starts the cache and the recorder of events, which run until `cancel`.
+    /// Starts the watch cache and the event recorder, which run until `cancel` is triggered.
     #[must_use]
     pub fn start(store: SharedStore, options: RegistryOptions, cancel: CancellationToken) -> Self {
         let cache = Arc::new(Cache::new(options.watch_ring));
@@ -39,8 +39,8 @@ impl Registry {
         let known = Arc::clone(&pending_writes);
         let feed = reflector::run(sealer.clone(), Arc::clone(&cache), known, cancel.clone());
         let (fail, failure) = watch::channel(None);
-        // Task "registry cache": logs and retries the store's failures. It ends with `cancel`, or at
-        // a Secret that cannot be decrypted: see `Registry::failed`.
+        // Task "registry cache": logs and retries store errors. It exits on `cancel`, or if a
+        // Secret cannot be decrypted (see `Registry::failed`).
         tokio::spawn(async move {
             if let Err(error) = feed.await {
                 tracing::error!(%error, "failed to decrypt a Secret; the watch cache has stopped");
@@ -71,8 +71,8 @@ impl Registry {
                 failure,
             }),
         };
-        // Task "event recorder": ends with `cancel` only; an event that cannot be written is
-        // logged and dropped.
+        // Task "event recorder": exits only on `cancel`. An event that cannot be written is logged
+        // and dropped.
         tokio::spawn(events::run(registry.clone(), queue, cancel));
         registry
     }
@@ -82,7 +82,7 @@ impl Registry {
     /// enables encryption at rest, if this master has a key.
     ///
     /// # Errors
-    /// Those of [`Registry::create`].
+    /// The same as [`Registry::create`].
     pub async fn ensure_system_objects(&self, fence: Option<Term>) -> Result<(), RegistryError> {
         let options =
             WriteOptions { origin: fence.into(), skip_plugins: true, ..WriteOptions::default() };
@@ -122,13 +122,12 @@ impl Registry {
         }
     }
 
-    /// Creates the roles and bindings that every cluster has when they are missing, and puts
-    /// right those that differ and do not say that they shall stay
-    /// (`rbac.authorization.kubernetes.io/autoupdate: "false"`). Writes nothing when all are as
-    /// they should be.
+    /// Creates missing default roles and bindings, and reconciles modified ones unless they opt out
+    /// with `rbac.authorization.kubernetes.io/autoupdate: "false"`. Writes nothing if all are up to
+    /// date.
     ///
     /// # Errors
-    /// Those of [`Registry::create`] and [`Registry::update`].
+    /// The same as [`Registry::create`] and [`Registry::update`].
     pub async fn ensure_system_roles(&self, fence: Option<Term>) -> Result<(), RegistryError> {
         let options =
             WriteOptions { origin: fence.into(), skip_plugins: true, ..WriteOptions::default() };
@@ -151,8 +150,8 @@ impl Registry {
     }
 }
 
-/// Is a default role or binding not what it should be, and may be put right? Subjects that users
-/// have added to a binding stay.
+/// Whether a default role or binding has been modified and allows auto-update. Subjects are not
+/// compared, so subjects that users add to a binding are kept.
 fn differs(found: &Value, wanted: &Value) -> bool {
     let keep = "rbac.authorization.kubernetes.io/autoupdate";
     if found["metadata"]["annotations"][keep] == "false" {

@@ -160,7 +160,7 @@ fn binding(name: &str, role: &str, groups: &[&str]) -> Value {
     })
 }
 
-/// All of them; roles before the bindings that name them.
+/// All default roles and bindings, with roles before the bindings that refer to them.
 pub(crate) fn all() -> Vec<Value> {
     let mut to_edit = rules(EDIT_RESOURCES, &WRITE);
     let read_too =

@@ -8,7 +8,7 @@ use crate::{EventKind, ObjectWatcher, WatchOptions};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Config maps by name, uid and revision.
+/// Builds ConfigMaps from (name, uid, revision) tuples.
 fn list(maps: &[(&str, &str, u64)]) -> BTreeMap<ObjectKey, Arc<Object>> {
     let map = |(name, uid, revision): &(&str, &str, u64)| {
         let value = json!({"apiVersion": "v1", "kind": "ConfigMap",
@@ -19,9 +19,9 @@ fn list(maps: &[(&str, &str, u64)]) -> BTreeMap<ObjectKey, Arc<Object>> {
     maps.iter().map(map).collect()
 }
 
-/// Whoever follows by names and whoever follows by uids must both know that the first one is gone.
+/// Watchers that track objects by name and those that track them by uid must both see the deletion.
 #[tokio::test]
-async fn what_was_made_anew_before_a_new_list_was_deleted_first() {
+async fn relist_emits_delete_for_recreated_object() {
     let cache = Arc::new(Cache::new(16));
     cache.begin(3, list(&[("gone", "u1", 1), ("kept", "u2", 2), ("new", "u3", 3)]), 0, Vec::new());
     let kind = Some(&kinds::CONFIG_MAP);
@@ -50,7 +50,7 @@ async fn what_was_made_anew_before_a_new_list_was_deleted_first() {
 }
 
 #[test]
-fn indexes_hold_the_newest_version_under_its_current_owner_and_node() {
+fn indexes_track_owner_and_node_changes() {
     let cache = Cache::new(16);
     let write = |revision: u64, owner: &str, node: Option<&str>| {
         let owners = json!([{"apiVersion": "v1", "kind": "Owner", "name": owner, "uid": owner}]);
@@ -75,7 +75,7 @@ fn indexes_hold_the_newest_version_under_its_current_owner_and_node() {
 }
 
 #[tokio::test]
-async fn a_watch_resumes_from_every_position() {
+async fn watch_resumes_from_every_position() {
     let cache = Arc::new(Cache::new(1024));
     cache.begin(3, list(&[("a", "u1", 3), ("b", "u2", 1), ("c", "u3", 2)]), 0, Vec::new());
     let start = |from_revision| {
@@ -105,7 +105,7 @@ async fn a_watch_resumes_from_every_position() {
 }
 
 #[tokio::test]
-async fn a_quiet_watch_stays_within_the_history_of_a_restarted_master() {
+async fn idle_watch_resumes_on_restarted_master() {
     let start = |cache: &Arc<Cache>, from_revision| {
         let kind = Some(&kinds::CONFIG_MAP);
         let options = WatchOptions { kind, from_revision, ..WatchOptions::default() };

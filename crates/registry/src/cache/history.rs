@@ -8,9 +8,9 @@ use quorate_objects::Kind;
 
 use crate::object::Object;
 
-/// Limit on the replaced and deleted objects that the history keeps alive.
+/// Memory limit for the replaced and deleted objects that the history retains.
 pub(super) const MAX_BYTES: usize = 64 << 20;
-/// Memory of a decoded label, annotation or other metadata item, apart from its text.
+/// Memory overhead of a decoded label, annotation or other metadata item, excluding its text.
 const METADATA_ITEM_BYTES: usize = 128;
 
 /// A creation, update or deletion.
@@ -48,7 +48,7 @@ impl Ring {
     }
 }
 
-/// The memory that a change keeps alive. Only the old object counts, because the new one is either
+/// The bytes that a change retains. Only the old object counts, because the new one is either
 /// current or the old object of a later change.
 pub(super) fn retained_bytes(old: Option<&Object>) -> usize {
     old.map_or(0, |Object { json, meta, .. }| {
@@ -61,12 +61,12 @@ pub(super) fn retained_bytes(old: Option<&Object>) -> usize {
     })
 }
 
-/// The rings of all kinds.
+/// The ring buffers of all kinds.
 pub(super) struct History {
     pub rings: HashMap<&'static Kind, Ring>,
     /// `seq` of the latest change.
     pub seq: u64,
-    /// Limit on the changes of one kind.
+    /// Maximum number of changes per kind.
     pub capacity: usize,
     bytes: usize,
 }

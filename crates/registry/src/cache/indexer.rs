@@ -24,13 +24,12 @@ pub struct View {
 }
 
 impl View {
-    /// Everything up to this revision is here.
+    /// The store revision that this view reflects.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// One object.
     #[must_use]
     pub fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<&Arc<Object>> {
         let namespace = if kind.namespaced { namespace } else { "" };
@@ -52,9 +51,9 @@ impl View {
         one.into_iter().chain(many.into_iter().flatten()).flat_map(BTreeMap::values)
     }
 
-    /// The dependents of the object with `uid` in `namespace`. Anyone can name any uid, so a
-    /// reference counts only within the owner's namespace; a cluster-scoped owner (`""`) has
-    /// dependents everywhere.
+    /// The dependents of the object with `uid` in `namespace`. An owner reference can name any uid,
+    /// so it counts only within the owner's namespace. A cluster-scoped owner (`""`) can have
+    /// dependents in every namespace.
     pub fn by_owner(&self, namespace: &str, uid: &str) -> impl Iterator<Item = &Arc<Object>> {
         let all = self.by_owner.get(uid);
         let one = all.filter(|_| !namespace.is_empty()).and_then(|all| all.get(namespace));
@@ -72,7 +71,8 @@ impl View {
         self.orphan_pods.get(namespace).into_iter().flat_map(BTreeMap::values)
     }
 
-    /// Puts `new` in the place of what was there, which is returned.
+    /// Stores `new` under `key`, or removes the object if it is `None`. Returns the previous
+    /// object.
     pub(crate) fn replace(
         &mut self,
         key: &ObjectKey,
@@ -154,7 +154,7 @@ fn has_same_entries(old: &Object, new: &Object) -> bool {
         && (node.is_none() || node == new.field("spec.nodeName"))
 }
 
-/// Most nodes are not decoded to see that.
+/// Whether the node is unreachable. A substring search avoids decoding most nodes.
 fn is_lost(object: &Object) -> bool {
     object.mentions(node::UNREACHABLE)
         && object.typed::<Node>().is_ok_and(|object| node::is_lost(&object))

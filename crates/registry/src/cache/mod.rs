@@ -37,13 +37,14 @@ struct State {
     synced: bool,
 }
 
-/// Every object, as of the revision that this master has applied (a moment ago).
+/// Watch cache of all objects. It can lag slightly behind this master's store.
 ///
-/// Reads lock for as long as they run and never wait for the network.
+/// Reads hold a lock while they run and never wait for the network.
 pub struct Cache {
     state: RwLock<State>,
     revision: watch::Sender<u64>,
-    /// How many wait for a revision: it may have changed no object, so only who asks is told of it.
+    /// Number of tasks waiting for a revision. Revisions that change no object are published only
+    /// while this is nonzero.
     waiting: watch::Sender<usize>,
 }
 
@@ -76,18 +77,18 @@ impl Cache {
         Self { state: RwLock::new(state), revision, waiting }
     }
 
-    /// How many changes of a kind are kept.
+    /// Maximum number of changes retained per kind.
     pub(crate) fn capacity(&self) -> usize {
         self.state.read().history.capacity
     }
 
-    /// One object; `namespace` is ignored for kinds without.
+    /// Looks up an object. `namespace` is ignored for cluster-scoped kinds.
     #[must_use]
     pub fn get(&self, kind: &'static Kind, namespace: &str, name: &str) -> Option<Arc<Object>> {
         self.state.read().view.get(kind, namespace, name).cloned()
     }
 
-    /// All objects of a kind (in one namespace), in order of namespace and name.
+    /// All objects of a kind, optionally in one namespace, sorted by namespace and name.
     #[must_use]
     pub fn list(&self, kind: &'static Kind, namespace: Option<&str>) -> Vec<Arc<Object>> {
         self.state.read().view.iter(kind, namespace).cloned().collect()
@@ -111,44 +112,44 @@ impl Cache {
         self.state.read().view.orphan_pods(namespace).cloned().collect()
     }
 
-    /// The names of the nodes that do not answer ([`quorate_objects::node::is_lost`]).
+    /// The names of the unreachable nodes ([`quorate_objects::node::is_lost`]).
     #[must_use]
     pub fn lost_nodes(&self) -> BTreeSet<String> {
         self.state.read().view.lost_nodes.clone()
     }
 
-    /// Several reads at one revision. Keep it short: writers wait meanwhile.
+    /// Runs `reader` on a consistent view. Keep it short, because it blocks cache updates.
     pub fn read<T>(&self, reader: impl FnOnce(&View) -> T) -> T {
         reader(&self.state.read().view)
     }
 
-    /// Everything up to this revision is here.
+    /// The store revision that the cache reflects.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.state.read().view.revision
     }
 
-    /// Has the first list been read?
+    /// Whether the initial list has been loaded.
     #[must_use]
     pub fn synced(&self) -> bool {
         self.state.read().synced
     }
 
-    /// How many wait for a revision that is not here yet.
+    /// Subscribes to the number of tasks waiting for a revision.
     pub(crate) fn waiting(&self) -> watch::Receiver<usize> {
         self.waiting.subscribe()
     }
 
-    /// The revision, as it grows.
+    /// Subscribes to the cache's revision.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<u64> {
         self.revision.subscribe()
     }
 
-    /// Waits until everything up to `revision` is here.
+    /// Waits until the cache has reached `revision`.
     ///
     /// # Errors
-    /// [`RegistryError::Timeout`]
+    /// [`RegistryError::Timeout`] if it has not within `timeout`.
     pub async fn wait(&self, revision: u64, timeout: Duration) -> Result<(), RegistryError> {
         let mut receiver = self.revision.subscribe();
         let reached = |seen: &u64| *seen >= revision.max(1);
@@ -170,7 +171,7 @@ impl Cache {
         }
     }
 
-    /// Takes the first list, as of `revision`, and the changes that led to it: all after `floor`.
+    /// Loads the initial list at `revision`, and the history of all changes after `floor`.
     pub(crate) fn begin(
         &self,
         revision: u64,
@@ -194,7 +195,7 @@ impl Cache {
         self.revision.send_replace(revision);
     }
 
-    /// Applies changes of whole revisions, up to `revision`.
+    /// Applies changes and advances to `revision`. `changes` must consist of complete revisions.
     pub(crate) fn apply(
         &self,
         revision: u64,
@@ -213,8 +214,8 @@ impl Cache {
         self.revision.send_replace(revision);
     }
 
-    /// Replaces everything by the list at `revision`; watchers see the differences. What was
-    /// deleted and made anew under its name is another object, and they see both.
+    /// Replaces the contents with a relist at `revision`; watchers see the differences. An object
+    /// that was recreated under the same name yields a deletion and a creation.
     pub(crate) fn reset(&self, revision: u64, list: BTreeMap<ObjectKey, Arc<Object>>) {
         let mut state = self.state.write();
         let gone: Vec<_> =
@@ -237,8 +238,8 @@ impl Cache {
         self.revision.send_replace(revision);
     }
 
-    /// All objects of a kind (in one namespace) in order of namespace and name, as they are, or
-    /// as they were at a revision: the newest state with the later changes taken back.
+    /// All objects of a kind, optionally in one namespace, sorted by namespace and name. A past
+    /// `revision` is served by undoing the later changes in the history.
     pub(crate) fn objects_at(
         &self,
         kind: &'static Kind,
@@ -255,7 +256,7 @@ impl Cache {
             }
             let start = ring.changes.partition_point(|change| change.revision <= revision);
             for Change { old, new, .. } in ring.changes.range(start..) {
-                // The first change after the revision knows what was there.
+                // The first change after `revision` holds the object's state at `revision`.
                 if let Some(object) = old.as_ref().or(new.as_ref()) {
                     before.entry((object.namespace(), object.name())).or_insert(old.as_ref());
                 }
@@ -279,7 +280,8 @@ impl Cache {
         Ok((list, revision))
     }
 
-    /// All objects that match, with the cursor from which changes follow without a gap.
+    /// The matching objects, with the revision and sequence number from which a watch continues
+    /// without a gap.
     pub(crate) fn list_and_cursor(
         &self,
         kind: Option<&'static Kind>,
@@ -291,13 +293,13 @@ impl Cache {
         (list, state.view.revision, state.history.seq)
     }
 
-    /// Are there changes after this number?
+    /// Whether there are changes after sequence number `seq`.
     pub(crate) fn list_is_behind(&self, seq: u64) -> bool {
         self.state.read().history.seq > seq
     }
 
-    /// Up to `limit` changes after the cursor, in order, with the revision up to which nothing
-    /// is missing then.
+    /// Up to `limit` changes after the cursor, in order. Also returns the next cursor's sequence
+    /// number, and the last revision that is completely covered.
     pub(crate) fn changes(
         &self,
         kind: Option<&'static Kind>,
@@ -331,7 +333,7 @@ impl Cache {
             found.truncate(limit);
         }
         let (seq, revision) = match found.last() {
-            // There may be more behind a full answer.
+            // A full batch may end partway through its last revision.
             Some(last) if found.len() == limit => (last.seq, last.revision.saturating_sub(1)),
             _ => (state.history.seq, state.view.revision),
         };
@@ -343,12 +345,12 @@ fn place(object: &Arc<Object>) -> (&str, &str) {
     (object.namespace(), object.name())
 }
 
-/// How far a watcher has come.
+/// A watcher's position in the change history.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Cursor {
-    /// Wants what comes after this revision.
+    /// Starts after this revision.
     After(u64),
-    /// Has seen the changes up to this number, and everything up to this revision.
+    /// The sequence number of the last change read, and the last revision read completely.
     Seq(u64, u64),
 }
 

@@ -21,17 +21,18 @@ type PendingWrite = (Bytes, Arc<ScannedObject>, Option<Arc<Pod>>);
 pub(crate) struct PendingWrites(Mutex<HashMap<Bytes, PendingWrite>>);
 
 impl PendingWrites {
-    /// Before it is proposed.
+    /// Records a write. Call it before proposing the write.
     pub fn note(&self, key: Bytes, text: Bytes, seen: Arc<ScannedObject>, pod: Option<Arc<Pod>>) {
         let mut entries = self.0.lock();
         if entries.len() >= MAX_ENTRIES {
-            // Of changes that were read in a list, not followed.
+            // Entries leak when their change arrives in a relist instead of through the watch.
             entries.clear();
         }
         entries.insert(key, (text, seen, pod));
     }
 
-    /// When it has come, or never will.
+    /// Removes and returns the entry for `key` if its JSON equals `text`. Called when the change
+    /// arrives or the write has failed.
     pub fn take(&self, key: &[u8], text: &[u8]) -> Option<(ScannedObject, Option<Arc<Pod>>)> {
         let mut entries = self.0.lock();
         if entries.get(key).is_none_or(|(noted, ..)| *noted != text) {
@@ -51,7 +52,7 @@ mod tests {
     use crate::object::scan_metadata;
 
     #[test]
-    fn only_the_very_text_is_taken_and_only_once() {
+    fn take_requires_exact_json_and_consumes_entry() {
         let pending_writes = PendingWrites::default();
         let text = Bytes::from_static(br#"{"metadata":{"name":"a"}}"#);
         let seen = Arc::new(scan_metadata(&kinds::CONFIG_MAP, &text).unwrap());

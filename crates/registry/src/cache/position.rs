@@ -6,14 +6,15 @@ use std::str::FromStr;
 
 use crate::error::RegistryError;
 
-/// How far a watch has come.
+/// The point from which a watch resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WatchPosition {
     /// The watch is still within its initial list.
     pub listing: bool,
-    /// The revision of that list, or else the last one whose events have all been delivered.
+    /// The revision of the initial list while `listing`; otherwise the last fully delivered
+    /// revision.
     pub revision: u64,
-    /// Events delivered of the list, or else of the next revision.
+    /// Events already delivered: from the list while `listing`, otherwise from the next revision.
     pub delivered: usize,
 }
 
@@ -22,7 +23,7 @@ impl WatchPosition {
         Self { listing: false, revision, delivered: 0 }
     }
 
-    /// Counts one event of an object.
+    /// Advances past one object event at `revision`.
     pub(super) fn advance(&mut self, revision: u64) {
         let previous = revision.saturating_sub(1);
         if !self.listing && previous != self.revision {

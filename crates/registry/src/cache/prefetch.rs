@@ -27,7 +27,7 @@ type QueuedObject = (Instant, Weak<Object>);
 pub(crate) struct Prefetcher(mpsc::Sender<QueuedObject>);
 
 impl Prefetcher {
-    /// Starts the task "cache warmer"; it ends with `cancel`.
+    /// Starts the "cache warmer" task, which exits on `cancel`.
     pub fn start(cancel: CancellationToken) -> Self {
         let (sender, noted) = mpsc::channel(QUEUE_CAPACITY);
         tokio::spawn(cancel.run_until_cancelled_owned(run(noted)));
@@ -36,7 +36,7 @@ impl Prefetcher {
 
     pub fn note(&self, object: &Arc<Object>) {
         if *object.kind == kinds::POD || *object.kind == kinds::NODE {
-            // A full queue costs time later, nothing else.
+            // If the queue is full, the object is decoded on its first read instead.
             let _ = self.0.try_send((Instant::now(), Arc::downgrade(object)));
         }
     }
@@ -46,8 +46,8 @@ async fn run(mut noted: mpsc::Receiver<QueuedObject>) {
     let mut decoded = 0;
     while let Some((at, object)) = noted.recv().await {
         tokio::time::sleep_until(at + SETTLE_TIME).await;
-        // Replaced and forgotten meanwhile: nobody will read it. (What the history still has is
-        // not decoded either.)
+        // Skip objects that have been replaced and dropped. `decode_ahead` skips those that only
+        // the history still holds.
         let Some(object) = object.upgrade() else { continue };
         object.decode_ahead();
         decoded += 1;

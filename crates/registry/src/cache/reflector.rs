@@ -36,8 +36,8 @@ enum SyncError {
     Encryption(#[from] EncryptionError),
 }
 
-/// Runs until cancelled. The store's failures are logged and retried: reads of the cache then time
-/// out. A Secret that cannot be decrypted ends it, because a cache without it would report the
+/// Runs until cancelled. Store errors are logged and retried, and cache reads time out meanwhile.
+/// Returns an error if a Secret cannot be decrypted, because a cache without it would report the
 /// Secret as deleted.
 pub(crate) async fn run(
     Sealer { store, keys }: Sealer,
@@ -67,7 +67,7 @@ pub(crate) async fn run(
                 }
                 tracing::warn!(%error, "failed to sync the watch cache from the store; retrying");
             }
-            // The source may have gained the key since it was read.
+            // The key source may have gained the key since it was last read.
             Err(SyncError::Encryption(EncryptionError::MissingKey { id, .. })) => {
                 keys.require(&id).await?;
             }
@@ -91,7 +91,7 @@ async fn relist(
     let mut request = RangeRequest { limit: MIN_PAGE_SIZE, ..RangeRequest::new(everything) };
     let mut list = BTreeMap::new();
     loop {
-        // The first page fixes the revision of the others.
+        // Later pages are read at the first page's revision.
         let page = store.range(request.clone(), Consistency::Serializable).await?;
         if request.revision == 0 {
             request.revision = page.revision;
@@ -110,7 +110,8 @@ async fn relist(
     if !cache.synced() {
         let loaded = history(store, keys, &list, request.revision, cache.capacity()).await;
         let (floor, history) = match loaded {
-            // Only replaced values need that key. Watchers that ask for them list again.
+            // Only old values need the missing key. Start without history; watchers that need it
+            // relist.
             Err(SyncError::Encryption(_)) => (request.revision, Vec::new()),
             loaded => loaded?,
         };
@@ -161,13 +162,13 @@ async fn read_changes(
         ..WatchRequest::default()
     })?;
     let (mut history, mut reached, mut bytes) = (Vec::new(), floor, 0);
-    // What is there twice is decoded once.
+    // A change's old value is the previous change's new value, so reuse the decoded object.
     let mut newest: HashMap<ObjectKey, Arc<Object>> = HashMap::new();
     while reached < revision {
         let batch = watcher.next().await?;
         reached = batch.revision;
         for event in batch.events.iter().filter(|event| event.kv.mod_revision <= revision) {
-            // Of a kind that is gone.
+            // Skip keys of kinds that are no longer served.
             let Some(key) = ObjectKey::parse(&event.kv.key) else { continue };
             let at = |kv: Option<&KeyValue>| -> Result<Option<Arc<Object>>, EncryptionError> {
                 let Some(kv) = kv else { return Ok(None) };
@@ -240,7 +241,7 @@ async fn follow(
     loop {
         let seen = cache.revision();
         let asked = async {
-            // Both senders live as long as this task.
+            // These cannot fail: both senders outlive this task.
             let _ = waiting.wait_for(|waiting| *waiting > 0).await;
             let _ = applied.wait_for(|applied| *applied > seen).await;
         };
@@ -275,7 +276,7 @@ fn change(
                 }
                 None => decode(&event.kv.key, value, revision)?,
             };
-            // Before the objects of its kind, which come later.
+            // Register a CRD now, so that its custom resources later in the batch can be decoded.
             sync_crd(&key, Some(&object));
             Some((key, revision, Some(object)))
         }
@@ -287,7 +288,7 @@ fn change(
     }
 }
 
-/// What this master has written itself.
+/// Builds the object for one of this master's own writes from its already parsed metadata.
 fn of_seen(
     key: &[u8],
     seen: ScannedObject,
@@ -299,7 +300,8 @@ fn of_seen(
     Some((key, Arc::new(object)))
 }
 
-/// What cannot be decoded (a kind of a newer master, a write past the registry) is left out.
+/// Logs and skips values that cannot be decoded, such as a kind from a newer master or a write that
+/// bypassed the registry.
 fn decode(key: &[u8], value: &[u8], revision: u64) -> Option<(ObjectKey, Arc<Object>)> {
     let Some(parsed) = ObjectKey::parse(key) else {
         tracing::warn!(key = %String::from_utf8_lossy(key), "skipped store key of an unknown kind");

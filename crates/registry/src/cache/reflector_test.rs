@@ -26,7 +26,8 @@ fn map(name: &str, value: &str) -> Value {
            "data": {"key": value}})
 }
 
-/// Maps are made, changed and removed; the revisions before the first and after the last change.
+/// Creates, updates and deletes ConfigMaps. Returns the revisions before the first change and after
+/// the last.
 async fn live(registry: &Registry) -> (u64, u64) {
     let options = WriteOptions::default();
     registry.ensure_system_objects(Some(1)).await.unwrap();
@@ -45,7 +46,7 @@ async fn live(registry: &Registry) -> (u64, u64) {
 type Seen = (EventKind, u64, Option<Value>);
 
 async fn watched(registry: &Registry, from: u64, to: u64) -> Result<Vec<Seen>, RegistryError> {
-    // What a label selector says depends on what was there before, too.
+    // With a label selector, the event type also depends on the previous object.
     let x = Selector::parse("app in (x, z)").unwrap();
     let mut watcher = registry.watch(Some(&kinds::CONFIG_MAP), None, x, from)?;
     let mut seen = Vec::new();
@@ -58,7 +59,7 @@ async fn watched(registry: &Registry, from: u64, to: u64) -> Result<Vec<Seen>, R
 }
 
 #[tokio::test]
-async fn a_revision_that_changed_no_object_is_there_for_who_waits_for_it() {
+async fn wait_reaches_revision_without_object_changes() {
     let store = MemoryStore::new();
     let registry = start(&store, 1024).await;
     for _ in 0..3 {
@@ -69,7 +70,7 @@ async fn a_revision_that_changed_no_object_is_there_for_who_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_stale_list_is_as_of_what_this_master_has_applied() {
+async fn serializable_list_uses_applied_revision() {
     let store = MemoryStore::new();
     let registry = start(&store, 1024).await;
     let options = ListOptions::default();
@@ -81,7 +82,7 @@ async fn a_stale_list_is_as_of_what_this_master_has_applied() {
 }
 
 #[tokio::test]
-async fn a_cache_that_starts_knows_how_it_came_to_this() {
+async fn startup_loads_change_history() {
     let store = MemoryStore::new();
     let before = start(&store, 1024).await;
     let (from, to) = live(&before).await;
@@ -102,7 +103,7 @@ async fn a_cache_that_starts_knows_how_it_came_to_this() {
 }
 
 #[tokio::test]
-async fn a_cache_that_starts_knows_no_more_than_the_store_or_its_room() {
+async fn startup_history_is_bounded_by_compaction_and_capacity() {
     let store = MemoryStore::new();
     let (from, to) = live(&start(&store, 1024).await).await;
     let small = start(&store, 2).await;
@@ -116,7 +117,7 @@ async fn a_cache_that_starts_knows_no_more_than_the_store_or_its_room() {
 }
 
 #[tokio::test]
-async fn startup_loads_only_the_history_that_fits_in_memory() {
+async fn startup_history_respects_memory_limit() {
     let store = MemoryStore::new();
     let key = ObjectKey::new(&kinds::CONFIG_MAP, "default", "large").store_key();
     let mut large = map("large", "x");

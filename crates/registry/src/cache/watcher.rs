@@ -14,52 +14,48 @@ use crate::object::Object;
 
 /// Changes that a watcher reads from the ring buffer at a time.
 const MAX_CHANGES_PER_READ: usize = 256;
-/// A watch without events gets a bookmark after this many revisions. A master that has just started
-/// knows only recent ones, and the watch must be able to continue there.
+/// An idle watch gets a bookmark after this many revisions, so that it can resume on a newly
+/// started master, which has only recent history.
 const BOOKMARK_REVISIONS: u64 = 1000;
 
-/// What happened, as the watcher's selectors see it.
+/// The type of a watch event, relative to the watch's selectors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum EventKind {
-    /// Created, or matches the selectors now.
+    /// The object was created, or started to match the selectors.
     Added,
-    /// Changed.
     Modified,
-    /// Deleted, or no longer matches. The object is as it was.
+    /// The object was deleted, or stopped matching the selectors. The event carries its previous
+    /// state.
     Deleted,
-    /// Nothing that matches changed up to the revision.
+    /// No matching object changed up to the event's revision.
     Bookmark,
 }
 
-/// One step of a watch.
+/// A watch event.
 #[derive(Clone, Debug)]
 pub struct ObjectEvent {
-    /// What happened.
     pub kind: EventKind,
-    /// The object; `None` for bookmarks only.
+    /// `None` only for bookmarks.
     pub object: Option<Arc<Object>>,
-    /// The revision of the change; watch from here to go on.
+    /// The revision of the change, from which a watch can resume.
     pub revision: u64,
 }
 
-/// What to watch.
 #[derive(Clone, Debug, Default)]
 pub struct WatchOptions {
-    /// One kind, or all.
+    /// `None` watches all kinds.
     pub kind: Option<&'static Kind>,
-    /// One namespace, or all.
+    /// `None` watches all namespaces.
     pub namespace: Option<String>,
-    /// Only objects with these labels.
     pub labels: Selector,
-    /// Only objects with these fields.
     pub fields: FieldSelector,
-    /// What comes strictly after this revision; 0: one Added for each object that is there,
-    /// then a Bookmark, then what comes.
+    /// The watch starts after this revision. With 0, it starts with an Added event for each
+    /// existing object, followed by a Bookmark.
     pub from_revision: u64,
 }
 
-/// A watch. It pulls from the cache's ring: one that is not read costs nothing, and when it has
-/// fallen out of the ring it gets [`RegistryError::Gone`] and must list again.
+/// A watch that pulls events from the cache's ring buffer, so it costs nothing while it is not
+/// polled. If it falls behind the buffer, it gets [`RegistryError::Gone`] and must relist.
 pub struct ObjectWatcher {
     cache: Arc<Cache>,
     changed: watch::Receiver<u64>,
@@ -94,7 +90,7 @@ impl ObjectWatcher {
         if watcher.options.from_revision == 0 {
             watcher.begin_with_list();
         } else {
-            // A revision that is gone is refused now, not later.
+            // Fail immediately if the revision is too old.
             watcher.cache.changes(watcher.options.kind, cursor, 1)?;
         }
         Ok(watcher)
@@ -158,7 +154,8 @@ impl ObjectWatcher {
             // One of the two caches has relisted, which merges revisions.
             return Err(RegistryError::Gone { requested: revision, oldest: self.cache.revision() });
         }
-        // A watch that moves more often than it gets bookmarks must not fall behind.
+        // Send a bookmark early, so that a watch that moves between masters more often than it gets
+        // bookmarks still advances.
         self.bookmark_revision = revision.saturating_add(1);
         Ok(self)
     }
@@ -171,13 +168,13 @@ impl ObjectWatcher {
         self.bookmark_revision = self.position.revision.saturating_add(BOOKMARK_REVISIONS);
     }
 
-    /// The next event. Safe to cancel.
+    /// The next event. Cancel-safe.
     ///
     /// # Errors
-    /// [`RegistryError::Gone`] when this watcher was too slow; [`RegistryError::Unavailable`]
-    /// when the master shuts down.
+    /// [`RegistryError::Gone`] if the watcher has fallen behind the history;
+    /// [`RegistryError::Unavailable`] if the master is shutting down.
     pub async fn next(&mut self) -> Result<ObjectEvent, RegistryError> {
-        // One deadline for the whole call, so that unrelated changes do not keep bookmarks away.
+        // One deadline for the whole call, so that unrelated changes do not postpone the bookmark.
         let deadline = tokio::time::Instant::now() + self.bookmark_interval;
         loop {
             if let Some(event) = self.pending.pop_front() {
@@ -211,7 +208,7 @@ impl ObjectWatcher {
         }
     }
 
-    /// Everything up to this revision has been handed out (or does not match).
+    /// The revision up to which all matching changes have been read from the history.
     #[must_use]
     pub fn progress(&self) -> u64 {
         match self.cursor {
@@ -242,12 +239,12 @@ impl ObjectWatcher {
         here && options.labels.matches(object.labels()) && object.matches_fields(&options.fields)
     }
 
-    /// A change as the selectors see it.
+    /// Converts a change to a watch event according to the selectors.
     fn event(&self, change: &Change) -> Option<ObjectEvent> {
         let old = change.old.as_ref().filter(|object| self.matches(object));
         let new = change.new.as_ref().filter(|object| self.matches(object));
-        // They are one object: neither a transaction nor a relist replaces one by another of its
-        // name in one change.
+        // `old` and `new` are the same object: a recreation is always two changes, in a transaction
+        // and in a relist.
         let (kind, object) = match (old, new) {
             (None, None) => return None,
             (None, Some(new)) => (EventKind::Added, Arc::clone(new)),

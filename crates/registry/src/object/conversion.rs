@@ -1,7 +1,7 @@
 //! Conversion of custom resources between versions by their CRD's conversion webhook.
 //!
-//! A stored object keeps the version in which it was last written. The webhook is called only for
-//! objects that are wanted in another one.
+//! A stored object keeps the version in which it was last written. The webhook is called only when
+//! an object is requested in another version.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,14 +15,15 @@ use crate::error::RegistryError;
 use crate::registry::Registry;
 use crate::remote::{Destination, Remote, Target};
 
-/// Of one review. Shorter than a request's timeout, so that the error names the webhook.
+/// Timeout of one ConversionReview. Shorter than the request timeout, so that the error names the
+/// webhook.
 const TIMEOUT: Duration = Duration::from_secs(8);
-/// A review is sent once its objects have this much JSON.
+/// A review is sent once its objects reach this many bytes of JSON.
 const REVIEW_BYTES: usize = 512 << 10;
 
 impl Registry {
-    /// The object in the version `to`. Only a custom resource whose CRD has a conversion webhook
-    /// is changed.
+    /// Converts the object to version `to`. Only custom resources whose CRD has a conversion
+    /// webhook are changed.
     ///
     /// # Errors
     /// [`RegistryError::Internal`] when the webhook fails or its response is invalid.
@@ -41,7 +42,7 @@ impl Registry {
     /// [`Self::convert`] for many objects, in as few reviews as their size allows.
     ///
     /// # Errors
-    /// As [`Self::convert`].
+    /// The same as [`Self::convert`].
     pub async fn convert_all(
         &self,
         mut objects: Vec<Arc<Object>>,
@@ -73,7 +74,7 @@ impl Registry {
     /// conversion strategy.
     ///
     /// # Errors
-    /// As [`Self::convert`].
+    /// The same as [`Self::convert`].
     pub async fn convert_value(
         &self,
         value: Value,
@@ -142,7 +143,7 @@ async fn review_conversion(
     Ok(converted)
 }
 
-/// Where the webhook is, and the version of ConversionReview that it prefers.
+/// The webhook's address and its preferred ConversionReview version.
 fn target_of(webhook: &WebhookConversion) -> Option<(Target, String)> {
     let mut versions = webhook.conversion_review_versions.iter();
     let version = versions.find(|version| matches!(version.as_str(), "v1" | "v1beta1"))?;
@@ -165,7 +166,7 @@ fn converted_objects(review: &Value, body: &[u8]) -> Result<Vec<Value>, String> 
     let mut answer: Value = serde_json::from_slice(body)
         .map_err(|error| format!("the response is not valid JSON: {error}"))?;
     let request = &review["request"];
-    // As in Kubernetes, v1beta1 webhooks need not repeat these.
+    // As in Kubernetes, v1beta1 webhooks need not echo these fields.
     if review["apiVersion"] == "apiextensions.k8s.io/v1" {
         require_equal("apiVersion", &answer["apiVersion"], &review["apiVersion"])?;
         require_equal("kind", &answer["kind"], &review["kind"])?;

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::converted_objects;
 
-/// The result of a correct response in which one value is replaced.
+/// Checks a valid response after replacing the value at `pointer`.
 fn answered(pointer: &str, value: Value) -> Result<Vec<Value>, String> {
     let object = |api_version: &str| {
         let metadata = json!({"name": "a", "uid": "u", "generation": 1, "labels": {"a": "b"}});
@@ -21,7 +21,7 @@ fn answered(pointer: &str, value: Value) -> Result<Vec<Value>, String> {
 }
 
 #[test]
-fn only_labels_and_annotations_may_change() {
+fn conversion_may_change_only_labels_and_annotations() {
     let objects = answered("convertedObjects/0/metadata/generation", json!(9)).unwrap();
     assert_eq!(objects[0]["metadata"]["generation"], 1);
     let objects = answered("convertedObjects/0/metadata/labels/a", json!("c")).unwrap();
@@ -29,7 +29,7 @@ fn only_labels_and_annotations_may_change() {
 }
 
 #[test]
-fn invalid_responses_are_refused() {
+fn rejects_invalid_conversion_responses() {
     for (pointer, value, want) in [
         ("uid", json!("2"), "response.uid"),
         ("result", json!({"status": "Failure", "message": "no such version"}), "no such version"),

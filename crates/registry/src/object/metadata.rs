@@ -1,7 +1,7 @@
 //! Decodes an object's metadata without its `managedFields`.
 //!
-//! As a tree, the field owners take about fifteen times the memory of their JSON, which is more
-//! than the rest of a pod. Only writes and clients need them, and both use the JSON.
+//! Decoded, `managedFields` takes about fifteen times the memory of its JSON, which is more than
+//! the rest of a pod. Only writes and clients need it, and both use the JSON.
 
 use std::fmt;
 
@@ -12,10 +12,10 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
 
 use super::partial_decode::{Key, behind};
 
-/// Decodes metadata that is part of this text.
+/// Decodes metadata. Holds the whole object's JSON, to compute byte offsets.
 pub(super) struct MetadataSeed<'a>(pub &'a [u8]);
 
-/// The metadata, and where in the text the omitted value of `managedFields` begins and ends.
+/// The metadata, and the byte range of the omitted `managedFields` value.
 type Metadata = (ObjectMeta, Option<(usize, usize)>);
 
 impl<'a> DeserializeSeed<'a> for MetadataSeed<'a> {
@@ -72,7 +72,7 @@ impl<'a, A: MapAccess<'a>> MapAccess<'a> for Members<'a, A> {
     }
 }
 
-/// Where the value of `key` begins and ends, if the key is borrowed from `text`.
+/// The byte range of the value of `key`, if `key` is borrowed from `text`.
 fn value_span(text: &[u8], key: &str) -> Option<(usize, usize)> {
     let begin = behind(text, key, b"\":")?;
     let mut values = serde_json::Deserializer::from_slice(&text[begin..]).into_iter::<IgnoredAny>();

@@ -19,7 +19,7 @@ fn assert_only_the_json_has_owners(object: &Object) {
 }
 
 #[test]
-fn field_owners_are_served_but_not_decoded() {
+fn managed_fields_are_served_but_not_decoded() {
     let only = json!({"managedFields": owners()});
     let among = json!({"labels": {"managedFields": "x"}, "managedFields": owners(), "name": "a"});
     for metadata in [only, among] {
@@ -33,7 +33,7 @@ fn field_owners_are_served_but_not_decoded() {
 }
 
 #[test]
-fn metadata_without_owners_is_served_unchanged() {
+fn metadata_without_managed_fields_is_unchanged() {
     let value = json!({"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"}});
     let object = Object::from_value(&kinds::POD, value, 7).unwrap();
     assert_eq!(object.metadata_json().unwrap(), r#"{"name":"a","resourceVersion":"7"}"#);

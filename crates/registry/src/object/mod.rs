@@ -26,22 +26,20 @@ use self::partial_decode::{FieldOffsets, Fields, ScannedObject};
 use self::typed_cache::LazyTyped;
 use crate::error::RegistryError;
 
-/// Everything that is an object is below this prefix.
+/// The prefix of all objects' store keys.
 pub(crate) const PREFIX: &str = "/registry/";
 
-/// Where an object is: kind, namespace ("" for kinds without), name.
+/// Identifies an object by kind, namespace and name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ObjectKey {
-    /// The kind.
     pub kind: &'static Kind,
-    /// "" for kinds without namespaces.
+    /// Empty for cluster-scoped kinds.
     pub namespace: String,
-    /// The name.
     pub name: String,
 }
 
 impl ObjectKey {
-    /// The object's key.
+    /// `namespace` is ignored for cluster-scoped kinds.
     #[must_use]
     pub fn new(kind: &'static Kind, namespace: &str, name: &str) -> Self {
         let namespace = if kind.namespaced { namespace } else { "" };
@@ -87,20 +85,19 @@ impl ObjectKey {
 
 /// One object at one revision. Immutable and shared.
 pub struct Object {
-    /// The kind.
     pub kind: &'static Kind,
     /// The metadata, with the resourceVersion and without `managedFields`.
     pub meta: ObjectMeta,
-    /// The revision at which it last changed (of a deleted object: at which it was deleted).
+    /// The revision of the last change or, for a deleted object, of its deletion.
     pub revision: u64,
     /// The complete object with apiVersion, kind and metadata.resourceVersion.
     pub json: Bytes,
-    /// Where in `json` the resourceVersion begins, and where it ends with its comma.
+    /// Start and end offsets of the resourceVersion member in `json`, including its trailing comma.
     inside: usize,
     behind: usize,
-    /// In `json` as well.
+    /// Byte offsets into `json`.
     offsets: FieldOffsets,
-    /// Fields that selectors and indexes ask for.
+    /// The fields used by field selectors and indexes.
     fields: Fields,
     typed: LazyTyped,
     /// The apiVersion in the store, if this is a custom resource of an earlier storage version.
@@ -108,10 +105,10 @@ pub struct Object {
 }
 
 impl Object {
-    /// From JSON; sets the resourceVersion.
+    /// Builds an object from JSON, and sets its resourceVersion to `revision`.
     ///
     /// # Errors
-    /// [`RegistryError::Internal`] when the metadata is broken.
+    /// [`RegistryError::Internal`] if the metadata is invalid.
     pub fn from_value(
         kind: &'static Kind,
         mut value: Value,
@@ -128,7 +125,7 @@ impl Object {
         Ok(Self { stored_as, ..Self::of_text(kind, &without_revision(&mut value), revision)? })
     }
 
-    /// From the bytes in the store, which have no resourceVersion.
+    /// Decodes a stored value, which has no resourceVersion.
     pub(crate) fn decode(
         kind: &'static Kind,
         stored: &[u8],
@@ -142,17 +139,17 @@ impl Object {
         {
             return Self::of_stored(kind, seen, stored, revision);
         }
-        // Not as the registry writes it now.
+        // Slow path, for custom resources and JSON that is not in the registry's format.
         let value = serde_json::from_slice(stored).map_err(|e| broken(kind, &e))?;
         Self::from_value(kind, value, revision)
     }
 
-    /// From text as the registry writes it.
+    /// Builds an object from JSON in the registry's format.
     fn of_text(kind: &'static Kind, text: &[u8], revision: u64) -> Result<Self, RegistryError> {
         Self::of_stored(kind, scan_metadata(kind, text)?, text, revision)
     }
 
-    /// From text and what a look at it has shown.
+    /// Builds an object from JSON that has already been scanned.
     pub(crate) fn of_stored(
         kind: &'static Kind,
         seen: ScannedObject,
@@ -164,7 +161,7 @@ impl Object {
         Ok(Self::assemble(kind, meta, fields, offsets, (text, inside), revision))
     }
 
-    /// `text` with the place inside its metadata where the resourceVersion goes.
+    /// Builds an object by splicing the resourceVersion into `text` at offset `inside`.
     fn assemble(
         kind: &'static Kind,
         mut meta: ObjectMeta,
@@ -182,7 +179,8 @@ impl Object {
         json.put_slice(if after.first() == Some(&b'}') { b"\"" } else { b"\"," });
         let behind = json.len();
         json.put_slice(after);
-        // What is not behind the metadata is not where it is expected.
+        // Shift the offsets past the inserted bytes. Drop any that precede the metadata, which is
+        // not the expected layout.
         let moved = |place: usize| (place >= inside).then(|| place - inside + behind);
         let moved_span = |(begin, end)| Some((moved(begin)?, moved(end)?));
         let offsets = FieldOffsets {
@@ -196,7 +194,7 @@ impl Object {
         Self { kind, meta, revision, json, inside, behind, offsets, fields, typed, stored_as: None }
     }
 
-    /// The same object with another revision: events of deletion carry the deletion's.
+    /// A copy with another revision, for deletion events, which carry the revision of the deletion.
     pub(crate) fn at_revision(&self, revision: u64) -> Self {
         let text = [&self.json[..self.inside], &self.json[self.behind..]].concat();
         let (meta, fields) = (self.meta.clone(), self.fields.clone());
@@ -209,13 +207,13 @@ impl Object {
         Self { stored_as: self.stored_as.clone(), ..object }
     }
 
-    /// The text of the status, when it is where it is expected.
+    /// The JSON of the status, if its offsets are known.
     pub(crate) fn status_text(&self) -> Option<&[u8]> {
         let (from, to) = self.offsets.status?;
         self.json.get(from..to)
     }
 
-    /// The same object after its kind has changed: the definition of a custom kind was.
+    /// Re-decodes a custom resource after its CRD has changed.
     pub(crate) fn as_kind(&self, kind: &'static Kind) -> Result<Self, RegistryError> {
         Self::from_value(kind, self.stored_value(), self.revision)
     }
@@ -229,7 +227,7 @@ impl Object {
         value
     }
 
-    /// Whether it takes a conversion webhook to get the object in the version `to`.
+    /// Whether converting the object to version `to` requires a conversion webhook.
     pub(crate) fn needs_conversion(&self, to: &Kind) -> bool {
         let differs = || match self.stored_as.as_deref() {
             Some(api_version) => api_version != to.api_version(),
@@ -238,38 +236,34 @@ impl Object {
         (custom::converts_by_webhook(self.kind) || custom::converts_by_webhook(to)) && differs()
     }
 
-    /// The name.
     #[must_use]
     pub fn name(&self) -> &str {
         self.meta.name.as_deref().unwrap_or_default()
     }
 
-    /// The namespace; "" for kinds without.
+    /// Empty for cluster-scoped kinds.
     #[must_use]
     pub fn namespace(&self) -> &str {
         self.meta.namespace.as_deref().unwrap_or_default()
     }
 
-    /// The uid.
     #[must_use]
     pub fn uid(&self) -> &str {
         self.meta.uid.as_deref().unwrap_or_default()
     }
 
-    /// The labels.
     #[must_use]
     pub fn labels(&self) -> &BTreeMap<String, String> {
         static NONE: BTreeMap<String, String> = BTreeMap::new();
         self.meta.labels.as_ref().unwrap_or(&NONE)
     }
 
-    /// Is it being deleted?
+    /// Whether the object has a deletion timestamp.
     #[must_use]
     pub fn is_deleting(&self) -> bool {
         self.meta.deletion_timestamp.is_some()
     }
 
-    /// Where it is.
     #[must_use]
     pub fn key(&self) -> ObjectKey {
         ObjectKey::new(self.kind, self.namespace(), self.name())
@@ -278,18 +272,18 @@ impl Object {
     /// The complete JSON.
     #[must_use]
     pub fn value(&self) -> Value {
-        // `json` was written by `from_value`, so it is JSON.
+        // `json` is always valid JSON.
         serde_json::from_slice(&self.json).unwrap_or_default()
     }
 
     /// The JSON of the complete metadata.
     ///
     /// # Errors
-    /// When the metadata cannot be serialized.
+    /// If the metadata cannot be serialized.
     pub fn metadata_json(&self) -> Result<String, serde_json::Error> {
         let mut text = serde_json::to_string(&self.meta)?;
         if let Some((from, to)) = self.offsets.managed_fields {
-            // The comma is right, because there is always a resourceVersion.
+            // The trailing comma is valid, because a resourceVersion always follows.
             let owners = String::from_utf8_lossy(&self.json[from..to]);
             text.insert_str(1, &format!("\"managedFields\":{owners},"));
         }
@@ -304,11 +298,11 @@ impl Object {
         }
     }
 
-    /// The object as its type, decoded once and shared for as long as it is read now and then. It
-    /// has no `managedFields`; an update without them keeps the stored ones.
+    /// The decoded object, cached and shared until it is evicted. It has no `managedFields`; an
+    /// update without them keeps the stored ones.
     ///
     /// # Errors
-    /// [`RegistryError::Internal`] when it is of another kind.
+    /// [`RegistryError::Internal`] if the object is not a `T`.
     pub fn typed<T: Typed>(&self) -> Result<Arc<T>, RegistryError> {
         let wrong = || {
             RegistryError::Internal(format!(
@@ -329,7 +323,7 @@ impl Object {
         self.typed.keep(decoded).downcast::<T>().map_err(|_| wrong())
     }
 
-    /// It has been decoded already, but for its resourceVersion.
+    /// Caches a pod that the writer has already decoded, after setting its resourceVersion.
     pub(crate) fn keep_typed(&self, mut pod: Arc<Pod>) {
         let metadata = &mut Arc::make_mut(&mut pod).metadata;
         metadata.resource_version.clone_from(&self.meta.resource_version);
@@ -342,7 +336,7 @@ impl Object {
         self.typed.mark_superseded();
     }
 
-    /// So that [`Self::typed`] has nothing left to do. What cannot be decoded is left to it.
+    /// Decodes the object ahead of time for [`Self::typed`], which reports any decoding error.
     pub(crate) fn decode_ahead(&self) {
         if self.typed.is_wanted()
             && let Ok(decoded) = self.kind.parse(&self.json_to_decode())
@@ -351,7 +345,8 @@ impl Object {
         }
     }
 
-    /// One cell for each column of the kind; `<unknown>` in all when it cannot be decoded.
+    /// The object's table row, one cell per column. All cells are `<unknown>` if the object cannot
+    /// be decoded.
     #[must_use]
     pub fn cells(&self, now: Timestamp) -> Vec<String> {
         if let Some(ready) = self.typed.get() {
@@ -363,7 +358,7 @@ impl Object {
         }
     }
 
-    /// A field that selectors may name.
+    /// The value of a selectable field.
     #[must_use]
     pub fn field(&self, path: &str) -> Option<&str> {
         match path {
@@ -376,14 +371,13 @@ impl Object {
         }
     }
 
-    /// Is a member, at whatever depth, or a text called so? A `false` spares decoding the object,
-    /// and costs a fiftieth of it.
+    /// Whether `name` appears as a key or string anywhere in the JSON. A pre-filter that costs
+    /// about a fiftieth of decoding the object.
     #[must_use]
     pub fn mentions(&self, name: &str) -> bool {
         memchr::memmem::find(&self.json, format!("\"{name}\"").as_bytes()).is_some()
     }
 
-    /// Does it satisfy the field selector?
     #[must_use]
     pub fn matches_fields(&self, selector: &FieldSelector) -> bool {
         selector.is_everything() || selector.matches(|path| self.field(path))
@@ -407,8 +401,7 @@ fn broken(kind: &Kind, error: &serde_json::Error) -> RegistryError {
     RegistryError::Internal(format!("failed to decode stored {}: {error}", kind.kind))
 }
 
-/// The text of an object as it is stored: without the resourceVersion, which is the key's
-/// revision.
+/// Serializes an object for storage, without the resourceVersion, which is the key's revision.
 pub(crate) fn without_revision(value: &mut Value) -> Bytes {
     metadata_mut(value).remove("resourceVersion");
     value.to_string().into()
@@ -424,7 +417,7 @@ pub(crate) fn metadata_mut(value: &mut Value) -> &mut Map<String, Value> {
     }
 }
 
-/// The present as objects carry it.
+/// The current time in the API's timestamp format.
 pub(crate) fn now_text() -> String {
     quorate_objects::time::format(quorate_objects::time::timestamp())
 }

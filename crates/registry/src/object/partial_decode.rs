@@ -14,17 +14,17 @@ use serde_json::Value;
 
 use super::metadata::MetadataSeed;
 
-/// Fields by the paths that selectors name.
+/// Selectable fields, as (selector path, value) pairs.
 pub(crate) type Fields = Vec<(&'static str, String)>;
 
 /// Byte offsets of the most frequently written parts of an object's JSON.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FieldOffsets {
-    /// Where the members of `spec` begin, behind the brace.
+    /// The offset just after the opening brace of `spec`.
     pub spec: Option<usize>,
-    /// Where the value of `status` begins and ends.
+    /// The byte range of the value of `status`.
     pub status: Option<(usize, usize)>,
-    /// Where the value of `metadata.managedFields` begins and ends.
+    /// The byte range of the value of `metadata.managedFields`.
     pub managed_fields: Option<(usize, usize)>,
 }
 
@@ -33,8 +33,8 @@ pub(crate) struct FieldOffsets {
 pub(crate) struct ScannedObject {
     pub meta: ObjectMeta,
     pub fields: Fields,
-    /// Where the members of `metadata` begin, behind the brace; `None` when the text is not as
-    /// the registry writes it.
+    /// The offset just after the opening brace of `metadata`; `None` if the JSON is not in the
+    /// registry's format.
     pub inside: Option<usize>,
     pub offsets: FieldOffsets,
 }
@@ -42,7 +42,7 @@ pub(crate) struct ScannedObject {
 /// Scans an object's JSON. `None` if it has no metadata.
 ///
 /// # Errors
-/// When it is not JSON, or its metadata is not that of an object.
+/// If `text` is not a JSON object, or its metadata is invalid.
 pub(crate) fn scan_metadata(
     kind: &'static Kind,
     text: &[u8],
@@ -53,7 +53,7 @@ pub(crate) fn scan_metadata(
     Ok(stored)
 }
 
-/// A key of an object: only one with escapes is a copy.
+/// A JSON object key, borrowed unless it contains escapes.
 #[derive(Deserialize)]
 pub(super) struct Key<'a>(#[serde(borrow)] pub Cow<'a, str>);
 
@@ -78,7 +78,7 @@ impl<'a> Visitor<'a> for RootVisitor<'a> {
         let wanted: Vec<_> = wanted.collect();
         while let Some(Key(key)) = map.next_key()? {
             if let Some(begin) = status.take() {
-                // In front of the comma and the quote.
+                // The status ends before the `,"` that precedes this key.
                 let end = place_in(self.text, &key).and_then(|start| start.checked_sub(2));
                 offsets.status = end.map(|end| (begin, end));
                 odd |= end.is_none();
@@ -104,7 +104,7 @@ impl<'a> Visitor<'a> for RootVisitor<'a> {
             offsets.status = Some((begin, before.len()));
         }
         if odd {
-            // A status that is somewhere else must not get a second one beside it.
+            // Disable splicing if the status was not located, so that no second status is added.
             (offsets.spec, offsets.status) = (None, None);
         }
         fields.shrink_to_fit();
@@ -112,28 +112,28 @@ impl<'a> Visitor<'a> for RootVisitor<'a> {
     }
 }
 
-/// Where a key begins, when it is a part of `text`.
+/// The offset of `key` in `text`, if it is borrowed from `text`.
 fn place_in(text: &[u8], key: &str) -> Option<usize> {
     let start = (key.as_ptr() as usize).checked_sub(text.as_ptr() as usize)?;
-    // A key that is a copy is elsewhere in memory: beyond the text.
+    // An owned key points outside `text`.
     let end = start.checked_add(key.len())?;
     (end <= text.len()).then_some(start)
 }
 
-/// Where the text goes on behind a key and what has to follow at once.
+/// The offset after `key` and `following`, if `following` comes directly after the key in `text`.
 pub(super) fn behind(text: &[u8], key: &str, following: &[u8]) -> Option<usize> {
     let end = place_in(text, key)? + key.len();
     let behind = end.checked_add(following.len())?;
     (text.get(end..behind)? == following).then_some(behind)
 }
 
-/// Where a selector's field is.
+/// Maps a field selector's path to the field's path in the JSON.
 fn place(kind: &Kind, path: &'static str) -> &'static str {
     match path {
         _ if kind.is_custom() => path,
         // kubectl's name for the component that reported an event.
         "source" => "source.component",
-        // Selectors' name for how many pods of a job have succeeded.
+        // The selector name for a Job's count of succeeded pods.
         "status.successful" => "status.succeeded",
         // Pods have one address.
         "status.podIPs" => "status.podIP",
@@ -141,7 +141,7 @@ fn place(kind: &Kind, path: &'static str) -> &'static str {
     }
 }
 
-/// What a field is to selectors when it is not set, and that is not the empty text.
+/// The value that selectors see for an unset field, if it is not the empty string.
 pub(crate) fn unset(kind: &Kind, path: &str) -> Option<&'static str> {
     let value = match path {
         "spec.unschedulable" | "spec.hostNetwork" => "false",
@@ -151,7 +151,7 @@ pub(crate) fn unset(kind: &Kind, path: &str) -> Option<&'static str> {
     (kind.selectable.contains(&path) && !kind.is_custom()).then_some(value)
 }
 
-/// The paths that go on below `key`, without it.
+/// The paths that start with `key`, with that segment removed.
 fn below<'p>(wanted: &[(&'static str, &'p str)], key: &str) -> Vec<(&'static str, &'p str)> {
     let below = wanted.iter().filter_map(|(path, rest)| {
         let (first, rest) = rest.split_once('.').unwrap_or((rest, ""));
@@ -162,7 +162,7 @@ fn below<'p>(wanted: &[(&'static str, &'p str)], key: &str) -> Vec<(&'static str
 
 /// Extracts the wanted fields from a value and skips the rest.
 struct FieldPicker<'p, 'f> {
-    /// Each path, and what of it is left below this value.
+    /// Each wanted path, with its remaining segments below this value.
     wanted: Vec<(&'static str, &'p str)>,
     fields: &'f mut Fields,
 }
@@ -211,7 +211,7 @@ impl<'de> Visitor<'de> for FieldPicker<'_, '_> {
         Ok(())
     }
 
-    // What has no members has none that are wanted.
+    // Scalars have no nested fields to extract.
     fn visit_bool<E: de::Error>(self, _: bool) -> Result<(), E> {
         Ok(())
     }

@@ -11,7 +11,7 @@ fn fields(kind: &'static Kind, value: &Value) -> Fields {
 }
 
 #[test]
-fn the_place_for_the_resource_version_is_inside_the_metadata_of_the_object_itself() {
+fn finds_offset_of_top_level_metadata() {
     // "data" comes first in the text, and looks like metadata.
     let data = json!({"metadata": "\"metadata\":{", "nested": "x"});
     let value = json!({"apiVersion": "v1", "kind": "ConfigMap", "data": data,
@@ -25,7 +25,7 @@ fn the_place_for_the_resource_version_is_inside_the_metadata_of_the_object_itsel
 }
 
 #[test]
-fn text_that_others_have_written_has_no_known_place() {
+fn non_canonical_json_has_no_offset() {
     let text = br#"{ "metadata" : { "name": "a" } }"#;
     assert_eq!(scan_metadata(&kinds::CONFIG_MAP, text).unwrap().unwrap().inside, None);
     let text = br#"{"metad\u0061ta":{"name":"a"}}"#;
@@ -38,7 +38,7 @@ fn text_that_others_have_written_has_no_known_place() {
 }
 
 #[test]
-fn fields_are_found_where_selectors_say_whatever_is_around_them() {
+fn extracts_only_selectable_fields() {
     let pod = json!({"metadata": {"name": "a"}, "spec": {
         "containers": [{"nodeName": "no", "restartPolicy": ["no"]}], "hostNetwork": true,
         "nodeName": "n1", "priority": -1, "x": 1.5, "y": null, "schedulerName": null,
@@ -63,9 +63,9 @@ fn fields_are_found_where_selectors_say_whatever_is_around_them() {
     );
 }
 
-/// Numbers and truth values that are not set are 0 and false to selectors, and never empty.
+/// Selectors see unset numbers as 0 and unset booleans as false, never as the empty string.
 #[test]
-fn what_is_not_set_can_be_selected() {
+fn selectors_match_unset_fields() {
     let matches = |kind: &'static Kind, rest: Value, selector: &str| {
         let mut value = rest;
         value["metadata"] = json!({"name": "a"});

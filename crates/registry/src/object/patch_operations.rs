@@ -6,18 +6,17 @@ use serde_json::Value;
 
 use super::lenient_patch;
 
-/// Operations of one JSON patch, as in Kubernetes.
+/// Maximum number of operations in a JSON patch, as in Kubernetes.
 const MAX_OPERATIONS: usize = 10_000;
-/// Bytes that the copies of one JSON patch may have together, as in Kubernetes: each may double
-/// what is there.
+/// Maximum total bytes that a patch may copy, as in Kubernetes. Each copy can double the document.
 const MAX_COPIED: usize = 3 << 20;
-/// Values that the operations of one JSON patch may look at or push along, together: each could do
-/// so with all that there are.
+/// Maximum total number of values that a patch may visit or shift. Each operation can touch the
+/// whole document.
 const MAX_MOVED: usize = 50_000_000;
-/// Levels of what a JSON patch makes. What is read has 128 at most, by the decoder's own limit.
+/// Maximum nesting depth of a patch's result. The JSON decoder limits input to 128 levels.
 const MAX_DEPTH: usize = 100;
 
-/// The operations of a patch, or why `body` is no patch.
+/// The operations of a patch, or why `body` is not a valid patch.
 pub(crate) fn operations(body: &Value) -> Result<&[Value], String> {
     let list = body.as_array().filter(|list| list.iter().all(Value::is_object));
     let list = list.ok_or("the body is not a valid JSON patch: it must be a list of objects")?;
@@ -30,7 +29,7 @@ pub(crate) fn operations(body: &Value) -> Result<&[Value], String> {
     Ok(list.as_slice())
 }
 
-/// Carries out a JSON patch, one operation at a time, within bounds.
+/// Applies a JSON patch one operation at a time, enforcing the limits above.
 pub(crate) fn operate(value: &mut Value, patch: &[Value]) -> Result<(), String> {
     let (mut copied, mut copied_values, mut moved) = (0, 0, 0);
     for (number, given) in patch.iter().enumerate() {
@@ -74,7 +73,7 @@ pub(crate) fn operate(value: &mut Value, patch: &[Value]) -> Result<(), String> 
     Ok(())
 }
 
-/// Has it at most so many levels? Counts what it looks at.
+/// Whether `value` is nested at most `levels` deep. Adds the number of values visited to `seen`.
 fn fits(value: &Value, levels: usize, seen: &mut usize) -> bool {
     *seen += 1;
     match value {
@@ -86,12 +85,12 @@ fn fits(value: &Value, levels: usize, seen: &mut usize) -> bool {
     }
 }
 
-/// How many items of lists the operation pushes along.
+/// The number of list items that the operation shifts.
 fn shifted(value: &Value, operation: &PatchOperation) -> usize {
     let behind = |place: &str| {
         let (list, index) = place.rsplit_once('/')?;
         let items = value.pointer(list)?.as_array()?;
-        // Behind the last, at "-", there is nothing.
+        // The index "-" appends, which shifts nothing.
         Some(items.len().saturating_sub(index.parse().ok()?))
     };
     let (from, to) = match operation {

@@ -15,9 +15,9 @@ use crate::object::{Object, ObjectKey};
 
 /// A change to a pod's status and, for a binding, its node name.
 pub(crate) struct PodStatusPatch {
-    /// The JSON text of its status.
+    /// The new status, as JSON.
     pub status: Bytes,
-    /// The node that it is bound to from now on.
+    /// The node to bind the pod to.
     pub node: Option<String>,
 }
 
@@ -28,9 +28,9 @@ impl PodStatusPatch {
         Ok(Self { status: text.into(), node })
     }
 
-    /// Of a status that the agent of `old` has sent. It sets its own conditions only: those of
-    /// others stay, and what it says of them is what it saw of them at some time. It may also
-    /// mark a pod that it evicts as a disruption target, unless the pod has that condition already.
+    /// Builds a patch from a status that the pod's agent has sent. Only the agent's own conditions
+    /// are taken from it, because its copies of the others may be stale. The agent may also add
+    /// DisruptionTarget to a pod that it evicts, unless the pod already has that condition.
     pub fn read(key: &ObjectKey, status: &[u8], old: &Object) -> Result<Self, RegistryError> {
         let mut status: PodStatus = serde_json::from_slice(status).map_err(|error| {
             let error = FieldError::invalid("status", "", error.to_string());
@@ -49,9 +49,9 @@ impl PodStatusPatch {
         Self::new(&status, None)
     }
 
-    /// As an object with nothing else in it.
+    /// The patch as a pod that has no other fields.
     pub fn value(&self) -> Value {
-        // It was written by `new`, so it is JSON.
+        // `new` serialized the status, so it is valid JSON.
         let status: Value = serde_json::from_slice(&self.status).unwrap_or_default();
         let mut value = json!({
             "apiVersion": kinds::POD.api_version(), "kind": kinds::POD.kind, "status": status,
@@ -70,7 +70,7 @@ impl Object {
         let end = self.json.len().checked_sub(1)?;
         let (from, to) = self.offsets.status.unwrap_or((end, end));
         let spec = self.offsets.spec.filter(|spec| *spec <= from)?;
-        // Something else may have to happen to what is being deleted.
+        // Updating a terminating pod may need more than a status change.
         if self.is_deleting() || (part.node.is_some() && self.field("spec.nodeName").is_some()) {
             return None;
         }
@@ -92,7 +92,7 @@ impl Object {
     }
 }
 
-/// The types of a status' conditions.
+/// A pod status reduced to its condition types.
 #[derive(Deserialize)]
 struct Conditions<'a> {
     #[serde(borrow, default)]
@@ -105,8 +105,8 @@ struct Condition<'a> {
     name: Cow<'a, str>,
 }
 
-/// The conditions of a pod that its agent has not set. Most pods have none: for that a look at the
-/// text of the status is enough.
+/// The pod's conditions that the agent does not own. Most pods have none, which a scan of the
+/// status JSON shows without decoding the pod.
 fn others(old: &Object) -> Result<Vec<PodCondition>, RegistryError> {
     if let Some(text) = old.status_text()
         && let Ok(status) = serde_json::from_slice::<Conditions<'_>>(text)
@@ -120,11 +120,11 @@ fn others(old: &Object) -> Result<Vec<PodCondition>, RegistryError> {
     Ok(others.cloned().collect())
 }
 
-/// What an edit makes of an object.
+/// The result of editing an object.
 pub(crate) enum Edited {
-    /// All of it.
+    /// The complete new object.
     Object(Value),
-    /// A part of a pod.
+    /// Only a pod's status and node name.
     PodStatusPatch(PodStatusPatch),
 }
 

@@ -15,14 +15,14 @@ fn part(status: &Value, node: Option<&str>) -> PodStatusPatch {
     PodStatusPatch { status: status.to_string().into(), node: node.map(str::to_owned) }
 }
 
-/// What the text is after the change, as an object.
+/// Splices the status and node into `value`, and parses the result.
 fn changed(value: &Value, status: &Value, node: Option<&str>) -> Value {
     let text = object(value.clone()).splice_status(&part(status, node)).unwrap().unwrap();
     serde_json::from_slice(&text).unwrap()
 }
 
 #[test]
-fn a_part_takes_the_place_of_what_was_there() {
+fn splice_replaces_status_and_sets_node() {
     let meta = json!({"name": "p", "annotations": {"a": "\"status\":{}", "b": "\"spec\":{"}});
     let kind = json!({"apiVersion": "v1", "kind": "Pod", "metadata": meta});
     for spec in [json!({}), json!({"containers": [{"name": "status"}], "priority": 0})] {
@@ -46,7 +46,7 @@ fn a_part_takes_the_place_of_what_was_there() {
 }
 
 #[test]
-fn what_is_not_as_usual_goes_the_long_way() {
+fn unusual_pods_skip_fast_path() {
     let status = json!({"phase": "Running"});
     let going = json!({"metadata": {"name": "p", "deletionTimestamp": "2026-01-01T00:00:00Z"},
         "spec": {}, "status": {}});
@@ -69,7 +69,7 @@ fn what_is_not_as_usual_goes_the_long_way() {
     }
 }
 
-/// The conditions of a pod.
+/// Formats a pod's conditions as `type=status` pairs.
 fn shown(object: &Object) -> String {
     let pod = object.typed::<Pod>().unwrap();
     let conditions = pod.status.as_ref().unwrap().conditions.clone().unwrap();
@@ -78,9 +78,9 @@ fn shown(object: &Object) -> String {
     shown.join(" ")
 }
 
-/// What readiness gates and disruptions have said of a pod is not the agent's to take back.
+/// The agent must not revert conditions set by readiness gates or disruptions.
 #[tokio::test]
-async fn an_agents_status_leaves_the_conditions_of_others() {
+async fn agent_status_preserves_foreign_conditions() {
     let f = fixture().await;
     let options = WriteOptions::default();
     let pod = json!({"apiVersion": "v1", "kind": "Pod",
@@ -111,12 +111,12 @@ async fn an_agents_status_leaves_the_conditions_of_others() {
     assert_eq!(report(ready("True")).await.revision, first.revision, "nothing is written");
     let second = report(ready("False")).await;
     assert_eq!(shown(&second), "Ready=False example.com/gate=True");
-    // An agent that has seen the pod before the gate was opened repeats what it has seen.
+    // The agent reports a stale copy of the readiness gate.
     let seen = json!([{"type": "Ready", "status": "False"},
         {"type": "example.com/gate", "status": "False"},
         {"type": "example.com/other", "status": "True"}]);
     assert_eq!(report(seen).await.revision, second.revision, "nothing is written");
-    // Of a pod that is being deleted the whole is written.
+    // A terminating pod takes the slow path.
     let deletion = DeleteOptions::default();
     let marked = f.registry.delete(&kinds::POD, "default", "p", &deletion).await.unwrap();
     assert!(!marked.gone);
@@ -126,9 +126,9 @@ async fn an_agents_status_leaves_the_conditions_of_others() {
 }
 
 proptest! {
-    /// As if the object had been decoded, changed, and encoded.
+    /// Splicing gives the same result as decoding, editing and re-encoding.
     #[test]
-    fn the_text_is_that_of_the_changed_object(
+    fn splice_matches_full_reencode(
         name in "[a-z]{1,5}", key in ".{0,8}", message in ".{0,20}", phase in "(Pending|Running)",
         bound in any::<bool>(),
     ) {

@@ -10,7 +10,7 @@ use crate::object::{Object, ObjectKey};
 pub(crate) const MODIFIED_MESSAGE: &str =
     "the object has been modified; please apply your changes to the latest version and try again";
 
-/// The revision that it was made of; `None`: it is to be written whatever is there.
+/// The revision in `metadata.resourceVersion`; `None` for an unconditional write.
 pub(crate) fn revision(key: &ObjectKey, value: &Value) -> Result<Option<u64>, RegistryError> {
     match value["metadata"]["resourceVersion"].as_str().unwrap_or_default() {
         "" => Ok(None),
@@ -21,13 +21,13 @@ pub(crate) fn revision(key: &ObjectKey, value: &Value) -> Result<Option<u64>, Re
     }
 }
 
-/// The uid of the object that is meant, if one in particular is.
+/// The uid that the request expects, if any.
 pub(crate) fn uid(value: &Value) -> Option<&str> {
     value["metadata"]["uid"].as_str().filter(|uid| !uid.is_empty())
 }
 
-/// A patch or a configuration that names the uid must not be meant for another object: one of
-/// this name that is gone.
+/// Rejects a patch or applied configuration whose uid differs from the stored one, such as the uid
+/// of a deleted object with the same name.
 pub(crate) fn same_uid(key: &ObjectKey, value: &Value, old: &Object) -> Result<(), RegistryError> {
     match uid(value) {
         Some(uid) if uid != old.uid() => {

@@ -21,7 +21,7 @@ pub(crate) struct MemoryBudget {
 }
 
 struct BudgetUsage {
-    /// Of what is kept, in the order in which it is looked at next; and some that is gone.
+    /// The eviction queue of cached slots. It may also hold dead entries.
     order: VecDeque<Weak<Slot>>,
     objects: usize,
     bytes: usize,
@@ -37,15 +37,15 @@ impl MemoryBudget {
         self.kept.lock().bytes + size <= self.limit
     }
 
-    /// Something of this size is about to be kept.
+    /// Charges `size` bytes for an object that is about to be cached.
     fn reserve(&self, size: usize) {
         let mut kept = self.kept.lock();
         kept.objects += 1;
         kept.bytes += size;
     }
 
-    /// `slot` keeps a decoded object now, for which there was a reservation. Others may have to
-    /// give theirs up for it: those that nobody has read since they were looked at last.
+    /// Queues a reserved slot that has just been filled, and evicts until usage is within the
+    /// limit. Slots read since the last pass get a second chance.
     fn enter(&self, slot: &Arc<Slot>) {
         let mut kept = self.kept.lock();
         kept.order.push_back(Arc::downgrade(slot));
@@ -60,17 +60,17 @@ impl MemoryBudget {
                 return;
             }
             let Some(next) = kept.order.pop_front() else { return };
-            // What follows takes the lock again.
+            // Eviction takes the lock again.
             drop(kept);
             let Some(slot) = next.upgrade() else { continue };
-            // In the second round there is no pardon.
+            // The second pass also evicts recently read slots.
             if !slot.evict(looked_at >= all) {
                 self.kept.lock().order.push_back(next);
             }
         }
     }
 
-    /// Something of this size is kept no longer.
+    /// Releases the bytes charged by `reserve`.
     fn release(&self, size: usize) {
         let mut kept = self.kept.lock();
         kept.objects -= 1;
@@ -80,17 +80,17 @@ impl MemoryBudget {
 
 #[derive(Default)]
 struct State {
-    /// Since somebody has asked for it.
+    /// Filled on first use.
     decoded: Option<Decoded>,
-    /// Somebody has asked for it again.
+    /// Whether the slot was read since it was filled or last considered for eviction.
     read: bool,
-    /// Something newer is in the object's place.
+    /// Whether a newer version has replaced the object.
     superseded: bool,
 }
 
 struct Slot {
     state: Mutex<State>,
-    /// Bytes of the object's text.
+    /// The size of the object's JSON, in bytes.
     size: usize,
     budget: &'static MemoryBudget,
 }
@@ -122,7 +122,7 @@ impl Drop for Slot {
 pub(crate) struct LazyTyped(Arc<Slot>);
 
 impl LazyTyped {
-    /// Of an object with so many bytes of text.
+    /// `size` is the length of the object's JSON, in bytes.
     pub fn new(size: usize) -> Self {
         Self::within(&PROCESS_BUDGET, size)
     }
@@ -131,18 +131,19 @@ impl LazyTyped {
         Self(Arc::new(Slot { state: Mutex::default(), size, budget }))
     }
 
-    /// What is kept.
+    /// The decoded object, if it is cached.
     pub fn get(&self) -> Option<Decoded> {
         let mut state = self.0.state.lock();
         state.read = true;
         state.decoded.clone()
     }
 
-    /// What others get from now on: what is decoded first. Of an object that is old, nothing is
-    /// kept.
+    /// Caches `decoded` unless the object is superseded. If another value is already cached,
+    /// returns that one instead.
     pub fn keep(&self, decoded: Decoded) -> Decoded {
         let (budget, size) = (self.0.budget, self.0.size);
-        // Before anybody can take it away again.
+        // Reserve first, so that a concurrent eviction cannot release bytes that were never
+        // charged.
         budget.reserve(size);
         let mut state = self.0.state.lock();
         let first = if state.superseded { Some(decoded.clone()) } else { state.decoded.clone() };
@@ -158,14 +159,15 @@ impl LazyTyped {
         decoded
     }
 
-    /// Drops the decoded object for good, because a newer version exists. The change history keeps
-    /// only the JSON, which is rarely read again.
+    /// Drops the decoded object permanently, because a newer version exists. The change history
+    /// keeps only the JSON, which is rarely read again.
     pub fn mark_superseded(&self) {
         self.0.state.lock().superseded = true;
         self.0.evict(true);
     }
 
-    /// Is it worth decoding before anybody asks? Not at the cost of what was asked for.
+    /// Whether to prefetch the object: it is current, not yet decoded, and fits without evicting
+    /// another.
     pub fn is_wanted(&self) -> bool {
         let state = self.0.state.lock();
         let wanted = !state.superseded && state.decoded.is_none();

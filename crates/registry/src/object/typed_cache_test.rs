@@ -20,7 +20,7 @@ fn held(budget: &MemoryBudget) -> (usize, usize) {
 }
 
 #[test]
-fn what_is_read_again_stays_and_the_rest_makes_room() {
+fn eviction_keeps_recently_read_objects() {
     let budget = budget(40);
     let forms: Vec<_> = (0..100).map(|_| LazyTyped::within(budget, 10)).collect();
     forms[0].keep(object(0));
@@ -32,14 +32,14 @@ fn what_is_read_again_stays_and_the_rest_makes_room() {
     assert_eq!(held(budget), (4, 40));
     assert_eq!(number(&forms[1]), None);
     assert_eq!(number(&forms[99]), Some(99));
-    // What was given up can be decoded once more.
+    // An evicted object can be cached again.
     assert!(!forms[1].is_wanted(), "there is no room for what nobody has asked for");
     forms[1].keep(object(1));
     assert_eq!(number(&forms[1]), Some(1));
 }
 
 #[test]
-fn the_limit_holds_when_all_was_read() {
+fn limit_holds_when_all_entries_are_hot() {
     let budget = budget(30);
     let forms: Vec<_> = (0..10).map(|_| LazyTyped::within(budget, 10)).collect();
     for (at, form) in forms.iter().enumerate() {
@@ -53,7 +53,7 @@ fn the_limit_holds_when_all_was_read() {
 }
 
 #[test]
-fn what_is_old_or_gone_counts_no_more() {
+fn superseded_and_dropped_objects_release_budget() {
     let budget = budget(100);
     let (old, gone) = (LazyTyped::within(budget, 10), LazyTyped::within(budget, 20));
     let first = old.keep(object(1));
@@ -71,7 +71,7 @@ fn what_is_old_or_gone_counts_no_more() {
 }
 
 #[test]
-fn entries_of_what_is_gone_do_not_pile_up() {
+fn dead_queue_entries_are_bounded() {
     let budget = budget(100);
     for number in 0..3 * MAX_DEAD_ENTRIES {
         LazyTyped::within(budget, 1).keep(object(number));
@@ -80,7 +80,7 @@ fn entries_of_what_is_gone_do_not_pile_up() {
 }
 
 #[test]
-fn many_threads_agree_on_what_is_kept() {
+fn accounting_is_consistent_under_concurrency() {
     let budget = budget(500);
     let forms: Vec<_> = (0..200).map(|_| LazyTyped::within(budget, 10)).collect();
     std::thread::scope(|scope| {

@@ -26,7 +26,7 @@ const DEFAULT_CAPABILITIES: [&str; 13] = [
     "SYS_CHROOT",
 ];
 
-/// Each with the minor version of Kubernetes that first allows it.
+/// Safe sysctls, each with the Kubernetes minor version that first allows it.
 const SAFE_SYSCTLS: [(&str, u32); 12] = [
     ("kernel.shm_rmid_forced", 0),
     ("net.ipv4.ip_local_port_range", 0),
@@ -42,7 +42,8 @@ const SAFE_SYSCTLS: [(&str, u32); 12] = [
     ("net.ipv4.tcp_wmem", 32),
 ];
 
-/// The type of a seccomp or AppArmor profile that is set and does not confine.
+/// The type of a seccomp or AppArmor profile, if it is set to anything but `RuntimeDefault` or
+/// `Localhost`.
 fn unconfined_type(profile: &Value) -> Option<&str> {
     let kind = text(&profile["type"]);
     (profile.is_object() && !matches!(kind, "RuntimeDefault" | "Localhost")).then_some(kind)

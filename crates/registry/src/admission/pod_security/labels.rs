@@ -12,7 +12,7 @@ use crate::warnings::Warnings;
 pub(super) type Labels = BTreeMap<String, String>;
 
 const PREFIX: &str = "pod-security.kubernetes.io/";
-/// Add-ons there need privileges, so only its own labels apply to it.
+/// Add-ons in this namespace need privileges, so the cluster-wide default does not apply to it.
 const EXEMPT_FROM_DEFAULT: &str = "kube-system";
 const LEVELS: &str = "must be one of privileged, baseline, restricted";
 

@@ -59,8 +59,8 @@ pub(crate) fn validate(
     if !is_pod && request.internal {
         return Ok(());
     }
-    // A pod that predates the standard keeps its violations until it is to run something else. No
-    // update may add one.
+    // A pod that predates the standard may keep its violations until its images change. No update
+    // may add a violation.
     let running = request.old.filter(|_| is_pod).map(PodView::new);
     let running = running.filter(|old| old.images() == pod.images());
     let modes = modes_of(cache, defaults, request.namespace);

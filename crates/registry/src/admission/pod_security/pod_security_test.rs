@@ -88,7 +88,7 @@ fn restricted_requires_explicit_settings() {
 }
 
 #[test]
-fn labels_override_the_default_and_kube_system_is_exempt() {
+fn labels_and_kube_system_override_default_level() {
     let defaults: PodSecurityDefaults = "baseline".parse().unwrap();
     let enforced = |namespace: &str, label: Option<&str>| {
         let entry = |level: &str| ("pod-security.kubernetes.io/enforce".into(), level.to_owned());
@@ -120,7 +120,7 @@ async fn enforce(registry: &Registry, level: &str) -> Result<Vec<String>, Regist
 }
 
 #[tokio::test]
-async fn a_label_refuses_new_pods_and_warns_about_the_rest() {
+async fn enforce_label_rejects_pods_and_warns_on_templates() {
     let fixture = fixture().await;
     let registry = &fixture.registry;
     let options = WriteOptions { warnings: Warnings::collecting(), ..WriteOptions::default() };
@@ -149,7 +149,7 @@ async fn a_label_refuses_new_pods_and_warns_about_the_rest() {
 }
 
 #[tokio::test]
-async fn no_update_adds_a_violation() {
+async fn update_cannot_add_violation() {
     let fixture = fixture().await;
     let (registry, options) = (&fixture.registry, WriteOptions::default());
     let older = pod(json!({"hostPID": true}), json!({}));

@@ -55,7 +55,7 @@ pub(super) fn volumes(pod: &PodView<'_>) -> Option<Violation> {
     Some(Violation { reason: "restricted volume types", detail })
 }
 
-/// The containers for which neither they nor the pod set this field of the security context.
+/// The containers in which this security context field is neither set nor inherited from the pod.
 fn unset(pod: &PodView<'_>, field: &str) -> Option<String> {
     let inherited = !pod.spec["securityContext"][field].is_null();
     let names = pod.containers(|one| !inherited && one["securityContext"][field].is_null());

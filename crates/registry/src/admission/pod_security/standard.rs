@@ -130,7 +130,7 @@ impl<'a> PodView<'a> {
         self.containers.iter().map(pair).collect()
     }
 
-    /// The names of the containers for which `matches` holds. It sees every container.
+    /// The names of the containers that satisfy `matches`, which is called for every container.
     pub(super) fn containers(&self, mut matches: impl FnMut(&'a Value) -> bool) -> Vec<&'a str> {
         let mut names = Vec::new();
         for &container in &self.containers {
@@ -141,7 +141,8 @@ impl<'a> PodView<'a> {
         names
     }
 
-    /// Whose security context `matches`, such as `pod and container "a"`. It sees every context.
+    /// Describes the pod and containers whose security context satisfies `matches`, such as `pod
+    /// and container "a"`. `matches` is called for every context.
     pub(super) fn setters(&self, mut matches: impl FnMut(&'a Value) -> bool) -> Option<String> {
         let spec: &'a Value = self.spec;
         let pod = matches(&spec["securityContext"]);
@@ -154,12 +155,12 @@ impl<'a> PodView<'a> {
     }
 }
 
-/// The elements of an array; none for anything else.
+/// The elements of an array, or an empty slice for any other value.
 pub(super) fn items(value: &Value) -> &[Value] {
     value.as_array().map(Vec::as_slice).unwrap_or_default()
 }
 
-/// A string; empty for anything else.
+/// The string value, or `""` for any other type.
 pub(super) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
@@ -172,12 +173,12 @@ pub(super) fn record<T: Ord>(found: &mut BTreeSet<T>, values: impl IntoIterator<
     any
 }
 
-/// `"a", "b"`
+/// Formats values as `"a", "b"`.
 pub(super) fn quoted<T: fmt::Display>(values: impl IntoIterator<Item = T>) -> String {
     values.into_iter().map(|value| format!("\"{value}\"")).collect::<Vec<_>>().join(", ")
 }
 
-/// `container "a"` or `containers "a", "b"`; `None` without names.
+/// Formats names as `container "a"` or `containers "a", "b"`; `None` if there are none.
 pub(super) fn named(noun: &str, names: &[&str]) -> Option<String> {
     (!names.is_empty()).then(|| format!("{} {}", plural(noun, names.len()), quoted(names)))
 }

@@ -12,17 +12,17 @@ use serde_json::Value;
 use crate::admission::versioned::Versioned;
 use crate::{AdmissionRequest, Cache, Object};
 
-/// Parameter objects that one binding may select.
+/// Maximum number of parameter objects that one binding may select.
 const MAX_PARAMS: usize = 256;
 
 /// A validation that did not pass.
 pub(super) struct Failure {
-    /// The reason of the Status, should the request be denied.
+    /// The Status reason to use if the request is denied.
     pub reason: String,
     pub message: String,
 }
 
-/// What the policies of one request read.
+/// The inputs shared by all policies evaluated for one request.
 pub(super) struct Inputs<'a> {
     cache: &'a Cache,
     request: AdmissionRequest<'a>,
@@ -106,7 +106,7 @@ impl<'a> Inputs<'a> {
         Ok(found)
     }
 
-    /// Appends the validations that fail, and the errors.
+    /// Runs the policy once, and appends its failed validations and evaluation errors to `results`.
     fn run(
         &self,
         policy: &str,
@@ -114,7 +114,7 @@ impl<'a> Inputs<'a> {
         scope: &mut Scope,
         results: &mut Vec<Result<Failure, String>>,
     ) {
-        // A condition that is false outweighs one that fails.
+        // A false match condition takes precedence over an error in another one.
         let mut error = None;
         for condition in spec.match_conditions.iter().flatten() {
             match test(scope, &condition.expression) {

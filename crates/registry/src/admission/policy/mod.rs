@@ -25,7 +25,8 @@ struct Bound {
     binding: Arc<ValidatingAdmissionPolicyBinding>,
 }
 
-/// The plugin. Policies come from the watch cache, and compiled expressions from that of CEL.
+/// The policy plugin. It is stateless: policies come from the watch cache, and compiled expressions
+/// from the CEL cache.
 #[derive(Debug, Default)]
 pub(crate) struct Policies {}
 
@@ -165,7 +166,7 @@ fn covering(cache: &Cache, kind: &'static Kind, subresource: &str) -> Vec<Bound>
     bound.collect()
 }
 
-/// If the rules and selectors select the request: the version that they have matched.
+/// The matched API version, or `None` if the rules and selectors do not match the request.
 fn matches(
     cache: &Cache,
     resources: &MatchResources,

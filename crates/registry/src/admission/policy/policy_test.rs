@@ -65,7 +65,7 @@ async fn start(failure_policy: &str, action: &str) -> (Registry, DropGuard) {
     (registry, cancel.drop_guard())
 }
 
-/// The denial's message, if any, and the warnings.
+/// Runs the policies on a Deployment. Returns the denial message, if any, and the warnings.
 fn admit(
     registry: &Registry,
     namespace: &str,
@@ -99,7 +99,7 @@ fn admit(
 }
 
 #[tokio::test]
-async fn denies_what_fails_and_what_cannot_be_evaluated() {
+async fn denies_on_failed_validation_or_evaluation_error() {
     let (registry, _stop) = start("Fail", "Deny").await;
     let denial =
         |namespace: &str, name: &str, spec: Value| admit(&registry, namespace, name, spec).0;
@@ -116,7 +116,7 @@ async fn denies_what_fails_and_what_cannot_be_evaluated() {
 }
 
 #[tokio::test]
-async fn warns_and_ignores_errors_if_asked_to() {
+async fn honours_warn_action_and_ignore_policy() {
     let (registry, _stop) = start("Ignore", "Warn").await;
     let warning = "Validation failed for ValidatingAdmissionPolicy 'p' with binding 'b': at most 3";
     let expected = (None, vec![warning.to_owned()]);
@@ -125,7 +125,7 @@ async fn warns_and_ignores_errors_if_asked_to() {
 }
 
 #[test]
-fn a_policy_that_does_not_compile_is_invalid() {
+fn rejects_policy_that_does_not_compile() {
     let kind = &kinds::VALIDATING_ADMISSION_POLICY;
     assert!(kind.validate(&policy("true", "Fail")).is_ok());
     for expression in ["1 +", "variables.other", "authorizer.path('/').check('get').allowed()"] {

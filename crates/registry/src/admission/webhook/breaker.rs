@@ -24,7 +24,7 @@ const RETENTION: Duration = Duration::from_secs(300);
 /// one user acts for many, as the controllers do.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Circuit {
-    /// Its name and destination.
+    /// The webhook's name and destination.
     pub webhook: String,
     pub user: String,
     pub namespace: String,
@@ -32,7 +32,7 @@ pub(super) struct Circuit {
 
 struct Timeouts {
     count: u32,
-    /// The last timeout or trial call.
+    /// Time of the last timeout or trial call.
     last: Instant,
 }
 
@@ -40,7 +40,7 @@ struct Timeouts {
 pub(super) struct Breaker(Mutex<HashMap<Circuit, Timeouts>>);
 
 impl Breaker {
-    /// May the webhook be called now? After each pause one caller may.
+    /// Whether the webhook may be called. An open circuit allows one trial call after each pause.
     pub fn allows(&self, key: &Circuit) -> bool {
         let mut all = self.0.lock();
         let Some(entry) = all.get_mut(key).filter(|entry| entry.count >= THRESHOLD) else {

@@ -19,7 +19,8 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_TIMEOUT: Duration = Duration::from_secs(30);
 const HTTPS_PORT: u16 = 443;
 
-/// One webhook. A validating one has a subset of a mutating one's fields.
+/// A mutating or validating webhook. Both use `MutatingWebhook`, which has a superset of the
+/// fields.
 pub(super) struct Hook {
     pub spec: MutatingWebhook,
     pub target: Target,
@@ -54,7 +55,8 @@ impl Hook {
         self.spec.rules.iter().flatten().any(|rule| matching::rule_covers(rule, kind, subresource))
     }
 
-    /// If rules and selectors select the request: the API version in which to send it.
+    /// The API version in which to send the request, or `None` if the rules and selectors do not
+    /// match it.
     pub fn selects(
         &self,
         cache: &Cache,
@@ -68,7 +70,8 @@ impl Hook {
         matching::selectors_match(cache, namespaces, objects, request, object).then_some(version)
     }
 
-    /// Evaluates `matchConditions`. A false condition outweighs another's error.
+    /// Evaluates `matchConditions`. A false condition takes precedence over an error in another
+    /// one.
     pub fn conditions_hold(&self, variables: &[(&str, &Value)]) -> Result<bool, String> {
         let mut outcome = Ok(true);
         for condition in self.spec.match_conditions.iter().flatten() {
@@ -95,7 +98,7 @@ struct Decoded {
 }
 
 impl HookTable {
-    /// In the order of their configurations' names; `None` if there is no configuration.
+    /// The webhooks, ordered by configuration name; `None` if there is no configuration.
     pub fn get(&self, cache: &Cache, kind: &'static Kind) -> Option<Arc<Vec<Hook>>> {
         let configurations = cache.list(kind, None);
         if configurations.is_empty() {

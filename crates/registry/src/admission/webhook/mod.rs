@@ -33,7 +33,7 @@ pub(crate) struct Webhooks {
     breaker: Breaker,
 }
 
-/// One request as it is put to one webhook.
+/// One call to one webhook.
 #[derive(Clone, Copy)]
 struct Call<'a> {
     cache: &'a Cache,
@@ -43,7 +43,7 @@ struct Call<'a> {
     mutating: bool,
 }
 
-/// What became of a call that did not reject the request.
+/// The result of a call that did not reject the request.
 enum Outcome {
     /// The webhook does not select the request, or its failure is tolerated.
     Skipped,
@@ -68,7 +68,7 @@ impl Webhooks {
         self.remote.read().clone()
     }
 
-    /// Does any webhook have a rule for the resource?
+    /// Whether any webhook has a rule for the resource.
     pub(crate) fn is_active(&self, cache: &Cache, kind: &'static Kind, subresource: &str) -> bool {
         [true, false].into_iter().any(|mutating| {
             let hooks = self.hooks(cache, kind, mutating);
@@ -86,8 +86,8 @@ impl Webhooks {
         }
     }
 
-    /// Calls the mutating webhooks, and returns whether they changed the object. One with
-    /// `reinvocationPolicy: IfNeeded` is called once more if a later one has changed it.
+    /// Calls the mutating webhooks, and returns whether they changed the object. A webhook with
+    /// `reinvocationPolicy: IfNeeded` is called again if a later one changed the object.
     pub(crate) async fn mutate(
         &self,
         cache: &Cache,
@@ -96,7 +96,7 @@ impl Webhooks {
     ) -> Result<bool, RegistryError> {
         let Some(hooks) = self.hooks(cache, request.kind, true) else { return Ok(false) };
         let mut changes = 0_usize;
-        // For each webhook that has answered, the number of changes up to its answer.
+        // For each webhook that has responded, the value of `changes` after its response.
         let mut seen: Vec<Option<usize>> = vec![None; hooks.len()];
         for again in [false, true] {
             for (hook, seen) in hooks.iter().zip(&mut seen) {
@@ -120,7 +120,8 @@ impl Webhooks {
         Ok(changes > 0)
     }
 
-    /// Calls the validating webhooks, and returns the error of the first in order that has one.
+    /// Calls the validating webhooks in parallel, and returns the first error in configuration
+    /// order.
     pub(crate) async fn validate(
         &self,
         cache: &Cache,
@@ -214,7 +215,8 @@ impl Webhooks {
     }
 }
 
-/// The next webhook sees defaults in what the last one added. Validation reports what cannot be decoded.
+/// Defaults a patched object, so that the next webhook sees defaults in the added fields. Decoding
+/// errors are left for validation to report.
 fn with_defaults(kind: &Kind, mut object: Value) -> Value {
     if object["kind"] == kind.kind {
         let _ = kind.default(&mut object);

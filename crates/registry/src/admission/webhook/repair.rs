@@ -18,8 +18,9 @@ static WORKLOADS: [&Kind; 5] = [
     &kinds::REPLICATION_CONTROLLER,
 ];
 
-/// Is the destination a Service without a ready endpoint, and the request a write to that Service,
-/// its endpoints, a pod or workload that it selects, or what every pod of its namespace needs?
+/// Whether the destination is a Service without a ready endpoint and the request may restore it: a
+/// write to that Service, its endpoints, or a pod or workload that it selects, or the creation of
+/// the namespace's root CA ConfigMap or default ServiceAccount.
 pub(super) fn is_repair(
     cache: &Cache,
     destination: &Destination,

@@ -13,7 +13,7 @@ use crate::object::patch_operations::{operate, operations};
 
 const V1: &str = "admission.k8s.io/v1";
 const V1BETA1: &str = "admission.k8s.io/v1beta1";
-/// Audit annotations of one response that are logged.
+/// Maximum number of audit annotations logged per response.
 const MAX_ANNOTATIONS: usize = 64;
 
 #[derive(Deserialize)]
@@ -79,7 +79,7 @@ impl Response {
         }
     }
 
-    /// The error for a request that `webhook` did not allow, in Kubernetes' words.
+    /// The error for a request that `webhook` denied, with Kubernetes' message.
     pub fn denial(self, webhook: &str) -> RegistryError {
         let status = self.status.unwrap_or_default();
         let code = status.code.and_then(|code| u16::try_from(code).ok());

@@ -16,7 +16,7 @@ use super::breaker::{Breaker, Circuit, PAUSE};
 use crate::remote::{Destination, Remote, Target};
 use crate::{ListOptions, Registry, RegistryOptions, Warnings, WriteOptions};
 
-/// Behaves as the path says, and records the paths.
+/// A fake webhook server whose behaviour depends on the request path. Records the paths called.
 #[derive(Default)]
 struct Fake(Mutex<Vec<String>>);
 
@@ -85,7 +85,8 @@ impl Fixture {
         Ok((created.value(), options.warnings.take().join("\n")))
     }
 
-    /// Adds a configuration with one webhook for everything, with `fields` beyond the required ones.
+    /// Adds a configuration with one webhook that matches every request. `fields` are the webhook's
+    /// optional fields.
     async fn add(&self, kind: &str, path: &str, mut fields: Value) {
         let all = ["*"];
         fields["name"] = format!("{path}.example.com").into();
@@ -129,7 +130,7 @@ async fn mutating_webhooks_run_in_order_and_are_reinvoked_once() {
 }
 
 #[tokio::test]
-async fn selectors_and_conditions_limit_what_is_denied() {
+async fn selectors_and_match_conditions_filter_requests() {
     let fixture = Fixture::start().await;
     let fields = json!({
         "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": "default"}},
@@ -147,7 +148,7 @@ async fn selectors_and_conditions_limit_what_is_denied() {
 }
 
 #[tokio::test]
-async fn the_failure_policy_decides_about_failed_calls() {
+async fn failure_policy_applies_to_failed_calls() {
     let fixture = Fixture::start().await;
     fixture.add("Validating", "down", json!({"failurePolicy": "Ignore"})).await;
     fixture.create(object("ConfigMap", "one", "web")).await.unwrap();
@@ -159,7 +160,7 @@ async fn the_failure_policy_decides_about_failed_calls() {
 }
 
 #[tokio::test]
-async fn a_call_gets_the_configured_timeout() {
+async fn call_uses_configured_timeout() {
     for (fields, expected) in [(json!({}), "10s"), (json!({"timeoutSeconds": 30}), "30s")] {
         let fixture = Fixture::start().await;
         fixture.add("Validating", "hang", fields).await;
@@ -169,7 +170,7 @@ async fn a_call_gets_the_configured_timeout() {
 }
 
 #[tokio::test]
-async fn a_dead_webhook_admits_only_its_own_repair() {
+async fn unreachable_webhook_admits_only_repair_writes() {
     let fixture = Fixture::start().await;
     fixture.add("Mutating", "down", json!({})).await;
     let root_ca = object("ConfigMap", "kube-root-ca.crt", "any");
@@ -186,7 +187,7 @@ async fn a_dead_webhook_admits_only_its_own_repair() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn repeated_timeouts_suspend_calls_until_a_trial_succeeds() {
+async fn circuit_breaker_opens_until_trial_succeeds() {
     let breaker = Breaker::default();
     let [slow, other] = ["slow", "other"].map(|webhook| Circuit {
         webhook: webhook.to_owned(),
@@ -206,7 +207,7 @@ async fn repeated_timeouts_suspend_calls_until_a_trial_succeeds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn timeouts_suspend_calls_only_for_their_user_and_namespace() {
+async fn circuit_breaker_is_per_user_and_namespace() {
     let fixture = Fixture::start().await;
     fixture.add("Validating", "picky", json!({"timeoutSeconds": 1})).await;
     let create = async |user: Option<&str>, namespace: &str, name: &str| {
