@@ -11,24 +11,23 @@ use crate::error::StoreError;
 /// One of the state machine's keyspaces (a column family in RocksDB). Keys sort bytewise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Keyspace {
-    /// The present state: user key → record.
+    /// Current state: user key → record.
     Latest = 0,
     /// All changes in order: revision, sub-revision → change.
     History = 1,
-    /// The changes of each key: user key, revision, sub-revision → what happened.
+    /// Per-key change index: user key, revision, sub-revision → event type.
     Index = 2,
-    /// Counters; keys that begin with `raft/` belong to the replication.
+    /// Counters. Keys with the prefix `raft/` belong to the replication layer.
     Meta = 3,
-    /// Remembered request ids with their results.
+    /// Request IDs and their results, for deduplication.
     Requests = 4,
     /// Leases, and which keys are attached to them.
     Leases = 5,
 }
 
 impl Keyspace {
-    /// How many there are.
     pub const COUNT: usize = 6;
-    /// All of them, in order.
+    /// All keyspaces, in discriminant order.
     pub const ALL: [Self; Self::COUNT] =
         [Self::Latest, Self::History, Self::Index, Self::Meta, Self::Requests, Self::Leases];
 
@@ -46,23 +45,20 @@ impl Keyspace {
     }
 }
 
-/// Which way a scan goes.
+/// Key order of a scan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
-    /// Smallest key first.
     Forward,
-    /// Largest key first.
     Backward,
 }
 
-/// The storage failed or holds what it must not hold. The process has to stop: a state machine
-/// that carried on would differ from its replicas.
+/// A storage failure or corrupt data. The process must stop, or its state machine would diverge
+/// from the other replicas.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("storage: {0}")]
 pub struct BackendError(String);
 
 impl BackendError {
-    /// With a text for people.
     pub fn new(text: impl Display) -> Self {
         Self(text.to_string())
     }
@@ -74,31 +70,30 @@ impl From<BackendError> for StoreError {
     }
 }
 
-/// One change: space, key, and the new value (`None` deletes).
+/// Keyspace, key and new value (`None` deletes the key).
 pub type Write = (Keyspace, Bytes, Option<Bytes>);
 
-/// Changes that take effect together or not at all. No key occurs twice in one space, except
-/// that a later operation on the same key wins.
+/// Writes that are applied atomically. If a key occurs twice in a keyspace, the later write wins.
 #[derive(Clone, Debug, Default)]
 pub struct Batch {
-    /// The changes.
     pub ops: Vec<Write>,
 }
 
-/// Ordered key spaces with snapshots and atomic batches.
+/// Ordered keyspaces with snapshot reads and atomic write batches.
 pub trait Backend: Send + Sync + 'static {
-    /// A consistent snapshot of all spaces.
+    /// A consistent snapshot of all keyspaces.
     type View<'a>: View
     where
         Self: 'a;
 
-    /// Takes a snapshot. Short-lived: an implementation may hold writers off until it is dropped.
+    /// Takes a snapshot. Drop it soon: an implementation may block writers while it exists.
     fn view(&self) -> Self::View<'_>;
 
-    /// Reads one key as it is now; for a backend that can do so for less than a snapshot costs.
+    /// Reads the current value of a key. Override this if it can be done more cheaply than with a
+    /// snapshot.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         self.view().get(space, key)
     }
@@ -106,7 +101,7 @@ pub trait Backend: Send + Sync + 'static {
     /// Applies a batch atomically.
     ///
     /// # Errors
-    /// When the storage fails; then nothing of the batch may become visible.
+    /// If the storage fails. No part of the batch may then become visible.
     fn commit(&self, batch: Batch) -> Result<(), BackendError>;
 }
 
@@ -115,17 +110,13 @@ pub type Visit<'a> = &'a mut (dyn FnMut(&[u8], &[u8]) -> ControlFlow<()> + 'a);
 
 /// A consistent snapshot of a [`Backend`].
 pub trait View {
-    /// Reads one key.
-    ///
-    /// # Errors
-    /// When the storage fails.
     fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError>;
 
     /// Visits the keys of `[start, end)` (no `end`: up to the last key), in either direction,
     /// until `visit` breaks.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     fn scan(
         &self,
         space: Keyspace,

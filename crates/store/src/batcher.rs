@@ -6,36 +6,35 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// If no batch was sent for this long, those in flight may be waiting for a dead leader. One more
-/// is then sent, because there may be a new leader.
+/// If no batch was sent for this long, the batches in flight may be stuck on a dead leader. An
+/// extra batch is then sent, in case there is a new leader.
 pub const BATCH_STALL_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// May what waits travel with those before it?
+/// Whether a queued item can join the batch being built.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fit {
-    /// Yes.
     Yes,
-    /// Not with these; those behind it may.
+    /// Skip this item; later items may still fit.
     No,
-    /// Not with these, nor may any behind it: enough have been found.
+    /// The batch is full: skip this item and all later ones.
     Full,
 }
 
-/// What to do when a group is answered.
+/// What the caller must do after a batch completes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Next {
-    /// [`take`](Gather::take) the next group.
+    /// Call [`take`](Batcher::take) for the next batch.
     Take,
-    /// [`resume`](Gather::resume) when the time of the pause is up.
+    /// Wait for the linger time, then call [`resume`](Batcher::resume).
     Linger(Linger),
-    /// Nothing: enough are on their way.
+    /// Do nothing: enough batches are in flight.
     Nothing,
 }
 
 /// A short wait that lets the callers of the previous batch submit again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Linger {
-    /// How long it lasts at most.
+    /// Maximum time to wait.
     pub time: Duration,
     number: u64,
 }
@@ -50,33 +49,33 @@ const MAX_LINGER: Duration = Duration::from_millis(8);
 #[derive(Debug)]
 pub struct Batcher<T> {
     waiting: VecDeque<(T, usize)>,
-    /// How much waits: the sum of the sizes.
+    /// Total size of the queued items.
     size: usize,
     most: usize,
-    /// How much must wait for another group to leave while one is on its way.
+    /// Queued size that justifies another batch while one is in flight.
     full: usize,
     in_flight: usize,
-    /// When a group was sent last.
+    /// When the last batch was sent.
     sent: Instant,
-    /// Recent maximum of the items answered at once plus those that were waiting then.
+    /// Recent maximum of a completed batch's size plus the size queued at that time.
     expected_batch: usize,
-    /// How many pauses there were.
+    /// Number of lingers so far; identifies the current one.
     pauses: u64,
-    /// How much ends the pause that lasts.
+    /// Queued size that ends the current linger. `None` if not lingering.
     enough: Option<usize>,
 }
 
 impl<T> Batcher<T> {
-    /// So many groups on their way at once.
+    /// Creates a batcher with at most `most` batches in flight.
     #[must_use]
     pub fn new(most: usize) -> Self {
         Self::with_linger(most, 1)
     }
 
-    /// For batches with a high fixed cost. When many callers resubmit as soon as they are answered,
-    /// only one batch is in flight, and another (up to `most`) only once it is `full`. The next
-    /// batch lingers until nearly all callers are back, instead of leaving with the fastest. The
-    /// user must call [`next`](Self::next) before each batch.
+    /// Creates a batcher for batches with a high fixed cost. When many callers resubmit as soon as
+    /// they get a response, only one batch is in flight, and further ones (up to `most`) start only
+    /// once `full` is queued. The next batch lingers until nearly all callers have resubmitted. The
+    /// owner must call [`next`](Self::next) before each batch.
     #[must_use]
     pub fn with_linger(most: usize, full: usize) -> Self {
         Self {
@@ -92,13 +91,13 @@ impl<T> Batcher<T> {
         }
     }
 
-    /// Adds an item of this size. Says whether one more group may be on its way; then the caller
-    /// has to [`take`](Self::take) it.
+    /// Queues an item. Returns true if a new batch can start; the caller must then call
+    /// [`take`](Self::take).
     pub fn push(&mut self, item: T, size: usize) -> bool {
         self.waiting.push_back((item, size));
         self.size += size;
         if self.enough.is_some_and(|enough| self.size >= enough) {
-            // The place on the way is that of the group that was answered.
+            // The new batch reuses the in-flight slot of the completed one.
             self.enough = None;
             return true;
         }
@@ -107,12 +106,12 @@ impl<T> Batcher<T> {
         start
     }
 
-    /// Does what waits deserve a group while another one is on its way?
+    /// Whether to start another batch while one is in flight.
     fn is_worth_another(&self) -> bool {
         self.expected_batch < MIN_CALLERS_TO_LINGER || self.size >= self.full
     }
 
-    /// To be asked when a group of this size is answered.
+    /// Call this when a batch of size `answered` completes.
     pub fn next(&mut self, answered: usize) -> Next {
         if self.in_flight > 1 && !self.is_worth_another() {
             self.in_flight -= 1;
@@ -128,24 +127,24 @@ impl<T> Batcher<T> {
         }
         self.enough = Some(enough);
         self.pauses += 1;
-        // Not to wait has a price, too: a group more, and that is what one takes.
+        // Not lingering costs an extra batch, so scale the wait to the last batch's latency.
         let time = MAX_LINGER.min(2 * self.sent.elapsed());
         Next::Linger(Linger { time, number: self.pauses })
     }
 
-    /// The time of a pause is up. Says whether the caller has to [`take`](Self::take) the next
-    /// group; if not, enough had come before.
+    /// Ends a linger that has timed out. Returns true if the caller must [`take`](Self::take) the
+    /// next batch, false if a push already ended the linger.
     pub fn resume(&mut self, pause: Linger) -> bool {
         let lasts = self.enough.is_some() && self.pauses == pause.number;
         if lasts {
             self.enough = None;
-            // Fewer than there were, or slower: after a few pauses nobody waits for them.
+            // Callers are fewer or slower than expected. Decay the estimate so that lingering soon
+            // stops.
             self.expected_batch -= self.expected_batch.saturating_sub(self.size).div_ceil(4);
         }
         lasts
     }
 
-    /// Whether no item is queued.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
@@ -162,9 +161,9 @@ impl<T> Batcher<T> {
         stuck
     }
 
-    /// The next group: the first item that somebody still waits for, and those that `fit` to what
-    /// the group has already. (The first is asked about too, so that all can be counted; whatever
-    /// the answer is, it goes.) `None`, and one less on its way, when there is none.
+    /// Builds the next batch from the first item that `is_wanted` and the later items that `fit`.
+    /// `fit` is also called for the first item, so that it can count it, but that result is
+    /// ignored. If no item is left, releases the in-flight slot and returns `None`.
     pub fn take(
         &mut self,
         is_wanted: impl Fn(&T) -> bool,
@@ -201,7 +200,7 @@ impl<T> Batcher<T> {
         Some(group)
     }
 
-    /// Takes an item out again that has not been sent.
+    /// Removes an item that has not been sent yet.
     pub fn withdraw(&mut self, is_it: impl Fn(&T) -> bool) -> Option<T> {
         let at = self.waiting.iter().position(|(item, _)| is_it(item))?;
         let (item, size) = self.waiting.remove(at)?;

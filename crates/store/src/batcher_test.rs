@@ -7,13 +7,13 @@ fn all(_: &[u32], _: &u32) -> Fit {
 }
 
 #[tokio::test(start_paused = true)]
-async fn while_enough_are_on_their_way_the_others_gather() {
+async fn items_accumulate_at_in_flight_limit() {
     let mut batcher = Batcher::new(2);
     assert!(batcher.push(1, 1) && batcher.push(2, 1));
     assert_eq!(batcher.take(|_| true, |_, _| Fit::Full), Some(vec![1]));
     assert_eq!(batcher.take(|_| true, all), Some(vec![2]));
     assert!(!batcher.push(3, 1) && !batcher.push(4, 1) && !batcher.push(5, 1));
-    // One of the two is done, and takes what has gathered; the other finds nothing.
+    // The first batch to complete picks up the queued items; the second finds none.
     assert_eq!(batcher.take(|item| *item != 4, all), Some(vec![3, 5]));
     assert_eq!(batcher.take(|_| true, all), None);
     assert!(batcher.push(6, 1), "there is room for one");
@@ -21,7 +21,7 @@ async fn while_enough_are_on_their_way_the_others_gather() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_does_not_fit_keeps_its_place() {
+async fn skipped_items_keep_queue_order() {
     let mut batcher = Batcher::new(1);
     for item in [1, 2, 3, 4, 5, 7] {
         batcher.push(item, 1);
@@ -37,7 +37,7 @@ async fn what_does_not_fit_keeps_its_place() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_more_goes_when_those_on_their_way_do_not_move() {
+async fn stall_timeout_allows_extra_batch() {
     let mut batcher = Batcher::new(1);
     assert!(batcher.push(1, 1));
     assert_eq!(batcher.take(|_| true, all), Some(vec![1]));
@@ -47,7 +47,7 @@ async fn one_more_goes_when_those_on_their_way_do_not_move() {
     assert!(batcher.start_another(BATCH_STALL_TIMEOUT));
     assert!(!batcher.start_another(BATCH_STALL_TIMEOUT), "it has only just been sent");
     assert_eq!(batcher.take(|_| true, all), Some(vec![2]));
-    // Both come back, and there is no more room than before.
+    // After both batches complete, the in-flight limit is 1 again.
     assert_eq!(batcher.take(|_| true, all), None);
     assert_eq!(batcher.take(|_| true, all), None);
     assert!(batcher.push(3, 1));
@@ -55,7 +55,7 @@ async fn one_more_goes_when_those_on_their_way_do_not_move() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_has_not_been_sent_can_be_withdrawn() {
+async fn unsent_item_can_be_withdrawn() {
     let mut batcher = Batcher::new(1);
     batcher.push(1, 1);
     batcher.push(2, 1);
@@ -64,7 +64,7 @@ async fn what_has_not_been_sent_can_be_withdrawn() {
     assert_eq!(batcher.withdraw(|item| *item == 2), None, "it is on its way");
 }
 
-/// A group of this size is on its way for a millisecond.
+/// Sends a batch of `count` items that takes 1 ms.
 async fn crowd(batcher: &mut Batcher<u32>, count: u32) {
     for item in 0..count {
         batcher.push(item, 1);
@@ -75,7 +75,7 @@ async fn crowd(batcher: &mut Batcher<u32>, count: u32) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_group_waits_for_nearly_all_who_were_answered() {
+async fn batch_lingers_until_most_callers_resubmit() {
     let mut batcher = Batcher::with_linger(2, 100);
     crowd(&mut batcher, 20).await;
     let Next::Linger(pause) = batcher.next(20) else { panic!("they come back at once") };
@@ -87,14 +87,14 @@ async fn a_group_waits_for_nearly_all_who_were_answered() {
     assert_eq!(batcher.take(|_| true, all).map(|group| group.len()), Some(18));
     assert!(!batcher.resume(pause), "it has ended before its time");
     assert!(!batcher.push(18, 1), "one group is enough for a crowd");
-    // Those who are late have come meanwhile, and go with the next one.
+    // The late callers join the next batch.
     batcher.push(19, 1);
     assert!(matches!(batcher.next(18), Next::Linger(_)));
     assert!(batcher.push(0, 16));
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_does_not_come_back_is_soon_waited_for_no_more() {
+async fn lingering_stops_when_callers_leave() {
     let mut batcher = Batcher::with_linger(2, 100);
     crowd(&mut batcher, 64).await;
     let (mut answered, mut pauses) = (64, 0);
@@ -107,12 +107,12 @@ async fn who_does_not_come_back_is_soon_waited_for_no_more() {
     }
     assert!((5..15).contains(&pauses), "{pauses}");
     assert_eq!(batcher.take(|_| true, all), None);
-    // And alone nobody has to wait.
+    // At low concurrency, items are sent immediately.
     assert!(batcher.push(1, 1) && batcher.push(2, 1));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_group_waits_for_nobody() {
+async fn full_batch_does_not_linger() {
     let mut batcher = Batcher::with_linger(2, 10);
     crowd(&mut batcher, 20).await;
     assert!(matches!(batcher.next(20), Next::Linger(_)));

@@ -9,7 +9,7 @@ pub enum StoreError {
     /// No leader or no quorum; nothing was written.
     #[error("the store is unavailable: {reason}")]
     Unavailable {
-        /// What is missing, in words, with what to do about it.
+        /// The cause and how to fix it.
         reason: String,
         /// Client address of the leader, when one is known.
         leader: Option<String>,
@@ -19,67 +19,60 @@ pub enum StoreError {
         "the outcome of the write is unknown: {0}; read before retrying, or retry with the same request id"
     )]
     OutcomeUnknown(String),
-    /// The fence is older than the newest term.
+    /// The command's fence is stale. Holds the current term.
     #[error("write rejected by fencing: the writer lost leadership, the store is now in term {0}")]
     Fenced(Term),
-    /// The revision asked for is compacted; this is the compaction revision.
+    /// The requested revision is compacted. Holds the compaction revision.
     #[error("the required revision has been compacted (history starts after {0})")]
     Compacted(Revision),
-    /// The revision asked for does not exist yet; this is the present one.
+    /// The requested revision does not exist yet. Holds the current revision.
     #[error("the required revision is in the future (now at {0})")]
     FutureRevision(Revision),
-    /// The key of `ignore_value` or `ignore_lease` does not exist.
+    /// A put with `ignore_value` or `ignore_lease` named a key that does not exist.
     #[error("key not found: {0}")]
     KeyNotFound(String),
-    /// The lease does not exist.
     #[error("lease not found: {0:x}")]
     LeaseNotFound(LeaseId),
-    /// There is a lease with this id already.
     #[error("lease {0:x} already exists")]
     LeaseExists(LeaseId),
-    /// A size budget or a disk is used up. Deletions and compaction are still accepted.
+    /// A storage quota or disk is exhausted. Deletions and compaction are still accepted.
     #[error(
         "no space: {0}; delete what is not needed and run `quorate compact`, or raise --size-budget-mb"
     )]
     NoSpace(String),
-    /// This member's data differs from the other members': it serves nobody.
+    /// This member's data has diverged from the other members', so it serves no requests.
     #[error("this member's data is corrupt: {0}; rebuild it from the other members")]
     Corrupt(String),
-    /// There is no such member.
     #[error("member {0:x} not found")]
     MemberNotFound(MemberId),
-    /// Another member has this name or this peer address.
+    /// Another member has the same name or peer address.
     #[error("a member with {0} already exists")]
     MemberExists(String),
-    /// The change of members would cost the quorum, or comes too early.
+    /// The membership change would lose quorum, or is not possible yet.
     #[error("membership change rejected: {0}")]
     Membership(String),
-    /// This kind of store cannot do it.
+    /// The in-memory store does not support the operation.
     #[error("the in-memory store cannot {0}")]
     Unsupported(&'static str),
-    /// The request is larger than the store takes.
+    /// The request exceeds a size limit.
     #[error("request is too large: {what} is {size}, at most {limit} allowed")]
     TooLarge {
-        /// What is too large.
         what: &'static str,
-        /// How large.
         size: usize,
-        /// The limit.
         limit: usize,
     },
-    /// Too much is in flight; try again in a moment.
+    /// Too many requests are in flight; retry shortly.
     #[error("the store is overloaded: {0}")]
     Overloaded(String),
-    /// The request makes no sense.
     #[error("invalid request: {0}")]
     Invalid(String),
-    /// A bug or a broken disk.
+    /// A bug or a disk failure.
     #[error("internal store error: {0}")]
     Internal(String),
 }
 
 impl StoreError {
-    /// May the same request be sent again without harm, and with hope?
+    /// Whether a retry is safe and may succeed.
     #[must_use]
     pub fn retryable(&self) -> bool {
         matches!(self, Self::Unavailable { .. } | Self::Overloaded(_))

@@ -15,16 +15,16 @@ use crate::error::StoreError;
 use crate::store::{LeaseGranted, Store};
 use crate::types::{LeaseId, Term};
 
-/// Revocations that are proposed at the same time. They share appends and syncs, so a storm of
-/// expiring leases goes by in such groups and does not fill the queue of proposals.
+/// Revocations proposed concurrently. They share log appends and fsyncs, and the limit keeps a mass
+/// expiry from filling the proposal queue.
 const MAX_CONCURRENT_REVOCATIONS: usize = 256;
 /// Delay before a failed revocation is retried.
 const REVOKE_RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Attempts to find an id that no lease has. One is nearly always enough.
+/// Attempts to pick an unused lease ID. The first nearly always succeeds.
 const ID_ATTEMPTS: usize = 8;
 
-/// Grants a lease by a command; with id 0, chooses one that is free.
+/// Proposes a lease grant. If `id` is 0, picks an unused ID.
 ///
 /// # Errors
 /// As [`Store::lease_grant`].
@@ -36,7 +36,7 @@ pub async fn grant_lease<S: Store + ?Sized>(
     let mut attempts = if id == 0 { ID_ATTEMPTS } else { 1 };
     loop {
         attempts -= 1;
-        // Positive, as etcd's are.
+        // Lease IDs are positive, as in etcd.
         let id = if id == 0 { rand::random_range(1..=LeaseId::MAX) } else { id };
         let grant = CommandKind::LeaseGrant(LeaseGrantRequest { id, ttl_seconds });
         match store.propose(grant.into()).await {
@@ -47,35 +47,31 @@ pub async fn grant_lease<S: Store + ?Sized>(
     }
 }
 
-/// What a command did to the leases.
+/// A lease change made by an applied command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LeaseChange {
-    /// There is a new one.
     Granted {
-        /// Its id.
         id: LeaseId,
-        /// Its time to live in seconds.
         ttl_seconds: i64,
     },
-    /// It is gone, and its keys with it.
+    /// The lease and its keys were deleted.
     Revoked {
-        /// Its id.
         id: LeaseId,
     },
 }
 
-/// This master does not lead, so it does not know what a lease has left.
+/// This master is not the leader, so it does not know the remaining TTLs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotLeading;
 
-/// All leases, and on the leader the time each has left.
+/// Tracks all leases and, on the leader, their remaining TTLs.
 ///
-/// A new leader gives every lease its full time again: nobody can know how much of it was left.
-/// So a key may stay longer than its lease says, and never goes earlier.
+/// A new leader cannot know the remaining TTLs, so it resets every lease to its full TTL. A key may
+/// therefore outlive its TTL, but never expires early.
 #[derive(Debug)]
 pub struct Lessor {
     leases: Mutex<Leases>,
-    /// Sent with every change that a waiting task may be interested in.
+    /// Wakes waiting tasks when leases or leadership change.
     changed: watch::Sender<()>,
 }
 
@@ -87,10 +83,10 @@ impl Default for Lessor {
 
 #[derive(Debug, Default)]
 struct Leases {
-    /// The term in which this master leads.
+    /// The current term, if this master is the leader.
     leading: Option<Term>,
     all: BTreeMap<LeaseId, Lease>,
-    /// When leases end; those that are being revoked are not in it.
+    /// Leases ordered by expiry time, excluding those being revoked.
     queue: BTreeSet<(Instant, LeaseId)>,
 }
 
@@ -98,32 +94,32 @@ struct Leases {
 struct Lease {
     ttl_seconds: i64,
     expires: Instant,
-    /// The term in which its revocation was proposed and may still be applied: while this master
-    /// leads in it the lease cannot be renewed. In a later one `apply` refuses that revocation.
+    /// The term in which a revocation was proposed that may still be applied. The lease cannot be
+    /// renewed in that term. In a later term, fencing rejects the revocation.
     expiring: Option<Term>,
 }
 
-/// What came of the proposal to revoke a lease.
+/// Outcome of proposing a lease revocation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Revocation {
-    /// It was applied, or refused by `apply`.
+    /// Applied, or rejected by `apply`.
     Done,
-    /// It was not proposed.
+    /// The proposal never reached the log.
     NotProposed,
-    /// It may be in the log, and be applied at any time.
+    /// The proposal may be in the log, and could be applied at any time.
     Unknown,
 }
 
-/// A lease whose time is over.
+/// An expired lease.
 #[derive(Clone, Copy)]
 struct Due {
     id: LeaseId,
-    /// What came of an earlier revocation in this term is not known.
+    /// An earlier revocation in this term has an unknown outcome.
     doubtful: bool,
 }
 
 impl Leases {
-    /// Starts the time of a lease anew.
+    /// Sets a lease's expiry time.
     fn schedule(&mut self, id: LeaseId, expires: Instant) {
         let Some(lease) = self.all.get_mut(&id) else { return };
         self.queue.remove(&(lease.expires, id));
@@ -156,7 +152,7 @@ impl Leases {
         }
     }
 
-    /// Takes leases whose time is over.
+    /// Dequeues expired leases and marks them as being revoked.
     fn take_due(&mut self, now: Instant) -> Vec<Due> {
         let mut due = Vec::new();
         while due.len() < MAX_CONCURRENT_REVOCATIONS
@@ -179,7 +175,7 @@ fn seconds(ttl: i64) -> Duration {
 }
 
 impl Lessor {
-    /// Called with what was applied, in order.
+    /// Records applied lease changes, in log order.
     pub(crate) fn change(&self, changes: Vec<LeaseChange>) {
         if changes.is_empty() {
             return;
@@ -196,7 +192,7 @@ impl Lessor {
         self.changed.send_replace(());
     }
 
-    /// The state was replaced.
+    /// Replaces all leases after the state was replaced.
     pub(crate) fn reset(&self, all: Vec<(LeaseId, i64)>) {
         let now = Instant::now();
         let mut leases = self.leases.lock();
@@ -209,8 +205,8 @@ impl Lessor {
         self.changed.send_replace(());
     }
 
-    /// This master leads in that term, or does not lead. Every new term of its own gives all
-    /// leases their full time.
+    /// Sets the term in which this master leads, or `None` if it is not the leader. Each new term
+    /// resets all leases to their full TTL.
     pub fn lead(&self, term: Option<Term>) {
         let mut leases = self.leases.lock();
         if leases.leading == term {
@@ -222,19 +218,18 @@ impl Lessor {
         self.changed.send_replace(());
     }
 
-    /// All leases.
     pub fn ids(&self) -> Vec<LeaseId> {
         self.leases.lock().all.keys().copied().collect()
     }
 
-    /// Gives a lease its full time again and returns that, in seconds; 0 when there is no such
-    /// lease. A lease that is just being revoked is waited for. Cancel it after your time-out.
+    /// Resets a lease to its full TTL and returns that in seconds, or 0 if the lease does not
+    /// exist. Waits while a revocation of the lease is in flight, so callers need a timeout.
     ///
-    /// The leader must make sure *afterwards* that it still led: another one may have counted
-    /// the lease's time already.
+    /// The caller must confirm leadership *afterwards*: a newer leader may already be counting down
+    /// the TTL.
     ///
     /// # Errors
-    /// When this master does not lead.
+    /// If this master is not the leader.
     pub async fn renew(&self, id: LeaseId) -> Result<i64, NotLeading> {
         let mut changed = self.changed.subscribe();
         loop {
@@ -253,15 +248,15 @@ impl Lessor {
                     Some(_) => {}
                 }
             }
-            // The sender lives in `self`.
+            // Cannot fail: `self` owns the sender.
             let _ = changed.changed().await;
         }
     }
 
-    /// The granted time of a lease and what is left of it; `None` when there is no such lease.
+    /// The granted and the remaining TTL of a lease, or `None` if it does not exist.
     ///
     /// # Errors
-    /// When this master does not lead.
+    /// If this master is not the leader.
     pub fn remaining(&self, id: LeaseId) -> Result<Option<(i64, Duration)>, NotLeading> {
         let leases = self.leases.lock();
         if leases.leading.is_none() {
@@ -271,8 +266,8 @@ impl Lessor {
         Ok(leases.all.get(&id).map(|lease| (lease.ttl_seconds, left(lease))))
     }
 
-    /// Revokes leases as their time ends, as long as this master leads: `revoke` proposes the
-    /// revocation fenced with the term, and says what came of it. Never returns.
+    /// Revokes expired leases whenever this master is the leader. `revoke` proposes a revocation
+    /// fenced with the given term and reports the outcome. Never returns.
     pub async fn expire<F: Future<Output = Revocation>>(
         &self,
         revoke: impl Fn(LeaseId, Term) -> F,
@@ -295,7 +290,7 @@ impl Lessor {
                 };
                 tokio::select! {
                     () = wait => {}
-                    // The sender lives in `self`.
+                    // Cannot fail: `self` owns the sender.
                     _ = changed.changed() => {}
                 }
                 continue;
@@ -308,7 +303,7 @@ impl Lessor {
         }
     }
 
-    /// Tries again soon, unless another term has begun, which gave the leases their full time.
+    /// Schedules a retry of failed revocations, unless the term has changed, which resets all TTLs.
     fn retry_later(&self, failed: &[(Due, Revocation)], term: Term) {
         let mut leases = self.leases.lock();
         if failed.is_empty() || leases.leading != Some(term) {

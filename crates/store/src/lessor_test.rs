@@ -14,7 +14,8 @@ fn lessor(term: Option<Term>) -> Arc<Lessor> {
     lessor
 }
 
-/// Runs the expiry; revocations that `apply` accepts are applied at once. Returns their log.
+/// Spawns the expiry loop and applies successful revocations immediately. Returns a log of the
+/// proposals.
 fn run(
     lessor: &Arc<Lessor>,
     propose: impl Fn(LeaseId, Term) -> Revocation + Send + Sync + 'static,
@@ -41,7 +42,7 @@ async fn sleep(seconds: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_ends_when_its_time_is_over_and_not_before() {
+async fn lease_expires_exactly_at_ttl() {
     let lessor = lessor(Some(3));
     let begin = Instant::now();
     let log = run(&lessor, |_, _| Revocation::Done);
@@ -58,15 +59,15 @@ async fn a_lease_ends_when_its_time_is_over_and_not_before() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_leader_gives_every_lease_its_full_time() {
+async fn new_leader_resets_all_ttls() {
     let lessor = lessor(None);
     let log = run(&lessor, |_, _| Revocation::Done);
-    // A follower ends nothing, however long it takes.
+    // A follower never expires a lease.
     sleep(100).await;
     assert_eq!((lessor.renew(1).await, lessor.remaining(1)), (Err(NotLeading), Err(NotLeading)));
     lessor.lead(Some(7));
     sleep(9).await;
-    // The same again: the same term does not begin twice.
+    // Repeating the same term does not reset the TTLs.
     lessor.lead(Some(7));
     assert_eq!(log.lock().len(), 0);
     sleep(2).await;
@@ -80,11 +81,11 @@ async fn a_new_leader_gives_every_lease_its_full_time() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lease_that_is_being_revoked_is_not_renewed() {
+async fn renewal_waits_for_in_flight_revocation() {
     let lessor = lessor(Some(1));
     let ours = Arc::clone(&lessor);
     tokio::spawn(async move {
-        // The revocation takes its time.
+        // A slow revocation.
         ours.expire(|_, _| async {
             sleep(3).await;
             Revocation::Done
@@ -101,13 +102,13 @@ async fn a_lease_that_is_being_revoked_is_not_renewed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_revocation_that_fails_is_tried_again_in_the_same_term_only() {
+async fn failed_revocation_retries_only_within_term() {
     let lessor = lessor(Some(1));
     let log = run(&lessor, |_, _| Revocation::NotProposed);
     sleep(12).await;
     let tried = log.lock().len();
     assert!(tried > 1, "{tried}");
-    // Not done, so the client may still rescue it.
+    // The revocation was never proposed, so the client can still renew.
     assert_eq!(lessor.renew(1).await, Ok(10));
     lessor.lead(None);
     log.lock().clear();
@@ -115,9 +116,10 @@ async fn a_revocation_that_fails_is_tried_again_in_the_same_term_only() {
     assert_eq!(log.lock().len(), 0);
 }
 
-/// Its revocation is in the log, perhaps: who is told that the lease is renewed must not lose it.
+/// The revocation may be in the log, and a lease must not be lost after its renewal was
+/// acknowledged.
 #[tokio::test(start_paused = true)]
-async fn a_lease_whose_revocation_may_be_applied_is_not_renewed_in_that_term() {
+async fn unknown_revocation_outcome_blocks_renewal() {
     let lessor = lessor(Some(1));
     let log = run(&lessor, |_, _| Revocation::Unknown);
     sleep(12).await;
@@ -130,10 +132,10 @@ async fn a_lease_whose_revocation_may_be_applied_is_not_renewed_in_that_term() {
     lessor.lead(None);
     lessor.lead(Some(1));
     assert!(renewal(Arc::clone(&lessor)).await.is_err(), "renewed in the same term, led again");
-    // What the term before has proposed is refused now.
+    // In a new term, the old term's revocation is fenced off.
     lessor.lead(Some(2));
     assert_eq!(lessor.renew(1).await, Ok(10));
-    // And what was applied after all ends the wait.
+    // A blocked renewal returns once the revocation is applied.
     sleep(12).await;
     let waiting = tokio::spawn(renewal(Arc::clone(&lessor)));
     sleep(1).await;
@@ -141,9 +143,9 @@ async fn a_lease_whose_revocation_may_be_applied_is_not_renewed_in_that_term() {
     assert_eq!(waiting.await.unwrap(), Ok(Ok(0)));
 }
 
-/// The first attempt may still be applied, though a later one was not even proposed.
+/// The first attempt may still be applied, even though the retries were never proposed.
 #[tokio::test(start_paused = true)]
-async fn a_doubt_outlasts_a_later_attempt_that_was_not_proposed() {
+async fn renewal_stays_blocked_after_failed_retry() {
     let lessor = lessor(Some(1));
     let attempts = std::sync::atomic::AtomicUsize::new(0);
     let first = move || attempts.fetch_add(1, std::sync::atomic::Ordering::Relaxed) == 0;
@@ -160,7 +162,7 @@ async fn a_doubt_outlasts_a_later_attempt_that_was_not_proposed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_storm_of_leases_goes_by_in_groups() {
+async fn mass_expiry_revokes_all_expired_leases() {
     let lessor = lessor(Some(1));
     let many = (10..5010).map(|id| LeaseChange::Granted { id, ttl_seconds: 2 }).collect();
     lessor.change(many);

@@ -39,20 +39,20 @@ pub use version::{ClusterInfo, ClusterVersion, Feature, NEWEST_VERSION, OLDEST_V
 pub use watch::{EncodedEvent, History, WatchBatch, WatchHub, Watcher};
 pub use watcher_index::Notifier;
 
-/// How many request ids (see [`Command::request_id`]) the state machine remembers at least.
+/// Minimum number of request IDs (see [`Command::request_id`]) kept for deduplication.
 pub const REQUEST_IDS_KEPT: usize = 4096;
-/// How long it remembers them at least, in milliseconds: far longer than any caller retries.
+/// Minimum time that a request ID is kept: far longer than any caller retries.
 pub const REQUEST_ID_AGE_MS: u64 = 30_000;
-/// Bytes that the ranges of one transaction may have read before a further one is refused.
+/// Bytes that a transaction's ranges may read before its remaining ranges are skipped.
 pub const MAX_TXN_READ_BYTES: usize = 64 << 20;
 /// Largest encoded command, in bytes (etcd's default request limit).
 pub const MAX_COMMAND_BYTES: usize = 1536 * 1024;
-/// Longest time to live of a lease, in seconds (etcd's bound, 285 years).
+/// Maximum lease TTL in seconds (etcd's limit, 285 years).
 pub const MAX_LEASE_TTL: i64 = 9_000_000_000;
-/// Most transactions inside one another. Each is two messages deep, and whoever decodes protobuf
-/// (`prost`) gives up at a hundred: what is in the log must be decoded by everyone.
+/// Maximum transaction nesting depth. Each level is two protobuf messages deep, `prost`'s recursion
+/// limit is 100, and every member must be able to decode the log.
 pub const MAX_TXN_DEPTH: usize = 32;
-/// Most operations in one transaction, nested ones included (etcd's default).
+/// Maximum operations per transaction, including nested ones (etcd's default).
 pub const MAX_TXN_OPS: usize = 128;
-/// Most transactions in one batch.
+/// Maximum transactions per batch.
 pub const MAX_BATCH: usize = 256;

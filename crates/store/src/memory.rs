@@ -27,14 +27,14 @@ use crate::watch::Watcher;
 
 type Spaces = [BTreeMap<Bytes, Bytes>; Keyspace::COUNT];
 
-/// Key spaces in memory. A view holds writers off while it lives.
+/// An in-memory backend. A view blocks writers until it is dropped.
 #[derive(Default)]
 pub struct MemoryBackend {
     spaces: RwLock<Spaces>,
 }
 
 impl MemoryBackend {
-    /// Everything it holds, in order: for comparisons in tests.
+    /// All records in order, for comparisons in tests.
     #[must_use]
     pub fn dump(&self) -> Vec<(Keyspace, Bytes, Bytes)> {
         let spaces = self.spaces.read();
@@ -44,7 +44,6 @@ impl MemoryBackend {
     }
 }
 
-/// A view of a [`MemoryBackend`].
 pub struct MemoryView<'a>(RwLockReadGuard<'a, Spaces>);
 
 impl Backend for MemoryBackend {
@@ -98,27 +97,27 @@ impl View for MemoryView<'_> {
     }
 }
 
-/// Events that the watch ring of a [`MemoryStore`] keeps.
+/// Capacity of a [`MemoryStore`]'s watch ring buffer.
 const RING_EVENTS: usize = 4096;
 const MEMBER_ID: u64 = 1;
-/// How often the task that ends leases looks whether its store is still there.
+/// How often the lease expiry task checks whether its store was dropped.
 const EXPIRY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A store of one master in memory, which always leads unless a test says otherwise.
+/// A single-member in-memory store. It is always the leader, unless a test changes that.
 pub struct MemoryStore {
     machine: StateMachine<MemoryBackend>,
     leadership: watch::Sender<Leadership>,
-    /// Fenced commands until a new term begins: see [`Self::depose_after`].
+    /// Fenced commands left before a new term begins; see [`Self::depose_after`].
     until_deposed: Mutex<Option<u64>>,
     /// Index of the last entry; held while applying, so that entries stay in order.
     last_index: Mutex<u64>,
-    /// For the task that ends leases; it starts with the first one.
+    /// For the lease expiry task, which starts with the first lease.
     this: Weak<Self>,
     expiry: Once,
 }
 
 impl MemoryStore {
-    /// An empty store that leads in term 1.
+    /// Creates an empty store that is the leader in term 1.
     #[must_use]
     pub fn new() -> Arc<Self> {
         #[expect(clippy::expect_used, reason = "a new backend in memory is empty and cannot fail")]
@@ -140,12 +139,11 @@ impl MemoryStore {
         store
     }
 
-    /// The state machine within.
     pub fn machine(&self) -> &StateMachine<MemoryBackend> {
         &self.machine
     }
 
-    /// Leads in `term` from now on; work fenced with an older term is refused.
+    /// Becomes the leader in `term`. Commands fenced with an older term are then rejected.
     pub fn set_term(&self, term: Term) {
         #[expect(clippy::expect_used, reason = "a blank entry in memory cannot fail")]
         self.apply(term, None).expect("a blank entry");
@@ -157,7 +155,7 @@ impl MemoryStore {
         self.machine.lessor().lead(Some(term));
     }
 
-    /// Begins a new term after so many more commands with a fence: a leader that dies between
+    /// Starts a new term after `commands` more fenced commands. Simulates a leader crash between
     /// any two of its writes.
     pub fn depose_after(&self, commands: u64) {
         *self.until_deposed.lock() = Some(commands);
@@ -179,7 +177,7 @@ impl MemoryStore {
         }
     }
 
-    /// Leads no longer, and knows no leader. Writes are still taken, as if they were forwarded.
+    /// Becomes a follower with no known leader. Writes still succeed, as if they were forwarded.
     pub fn step_down(&self) {
         self.leadership.send_modify(|leadership| {
             leadership.leader = None;
@@ -188,7 +186,7 @@ impl MemoryStore {
         self.machine.lessor().lead(None);
     }
 
-    /// Starts the task "leases", once; it ends with the store.
+    /// Starts the lease expiry task once. It exits when the store is dropped.
     fn start_expiry(&self) {
         self.expiry.call_once(|| {
             let (store, lessor) = (self.this.clone(), Arc::clone(self.machine.lessor()));
@@ -377,7 +375,7 @@ impl Store for MemoryStore {
         let bytes = image.iter().map(Bytes::len).sum::<usize>();
         let (sender, chunks) = mpsc::channel(image.len());
         for chunk in image {
-            // There is room for all.
+            // Cannot fail: the channel has capacity for all chunks.
             let _ = sender.try_send(Ok(chunk));
         }
         Ok(Snapshot { revision, bytes: bytes as u64, chunks })

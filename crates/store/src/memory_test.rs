@@ -5,7 +5,7 @@ use crate::command::{CommandKind, CompactRequest};
 use crate::types::{KeyRange, TxnRequest};
 
 #[tokio::test]
-async fn it_is_a_store() {
+async fn supports_put_range_and_watch() {
     let store: Arc<dyn Store> = MemoryStore::new();
     let request = WatchRequest { range: KeyRange::all(), ..WatchRequest::default() };
     let mut watcher = store.watch(request).unwrap();
@@ -19,7 +19,7 @@ async fn it_is_a_store() {
 }
 
 #[tokio::test]
-async fn refusals_are_errors() {
+async fn rejections_surface_as_errors() {
     let store = MemoryStore::new();
     let kind = Some(CommandKind::Compact(CompactRequest { revision: 9 }));
     let compact = store.propose(Command { kind, ..Command::default() }).await;
@@ -28,7 +28,7 @@ async fn refusals_are_errors() {
 }
 
 #[tokio::test]
-async fn leadership_can_change() {
+async fn new_term_fences_old_leader() {
     let store = MemoryStore::new();
     let leadership = store.leadership();
     assert_eq!(leadership.borrow().ready, Some(1));

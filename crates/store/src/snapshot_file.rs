@@ -46,12 +46,12 @@ impl SnapshotWriter {
         (self.chunk.len() >= CHUNK_BYTES).then(|| self.cut())
     }
 
-    /// The last chunk.
+    /// Returns the last chunk, including the padding and the checksum.
     fn finish(mut self) -> Bytes {
         self.chunk.put_u8(END_MARKER);
         let length = self.written + self.chunk.len() as u64;
         let padding = length.next_multiple_of(PADDING_BLOCK_BYTES) - length;
-        // Less than a block.
+        // The padding is less than one block, so the cast is lossless.
         self.chunk.put_bytes(0, padding as usize);
         self.hash.update(&self.chunk);
         self.chunk.extend_from_slice(&self.hash.finalize());
@@ -67,7 +67,7 @@ impl SnapshotWriter {
     }
 }
 
-/// Writes a view as an image: hands the chunks to `send` in order until it says no.
+/// Encodes a view as a snapshot file, and passes the chunks to `send` until it returns false.
 pub(crate) fn write_snapshot_file(
     view: &impl View,
     mut send: impl FnMut(Bytes) -> bool,
@@ -91,7 +91,7 @@ fn damaged(what: &str) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("not a valid snapshot file: {what}"))
 }
 
-/// Counts and hashes what is read through it.
+/// A reader that counts and hashes the bytes read.
 struct HashingReader<R> {
     from: R,
     hash: Sha256,
@@ -112,7 +112,7 @@ impl<R: Read> HashingReader<R> {
 
     fn bytes(&mut self, length: u32) -> io::Result<Bytes> {
         let mut bytes = Vec::new();
-        // `take` bounds the allocation by what is really there.
+        // With `take`, a corrupt length cannot allocate more than the file contains.
         let read = self.from.by_ref().take(u64::from(length)).read_to_end(&mut bytes)?;
         if read < length as usize {
             return Err(damaged("unexpected end of file"));
@@ -123,11 +123,11 @@ impl<R: Read> HashingReader<R> {
     }
 }
 
-/// Reads an image to its end and hands every record to `record`. Only when this returns without
-/// an error was the image intact: what `record` has got before counts for nothing.
+/// Reads a snapshot file and passes every record to `record`. The checksum comes last, so the
+/// records can be trusted only once this has returned `Ok`.
 ///
 /// # Errors
-/// When the image is damaged or cut off, or `record` fails.
+/// If the file is corrupt or truncated, or `record` fails.
 pub fn read_snapshot_file(
     from: impl Read,
     mut record: impl FnMut(Keyspace, Bytes, Bytes) -> io::Result<()>,

@@ -37,15 +37,15 @@ fn read(image: &[u8]) -> io::Result<Vec<(Keyspace, Bytes, Bytes)>> {
 }
 
 #[test]
-fn an_image_comes_back_as_it_was() {
+fn snapshot_file_round_trips() {
     assert_eq!(read(&image(&records())).unwrap(), records());
     assert_eq!(read(&image(&[])).unwrap(), Vec::new());
-    // What etcd's tools look for: a SHA-256 behind whole blocks.
+    // etcd's tools expect a SHA-256 after whole 512-byte blocks.
     assert_eq!(image(&records()).len() % 512, 32);
 }
 
 #[test]
-fn damage_is_noticed_wherever_it_is() {
+fn detects_corruption_at_every_offset() {
     let whole = image(&[(Keyspace::Latest, "key".into(), "value".into())]);
     for at in 0..whole.len() {
         let mut damaged = whole.clone();

@@ -15,10 +15,9 @@ const CHUNK_BYTES: usize = 512 << 10;
 /// One write of a restore.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StagedChange {
-    /// The key.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// Its new value; `None` deletes it.
+    /// `None` deletes the key.
     #[prost(bytes = "bytes", optional, tag = "2")]
     pub value: Option<Bytes>,
 }
@@ -26,7 +25,6 @@ pub struct StagedChange {
 /// The writes of a restore, in the order of their events. A key may be deleted and then put.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct StagedChanges {
-    /// The writes.
     #[prost(message, repeated, tag = "1")]
     pub changes: Vec<StagedChange>,
 }
@@ -50,11 +48,11 @@ pub(crate) fn checksum(encoded: &[u8]) -> u64 {
     xxh3_64(encoded)
 }
 
-/// Makes the state that of `base_revision` plus the staged changes, at one new revision, and deletes
-/// the staged chunks. Writes after `base_revision` are undone, except as the fields say. Keys that
-/// are attached to a lease never change.
+/// Sets the state to that at `base_revision` plus the staged changes, at one new revision, and
+/// deletes the staged chunks. Writes after `base_revision` are undone, with the exceptions below.
+/// Keys that are attached to a lease never change.
 ///
-/// The result is a transaction's. If it has not succeeded, nothing has changed.
+/// The result is a transaction response. If `succeeded` is false, nothing changed.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct RestoreRequest {
     /// The revision from which the changes were computed. It must not be compacted.
@@ -66,7 +64,7 @@ pub struct RestoreRequest {
     /// A later write in these ranges makes the command fail.
     #[prost(message, repeated, tag = "3")]
     pub guarded: Vec<KeyRange>,
-    /// Later writes in these ranges stay.
+    /// Later writes in these ranges are kept.
     #[prost(message, repeated, tag = "4")]
     pub kept: Vec<KeyRange>,
     /// Later updates in these ranges stay, but creations and deletions are undone. The command fails

@@ -1,17 +1,17 @@
-//! Stall history: what failure detectors learn from. A machine that has just stalled is likely to stall
-//! again, so its silence means less until it has been calm for a while.
+//! Stall history for adaptive failure detection. A machine that has just stalled is likely to stall
+//! again, so its timeout is raised and then decays.
 
 use std::time::{Duration, Instant};
 
-/// A stall's weight halves in this time.
+/// Half-life of a recorded stall's effect on the timeout.
 const HALF_LIFE: Duration = Duration::from_secs(120);
 
-/// The longest recent stall. Record only stalls that a longer timeout should have bridged.
+/// The longest recent stall. Record only stalls that a longer timeout should have tolerated.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct StallHistory(Option<(Duration, Instant)>);
 
 impl StallHistory {
-    /// Notes a stall that ended at `now`.
+    /// Records a stall that ended at `now`.
     pub fn record(&mut self, stall: Duration, now: Instant) {
         if stall > self.peak(now) {
             self.0 = Some((stall, now));
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_timeout_grows_with_stalls_and_shrinks_in_calm() {
+    fn timeout_grows_after_stall_then_decays() {
         let (ms, start) = (Duration::from_millis, Instant::now());
         let mut history = StallHistory::default();
         history.record(ms(100), start);

@@ -20,90 +20,79 @@ use crate::types::{
 use crate::version::{ClusterVersion, NEWEST_VERSION};
 use crate::watch::Watcher;
 
-/// How fresh a read must be.
+/// Consistency level of a read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consistency {
     /// Sees every write that was acknowledged before the read began (ReadIndex).
     #[default]
     Linearizable,
-    /// Whatever this master has applied; needs no quorum and no network.
+    /// Reads this master's applied state, which may be stale. Needs no quorum and no network.
     Serializable,
 }
 
-/// One master, as the membership knows it.
+/// A master's entry in the cluster membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Never used twice.
+    /// Never reused.
     pub id: MemberId,
-    /// For people.
     pub name: String,
-    /// Where the other masters reach it.
     pub peer_url: String,
-    /// Where clients reach it.
     pub client_url: String,
-    /// Does it only learn, without a vote?
+    /// Whether the member is non-voting.
     pub learner: bool,
 }
 
 /// A member to be added.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewMember {
-    /// For people; may be empty, then the member names itself when it joins.
+    /// If empty, the member sets it when it joins.
     pub name: String,
-    /// Where the other masters will reach it.
     pub peer_url: String,
-    /// Where clients will reach it; may be empty, then the member says so when it joins.
+    /// If empty, the member sets it when it joins.
     pub client_url: String,
-    /// Shall it stay without a vote?
+    /// Keep the member non-voting instead of promoting it.
     pub learner: bool,
 }
 
-/// A [`Member`] with what the answering master knows of its progress.
+/// A [`Member`] and its replication progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// The member.
     pub member: Member,
-    /// Last log index known to be on it. Only the leader knows; `None` elsewhere.
+    /// Highest log index known to be replicated to the member. Set only on the leader.
     pub matched_index: Option<u64>,
-    /// Milliseconds since the leader last heard from it. Only the leader knows.
+    /// Time since the leader's last contact with the member. Set only on the leader.
     pub last_contact_ms: Option<u64>,
 }
 
-/// What this master is at the moment.
+/// This master's current Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Follows a leader, or waits for one.
     Follower,
-    /// Stands for election.
     Candidate,
-    /// Leads.
     Leader,
-    /// Has no vote.
     Learner,
 }
 
-/// Who leads, as this master sees it.
+/// This master's view of the current leadership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leadership {
     /// The newest term this master knows.
     pub term: Term,
     /// The leader of that term, when known.
     pub leader: Option<Member>,
-    /// `Some(term)` exactly while this master leads *and* has applied an entry of that term of
-    /// its own: only then may leader work run.
+    /// `Some(term)` exactly while this master is the leader *and* has applied an entry of that
+    /// term. The controller manager and the scheduler may run only then.
     pub ready: Option<Term>,
 }
 
-/// A snapshot of a master's condition, for `status` and metrics. Needs no quorum.
+/// A master's local status, for `status` and metrics. Needs no quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreStatus {
-    /// This master.
     pub id: MemberId,
-    /// The name that it was started with; the others know it by that when it is a member.
+    /// The name that this master was started with, which is also its member name.
     pub name: String,
     /// Its role in the term of `leadership`.
     pub role: Role,
-    /// Who leads.
     pub leadership: Leadership,
     /// All members, in order of id.
     pub members: Vec<MemberStatus>,
@@ -111,78 +100,73 @@ pub struct StoreStatus {
     pub last_index: u64,
     /// Last index applied.
     pub applied_index: u64,
-    /// Revision applied.
     pub revision: Revision,
     /// Revision up to which history is compacted.
     pub compact_revision: Revision,
-    /// Milliseconds since the leader last confirmed a quorum. Only the leader knows.
+    /// Time since the leader last confirmed its quorum. Set only on the leader.
     pub quorum_ack_ms: Option<u64>,
-    /// Bytes on disk of state and log (0 for a store in memory).
+    /// Disk usage of the state and the log (0 for an in-memory store).
     pub disk_bytes: u64,
-    /// Bytes on disk of the state alone: what the size budget counts.
+    /// Disk usage of the state alone, which counts against the storage quota.
     pub state_bytes: u64,
-    /// About how many of them hold data that is not deleted or compacted.
+    /// Estimated part of `state_bytes` that holds live data.
     pub state_bytes_in_use: u64,
-    /// The size budget; 0 for none.
+    /// The storage quota; 0 means unlimited.
     pub budget_bytes: u64,
-    /// The alarms that are on.
+    /// Active alarms of all members.
     pub alarms: Vec<Alarm>,
-    /// The cluster version applied.
     pub cluster_version: ClusterVersion,
-    /// A write to this member's log has not returned for seconds, so it is no part of any quorum.
+    /// A write to this member's log has been blocked for seconds, so it cannot contribute to a
+    /// quorum.
     pub disk_stalled: bool,
 }
 
 impl StoreStatus {
-    /// What is wrong with the answering member.
+    /// The active alarms of this member.
     pub fn own_alarms(&self) -> impl Iterator<Item = AlarmKind> {
         self.alarms.iter().filter(|alarm| alarm.member == self.id).map(Alarm::kind)
     }
 
-    /// Does this master know that it is a member? One that has just lost its disk, or that is to
-    /// join, knows nothing of the members, and should not be believed when it names them.
+    /// Whether this master is in its own member list. A master that has just lost its disk or has
+    /// yet to join is not, and its member list must not be trusted.
     #[must_use]
     pub fn knows_itself(&self) -> bool {
         self.members.iter().any(|status| status.member.id == self.id)
     }
 }
 
-/// What to watch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WatchRequest {
-    /// Which keys.
     pub range: KeyRange,
     /// First revision wanted; 0 means "from now on" (strictly after the applied revision).
     pub start_revision: Revision,
-    /// Fill in the previous records.
+    /// Include each key's previous record.
     pub prev_kv: bool,
-    /// Leave puts out.
+    /// Filter out put events.
     pub no_put: bool,
-    /// Leave deletions out.
+    /// Filter out delete events.
     pub no_delete: bool,
 }
 
-/// A lease as it was granted.
+/// The response to a lease grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseGranted {
-    /// Its id.
     pub id: LeaseId,
-    /// Its time to live in seconds; may be more than what was asked for.
+    /// May be higher than the requested TTL.
     pub ttl_seconds: i64,
     /// The store's revision.
     pub revision: Revision,
 }
 
-/// What is known of a lease.
+/// A lease's TTLs and attached keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseInfo {
-    /// Its id.
     pub id: LeaseId,
-    /// The time to live that it was granted, in seconds.
+    /// In seconds.
     pub granted_ttl: i64,
-    /// What is left of it, in whole seconds.
+    /// Remaining TTL in whole seconds.
     pub ttl: i64,
-    /// The keys attached to it, when asked for.
+    /// The attached keys, if requested.
     pub keys: Vec<Bytes>,
 }
 
@@ -191,9 +175,9 @@ pub struct LeaseInfo {
 pub struct Snapshot {
     /// The revision of the state.
     pub revision: Revision,
-    /// About how many bytes will come.
+    /// Estimated total size.
     pub bytes: u64,
-    /// The image in order. It is complete when the channel closes without an error.
+    /// The file's chunks, in order. The file is complete if the channel closes without an error.
     pub chunks: mpsc::Receiver<Result<Bytes, StoreError>>,
 }
 
@@ -201,10 +185,10 @@ pub struct Snapshot {
 /// must not block.
 pub type PeerQueryHandler = Arc<dyn Fn(Bytes) -> Bytes + Send + Sync>;
 
-/// The replicated store, or the one in memory.
+/// The key-value store interface, implemented by the replicated and the in-memory store.
 ///
-/// Every method is safe to call from any task on any master: followers forward writes to the
-/// leader. Every method gives up by itself after the store's request timeout.
+/// Every method can be called from any task on any master: followers forward writes to the leader.
+/// Every method times out after the store's request timeout.
 #[async_trait]
 pub trait Store: Send + Sync + 'static {
     /// Reads a range.
@@ -218,50 +202,50 @@ pub trait Store: Send + Sync + 'static {
         consistency: Consistency,
     ) -> Result<RangeResponse, StoreError>;
 
-    /// Proposes a command and waits until it is applied here or its fate is known. The leader
-    /// stamps `time_ms`. A refusal by `apply` comes back as the matching [`StoreError`].
+    /// Proposes a command and waits until it is applied locally or its outcome is known. The leader
+    /// sets `time_ms`. A rejection by `apply` is returned as the matching [`StoreError`].
     ///
     /// # Errors
     /// [`StoreError::OutcomeUnknown`] when the command may or may not take effect.
     async fn propose(&self, command: Command) -> Result<CommandResult, StoreError>;
 
-    /// The revision that contains every write acknowledged before this call; it is applied here
-    /// when the call returns. This is ReadIndex for readers of caches.
+    /// ReadIndex for cache readers: returns a locally applied revision that includes every write
+    /// acknowledged before this call.
     ///
     /// # Errors
     /// [`StoreError::Unavailable`] when there is no quorum.
     async fn read_revision(&self) -> Result<Revision, StoreError>;
 
-    /// Watches a range. The watcher pulls: one that does not read costs no memory.
+    /// Watches a range. Watchers are pull-based, so a slow reader buffers nothing.
     ///
     /// # Errors
-    /// [`StoreError::Compacted`] when the history from `start_revision` is gone.
+    /// [`StoreError::Compacted`] if `start_revision` is compacted.
     fn watch(&self, request: WatchRequest) -> Result<Watcher, StoreError>;
 
-    /// The newest revision applied here. Sent after the state is readable.
+    /// Subscribes to the locally applied revision. A revision is published only once it is
+    /// readable.
     fn applied(&self) -> watch::Receiver<Revision>;
 
-    /// Who leads, and whether leader work may run here.
+    /// Subscribes to leadership changes.
     fn leadership(&self) -> watch::Receiver<Leadership>;
 
-    /// The random number that this cluster got when it was founded, which tells it from any other
-    /// cluster with the same id. A replicated store knows it before [`Leadership::ready`] is set.
+    /// The random ID chosen when this cluster was created, which distinguishes it from other
+    /// clusters with the same cluster ID. A replicated store knows it before [`Leadership::ready`]
+    /// is set.
     fn incarnation(&self) -> Option<u64> {
         None
     }
 
-    /// The master's condition.
     fn status(&self) -> StoreStatus;
 
-    /// Grants a lease. With id 0 the store chooses one. A time to live so short that a change of
-    /// leader could eat it up is raised to the least that makes sense.
+    /// Grants a lease. If `id` is 0, the store picks one. A TTL too short to survive a leader
+    /// election is raised to the minimum.
     ///
     /// # Errors
     /// [`StoreError::LeaseExists`], and as [`Store::propose`].
     async fn lease_grant(&self, id: LeaseId, ttl_seconds: i64) -> Result<LeaseGranted, StoreError>;
 
-    /// Ends a lease; the keys attached to it are deleted at one revision. Returns the revision
-    /// afterwards.
+    /// Revokes a lease and deletes its keys at one revision. Returns the resulting revision.
     ///
     /// # Errors
     /// [`StoreError::LeaseNotFound`], and as [`Store::propose`].
@@ -270,14 +254,14 @@ pub trait Store: Send + Sync + 'static {
         Ok(self.propose(revoke.into()).await?.revision)
     }
 
-    /// Gives a lease its full time again, and returns that in seconds; 0 when there is no such
-    /// lease. Only the leader's memory changes.
+    /// Resets a lease to its full TTL and returns that in seconds, or 0 if the lease does not
+    /// exist. Only the leader's in-memory state changes.
     ///
     /// # Errors
     /// [`StoreError::Unavailable`] when there is no leader with a quorum.
     async fn lease_keep_alive(&self, id: LeaseId) -> Result<i64, StoreError>;
 
-    /// What a lease has left, as the leader counts; `None` when there is no such lease.
+    /// A lease's remaining TTL according to the leader, or `None` if it does not exist.
     ///
     /// # Errors
     /// [`StoreError::Unavailable`] when there is no leader with a quorum.
@@ -293,34 +277,34 @@ pub trait Store: Send + Sync + 'static {
     /// [`StoreError::Unavailable`] when there is no quorum.
     async fn leases(&self) -> Result<Vec<LeaseId>, StoreError>;
 
-    /// Forgets the history before `revision`. With `physical` it returns when this master has
-    /// removed the superseded records, too.
+    /// Discards the history before `revision`. With `physical`, also waits until this master has
+    /// deleted the superseded records.
     ///
     /// # Errors
     /// [`StoreError::Compacted`] and [`StoreError::FutureRevision`]; as [`Store::propose`].
     async fn compact(&self, revision: Revision, physical: bool) -> Result<Revision, StoreError>;
 
-    /// Adds a member, as a learner at first; unless it is to stay one, it gets its vote by
-    /// itself as soon as it has caught up, so that a member that never starts costs no quorum.
+    /// Adds a member as a learner, so that one that never starts cannot cost quorum. Unless
+    /// `member.learner` is set, it is promoted to voter once it has caught up.
     ///
     /// # Errors
-    /// [`StoreError::MemberExists`]; [`StoreError::Membership`] when another change is under way.
+    /// [`StoreError::MemberExists`]; [`StoreError::Membership`] if another change is in progress.
     async fn member_add(&self, member: NewMember) -> Result<Member, StoreError>;
 
-    /// Gives a learner that has caught up its vote.
+    /// Promotes a learner that has caught up to voter.
     ///
     /// # Errors
-    /// [`StoreError::MemberNotFound`]; [`StoreError::Membership`] when it lags.
+    /// [`StoreError::MemberNotFound`]; [`StoreError::Membership`] if the learner lags.
     async fn member_promote(&self, id: MemberId) -> Result<(), StoreError>;
 
-    /// Removes a member for good: its id is never used again.
+    /// Removes a member permanently. Its ID is never reused.
     ///
     /// # Errors
-    /// [`StoreError::MemberNotFound`]; [`StoreError::Membership`] when the members that are left
-    /// and reachable would have no quorum.
+    /// [`StoreError::MemberNotFound`]; [`StoreError::Membership`] if the remaining reachable
+    /// members would have no quorum.
     async fn member_remove(&self, id: MemberId) -> Result<(), StoreError>;
 
-    /// Changes a member's URLs; an empty one stays as it is.
+    /// Updates a member's URLs. An empty URL is left unchanged.
     ///
     /// # Errors
     /// [`StoreError::MemberNotFound`]; [`StoreError::MemberExists`] when another member has one of
@@ -334,54 +318,53 @@ pub trait Store: Send + Sync + 'static {
         Err(StoreError::Membership("this store has a fixed membership".to_owned()))
     }
 
-    /// Hands leadership to `to`, or to the member that is furthest ahead. Returns when another
-    /// master leads.
+    /// Transfers leadership to `to`, or to the most up-to-date member. Returns once another master
+    /// is the leader.
     ///
     /// # Errors
-    /// [`StoreError::MemberNotFound`]; [`StoreError::Unavailable`] when nobody has taken over in
-    /// time.
+    /// [`StoreError::MemberNotFound`]; [`StoreError::Unavailable`] if the transfer times out.
     async fn transfer_leadership(&self, to: Option<MemberId>) -> Result<(), StoreError>;
 
-    /// A hash of all that can be read or watched at `revision` (0: the present one). Reads the
+    /// Hashes everything that can be read or watched at `revision` (0: the current one). Scans the
     /// whole history.
     ///
     /// # Errors
     /// [`StoreError::Compacted`] and [`StoreError::FutureRevision`].
     async fn hash_kv(&self, revision: Revision) -> Result<HashKv, StoreError>;
 
-    /// A complete image of what this master has applied.
+    /// Streams a snapshot of this master's applied state.
     ///
     /// # Errors
-    /// When the state cannot be read.
+    /// If the state cannot be read.
     async fn snapshot(&self) -> Result<Snapshot, StoreError>;
 
-    /// Gives the room of what is deleted and compacted back to the file system. Costs a lot of
-    /// reading and writing, but stops nobody.
+    /// Returns the disk space of deleted and compacted data to the file system. I/O-heavy, but does
+    /// not block requests.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     async fn defragment(&self) -> Result<(), StoreError>;
 
     /// Removes every value that has been compacted from this master's files, including its log and
     /// its Raft snapshot.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     async fn erase_compacted(&self) -> Result<(), StoreError> {
         self.defragment().await
     }
 
-    /// Adds what the status does not say, under etcd's names where the meaning is the same.
+    /// Writes the metrics that [`Store::status`] does not cover, under etcd's names where they
+    /// match.
     fn write_metrics(&self, scrape: &mut metrics::Scrape);
 
-    /// Asks every other member something that is in its memory only; nothing is replicated, and
-    /// no quorum is needed. Returns the answers that came within `timeout`. A store without other
-    /// members has nobody to ask.
+    /// Queries the in-memory state of every other member. Nothing is replicated, and no quorum is
+    /// needed. Returns the responses that arrive before the timeout; none in a single-member store.
     async fn ask_members(&self, _question: Bytes, _patience: Duration) -> Vec<(MemberId, Bytes)> {
         Vec::new()
     }
 
-    /// The other members that do not answer this one within `timeout`.
+    /// The other members that do not respond within `timeout`.
     async fn unreachable_members(&self, _timeout: Duration) -> Vec<Member> {
         Vec::new()
     }
@@ -395,13 +378,13 @@ pub trait Store: Send + Sync + 'static {
         Ok(NEWEST_VERSION)
     }
 
-    /// From now on this member answers the questions of others so.
+    /// Sets the handler for queries from other members.
     fn answer_members(&self, _answerer: PeerQueryHandler) {}
 
-    /// The alarms that are on.
+    /// Subscribes to the active alarms.
     fn alarms(&self) -> watch::Receiver<Vec<Alarm>>;
 
-    /// Switches an alarm on or off.
+    /// Raises or clears an alarm.
     ///
     /// # Errors
     /// As [`Store::propose`].

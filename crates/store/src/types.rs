@@ -8,38 +8,36 @@
 
 use bytes::Bytes;
 
-/// Position in the history of the store: +1 for every transaction that changes something.
-/// The store starts at revision 1 with no keys, as etcd does.
+/// The store's logical clock, incremented by every transaction that changes something. An empty
+/// store is at revision 1, as in etcd.
 pub type Revision = u64;
 
 /// A Raft term.
 pub type Term = u64;
 
-/// Identity of a master. Never used twice, not even after removal.
+/// A master's ID. Never reused, even after removal.
 pub type MemberId = u64;
 
-/// A lease; 0 means "no lease".
+/// 0 means "no lease".
 pub type LeaseId = i64;
 
-/// One key with its value and its history counters (etcd's meanings).
+/// A key, its value and its MVCC metadata, as in etcd.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct KeyValue {
-    /// The key.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
     /// Revision of the transaction that created the key.
     #[prost(uint64, tag = "2")]
     pub create_revision: Revision,
-    /// Revision of the transaction that last changed it.
+    /// Revision of the transaction that last modified the key.
     #[prost(uint64, tag = "3")]
     pub mod_revision: Revision,
     /// Number of changes since creation, starting at 1.
     #[prost(uint64, tag = "4")]
     pub version: u64,
-    /// The value.
     #[prost(bytes = "bytes", tag = "5")]
     pub value: Bytes,
-    /// The lease it is attached to, 0 for none.
+    /// The attached lease, or 0 for none.
     #[prost(int64, tag = "6")]
     pub lease: LeaseId,
 }
@@ -48,16 +46,15 @@ pub struct KeyValue {
 /// a single zero byte means "everything from `key` on".
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub struct KeyRange {
-    /// First key.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// First key that no longer belongs to the range; see the type's documentation.
+    /// Exclusive upper bound; see the type's documentation for special values.
     #[prost(bytes = "bytes", tag = "2")]
     pub end: Bytes,
 }
 
 impl KeyRange {
-    /// Just this key.
+    /// The range that contains only `key`.
     pub fn single(key: impl Into<Bytes>) -> Self {
         Self { key: key.into(), end: Bytes::new() }
     }
@@ -71,25 +68,22 @@ impl KeyRange {
         Self { key, end }
     }
 
-    /// Every key.
     #[must_use]
     pub fn all() -> Self {
         Self::prefix(Bytes::new())
     }
 
-    /// Is this the range of one key?
     #[must_use]
     pub fn is_single(&self) -> bool {
         self.end.is_empty()
     }
 
-    /// Has the range no upper bound?
+    /// Whether the range has no upper bound.
     #[must_use]
     pub fn is_unbounded(&self) -> bool {
         self.end.as_ref() == [0]
     }
 
-    /// Does the range contain `key`?
     #[must_use]
     pub fn contains(&self, key: &[u8]) -> bool {
         if self.is_single() {
@@ -112,56 +106,44 @@ pub fn prefix_end(prefix: &[u8]) -> Bytes {
     Bytes::from_static(&[0])
 }
 
-/// What a range is ordered by.
+/// The field by which range results are sorted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum SortTarget {
-    /// By key (the natural order; costs nothing).
+    /// The natural order, which needs no sorting.
     Key = 0,
-    /// By version.
     Version = 1,
-    /// By creation revision.
     Create = 2,
-    /// By modification revision.
     Mod = 3,
-    /// By value.
     Value = 4,
 }
 
-/// Direction of a sort.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum SortOrder {
-    /// Not sorted beyond the natural order of keys.
+    /// Ascending by the sort target.
     None = 0,
-    /// Smallest first.
     Ascend = 1,
-    /// Largest first.
     Descend = 2,
 }
 
-/// Read a range of keys at one revision.
+/// Reads a range of keys at one revision.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RangeRequest {
-    /// Which keys.
     #[prost(message, required, tag = "1")]
     pub range: KeyRange,
-    /// At which revision; 0 means the latest.
+    /// 0 means the latest revision.
     #[prost(uint64, tag = "2")]
     pub revision: Revision,
-    /// At most this many keys; 0 means all.
+    /// Maximum number of keys to return; 0 means no limit.
     #[prost(uint64, tag = "3")]
     pub limit: u64,
-    /// Leave the values out.
     #[prost(bool, tag = "4")]
     pub keys_only: bool,
-    /// Return the count only.
     #[prost(bool, tag = "5")]
     pub count_only: bool,
-    /// Direction of the sort.
     #[prost(enumeration = "SortOrder", tag = "6")]
     pub sort_order: i32,
-    /// What to sort by.
     #[prost(enumeration = "SortTarget", tag = "7")]
     pub sort_target: i32,
     /// Keep keys with mod revision ≥ this (0: no bound). The four bounds filter `kvs`, not `count`, as in etcd.
@@ -179,28 +161,27 @@ pub struct RangeRequest {
 }
 
 impl RangeRequest {
-    /// Everything in `range`, at the latest revision.
+    /// Reads all of `range` at the latest revision.
     #[must_use]
     pub fn new(range: KeyRange) -> Self {
         Self { range, ..Self::default() }
     }
 
-    /// One key, at the latest revision.
+    /// Reads one key at the latest revision.
     pub fn key(key: impl Into<Bytes>) -> Self {
         Self::new(KeyRange::single(key))
     }
 }
 
-/// The answer to a [`RangeRequest`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RangeResponse {
     /// The keys found, at most `limit`.
     #[prost(message, repeated, tag = "1")]
     pub kvs: Vec<KeyValue>,
-    /// Were there more than `limit`?
+    /// Whether `limit` truncated the result.
     #[prost(bool, tag = "2")]
     pub more: bool,
-    /// How many keys the range holds, without `limit`.
+    /// Number of keys in the range, ignoring `limit`.
     #[prost(uint64, tag = "3")]
     pub count: u64,
     /// The store's revision when the read was made (not the requested one).
@@ -208,13 +189,11 @@ pub struct RangeResponse {
     pub revision: Revision,
 }
 
-/// Write one key.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PutRequest {
-    /// The key; must not be empty.
+    /// Must not be empty.
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// The value.
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
     /// Attach to this lease (0: none).
@@ -223,18 +202,16 @@ pub struct PutRequest {
     /// Return the previous record.
     #[prost(bool, tag = "4")]
     pub prev_kv: bool,
-    /// Keep the present value (the key must exist).
+    /// Keep the current value (the key must exist).
     #[prost(bool, tag = "5")]
     pub ignore_value: bool,
-    /// Keep the present lease (the key must exist).
+    /// Keep the current lease (the key must exist).
     #[prost(bool, tag = "6")]
     pub ignore_lease: bool,
 }
 
-/// Delete a range of keys.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeleteRangeRequest {
-    /// Which keys.
     #[prost(message, required, tag = "1")]
     pub range: KeyRange,
     /// Return the deleted records.
@@ -242,26 +219,24 @@ pub struct DeleteRangeRequest {
     pub prev_kv: bool,
 }
 
-/// The answer to a [`PutRequest`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct PutResponse {
-    /// The previous record, when asked for and present.
+    /// The previous record, if it was requested and existed.
     #[prost(message, optional, tag = "1")]
     pub prev_kv: Option<KeyValue>,
 }
 
-/// The answer to a [`DeleteRangeRequest`].
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct DeleteRangeResponse {
-    /// How many keys were deleted.
+    /// Number of keys deleted.
     #[prost(uint64, tag = "1")]
     pub deleted: u64,
-    /// Their records, when asked for.
+    /// The deleted records, if requested.
     #[prost(message, repeated, tag = "2")]
     pub prev_kvs: Vec<KeyValue>,
 }
 
-/// How a [`Compare`] relates the record to its operand.
+/// The operator of a [`Compare`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, prost::Enumeration)]
 #[repr(i32)]
 pub enum CompareResult {
@@ -275,7 +250,7 @@ pub enum CompareResult {
     NotEqual = 3,
 }
 
-/// The part of the record that a [`Compare`] looks at, with the operand.
+/// The record field that a [`Compare`] tests, and the operand.
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
 pub enum CompareTarget {
     /// The version; 0 for a key that does not exist.
@@ -298,19 +273,17 @@ pub enum CompareTarget {
 /// A condition of a transaction; over a range it must hold for every key in it.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Compare {
-    /// Which keys.
     #[prost(message, required, tag = "1")]
     pub range: KeyRange,
-    /// The relation.
     #[prost(enumeration = "CompareResult", tag = "2")]
     pub result: i32,
-    /// What is compared with what. `None` (from a newer master) is fatal in `apply`.
+    /// `None` means an unknown target from a newer master, which is fatal in `apply`.
     #[prost(oneof = "CompareTarget", tags = "3, 4, 5, 6, 7")]
     pub target: Option<CompareTarget>,
 }
 
 impl Compare {
-    /// `key` was last changed at `revision` (0: it does not exist).
+    /// Holds if `key` was last modified at `revision` (0: the key does not exist).
     pub fn mod_revision(key: impl Into<Bytes>, revision: Revision) -> Self {
         Self {
             range: KeyRange::single(key),
@@ -323,13 +296,10 @@ impl Compare {
 /// One operation of a transaction.
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum Op {
-    /// Read.
     #[prost(message, tag = "1")]
     Range(RangeRequest),
-    /// Write.
     #[prost(message, tag = "2")]
     Put(PutRequest),
-    /// Delete.
     #[prost(message, tag = "3")]
     DeleteRange(DeleteRangeRequest),
     /// A nested transaction.
@@ -337,10 +307,10 @@ pub enum Op {
     Txn(TxnRequest),
 }
 
-/// Carrier of an [`Op`] (protobuf has no repeated oneof).
+/// Wraps an [`Op`], because protobuf has no repeated oneof.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct RequestOp {
-    /// The operation. `None` (from a newer master) is fatal in `apply`.
+    /// `None` means an unknown operation from a newer master, which is fatal in `apply`.
     #[prost(oneof = "Op", tags = "1, 2, 3, 4")]
     pub op: Option<Op>,
 }
@@ -351,16 +321,14 @@ impl From<Op> for RequestOp {
     }
 }
 
-/// When all of `compare` hold, then `success`, else `failure`; all at one revision.
+/// Runs `success` if all of `compare` hold, and `failure` otherwise, at one revision.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct TxnRequest {
-    /// Conditions; none means "true".
+    /// An empty list counts as true.
     #[prost(message, repeated, tag = "1")]
     pub compare: Vec<Compare>,
-    /// What to do when they hold.
     #[prost(message, repeated, tag = "2")]
     pub success: Vec<RequestOp>,
-    /// What to do when they do not.
     #[prost(message, repeated, tag = "3")]
     pub failure: Vec<RequestOp>,
 }
@@ -380,27 +348,22 @@ impl TxnRequest {
     }
 }
 
-/// The answer to one [`Op`].
+/// The result of one [`Op`].
 #[derive(Clone, PartialEq, prost::Oneof)]
 pub enum OpResult {
-    /// Of a read.
     #[prost(message, tag = "1")]
     Range(RangeResponse),
-    /// Of a write.
     #[prost(message, tag = "2")]
     Put(PutResponse),
-    /// Of a deletion.
     #[prost(message, tag = "3")]
     DeleteRange(DeleteRangeResponse),
-    /// Of a nested transaction.
     #[prost(message, tag = "4")]
     Txn(TxnResponse),
 }
 
-/// Carrier of an [`OpResult`].
+/// Wraps an [`OpResult`], because protobuf has no repeated oneof.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct ResponseOp {
-    /// The result.
     #[prost(oneof = "OpResult", tags = "1, 2, 3, 4")]
     pub result: Option<OpResult>,
 }
@@ -411,22 +374,22 @@ impl From<OpResult> for ResponseOp {
     }
 }
 
-/// The answer to a [`TxnRequest`]. A condition that does not hold is a result, not an error.
+/// The response to a [`TxnRequest`]. A failed comparison is not an error.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct TxnResponse {
     /// The store's revision after the transaction.
     #[prost(uint64, tag = "1")]
     pub revision: Revision,
-    /// Did the conditions hold?
+    /// Whether all comparisons held.
     #[prost(bool, tag = "2")]
     pub succeeded: bool,
-    /// One result per operation that was carried out, in order.
+    /// One result per executed operation, in order.
     #[prost(message, repeated, tag = "3")]
     pub responses: Vec<ResponseOp>,
 }
 
 impl TxnResponse {
-    /// Does every operation have its result? See [`crate::MAX_TXN_READ_BYTES`].
+    /// Whether no result was dropped because of [`crate::MAX_TXN_READ_BYTES`].
     #[must_use]
     pub fn is_complete(&self) -> bool {
         self.responses.iter().all(|response| match &response.result {
@@ -436,39 +399,36 @@ impl TxnResponse {
     }
 }
 
-/// A hash of what can be read and watched, to compare members.
+/// A hash of the readable history, for comparing members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashKv {
-    /// Equal on all members that agree, if the two revisions are equal.
+    /// Comparable between members only if both revisions below match.
     pub hash: u32,
-    /// History before this revision is not part of it.
+    /// The hash excludes history before this revision.
     pub compact_revision: Revision,
-    /// Nor is anything after this one.
+    /// The hash excludes history after this revision.
     pub revision: Revision,
 }
 
-/// What happened to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EventType {
-    /// It was created or changed.
+    /// The key was created or updated.
     Put,
-    /// It was deleted.
     Delete,
 }
 
-/// One change of one key.
+/// A change to one key.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Event {
-    /// What happened.
     pub kind: EventType,
     /// The record after the change; for a deletion only `key` and `mod_revision` are set.
     pub kv: KeyValue,
-    /// The record before the change; `None` when there was none, or it is compacted.
+    /// The record before the change; `None` if there was none or it has been compacted.
     pub prev_kv: Option<KeyValue>,
 }
 
 impl Event {
-    /// As etcd's message `mvccpb.Event`, whose `KeyValue` is ours; with the record before it or not.
+    /// Encodes the event as etcd's `mvccpb.Event`, whose `KeyValue` is wire-compatible with ours.
     #[must_use]
     pub fn encode(&self, with_prev_kv: bool) -> Bytes {
         use prost::encoding::{int32, message};

@@ -17,7 +17,7 @@ pub const NEWEST_VERSION: ClusterVersion = 3;
 /// Behaviour that needs a cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
-    /// [`crate::Command::essential`] passes the NOSPACE alarm.
+    /// [`crate::Command::essential`] bypasses the NOSPACE alarm.
     EssentialWrites,
     /// Request ids expire by age, not only by count.
     RequestIdAge,
@@ -34,7 +34,7 @@ pub enum Feature {
 }
 
 impl Feature {
-    /// Whether a cluster at `version` may use it.
+    /// Whether a cluster at `version` may use this feature.
     #[must_use]
     pub fn is_enabled(self, version: ClusterVersion) -> bool {
         let since = match self {
@@ -45,10 +45,9 @@ impl Feature {
     }
 }
 
-/// What the replicated state says about the cluster itself.
+/// Replicated metadata about the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterInfo {
-    /// The cluster version.
     pub version: ClusterVersion,
     /// See [`crate::Store::incarnation`]. `None` until a leader has chosen one.
     pub incarnation: Option<u64>,
@@ -60,7 +59,7 @@ impl Default for ClusterInfo {
     }
 }
 
-/// The message for data of a newer cluster version.
+/// The error message for data from a newer cluster version.
 #[must_use]
 pub fn too_new(version: ClusterVersion) -> String {
     format!(

@@ -19,23 +19,21 @@ use crate::store::WatchRequest;
 use crate::types::{Event, EventType, KeyRange, Revision};
 use crate::watcher_index::{Notifier, Registration, WatcherIndex};
 
-/// A watcher's batch ends with the revision that brings it to this many events.
+/// A watch batch ends after the revision in which it reaches this many events.
 const BATCH_EVENTS: usize = 512;
-/// A watcher looks at this many revisions of the ring at a time.
+/// Maximum revisions that a watcher reads from the ring buffer at a time.
 const BATCH_REVISIONS: usize = 512;
-/// The ring holds at most about this many bytes of events, and beside them their encodings that
-/// watchers have asked for.
+/// Approximate size limit of the events in the ring buffer, excluding their cached encodings.
 const RING_BYTES: usize = 4 * 1024 * 1024;
 
-/// The past, for watchers that the ring has left behind.
+/// Source of past events, for watchers that have fallen behind the ring buffer.
 pub trait History: Send + Sync {
-    /// Events of `range` in the revisions `from..=to`, oldest first, revisions whole. Stops
-    /// after the revision that brings the number of events to `limit`, or earlier when it has
-    /// looked at enough. The last element tells how far it came: its revision is covered, and
-    /// it may be without events. Never empty when `from <= to`.
+    /// Returns the events of `range` in revisions `from..=to`, oldest first, in whole revisions.
+    /// Stops after the revision that reaches `limit` events, or earlier at a scan limit. The last
+    /// element is the last revision covered, and may have no events. Never empty if `from <= to`.
     ///
     /// # Errors
-    /// [`StoreError::Compacted`] when `from` lies before the compaction revision.
+    /// [`StoreError::Compacted`] if `from` is before the compaction revision.
     fn events(
         &self,
         range: &KeyRange,
@@ -49,23 +47,23 @@ pub trait History: Send + Sync {
     fn compact_revision(&self) -> Revision;
 }
 
-/// What a [`Watcher`] hands out: all matching events of one or more whole revisions.
+/// All matching events of one or more whole revisions, as returned by a [`Watcher`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct WatchBatch<E = Event> {
-    /// Everything up to this revision has been seen; a batch without events reports progress.
+    /// All events up to this revision have been delivered. An empty batch is a progress
+    /// notification.
     pub revision: Revision,
     /// The revision up to which history is compacted.
     pub compact_revision: Revision,
-    /// The events, in order; `kv.mod_revision` tells which revision each belongs to.
+    /// In order; `kv.mod_revision` is each event's revision.
     pub events: Vec<E>,
 }
 
-/// An event as it is sent; see [`Event::encode`].
+/// An event in wire format; see [`Event::encode`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EncodedEvent {
-    /// The revision that it belongs to.
     pub revision: Revision,
-    /// Shared by all watchers that keep up.
+    /// Shared by all watchers that read the event from the ring buffer.
     pub bytes: Bytes,
 }
 
@@ -84,23 +82,23 @@ struct Change {
     revision: Revision,
     events: Vec<Event>,
     bytes: usize,
-    /// Of each event, without and with the record before it; made by the first who wants it.
+    /// Lazily cached encodings of each event, without and with `prev_kv`.
     encoded: OnceLock<Box<[[OnceLock<Bytes>; 2]]>>,
 }
 
-/// The newest revisions without gaps: the last one is the applied revision.
+/// The most recent revisions, without gaps. The last one is the applied revision.
 #[derive(Default)]
 struct Ring {
     changes: VecDeque<Arc<Change>>,
     events: usize,
     bytes: usize,
-    /// Counts the times that the state went back (a snapshot older than what was published).
+    /// Incremented when a snapshot older than the published revision replaces the state.
     generation: u64,
     closed: bool,
 }
 
 impl WatchHub {
-    /// A hub at revision 0 with room for `capacity_events` events (see [`WatchHub::reset`]).
+    /// Creates a hub at revision 0 (see [`WatchHub::reset`]) that buffers `capacity_events` events.
     pub fn new(history: Arc<dyn History>, capacity_events: usize) -> Self {
         Self {
             history,
@@ -128,16 +126,16 @@ impl WatchHub {
             .iter()
             .flat_map(|change| change.events.iter().map(|event| (change.revision, &event.kv.key)));
         let concerned = interests.note(newest, keys);
-        // After it is noted what has changed, or who looks now would pass it over; and before anybody is
-        // woken, who would not see it.
+        // Publish the revision after indexing its changes, or a watcher could skip them. Wake
+        // watchers last, or they would not see it.
         self.applied.send_replace(newest);
         concerned.wake();
     }
 
-    /// Starts to watch.
+    /// Starts a watch.
     ///
     /// # Errors
-    /// [`StoreError::Compacted`] when the history from the start revision is gone.
+    /// [`StoreError::Compacted`] if the start revision is compacted.
     pub fn watch(self: &Arc<Self>, request: WatchRequest) -> Result<Watcher, StoreError> {
         let generation = self.ring.read().generation;
         let now = *self.applied.borrow();
@@ -151,18 +149,18 @@ impl WatchHub {
         Ok(Watcher { hub: self.clone(), request, generation, next, progress, waiting: None })
     }
 
-    /// How many watchers there are.
+    /// Number of active watchers.
     pub fn watchers(&self) -> usize {
         self.watchers.load(Relaxed)
     }
 
-    /// The newest applied revision; sent after the state is readable.
+    /// Subscribes to the applied revision. A revision is published only once it is readable.
     pub fn applied(&self) -> watch::Receiver<Revision> {
         self.applied.subscribe()
     }
 
-    /// The state was replaced (snapshot) and is now at `revision`: watchers resync from history
-    /// or learn that their revision is gone.
+    /// Call this after a snapshot at `revision` has replaced the state. Watchers resync from
+    /// history, or fail if their revision is compacted.
     pub fn reset(&self, revision: Revision) {
         {
             let mut ring = self.ring.write();
@@ -177,7 +175,7 @@ impl WatchHub {
         interests.wake_all();
     }
 
-    /// Ends all watchers.
+    /// Terminates all watchers.
     pub fn close(&self) {
         self.ring.write().closed = true;
         self.interests.lock().wake_all();
@@ -206,7 +204,7 @@ impl Change {
 
 impl Ring {
     fn push(&mut self, change: Arc<Change>) {
-        // A gap would be served as if nothing had happened in it.
+        // The ring must have no gaps, or watchers would silently miss events.
         if self.changes.back().is_some_and(|last| last.revision + 1 != change.revision) {
             self.clear();
         }
@@ -229,7 +227,7 @@ impl Ring {
         self.bytes = 0;
     }
 
-    /// Up to [`BATCH_REVISIONS`] changes from `from` on; `None` when the ring starts later.
+    /// Up to [`BATCH_REVISIONS`] revisions starting at `from`, or `None` if the ring starts later.
     fn from(&self, from: Revision) -> Option<Vec<Arc<Change>>> {
         let first = self.changes.front()?.revision;
         let skip = usize::try_from(from.checked_sub(first)?).ok()?;
@@ -252,7 +250,7 @@ fn event_bytes(event: &Event) -> usize {
     event.kv.key.len() + event.kv.value.len() + previous + size_of::<Event>()
 }
 
-/// A reader's place in the stream of changes.
+/// A cursor in the stream of changes.
 pub struct Watcher {
     hub: Arc<WatchHub>,
     request: WatchRequest,
@@ -260,7 +258,7 @@ pub struct Watcher {
     /// First revision not seen yet.
     next: Revision,
     progress: Revision,
-    /// Where its reader waits, as soon as there is one.
+    /// The entry in the watcher index, created when a reader first waits.
     waiting: Option<Registration>,
 }
 
@@ -271,14 +269,14 @@ impl Drop for Watcher {
 }
 
 impl Watcher {
-    /// Waits for the next batch: matching events, or now and then the news that there are none up to a
-    /// newer revision. Safe to cancel.
+    /// Waits for the next batch of matching events. An occasional empty batch reports progress.
+    /// Cancel-safe.
     ///
     /// # Errors
-    /// [`StoreError::Compacted`] when this watcher was so slow that history is gone (list and
-    /// watch again); [`StoreError::Unavailable`] when the store closes.
+    /// [`StoreError::Compacted`] if the watcher fell behind a compaction, so the caller must
+    /// relist; [`StoreError::Unavailable`] if the store is shutting down.
     pub async fn next(&mut self) -> Result<WatchBatch, StoreError> {
-        // A watcher that always finds something must not starve its thread.
+        // Yield periodically, so that a busy watcher cannot starve its thread.
         tokio::task::consume_budget().await;
         let notifier = match &self.waiting {
             Some(waiting) => Arc::clone(waiting.notifier()),
@@ -301,13 +299,14 @@ impl Watcher {
     /// watchers with [`Watcher::try_next`] and waits for all at once. Events that are already
     /// available do not notify.
     pub fn notify_on(&mut self, notifier: &Arc<Notifier>, number: u64) {
-        // First, or the end of the old entry would be that of the new one, if they are the same.
+        // Drop the old registration first: dropping it later would also remove an identical new
+        // one.
         self.waiting = None;
         self.waiting =
             Some(Registration::at(&self.hub.interests, &self.request.range, notifier, number));
     }
 
-    /// What [`Watcher::next`] would return at once, if anything.
+    /// Non-blocking version of [`Watcher::next`].
     ///
     /// # Errors
     /// As [`Watcher::next`].
@@ -315,7 +314,8 @@ impl Watcher {
         self.take(Change::event)
     }
 
-    /// The same for who sends the events on: each is encoded once, however many watch it.
+    /// Like [`Watcher::try_next`], but returns encoded events. All watchers share one encoding of
+    /// each.
     ///
     /// # Errors
     /// As [`Watcher::next`].
@@ -323,7 +323,7 @@ impl Watcher {
         self.take(Change::encoded)
     }
 
-    /// The next batch, with what `hand_out` makes of each of its events.
+    /// Returns the next batch, with each event converted by `hand_out`.
     fn take<E>(
         &mut self,
         hand_out: impl Fn(&Change, usize, bool) -> E,
@@ -359,14 +359,14 @@ impl Watcher {
         Ok(Some(WatchBatch { revision, compact_revision, events }))
     }
 
-    /// Everything up to this revision has been handed out, so it may be reported as progress. A
-    /// request for progress is answered with it once [`Watcher::try_next`] has nothing more.
+    /// The revision up to which all events have been delivered. Answer a progress request with it
+    /// once [`Watcher::try_next`] returns `None`.
     #[must_use]
     pub fn progress(&self) -> Revision {
         self.progress
     }
 
-    /// The matching events of these changes, and the last revision looked at.
+    /// Returns the last revision examined and the matching events in `changes`.
     fn select<E>(
         &self,
         changes: &[Arc<Change>],
@@ -386,7 +386,7 @@ impl Watcher {
         (reached, events)
     }
 
-    /// The next changes of the range, from history.
+    /// Reads the range's next changes from history.
     fn recall(&self, now: Revision) -> Result<Vec<Arc<Change>>, StoreError> {
         let WatchRequest { range, prev_kv, .. } = &self.request;
         let chunks = self.hub.history.events(range, self.next, now, BATCH_EVENTS, *prev_kv)?;

@@ -52,7 +52,7 @@ fn watch(machine: &Machine, range: KeyRange, from: Revision) -> Watcher {
     machine.hub().watch(request).unwrap()
 }
 
-/// Everything that is there to read now; checks that batches hold whole revisions.
+/// Reads all available events, and checks that no revision is split across batches.
 fn drain(watcher: &mut Watcher) -> Result<Vec<Event>, StoreError> {
     let mut all: Vec<Event> = Vec::new();
     while let Some(batch) = watcher.try_next()? {
@@ -71,7 +71,7 @@ fn revisions(events: &[Event]) -> Vec<Revision> {
 }
 
 #[tokio::test]
-async fn a_waiting_watcher_is_woken() {
+async fn write_wakes_waiting_watcher() {
     let machine = Arc::new(machine(64));
     let mut watcher = watch(&machine, KeyRange::prefix("a"), 0);
     let waiting = tokio::spawn(async move { watcher.next().await });
@@ -83,7 +83,7 @@ async fn a_waiting_watcher_is_woken() {
 }
 
 #[test]
-fn from_now_on_means_after_the_applied_revision() {
+fn revision_zero_watches_only_future_events() {
     let machine = machine(64);
     put(&machine, "a");
     let mut watcher = watch(&machine, KeyRange::all(), 0);
@@ -93,7 +93,7 @@ fn from_now_on_means_after_the_applied_revision() {
 }
 
 #[test]
-fn other_keys_are_progress_without_events() {
+fn unrelated_write_reports_progress_only() {
     let machine = machine(64);
     let mut watcher = watch(&machine, KeyRange::single("a"), 0);
     let revision = put(&machine, "b");
@@ -103,7 +103,7 @@ fn other_keys_are_progress_without_events() {
 }
 
 #[test]
-fn ring_and_history_tell_the_same() {
+fn ring_and_history_yield_same_events() {
     for ring in [0, 3, 1000] {
         let machine = machine(ring);
         put(&machine, "a");
@@ -122,7 +122,7 @@ fn ring_and_history_tell_the_same() {
 }
 
 #[test]
-fn a_slow_watcher_resyncs_from_history_and_misses_nothing() {
+fn slow_watcher_resyncs_without_loss() {
     let machine = machine(4);
     let mut watcher = watch(&machine, KeyRange::all(), 0);
     let mut expected = Vec::new();
@@ -153,7 +153,7 @@ fn large_revisions_are_never_split() {
 }
 
 #[test]
-fn quiet_history_is_walked_in_bounded_steps() {
+fn history_scan_without_matches_is_bounded() {
     let machine = machine(0);
     for _ in 0..50 {
         put_many(&machine, "noise", 100);
@@ -166,7 +166,7 @@ fn quiet_history_is_walked_in_bounded_steps() {
 }
 
 #[test]
-fn compacted_history_is_an_error_never_a_gap() {
+fn watch_fails_on_compacted_history() {
     let machine = machine(2);
     let mut slow = watch(&machine, KeyRange::all(), 0);
     for _ in 0..10 {
@@ -180,8 +180,8 @@ fn compacted_history_is_an_error_never_a_gap() {
 }
 
 #[test]
-fn a_delete_at_the_compaction_revision_is_not_lost() {
-    // etcd #18089 and #19179.
+fn delete_at_compaction_revision_is_delivered() {
+    // Regression test for etcd #18089 and #19179.
     for ring in [0, 64] {
         let machine = machine(ring);
         put(&machine, "a");
@@ -199,8 +199,8 @@ fn a_delete_at_the_compaction_revision_is_not_lost() {
 }
 
 #[test]
-fn a_watch_from_the_future_gets_nothing_older() {
-    // etcd #20221.
+fn future_watch_gets_no_earlier_events() {
+    // Regression test for etcd #20221.
     for ring in [0, 64] {
         let machine = machine(ring);
         put(&machine, "a");
@@ -220,7 +220,7 @@ fn a_watch_from_the_future_gets_nothing_older() {
 
 #[test]
 fn progress_is_never_ahead_of_events() {
-    // etcd #15220.
+    // Regression test for etcd #15220.
     let machine = machine(0);
     for _ in 0..2000 {
         put(&machine, "a");
@@ -236,7 +236,7 @@ fn progress_is_never_ahead_of_events() {
 }
 
 #[tokio::test]
-async fn next_can_be_cancelled_without_loss() {
+async fn next_is_cancel_safe() {
     let machine = machine(64);
     let mut watcher = watch(&machine, KeyRange::all(), 0);
     let mut expected = Vec::new();
@@ -254,7 +254,7 @@ async fn next_can_be_cancelled_without_loss() {
 }
 
 #[test]
-fn after_a_snapshot_watchers_resync_from_its_history() {
+fn watchers_resync_after_snapshot_install() {
     let (ahead, behind) = (machine(64), machine(64));
     put(&ahead, "a");
     put(&behind, "a");
@@ -264,7 +264,7 @@ fn after_a_snapshot_watchers_resync_from_its_history() {
     delete(&ahead, "a");
     copy(&ahead, &behind);
     assert_eq!(revisions(&drain(&mut watcher).unwrap()), [3, 4]);
-    // Compacted in the snapshot: an error, not a gap.
+    // If the snapshot has compacted the missed events, the watcher fails instead of skipping them.
     put(&ahead, "c");
     let last = put(&ahead, "c");
     compact(&ahead, last);
@@ -273,7 +273,7 @@ fn after_a_snapshot_watchers_resync_from_its_history() {
 }
 
 #[test]
-fn a_state_that_went_back_ends_watchers() {
+fn older_snapshot_terminates_watchers() {
     let (old, new) = (machine(64), machine(64));
     put(&old, "a");
     put(&new, "a");
@@ -299,7 +299,7 @@ fn copy(from: &Machine, to: &Machine) {
 }
 
 #[tokio::test]
-async fn closing_ends_watchers() {
+async fn closing_hub_terminates_watchers() {
     let machine = machine(64);
     let mut watcher = watch(&machine, KeyRange::all(), 0);
     let hub = machine.hub().clone();
@@ -311,7 +311,7 @@ async fn closing_ends_watchers() {
 }
 
 #[test]
-fn a_range_deletion_is_one_batch() {
+fn range_delete_arrives_in_one_batch() {
     let machine = machine(64);
     put_many(&machine, "k", 5);
     let mut watcher = watch(&machine, KeyRange::prefix("k"), 0);
@@ -324,7 +324,7 @@ fn a_range_deletion_is_one_batch() {
 }
 
 #[test]
-fn a_watcher_is_woken_by_its_own_keys_and_looks_at_nothing_else() {
+fn watcher_skips_writes_outside_its_range() {
     let machine = machine(64);
     let mut watcher = watch(&machine, KeyRange::prefix("a"), 0);
     let notifier = Arc::new(Notifier::default());
@@ -336,7 +336,7 @@ fn a_watcher_is_woken_by_its_own_keys_and_looks_at_nothing_else() {
     for _ in 0..300 {
         put(&machine, "b");
     }
-    // What it has not seen is gone, and was no concern of it.
+    // Compacting revisions that did not touch the range does not fail the watcher.
     compact(&machine, machine.revision());
     assert!(notifier.take().is_empty());
     let revision = put(&machine, "a2");
@@ -345,7 +345,7 @@ fn a_watcher_is_woken_by_its_own_keys_and_looks_at_nothing_else() {
 }
 
 #[test]
-fn after_a_snapshot_a_watcher_that_waits_looks_at_what_it_has_missed() {
+fn idle_watcher_catches_up_after_snapshot() {
     let (ahead, behind) = (machine(64), machine(64));
     for machine in [&ahead, &behind] {
         put(machine, "a");
@@ -358,7 +358,8 @@ fn after_a_snapshot_a_watcher_that_waits_looks_at_what_it_has_missed() {
     assert_eq!(drain(&mut watcher).unwrap().len(), 1);
     put(&behind, "b");
     put(&ahead, "b");
-    // The other one has forgotten what this one's watcher has not looked at, but knows to be nothing.
+    // The snapshot has compacted a revision that the watcher has not read, but that did not touch
+    // its key.
     let first = put(&ahead, "a");
     compact(&ahead, first);
     let second = put(&ahead, "a");
@@ -368,7 +369,7 @@ fn after_a_snapshot_a_watcher_that_waits_looks_at_what_it_has_missed() {
 }
 
 #[test]
-fn an_event_is_encoded_once_for_all_its_watchers_and_alike_from_history() {
+fn watchers_share_one_event_encoding() {
     let machine = machine(2);
     put(&machine, "a");
     let changed = put(&machine, "a");

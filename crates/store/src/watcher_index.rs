@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 
 use crate::types::{KeyRange, Revision};
 
-/// How many of the latest revisions that changed a range are remembered.
+/// Maximum revisions kept in a range's change log.
 const MAX_TRACKED_REVISIONS: usize = 128;
 
 /// Lets one reader wait for any number of watchers (see [`crate::Watcher::notify_on`]).
@@ -24,15 +24,15 @@ pub struct Notifier {
 }
 
 impl Notifier {
-    /// Waits until a watcher may have something.
+    /// Waits until a watcher may have events.
     pub async fn notified(&self) {
         while self.pending.lock().is_empty() {
             self.notify.notified().await;
         }
     }
 
-    /// The numbers of the watchers that may have something since the last call. To be called before
-    /// looking at them: later changes notify again.
+    /// Returns the numbers of the watchers notified since the last call. Call it before polling
+    /// them, so that later changes notify again.
     pub fn take(&self) -> BTreeSet<u64> {
         let subscriptions = std::mem::take(&mut *self.pending.lock());
         let mut watchers = BTreeSet::new();
@@ -49,7 +49,7 @@ struct Subscription {
     /// Weak, because the notifier holds its pending subscriptions.
     notifier: Weak<Notifier>,
     watchers: Mutex<BTreeSet<u64>>,
-    /// Is it in the notifier's pending list?
+    /// Whether the subscription is in the notifier's pending list.
     pending: AtomicBool,
 }
 
@@ -67,11 +67,10 @@ impl Subscription {
 /// The recent revisions that changed a range.
 #[derive(Debug, Default)]
 struct ChangeLog {
-    /// All after this revision are here.
+    /// `revisions` is complete for all revisions after this one.
     after: Revision,
     revisions: VecDeque<Revision>,
-    /// Nothing was changed from the one to the other: what is left of the time before the state was
-    /// replaced.
+    /// An inclusive span of revisions known to have no changes, from before the state was replaced.
     quiet: (Revision, Revision),
 }
 
@@ -80,7 +79,7 @@ impl ChangeLog {
         Self { after, ..Self::default() }
     }
 
-    /// Is it the first of the range since `begin`?
+    /// Records a change. Returns whether it is the range's first one since revision `begin`.
     fn note(&mut self, revision: Revision, begin: Revision) -> bool {
         let last = self.revisions.back().copied().unwrap_or(0);
         if last != revision {
@@ -92,8 +91,8 @@ impl ChangeLog {
         last < begin
     }
 
-    /// The state is replaced: what leads from `last` to `next` is not known, and when it goes back,
-    /// nothing is.
+    /// Resets the log when a state at revision `next` replaces the one at `last`. Changes between
+    /// the two are unknown. If `next` is older, all earlier changes are unknown too.
     fn forget(&mut self, last: Revision, next: Revision) {
         let quiet = self.revisions.back().copied().unwrap_or(0).max(self.after) + 1;
         let quiet = if last <= next { (quiet, last) } else { (1, 0) };
@@ -114,7 +113,7 @@ impl ChangeLog {
 /// All subscriptions to one range.
 struct RangeWatchers {
     changes: Arc<Mutex<ChangeLog>>,
-    /// By the address of their notifier.
+    /// Keyed by the notifier's address.
     subscriptions: HashMap<usize, Arc<Subscription>>,
 }
 
@@ -122,7 +121,7 @@ struct RangeWatchers {
 enum IndexKey {
     Key(Bytes),
     Prefix(Bytes),
-    /// Neither of them.
+    /// Any other range; these are checked one by one.
     Range(KeyRange),
 }
 
@@ -144,10 +143,10 @@ impl IndexKey {
 pub(crate) struct WatcherIndex {
     keys: HashMap<Bytes, RangeWatchers>,
     prefixes: HashMap<Bytes, RangeWatchers>,
-    /// How many prefixes have which length.
+    /// Number of watched prefixes of each length.
     lengths: BTreeMap<usize, usize>,
     ranges: Vec<(KeyRange, RangeWatchers)>,
-    /// The newest revision that was noted.
+    /// The newest revision recorded.
     noted: Revision,
 }
 
@@ -193,13 +192,12 @@ impl WatcherIndex {
         some.chain(self.ranges.iter().map(|(_, group)| group))
     }
 
-    /// The state is replaced by one at this revision.
+    /// Resets all change logs after a state at `revision` has replaced the old one.
     pub fn forget(&mut self, revision: Revision) {
         self.all().for_each(|group| group.changes.lock().forget(self.noted, revision));
         self.noted = revision;
     }
 
-    /// Wakes every watcher.
     pub fn wake_all(&self) {
         WakeList(self.all().collect()).wake();
     }
@@ -227,7 +225,7 @@ impl WatcherIndex {
         }
     }
 
-    /// Removes a range for which nobody waits any more.
+    /// Removes a range that has no subscriptions left.
     fn remove(&mut self, interest: &IndexKey) {
         match interest {
             IndexKey::Key(key) => {
@@ -257,7 +255,7 @@ pub(crate) struct Registration {
 }
 
 impl Registration {
-    /// From now on, changes in the range wake `notifier` with this number.
+    /// Registers a watcher: changes in `range` wake `notifier` with `number`.
     pub fn at(
         interests: &Arc<Mutex<WatcherIndex>>,
         range: &KeyRange,
@@ -283,7 +281,8 @@ impl Registration {
         &self.notifier
     }
 
-    /// The first revision from `next` on that may have changed the range, of those that are noted.
+    /// The first revision from `next` on that may have changed the range, up to the newest one
+    /// recorded.
     pub fn first_change(&self, next: Revision) -> Option<Revision> {
         self.changes.lock().first(next)
     }

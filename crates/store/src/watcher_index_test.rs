@@ -9,7 +9,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Waits for the ranges, which have their places in the list as numbers.
+    /// Registers one watcher per range, numbered by its position in the list.
     fn new(ranges: impl IntoIterator<Item = KeyRange>) -> Self {
         let (interests, notifier) = (Arc::default(), Arc::default());
         let wait = |(range, number)| Registration::at(&interests, &range, &notifier, number);
@@ -31,7 +31,7 @@ fn range(key: &'static str, end: &'static [u8]) -> KeyRange {
 }
 
 #[test]
-fn a_key_rings_for_the_ranges_that_contain_it() {
+fn key_wakes_only_ranges_containing_it() {
     let ranges = [
         KeyRange::single("a"),
         KeyRange::prefix("a"),
@@ -50,7 +50,7 @@ fn a_key_rings_for_the_ranges_that_contain_it() {
 }
 
 #[test]
-fn who_has_gone_is_forgotten() {
+fn dropped_registration_leaves_index() {
     let ranges = [KeyRange::single("a"), KeyRange::prefix("a"), range("a", b"ab"), KeyRange::all()];
     let mut fixture = Fixture::new(ranges.clone().into_iter().chain(ranges));
     fixture.waiting.truncate(4);
@@ -63,7 +63,7 @@ fn who_has_gone_is_forgotten() {
 }
 
 #[tokio::test]
-async fn what_changes_after_a_look_rings_again() {
+async fn notifier_rearms_after_take() {
     let fixture = Fixture::new([KeyRange::single("a")]);
     for _ in 0..3 {
         fixture.interests.lock().wake_all();
@@ -75,7 +75,7 @@ async fn what_changes_after_a_look_rings_again() {
 }
 
 #[test]
-fn the_first_change_from_a_revision_on() {
+fn change_log_finds_next_changed_revision() {
     let mut changes = ChangeLog::after(10);
     assert_eq!(changes.first(5), Some(5), "not known");
     assert_eq!(changes.first(11), None);
@@ -85,7 +85,7 @@ fn the_first_change_from_a_revision_on() {
         [Some(12), Some(12), Some(14), None]
     );
     changes.forget(20, 30);
-    // Nothing was changed from 15 to 20; what came then is not known.
+    // Revisions 15 to 20 had no changes; 21 to 30 are unknown.
     assert_eq!(
         [14, 15, 20, 21, 30].map(|next| changes.first(next)),
         [14, 21, 21, 21, 30].map(Some)

@@ -15,14 +15,12 @@ use crate::staging::RestoreRequest;
 use crate::types::{Event, OpResult, Revision, Term, TxnRequest, TxnResponse};
 use crate::version::Feature;
 
-/// One entry of the log, as the state machine sees it.
+/// A Raft log entry, as the state machine sees it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Entry {
-    /// The term it was proposed in.
     pub term: Term,
-    /// Its place in the log.
     pub index: u64,
-    /// What to do; `None` for blank and membership entries.
+    /// `None` for blank and membership entries.
     pub command: Option<Command>,
 }
 
@@ -32,11 +30,11 @@ pub(super) struct ApplyBatch<'v, V: View> {
     counters: Counters,
     events: Vec<(Revision, Vec<Event>)>,
     leases: Vec<LeaseChange>,
-    /// The content's hash after each of the revisions in `events`.
+    /// The content hash after each revision in `events`.
     contents: Vec<u64>,
 }
 
-/// What a group comes to, beside its writes.
+/// The results of a batch, other than its backend writes.
 pub(super) struct Applied {
     pub counters: Counters,
     pub events: Vec<(Revision, Vec<Event>)>,
@@ -50,7 +48,7 @@ impl<'v, V: View> ApplyBatch<'v, V> {
     }
 
     pub fn apply(&mut self, entry: &Entry) -> Result<CommandResult, BackendError> {
-        // The term moves first, so that an entry fences by its own term too.
+        // Advance the term first, so that the fence is also checked against this entry's term.
         self.counters.term = self.counters.term.max(entry.term);
         match &entry.command {
             Some(command) => self.command(command),
@@ -63,7 +61,7 @@ impl<'v, V: View> ApplyBatch<'v, V> {
         if command.request_id.is_empty() {
             return self.decide(command);
         }
-        // Before the fence: what was done in an earlier term stays done.
+        // Deduplicate before fencing, so that a retry in a later term gets the original result.
         if let Some(first) = requests::recall(&self.state, &command.request_id)? {
             return Ok(first);
         }
@@ -94,7 +92,7 @@ impl<'v, V: View> ApplyBatch<'v, V> {
         let at = self.counters.read_point();
         match &command.kind {
             Some(CommandKind::Txn(request)) => {
-                // A remembered result is replicated state, so it must be whole on every version.
+                // A stored result is replicated state, so no version may truncate it.
                 let limited = command.request_id.is_empty();
                 let read_limit = if limited { MAX_TXN_READ_BYTES } else { usize::MAX };
                 let done = txn::execute(&mut self.state, request, at, read_limit)?;
@@ -135,7 +133,7 @@ impl<'v, V: View> ApplyBatch<'v, V> {
         }
     }
 
-    /// Carries out transactions of which `check` has found that none can be refused.
+    /// Executes a batch of transactions. `check` has verified that none can be rejected.
     fn batch(&mut self, txns: &[TxnRequest]) -> Result<TxnResponse, ApplyError> {
         let mut responses = Vec::with_capacity(txns.len());
         for request in txns {
@@ -157,7 +155,7 @@ impl<'v, V: View> ApplyBatch<'v, V> {
         Ok(TxnResponse { revision: self.counters.revision, succeeded, responses: Vec::new() })
     }
 
-    /// Takes note of what one transaction changed; nothing leaves the revision as it is.
+    /// Records one transaction's changes. The revision advances only if there are any.
     fn changed(&mut self, changes: Changes) {
         let Changes { events, content } = changes;
         if !events.is_empty() {

@@ -7,9 +7,9 @@ use crate::error::StoreError;
 /// Why a command was not applied.
 #[derive(Debug)]
 pub(super) enum ApplyError {
-    /// Every replica refuses alike.
+    /// Deterministic: every replica rejects the command.
     Rejected(Rejection),
-    /// This replica cannot go on.
+    /// Fatal for this replica.
     Storage(BackendError),
 }
 

@@ -13,9 +13,8 @@ use crate::types::{
 };
 use crate::{MAX_BATCH, MAX_COMMAND_BYTES, MAX_LEASE_TTL, MAX_TXN_DEPTH, MAX_TXN_OPS};
 
-/// Would every replica carry this command out, as far as one can say without the state? To be
-/// asked before a command is proposed: in the log, an operation that this version does not know
-/// stops the process.
+/// Runs all checks that need no state. Call it before proposing a command: an unknown operation in
+/// the log stops the process.
 ///
 /// # Errors
 /// [`StoreError::TooLarge`] and [`StoreError::Invalid`].
@@ -34,8 +33,8 @@ pub fn check_command(command: &Command) -> Result<(), StoreError> {
     Ok(check(command)?)
 }
 
-/// Does this version know everything that the command asks for? To be asked before one that
-/// another master has checked is proposed.
+/// Checks that this binary knows every operation in the command. Call it before proposing a command
+/// that another master validated.
 ///
 /// # Errors
 /// [`StoreError::Invalid`].
@@ -43,7 +42,7 @@ pub fn check_known(command: &Command) -> Result<(), StoreError> {
     known(command).map_err(|error| StoreError::Invalid(error.to_string()))
 }
 
-/// How many transactions are inside one another.
+/// Nesting depth of a transaction.
 fn depth(txn: &TxnRequest) -> usize {
     let inner = txn.success.iter().chain(&txn.failure).map(|op| match &op.op {
         Some(Op::Txn(nested)) => depth(nested),
@@ -52,8 +51,8 @@ fn depth(txn: &TxnRequest) -> usize {
     1 + inner.max().unwrap_or(0)
 }
 
-/// Is it a transaction that changes nothing, whichever way it goes? Such a one need not enter
-/// the log.
+/// Whether the command is a transaction that only reads in both branches, and so can bypass the
+/// log.
 pub fn reads_only(command: &Command) -> bool {
     fn ranges(ops: &[RequestOp]) -> bool {
         ops.iter().all(|op| match &op.op {
@@ -68,20 +67,20 @@ pub fn reads_only(command: &Command) -> bool {
     }
 }
 
-/// The same for a read.
+/// Like [`check_command`], for a range request.
 pub(super) fn check_range(request: &RangeRequest) -> Result<(), StoreError> {
     known_range(request).map_err(|error| StoreError::Invalid(error.to_string()))?;
     Ok(key_given(&request.range)?)
 }
 
-/// The error that stops a process when the log asks for what it does not know.
+/// The fatal error for an unknown operation in the log.
 pub(super) fn unknown(what: &str) -> BackendError {
     BackendError::new(format_args!(
         "unknown {what}: it comes from a newer version of quorate; upgrade this master"
     ))
 }
 
-/// Fails when this version does not know all parts of the command.
+/// Fails if any part of the command is unknown to this binary.
 pub(super) fn known(command: &Command) -> Result<(), BackendError> {
     match &command.kind {
         Some(CommandKind::Txn(txn)) => known_txn(txn),
@@ -126,7 +125,7 @@ fn known_range(request: &RangeRequest) -> Result<(), BackendError> {
     if order.is_err() || target.is_err() { Err(unknown("sort order")) } else { Ok(()) }
 }
 
-/// Refuses what makes no sense in any state.
+/// Rejects commands that are invalid regardless of the state.
 pub(super) fn check(command: &Command) -> Result<(), Rejection> {
     match &command.kind {
         Some(CommandKind::Txn(txn)) => check_txn(txn),
@@ -142,7 +141,7 @@ fn check_txn(txn: &TxnRequest) -> Result<(), Rejection> {
     }
     check_keys(txn)?;
     for ops in [&txn.success, &txn.failure] {
-        // A put by itself, as most are, is in the way of nothing.
+        // Fast path: a single put cannot conflict with anything.
         if !matches!(ops[..], [RequestOp { op: Some(Op::Put(_)) }]) {
             Writes::of(ops)?;
         }
@@ -181,7 +180,7 @@ fn check_grant(grant: LeaseGrantRequest) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Does the command store something new? Such commands are refused while space is short.
+/// Whether the command may store new data. Such commands are rejected during a NOSPACE alarm.
 #[must_use]
 pub fn needs_space(command: &Command) -> bool {
     fn puts(ops: &[RequestOp]) -> bool {
@@ -197,8 +196,8 @@ pub fn needs_space(command: &Command) -> bool {
     }
 }
 
-/// How many operations on single keys the command is; `None` when it may touch any number of keys,
-/// as a range and a lease may hold.
+/// The number of single-key operations in the command. `None` if it may touch any number of keys,
+/// as a range, a lease revocation or a restore can.
 #[must_use]
 pub fn single_operations(command: &Command) -> Option<usize> {
     fn single(txn: &TxnRequest) -> bool {
@@ -216,7 +215,7 @@ pub fn single_operations(command: &Command) -> Option<usize> {
     }
 }
 
-/// The longest of the three lists, nested operations included.
+/// Length of the longest of `compare`, `success` and `failure`, counting nested operations.
 fn operations(txn: &TxnRequest) -> usize {
     let count = |ops: &[RequestOp]| -> usize {
         ops.iter()
@@ -261,8 +260,9 @@ fn invalid(text: &str) -> Rejection {
     Rejection::Invalid(text.into())
 }
 
-/// What a list of operations may write. No key may be put twice, nor put after or beside its
-/// deletion; the branches of a nested transaction exclude each other (etcd's `checkIntervals`).
+/// The keys that a list of operations may write. No key may be put twice, or both put and deleted.
+/// The two branches of a nested transaction never conflict with each other (etcd's
+/// `checkIntervals`).
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,

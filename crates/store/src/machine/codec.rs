@@ -10,7 +10,7 @@ use crate::command::{Alarm, AlarmKind, AlarmRequest};
 use crate::types::{EventType, KeyValue, LeaseId, MemberId, Revision, Term};
 use crate::version::{ClusterVersion, NEWEST_VERSION, OLDEST_VERSION, too_new};
 
-/// Four counters of eight bytes before the value.
+/// Four 8-byte fields precede the value.
 const HEADER_BYTES: usize = 32;
 
 /// A position in history: the revision, and the order within it.
@@ -20,11 +20,10 @@ pub(super) struct SubRevision {
     pub sub: u32,
 }
 
-/// Bytes of an encoded [`SubRevision`].
 const SUB_REVISION_BYTES: usize = 12;
 
 impl SubRevision {
-    /// The first of a revision.
+    /// The first position within `revision`.
     pub fn first(revision: Revision) -> Self {
         Self { revision, sub: 0 }
     }
@@ -45,7 +44,7 @@ impl SubRevision {
     }
 }
 
-/// The counters of a record; its key is known from elsewhere, its value follows in the bytes.
+/// A record's metadata. The value follows it; the key is stored separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Header {
     pub create_revision: Revision,
@@ -105,7 +104,7 @@ pub(super) fn decode_record(key: Bytes, record: &Bytes) -> Result<KeyValue, Back
     Ok(header.into_kv(key, record.slice(HEADER_BYTES..)))
 }
 
-/// Decodes a borrowed record; `with_value` says whether the value is wanted.
+/// Decodes a borrowed record. The value is copied only if `with_value` is set.
 pub(super) fn copy_record(
     key: &[u8],
     record: &[u8],
@@ -119,7 +118,7 @@ pub(super) fn copy_record(
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
 
-/// The mark of a change in [`Keyspace::Index`].
+/// Encodes an event type as a [`Keyspace::Index`] value.
 pub(super) fn mark(kind: EventType) -> Bytes {
     Bytes::from_static(match kind {
         EventType::Put => &[PUT],
@@ -154,7 +153,7 @@ impl<'a> Change<'a> {
         Ok(Self { kind, key, record })
     }
 
-    /// The record after the change; of a deletion only the key and the revision.
+    /// The record after the change. For a deletion, only the key and the revision are set.
     pub fn to_kv(self, revision: Revision) -> Result<KeyValue, BackendError> {
         match self.kind {
             EventType::Put => copy_record(self.key, self.record, true),
@@ -163,8 +162,8 @@ impl<'a> Change<'a> {
     }
 }
 
-/// An encoded [`Change`], and the pieces of it that the state and the event keep: one allocation for
-/// all of them, and none holds on to the message that it came in.
+/// An encoded [`Change`], and the slices of it that the state and the event keep. They share one
+/// allocation, and none keeps the request's buffer alive.
 pub(super) struct Encoded {
     pub change: Bytes,
     pub key: Bytes,
@@ -173,7 +172,7 @@ pub(super) struct Encoded {
 }
 
 impl Encoded {
-    /// `kv` is what the event tells.
+    /// `kv` is the record that the event reports.
     pub fn new(kind: EventType, kv: &KeyValue) -> Self {
         let key = 5..5 + kv.key.len();
         let mut buffer = BytesMut::with_capacity(key.end + HEADER_BYTES + kv.value.len());
@@ -190,13 +189,13 @@ impl Encoded {
     }
 }
 
-/// What an event tells of a deleted key.
+/// The record that a delete event carries.
 pub(super) fn tombstone(key: Bytes, revision: Revision) -> KeyValue {
     KeyValue { key, mod_revision: revision, ..KeyValue::default() }
 }
 
-/// The prefix of a key's entries in [`Keyspace::Index`]: the key with zero bytes escaped, and an
-/// end mark that sorts before every continuation, so that entries sort as keys do.
+/// The prefix of a key's entries in [`Keyspace::Index`]: the key with zero bytes escaped, then a
+/// terminator that sorts before any longer key, so that entries sort in key order.
 pub(super) fn index_prefix(key: &[u8]) -> BytesMut {
     let mut prefix = BytesMut::with_capacity(key.len() + 2 + SUB_REVISION_BYTES);
     for part in key.split_inclusive(|byte| *byte == 0) {
@@ -216,14 +215,14 @@ pub(super) fn index_key(key: &[u8], at: SubRevision) -> Bytes {
     bytes.freeze()
 }
 
-/// Splits an entry's key in [`Keyspace::Index`] into the key's prefix and the moment.
+/// Splits a [`Keyspace::Index`] key into its prefix and its sub-revision.
 pub(super) fn split_index_key(bytes: &[u8]) -> Result<(&[u8], SubRevision), BackendError> {
     let at = bytes.len().checked_sub(SUB_REVISION_BYTES).ok_or_else(|| corrupt("index key"))?;
     let (prefix, moment) = bytes.split_at(at);
     Ok((prefix, SubRevision::decode(moment)?))
 }
 
-/// The key of an index prefix.
+/// Recovers the user key from an index prefix.
 pub(super) fn unescape(prefix: &[u8]) -> Result<Bytes, BackendError> {
     let escaped = prefix.strip_suffix(&[0, 0]).ok_or_else(|| corrupt("index key"))?;
     let mut key = BytesMut::with_capacity(escaped.len());
@@ -241,14 +240,14 @@ pub(super) fn corrupt(what: &str) -> BackendError {
     BackendError::new(format_args!("corrupt {what}"))
 }
 
-/// The state format of a cluster version. A binary refuses formats that it does not know.
+/// The state format number for a cluster version. A binary rejects formats that it does not know.
 const fn format_of(version: ClusterVersion) -> u32 {
     version + 1
 }
 
 pub(super) const COUNTERS_KEY: &[u8] = b"machine/counters";
 
-/// What the state machine knows besides keys and history.
+/// The state machine's persistent metadata.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct Counters {
     #[prost(uint32, tag = "1")]
@@ -260,23 +259,24 @@ pub(super) struct Counters {
     /// The newest term applied.
     #[prost(uint64, tag = "4")]
     pub term: Term,
-    /// Request ids remembered so far, forgotten ones included.
+    /// Total request IDs ever stored, including evicted ones.
     #[prost(uint64, tag = "5")]
     pub requests: u64,
-    // 6 to 8 said how far a compaction had come. A version that misses them begins anew.
-    /// The alarms that are on, in order.
+    // Tags 6 to 8 are reserved for compaction progress. Without them, an older binary restarts its
+    // sweep.
+    /// Active alarms, sorted.
     #[prost(message, repeated, tag = "9")]
     pub alarms: Vec<Alarm>,
     /// The sum of the hashes of all records in [`Keyspace::Latest`].
     #[prost(fixed64, tag = "10")]
     pub content: u64,
-    /// How many of `requests` are forgotten. From cluster version 2 on.
+    /// How many of `requests` have been evicted. Used from cluster version 2 on.
     #[prost(uint64, tag = "11")]
     pub requests_forgotten: u64,
 }
 
 impl Counters {
-    /// Reads them; an empty backend is at revision 1, as in etcd.
+    /// Reads the counters. An empty backend is at revision 1, as in etcd.
     pub fn load(view: &impl View) -> Result<Self, BackendError> {
         let Some(bytes) = view.get(Keyspace::Meta, COUNTERS_KEY)? else {
             return Ok(Self { format: format_of(OLDEST_VERSION), revision: 1, ..Self::default() });
@@ -284,7 +284,7 @@ impl Counters {
         Self::parse(bytes)
     }
 
-    /// Decodes them, and refuses a format that this binary does not know.
+    /// Decodes the counters, and rejects a format that this binary does not know.
     pub fn parse(bytes: Bytes) -> Result<Self, BackendError> {
         let counters = Self::decode(bytes).map_err(|_| corrupt("counters record"))?;
         match counters.version() {
@@ -298,7 +298,6 @@ impl Counters {
         }
     }
 
-    /// The cluster version.
     pub fn version(&self) -> ClusterVersion {
         self.format.saturating_sub(1)
     }
@@ -311,13 +310,13 @@ impl Counters {
         self.format = self.format.max(format_of(version));
     }
 
-    /// The member whose NOSPACE alarm is on.
+    /// A member with an active NOSPACE alarm, if any.
     pub fn no_space(&self) -> Option<MemberId> {
         let full = |alarm: &&Alarm| alarm.kind() == AlarmKind::NoSpace;
         self.alarms.iter().find(full).map(|alarm| alarm.member)
     }
 
-    /// Switches an alarm.
+    /// Raises or clears an alarm.
     pub fn set_alarm(&mut self, request: AlarmRequest) {
         match (self.alarms.binary_search(&request.alarm), request.active) {
             (Err(place), true) => self.alarms.insert(place, request.alarm),
@@ -328,7 +327,6 @@ impl Counters {
         }
     }
 
-    /// The revisions of the state that these counters belong to.
     pub fn read_point(&self) -> ReadPoint {
         ReadPoint { revision: self.revision, compact_revision: self.compact_revision }
     }

@@ -10,7 +10,7 @@ fn key() -> impl Strategy<Value = Vec<u8>> {
 
 proptest! {
     #[test]
-    fn index_keys_sort_as_key_then_moment(
+    fn index_sorts_by_key_then_revision(
         a in key(), b in key(),
         ra in 0u64..3, rb in 0u64..3, sa in 0u32..3, sb in 0u32..3,
     ) {
@@ -20,7 +20,7 @@ proptest! {
     }
 
     #[test]
-    fn index_keys_give_back_what_they_were_made_of(a in key(), revision: u64, sub: u32) {
+    fn index_keys_round_trip(a in key(), revision: u64, sub: u32) {
         let moment = SubRevision { revision, sub };
         let encoded = index_key(&a, moment);
         let (prefix, decoded) = split_index_key(&encoded).unwrap();
@@ -30,7 +30,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_bytes_are_errors_not_panics(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
+    fn decoding_corrupt_bytes_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..64)) {
         let _ = Change::decode(&bytes);
         let _ = split_record(&bytes);
         let _ = split_index_key(&bytes).map(|(prefix, _)| unescape(prefix));
@@ -38,7 +38,7 @@ proptest! {
 }
 
 #[test]
-fn records_survive_the_encoding() {
+fn record_encoding_round_trips() {
     let kv = KeyValue {
         key: "k".into(),
         create_revision: 3,

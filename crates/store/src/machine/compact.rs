@@ -21,40 +21,39 @@ use crate::backend::{Backend, BackendError, Batch, Direction, Keyspace, View};
 use crate::command::Rejection;
 use crate::types::{EventType, Revision};
 
-/// Changes that one step deletes; `apply` may have to wait for that write.
+/// Maximum changes deleted per step; `apply` may have to wait for that write.
 const MAX_DELETES_PER_STEP: usize = 256;
-/// Changes that one step scans.
+/// Maximum changes scanned per step.
 const MAX_SCANNED_PER_STEP: usize = 16 * 1024;
 
-/// How far history is compacted on this replica.
+/// Compaction progress on this replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Compaction {
-    /// Nothing before it can be read.
+    /// The compaction revision. Earlier revisions cannot be read.
     pub revision: Revision,
-    /// The last such revision for which nothing is left to remove. Not stored: 0 after a start.
+    /// The last compaction revision that is fully swept. Not persisted: 0 after a restart.
     pub swept: Revision,
 }
 
 impl Compaction {
-    /// Is nothing left to remove?
+    /// Whether the sweep has caught up with the compaction revision.
     #[must_use]
     pub fn is_swept(&self) -> bool {
         self.swept >= self.revision
     }
 }
 
-/// What is left after a step of a sweep.
+/// The state of the sweep after a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sweep {
-    /// Nothing.
     Done,
-    /// More steps.
+    /// More steps are needed.
     More,
-    /// More steps, and the next compaction has come already.
+    /// More steps are needed, and a newer compaction is already waiting.
     Behind,
 }
 
-/// Moves the compaction revision.
+/// Advances the compaction revision.
 pub(super) fn begin(counters: &mut Counters, revision: Revision) -> Result<(), Rejection> {
     if revision <= counters.compact_revision {
         return Err(Rejection::Compacted(counters.compact_revision));
@@ -66,15 +65,15 @@ pub(super) fn begin(counters: &mut Counters, revision: Revision) -> Result<(), R
     Ok(())
 }
 
-/// A walk through the whole index.
+/// One full scan of the index.
 struct Pass {
-    /// The compaction revision when it began.
+    /// The compaction revision when the scan started.
     revision: Revision,
-    /// Where it goes on.
+    /// The index key at which the scan resumes.
     next: Bytes,
 }
 
-/// Removes what is compacted.
+/// Deletes compacted records.
 #[derive(Default)]
 pub(super) struct Sweeper {
     /// Locked during a step.
@@ -87,14 +86,14 @@ impl Sweeper {
         self.progress.subscribe()
     }
 
-    /// This compaction revision is committed.
+    /// Records a committed compaction revision.
     pub fn compacted(&self, revision: Revision) {
         self.progress
             .send_if_modified(|now| std::mem::replace(&mut now.revision, revision) != revision);
     }
 
-    /// `swap` replaces the content between two steps, and returns the new one's compaction revision. What
-    /// was garbage in the old content need not be in that, which may be older.
+    /// Runs `swap` between two steps and restarts the sweep. `swap` replaces the state and returns
+    /// its compaction revision. The new state may be older, so earlier garbage may be live in it.
     pub fn replace(
         &self,
         swap: impl FnOnce() -> Result<Revision, BackendError>,
@@ -105,7 +104,7 @@ impl Sweeper {
         Ok(())
     }
 
-    /// Removes a little.
+    /// Deletes one bounded batch of compacted records.
     pub fn step(&self, backend: &impl Backend, at: &Published) -> Result<Sweep, BackendError> {
         let mut under_way = self.pass.lock();
         let progress = *self.progress.borrow();
@@ -118,7 +117,7 @@ impl Sweeper {
         let StepResult { mut garbage, next } = garbage(&view, &pass.next, at.compact_revision)?;
         drop(view);
         if !garbage.is_empty() {
-            // Backends take the keys of a space faster in order.
+            // Backends write faster when each keyspace's keys are sorted.
             let index =
                 garbage.iter().map(|change| (Keyspace::Index, change.index_key.clone(), None));
             let mut ops: Vec<_> = index.collect();
@@ -140,7 +139,7 @@ impl Sweeper {
     }
 }
 
-/// A change that nobody can read any more.
+/// A change that compaction has made unreadable.
 pub(super) struct Garbage {
     pub moment: SubRevision,
     index_key: Bytes,
@@ -152,23 +151,23 @@ impl Garbage {
     }
 }
 
-/// What a step has found.
 pub(super) struct StepResult {
-    /// A key's older changes first: were its tombstone removed before them, it would be back.
+    /// Oldest first for each key: deleting a tombstone before the older puts would resurrect the
+    /// key.
     pub garbage: Vec<Garbage>,
     /// Where the next step begins; `None` at the end of the index.
     pub next: Option<Bytes>,
 }
 
-/// One step through the index, from the entry `start` on. Of the changes before the revision `compacted`,
-/// garbage are tombstones, and those that another one follows up to that revision.
+/// Scans part of the index for garbage, starting at `start`. A change before revision `compacted`
+/// is garbage if it is a tombstone, or if it was superseded at or before `compacted`.
 pub(super) fn garbage(
     view: &impl View,
     start: &[u8],
     compacted: Revision,
 ) -> Result<StepResult, BackendError> {
     let mut found = StepResult { garbage: Vec::new(), next: None };
-    // The entry before this one, if it is a put that is old enough.
+    // The previous index entry, if it is a put from before `compacted`.
     let (mut put, mut put_key) = (None, Vec::new());
     let mut looked = 0;
     try_scan(view, Keyspace::Index, start, None, Direction::Forward, |key, mark| {

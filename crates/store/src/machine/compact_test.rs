@@ -6,7 +6,7 @@ use super::*;
 use crate::machine::semantics_test::Rig;
 use crate::types::{Op, PutRequest, RangeRequest, TxnRequest};
 
-/// Puts so many keys that begin with `prefix`; the revision after it.
+/// Puts `keys` keys under `prefix` and returns the resulting revision.
 fn put_keys(rig: &mut Rig, prefix: &str, keys: usize) -> Revision {
     let put = |n| PutRequest { key: format!("{prefix}{n:06}").into(), ..PutRequest::default() };
     let ops: Vec<_> = (0..keys).map(|n| Op::Put(put(n)).into()).collect();
@@ -21,7 +21,7 @@ fn rewrite(rig: &mut Rig, key: &'static str, times: usize) -> Revision {
 }
 
 #[test]
-fn no_write_does_the_work_of_a_compaction() {
+fn writes_do_not_sweep_compacted_history() {
     let mut rig = Rig::new();
     let last = rewrite(&mut rig, "a", 1000);
     rig.compact(last);
@@ -31,7 +31,7 @@ fn no_write_does_the_work_of_a_compaction() {
 }
 
 #[test]
-fn a_sweep_and_a_write_do_not_wait_for_each_other() {
+fn sweep_does_not_take_apply_lock() {
     let mut rig = Rig::new();
     let last = rewrite(&mut rig, "a", 10);
     rig.compact(last);
@@ -45,7 +45,7 @@ fn a_sweep_and_a_write_do_not_wait_for_each_other() {
 }
 
 #[test]
-fn what_nobody_can_read_is_removed_in_steps() {
+fn sweep_deletes_garbage_in_steps() {
     let mut rig = Rig::new();
     rewrite(&mut rig, "a", 3 * MAX_DELETES_PER_STEP);
     rig.put("gone", "x");
@@ -62,9 +62,9 @@ fn what_nobody_can_read_is_removed_in_steps() {
     assert_eq!(rig.count(Keyspace::History), 2, "the old tombstone goes, b comes");
 }
 
-/// A step ends before the put, between it and its tombstone, and after that.
+/// Covers a step that ends before the last put, between that put and its tombstone, and after both.
 #[test]
-fn a_deleted_key_is_never_back_between_two_steps() {
+fn partial_sweep_never_resurrects_deleted_key() {
     for puts in MAX_DELETES_PER_STEP - 2..MAX_DELETES_PER_STEP + 3 {
         let mut rig = Rig::new();
         rewrite(&mut rig, "gone", puts);
@@ -84,10 +84,10 @@ fn a_deleted_key_is_never_back_between_two_steps() {
 }
 
 #[test]
-fn a_step_ends_also_where_there_is_nothing_to_remove() {
+fn sweep_step_bounds_scanned_entries() {
     let mut rig = Rig::new();
     put_keys(&mut rig, "kept/", MAX_SCANNED_PER_STEP - 1);
-    // The first step ends between the two.
+    // The first step ends between two versions of "z".
     let last = rewrite(&mut rig, "z", 3);
     rig.compact(last);
     assert_eq!(rig.machine.sweep(), Ok(Sweep::More));
@@ -96,13 +96,13 @@ fn a_step_ends_also_where_there_is_nothing_to_remove() {
 }
 
 #[test]
-fn a_compaction_during_a_sweep_gets_one_of_its_own() {
+fn compaction_during_sweep_triggers_another_pass() {
     let mut rig = Rig::new();
     put_keys(&mut rig, "a/", 2 * MAX_DELETES_PER_STEP);
     let first = put_keys(&mut rig, "a/", 2 * MAX_DELETES_PER_STEP);
     rig.compact(first);
     assert_eq!(rig.machine.sweep(), Ok(Sweep::More));
-    // Of keys that the sweep has passed.
+    // Overwrite keys that the sweep has already passed.
     let second = put_keys(&mut rig, "a/", 10);
     rig.compact(second);
     assert_eq!(rig.machine.sweep(), Ok(Sweep::Behind));
@@ -112,13 +112,13 @@ fn a_compaction_during_a_sweep_gets_one_of_its_own() {
 }
 
 #[test]
-fn a_state_that_replaces_another_is_swept_from_its_beginning() {
+fn replacing_state_restarts_sweep() {
     let mut rig = Rig::new();
     let last = rewrite(&mut rig, "a", 3 * MAX_DELETES_PER_STEP);
     rig.compact(last);
     let unswept = rig.machine.backend().dump();
     let ops: Vec<_> = unswept.into_iter().map(|(at, key, value)| (at, key, Some(value))).collect();
-    // Amid a sweep, and after it.
+    // Replace the state once during a sweep and once after it.
     for _ in 0..2 {
         rig.machine.sweep().unwrap();
         rig.machine.replace(|| rig.machine.backend().commit(Batch { ops: ops.clone() })).unwrap();

@@ -12,7 +12,7 @@ use super::overlay::try_scan;
 use crate::backend::{BackendError, Direction, Keyspace, View};
 use crate::types::Revision;
 
-/// Of the present keys and the revision.
+/// Hashes the current records and the revision.
 pub(super) fn present(view: &impl View) -> Result<u64, BackendError> {
     let mut hash = Xxh3Default::new();
     hash.update(&Counters::load(view)?.revision.to_be_bytes());
@@ -23,7 +23,7 @@ pub(super) fn present(view: &impl View) -> Result<u64, BackendError> {
     Ok(hash.digest())
 }
 
-/// The sum of all records' hashes, to be compared with the one that was kept while applying.
+/// Recomputes the sum of all record hashes, for comparison with the sum that `apply` maintains.
 pub(super) fn content(view: &impl View) -> Result<u64, BackendError> {
     let mut sum = 0u64;
     view.scan(Keyspace::Latest, &[], None, Direction::Forward, &mut |key, record| {
@@ -33,7 +33,7 @@ pub(super) fn content(view: &impl View) -> Result<u64, BackendError> {
     Ok(sum)
 }
 
-/// Of one key with its record. A sum of these can be kept up to date record by record.
+/// Hashes a key and its record. A sum of these hashes can be updated incrementally.
 pub(super) fn record_hash(key: &[u8], record: &[u8]) -> u64 {
     let mut hash = Xxh3Default::new();
     hash.update(&(key.len() as u64).to_be_bytes());
@@ -42,7 +42,7 @@ pub(super) fn record_hash(key: &[u8], record: &[u8]) -> u64 {
     hash.digest()
 }
 
-/// Of all changes up to `revision` that compaction leaves.
+/// Hashes all changes up to `revision` that survive compaction.
 pub(super) fn history(
     view: &impl View,
     revision: Revision,
@@ -58,11 +58,12 @@ pub(super) fn history(
         }
         Ok::<_, BackendError>(ControlFlow::Continue(()))
     })?;
-    // Half of the bits are as good as any.
+    // Truncation is fine: all bits of the hash are equally well mixed.
     Ok(hash.digest() as u32)
 }
 
-/// What no sweep has removed yet: replicas at one revision may have come differently far.
+/// Garbage that is not swept yet. It is excluded from the hash, because replicas sweep at their own
+/// pace.
 fn unswept(view: &impl View, compacted: Revision) -> Result<BTreeSet<SubRevision>, BackendError> {
     let (mut all, mut next) = (BTreeSet::new(), Some(Bytes::new()));
     while let Some(start) = next {

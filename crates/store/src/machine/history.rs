@@ -15,19 +15,19 @@ use crate::error::StoreError;
 use crate::types::{Event, EventType, KeyRange, KeyValue, Revision};
 use crate::watch::History;
 
-/// The counters that belong to the committed state, readable without a lock. A reader that
-/// takes its view while a commit is under way reads the counters from the view instead.
+/// The revisions of the committed state, behind a seqlock. A reader that races with a commit loads
+/// them from its view instead.
 #[derive(Default)]
 pub(super) struct Published {
-    /// Odd while a commit is under way.
+    /// Odd while a commit is in progress.
     epoch: AtomicU64,
     revision: AtomicU64,
     compact_revision: AtomicU64,
 }
 
 impl Published {
-    /// Runs `change`, which changes the backend and returns the counters after it. One caller at
-    /// a time.
+    /// Runs `change`, which writes to the backend, and publishes the revisions that it returns.
+    /// Must not be called concurrently.
     pub fn replace(
         &self,
         change: impl FnOnce() -> Result<ReadPoint, BackendError>,
@@ -50,7 +50,8 @@ impl Published {
         self.compact_revision.load(SeqCst)
     }
 
-    /// What `read` has found, and the revisions that it belongs to unless a commit was under way.
+    /// Runs `read` and returns its result with the matching revisions, or with `None` if it raced
+    /// with a commit.
     pub fn beside<T>(&self, read: impl FnOnce() -> T) -> (T, Option<ReadPoint>) {
         let before = self.epoch.load(SeqCst);
         let found = read();
@@ -79,7 +80,7 @@ const MAX_SCANNED_CHANGES: usize = 2048;
 /// It also stops after this many bytes, which bounds the size of a watch batch.
 const MAX_SCANNED_BYTES: usize = 4 * 1024 * 1024;
 
-/// [`History`] in a backend.
+/// Serves [`History`] from a backend.
 pub(super) struct BackendHistory<B> {
     backend: Arc<B>,
     published: Arc<Published>,
@@ -102,7 +103,7 @@ impl<B: Backend> History for BackendHistory<B> {
     ) -> Result<Vec<(Revision, Vec<Event>)>, StoreError> {
         let (view, at) = self.published.view(&*self.backend)?;
         let to = to.min(at.revision);
-        // A state that is older than what was asked for replaced the one that was watched.
+        // `from > to` means that an older state has replaced the watched one.
         if from < at.compact_revision || from > to {
             return Err(StoreError::Compacted(at.compact_revision));
         }

@@ -13,7 +13,7 @@ use crate::command::{RegisterRequest, Rejection};
 use crate::types::MemberId;
 
 const PREFIX: &[u8] = b"machine/instance/";
-/// The first key after all that begin with [`PREFIX`].
+/// Exclusive upper bound of the keys under [`PREFIX`].
 const AFTER: &[u8] = b"machine/instance0";
 
 fn key(member: MemberId) -> Bytes {
@@ -27,7 +27,7 @@ fn number(bytes: &[u8]) -> Result<u64, BackendError> {
     Ok(u64::from_be_bytes(bytes.try_into().map_err(|_| corrupt("member instance ID"))?))
 }
 
-/// The registrations of the members.
+/// The instance ID of every registered member.
 pub(super) fn all(view: &impl View) -> Result<Vec<(MemberId, u64)>, BackendError> {
     let mut instances = Vec::new();
     let first = key(RegisterRequest::CLUSTER + 1);
@@ -71,7 +71,7 @@ pub(super) fn register<V: View>(
     }
 }
 
-/// No member has registered.
+/// Deletes all member registrations.
 pub(super) fn forget<V: View>(state: &mut Overlay<'_, V>) -> Result<(), BackendError> {
     for (member, _) in all(state)? {
         state.delete(Keyspace::Meta, key(member));

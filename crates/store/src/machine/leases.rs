@@ -14,9 +14,9 @@ use crate::backend::{BackendError, Direction, Keyspace, View};
 use crate::command::{LeaseGrantRequest, Rejection};
 use crate::types::{LeaseId, prefix_end};
 
-/// Before a lease's own record.
+/// Key prefix of lease records.
 const LEASE: u8 = b'l';
-/// Before the keys of a lease.
+/// Key prefix of the entries that attach a key to a lease.
 const ATTACHED: u8 = b'k';
 
 fn key(kind: u8, id: LeaseId, rest: &[u8]) -> Bytes {
@@ -27,7 +27,7 @@ fn key(kind: u8, id: LeaseId, rest: &[u8]) -> Bytes {
     bytes.freeze()
 }
 
-/// The time to live of a lease in seconds; `None` when there is no such lease.
+/// The granted TTL of a lease in seconds, or `None` if it does not exist.
 pub(super) fn ttl(view: &impl View, id: LeaseId) -> Result<Option<i64>, BackendError> {
     view.get(Keyspace::Leases, &key(LEASE, id, &[]))?.map(|bytes| parse_ttl(&bytes)).transpose()
 }
@@ -36,7 +36,7 @@ fn parse_ttl(bytes: &[u8]) -> Result<i64, BackendError> {
     Ok(i64::from_be_bytes(bytes.try_into().map_err(|_| corrupt("lease"))?))
 }
 
-/// All leases with their times to live, in order of their bytes.
+/// All leases with their TTLs, ordered by encoded ID.
 pub(super) fn all(view: &impl View) -> Result<Vec<(LeaseId, i64)>, BackendError> {
     let mut leases = Vec::new();
     let (start, end) = ([LEASE], [LEASE + 1]);
@@ -52,7 +52,7 @@ pub(super) fn all(view: &impl View) -> Result<Vec<(LeaseId, i64)>, BackendError>
 pub(super) fn keys(view: &impl View, id: LeaseId) -> Result<Vec<Bytes>, BackendError> {
     let mut keys = Vec::new();
     let start = key(ATTACHED, id, &[]);
-    // Without an end the backend would pass over what all later leases have left behind.
+    // Without an upper bound, the backend would scan the tombstones of all later leases.
     let end = prefix_end(&start);
     view.scan(Keyspace::Leases, &start, Some(&end), Direction::Forward, &mut |entry, _| {
         keys.push(Bytes::copy_from_slice(&entry[start.len()..]));
@@ -61,7 +61,7 @@ pub(super) fn keys(view: &impl View, id: LeaseId) -> Result<Vec<Bytes>, BackendE
     Ok(keys)
 }
 
-/// Creates a lease that [`super::check`] found sensible.
+/// Creates a lease. [`super::check`] has validated the request.
 pub(super) fn grant<V: View>(
     state: &mut Overlay<'_, V>,
     request: LeaseGrantRequest,
@@ -74,12 +74,12 @@ pub(super) fn grant<V: View>(
     Ok(())
 }
 
-/// Removes the record of a lease; its keys have been deleted before.
+/// Deletes a lease's record. Its keys must already be deleted.
 pub(super) fn remove<V: View>(state: &mut Overlay<'_, V>, id: LeaseId) {
     state.delete(Keyspace::Leases, key(LEASE, id, &[]));
 }
 
-/// A key that was attached to `old` is attached to `new` now; 0 is no lease.
+/// Moves a key from lease `old` to lease `new`; 0 means no lease.
 pub(super) fn attach<V: View>(
     state: &mut Overlay<'_, V>,
     attached: &[u8],

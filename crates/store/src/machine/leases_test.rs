@@ -25,14 +25,14 @@ fn put(key: &'static str, lease: LeaseId) -> TxnRequest {
     TxnRequest { success: vec![Op::Put(put).into()], ..TxnRequest::default() }
 }
 
-/// The keys attached to a lease; those of no lease must not be counted anywhere.
+/// The keys attached to a lease.
 fn attached(rig: &Rig, lease: LeaseId) -> Vec<String> {
     let keys = rig.machine.lease_keys(lease).unwrap();
     keys.into_iter().map(|key| String::from_utf8(key.to_vec()).unwrap()).collect()
 }
 
 #[test]
-fn the_end_of_a_lease_deletes_its_keys_at_one_revision() {
+fn revoke_deletes_keys_at_one_revision() {
     let mut rig = Rig::new();
     assert_eq!(rig.command(grant(7)).rejection, None);
     assert_eq!(rig.command(grant(7)).rejection, Some(Rejection::LeaseExists(7)));
@@ -55,7 +55,7 @@ fn the_end_of_a_lease_deletes_its_keys_at_one_revision() {
     assert_eq!(rig.command(revoke(7)).rejection, Some(Rejection::LeaseNotFound(7)));
     assert_eq!(rig.command(put("a", 7)).rejection, Some(Rejection::LeaseNotFound(7)));
     assert_eq!(rig.machine.lessor().ids(), [8]);
-    // A lease without keys changes nothing that can be seen.
+    // Revoking a lease without keys does not advance the revision.
     rig.command(TxnRequest::delete(KeyRange::all()));
     let at = rig.machine.revision();
     assert_eq!(rig.command(revoke(8)).revision, at);
@@ -64,7 +64,7 @@ fn the_end_of_a_lease_deletes_its_keys_at_one_revision() {
 }
 
 #[test]
-fn a_put_moves_its_key_from_lease_to_lease() {
+fn put_moves_key_between_leases() {
     let mut rig = Rig::new();
     rig.command(grant(7));
     rig.command(grant(8));
@@ -81,14 +81,14 @@ fn a_put_moves_its_key_from_lease_to_lease() {
     assert_eq!(attached(&rig, 8), Vec::<String>::new());
     rig.command(TxnRequest::delete(KeyRange::single("ab")));
     assert_eq!(attached(&rig, 7), Vec::<String>::new());
-    // Put again without a lease: it must survive the end of the old one.
+    // A key that is recreated without a lease must survive the old lease's revocation.
     rig.command(put("ab", 0));
     let at = rig.machine.revision();
     assert_eq!(rig.command(revoke(7)).revision, at);
 }
 
 #[test]
-fn negative_ids_and_neighbours_are_told_apart() {
+fn lease_id_and_ttl_edge_cases() {
     let mut rig = Rig::new();
     for id in [-1, 1, 256, i64::MAX, i64::MIN] {
         assert_eq!(rig.command(grant(id)).rejection, None);
@@ -106,7 +106,7 @@ fn negative_ids_and_neighbours_are_told_apart() {
 }
 
 #[test]
-fn without_space_deletions_and_compaction_go_on() {
+fn nospace_alarm_allows_deletes_and_compaction() {
     let mut rig = Rig::new();
     rig.command(grant(7));
     rig.command(put("a", 7));
@@ -130,13 +130,13 @@ fn without_space_deletions_and_compaction_go_on() {
     assert_eq!(rig.command(compact).rejection, None);
     rig.command(alarm(3, AlarmKind::NoSpace, false));
     assert_eq!(rig.command(put("c", 0)).rejection, None);
-    // They are part of the state.
+    // Alarms survive a restart.
     let reopened = super::StateMachine::open(rig.machine.backend().clone(), 0).unwrap();
     assert_eq!(reopened.alarms().borrow().len(), 1);
 }
 
 #[test]
-fn the_hash_of_history_does_not_see_how_far_compaction_has_come() {
+fn history_hash_ignores_sweep_progress() {
     let (mut ahead, mut behind) = (Rig::new(), Rig::new());
     for rig in [&mut ahead, &mut behind] {
         for round in 0..3 {
@@ -166,7 +166,7 @@ fn the_hash_of_history_does_not_see_how_far_compaction_has_come() {
     assert_eq!(behind.machine.hash_kv(revision), Ok(hash));
     assert_eq!((hash.revision, hash.compact_revision), (revision, revision - 1));
     assert_ne!(hash.hash, ahead.machine.hash_kv(revision - 1).unwrap().hash);
-    // A value that differs is seen.
+    // Different values give different hashes.
     behind.command(put("a", 0));
     ahead.command(TxnRequest::put("a", "other"));
     assert_ne!(ahead.machine.hash_kv(0).unwrap().hash, behind.machine.hash_kv(0).unwrap().hash);

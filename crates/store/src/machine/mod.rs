@@ -50,21 +50,21 @@ use state_hashes::StateHashes;
 pub use txn::drop_reads;
 pub use verify::{SnapshotHeader, scan_snapshot_file, verify_snapshot_file};
 
-/// How far revisions jump at a [`Restart`]: beyond any that clients can have seen from members that
-/// were further ahead. etcd's guide to recovery suggests this number for `--bump-revision`.
+/// Revision bump at a [`Restart`], large enough to pass any revision that clients saw on members
+/// that were further ahead. etcd's recovery guide suggests this value for `--bump-revision`.
 pub const SKIPPED_REVISIONS: Revision = 1_000_000_000;
 
-/// Why a state is handed to new members.
+/// Why an existing state is used to bootstrap a new membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restart {
-    /// The same cluster goes on after the loss of its quorum.
+    /// The same cluster continues after losing quorum.
     Recover,
-    /// A new cluster begins from a snapshot, and gets an incarnation of its own.
+    /// A new cluster starts from a snapshot, with a new incarnation.
     Restore,
 }
 
-/// The store's state, and the only code that changes it. Shared by reference; one caller applies
-/// at a time, one sweeps, any number read.
+/// The store's state machine. It supports one applier, one sweeper and any number of readers
+/// concurrently.
 pub struct StateMachine<B: Backend> {
     backend: Arc<B>,
     published: Arc<Published>,
@@ -73,19 +73,19 @@ pub struct StateMachine<B: Backend> {
     alarms: watch::Sender<Vec<Alarm>>,
     cluster: watch::Sender<ClusterInfo>,
     contents: Mutex<StateHashes>,
-    /// The counters as committed; locked while a group is applied.
+    /// The committed counters. Locked while a batch is applied.
     counters: Mutex<Counters>,
-    /// As committed too, between two groups.
+    /// Holds only committed records between batches.
     recent: RecordCache,
     sweeper: Sweeper,
 }
 
 impl<B: Backend> StateMachine<B> {
-    /// Opens the state in `backend`, which may be empty; the hub's ring holds `ring_capacity`
-    /// events.
+    /// Opens the state in `backend`, which may be empty. The watch ring buffer holds
+    /// `ring_capacity` events.
     ///
     /// # Errors
-    /// When the storage fails or holds a format that this version does not know.
+    /// If the storage fails or has a format that this binary does not know.
     pub fn open(backend: Arc<B>, ring_capacity: usize) -> Result<Self, BackendError> {
         let published = Arc::new(Published::default());
         let history = BackendHistory::new(backend.clone(), published.clone());
@@ -106,12 +106,12 @@ impl<B: Backend> StateMachine<B> {
         Ok(machine)
     }
 
-    /// Applies a group of entries in one atomic batch, `extra` included, then publishes their
+    /// Applies the entries and the `extra` writes in one atomic batch, then publishes the watch
     /// events. Returns one result per entry.
     ///
     /// # Errors
-    /// When the storage fails, or a command holds an operation that this version does not know:
-    /// nothing of the group was applied, and the process must stop.
+    /// If the storage fails or a command contains an unknown operation. Nothing was applied, and
+    /// the process must stop.
     pub fn apply(
         &self,
         entries: &[Entry],
@@ -163,7 +163,8 @@ impl<B: Backend> StateMachine<B> {
     /// [`StoreError::Internal`] when the storage fails.
     pub fn range(&self, request: &RangeRequest) -> Result<RangeResponse, StoreError> {
         check::check_range(request)?;
-        // To take a snapshot RocksDB locks the database, and one record is consistent by itself.
+        // Skip the snapshot, for which RocksDB locks the database: a single-key read is atomic
+        // anyway.
         let get = || self.backend.get(Keyspace::Latest, &request.range.key);
         if request.range.is_single()
             && request.revision == 0
@@ -175,10 +176,10 @@ impl<B: Backend> StateMachine<B> {
         Ok(range::range(&view, request, at)?)
     }
 
-    /// Carries out a transaction that [`reads_only`], for which no entry is needed.
+    /// Executes a read-only transaction (see [`reads_only`]) without a log entry.
     ///
     /// # Errors
-    /// As [`StateMachine::range`]; [`StoreError::Invalid`] for one that would change something.
+    /// As [`StateMachine::range`]; [`StoreError::Invalid`] if the transaction can write.
     pub fn read(&self, command: &Command) -> Result<TxnResponse, StoreError> {
         let Some(CommandKind::Txn(request)) = command.kind.as_ref().filter(|_| reads_only(command))
         else {
@@ -196,39 +197,37 @@ impl<B: Backend> StateMachine<B> {
         Ok(done.response)
     }
 
-    /// The newest revision.
     pub fn revision(&self) -> Revision {
         self.published.revision()
     }
 
-    /// The revision up to which history is compacted; it can itself still be read.
+    /// The compaction revision, which is the oldest readable revision.
     pub fn compact_revision(&self) -> Revision {
         self.published.compact_revision()
     }
 
-    /// The same, and whether anything is left to [`sweep`](Self::sweep).
+    /// Subscribes to the compaction revision and the progress of the [`sweep`](Self::sweep).
     pub fn compaction(&self) -> watch::Receiver<Compaction> {
         self.sweeper.progress()
     }
 
-    /// Removes a little of what is compacted, which changes no answer. May run beside `apply`; whoever
-    /// owns the machine has to call it until it is done.
+    /// Deletes one batch of compacted records, which readers cannot observe. May run concurrently
+    /// with `apply`. The owner must call it until it returns [`Sweep::Done`].
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     pub fn sweep(&self) -> Result<Sweep, BackendError> {
         self.sweeper.step(&*self.backend, &self.published)
     }
 
-    /// The leases, and on the leader the time they have left.
     pub fn lessor(&self) -> &Arc<Lessor> {
         &self.lessor
     }
 
-    /// Which instance of each member's data has registered.
+    /// The registered instance ID of each member's data directory.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     pub fn instances(&self) -> Result<Vec<(MemberId, u64)>, BackendError> {
         instances::all(&self.backend.view())
     }
@@ -236,12 +235,12 @@ impl<B: Backend> StateMachine<B> {
     /// The keys attached to a lease, in order.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     pub fn lease_keys(&self, id: LeaseId) -> Result<Vec<Bytes>, BackendError> {
         leases::keys(&self.backend.view(), id)
     }
 
-    /// The alarms that are on, in order.
+    /// Subscribes to the active alarms, sorted.
     pub fn alarms(&self) -> watch::Receiver<Vec<Alarm>> {
         self.alarms.subscribe()
     }
@@ -261,7 +260,7 @@ impl<B: Backend> StateMachine<B> {
         *self.cluster.borrow()
     }
 
-    /// The same, and its changes.
+    /// Subscribes to the cluster's version and incarnation.
     pub fn watch_cluster(&self) -> watch::Receiver<ClusterInfo> {
         self.cluster.subscribe()
     }
@@ -273,17 +272,15 @@ impl<B: Backend> StateMachine<B> {
         Ok(())
     }
 
-    /// Where watchers are.
     pub fn hub(&self) -> &Arc<WatchHub> {
         &self.hub
     }
 
-    /// The storage below.
     pub fn backend(&self) -> &Arc<B> {
         &self.backend
     }
 
-    /// Reads the counters again after the backend's content was replaced by a snapshot.
+    /// Reloads the counters after a snapshot has replaced the backend's content.
     ///
     /// # Errors
     /// As [`StateMachine::open`].
@@ -291,11 +288,11 @@ impl<B: Backend> StateMachine<B> {
         self.replace(|| Ok(()))
     }
 
-    /// The same, with `swap` replacing the content: readers never see the new content with the
-    /// old counters.
+    /// Like [`reload`](Self::reload), but `swap` replaces the content, so that readers never see
+    /// the new content with the old counters.
     ///
     /// # Errors
-    /// As [`StateMachine::open`], and what `swap` returns.
+    /// As [`StateMachine::open`], or if `swap` fails.
     pub fn replace(
         &self,
         swap: impl FnOnce() -> Result<(), BackendError>,
@@ -318,12 +315,12 @@ impl<B: Backend> StateMachine<B> {
         self.publish_cluster(&counters)
     }
 
-    /// A complete image of the state: `begin` learns its revision, then `send` gets the chunks in
-    /// order until it says no. Holds a view all the time, so for a backend in memory `send` must
-    /// not wait. See [`crate::read_snapshot_file`].
+    /// Streams the state as a snapshot file (see [`crate::read_snapshot_file`]). `begin` receives
+    /// the revision, then `send` receives the chunks until it returns false. A view is held
+    /// throughout, so with an in-memory backend `send` must not block.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     pub fn image(
         &self,
         begin: impl FnOnce(Revision),
@@ -334,31 +331,32 @@ impl<B: Backend> StateMachine<B> {
         write_snapshot_file(&view, send)
     }
 
-    /// A hash of the present keys and the revision, equal on all replicas at equal revisions.
+    /// A hash of the current records and the revision. Replicas at the same revision have the same
+    /// hash.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     pub fn hash(&self) -> Result<u64, BackendError> {
         hash::present(&self.backend.view())
     }
 
-    /// The present revision and the hash of the content at it, kept up to date while applying:
-    /// replicas at one revision have the same one.
+    /// The current revision and its content hash, which `apply` maintains incrementally. Replicas
+    /// at the same revision have the same hash.
     pub fn content(&self) -> (Revision, u64) {
         self.contents.lock().last()
     }
 
-    /// The same at a revision that was not long ago; `None` when that is forgotten or to come.
+    /// The content hash at a recent revision, or `None` if it is too old or in the future.
     pub fn content_at(&self, revision: Revision) -> Option<u64> {
         self.contents.lock().at(revision)
     }
 
-    /// Hands the state to other members: alarms and registrations are forgotten, and `extra` is
-    /// written with it. The revision jumps by [`SKIPPED_REVISIONS`] and the history counts as
-    /// compacted up to there, so that whoever has seen a later revision elsewhere lists again.
+    /// Prepares the state for a new membership: clears alarms and registrations, and writes `extra`
+    /// in the same batch. Bumps the revision by [`SKIPPED_REVISIONS`] and compacts up to it, so
+    /// that clients that saw a later revision elsewhere relist.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     pub fn restart(&self, why: Restart, extra: Vec<Write>) -> Result<(), BackendError> {
         self.replace(|| {
             let mut ops = {
@@ -381,19 +379,19 @@ impl<B: Backend> StateMachine<B> {
         })
     }
 
-    /// Reads everything that is there now and compares it with the hash that was kept while it
-    /// was applied: what differs was changed behind our back.
+    /// Rehashes all current records and compares the result with the hash that `apply` maintains.
+    /// Returns false if the data was changed outside `apply`.
     ///
     /// # Errors
-    /// When the storage fails.
+    /// If the storage fails.
     pub fn scrub(&self) -> Result<bool, BackendError> {
         let view = self.backend.view();
         Ok(Counters::load(&view)?.content == hash::content(&view)?)
     }
 
-    /// A hash of everything that can be read or watched at `revision` (0: the present one),
-    /// equal on all replicas with the same compaction revision, however far each has come with
-    /// removing what is compacted. Reads the whole history: for checks, not for requests.
+    /// Hashes everything that can be read or watched at `revision` (0: the current one). Replicas
+    /// with the same compaction revision get the same hash, regardless of sweep progress. Scans the
+    /// whole history, so keep it off the request path.
     ///
     /// # Errors
     /// As [`StateMachine::range`].

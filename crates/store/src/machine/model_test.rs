@@ -22,14 +22,14 @@ type State = BTreeMap<Bytes, KeyValue>;
 
 #[derive(Default)]
 struct Model {
-    /// The keys at each revision, by revision; index 0 is never used.
+    /// The full state at each revision, indexed by revision. Index 0 is unused.
     states: Vec<State>,
     events: Vec<Event>,
     compact_revision: Revision,
     term: Term,
     results: BTreeMap<Bytes, CommandResult>,
     leases: BTreeSet<LeaseId>,
-    /// The member without space.
+    /// The member with an active NOSPACE alarm.
     full: Option<MemberId>,
 }
 
@@ -66,7 +66,7 @@ impl Model {
         if command.fence != 0 && command.fence < self.term {
             return Err(Rejection::Fenced(self.term));
         }
-        // Which requests make sense in themselves has tests of its own.
+        // Reuse the real stateless validation, which is tested separately.
         if let Err(StoreError::Invalid(text)) = check_command(command) {
             return Err(Rejection::Invalid(text));
         }
@@ -332,7 +332,7 @@ fn value() -> impl Strategy<Value = Bytes> {
     select(vec![Bytes::new(), Bytes::from_static(b"x"), Bytes::from_static(b"yy")])
 }
 
-/// Mostly "no bound", else a small revision.
+/// Usually 0 (no bound), otherwise a small revision.
 fn bound() -> impl Strategy<Value = u64> {
     prop_oneof![4 => Just(0), 1 => 1u64..30]
 }
@@ -413,7 +413,7 @@ fn entry() -> impl Strategy<Value = Entry> {
         6 => single.prop_map(Command::from),
         6 => txn_of(op().boxed()).prop_map(Command::from),
         6 => vec(txn_of(op().boxed()), 0..4).prop_map(|mut txns| {
-            // What could be refused is refused as a whole, mostly.
+            // Otherwise most batches would be rejected as a whole.
             txns.iter_mut().for_each(make_certain);
             CommandKind::Batch(BatchRequest { txns }).into()
         }),
@@ -424,7 +424,7 @@ fn entry() -> impl Strategy<Value = Entry> {
             CommandKind::LeaseGrant(LeaseGrantRequest { id, ttl_seconds: 5 }).into()
         }),
         1 => (1i64..4).prop_map(|id| CommandKind::LeaseRevoke(LeaseRevokeRequest { id }).into()),
-        // Off more often than on, or little else would be tried.
+        // Mostly clear the alarm, or it would block most other commands.
         1 => proptest::bool::weighted(0.2).prop_map(|active| {
             let alarm = Alarm { member: 1, kind: AlarmKind::NoSpace.into() };
             CommandKind::Alarm(AlarmRequest { alarm, active }).into()
@@ -441,7 +441,7 @@ fn entry() -> impl Strategy<Value = Entry> {
         .prop_map(|(command, new_term)| Entry { term: u64::from(new_term), index: 0, command })
 }
 
-/// A log: indexes and terms count up.
+/// A log with increasing indexes and terms.
 fn log() -> impl Strategy<Value = Vec<Entry>> {
     vec(entry(), 1..60).prop_map(|mut log| {
         let mut term = 1;
@@ -457,7 +457,7 @@ fn machine(ring: usize) -> StateMachine<MemoryBackend> {
     StateMachine::open(Arc::default(), ring).unwrap()
 }
 
-/// All events a watcher gets, with what compaction may have taken away taken away.
+/// All events that a watcher receives, without the `prev_kv`s that compaction may have removed.
 fn watched(
     machine: &StateMachine<MemoryBackend>,
     range: &KeyRange,
@@ -491,7 +491,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_machine_does_what_the_model_does(
+    fn machine_matches_reference_model(
         log in log(),
         ring in select(vec![0usize, 5, 1000]),
         reads in vec(range_request(), 0..8),
@@ -538,7 +538,7 @@ proptest! {
     }
 
     #[test]
-    fn grouping_makes_no_difference(log in log(), cuts in vec(1usize..9, 60)) {
+    fn batching_does_not_change_results(log in log(), cuts in vec(1usize..9, 60)) {
         let (together, apart, grouped) = (machine(0), machine(5), machine(1000));
         let expected = together.apply(&log, Vec::new()).unwrap();
         let mut results = Vec::new();
@@ -566,9 +566,9 @@ proptest! {
     }
 }
 
-/// Nothing that nobody can read stays after a sweep.
+/// A full sweep leaves no unreadable records.
 #[test]
-fn compaction_leaves_what_the_model_would() {
+fn sweep_keeps_only_readable_records() {
     let runner = &mut proptest::test_runner::TestRunner::default();
     let check = |log: Vec<Entry>| {
         let (machine, mut model) = (machine(0), Model::new());

@@ -9,11 +9,11 @@ use bytes::Bytes;
 use super::record_cache::RecordCache;
 use crate::backend::{BackendError, Direction, Keyspace, View, Visit, Write};
 
-/// A view that sees its own changes; they become a batch in the end. Ordered, so that the batch
-/// is the same everywhere.
+/// A view that reads its own writes, which finally become a write batch. The writes are sorted, so
+/// every replica builds the same batch.
 pub(super) struct Overlay<'v, V: View> {
     base: &'v V,
-    /// What is known of this overlay without reading `base`.
+    /// Record cache, consulted before `base`.
     recent: Option<&'v RecordCache>,
     spaces: [BTreeMap<Bytes, Option<Bytes>>; Keyspace::COUNT],
 }
@@ -23,8 +23,8 @@ impl<'v, V: View> Overlay<'v, V> {
         Self { base, recent: None, spaces: Default::default() }
     }
 
-    /// For who applies: on top of the applied state, of which `recent` knows a part. It learns of
-    /// the changes at once, so it is wrong until they are committed.
+    /// Creates the overlay for `apply`. Writes go to the cache `recent` immediately, so it holds
+    /// uncommitted data until the batch is committed.
     pub fn of_applied(base: &'v V, recent: &'v RecordCache) -> Self {
         Self { recent: Some(recent), ..Self::new(base) }
     }
@@ -54,7 +54,7 @@ impl<'v, V: View> Overlay<'v, V> {
     }
 
     fn change(&mut self, space: Keyspace, key: Bytes, value: Option<Bytes>) {
-        // The key was just looked up: after the commit it would be in the processor's cache no more.
+        // Update the cache here, while the lookup has left its entry in the CPU cache.
         if let Some(recent) = self.recent(space) {
             recent.set(key.clone(), value.clone());
         }
@@ -62,7 +62,7 @@ impl<'v, V: View> Overlay<'v, V> {
     }
 
     pub fn into_ops(self) -> Vec<Write> {
-        // With room for what the replication adds.
+        // Leave capacity for the replication layer's writes.
         let mut ops = Vec::with_capacity(self.spaces.iter().map(BTreeMap::len).sum::<usize>() + 2);
         for (space, changes) in Keyspace::ALL.into_iter().zip(self.spaces) {
             ops.extend(changes.into_iter().map(|(key, value)| (space, key, value)));
@@ -104,7 +104,8 @@ impl<V: View> View for Overlay<'_, V> {
             flow
         };
         self.base.scan(space, start, end, direction, &mut |key, value| {
-            // The changes that come before this key; a change of the key itself replaces it.
+            // Emit the buffered writes up to this key. A write to the key itself shadows the base
+            // record.
             while let Some((own, new)) = changed.next_if(|(own, _)| !precedes(key, own, direction))
             {
                 if let Some(new) = new {
@@ -129,7 +130,7 @@ impl<V: View> View for Overlay<'_, V> {
     }
 }
 
-/// Does a scan in `direction` meet `a` strictly before `b`?
+/// Whether a scan in `direction` reaches `a` strictly before `b`.
 fn precedes(a: &[u8], b: &[u8], direction: Direction) -> bool {
     match direction {
         Direction::Forward => a < b,

@@ -18,7 +18,7 @@ use crate::types::{
     EventType, KeyRange, KeyValue, RangeRequest, RangeResponse, Revision, SortOrder, SortTarget,
 };
 
-/// The revisions of the state that is read.
+/// The current and compaction revisions of the state being read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ReadPoint {
     pub revision: Revision,
@@ -26,7 +26,7 @@ pub(super) struct ReadPoint {
 }
 
 impl ReadPoint {
-    /// Can `revision` (0: the latest) be read here?
+    /// Checks that `revision` (0: the latest) is readable.
     pub fn check(self, revision: Revision) -> Result<(), Rejection> {
         if revision > self.revision {
             return Err(Rejection::FutureRevision(self.revision));
@@ -55,7 +55,7 @@ pub(super) fn range<V: View>(
     Ok(selection.finish(at.revision))
 }
 
-/// The answer to a request for one key, whose present record this is.
+/// Builds the response to a single-key request from the key's current record.
 pub(super) fn single(
     request: &RangeRequest,
     record: Option<Bytes>,
@@ -68,12 +68,12 @@ pub(super) fn single(
     Ok(selection.finish(at.revision))
 }
 
-/// What a request picks from the keys it is offered.
+/// Collects the results of a range request from the scanned keys.
 struct Selection<'r> {
     request: &'r RangeRequest,
     order: SortOrder,
     target: SortTarget,
-    /// Enough keys to answer, one more than the limit included.
+    /// Maximum keys to collect. One more than the limit, to compute `more`.
     take: usize,
     with_value: bool,
     count: u64,
@@ -85,7 +85,7 @@ impl<'r> Selection<'r> {
         let known = |_| unknown("sort order");
         let target = SortTarget::try_from(request.sort_target).map_err(known)?;
         let order = match SortOrder::try_from(request.sort_order).map_err(known)? {
-            // As in etcd: who names a target wants it sorted.
+            // As in etcd, a sort target without an order means ascending.
             SortOrder::None if target != SortTarget::Key => SortOrder::Ascend,
             order => order,
         };
@@ -99,8 +99,8 @@ impl<'r> Selection<'r> {
         Ok(Self { request, order, target, take, with_value, count: 0, kvs: Vec::new() })
     }
 
-    /// Keys come in the order in which they are returned, unless they are sorted by something
-    /// else afterwards.
+    /// The scan direction. It gives the final order when sorting by key; other targets are sorted
+    /// afterwards.
     fn direction(&self) -> Direction {
         match (self.target, self.order) {
             (SortTarget::Key, SortOrder::Descend) => Direction::Backward,
@@ -115,7 +115,8 @@ impl<'r> Selection<'r> {
             && within(header.create_revision, r.min_create_revision, r.max_create_revision)
     }
 
-    /// Counts a key, and keeps it when it is wanted. Beyond the limit nothing is decoded.
+    /// Counts a key, and keeps it if it passes the filters. Records beyond the limit are not
+    /// decoded.
     fn offer(&mut self, key: &[u8], record: &[u8]) -> Result<(), BackendError> {
         self.count += 1;
         if self.kvs.len() < self.take && self.wants(split_record(record)?.0) {
@@ -124,7 +125,7 @@ impl<'r> Selection<'r> {
         Ok(())
     }
 
-    /// The same without copying the value.
+    /// Like `offer`, without copying the value.
     fn offer_owned(&mut self, key: Bytes, record: &Bytes) -> Result<(), BackendError> {
         self.count += 1;
         if self.kvs.len() < self.take && self.wants(split_record(record)?.0) {
@@ -156,7 +157,7 @@ impl<'r> Selection<'r> {
     fn finish(mut self, revision: Revision) -> RangeResponse {
         if self.target != SortTarget::Key {
             let (target, descending) = (self.target, self.order == SortOrder::Descend);
-            // Stable: equal ones stay in the order of their keys.
+            // The sort is stable, so ties stay in key order.
             self.kvs.sort_by(|a, b| {
                 let order = compare(a, b, target);
                 if descending { order.reverse() } else { order }
@@ -184,8 +185,8 @@ fn compare(a: &KeyValue, b: &KeyValue, target: SortTarget) -> Ordering {
     }
 }
 
-/// Visits the keys (as index prefixes) that existed at `revision`, with their last change. Holds one
-/// of them at a time: each page of a list counts all that follow it.
+/// Visits each key (as an index prefix) that existed at `revision`, with its last change. Buffers
+/// only one key at a time, because every page of a list counts all remaining keys.
 fn keys_at(
     view: &impl View,
     range: &KeyRange,
@@ -197,7 +198,7 @@ fn keys_at(
         Some((moment, EventType::Put)) => visit(prefix, moment),
         _ => Ok(()),
     };
-    // The key whose changes come now, and the newest of them so far.
+    // The key being scanned, and its newest change so far.
     let (mut current, mut last) = (Vec::new(), None);
     let (start, end) = (index_prefix(&range.key), index_end(range));
     try_scan(view, Keyspace::Index, &start, end.as_deref(), direction, |key, mark| {
@@ -217,14 +218,14 @@ fn keys_at(
 fn index_end(range: &KeyRange) -> Option<BytesMut> {
     if range.is_single() {
         let mut end = index_prefix(&range.key);
-        // Longer and larger than every moment that can follow the prefix.
+        // Sorts after every sub-revision that can follow the prefix.
         end.extend_from_slice(&[0xff; 13]);
         return Some(end);
     }
     (!range.is_unbounded()).then(|| index_prefix(&range.end))
 }
 
-/// The record that a put left in history.
+/// Reads the record that the put at `moment` wrote.
 pub(super) fn record_at(view: &impl View, moment: SubRevision) -> Result<Bytes, BackendError> {
     let change = view
         .get(Keyspace::History, &moment.encode())?
@@ -233,7 +234,7 @@ pub(super) fn record_at(view: &impl View, moment: SubRevision) -> Result<Bytes, 
     Ok(change.slice(change.len() - parsed.record.len()..))
 }
 
-/// The last change of `key` before `moment`, when there is one.
+/// The last change to `key` before `moment`, if any.
 pub(super) fn change_before(
     view: &impl View,
     key: &[u8],

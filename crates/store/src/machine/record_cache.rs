@@ -8,12 +8,12 @@ use quick_cache::unsync::Cache;
 
 /// Approximate capacity of the cache.
 const CAPACITY_BYTES: u64 = 4 << 20;
-/// What an entry takes beside its key and its record.
+/// Per-entry overhead, in addition to the key and the record.
 const ENTRY_BYTES: u64 = 96;
 /// Initial estimate of an entry's size.
 const TYPICAL_ENTRY_BYTES: u64 = 512;
 
-/// The present record of a key; nothing, when the key does not exist.
+/// A key's current record, or `None` if the key does not exist.
 type Record = Option<Bytes>;
 
 #[derive(Clone)]
@@ -36,17 +36,17 @@ impl Default for RecordCache {
 }
 
 impl RecordCache {
-    /// What is known of the key.
+    /// Returns `None` on a cache miss.
     pub fn get(&self, key: &[u8]) -> Option<Record> {
         self.0.lock().get(key).cloned()
     }
 
-    /// The key's record is this now. Neither may be a piece of something much larger.
+    /// Caches a key's record. Neither may be a slice of a much larger buffer, which it would keep
+    /// alive.
     pub fn set(&self, key: Bytes, record: Record) {
         self.0.lock().insert(key, record);
     }
 
-    /// The state has been replaced.
     pub fn clear(&self) {
         self.0.lock().clear();
     }

@@ -11,20 +11,20 @@ use crate::command::{Command, CommandResult};
 use crate::version::Feature;
 use crate::{REQUEST_ID_AGE_MS, REQUEST_IDS_KEPT};
 
-/// Beyond this many ids the oldest is forgotten whatever its age.
+/// Above this many IDs, the oldest is evicted regardless of its age.
 const MAX_IDS: u64 = 1 << 20;
 /// Key prefix of a queue entry that holds an id (cluster version 1).
 const UNTIMED: u8 = b'q';
 /// Key prefix of a queue entry that holds the command's time and then its id.
 const TIMED: u8 = b't';
 
-/// The result of the command that came first with this id, if it is still remembered.
+/// The stored result for this request ID, unless it has been evicted.
 pub(super) fn recall(view: &impl View, id: &[u8]) -> Result<Option<CommandResult>, BackendError> {
     let Some(bytes) = view.get(Keyspace::Requests, &id_key(id))? else { return Ok(None) };
     CommandResult::decode(bytes).map(Some).map_err(|_| corrupt("cached request result"))
 }
 
-/// Remembers a result, and forgets the oldest ones that have expired.
+/// Stores a result and evicts the oldest expired ones.
 pub(super) fn remember<V: View>(
     state: &mut Overlay<'_, V>,
     counters: &mut Counters,
@@ -43,14 +43,14 @@ pub(super) fn remember<V: View>(
     }
     let entry = [&command.time_ms.to_be_bytes(), id.as_ref()].concat();
     state.put(Keyspace::Requests, queue_key(TIMED, sequence), entry.into());
-    // Two for each new one, so that a burst drains again at a bounded cost per command.
+    // Evict up to two IDs per new one, so that a burst drains at a bounded cost per command.
     for _ in 0..2 {
         let kept = counters.requests - counters.requests_forgotten;
         if kept <= REQUEST_IDS_KEPT as u64 {
             break;
         }
         let oldest = Queued::load(state, counters.requests_forgotten)?;
-        // In either direction: a leader's clock may have been ahead.
+        // Use the absolute difference: an earlier leader's clock may have been ahead.
         if oldest.time_ms.abs_diff(command.time_ms) < REQUEST_ID_AGE_MS && kept <= MAX_IDS {
             break;
         }
@@ -60,7 +60,7 @@ pub(super) fn remember<V: View>(
     Ok(())
 }
 
-/// An entry of the queue of ids.
+/// An entry in the eviction queue.
 struct Queued {
     key: Bytes,
     id: Bytes,
@@ -87,7 +87,7 @@ impl Queued {
     }
 }
 
-/// Where an id's result is.
+/// The key under which a request's result is stored.
 fn id_key(id: &[u8]) -> Bytes {
     let mut key = BytesMut::with_capacity(1 + id.len());
     key.put_u8(b'i');
@@ -95,7 +95,7 @@ fn id_key(id: &[u8]) -> Bytes {
     key.freeze()
 }
 
-/// Where the id that came as number `sequence` is.
+/// The key of the queue entry at `sequence`.
 fn queue_key(prefix: u8, sequence: u64) -> Bytes {
     let mut key = BytesMut::with_capacity(9);
     key.put_u8(prefix);

@@ -58,8 +58,8 @@ fn read_staged(
     }
 }
 
-/// The writes that return the keys that are not staged to their values at the base revision; `None`
-/// on a conflict.
+/// Computes the writes that revert unstaged keys to their values at the base revision. Returns
+/// `None` on a conflict.
 fn undo_races(
     view: &impl View,
     request: &RestoreRequest,

@@ -50,7 +50,7 @@ fn contents(rig: &Rig, revision: u64) -> Vec<String> {
 }
 
 #[test]
-fn changes_larger_than_a_command_take_one_revision() {
+fn large_restore_applies_at_one_revision() {
     let mut rig = rig(&["a", "b"]);
     let large = "x".repeat(2 << 20);
     let changes = [("a", None), ("b", None), ("b", Some("")), ("c", Some(large.as_str()))];
@@ -74,7 +74,7 @@ fn changes_larger_than_a_command_take_one_revision() {
 }
 
 #[test]
-fn racing_writes_are_undone_unless_they_are_exempt() {
+fn restore_undoes_racing_writes_unless_exempt() {
     let mut rig = rig(&["changed", "deleted", "pod-deleted", "pod-updated", "staged"]);
     rig.command(CommandKind::LeaseGrant(LeaseGrantRequest { id: 7, ttl_seconds: 60 }));
     let request = stage(&mut rig, &[("staged", Some("restored")), ("leased", Some("restored"))]);
@@ -94,7 +94,7 @@ fn racing_writes_are_undone_unless_they_are_exempt() {
 }
 
 #[test]
-fn a_conflict_changes_nothing() {
+fn conflicting_restore_changes_nothing() {
     for raced in ["guarded", "pod"] {
         let mut rig = rig(&["a", "pod"]);
         let request = stage(&mut rig, &[("a", None), ("pod", Some("restored"))]);
@@ -106,7 +106,7 @@ fn a_conflict_changes_nothing() {
 }
 
 #[test]
-fn other_staged_data_a_compacted_base_and_an_old_version_are_rejected() {
+fn rejects_bad_checksum_base_or_version() {
     let mut new = rig(&["a"]);
     let first = stage(&mut new, &[("a", None)]);
     let second = stage(&mut new, &[("b", None)]);

@@ -109,7 +109,7 @@ fn keys(response: &RangeResponse) -> Vec<&[u8]> {
 }
 
 #[test]
-fn counters_move_as_in_etcd() {
+fn revisions_and_versions_match_etcd() {
     let mut rig = Rig::new();
     assert_eq!(rig.machine.revision(), 1);
     assert_eq!(rig.put("a", "1"), 2);
@@ -125,7 +125,7 @@ fn counters_move_as_in_etcd() {
 }
 
 #[test]
-fn a_transaction_is_one_revision_and_reads_its_writes() {
+fn txn_reads_own_writes_at_one_revision() {
     let mut rig = Rig::new();
     rig.put("a", "old");
     let read = || Op::Range(RangeRequest::new(KeyRange::all()));
@@ -147,7 +147,7 @@ fn a_transaction_is_one_revision_and_reads_its_writes() {
 }
 
 #[test]
-fn comparisons_look_at_every_part_of_a_record() {
+fn compare_supports_every_target() {
     let mut rig = Rig::new();
     rig.put("a", "1");
     rig.put("a", "2");
@@ -163,13 +163,13 @@ fn comparisons_look_at_every_part_of_a_record() {
     assert!(holds("a", Less, ModRevision(4)) && !holds("a", Less, ModRevision(3)));
     assert!(holds("a", Equal, Value("2".into())) && holds("a", Greater, Value("1".into())));
     assert!(holds("a", Equal, Lease(0)));
-    // A key that does not exist has zeros, but no value.
+    // A missing key compares as zero, but every value comparison fails.
     assert!(holds("x", Equal, Version(0)) && holds("x", Equal, ModRevision(0)));
     assert!(!holds("x", Equal, Value(Bytes::new())) && !holds("x", NotEqual, Value("1".into())));
 }
 
 #[test]
-fn a_comparison_over_a_range_holds_for_all_its_keys() {
+fn range_compare_must_hold_for_all_keys() {
     let mut rig = Rig::new();
     rig.put("p/a", "1");
     rig.put("p/b", "1");
@@ -186,7 +186,7 @@ fn a_comparison_over_a_range_holds_for_all_its_keys() {
 }
 
 #[test]
-fn nested_comparisons_look_at_the_state_before() {
+fn nested_compare_sees_state_before_txn() {
     let mut rig = Rig::new();
     let nested = TxnRequest {
         compare: vec![Compare::mod_revision("a", 0)],
@@ -200,7 +200,7 @@ fn nested_comparisons_look_at_the_state_before() {
 }
 
 #[test]
-fn no_key_is_put_twice_or_put_and_deleted() {
+fn txn_rejects_duplicate_key_writes() {
     let mut rig = Rig::new();
     let nested = |ops| Op::Txn(success(ops));
     for ops in [
@@ -212,7 +212,7 @@ fn no_key_is_put_twice_or_put_and_deleted() {
         let Rejection::Invalid(text) = rig.refused(success(ops)) else { panic!() };
         assert_eq!(text, "duplicate key given in txn request");
     }
-    // Branches exclude each other.
+    // The two branches may write the same key.
     let either = TxnRequest {
         success: vec![put_op("a", "1").into()],
         failure: vec![put_op("a", "2").into()],
@@ -222,7 +222,7 @@ fn no_key_is_put_twice_or_put_and_deleted() {
 }
 
 #[test]
-fn senseless_requests_are_refused() {
+fn invalid_requests_are_rejected() {
     let mut rig = Rig::new();
     assert!(matches!(rig.refused(TxnRequest::put("", "x")), Rejection::Invalid(_)));
     let many = (0..=MAX_TXN_OPS).map(|_| delete_op(KeyRange::single("a"))).collect();
@@ -237,7 +237,7 @@ fn senseless_requests_are_refused() {
 }
 
 #[test]
-fn ignore_value_and_previous_record() {
+fn supports_ignore_value_and_prev_kv() {
     let mut rig = Rig::new();
     let keep = PutRequest {
         key: "a".into(),
@@ -261,7 +261,7 @@ fn ignore_value_and_previous_record() {
 }
 
 #[test]
-fn ranges_take_all_options() {
+fn range_supports_limit_sort_and_filters() {
     let mut rig = Rig::new();
     for (key, value) in [("a", "3"), ("b", "2"), ("c", "1"), ("a", "4")] {
         rig.put(key, value);
@@ -321,7 +321,7 @@ fn old_revisions_stay_readable_until_compacted() {
 }
 
 #[test]
-fn an_older_fence_is_refused() {
+fn stale_fence_is_rejected() {
     let mut rig = Rig::new();
     let fenced = |fence| Command { fence, ..Command::from(TxnRequest::put("a", "x")) };
     assert_eq!(rig.command(fenced(1)).rejection, None);
@@ -335,7 +335,7 @@ fn an_older_fence_is_refused() {
 }
 
 #[test]
-fn a_retry_returns_the_first_result() {
+fn retry_returns_original_result() {
     let mut rig = Rig::new();
     let once = |id: u64, fence| Command {
         request_id: Bytes::copy_from_slice(&id.to_be_bytes()),
@@ -358,7 +358,7 @@ fn a_retry_returns_the_first_result() {
 }
 
 #[test]
-fn what_is_unknown_stops_and_changes_nothing() {
+fn unknown_operation_fails_without_changes() {
     let mut rig = Rig::new();
     rig.put("a", "1");
     let before = rig.machine.backend().dump();
@@ -378,7 +378,7 @@ fn what_is_unknown_stops_and_changes_nothing() {
         rig.try_command(command).unwrap_err();
         assert_eq!(rig.machine.backend().dump(), before);
     }
-    // Not even the entries before it in the group.
+    // Earlier entries of the same batch are not applied either.
     let entry = |index, command| Entry { term: 1, index, command: Some(command) };
     let group = [entry(2, Command::from(TxnRequest::put("b", "1"))), entry(3, Command::default())];
     rig.machine.apply(&group, Vec::new()).unwrap_err();
@@ -397,7 +397,7 @@ impl Tap for TxnRequest {
 }
 
 #[test]
-fn commands_have_a_largest_size() {
+fn oversized_command_is_rejected() {
     let fits = Command::from(TxnRequest::put("a", vec![0; MAX_COMMAND_BYTES - 100]));
     assert_eq!(check_command(&fits), Ok(()));
     let large = Command::from(TxnRequest::put("a", vec![0; MAX_COMMAND_BYTES]));
@@ -405,7 +405,7 @@ fn commands_have_a_largest_size() {
 }
 
 #[test]
-fn extra_writes_are_in_the_same_batch() {
+fn extra_writes_commit_with_batch() {
     let rig = Rig::new();
     let extra = vec![(Keyspace::Meta, "raft/x".into(), Some("y".into()))];
     let entry = Entry { term: 1, index: 1, command: Some(TxnRequest::put("a", "1").into()) };
@@ -416,7 +416,7 @@ fn extra_writes_are_in_the_same_batch() {
     assert_eq!(meta, 2, "counters and extra");
 }
 
-/// A backend whose disk fails when told to.
+/// A backend whose commits can be made to fail.
 #[derive(Default)]
 struct Failing {
     inner: MemoryBackend,
@@ -439,7 +439,7 @@ impl Backend for Failing {
 }
 
 #[test]
-fn a_failed_commit_is_an_error_and_publishes_nothing() {
+fn failed_commit_publishes_nothing() {
     let machine = StateMachine::open(Arc::new(Failing::default()), 64).unwrap();
     machine.backend().fails.store(true, std::sync::atomic::Ordering::SeqCst);
     let entry = Entry { term: 1, index: 1, command: Some(TxnRequest::put("a", "1").into()) };
@@ -451,7 +451,7 @@ fn a_failed_commit_is_an_error_and_publishes_nothing() {
 }
 
 #[test]
-fn another_format_is_refused() {
+fn unknown_state_format_is_rejected() {
     let rig = Rig::new();
     let entry = Entry { term: 1, index: 1, command: None };
     rig.machine.apply(&[entry], Vec::new()).unwrap();
@@ -464,11 +464,11 @@ fn another_format_is_refused() {
 }
 
 #[test]
-fn a_watcher_of_large_values_gets_bearable_batches() {
+fn watch_batches_are_bounded_in_bytes() {
     let mut rig = Rig::new();
     let value = "x".repeat(1 << 20);
     let mut last = 0;
-    // More than the ring holds, so that history is asked.
+    // Overflow the ring buffer, so that the watcher reads from history.
     for _ in 0..24 {
         last = rig.txn(TxnRequest::put("k", value.clone())).revision;
     }
@@ -484,7 +484,7 @@ fn a_watcher_of_large_values_gets_bearable_batches() {
     assert_eq!(events, 24);
 }
 
-/// A put inside so many transactions.
+/// A put nested `levels` transactions deep.
 fn nested(levels: usize) -> TxnRequest {
     (1..levels).fold(TxnRequest::put("k", "v"), |inner, _| TxnRequest {
         success: vec![Op::Txn(inner).into()],
@@ -493,7 +493,7 @@ fn nested(levels: usize) -> TxnRequest {
 }
 
 #[test]
-fn what_not_everyone_could_decode_is_refused_before_the_log() {
+fn deeply_nested_txn_is_rejected() {
     let deepest = Command::from(nested(MAX_TXN_DEPTH));
     assert_eq!(check_command(&deepest), Ok(()));
     let batch = BatchRequest { txns: vec![nested(MAX_TXN_DEPTH)] };
@@ -505,9 +505,10 @@ fn what_not_everyone_could_decode_is_refused_before_the_log() {
     assert!(matches!(deeper, Err(StoreError::Invalid(_))), "{deeper:?}");
 }
 
-/// It is read without a snapshot, so a commit may come between the record and the revision.
+/// A single-key read takes no snapshot, so a commit can land between reading the record and the
+/// revision.
 #[test]
-fn a_single_key_is_told_with_the_revision_at_which_it_was_read() {
+fn single_key_read_reports_consistent_revision() {
     const PUTS: u64 = 20_000;
     let machine = StateMachine::open(Arc::new(MemoryBackend::default()), 64).unwrap();
     let put = |index| {

@@ -16,7 +16,7 @@ pub(super) struct StateHashes {
 }
 
 impl StateHashes {
-    /// Takes the hashes of the revisions that end with `newest`.
+    /// Appends the hashes of consecutive revisions, the last of which is `newest`.
     pub fn push(&mut self, newest: Revision, hashes: Vec<u64>) {
         self.newest = newest;
         self.hashes.extend(hashes);

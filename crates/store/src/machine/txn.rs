@@ -22,24 +22,22 @@ use crate::types::{
     RequestOp, ResponseOp, Revision, TxnRequest, TxnResponse,
 };
 
-/// What a transaction did.
 pub(super) struct TxnOutcome {
     pub response: TxnResponse,
     pub changes: Changes,
 }
 
-/// What a command changed.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// Empty when nothing changed; then the revision does not move.
+    /// Empty if nothing changed, in which case the revision does not advance.
     pub events: Vec<Event>,
-    /// What is to be added to the content's hash, wrapping.
+    /// Delta to add to the content hash, wrapping on overflow.
     pub content: u64,
 }
 
-/// Carries out a transaction that [`super::check`] found sensible. After the first write only
-/// the storage can fail, so a refusal leaves no trace. Ranges that come after `read_limit` bytes
-/// were read have no result.
+/// Executes a transaction that [`super::check`] has validated. All rejections happen before the
+/// first write, so they change nothing. Once `read_limit` bytes have been read, the remaining
+/// ranges get no result.
 pub(super) fn execute<V: View>(
     state: &mut Overlay<'_, V>,
     request: &TxnRequest,
@@ -55,8 +53,8 @@ pub(super) fn execute<V: View>(
     Ok(TxnOutcome { response, changes })
 }
 
-/// Makes the ranges of a command trivial, for a replica that responds to nobody. The command has the
-/// same effect and is refused for the same reasons.
+/// Reduces a command's range reads to single-key counts, for a replica with no client to answer.
+/// The command's effects and rejections stay the same.
 pub fn drop_reads(command: &mut Command) {
     fn strip(txn: &mut TxnRequest) {
         for op in txn.success.iter_mut().chain(&mut txn.failure) {
@@ -78,7 +76,8 @@ pub fn drop_reads(command: &mut Command) {
     }
 }
 
-/// Ends a lease: its keys are deleted at one revision, which is a new one if there were any.
+/// Revokes a lease and deletes its keys at one revision. The revision advances only if there were
+/// keys.
 pub(super) fn revoke<V: View>(
     state: &mut Overlay<'_, V>,
     lease: LeaseId,
@@ -113,8 +112,8 @@ pub(super) fn write_all<V: View>(
     Ok(Changes { events: txn.events, content: txn.content })
 }
 
-/// The branches that a transaction takes. All comparisons, nested ones too, look at the state
-/// before the transaction, as in etcd.
+/// The branches that a transaction takes. As in etcd, all comparisons, including nested ones, see
+/// the state before the transaction.
 struct Plan<'r> {
     succeeded: bool,
     steps: Vec<Step<'r>>,
@@ -138,7 +137,7 @@ impl<'r> Plan<'r> {
         Ok(Self { succeeded, steps })
     }
 
-    /// Refuses what the state does not allow.
+    /// Rejects operations that are invalid in the current state.
     fn check(&self, view: &impl View, at: ReadPoint) -> Result<(), ApplyError> {
         self.steps.iter().try_for_each(|step| match step {
             Step::Range(request) => Ok(at.check(request.revision)?),
@@ -171,8 +170,8 @@ fn check_put(view: &impl View, put: &PutRequest) -> Result<(), ApplyError> {
     Ok(())
 }
 
-/// Does a comparison hold for every key of its range? One for a key that does not exist sees
-/// zeros, except that there is no value to compare with.
+/// Whether a comparison holds for every key in its range. A missing key compares as zero, except
+/// that value comparisons fail.
 fn holds(view: &impl View, compare: &Compare) -> Result<bool, BackendError> {
     let target = compare.target.as_ref().ok_or_else(|| unknown("comparison"))?;
     let relation = CompareResult::try_from(compare.result).map_err(|_| unknown("comparison"))?;
@@ -211,7 +210,7 @@ fn relates(kv: &KeyValue, target: &CompareTarget, relation: CompareResult) -> bo
     }
 }
 
-/// A transaction at work. Each event so far is one sub-revision.
+/// A running transaction. Each event takes one sub-revision.
 struct Txn<'t, 'v, V: View> {
     state: &'t mut Overlay<'v, V>,
     /// The state before the transaction.
@@ -223,7 +222,7 @@ struct Txn<'t, 'v, V: View> {
 }
 
 impl<V: View> Txn<'_, '_, V> {
-    /// The revision as it stands: the next one as soon as something has changed.
+    /// The revision that reads report. It advances with the transaction's first change.
     fn revision(&self) -> Revision {
         self.at.revision + u64::from(!self.events.is_empty())
     }
@@ -312,8 +311,9 @@ impl<V: View> Txn<'_, '_, V> {
         Ok(DeleteRangeResponse { deleted, prev_kvs })
     }
 
-    /// Writes history; to be called before the change's event is added, as the number of events
-    /// is the sub-revision. Returns the key and the record, to be kept in the place of those of `kv`.
+    /// Writes a change to the history and the index. Call it before pushing the event, because the
+    /// event count is the sub-revision. Returns copies of the key and the record, to retain instead
+    /// of `kv`'s.
     fn record_change(&mut self, kind: EventType, kv: &KeyValue) -> (Bytes, Bytes) {
         let Encoded { change, key, record } = Encoded::new(kind, kv);
         // Far fewer than 2^32 changes fit into memory.

@@ -15,20 +15,18 @@ use crate::version::ClusterVersion;
 /// The revision, cluster version and origin of a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotHeader {
-    /// The revision of its state.
     pub revision: Revision,
-    /// The cluster version of its state.
     pub cluster_version: ClusterVersion,
-    /// The incarnation of the cluster that it was taken from. Release 0.1 records none.
+    /// The source cluster's incarnation. `None` in files from release 0.1.
     pub incarnation: Option<u64>,
 }
 
-/// Checks an image's checksum, its version and its content hash, and returns its revision. `meta`
-/// gets the records of [`Keyspace::Meta`].
+/// Verifies a snapshot file's checksum, version and content hash, and returns its revision. `meta`
+/// receives the records of [`Keyspace::Meta`].
 ///
 /// # Errors
-/// [`io::ErrorKind::Unsupported`] for a version that this binary does not read; else when the image
-/// is damaged or cannot be read.
+/// [`io::ErrorKind::Unsupported`] if this binary cannot read the version. Other kinds if the file
+/// is corrupt or unreadable.
 pub fn verify_snapshot_file(
     from: impl Read,
     meta: impl FnMut(Bytes, Bytes),
@@ -40,7 +38,7 @@ pub fn verify_snapshot_file(
 /// revision to `visit`, in order. The keys can be trusted only once this has returned `Ok`.
 ///
 /// # Errors
-/// As [`verify_snapshot_file`], and those of `visit`.
+/// As [`verify_snapshot_file`], or if `visit` fails.
 pub fn scan_snapshot_file(
     from: impl Read,
     mut visit: impl FnMut(KeyValue) -> io::Result<()>,
@@ -75,7 +73,7 @@ fn scan(
     })?;
     let damaged = |reason| io::Error::new(io::ErrorKind::InvalidData, reason);
     let counters = counters.ok_or_else(|| damaged("the file contains no store state"))?;
-    // The checksum is right, so counters that do not parse are another release's.
+    // The checksum matched, so unparsable counters must come from another release.
     let counters = Counters::parse(counters)
         .map_err(|error| io::Error::new(io::ErrorKind::Unsupported, error.to_string()))?;
     if counters.content != content {

@@ -32,7 +32,7 @@ fn image(rig: &Rig) -> Vec<u8> {
 }
 
 #[test]
-fn the_version_only_rises_and_an_unknown_one_stops_the_replica() {
+fn downgrade_is_ignored_and_unknown_version_fatal() {
     let mut rig = Rig::new();
     assert_eq!(rig.machine.cluster().version, 1);
     rig.command(upgrade(2));
@@ -45,7 +45,7 @@ fn the_version_only_rises_and_an_unknown_one_stops_the_replica() {
 }
 
 #[test]
-fn a_newer_state_and_a_newer_image_are_refused() {
+fn rejects_newer_state_and_snapshot_formats() {
     let mut rig = Rig::new();
     let revision = rig.put("a", "1");
     assert_eq!(verify_snapshot_file(image(&rig).as_slice(), |_, _| {}).unwrap(), revision);
@@ -64,7 +64,7 @@ fn a_newer_state_and_a_newer_image_are_refused() {
 }
 
 #[test]
-fn essential_writes_pass_the_alarm_from_version_2_on() {
+fn essential_writes_bypass_nospace_from_v2() {
     let mut rig = Rig::new();
     let alarm = Alarm { member: 1, kind: AlarmKind::NoSpace.into() };
     rig.command(CommandKind::Alarm(AlarmRequest { alarm, active: true }));
@@ -76,7 +76,7 @@ fn essential_writes_pass_the_alarm_from_version_2_on() {
 }
 
 #[test]
-fn request_ids_outlast_a_burst_and_expire_by_age() {
+fn request_ids_survive_burst_then_expire() {
     const NOW: u64 = 1_800_000_000_000;
     let kept = REQUEST_IDS_KEPT as u64;
     let mut rig = Rig::new();
@@ -100,7 +100,7 @@ fn request_ids_outlast_a_burst_and_expire_by_age() {
 }
 
 #[test]
-fn the_first_incarnation_stays_until_a_restore() {
+fn incarnation_is_fixed_until_restore() {
     let mut rig = Rig::new();
     for incarnation in [7, 8] {
         rig.command(CommandKind::Register(RegisterRequest::incarnation(incarnation)));
@@ -128,7 +128,7 @@ fn with_a_large_value() -> Rig {
 }
 
 #[test]
-fn a_replica_that_responds_to_nobody_reads_nothing_and_ends_in_the_same_state() {
+fn dropping_reads_yields_same_state() {
     let (mut leader, mut follower) = (with_a_large_value(), with_a_large_value());
     for revision in [0, 99] {
         let mut dropped = many_ranges(true, revision);
@@ -144,7 +144,7 @@ fn a_replica_that_responds_to_nobody_reads_nothing_and_ends_in_the_same_state() 
 }
 
 #[test]
-fn the_reads_of_one_transaction_are_limited() {
+fn txn_read_size_is_limited() {
     let mut rig = with_a_large_value();
     let error = rig.machine.read(&many_ranges(false, 0)).unwrap_err();
     assert!(error.to_string().contains("more than 64 MiB"), "{error}");
