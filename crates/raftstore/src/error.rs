@@ -16,11 +16,8 @@ pub enum RaftStoreError {
         path.display()
     )]
     OtherCluster {
-        /// The directory.
         path: PathBuf,
-        /// The cluster it belongs to.
         found: String,
-        /// The cluster asked for.
         expected: String,
     },
     /// The directory belongs to another member.
@@ -30,11 +27,8 @@ pub enum RaftStoreError {
         path.display()
     )]
     OtherMember {
-        /// The directory.
         path: PathBuf,
-        /// The master it belongs to.
         found: String,
-        /// The master asked for.
         expected: String,
     },
     /// Another process uses the directory.
@@ -43,57 +37,47 @@ pub enum RaftStoreError {
         path.display()
     )]
     Locked {
-        /// The directory.
         path: PathBuf,
-        /// The process, or "?" when it is not known.
+        /// The lock holder's PID, or "?" if unknown.
         pid: String,
     },
-    /// The peer port is taken or not ours.
+    /// Binding the peer address failed.
     #[error("failed to listen for peer connections on {address}: {source}{}", hint(source))]
     Listen {
-        /// The address.
         address: SocketAddr,
-        /// Why.
         source: std::io::Error,
     },
     /// Reading or writing a file failed.
     #[error("{what} {}: {source}", path.display())]
     Io {
-        /// What was attempted.
+        /// The failed operation, such as "cannot read".
         what: &'static str,
-        /// On which file.
         path: PathBuf,
-        /// Why it failed.
         source: std::io::Error,
     },
-    /// A file says something impossible.
+    /// A file or directory is corrupt.
     #[error(
         "{} is corrupt: {reason}; restore the directory, or remove this member and add it again",
         path.display()
     )]
     Damaged {
-        /// The file or directory.
         path: PathBuf,
-        /// What is wrong with it.
         reason: String,
     },
     /// A directory or a snapshot was written by a newer release.
     #[error("cannot open {}: {reason}", path.display())]
     TooNew {
-        /// The directory or file.
         path: PathBuf,
-        /// Its version, and the remedy.
+        /// The version found, and how to fix the problem.
         reason: String,
     },
-    /// A snapshot file is not intact.
+    /// A snapshot file is corrupt or incomplete.
     #[error("cannot use snapshot {}: {reason}", path.display())]
     Snapshot {
-        /// The file.
         path: PathBuf,
-        /// What is wrong with it.
         reason: String,
     },
-    /// The directory is empty, and this master has founded its cluster before.
+    /// The directory is empty, but this master's cluster was already bootstrapped.
     #[error(
         "data directory {} is empty, but the cluster of master {name:?} was already bootstrapped; \
          refusing to bootstrap a second one. If the disk is not mounted, mount it. If the data is \
@@ -102,20 +86,16 @@ pub enum RaftStoreError {
         path.display()
     )]
     AlreadyBootstrapped {
-        /// This master.
         name: String,
-        /// Its data directory.
         path: PathBuf,
     },
-    /// RocksDB refused.
+    /// RocksDB returned an error.
     #[error("database {}: {reason}", path.display())]
     Database {
-        /// Its directory.
         path: PathBuf,
-        /// RocksDB's words.
         reason: String,
     },
-    /// This member's data is gone while the cluster exists.
+    /// The cluster exists, but this member has lost its data.
     #[error(
         "master {name:?} is registered in its cluster with a different data directory: its data \
          was lost, including Raft votes and acknowledged log entries. If the disk is not mounted, \
@@ -123,16 +103,14 @@ pub enum RaftStoreError {
          `quorate members replace {name} NEW_NAME` if you start masters yourself"
     )]
     LostData {
-        /// This member.
         name: String,
     },
-    /// The cluster exists and does not know this master.
+    /// The cluster exists, but this master is not a member.
     #[error(
         "master {name:?} is not a member of its cluster; add it first (`quorate members add`), \
          then start it with --join"
     )]
     NotMember {
-        /// This master.
         name: String,
     },
     /// This member was removed.
@@ -140,22 +118,19 @@ pub enum RaftStoreError {
         "master {name:?} was removed from its cluster; its data directory can no longer be used"
     )]
     Removed {
-        /// This master.
         name: String,
     },
-    /// A recovery was begun and not finished.
+    /// A quorum-loss recovery was interrupted.
     #[error("the recovery of {} was interrupted; run `quorate recover` again", path.display())]
     Recovering {
-        /// The data directory.
         path: PathBuf,
     },
-    /// The cluster must not go on from this master alone.
+    /// Quorum-loss recovery from this master was refused.
     #[error("recovery refused: {0}")]
     NoRecovery(String),
-    /// No other member has sent its state.
+    /// The state could not be fetched from any other member.
     #[error("failed to fetch the state from another master: {0}")]
     Fetch(String),
-    /// Raft stopped.
     #[error("raft stopped: {0}")]
     Raft(String),
 }

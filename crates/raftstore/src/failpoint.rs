@@ -11,7 +11,8 @@ thread_local! {
     static ARMED: RefCell<Option<&'static str>> = const { RefCell::new(None) };
 }
 
-/// The place at which a child process of a test dies, and at which visit: `NAME:VISIT`.
+/// Environment variable, `NAME:VISIT`: the failpoint and hit count at which a test's child process
+/// kills itself.
 #[cfg(test)]
 pub(crate) const DIE_AT: &str = "QUORATE_TEST_DIE_AT";
 
@@ -26,7 +27,7 @@ pub(crate) fn hit(name: &'static str) -> std::io::Result<()> {
     Ok(())
 }
 
-/// The same where nothing can fail: only a child process dies here.
+/// Like [`hit`], for code that cannot return an error: this failpoint can only kill the process.
 pub(crate) fn pass(name: &'static str) {
     #[cfg(test)]
     die(name);
@@ -53,27 +54,26 @@ pub(crate) fn arm(name: Option<&'static str>) {
     ARMED.set(name);
 }
 
-/// The one defect that this process has.
+/// The defect injected into this process; at most one.
 static INJECTED: OnceLock<Defect> = OnceLock::new();
 
-/// A defect that breaks a promise on purpose.
+/// A deliberate bug that violates an invariant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Defect {
-    /// Writes of the log are not synced: a power cut loses what was acknowledged.
+    /// Log writes are not fsynced, so a power loss drops acknowledged writes.
     SkipSync,
-    /// Writes are acknowledged some time before they are on disk.
+    /// Writes are acknowledged before they reach the disk.
     EarlyAcknowledgement,
-    /// What leader work has decided takes effect in later terms too.
+    /// Fences are ignored, so controller and scheduler writes from an old term still apply.
     IgnoreFence,
 }
 
 impl Defect {
-    /// Gives this process the defect, unless it has one already.
+    /// Injects the defect into this process, unless one is already injected.
     pub fn inject(self) {
         INJECTED.get_or_init(|| self);
     }
 
-    /// Does this process have the defect?
     pub(crate) fn is_present(self) -> bool {
         INJECTED.get() == Some(&self)
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
-/// Remembers the first fatal failure and tells everyone who waits for it.
+/// Stores the first fatal error and wakes all waiters.
 #[derive(Clone, Debug)]
 pub(crate) struct Fatal(Arc<watch::Sender<Option<String>>>);
 
@@ -14,7 +14,7 @@ impl Fatal {
         Self(Arc::new(watch::Sender::new(None)))
     }
 
-    /// Records a failure. Only the first one counts: the others follow from it.
+    /// Records a fatal error. Only the first is kept, since later ones are its consequences.
     pub(crate) fn signal(&self, reason: String) {
         self.0.send_if_modified(|first| {
             if first.is_some() {
@@ -26,13 +26,13 @@ impl Fatal {
         });
     }
 
-    /// Resolves when a failure was recorded.
+    /// Waits for a fatal error and returns its reason.
     pub(crate) async fn wait(&self) -> String {
         let mut receiver = self.0.subscribe();
         let reason = receiver.wait_for(Option::is_some).await.map(|reason| reason.clone());
         match reason {
             Ok(reason) => reason.unwrap_or_default(),
-            // The sender lives in `self`.
+            // Unreachable: `self` owns the sender.
             Err(_) => std::future::pending().await,
         }
     }

@@ -17,7 +17,7 @@ use crate::reads::ReadIndex;
 use crate::write::forward::LocalProposer;
 use crate::write::outcome::ProposeError;
 
-/// Answers for leases, if this master leads.
+/// Serves lease requests while this master is the leader.
 #[derive(Clone)]
 pub(crate) struct Leases {
     pub lessor: Arc<Lessor>,
@@ -25,15 +25,15 @@ pub(crate) struct Leases {
 }
 
 impl Leases {
-    /// Renews a lease, or says what it has left.
+    /// Renews a lease if requested, and returns its remaining TTL.
     pub(crate) async fn handle(&self, request: pb::LeaseRequest) -> Result<pb::LeaseReply, Status> {
         let not_leading = |NotLeading| Status::unavailable("this master is not the leader");
         if request.renew {
             self.lessor.renew(request.id).await.map_err(not_leading)?;
         }
         let found = self.lessor.remaining(request.id).map_err(not_leading)?;
-        // Afterwards: if another master leads already, it may have counted for longer than we
-        // would promise here.
+        // Confirm leadership last: a newer leader may already be counting down the TTL, and would
+        // expire the lease sooner than this reply promises.
         self.reads.leader_index().await.map_err(Status::unavailable)?;
         Ok(match found {
             None => pb::LeaseReply::default(),
@@ -46,7 +46,7 @@ impl Leases {
     }
 }
 
-/// The task "leases": proposes the end of leases whose time is over, while this master leads.
+/// Background task that proposes revocation of expired leases while this master is the leader.
 pub(crate) async fn expire(lessor: Arc<Lessor>, proposer: Arc<LocalProposer>, timeout: Duration) {
     let revoke = |id: LeaseId, fence: Term| {
         let revoke = CommandKind::LeaseRevoke(LeaseRevokeRequest { id });
@@ -55,7 +55,7 @@ pub(crate) async fn expire(lessor: Arc<Lessor>, proposer: Arc<LocalProposer>, ti
         let proposer = Arc::clone(&proposer);
         async move {
             match proposer.propose(command, Instant::now() + timeout).await {
-                // A refusal by `apply` means that the lease is gone, or that our term is.
+                // If `apply` rejects the command, the lease is already gone or the term has ended.
                 Ok(_) => Revocation::Done,
                 Err(ProposeError::NotLeader) => Revocation::NotProposed,
                 Err(error) => {

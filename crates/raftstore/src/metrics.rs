@@ -5,23 +5,20 @@ use quorate_store::metrics::{Counter, Histogram, Scrape, WATCHERS};
 /// Counters and histograms of one member.
 #[derive(Debug, Default)]
 pub(crate) struct Metrics {
-    /// Proposals that came to nothing, as far as is known.
+    /// Proposals that failed, as far as this member knows.
     pub failed: Counter,
-    /// Leaders that this member has seen.
     pub leader_changes: Counter,
-    /// From the first change of a group until its sync.
+    /// Latency of writing and fsyncing one log batch.
     pub log_sync: Histogram,
-    /// Writing one group of applied entries.
+    /// Latency of applying one batch of entries.
     pub apply: Histogram,
-    /// Entries per group of the log.
+    /// Total entries written to the log.
     pub log_entries: Counter,
-    /// Groups of the log.
+    /// Total batches written to the log.
     pub log_groups: Counter,
-    /// Making a snapshot.
     pub snapshot_build: Histogram,
-    /// Installing a received one.
     pub snapshot_install: Histogram,
-    /// Removing what a compaction has left, rests included.
+    /// Duration of garbage collection after a compaction, including throttling sleeps.
     pub sweep: Histogram,
 }
 
@@ -35,7 +32,8 @@ pub(crate) struct Gauges {
 }
 
 impl Metrics {
-    /// Adds everything that the status does not say. Names are etcd's where the meaning is.
+    /// Writes the metrics that are not derived from the store's status. Uses etcd's names where the
+    /// meaning is the same.
     pub(crate) fn write(&self, scrape: &mut Scrape, now: &Gauges) {
         scrape.gauge("etcd_server_proposals_pending", "Proposals in flight.", now.in_flight);
         let help = "Highest Raft log index known to be committed.";

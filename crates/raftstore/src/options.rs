@@ -12,12 +12,12 @@ use crate::error::RaftStoreError;
 use crate::raft::timers::{DEFAULT_HEARTBEAT, Timers};
 use crate::raft::types::{MemberInfo, MemberNode};
 
-/// Where the other masters reach this one.
+/// Where to listen for peer connections.
 #[derive(Debug)]
 pub enum PeerListen {
     /// Bind this address.
     Address(SocketAddr),
-    /// Use this socket.
+    /// Use this already bound socket.
     Socket(TcpListener),
 }
 
@@ -33,26 +33,24 @@ impl From<TcpListener> for PeerListen {
     }
 }
 
-/// A member of the first membership. All masters get the same list in the same order; the
-/// position, from 1, is the member's id.
+/// A member of the initial membership. All masters must get the same list in the same order,
+/// because the 1-based position is the member ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMember {
-    /// For people; unique.
+    /// Unique, human-readable name.
     pub name: String,
-    /// Where the other masters reach it.
     pub peer_url: String,
-    /// Where clients reach it.
     pub client_url: String,
 }
 
-/// When history is forgotten by itself.
+/// Automatic history compaction policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCompaction {
-    /// Never; somebody else sees to it.
+    /// Never compact automatically.
     Off,
-    /// So many revisions are kept.
+    /// Retain this many revisions.
     Revisions(u64),
-    /// Everything younger than this is kept.
+    /// Retain revisions younger than this.
     Age(Duration),
 }
 
@@ -61,59 +59,59 @@ pub enum AutoCompaction {
 pub struct Options {
     /// Holds `identity.json`, `lock`, `log/` and `state/`.
     pub data_dir: PathBuf,
-    /// Masters of different clusters refuse each other.
+    /// Masters reject peers with a different cluster ID.
     pub cluster_id: String,
     /// This master's name in `initial_members`.
     pub name: String,
-    /// Where the other masters reach this one.
     pub peer_listen: PeerListen,
-    /// The first membership. Ignored once the directory holds a log.
+    /// The initial membership. Ignored once the directory holds a log.
     pub initial_members: Vec<InitialMember>,
-    /// Interval of the leader's heartbeats, and the longest round trip between masters that is
-    /// supported. All other timeouts between masters grow with it.
+    /// The leader's heartbeat interval, and the longest supported round-trip time between masters.
+    /// All other peer timeouts scale with it.
     pub heartbeat: Duration,
-    /// Silence after which a follower stands for election, at least; at most a fifth longer. A quarter
-    /// as long, but at least 2.5 heartbeats and 250 ms, when the leader is frozen or unreachable.
+    /// Time without leader contact after which a follower campaigns, plus up to 20 % of jitter. A
+    /// frozen or unreachable leader is detected in a quarter of this, but no sooner than 2.5
+    /// heartbeats or 250 ms.
     pub election_timeout: Duration,
-    /// Entries between two snapshots, at most.
+    /// Maximum number of entries between two snapshots.
     pub snapshot_every: u64,
-    /// Bytes of the log between two snapshots, roughly at most.
+    /// Approximate maximum log growth, in bytes, between two snapshots.
     pub snapshot_bytes: u64,
-    /// Entries kept in the log though a snapshot has them, for members that lag a little.
+    /// Number of entries retained for slightly lagging members even though a snapshot covers them.
     pub log_keep: u64,
-    /// The same in bytes: of large entries fewer are kept.
+    /// Limit in bytes on the entries retained by `log_keep`.
     pub log_keep_bytes: u64,
-    /// After this time every request gives up.
+    /// Timeout of every request.
     pub request_timeout: Duration,
-    /// Longest wait for what is in flight before leadership is handed over.
+    /// Maximum time to drain in-flight writes before a leadership transfer.
     pub drain: Duration,
     /// How long a follower still waits for responses from a leader that was replaced.
     pub old_leader_grace: Duration,
-    /// Most proposals in flight on this master.
+    /// Maximum number of in-flight proposals on this master.
     pub max_in_flight: usize,
-    /// Bytes of the state on disk at which only deletions and compaction are accepted.
+    /// Storage quota: the state's size on disk, in bytes, at which only deletes and compaction are
+    /// accepted.
     pub size_budget: u64,
-    /// Bytes that must stay free on the file system; with fewer this member steps aside, or, when
-    /// the others have no quorum without it, the same holds as at the quota.
+    /// Minimum free disk space, in bytes. Below it this member goes offline or, if the quorum needs
+    /// it, behaves as if the quota were reached.
     pub disk_reserve: u64,
-    /// When history is forgotten by itself.
     pub auto_compaction: AutoCompaction,
-    /// How often the leader compares the members' states.
+    /// How often the leader compares the members' state hashes.
     pub check_every: Duration,
-    /// How often a member reads its whole state and compares it with the hash that it kept.
+    /// How often a member reads its whole state and verifies it against its stored hash.
     pub scrub_every: Duration,
-    /// This master is new in a cluster that exists already, and has been added to its members.
+    /// Whether this master is joining an existing cluster that has already added it as a member.
     pub join: bool,
-    /// May this start found the cluster, if no initial member has any data? False for a master that
-    /// is known to have run before.
+    /// Whether this start may bootstrap the cluster if no initial member has data. False for a
+    /// master that is known to have run before.
     pub may_found: bool,
-    /// Speak TLS with the other masters (their URLs begin with `https` then); without it
-    /// everything travels in the clear, which is for loopback only.
+    /// TLS for peer connections, whose URLs must then use `https`. `None` means plaintext, which is
+    /// for loopback only.
     pub tls: Option<Gate>,
 }
 
 impl Options {
-    /// Options with the defaults for everything that has one.
+    /// Creates options with defaults for all other fields.
     pub fn new(
         data_dir: impl Into<PathBuf>,
         cluster_id: impl Into<String>,
@@ -148,7 +146,7 @@ impl Options {
         }
     }
 
-    /// Is the cluster known to exist, whatever the directory holds?
+    /// Whether the cluster is known to exist, regardless of the data directory's contents.
     pub(crate) fn cluster_exists(&self) -> bool {
         self.join || !self.may_found
     }
@@ -197,9 +195,9 @@ impl Options {
         Ok(())
     }
 
-    /// openraft's least and greatest election timeout, in milliseconds. A follower of a leader
-    /// waits for the lease, which is the greatest, and then for a random time between the two:
-    /// one to one and a fifth of ours.
+    /// openraft's minimum and maximum election timeout, in milliseconds. A follower waits for the
+    /// leader lease (the maximum) plus a random time between the two, which totals 1 to 1.2 times
+    /// `election_timeout`.
     pub(crate) fn election_range(&self) -> (u64, u64) {
         let silence = u64::try_from(self.election_timeout.as_millis()).unwrap_or(u64::MAX);
         (silence.saturating_mul(2) / 5, silence.saturating_mul(3) / 5)
@@ -216,7 +214,7 @@ impl Options {
         let (election_min, election_max) = self.election_range();
         openraft::Config {
             cluster_name: self.cluster_id.clone(),
-            // Only the timeout of a heartbeat: see `peer/heartbeat.rs`.
+            // Used only as the heartbeat timeout; see `peer/heartbeat.rs`.
             heartbeat_interval: millis(self.heartbeat * 3).min(election_min.saturating_sub(1)),
             enable_heartbeat: false,
             election_timeout_min: election_min,
@@ -233,10 +231,11 @@ impl Options {
             quorum_loss_probe_interval: None,
             enable_pre_vote: Some(true),
             backoff: "20ms 40ms 80ms ..500ms".into(),
-            // The state is not flushed when it is applied: a restarted leader must be elected.
+            // Applied state is not flushed immediately, so a restarted leader must be re-elected.
             enable_leader_restore: Some(false),
-            // A follower that comes back with an older copy of its directory gets the rest again.
-            // One that has lost all of it is refused earlier: see `membership/bootstrap.rs`.
+            // Resend missing entries to a follower that returns with an older copy of its
+            // directory. One that lost all its data is rejected earlier; see
+            // `membership/bootstrap.rs`.
             allow_log_reversion: Some(true),
             ..openraft::Config::default()
         }
@@ -245,7 +244,7 @@ impl Options {
     }
 }
 
-/// Ids are positions in the list, from 1.
+/// The ID of the initial member called `name`: its 1-based position in the list.
 pub(crate) fn position(members: &[InitialMember], name: &str) -> MemberId {
     let position = members.iter().position(|member| member.name == name).unwrap_or(0);
     MemberId::try_from(position).unwrap_or(0) + 1

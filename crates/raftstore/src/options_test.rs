@@ -15,15 +15,15 @@ fn options(election: u64, heartbeat: u64) -> Options {
 }
 
 #[test]
-fn a_silent_leader_is_replaced_after_the_time_that_the_option_says() {
+fn effective_election_timeout_matches_option() {
     let config = options(1_000, 100).raft_config().expect("a configuration");
-    // A follower waits for the lease, which is the greatest timeout, and for a random one.
+    // A follower waits for the leader lease (the maximum timeout) plus a random timeout.
     let (least, most) = (config.election_timeout_min, config.election_timeout_max);
     assert_eq!((most + least, most + most), (1_000, 1_200));
 }
 
 #[test]
-fn every_time_that_is_allowed_makes_a_configuration() {
+fn valid_timers_produce_valid_raft_config() {
     for (election, heartbeat) in [(50, 10), (300, 100), (60_000, 5_000)] {
         let options = options(election, heartbeat);
         options.validate().expect("allowed");
@@ -34,7 +34,7 @@ fn every_time_that_is_allowed_makes_a_configuration() {
 }
 
 #[test]
-fn timeouts_allow_for_a_round_trip_as_long_as_the_heartbeat_interval() {
+fn timeouts_scale_with_heartbeat_interval() {
     for (election, heartbeat) in [(1_000, 100), (2_000, 200)] {
         let options = options(election, heartbeat);
         let config = options.raft_config().expect("a configuration");
@@ -45,7 +45,7 @@ fn timeouts_allow_for_a_round_trip_as_long_as_the_heartbeat_interval() {
 }
 
 #[test]
-fn raised_timers_delay_suspicion_and_lowered_ones_do_not_hasten_it() {
+fn suspicion_timeout_scales_up_but_not_down() {
     let overdue = |election, heartbeat| options(election, heartbeat).leader_overdue().as_millis();
     assert_eq!(overdue(1_000, 100), 250);
     assert_eq!(overdue(10_000, 100), 2_500);

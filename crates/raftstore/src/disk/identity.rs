@@ -19,10 +19,10 @@ use crate::options::{Options, initial_nodes};
 use crate::peer::Peers;
 use crate::raft::types::{MemberInfo, MemberNode};
 
-/// An empty file in the directory of a member that knows that it was removed. Its supervisor starts it
-/// again and again, and each time it would tell clients of the past until it has found out anew.
+/// Marker file written once a member learns that it was removed. Without it, the member would serve
+/// stale data after each restart by its supervisor, until it detected the removal again.
 pub(crate) const REMOVED: &str = "removed";
-/// An empty file while [`crate::recover`] is at work: the directory is of neither epoch.
+/// Marker file that exists while [`crate::recover`] runs, when the directory is between two epochs.
 pub(crate) const RECOVERING: &str = "recovering";
 
 /// Contents of `identity.json`.
@@ -31,7 +31,7 @@ pub(crate) struct Identity {
     pub cluster_id: String,
     pub member_id: MemberId,
     pub name: String,
-    /// Chosen when the directory was new; see [`crate::membership::bootstrap`].
+    /// Random ID chosen when the directory was created; see [`crate::membership::bootstrap`].
     pub instance: u64,
     /// The cluster version of the directory's content. This and the following fields are copies of
     /// replicated state, for use before the databases are open; see
@@ -40,12 +40,11 @@ pub(crate) struct Identity {
     pub version: ClusterVersion,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<u64>,
-    /// The other members.
     #[serde(default)]
     pub peers: Vec<KnownPeer>,
 }
 
-/// Another member, as this one last knew it.
+/// The last known details of another member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct KnownPeer {
     pub id: MemberId,
@@ -54,7 +53,7 @@ pub(crate) struct KnownPeer {
     pub voter: bool,
 }
 
-/// What every future `identity.json` has.
+/// The fields that every future `identity.json` format must keep.
 #[derive(Deserialize)]
 struct Versioned {
     version: ClusterVersion,
@@ -64,14 +63,14 @@ fn oldest_version() -> ClusterVersion {
     OLDEST_VERSION
 }
 
-/// Keeps other processes out of the directory while it lives.
+/// Exclusive lock on the data directory, released on drop.
 #[derive(Debug)]
 pub(crate) struct DirectoryLock {
     _file: File,
 }
 
 impl DirectoryLock {
-    /// Locks the directory of a master that has run before, and says whose it is.
+    /// Locks an existing master's data directory and returns its identity.
     pub(crate) fn of_master(directory: &Path) -> Result<(Self, Identity), RaftStoreError> {
         let empty = || {
             let text = "is not a master's data directory: it is empty, or its disk is not mounted";
@@ -79,11 +78,11 @@ impl DirectoryLock {
         };
         Identity::read(directory)?.ok_or_else(empty)?;
         let lock = Self::acquire(directory)?;
-        // Again: whoever held the lock may have changed it.
+        // Read again: the previous lock holder may have changed the identity.
         Ok((lock, Identity::read(directory)?.ok_or_else(empty)?))
     }
 
-    /// Locks `directory`, which must exist. One of a newer version is refused untouched.
+    /// Locks `directory`, which must exist. A directory from a newer release is refused unmodified.
     pub(crate) fn acquire(directory: &Path) -> Result<Self, RaftStoreError> {
         Identity::read(directory)?;
         let path = directory.join("lock");
@@ -98,7 +97,7 @@ impl DirectoryLock {
             Ok(()) => {}
             Err(TryLockError::WouldBlock) => {
                 let mut pid = String::new();
-                // Only for the message: an unreadable file leaves "?".
+                // The PID is only for the error message; it is "?" if the file is unreadable.
                 let _ = file.read_to_string(&mut pid);
                 let pid = if pid.trim().is_empty() { "?".into() } else { pid.trim().to_owned() };
                 return Err(RaftStoreError::Locked { path: directory.to_owned(), pid });
@@ -118,7 +117,7 @@ impl DirectoryLock {
 }
 
 impl Identity {
-    /// The identity of a new directory.
+    /// Creates the identity for a new data directory.
     pub(crate) fn new(options: &Options, member_id: MemberId) -> Self {
         Self {
             cluster_id: options.cluster_id.clone(),
@@ -135,15 +134,14 @@ impl Identity {
         ClusterInfo { version: self.version, incarnation: self.incarnation }
     }
 
-    /// Connections on which this member, which does not run, can ask the others.
+    /// Creates peer clients for querying the other members while this member is not running.
     pub(crate) fn connect(&self, options: &Options) -> Result<Arc<Peers>, RaftStoreError> {
         let peers = Peers::new(&options.cluster_id, options.tls.clone(), options.timers())?;
         peers.credentials.set(self.member_id, self.cluster());
         Ok(peers)
     }
 
-    /// The other members as last known. A directory that has not recorded them yet has only the
-    /// initial ones to go by.
+    /// The other members as last recorded, or the other initial members if none are recorded yet.
     pub(crate) fn others(&self, options: &Options) -> BTreeMap<MemberId, MemberNode> {
         if self.peers.is_empty() {
             let mut initial = initial_nodes(&options.initial_members);
@@ -157,7 +155,7 @@ impl Identity {
         self.peers.iter().map(node).collect()
     }
 
-    /// The directory's identity, if it has one.
+    /// Reads `identity.json`; `None` if the file does not exist.
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>, RaftStoreError> {
         let path = directory.join("identity.json");
         match std::fs::read(&path) {
@@ -179,9 +177,9 @@ impl Identity {
         }
     }
 
-    /// Checks the directory's identity against `self`, or writes it when the directory is new.
-    /// Returns whether it was new. The member id on disk wins: positions in the list of initial
-    /// masters count only once.
+    /// Checks the directory's identity against `self`, or writes `self` if the directory is new.
+    /// Also returns whether it was new. The member ID on disk takes precedence over the position in
+    /// the list of initial masters.
     pub(crate) fn claim(self, directory: &Path) -> Result<(Self, bool), RaftStoreError> {
         let path = directory.join("identity.json");
         if let Some(found) = Self::read(directory)? {
@@ -214,7 +212,7 @@ impl Identity {
         Ok(())
     }
 
-    /// Makes `directory` this member's.
+    /// Writes this identity to `identity.json` in `directory`.
     pub(crate) fn write_to(&self, directory: &Path) -> Result<(), RaftStoreError> {
         self.write(&directory.join("identity.json"))
     }

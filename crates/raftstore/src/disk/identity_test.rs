@@ -3,14 +3,14 @@
 use super::*;
 
 fn identity(cluster: &str, name: &str) -> Identity {
-    // As version 1 writes it.
+    // The format of cluster version 1.
     let json =
         serde_json::json!({"cluster_id": cluster, "member_id": 2, "name": name, "instance": 5});
     serde_json::from_value(json).unwrap()
 }
 
 #[test]
-fn a_directory_belongs_to_one_member_of_one_cluster() {
+fn rejects_directory_of_other_cluster_or_member() {
     let dir = tempfile::tempdir().unwrap();
     assert!(identity("c1", "m2").claim(dir.path()).unwrap().1, "new");
     let again = Identity { member_id: 3, ..identity("c1", "m2") };
@@ -25,7 +25,7 @@ fn a_directory_belongs_to_one_member_of_one_cluster() {
 }
 
 #[test]
-fn a_log_without_identity_is_damage() {
+fn log_without_identity_is_corruption() {
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("log")).unwrap();
     let error = identity("c1", "m2").claim(dir.path()).unwrap_err();
@@ -33,7 +33,7 @@ fn a_log_without_identity_is_damage() {
 }
 
 #[test]
-fn a_directory_is_used_by_one_process() {
+fn directory_lock_is_exclusive() {
     let dir = tempfile::tempdir().unwrap();
     let lock = DirectoryLock::acquire(dir.path()).unwrap();
     let error = DirectoryLock::acquire(dir.path()).unwrap_err();
@@ -43,7 +43,7 @@ fn a_directory_is_used_by_one_process() {
 }
 
 #[test]
-fn a_newer_directory_is_refused_before_anything_is_written() {
+fn newer_directory_is_refused_unmodified() {
     assert_eq!(identity("c1", "m2").version, 1);
     let dir = tempfile::tempdir().unwrap();
     let newer = format!(r#"{{"version": {}, "layout": "another"}}"#, NEWEST_VERSION + 1);

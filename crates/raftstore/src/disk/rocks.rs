@@ -11,17 +11,17 @@ use crate::disk::files::private_directory;
 use crate::disk::torn_write;
 use crate::error::RaftStoreError;
 
-/// Limits of one database.
+/// Size limits of one database.
 pub(crate) struct Sizes {
-    /// Bytes of one write buffer.
+    /// Size of one write buffer, in bytes.
     pub write_buffer: usize,
-    /// Write buffers per column family, the one being filled included.
+    /// Write buffers per column family, including the active one.
     pub write_buffers: i32,
-    /// Bytes of write-ahead log after which what it holds is flushed.
+    /// Total WAL size, in bytes, that triggers a flush.
     pub wal: u64,
 }
 
-/// Readies the directory of a database that is opened next, and may be new.
+/// Creates the database directory if needed and repairs a torn WAL. Call before opening.
 pub(crate) fn prepare(directory: &Path) -> Result<(), RaftStoreError> {
     private_directory(directory)
         .map_err(|error| RaftStoreError::io("cannot create", directory, error))?;
@@ -29,13 +29,13 @@ pub(crate) fn prepare(directory: &Path) -> Result<(), RaftStoreError> {
         .map_err(|error| RaftStoreError::io("cannot repair the WAL in", directory, error))
 }
 
-/// Adds the options of a database to those of its default column family: they are one type.
+/// Adds database-wide options to the default column family's; RocksDB uses one type for both.
 pub(crate) fn database_options(sizes: &Sizes, mut options: Options) -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
-    // A torn tail is normal after a crash and tolerated; a bad record in the middle is not. With
-    // the WALs tracked in the manifest a whole missing WAL is noticed as well. Both need WAL
-    // files that are never recycled.
+    // A torn tail is normal after a crash and is tolerated; a bad record in the middle is not.
+    // Tracking WALs in the manifest also detects a missing WAL file. Both require WAL recycling to
+    // be off.
     options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_recycle_log_file_num(0);
@@ -58,14 +58,13 @@ pub(crate) fn full_compaction() -> CompactOptions {
     options
 }
 
-/// Options of a column family.
 pub(crate) fn family_options(sizes: &Sizes, cache: &Cache, bloom: bool) -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(cache);
     table.set_block_size(16 << 10);
-    // Indexes and filters stay with their open tables, about 4 MB for a million keys. In the cache
-    // they would be thrown out by each other: the filter of one table is larger than a shard of
-    // the cache, and was then read, whole, for every single key.
+    // Keep indexes and filters with their open tables (about 4 MB per million keys). In the block
+    // cache they would evict each other: one table's filter is larger than a cache shard, so it
+    // would be reread in full for every key.
     table.set_cache_index_and_filter_blocks(false);
     table.set_format_version(5);
     if bloom {

@@ -12,19 +12,19 @@ use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
-/// Physical records do not cross the bounds of blocks (RocksDB's `log_format.h`).
+/// Physical records never cross a block boundary (RocksDB's `log_format.h`).
 const BLOCK: usize = 32 << 10;
-/// Masked CRC-32C of type and payload (4 bytes), length (2), type (1); all little-endian. Files
-/// that are used again have longer headers, and are off here.
+/// Record header: masked CRC-32C of type and payload (4 bytes), length (2), type (1); all
+/// little-endian. Recycled WAL files have longer headers, but recycling is disabled.
 const HEADER: usize = 7;
-/// What a disk writes as a whole.
+/// The disk's unit of atomic writes.
 const SECTOR: usize = 512;
-/// Types of physical records: a whole write, and its first and its last fragment.
+/// Physical record types: a whole write, its first fragment and its last fragment.
 const FULL: u8 = 1;
 const FIRST: u8 = 2;
 const LAST: u8 = 4;
 
-/// Cuts a torn record off the newest write-ahead log of a database that is not open.
+/// Truncates a torn record at the end of the newest WAL. The database must not be open.
 pub(crate) fn truncate_torn_tail(database: &Path) -> io::Result<()> {
     let Some(path) = newest_log(database)? else { return Ok(()) };
     let bytes = fs::read(&path)?;
@@ -59,7 +59,7 @@ fn newest_log(database: &Path) -> io::Result<Option<PathBuf>> {
     Ok(newest.map(|(_, path)| path))
 }
 
-/// Where the first bad record begins, when it has a sector of zeros and belongs to the last write.
+/// The offset of the first bad record, if it has a zeroed sector and belongs to the last write.
 fn torn_at(bytes: &[u8]) -> Option<usize> {
     let end_of_data = bytes.iter().rposition(|byte| *byte != 0)? + 1;
     let mut at = 0;
@@ -69,14 +69,14 @@ fn torn_at(bytes: &[u8]) -> Option<usize> {
             at += room;
             continue;
         }
-        // RocksDB passes over zeros after the last record.
+        // RocksDB ignores zeros after the last record.
         let record = Record::at(bytes, at).filter(|_| at < end_of_data)?;
         if !record.is_intact {
             break record;
         }
         at = record.end;
     };
-    // Of each sector, the part that this record was to fill.
+    // The byte range that this record covers in each sector.
     let end = bad.end.min(bytes.len());
     let mut parts = (at / SECTOR..end.div_ceil(SECTOR))
         .map(|sector| at.max(sector * SECTOR)..end.min((sector + 1) * SECTOR));
@@ -85,7 +85,7 @@ fn torn_at(bytes: &[u8]) -> Option<usize> {
     let later_write = if header_is_there && matches!(bad.kind, FULL | LAST) {
         bad.end < end_of_data
     } else {
-        // Where this write ends is not known, so look for the beginning of another.
+        // The end of this write is unknown, so search for the start of a later one.
         let begins = |at: &usize| matches!(bytes.get(at + HEADER - 1), Some(&(FULL | FIRST)));
         let mut candidates = (hole.end..end_of_data).filter(begins);
         candidates.any(|at| Record::at(bytes, at).is_some_and(|record| record.is_intact))
@@ -104,7 +104,7 @@ impl Record {
     fn at(bytes: &[u8], at: usize) -> Option<Self> {
         let [c0, c1, c2, c3, l0, l1, kind] = *bytes.get(at..)?.first_chunk::<HEADER>()?;
         let end = at + HEADER + usize::from(u16::from_le_bytes([l0, l1]));
-        // The checksum is of the type and what follows it.
+        // The checksum covers the type and the payload.
         let content = bytes.get(at + HEADER - 1..end).filter(|_| (end - 1) / BLOCK == at / BLOCK);
         let stored = u32::from_le_bytes([c0, c1, c2, c3]);
         let is_intact = content.is_some_and(|content| masked(crc32c::crc32c(content)) == stored);

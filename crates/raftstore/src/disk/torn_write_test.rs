@@ -13,7 +13,7 @@ fn options() -> Options {
     options
 }
 
-/// A database that has written `sizes` and was not closed in order; its log as it was then.
+/// Writes values of the given sizes, and returns the WAL's path and contents as after a crash.
 fn written(directory: &Path, sizes: &[usize]) -> (PathBuf, Vec<u8>) {
     let mut synced = WriteOptions::default();
     synced.set_sync(true);
@@ -28,7 +28,7 @@ fn written(directory: &Path, sizes: &[usize]) -> (PathBuf, Vec<u8>) {
     (log, bytes)
 }
 
-/// How many of the values are there after the damage, or why it does not open.
+/// Repairs and reopens the database. Returns the number of surviving values, or the open error.
 fn reopened(directory: &Path, count: u8) -> Result<usize, String> {
     truncate_torn_tail(directory).unwrap();
     let database = DB::open(&options(), directory).map_err(|error| error.to_string())?;
@@ -36,8 +36,8 @@ fn reopened(directory: &Path, count: u8) -> Result<usize, String> {
 }
 
 #[test]
-fn a_record_whose_end_reads_as_zeros_is_cut_off() {
-    // The second one fits into a block, and goes over several.
+fn truncates_record_with_zeroed_tail() {
+    // The last record either fits in one block or spans several.
     for last in [3_000, 100_000] {
         let directory = tempfile::tempdir().unwrap();
         let (log, mut bytes) = written(directory.path(), &[700, last]);
@@ -51,12 +51,12 @@ fn a_record_whose_end_reads_as_zeros_is_cut_off() {
 }
 
 #[test]
-fn what_is_whole_stays_as_it_is() {
+fn intact_wal_is_unchanged() {
     let directory = tempfile::tempdir().unwrap();
     let (log, bytes) = written(directory.path(), &[700, 3_000, 40_000]);
     assert_eq!(torn_at(&bytes), None);
     assert_eq!(reopened(directory.path(), 3), Ok(3));
-    // A value of zeros at the end is no torn record, nor is room after the last record.
+    // Neither a final value of zeros nor zero padding after the last record is a torn write.
     let zeros = tempfile::tempdir().unwrap();
     let database = DB::open(&options(), zeros.path()).unwrap();
     database.put(b"k", vec![0; 5_000]).unwrap();
@@ -70,14 +70,14 @@ fn what_is_whole_stays_as_it_is() {
 }
 
 #[test]
-fn damage_in_the_middle_is_left_alone() {
+fn mid_wal_corruption_is_not_truncated() {
     let directory = tempfile::tempdir().unwrap();
     let (log, mut bytes) = written(directory.path(), &[700, 3_000, 3_000]);
     bytes[1024..2048].fill(0);
     fs::write(&log, &bytes).unwrap();
     assert_eq!(torn_at(&bytes), None);
     assert!(reopened(directory.path(), 3).is_err());
-    // Also with zeros at the end, when the bad record ends before them.
+    // Trailing zeros make no difference if the bad record ends before them.
     let length = bytes.len();
     bytes[length - 100..].fill(0);
     bytes.extend([0; 4096]);
@@ -85,7 +85,7 @@ fn damage_in_the_middle_is_left_alone() {
 }
 
 #[test]
-fn the_last_record_is_cut_off_whichever_of_its_sectors_is_lost() {
+fn truncates_last_record_with_any_sector_lost() {
     for last in [3_000, 100_000] {
         let directory = tempfile::tempdir().unwrap();
         let (log, whole) = written(directory.path(), &[700, last]);
@@ -96,7 +96,7 @@ fn the_last_record_is_cut_off_whichever_of_its_sectors_is_lost() {
             bytes[begin.max(sector * SECTOR)..end].fill(0);
             bytes
         };
-        // A copy of the first record stands for a later write.
+        // A copy of the first record simulates a later write.
         let followed = [&whole[..], &whole[..begin]].concat();
         for sector in begin / SECTOR..whole.len().div_ceil(SECTOR) {
             let torn = torn_at(&without(&whole, sector));

@@ -4,7 +4,7 @@ pub(super) const VOTE: &[u8] = b"mvote";
 pub(super) const COMMITTED: &[u8] = b"mcommitted";
 pub(super) const PURGED: &[u8] = b"mpurged";
 
-/// Greater than the key of every entry, smaller than every other key.
+/// Sorts after all entry keys and before all metadata keys.
 pub(super) const AFTER_ENTRIES: [u8; 1] = [b'f'];
 
 pub(super) fn entry(index: u64) -> [u8; 9] {

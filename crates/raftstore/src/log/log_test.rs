@@ -33,7 +33,7 @@ impl StoreBuilder<TypeConfig, LogStore, ReplicatedState, tempfile::TempDir> for 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn openrafts_own_suite() {
+async fn passes_openraft_storage_suite() {
     Suite::test_all(Builder).await.unwrap();
 }
 
@@ -59,7 +59,7 @@ async fn indexes(log: &LogStore, start: u64, end: u64) -> Vec<u64> {
 }
 
 #[tokio::test]
-async fn entries_are_readable_before_they_are_durable_and_after_a_restart() {
+async fn entries_readable_before_fsync_and_after_restart() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, writer) = open(dir.path());
     log.append((0..10).map(|i| entry(1, i)), IOFlushed::noop()).await.unwrap();
@@ -78,7 +78,7 @@ async fn entries_are_readable_before_they_are_durable_and_after_a_restart() {
 }
 
 #[tokio::test]
-async fn truncated_entries_never_come_back() {
+async fn truncation_survives_restart() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, writer) = open(dir.path());
     append(&mut log, (0..10).map(|i| entry(1, i))).await;
@@ -96,13 +96,13 @@ async fn truncated_entries_never_come_back() {
 }
 
 #[tokio::test]
-async fn purged_entries_are_gone_and_a_fully_purged_log_knows_its_end() {
+async fn purge_removes_entries_and_survives_restart() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, writer) = open(dir.path());
     append(&mut log, (0..10).map(|i| entry(1, i))).await;
     log.purge(log_id(1, 3)).await.unwrap();
     assert_eq!(indexes(&log, 0, 100).await, (4..10).collect::<Vec<_>>());
-    // After a snapshot was installed the log may end before it.
+    // After a snapshot is installed, the purge point may be beyond the end of the log.
     log.purge(log_id(2, 20)).await.unwrap();
     append(&mut log, [entry(2, 21)]).await;
     drop(log);
@@ -116,7 +116,7 @@ async fn purged_entries_are_gone_and_a_fully_purged_log_knows_its_end() {
 }
 
 #[tokio::test]
-async fn old_entries_leave_the_memory_and_stay_readable() {
+async fn entries_evicted_from_cache_stay_readable() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _writer) = open(dir.path());
     let count = u64::try_from(TAIL_BYTES / 1000 + 2000).unwrap();
@@ -124,7 +124,7 @@ async fn old_entries_leave_the_memory_and_stay_readable() {
         append(&mut log, (start..(start + 500).min(count)).map(|i| entry(1, i))).await;
     }
     assert_eq!(indexes(&log, 0, u64::MAX).await, (0..count).collect::<Vec<_>>());
-    // A limited read returns a part, and the parts join across the border of the memory.
+    // Limited reads return chunks that are contiguous across the boundary of disk and cache.
     let mut next = 0;
     while next < count {
         let part = log.reader().limited_get_log_entries(next, count).await.unwrap();
@@ -142,14 +142,14 @@ async fn old_entries_leave_the_memory_and_stay_readable() {
 }
 
 #[tokio::test]
-async fn an_append_with_a_hole_is_refused() {
+async fn rejects_append_with_gap() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _writer) = open(dir.path());
     append(&mut log, [entry(1, 0)]).await;
     assert!(log.append([entry(1, 2)], IOFlushed::noop()).await.is_err());
 }
 
-/// What a crash leaves: the files as they are at this moment.
+/// Simulates a crash by copying the open database's files. Returns the copy and its WAL's path.
 fn crashed_copy(from: &Path) -> (tempfile::TempDir, PathBuf) {
     let copy = tempfile::tempdir().unwrap();
     for file in std::fs::read_dir(from).unwrap() {
@@ -165,7 +165,7 @@ fn crashed_copy(from: &Path) -> (tempfile::TempDir, PathBuf) {
 }
 
 #[tokio::test]
-async fn a_torn_tail_costs_only_the_tail() {
+async fn torn_tail_loses_only_last_entry() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _writer) = open(dir.path());
     for index in 0..10 {
@@ -179,7 +179,7 @@ async fn a_torn_tail_costs_only_the_tail() {
 }
 
 #[tokio::test]
-async fn damage_in_the_middle_is_an_error_and_forgets_nothing_silently() {
+async fn mid_wal_corruption_fails_open() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _writer) = open(dir.path());
     for index in 0..10 {
@@ -196,7 +196,7 @@ async fn damage_in_the_middle_is_an_error_and_forgets_nothing_silently() {
 }
 
 #[tokio::test]
-async fn a_failed_write_is_fatal_and_reported() {
+async fn failed_log_write_is_fatal() {
     let dir = tempfile::tempdir().unwrap();
     let fatal = Fatal::new();
     let (mut log, _writer) =
@@ -211,10 +211,10 @@ async fn a_failed_write_is_fatal_and_reported() {
     assert!(log.save_vote(&Vote::new(9, 1)).await.is_err(), "nothing is written any more");
 }
 
-/// What is committed is noted before all of it is on disk; a crash in between must not leave a log
-/// that openraft cannot replay.
+/// The commit index may be saved before the entries up to it. A crash in between must not leave a
+/// log that openraft cannot replay.
 #[tokio::test]
-async fn no_more_is_committed_after_a_restart_than_the_log_has() {
+async fn restart_clamps_commit_index_to_log() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, writer) = open(dir.path());
     append(&mut log, (0..5).map(|i| entry(1, i))).await;

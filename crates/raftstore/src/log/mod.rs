@@ -33,7 +33,7 @@ use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
 use tail::Tail;
 use writer::{Change, Job};
 
-/// Jobs that may wait for the writer.
+/// Maximum number of jobs queued for the writer.
 const QUEUE_CAPACITY: usize = 4096;
 /// Bytes of recent entries kept in memory for replication and apply.
 const TAIL_BYTES: usize = 2 << 20;
@@ -42,7 +42,7 @@ const READ_BYTES: usize = 1 << 20;
 
 const SIZES: Sizes = Sizes { write_buffer: 4 << 20, write_buffers: 3, wal: 64 << 20 };
 
-/// What the writer and all readers share.
+/// State shared by the writer and all readers.
 struct Shared {
     db: DB,
     tail: Mutex<Tail>,
@@ -54,23 +54,23 @@ struct Shared {
     broken: std::sync::atomic::AtomicBool,
 }
 
-/// The log; owned by openraft.
+/// The Raft log's write handle, owned by openraft.
 pub(crate) struct LogStore {
     shared: Arc<Shared>,
     queue: mpsc::Sender<Job>,
 }
 
-/// Reads the log; any number of them.
+/// A cloneable read handle for the log.
 #[derive(Clone)]
 pub(crate) struct LogReader {
     shared: Arc<Shared>,
 }
 
-/// The writer's thread; ends when the [`LogStore`] is dropped.
+/// Handle of the writer thread, which exits when the [`LogStore`] is dropped.
 pub(crate) struct WriterThread(std::thread::JoinHandle<()>);
 
 impl WriterThread {
-    /// Waits until everything queued is on disk and the thread has ended.
+    /// Waits until all queued writes are on disk and the thread has exited.
     pub(crate) fn join(self) {
         if self.0.join().is_err() {
             tracing::error!("the log writer panicked");
@@ -113,18 +113,18 @@ impl LogStore {
         Ok((Self { shared, queue }, WriterThread(thread)))
     }
 
-    /// Has anything ever been written here?
+    /// Whether no vote or entry has ever been written.
     pub(crate) fn is_pristine(&self) -> bool {
         let tail = self.shared.tail.lock();
         tail.vote.is_none() && tail.last().is_none()
     }
 
-    /// The index that the next entry gets.
+    /// The index of the next entry to be appended.
     pub(crate) fn next_index(&self) -> u64 {
         self.shared.tail.lock().last().map_or(0, |last| last.index + 1)
     }
 
-    /// The newest term of which the vote on disk tells.
+    /// The term of the persisted vote, or 0 if there is none.
     pub(crate) fn term(&self) -> Term {
         self.shared.tail.lock().vote.map_or(0, |vote| vote.leader_id.term)
     }
@@ -158,25 +158,25 @@ fn load(db: &DB) -> io::Result<Tail> {
         _ => None,
     };
     let last = last.max(purged);
-    // It is noted when it is known, which may be before the entries up to it are written: of those
-    // that are, it then says that all are committed.
+    // The commit index may have been saved before the entries up to it, so clamp it to the last
+    // entry. All entries on disk are committed in that case.
     Ok(Tail::new(TAIL_BYTES, vote, committed.min(last), purged, last))
 }
 
 impl LogReader {
-    /// A number that identifies the write to disk that is in progress, if one is.
+    /// An ID for the disk write in progress, if any.
     pub(crate) fn write_in_progress(&self) -> Option<u64> {
         let steps = self.shared.write_steps.load(std::sync::atomic::Ordering::Relaxed);
         (steps % 2 == 1).then_some(steps)
     }
 
-    /// Bytes of the entries after an index, roughly.
+    /// Approximate size in bytes of the entries after `index`.
     pub(crate) fn bytes_after(&self, index: u64) -> u64 {
         self.shared.tail.lock().sizes.after(index)
     }
 
-    /// The first of the newest entries that have so many bytes together, or a little more;
-    /// `None`: the log holds less.
+    /// The first index of a log suffix of `bytes` bytes or slightly more; `None` if the log is
+    /// smaller.
     pub(crate) fn first_of_last(&self, bytes: u64) -> Option<u64> {
         self.shared.tail.lock().sizes.first_of_last(bytes)
     }
@@ -189,7 +189,7 @@ impl LogReader {
         Ok(())
     }
 
-    /// Entries of `[start, end)`, at least one when there is one, about `bytes` at most.
+    /// Reads entries in `[start, end)`, up to about `bytes`. Returns at least one if any exists.
     fn read(&self, start: u64, end: u64, bytes: usize) -> io::Result<Vec<Entry>> {
         let (range, cached) = {
             let tail = self.shared.tail.lock();
@@ -202,8 +202,8 @@ impl LogReader {
             return Ok(cached);
         }
         let mut entries = self.read_disk(range.start, cached_first, bytes)?;
-        // The cached part may follow only where the part on disk ends. None on disk: the log
-        // begins with the cached part.
+        // Append the cached entries only if they are contiguous with those from disk. If the disk
+        // had none, the log starts with the cached entries.
         let complete = entries.last().is_none_or(|entry| entry.log_id.index + 1 == cached_first);
         if complete && (entries.is_empty() || bytes == usize::MAX) {
             entries.extend(cached);
@@ -232,7 +232,7 @@ impl LogReader {
     }
 }
 
-/// `[start, end)` of any range of indexes.
+/// Converts any index range to `[start, end)`.
 fn bounds(range: &impl RangeBounds<u64>) -> (u64, u64) {
     let start = match range.start_bound() {
         Bound::Included(start) => *start,
@@ -255,7 +255,7 @@ impl RaftLogReader<TypeConfig> for LogReader {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        // Read piecewise: after a restart the range may be most of the log.
+        // Read in chunks: after a restart the range may cover most of the log.
         let reader = self.clone();
         let (start, end) = bounds(&range);
         let pieces = futures::stream::try_unfold(start, move |next| {
@@ -309,8 +309,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         Ok(())
     }
 
-    /// Only noted: the writer adds it to its next write. So it may be older than the truth after
-    /// a crash, which costs a longer replay and nothing else.
+    /// Updates memory only; the writer persists the commit index with its next batch. After a crash
+    /// it may be stale, which only lengthens the replay.
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {
         self.shared.tail.lock().set_committed(committed);
         Ok(())

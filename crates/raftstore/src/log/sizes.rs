@@ -6,12 +6,12 @@ use std::collections::VecDeque;
 /// Bytes between two marks.
 const MARK_INTERVAL_BYTES: u64 = 1 << 20;
 
-/// Counts from when the log was opened: what it held then weighs nothing.
+/// Counts only entries appended since the log was opened; older entries count as zero bytes.
 #[derive(Debug, Default)]
 pub(super) struct Sizes {
-    /// Bytes of all entries appended, those that were truncated again included.
+    /// Total bytes appended, including entries that were later truncated.
     total: u64,
-    /// An index, and the total before it.
+    /// Pairs of an index and the value of `total` before that entry was appended.
     marks: VecDeque<(u64, u64)>,
 }
 
@@ -23,29 +23,30 @@ impl Sizes {
         self.total += size as u64;
     }
 
-    /// Entries up to this one are gone.
+    /// Records that entries up to and including `upto` were purged.
     pub fn purge(&mut self, upto: u64) {
         while self.marks.get(1).is_some_and(|(index, _)| *index <= upto + 1) {
             self.marks.pop_front();
         }
     }
 
-    /// Entries from this one on are gone; they will be counted again when they are replaced.
+    /// Records that entries from `first` on were truncated. Their replacements are counted when
+    /// appended.
     pub fn truncate(&mut self, first: u64) {
         while self.marks.back().is_some_and(|(index, _)| *index >= first) {
             self.marks.pop_back();
         }
     }
 
-    /// Bytes after an index: at most a step more than there are.
+    /// Bytes after `index`, overestimated by at most one mark interval.
     pub fn after(&self, index: u64) -> u64 {
         let at = self.marks.partition_point(|(first, _)| *first <= index + 1);
         let before = at.checked_sub(1).and_then(|at| self.marks.get(at)).or(self.marks.front());
         before.map_or(0, |(_, before)| self.total - before)
     }
 
-    /// The first entry of the newest ones that have so many bytes together, and at most a step
-    /// more; `None`: all have less, as far as is known.
+    /// The first index of a log suffix of `bytes` bytes, plus at most one mark interval. `None` if
+    /// the tracked entries are smaller in total.
     pub fn first_of_last(&self, bytes: u64) -> Option<u64> {
         let from = self.total.checked_sub(bytes)?;
         let at = self.marks.partition_point(|(_, before)| *before <= from);
@@ -60,7 +61,7 @@ mod tests {
     const MB: usize = 1 << 20;
 
     #[test]
-    fn what_comes_after_an_index_is_known_to_a_step() {
+    fn estimate_is_within_one_mark_interval() {
         let mut sizes = Sizes::default();
         assert_eq!((sizes.after(0), sizes.first_of_last(0)), (0, None));
         (10..20).for_each(|index| sizes.append(index, MB / 2));
@@ -86,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_truncated_counts_for_nothing_that_stays() {
+    fn estimate_after_truncation_excludes_replaced_entries() {
         let mut sizes = Sizes::default();
         (0..10).for_each(|index| sizes.append(index, MB));
         sizes.truncate(5);

@@ -11,16 +11,16 @@ use crate::raft::types::{Entry, LogId, Vote};
 struct Cached {
     entry: Entry,
     size: usize,
-    /// On disk once the writer has reported this ticket.
+    /// The entry is durable once the writer has reported this ticket.
     ticket: u64,
 }
 
-/// Invariant: the cached entries are the last ones of the log, without a hole, and contain every
-/// entry that is not on disk yet.
+/// Invariant: the cached entries are a contiguous suffix of the log, and include every entry that
+/// is not on disk yet.
 pub(super) struct Tail {
     pub(super) vote: Option<Vote>,
     committed: Option<LogId>,
-    /// Is `committed` newer than what the writer last took?
+    /// Whether `committed` has changed since the writer last took it.
     committed_changed: bool,
     purged: Option<LogId>,
     last: Option<LogId>,
@@ -74,7 +74,7 @@ impl Tail {
         }
     }
 
-    /// The committed id, when the writer has not taken it yet.
+    /// The committed log ID, if it has changed since the last call.
     pub(super) fn take_committed(&mut self) -> Option<LogId> {
         if !std::mem::take(&mut self.committed_changed) {
             return None;
@@ -82,7 +82,7 @@ impl Tail {
         self.committed
     }
 
-    /// A number for the entries of one append.
+    /// Allocates a sequence number for the entries of one append.
     pub(super) fn ticket(&mut self) -> u64 {
         let ticket = self.next_ticket;
         self.next_ticket += 1;
@@ -91,7 +91,7 @@ impl Tail {
 
     pub(super) fn append(&mut self, entry: Entry, size: usize, ticket: u64) -> io::Result<()> {
         let expected = self.last.map_or(0, |last| last.index + 1);
-        // The first entry of an empty log may have any index (tests of openraft start anywhere).
+        // The first entry of an empty log may have any index (openraft's tests rely on this).
         if self.last.is_some() && entry.log_id.index != expected {
             return Err(io::Error::other(format!(
                 "appending index {} would leave a gap in the log; expected index {expected}",
@@ -105,7 +105,7 @@ impl Tail {
         Ok(())
     }
 
-    /// Everything appended with a ticket up to this one is on disk.
+    /// Marks all appends up to `ticket` as durable, and evicts durable entries over the size limit.
     pub(super) fn durable(&mut self, ticket: u64) {
         self.durable_ticket = self.durable_ticket.max(ticket);
         while self.bytes > self.limit {
@@ -145,7 +145,7 @@ impl Tail {
         self.last = self.last.max(self.purged);
     }
 
-    /// The part of `[start, end)` that the log may contain.
+    /// Clamps `[start, end)` to the indexes that the log may contain.
     pub(super) fn clamp(&self, start: u64, end: u64) -> Range<u64> {
         let first = self.purged.map_or(0, |purged| purged.index + 1);
         let after = self.last.map_or(0, |last| last.index + 1);
@@ -153,7 +153,7 @@ impl Tail {
         start..end.min(after).max(start)
     }
 
-    /// The cached part of `range`; when it begins with `range.start`, at most about `bytes`.
+    /// The cached entries in `range`, up to about `bytes`.
     pub(super) fn read(&self, range: Range<u64>, bytes: usize) -> Vec<Entry> {
         let Some(first) = self.cached.front().map(|oldest| oldest.entry.log_id.index) else {
             return Vec::new();

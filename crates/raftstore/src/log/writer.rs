@@ -16,15 +16,15 @@ use crate::fatal::Fatal;
 use crate::raft::codec;
 use crate::raft::types::TypeConfig;
 
-/// Bytes after which a batch is closed.
+/// Size in bytes at which a batch is full.
 const BATCH_BYTES: usize = 4 << 20;
-/// Jobs after which a batch is closed.
+/// Maximum number of jobs in a batch.
 const BATCH_JOBS: usize = 1024;
 
-/// How long a write that was acknowledged too early is not on disk.
+/// Delay between acknowledgement and write under [`Defect::EarlyAcknowledgement`].
 const DEFECT_DELAY: std::time::Duration = std::time::Duration::from_millis(150);
 
-/// One change of the log, with whom to tell when it is on disk.
+/// A log change, and the callback to invoke once it is durable.
 pub(super) struct Job {
     pub change: Change,
     pub done: IOFlushed<TypeConfig>,
@@ -37,12 +37,13 @@ pub(super) enum Change {
     Append { entries: Vec<(u64, Vec<u8>)>, ticket: u64 },
     /// Remove `first` and everything after it.
     Truncate { first: u64 },
-    /// Remove everything up to `last`; the encoded log id is remembered.
+    /// Remove entries up to and including `last`, and store `purged`, its encoded log ID.
     Purge { last: u64, purged: Vec<u8> },
 }
 
 impl Change {
-    /// Changes go into the batch in the order of the queue: later ones win over earlier ones.
+    /// Adds the change to the batch. Changes are added in queue order, so later ones override
+    /// earlier ones.
     fn put(&self, batch: &mut WriteBatch) {
         match self {
             Self::Vote(vote) => batch.put(keys::VOTE, vote),
@@ -102,7 +103,7 @@ pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal)
     }
 }
 
-/// Where a test lets the process die: by the first change of the group.
+/// The failpoint names for before and after the fsync, chosen by the batch's first change.
 fn failpoints(group: &[Job]) -> (&'static str, &'static str) {
     match group.first().map(|job| &job.change) {
         Some(Change::Vote(_)) => ("vote-before-sync", "vote-after-sync"),
@@ -149,8 +150,8 @@ fn report(shared: &Shared, group: std::vec::Drain<'_, Job>) {
     }
 }
 
-/// A failed write or sync leaves the disk in an unknown state: a retry could report data as
-/// durable that is not. So nothing is written any more and the process must end.
+/// A failed write or fsync leaves the disk in an unknown state, and a retry could falsely report
+/// data as durable. So the writer stops and the process must exit.
 fn fail(group: Vec<Job>, jobs: mpsc::Receiver<Job>, fatal: &Fatal, error: &io::Error) {
     let reason = format!("failed to write the raft log: {error}");
     fatal.signal(reason.clone());

@@ -20,7 +20,7 @@ use crate::store::RaftStore;
 /// Delay before a failed step is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The task "corruption": obeys this member's CORRUPT alarm, and looks for a reason to raise it.
+/// Background task that enforces this member's CORRUPT alarm and scrubs the state periodically.
 pub(crate) async fn watch(store: Arc<RaftStore>, scrub_every: Duration, election: Duration) {
     let own = Alarm { member: store.id, kind: AlarmKind::Corrupt.into() };
     if rebuild::is_rebuilt(&store.data_dir) {
@@ -36,7 +36,7 @@ pub(crate) async fn watch(store: Arc<RaftStore>, scrub_every: Duration, election
             replicate_log_and_step_down(&store, election).await;
         }
         tokio::select! {
-            // The sender lives in the store.
+            // Cannot fail: the store owns the sender.
             _ = alarms.changed() => {}
             () = tokio::time::sleep(RETRY_DELAY), if on => {}
             _ = tick.tick() => scrub(&store, own).await,
@@ -45,7 +45,7 @@ pub(crate) async fn watch(store: Arc<RaftStore>, scrub_every: Duration, election
 }
 
 async fn clear_alarm(store: &RaftStore, own: Alarm) {
-    // Rebuilt data is sound data: it may be read to learn how far it is.
+    // A rebuilt state is consistent, so it may be read while the alarm is being cleared.
     loop {
         match store.set_alarm(own, false).await {
             Ok(()) => return rebuild::forget_rebuilt(&store.data_dir),
@@ -69,19 +69,19 @@ fn set_corrupt(store: &RaftStore, corrupt: bool) {
     );
 }
 
-/// Transfers leadership if this member has it, and stands for election if nobody else wins one.
+/// Transfers leadership if this member is the leader, or campaigns if no leader gets elected.
 async fn replicate_log_and_step_down(store: &RaftStore, election: Duration) {
     if store.raft.is_leader() {
         if let Err(error) = store.transfer_if_leader().await {
             tracing::debug!(%error, "failed to transfer leadership");
         }
     } else if store.raft.with_raft_state(silence).await.is_ok_and(|time| time > election * 3 / 2) {
-        // With a pre-vote, which fails while there is a leader. The call fails when Raft has ended.
+        // Use pre-vote, which fails while a leader exists. The call fails only if Raft has stopped.
         let _ = store.raft.trigger().elect(true).await;
     }
 }
 
-/// Reads everything and compares it with the hash that was kept while it was applied.
+/// Reads the whole state and checks it against the hash maintained during apply.
 async fn scrub(store: &RaftStore, own: Alarm) {
     match store.scrub().await {
         Ok(true) => tracing::debug!("scrub passed: state matches its content hash"),
@@ -93,7 +93,7 @@ async fn scrub(store: &RaftStore, own: Alarm) {
                 tracing::warn!(%error, "failed to raise the CORRUPT alarm");
             }
         }
-        // What RocksDB's own checksums find ends here.
+        // RocksDB checksum failures end up here.
         Err(error) => store.fatal.signal(format!("failed to read the state during scrub: {error}")),
     }
 }

@@ -1,5 +1,5 @@
-//! Hung disk detection. A master whose log write does not return still answers heartbeats, but is no
-//! part of a quorum. It says so in its status, and gives up leadership.
+//! Hung disk detection. A master whose log write hangs still answers heartbeats, but cannot
+//! contribute to a quorum. It reports the stall in its status and gives up leadership.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use crate::store::RaftStore;
 
-/// Checks, one per election timeout, that must find the same write in progress. Counting them keeps a
-/// pause of the whole process from looking like a hung disk.
+/// Consecutive checks, one per election timeout, that must find the same write in progress.
+/// Counting checks rather than time keeps a process pause from looking like a hung disk.
 const CHECKS: u32 = 5;
 
-/// The task "disk stall".
+/// Background task that detects a hung log write.
 pub(crate) async fn watch(store: Arc<RaftStore>, election: Duration) {
     let (mut last, mut checks) = (None, 0_u32);
     loop {
@@ -25,7 +25,7 @@ pub(crate) async fn watch(store: Arc<RaftStore>, election: Duration) {
             (true, false) => tracing::info!("raft log writes have resumed"),
             _ => {}
         }
-        // A transfer blocks writes for a moment, so a failed one is not repeated at once.
+        // A transfer briefly blocks writes, so wait before retrying a failed one.
         if stalled
             && checks.is_multiple_of(CHECKS)
             && let Err(error) = store.transfer_if_leader().await

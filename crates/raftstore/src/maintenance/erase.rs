@@ -1,4 +1,5 @@
-//! Erasure of compacted values from a member's files, for when they must not stay readable there.
+//! Erasure: removes compacted values from all of a member's files, so that they cannot be recovered
+//! from them.
 //!
 //! Ordinary maintenance frees the same data, but only when that is worth the I/O. A value lives on
 //! in the Raft log and its WAL, in state files that have not been rewritten, and in the Raft
@@ -28,7 +29,7 @@ impl RaftStore {
             log.compact_files().map_err(|e| StoreError::Internal(e.to_string()))
         })
         .await?;
-        // RocksDB keeps whatever an open view can see, such as that of a running backup.
+        // RocksDB retains data that is visible to an open view, such as a running backup's.
         let deadline = Instant::now() + WAIT_TIMEOUT;
         while self.state.backend.has_view_before(sequence) {
             self.pause(deadline, "a snapshot or a check of the state to finish").await?;
@@ -36,7 +37,7 @@ impl RaftStore {
         self.defragment().await
     }
 
-    /// Purges every log entry that is applied now.
+    /// Purges every log entry applied so far.
     async fn purge_applied_log(&self) -> Result<(), StoreError> {
         let Some(applied) = self.state.next_index().checked_sub(1) else { return Ok(()) };
         let deadline = Instant::now() + WAIT_TIMEOUT;
@@ -54,7 +55,8 @@ impl RaftStore {
             } else if replicated(&self.raft, &self.peers) >= applied {
                 self.raft.trigger().purge_log(applied).await
             } else {
-                // A member that is a few entries behind would need a whole snapshot.
+                // Wait: purging now would force a slightly lagging member to fetch a whole
+                // snapshot.
                 Ok(())
             };
             requested.map_err(|error| StoreError::Internal(error.to_string()))?;

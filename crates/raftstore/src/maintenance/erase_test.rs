@@ -6,10 +6,10 @@ use quorate_store::Store as _;
 
 use crate::tests::cluster_test::{Cluster, until};
 
-/// No four bytes repeat, so compression leaves it as it is.
+/// Has no repeated four-byte sequence, so compression leaves it unchanged.
 const MARKER: &str = "Zq7Xw2Kp9Vb4Nm6Tj1Hd8Gf3Ls5Rc0Yu";
 
-/// A file below `path` that contains the marker. Files may vanish meanwhile.
+/// Finds a file under `path` that contains the marker. Tolerates files being deleted concurrently.
 fn find_marker(path: &Path) -> Option<PathBuf> {
     if let Ok(entries) = std::fs::read_dir(path) {
         return entries.flatten().find_map(|entry| find_marker(&entry.path()));
@@ -19,12 +19,12 @@ fn find_marker(path: &Path) -> Option<PathBuf> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_file_keeps_a_compacted_value() {
+async fn erase_removes_compacted_value_from_all_files() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     cluster.put(leader, "k", MARKER).await.unwrap();
     cluster.equal_hashes().await;
-    // It is in the log's WAL; this puts it into state files and a Raft snapshot as well.
+    // The value is in the log's WAL; this also writes it to state files and a Raft snapshot.
     cluster.on(leader, |store| async move { store.erase().await }).await.unwrap();
     assert!(find_marker(&cluster.data_dir(leader).join("snapshots")).is_some());
 

@@ -16,11 +16,10 @@ use crate::store::RaftStore;
 
 /// How often the leader runs its maintenance.
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
-/// A compaction by age happens this often per age.
+/// Number of age-based compactions per retention period.
 const COMPACTIONS_PER_RETENTION: u32 = 10;
-/// How long a member gets to say what it has.
 const STATE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// A member that has not answered the leader for this long is down.
+/// A member that has not responded to the leader for this long is considered down.
 const MEMBER_DOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The leader's periodic maintenance task.
@@ -31,7 +30,7 @@ pub(crate) struct LeaderMaintenance {
 }
 
 impl LeaderMaintenance {
-    /// The task "duties"; what fails is tried again at a later turn.
+    /// Runs the maintenance loop. Failed steps are retried on a later tick.
     pub(crate) async fn run(self) {
         let mut tick = interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -60,8 +59,8 @@ impl LeaderMaintenance {
         }
     }
 
-    /// Clears the alarms of removed members, and the NOSPACE alarms of members that are down: nobody
-    /// else would. If the cluster is full, the members that are left raise their own.
+    /// Clears the alarms of removed members and the NOSPACE alarms of members that are down, since
+    /// they cannot do so themselves. If the cluster is full, the remaining members raise their own.
     async fn clear_stale_alarms(&self, led_for: Duration) {
         let mut alarms = self.store.alarms().borrow().clone();
         if alarms.is_empty() {
@@ -95,10 +94,10 @@ impl LeaderMaintenance {
     }
 }
 
-/// Decides when to compact, and up to where.
+/// Decides when to compact, and to which revision.
 struct Compactor {
     policy: AutoCompaction,
-    /// Revisions with the time at which each was the newest, oldest first.
+    /// Samples of the current revision with their timestamps, oldest first.
     seen: VecDeque<(Instant, Revision)>,
 }
 
@@ -107,14 +106,14 @@ impl Compactor {
         Self { policy, seen: VecDeque::new() }
     }
 
-    /// Takes note of the present revision. Followers do it, too, so that a new leader knows.
+    /// Samples the current revision. Followers sample too, so that a new leader has the history.
     fn note(&mut self, revision: Revision, now: Instant) {
         let AutoCompaction::Age(age) = self.policy else { return };
         let step = age / COMPACTIONS_PER_RETENTION;
         if self.seen.back().is_none_or(|(last, _)| now >= *last + step) {
             self.seen.push_back((now, revision));
         }
-        // The first one that is old enough stays: it says up to where to compact.
+        // Keep the newest sample that is older than the retention: it is the compaction target.
         while self.seen.get(1).is_some_and(|(at, _)| *at + age <= now) {
             self.seen.pop_front();
         }
@@ -123,11 +122,11 @@ impl Compactor {
         }
     }
 
-    /// Up to where to compact now, if at all.
+    /// The revision to compact to, if a compaction is due.
     fn due(&self, revision: Revision, compacted: Revision) -> Option<Revision> {
         let target = match self.policy {
             AutoCompaction::Off => return None,
-            // Not for every single revision.
+            // Wait for a tenth of `keep` to accumulate, rather than compacting on every revision.
             AutoCompaction::Revisions(keep) => {
                 let target = revision.saturating_sub(keep);
                 (target > compacted + keep / 10).then_some(target)?
@@ -141,14 +140,14 @@ impl Compactor {
     }
 }
 
-/// Compares the members' content at equal revisions, and raises the alarm for a member that differs
-/// from the majority.
+/// Compares the members' state hashes at equal revisions, and raises the CORRUPT alarm for any
+/// member that differs from the majority.
 pub(crate) async fn compare(store: &RaftStore) {
     let others = store.others();
     let members = others.iter().map(|(id, info)| (*id, info));
     let replies = store.peers.states(members, STATE_QUERY_TIMEOUT).await;
     let equal = |(id, reply): (MemberId, pb::StateReply)| {
-        // The leader has applied what a follower has, unless it was too long ago.
+        // The leader has a hash for the follower's revision, unless that revision is too old.
         let ours = store.state.machine.content_at(reply.revision)?;
         Some((id, ours == reply.content))
     };
@@ -166,8 +165,9 @@ pub(crate) async fn compare(store: &RaftStore) {
     }
 }
 
-/// Who is right? Those who differ from a majority are not. A leader without a majority is wrong
-/// itself when two others or more differ from it; with one against one nobody can tell.
+/// The members to mark as corrupt. If a majority agrees with the leader, these are the members that
+/// differ. If all respondents, and at least two, differ from the leader, it is the leader.
+/// Otherwise the result is inconclusive and empty.
 fn diverged_members(
     answers: &[(MemberId, bool)],
     leader: MemberId,

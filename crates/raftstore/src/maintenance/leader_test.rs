@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn compaction_by_revisions_keeps_so_many() {
+fn revision_compaction_retains_configured_count() {
     let compactor = Compactor::new(AutoCompaction::Revisions(100));
     assert_eq!(compactor.due(100, 0), None);
     assert_eq!(compactor.due(110, 0), None, "not for a few revisions");
@@ -13,11 +13,11 @@ fn compaction_by_revisions_keeps_so_many() {
 }
 
 #[tokio::test]
-async fn compaction_by_age_keeps_what_is_younger() {
+async fn age_compaction_retains_recent_revisions() {
     let age = Duration::from_secs(100);
     let mut compactor = Compactor::new(AutoCompaction::Age(age));
     let now = Instant::now();
-    // As if time had gone by.
+    // Simulate elapsed time.
     let begin = now.checked_sub(Duration::from_secs(195)).unwrap();
     for second in 0..=195 {
         compactor.note(1000 + second, begin + Duration::from_secs(second));
@@ -32,7 +32,7 @@ async fn compaction_by_age_keeps_what_is_younger() {
 }
 
 #[test]
-fn the_majority_is_right_and_one_against_one_is_open() {
+fn divergence_is_attributed_only_by_majority() {
     let judge = |answers: &[(MemberId, bool)], members: usize| {
         let agree = answers.iter().filter(|(_, equal)| *equal).count() + 1;
         diverged_members(answers, 1, agree * 2 > members)

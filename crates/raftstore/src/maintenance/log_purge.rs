@@ -21,10 +21,10 @@ use crate::state::State;
 
 /// How often the log size is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// A member that has answered a heartbeat within this time is catching up.
+/// A lagging member counts as catching up if it has answered a heartbeat within this time.
 const CATCH_UP_CONTACT_TIMEOUT: Duration = Duration::from_secs(5);
-/// The log is kept for such members up to this size, or that of the state if it is larger: beyond
-/// that another snapshot is cheaper.
+/// The log is retained for members that are catching up until it reaches this size, or the state's
+/// size if that is larger. Beyond that, sending a snapshot is cheaper.
 const MAX_RETAINED_BYTES: u64 = 1 << 30;
 
 pub(crate) struct LogPurger {
@@ -33,13 +33,13 @@ pub(crate) struct LogPurger {
     pub peers: Arc<Peers>,
     pub state: Arc<State>,
     pub data_dir: PathBuf,
-    /// Bytes of the log between two snapshots.
+    /// Log growth in bytes that triggers a snapshot.
     pub snapshot_bytes: u64,
-    /// Entries that stay in the log though a snapshot has them.
+    /// Number of entries retained even though a snapshot covers them.
     pub keep_entries: u64,
-    /// The same in bytes.
+    /// The limit in bytes on those retained entries.
     pub keep_bytes: u64,
-    /// With less free disk space than this, nothing is kept for members that catch up.
+    /// Below this much free disk space, no entries are retained for members that are catching up.
     pub min_free_bytes: u64,
 }
 
@@ -48,11 +48,11 @@ pub(super) fn index(id: Option<LogId>) -> u64 {
 }
 
 impl LogPurger {
-    /// The task "trim" of every member; it ends with raft, and by the caller.
+    /// Runs the purge loop, on every member, until Raft stops or the caller cancels it.
     pub(crate) async fn run(self) {
         let mut tick = interval(CHECK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // After its installation a member needs a moment before it answers heartbeats again.
+        // After installing a snapshot, a member takes a moment to answer heartbeats again.
         let mut transfer_until = Instant::now();
         loop {
             tick.tick().await;
@@ -65,7 +65,7 @@ impl LogPurger {
         }
     }
 
-    /// `None`: raft has ended.
+    /// Triggers a snapshot or a purge if one is due. Returns `None` if Raft has stopped.
     async fn check(&self, is_transferring: bool) -> Option<()> {
         let (snapshot, purged) = {
             let metrics = self.raft.metrics();
@@ -75,7 +75,7 @@ impl LogPurger {
         if self.log.bytes_after(snapshot) >= self.snapshot_bytes {
             self.raft.trigger().snapshot().await.ok()?;
         }
-        // Each removal leaves a tombstone that every iterator has to pass: rarely, and much.
+        // Purge rarely and in large batches: each purge leaves a tombstone that slows iterators.
         let mut upto = snapshot.saturating_sub(self.keep_entries);
         if upto < purged + self.keep_entries / 2 {
             upto = purged;
@@ -105,7 +105,7 @@ impl LogPurger {
     }
 }
 
-/// The index up to which every member that is catching up from this leader has the log.
+/// The lowest match index among the members that recently answered this leader's heartbeats.
 pub(super) fn replicated(raft: &Raft, peers: &Peers) -> u64 {
     let metrics = raft.metrics();
     let metrics = metrics.borrow_watched();

@@ -13,14 +13,14 @@ use crate::state::State;
 
 /// While clients write, each step is followed by a sleep of this many times its duration.
 const THROTTLE_FACTOR: u32 = 3;
-/// Caps that sleep: a step may have waited for a snapshot installation.
+/// Caps the throttling sleep, since a step may have been blocked by a snapshot installation.
 const MAX_THROTTLE_SLEEP: Duration = Duration::from_millis(50);
 
-/// The task "sweep" of every member, until `cancel`. It waits for its thread, so that nothing uses the
-/// database after it. A storage that fails is fatal.
+/// Runs garbage collection, on every member, until `cancel` fires. Waits for its blocking thread,
+/// so the database is unused once this returns. Storage errors are fatal.
 pub(crate) async fn run(state: Arc<State>, fatal: Fatal, cancel: CancellationToken) {
     let mut compaction = state.machine.compaction();
-    // The sender lives in the state.
+    // Cannot fail: `state` owns the sender.
     let mut due = async || drop(compaction.wait_for(|now| !now.is_swept()).await);
     while cancel.run_until_cancelled(due()).await.is_some() {
         let (state, cancel) = (Arc::clone(&state), cancel.clone());
@@ -33,7 +33,7 @@ pub(crate) async fn run(state: Arc<State>, fatal: Fatal, cancel: CancellationTok
     }
 }
 
-/// Blocking.
+/// Deletes compacted history until done or cancelled. Blocks the calling thread.
 fn sweep(state: &State, cancel: &CancellationToken) -> Result<(), BackendError> {
     let begin = Instant::now();
     let mut seen = state.machine.revision();
@@ -50,7 +50,7 @@ fn sweep(state: &State, cancel: &CancellationToken) -> Result<(), BackendError> 
             Sweep::More if now != seen => {
                 std::thread::sleep((step.elapsed() * THROTTLE_FACTOR).min(MAX_THROTTLE_SLEEP))
             }
-            // Nobody is in a hurry; or garbage comes faster than it goes.
+            // Do not throttle: no client is writing, or garbage collection is falling behind.
             Sweep::More | Sweep::Behind => {}
         }
         seen = now;

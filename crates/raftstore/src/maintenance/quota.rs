@@ -27,26 +27,26 @@ use crate::store::RaftStore;
 
 /// How often disk usage is measured.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// How long the other members get to say how full they are.
+/// Timeout for querying the other members' storage pressure.
 const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// Essential writes may exceed the quota by a quarter, or by this much if that is more.
 const ESSENTIAL_BYTES: u64 = 256 << 20;
 /// Disk space left for the log during defragmentation.
 const DEFRAG_RESERVE_BYTES: u64 = 64 << 20;
-/// Where the registry keeps event objects, the first ones to be refused.
+/// Key prefix of Kubernetes Events, which are the first writes to be rejected.
 const EVENTS_PREFIX: &[u8] = b"/registry/events/";
 
-/// How short room is.
+/// Storage pressure level.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Pressure {
-    /// Below 80 % of the budget: this member's alarm is lifted.
+    /// Below 80 % of the quota: this member's alarm is cleared.
     Low = 0,
     None = 1,
-    /// From 90 % on no event objects are stored.
+    /// At 90 % of the quota or more: Events are rejected.
     Events = 2,
-    /// The budget, or the disk, is used up.
+    /// The quota is reached or the disk is nearly full.
     Full = 3,
-    /// So is the reserve for essential writes.
+    /// The reserve for essential writes is also used up.
     Exhausted = 4,
 }
 
@@ -63,7 +63,7 @@ impl Pressure {
         }
     }
 
-    /// The pressure that this member acts on: its own, unless a quorum of the `others` has less.
+    /// The effective pressure: this member's own, unless a quorum of the `others` has a lower one.
     fn of_quorum(self, members: &Membership, others: &[(MemberId, pb::StateReply)]) -> Self {
         let quorum_within = |level: &Self| {
             let within = others.iter().filter(|(_, state)| state.space_pressure <= *level as u32);
@@ -73,7 +73,7 @@ impl Pressure {
     }
 }
 
-/// Those of these members that can be counted on.
+/// The IDs of the healthy members: admitted, and not shutting down, corrupt or low on disk.
 fn serving<'a>(
     states: impl IntoIterator<Item = &'a (MemberId, pb::StateReply)>,
 ) -> impl Iterator<Item = MemberId> {
@@ -82,8 +82,8 @@ fn serving<'a>(
     states.into_iter().filter(move |(_, state)| usable(state)).map(|(id, _)| *id)
 }
 
-/// Have the other voters a quorum without this member? It counts as a voter even as a learner, which
-/// it cannot know while it does not run.
+/// Whether the other voters form a quorum without this member. It is counted as a voter even if it
+/// is a learner, because it cannot know its role while it is not running.
 fn is_spare(other_voters: &[MemberId], states: &[(MemberId, pb::StateReply)]) -> bool {
     serving(states).filter(|id| other_voters.contains(id)).count() * 2 > other_voters.len() + 1
 }
@@ -91,9 +91,9 @@ fn is_spare(other_voters: &[MemberId], states: &[(MemberId, pb::StateReply)]) ->
 /// The current storage pressure; checked before every proposal.
 #[derive(Debug, Default)]
 pub(crate) struct SpacePressure {
-    /// On the cluster.
+    /// The effective pressure, which takes the other members into account.
     pressure: AtomicU32,
-    /// On this member.
+    /// This member's local pressure.
     own: AtomicU32,
     disk_low: AtomicBool,
 }
@@ -112,7 +112,7 @@ impl SpacePressure {
         self.disk_low.load(Relaxed)
     }
 
-    /// Refuses what there is no room for.
+    /// Rejects `command` if the current pressure does not allow it.
     pub(crate) fn check(&self, command: &Command) -> Result<(), StoreError> {
         let pressure = self.pressure.load(Relaxed);
         let limit = if command.essential { Pressure::Exhausted } else { Pressure::Full };
@@ -139,7 +139,7 @@ fn stores_events(command: &Command) -> bool {
     command.txns().iter().any(|txn| any(&txn.success) || any(&txn.failure))
 }
 
-/// Bytes that are free for us on the file system; a lot when it cannot be asked.
+/// Bytes available to this process on the file system, or `u64::MAX` if the query fails.
 pub(crate) fn free_bytes(path: &Path) -> u64 {
     match nix::sys::statvfs::statvfs(path) {
         Ok(stat) => stat.blocks_available() * stat.fragment_size(),
@@ -150,7 +150,7 @@ pub(crate) fn free_bytes(path: &Path) -> u64 {
     }
 }
 
-/// Fails when rewriting so many bytes might use up the disk: the old files stay until it is done.
+/// Fails if rewriting `bytes` could fill the disk, since the old files remain until it finishes.
 pub(crate) fn check_defrag_space(bytes: u64, free: u64) -> Result<(), StoreError> {
     if free >= bytes.saturating_add(DEFRAG_RESERVE_BYTES) {
         return Ok(());
@@ -164,13 +164,13 @@ pub(crate) fn check_defrag_space(bytes: u64, free: u64) -> Result<(), StoreError
     Err(StoreError::NoSpace(reason))
 }
 
-/// Measures this member, and steps aside if it should. Returns its own pressure and the one that it
-/// acts on from now on.
+/// Measures this member's disk usage, and takes it offline if its disk is nearly full and the
+/// quorum does not need it. Returns the local and the effective pressure.
 pub(crate) async fn measure(store: &RaftStore) -> (Pressure, Pressure) {
     let (budget, reserve) = (store.budget, store.disk_reserve);
     let (bytes, free) = (store.state.backend.disk_bytes(), free_bytes(&store.data_dir));
     let own = Pressure::of(bytes, budget, free, reserve);
-    // Before asking: of two members that are low at the same time, neither counts on the other.
+    // Publish before querying peers, so that two members low on space never rely on each other.
     store.space.own.store(own as u32, Relaxed);
     store.space.disk_low.store(free < reserve, Relaxed);
     let mut pressure = own;
@@ -185,7 +185,7 @@ pub(crate) async fn measure(store: &RaftStore) -> (Pressure, Pressure) {
         if free < reserve && !is_changing && is_spare(&voters, &others) {
             tracing::error!(free, reserve, "disk nearly full; going offline until space is freed");
             store.step_aside.cancel();
-            // Whether the cluster is full is for the others to say.
+            // The remaining members decide whether the cluster is full.
             pressure = Pressure::Low;
         }
     }
@@ -193,17 +193,17 @@ pub(crate) async fn measure(store: &RaftStore) -> (Pressure, Pressure) {
     (own, pressure)
 }
 
-/// Before a master starts: waits while its disk is nearly full and the other members have a quorum
+/// Delays a master's startup while its disk is nearly full and the other members have a quorum
 /// without it.
 ///
 /// # Errors
-/// When the directory's identity cannot be read.
+/// If the directory's identity cannot be read.
 pub async fn wait_for_disk_space(options: &Options) -> Result<(), RaftStoreError> {
     let Some(identity) = Identity::read(&options.data_dir)? else { return Ok(()) };
     let (peers, others) = (identity.connect(options)?, identity.others(options));
     let voters = identity.peers.iter().filter(|peer| peer.voter).map(|peer| peer.id);
     let voters: Vec<_> = voters.collect();
-    // Twice the reserve once it waits, or it would come and go with every flush.
+    // Once waiting, require twice the reserve, so that the member does not flap with every flush.
     let mut needed = options.disk_reserve;
     loop {
         let free = free_bytes(&options.data_dir);
@@ -228,12 +228,12 @@ pub async fn wait_for_disk_space(options: &Options) -> Result<(), RaftStoreError
 /// Monitors one member's disk usage, and raises or clears its NOSPACE alarm.
 pub(crate) struct QuotaMonitor {
     pub store: Arc<RaftStore>,
-    /// The compaction after which the files were rewritten.
+    /// The compaction revision at the last defragmentation.
     pub rewritten: u64,
 }
 
 impl QuotaMonitor {
-    /// The task "space"; what fails is tried again at the next turn.
+    /// Runs the monitoring loop. Failed steps are retried on the next tick.
     pub(crate) async fn run(mut self) {
         let mut tick = tokio::time::interval(CHECK_INTERVAL);
         tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -258,22 +258,22 @@ impl QuotaMonitor {
             tracing::error!(bytes, quota, free, "out of space (NOSPACE); refusing new data");
             self.store.set_alarm(alarm, true).await?;
         } else if pressure == Pressure::Low && on {
-            // Whoever raised it, it says something of this member, and an earlier life of this
-            // process may have been the one: who fills a disk often dies of it.
+            // Clear the alarm no matter who raised it. It may date from before a restart, since a
+            // full disk often crashes the process.
             tracing::info!(bytes, quota, "space is available again");
             self.store.set_alarm(alarm, false).await?;
         }
         Ok(())
     }
 
-    /// Gives back what a compaction has freed, once for each.
+    /// Defragments once per compaction, to reclaim the freed space.
     async fn rewrite(&mut self) {
         let compacted = self.store.state.machine.compaction().borrow().swept;
         if compacted <= self.rewritten {
             return;
         }
         match self.store.defragment().await {
-            // The disk may get room without another compaction.
+            // Retry later: disk space may be freed without another compaction.
             Err(StoreError::NoSpace(reason)) => {
                 return tracing::debug!(reason, "postponed defragmentation");
             }

@@ -5,7 +5,7 @@ use quorate_store::{CommandKind, KeyRange, LeaseGrantRequest, TxnRequest};
 use super::*;
 
 #[test]
-fn pressure_grows_with_the_size_and_with_a_full_disk() {
+fn pressure_follows_usage_and_free_space() {
     let of = |bytes, free| Pressure::of(bytes, 1000, free, 10);
     assert_eq!(
         [of(0, 99), of(799, 99), of(800, 99)],
@@ -22,7 +22,7 @@ fn pressure_grows_with_the_size_and_with_a_full_disk() {
 }
 
 #[test]
-fn files_are_not_rewritten_when_that_could_fill_the_disk() {
+fn defrag_refused_without_enough_free_space() {
     let gib = 1 << 30;
     assert!(check_defrag_space(gib, 2 * gib).is_ok());
     let error = check_defrag_space(gib, gib).unwrap_err();
@@ -30,7 +30,7 @@ fn files_are_not_rewritten_when_that_could_fill_the_disk() {
 }
 
 #[test]
-fn events_are_refused_first_and_deletions_never() {
+fn pressure_rejects_events_first_and_never_deletes() {
     let room = SpacePressure::default();
     let event: Command = TxnRequest::put("/registry/events/default/x", "v").into();
     let nested = Op::Txn(TxnRequest::put("/registry/events/default/x", "v")).into();
@@ -48,7 +48,7 @@ fn events_are_refused_first_and_deletions_never() {
 }
 
 #[test]
-fn essential_writes_have_a_reserve_beyond_the_quota() {
+fn essential_writes_may_exceed_quota() {
     let room = SpacePressure::default();
     let essential =
         Command { essential: true, ..TxnRequest::put("/registry/pods/a/b", "v").into() };
@@ -62,7 +62,7 @@ fn essential_writes_have_a_reserve_beyond_the_quota() {
 }
 
 #[test]
-fn the_cluster_is_full_only_when_no_quorum_has_space() {
+fn cluster_full_only_if_no_quorum_has_space() {
     let members = Membership::new_with_defaults(vec![(1..=3).collect()], 1..=3);
     let with = |pressures: &[Pressure]| {
         let state = |pressure: &Pressure| pb::StateReply {

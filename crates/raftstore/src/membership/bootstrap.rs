@@ -35,12 +35,12 @@ use crate::store::RaftStore;
 
 /// Delay between two polls of the other masters.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The same after a long wait.
+/// The poll interval after a long wait.
 const SLOW_POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How long the first master, when there is no cluster yet, waits for a majority that votes: a first
-/// election without voters would only cost an election timeout.
+/// At bootstrap, how long the first master waits for a majority to be ready to vote. An election
+/// started before that would only waste an election timeout.
 pub(crate) const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
-/// How long a joining master looks for a member that knows it, from the first response on.
+/// How long a joining master waits to appear in a peer's membership, from the first response.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a member checks whether it was removed.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(3);
@@ -48,27 +48,26 @@ const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// What the peers' states imply for a master with an empty directory.
 #[derive(Debug, PartialEq, Eq)]
 enum JoinDecision {
-    /// Too few have answered to be sure.
+    /// Too few peers have responded.
     Undecided,
-    /// No member has ever registered: there is no cluster yet.
+    /// No member has ever registered, so the cluster needs bootstrapping.
     NoCluster,
-    /// The cluster exists, and this member is new in it.
+    /// The cluster exists, and this member has never registered.
     New,
-    /// The cluster exists, and this member has been part of it.
+    /// The cluster exists, and this member registered with an earlier data directory.
     DataLost,
-    /// The cluster exists, and this master does not belong to it.
+    /// The cluster exists, and this master is not a member.
     NotMember,
 }
 
-/// The state that one other master reported.
+/// The state reported by another master.
 struct PeerState {
     instances: Vec<pb::Instance>,
-    /// The ids of the voters, and of all members.
     voters: Vec<MemberId>,
     members: Vec<MemberId>,
-    /// Does it vote?
+    /// Whether the peer takes part in elections.
     admitted: bool,
-    /// Does it know that there is a cluster, though it may have applied nothing?
+    /// Whether the peer knows that the cluster exists, even if it has applied nothing yet.
     knows_cluster: bool,
 }
 
@@ -86,17 +85,17 @@ impl PeerState {
     }
 }
 
-/// Judges by the answers; `members` is the size of the first membership, and `exists` says that
-/// there is a cluster, whether or not somebody of it answers.
+/// Decides from the peers' states. `members` is the size of the initial membership. `exists` means
+/// that the cluster is known to exist, even if none of its members responds.
 fn judge(id: MemberId, members: usize, exists: bool, answers: &[PeerState]) -> JoinDecision {
-    // Whoever registers knows a leader, so its log holds a vote at least.
+    // A registered member has seen a leader, so its lost log held at least a vote.
     if answers.iter().flat_map(|answer| &answer.instances).any(|known| known.member == id) {
         return JoinDecision::DataLost;
     }
-    // The newest membership that somebody has applied, as far as one can tell.
+    // Only peers that have applied a registration are trusted for the membership.
     let formed: Vec<_> = answers.iter().filter(|answer| !answer.instances.is_empty()).collect();
     if formed.is_empty() {
-        // New masters that are about to join know nothing either, except that there is one.
+        // Joining masters have no data either, but they know that the cluster exists.
         let none = !exists && answers.iter().all(|answer| !answer.knows_cluster);
         return if none && answers.len() + 1 >= members {
             JoinDecision::NoCluster
@@ -104,8 +103,8 @@ fn judge(id: MemberId, members: usize, exists: bool, answers: &[PeerState]) -> J
             JoinDecision::Undecided
         };
     }
-    // A registration is on a quorum; enough answers see at least one member of every quorum,
-    // even if this member itself belonged to it.
+    // A registration is stored on a quorum. Require enough responses to intersect every quorum,
+    // including those that this member was part of.
     let voters = formed.iter().map(|answer| answer.voters.len()).max().unwrap_or(members);
     let others = formed.iter().flat_map(|a| &a.voters).any(|voter| *voter == id);
     let quorum = voters / 2 + 1;
@@ -119,10 +118,10 @@ fn judge(id: MemberId, members: usize, exists: bool, answers: &[PeerState]) -> J
     }
 }
 
-/// The id under which the members know a master that is to join them.
+/// Asks the existing members for the ID assigned to a joining master.
 ///
 /// # Errors
-/// When nobody of those who answer knows it in time.
+/// If no responding member lists this master within the timeout.
 pub(crate) async fn find_id(
     peers: &Peers,
     name: &str,
@@ -137,7 +136,8 @@ pub(crate) async fn find_id(
         if let Some(id) = own_id(name, &own_url, replies) {
             return Ok(id);
         }
-        // While nobody answers, nobody has said that it is no member.
+        // Start the timeout at the first response: silence does not show that this master is not a
+        // member.
         if heard && now >= *deadline.get_or_insert(now + JOIN_TIMEOUT) {
             return Err(RaftStoreError::NotMember { name: name.into() });
         }
@@ -149,9 +149,9 @@ pub(crate) async fn find_id(
     }
 }
 
-/// The id of the member with this name. One that was added without a name, as etcd's clients do it,
-/// is known by its address; one with another name is whoever had the address before, of whom a
-/// master that lags has not heard yet that it was removed.
+/// The ID of the member called `name`. A member added without a name, as etcd clients do, is
+/// matched by its peer URL. A member with that URL but another name is ignored: it is a removed
+/// predecessor that a lagging master still lists.
 fn own_id(name: &str, own_url: &str, mut replies: Vec<pb::StateReply>) -> Option<MemberId> {
     replies
         .sort_by_key(|reply| std::cmp::Reverse((epoch::of(reply.member), reply.membership_index)));
@@ -162,8 +162,8 @@ fn own_id(name: &str, own_url: &str, mut replies: Vec<pb::StateReply>) -> Option
     named.or_else(|| members.iter().find(unnamed)).map(|member| member.id)
 }
 
-/// The task "admission" of a master with an empty directory: lets it take part once that is
-/// safe, and forms the cluster if there is none and this is its first member.
+/// Background task for a master with an empty directory. Lets it join Raft once that is safe, and
+/// bootstraps the cluster if none exists and this is the first initial member.
 pub(crate) async fn admit(store: Arc<RaftStore>, nodes: BTreeMap<MemberId, MemberNode>) {
     let begin = Instant::now();
     let first = nodes.first_key_value().is_some_and(|(id, _)| *id == store.id);
@@ -219,14 +219,14 @@ async fn form(store: &RaftStore, nodes: Option<BTreeMap<MemberId, MemberNode>>) 
     }
 }
 
-/// The task "registration": registers this member's data, once per process, which also finds
-/// out whether the directory was exchanged behind our back. `own` is how this master was told to call
-/// itself: etcd's clients add members without a name and an address for clients.
+/// Background task that registers this member's instance ID once per process start, which also
+/// detects a replaced data directory. Then publishes the name and URLs in `own`, because etcd
+/// clients add members without a name or client URL.
 pub(crate) async fn register(store: Arc<RaftStore>, own: Option<InitialMember>) {
     let request = RegisterRequest { member: store.id, instance: store.instance };
     loop {
         let mut leadership = store.leadership.subscribe();
-        // The sender lives in the store.
+        // Cannot fail: the store owns the sender.
         let _ = leadership.wait_for(|leadership| leadership.leader.is_some()).await;
         match store.propose(Command::from(CommandKind::Register(request))).await {
             Ok(_) => break,
@@ -251,9 +251,9 @@ pub(crate) async fn register(store: Arc<RaftStore>, own: Option<InitialMember>) 
     publish_urls(&store, &named).await;
 }
 
-/// The task "removal": a member to which nobody sends anything any more would never learn why, so
-/// it asks from time to time whether it was removed. A leader asks as well, and all begin at once: those
-/// that a recovery has given up may be a majority among themselves.
+/// Background task that polls peers to detect that this member was removed, since a removed member
+/// receives no messages. It starts immediately and also runs on a leader, because members fenced
+/// off by a recovery may form a majority among themselves.
 pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
     let mut missed = 0;
     loop {
@@ -265,8 +265,8 @@ pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
         };
         let applied = store.state.membership_index();
         let replies = query_states(&store.peers, store.id, &nodes).await;
-        // Removal revokes a master's certificate, after which nobody tells it the members. No marker
-        // is written: the data is still good if only the certificate has to be replaced.
+        // Removal revokes a master's certificate, after which peers refuse its queries. Write no
+        // marker: the data is still valid if only the certificate needs replacing.
         if store.peers.is_revoked() {
             let removed = RaftStoreError::Removed { name };
             return store.fatal.signal(format!("this master's certificate is revoked: {removed}"));
@@ -276,7 +276,8 @@ pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
         let answers: Vec<_> = newer.map(PeerState::new).collect();
         let without =
             |answer: &&PeerState| !answer.members.is_empty() && !answer.members.contains(&store.id);
-        // A majority, twice: one that lags may not have applied yet that this member was added.
+        // Require a majority twice in a row: a lagging peer may not have applied this member's
+        // addition yet.
         let removed = answers.iter().filter(without).count();
         let voters = answers.iter().map(|answer| answer.voters.len()).max().unwrap_or(0);
         missed = if removed * 2 > voters && !store.raft.is_leader() { missed + 1 } else { 0 };

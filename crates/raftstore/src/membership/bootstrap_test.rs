@@ -22,7 +22,7 @@ fn none() -> PeerState {
 }
 
 #[test]
-fn founding_needs_every_initial_member() {
+fn bootstrap_requires_all_initial_members() {
     assert_eq!(judge(1, 3, false, &[]), JoinDecision::Undecided);
     assert_eq!(
         judge(1, 3, false, &[none()]),
@@ -42,7 +42,7 @@ fn founding_needs_every_initial_member() {
 }
 
 #[test]
-fn a_master_that_joins_is_no_witness_that_there_is_no_cluster() {
+fn joining_master_prevents_bootstrap() {
     let joins = || PeerState { knows_cluster: true, ..none() };
     assert_eq!(judge(1, 3, false, &[joins()]), JoinDecision::Undecided);
     assert_eq!(judge(1, 3, false, &[none(), joins()]), JoinDecision::Undecided);
@@ -54,14 +54,14 @@ fn a_master_that_joins_is_no_witness_that_there_is_no_cluster() {
 }
 
 #[test]
-fn one_who_knows_of_earlier_data_is_enough_to_be_refused() {
+fn one_peer_suffices_to_detect_data_loss() {
     let knows = answer(&[(1, 1), (2, 2), (3, 3)], &[1, 2, 3]);
     assert_eq!(judge(3, 3, false, &[knows]), JoinDecision::DataLost);
 }
 
 #[test]
-fn a_member_that_lags_is_not_believed_alone() {
-    // It has not applied the registration of member 3, which the other one and 3 may have.
+fn lagging_peer_alone_cannot_admit_member() {
+    // This peer has not applied member 3's registration, which the other two may have committed.
     let lags = || answer(&[(1, 1), (2, 2)], &[1, 2, 3]);
     assert_eq!(judge(3, 3, false, &[lags()]), JoinDecision::Undecided);
     assert_eq!(judge(3, 3, false, &[lags(), lags()]), JoinDecision::New);
@@ -71,13 +71,13 @@ fn a_member_that_lags_is_not_believed_alone() {
 }
 
 #[test]
-fn a_stranger_is_told_so() {
+fn unknown_master_is_not_member() {
     let others = || answer(&[(1, 1), (2, 2)], &[1, 2, 3]);
     assert_eq!(judge(7, 4, false, &[others()]), JoinDecision::Undecided);
     assert_eq!(judge(7, 4, false, &[others(), others()]), JoinDecision::NotMember);
 }
 
-/// A list of members: id, name and address.
+/// A state reply whose membership is given as (ID, name, peer URL).
 fn list(index: u64, members: &[(MemberId, &str, &str)]) -> pb::StateReply {
     let member = |(id, name, url): &(MemberId, &str, &str)| pb::Member {
         id: *id,
@@ -94,19 +94,19 @@ fn list(index: u64, members: &[(MemberId, &str, &str)]) -> pb::StateReply {
 }
 
 #[test]
-fn whoever_had_the_address_before_is_somebody_else() {
+fn ignores_previous_member_at_same_address() {
     let others = [(2, "m2", "http://b"), (3, "m3", "http://c")];
     let before = || list(10, &[(1, "m1", "http://a"), others[0], others[1]]);
     let after = || list(12, &[others[0], others[1], (90, "m1-2", "http://a")]);
     let id = |replies| own_id("m1-2", "http://a", replies);
-    // A master that lags answers first, or alone.
+    // A lagging master responds first, or is the only one to respond.
     assert_eq!(id(vec![before(), after()]), Some(90));
     assert_eq!(id(vec![before()]), None, "it waits until somebody knows it");
     assert_eq!(id(Vec::new()), None);
 }
 
 #[test]
-fn a_member_that_was_added_without_a_name_is_known_by_its_address() {
+fn unnamed_member_is_matched_by_address() {
     let before = list(10, &[(50, "", "http://a"), (2, "m2", "http://b")]);
     let after = list(12, &[(2, "m2", "http://b"), (90, "", "http://a")]);
     let id = |replies| own_id("m1-2", "http://a", replies);
@@ -116,7 +116,7 @@ fn a_member_that_was_added_without_a_name_is_known_by_its_address() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_new_member_waits_for_a_cluster_that_does_not_answer() {
+async fn join_waits_for_unreachable_cluster() {
     let closed = crate::tests::cluster_test::free_address();
     let peer_url = format!("http://{closed}");
     let info = |name: &str| {

@@ -15,9 +15,9 @@ use quorate_store::{
 use crate::disk::identity::{Identity, KnownPeer};
 use crate::store::RaftStore;
 
-/// Pause before a proposal that failed is repeated.
+/// Delay before a failed proposal is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// How long a member gets to report its version.
+/// Timeout for querying a member's version.
 const STATE_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The newest cluster version that the sender of `state` supports.
@@ -25,13 +25,14 @@ pub(crate) fn newest_version(state: &pb::StateReply) -> ClusterVersion {
     state.newest_version.max(OLDEST_VERSION)
 }
 
-/// The task "incarnation": gives the cluster one, if it has none when this member leads. A cluster
-/// that was just founded gets its version first, so that it never serves at an older one.
+/// Background task that sets the cluster's incarnation ID if it has none when this member becomes
+/// leader. A newly bootstrapped cluster gets its version first, so that it never serves at an older
+/// one.
 pub(crate) async fn establish(store: Arc<RaftStore>) {
     let incarnation = RegisterRequest::incarnation(rand::random_range(1..=u64::MAX));
     let mut leadership = store.leadership();
     loop {
-        // The sender lives in the store.
+        // Cannot fail: the store owns the sender.
         let leads =
             leadership.wait_for(|now| now.leader.as_ref().is_some_and(|l| l.id == store.id));
         drop(leads.await);
@@ -44,7 +45,7 @@ pub(crate) async fn establish(store: Arc<RaftStore>) {
             }
             store.propose(CommandKind::Register(incarnation).into()).await
         };
-        // It is also refused when an earlier leader's came first.
+        // The proposal also fails if an earlier leader's incarnation was committed first.
         if let Err(error) = proposed.await {
             tracing::debug!(%error, "failed to register the cluster's incarnation");
             tokio::time::sleep(RETRY_DELAY).await;
@@ -52,7 +53,7 @@ pub(crate) async fn establish(store: Arc<RaftStore>) {
     }
 }
 
-/// The task "identity": keeps `identity.json` and the peer credentials up to date.
+/// Background task that keeps `identity.json` and the peer credentials up to date.
 pub(crate) async fn record(store: Arc<RaftStore>, mut stored: Identity) {
     let mut cluster = store.state.machine.watch_cluster();
     let mut server = store.raft.server_metrics();
@@ -88,7 +89,7 @@ pub(crate) async fn record(store: Arc<RaftStore>, mut stored: Identity) {
             }
         }
         tokio::select! {
-            // The sender lives in the store.
+            // Cannot fail: the store owns the sender.
             _ = cluster.changed() => {}
             changed = server.changed() => if changed.is_err() { return },
         }
@@ -100,7 +101,7 @@ pub(crate) async fn finalize(
     store: &RaftStore,
     dry_run: bool,
 ) -> Result<ClusterVersion, StoreError> {
-    // So that the version and the members are the current ones.
+    // Linearizable read, so that the version and the membership are current.
     store.read_revision().await?;
     if store.state.machine.cluster().version == NEWEST_VERSION {
         return Ok(NEWEST_VERSION);

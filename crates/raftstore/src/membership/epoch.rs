@@ -8,20 +8,19 @@
 
 use quorate_store::MemberId;
 
-/// Ids of one epoch. They are made of the log's indexes: these are thirty years of 10,000 entries a
-/// second. Those of the first 900 epochs are exact as numbers of JSON.
+/// Member IDs are derived from log indexes, so this lasts thirty years at 10,000 entries per
+/// second. IDs in the first 900 epochs are exactly representable as JSON numbers.
 const IDS_PER_EPOCH: u64 = 10_000_000_000_000;
 
 /// The member ID in calls from a master that does not know its ID yet, or only queries a peer's
 /// state.
 pub(crate) const NO_MEMBER: MemberId = 0;
 
-/// The epoch of a member.
 pub(crate) fn of(member: MemberId) -> u64 {
     member / IDS_PER_EPOCH
 }
 
-/// Where the ids of an epoch begin.
+/// The base of the epoch's member ID range.
 pub(crate) fn start(epoch: u64) -> MemberId {
     epoch * IDS_PER_EPOCH
 }

@@ -29,23 +29,23 @@ use crate::raft::types::{MemberInfo, MemberNode, TypeConfig};
 use crate::write::forward::LocalProposer;
 use probe::query_states;
 
-/// Ids of members that are added are greater than this, those of the first members smaller: an
-/// added one has the index of a fresh log entry in its id, which no other entry ever has.
+/// Initial members have IDs below this, and added members above it. An added member's ID includes
+/// the index of a fresh log entry, so it is never reused.
 pub(crate) const FIRST_ADDED_ID: MemberId = 1 << 16;
 /// A learner that lags by fewer entries than this counts as caught up.
 const MAX_PROMOTION_LAG: u64 = 256;
-/// A member that has answered within this time counts as reachable.
+/// A member that has responded within this time counts as reachable.
 const REACHABLE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a membership change waits for the previous one, which may be a learner's promotion.
 const CHANGE_WAIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why the members were not changed.
+/// Why a membership change failed.
 #[derive(Debug)]
 pub(crate) enum AdminError {
     NotLeader,
     NotFound(MemberId),
     Exists(String),
-    /// Another change is under way.
+    /// Another membership change is in progress.
     InProgress,
     Membership(String),
     Invalid(String),
@@ -57,7 +57,7 @@ pub(crate) enum AdminError {
 const CHANGE_IN_PROGRESS_MESSAGE: &str = "another change is in progress; try again in a moment";
 
 impl AdminError {
-    /// For the caller, who knows where the leader is.
+    /// Converts to a [`StoreError`], with the caller's hint of where the leader is.
     pub(crate) fn into_store(self, leader: Option<String>) -> StoreError {
         match self {
             Self::NotLeader => {
@@ -150,26 +150,26 @@ pub(crate) fn add_request(new: NewMember) -> Change {
     Change::Add(member_info_to(0, &info))
 }
 
-/// Changes the members on the leader.
+/// Executes membership changes on the leader.
 #[derive(Clone)]
 pub(crate) struct Members {
     pub raft: Raft,
     pub id: MemberId,
-    /// Do the members speak TLS?
+    /// Whether peer connections use TLS.
     pub tls: bool,
     pub peers: Arc<Peers>,
-    /// The writes under way, which a planned change of the leader waits for.
+    /// Tracks in-flight writes, which a leadership transfer drains first.
     pub proposer: Arc<LocalProposer>,
     pub alarms: watch::Receiver<Vec<Alarm>>,
-    /// Has this master been told to end?
+    /// Whether this master is shutting down.
     pub ends: watch::Receiver<bool>,
-    /// Whoever holds it changes the members: what a change is judged by stays true until it is
-    /// made, and nobody takes half of it for one that was abandoned.
+    /// Serializes membership changes, so that a change's preconditions hold until it completes, and
+    /// a change in progress is not mistaken for an abandoned one.
     pub changing: Arc<Mutex<()>>,
 }
 
 impl Members {
-    /// Carries a change out, if this master leads; waits a moment for one that is under way.
+    /// Executes a change if this master is the leader. Waits briefly for a change in progress.
     pub(crate) async fn change(&self, change: Change) -> Result<Option<Member>, AdminError> {
         let deadline = Instant::now() + CHANGE_WAIT_TIMEOUT;
         loop {
@@ -186,7 +186,7 @@ impl Members {
         if !self.raft.is_leader() {
             return Err(AdminError::NotLeader);
         }
-        // Who leads is no matter of members.
+        // A leadership transfer does not change the membership, so it needs no lock.
         let _changing = match change {
             Change::TransferLeader(_) => None,
             _ => Some(self.begin().await?),
@@ -202,7 +202,7 @@ impl Members {
         }
     }
 
-    /// The right to change the members until it is dropped.
+    /// Acquires the membership change lock, with a timeout.
     async fn begin(&self) -> Result<MutexGuard<'_, ()>, AdminError> {
         let begun = tokio::time::timeout(CHANGE_WAIT_TIMEOUT, self.changing.lock()).await;
         begun.map_err(|_| AdminError::InProgress)
@@ -238,7 +238,7 @@ impl Members {
         Ok(member(id, &info, self.metrics().membership_config.membership()))
     }
 
-    /// Gives a member that was added without one its name, and its address for clients.
+    /// Sets the name and client URL of a member that was added without a name.
     async fn name(&self, id: MemberId, info: MemberNode) -> Result<Member, AdminError> {
         let nodes = ChangeMembers::SetNodes([(id, info.clone())].into());
         self.raft.change_membership(nodes, true).await?;
@@ -295,8 +295,9 @@ impl Members {
         Ok(())
     }
 
-    /// How many of these answer now, and mean to stay: one that has just died was heard a moment
-    /// ago, and would not be missed before nothing can be written any more.
+    /// Counts the members in `ids` that respond now and are not shutting down. Heartbeat age is not
+    /// enough: a member that has just crashed still looks alive, and relying on it could lose the
+    /// quorum.
     async fn count_answering(&self, ids: &[MemberId]) -> usize {
         let metrics = self.metrics();
         let nodes = metrics.membership_config.membership().nodes();
@@ -307,7 +308,7 @@ impl Members {
             let states = query_states(&self.peers, self.id, &asked).await;
             let there = states.iter().filter(|state| state.admitted && !state.ends).count();
             let answering = there + usize::from(ids.contains(&self.id) && !*self.ends.borrow());
-            // A connection may have to be made anew.
+            // Retry, since a connection may need to be re-established.
             if answering > ids.len() / 2 || Instant::now() >= deadline {
                 return answering;
             }
@@ -322,8 +323,8 @@ impl Members {
                 .is_some_and(|at| at.real_elapsed() <= self.peers.timers.scale(REACHABLE_TIMEOUT))
     }
 
-    /// Finishes a change of the voters that was begun by a leader that is gone, or for a caller
-    /// that has given up: until then a majority of the voters before is needed as well.
+    /// Completes a voter change that a previous leader or a cancelled caller left in joint
+    /// consensus. Until then, commits also need a majority of the old voters.
     pub(crate) async fn finish_change(&self) {
         let _changing = self.changing.lock().await;
         let joint = {
@@ -343,7 +344,7 @@ impl Members {
         }
     }
 
-    /// Gives learners that wait for it their vote once they have caught up, one at a time.
+    /// Promotes, one at a time, the learners marked for promotion that have caught up.
     pub(crate) async fn promote_ready(&self) {
         let _changing = self.changing.lock().await;
         let metrics = self.metrics();
@@ -362,12 +363,12 @@ impl Members {
     }
 }
 
-/// What messages call a member. One that an etcd client has added has no name until it starts.
+/// A member's name for messages. A member added by an etcd client has no name until it starts.
 fn display_name(id: MemberId, info: &MemberInfo) -> String {
     if info.name.is_empty() { format!("member {id:x}") } else { info.name.clone() }
 }
 
-/// How many entries a member lags behind; `None` when nothing of the log is known to be on it.
+/// A member's lag in entries; `None` if its match index is unknown.
 fn lag(metrics: &RaftMetrics<TypeConfig>, id: MemberId) -> Option<u64> {
     let matched = metrics.replication.as_ref()?.get(&id).copied()??;
     Some(metrics.last_log_index?.saturating_sub(matched.index))

@@ -13,8 +13,8 @@ use crate::raft::types::MemberNode;
 
 const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// The states of these members, except `id`. Omits members that do not respond in time, and those
-/// that a recovery has written off.
+/// Queries the state of all `nodes` except `id`. Omits members that time out and members of an
+/// earlier recovery epoch.
 pub(crate) async fn query_states(
     peers: &Peers,
     id: MemberId,
@@ -22,7 +22,7 @@ pub(crate) async fn query_states(
 ) -> Vec<pb::StateReply> {
     let others = nodes.iter().map(|(other, info)| (*other, info)).filter(|(other, _)| *other != id);
     let ask = |mut client: Client| async move {
-        // So that those of a later epoch answer, too.
+        // Send no member ID, so that masters of a later epoch also respond.
         let mut request = tonic::Request::new(pb::StateRequest {});
         request.metadata_mut().insert(MEMBER_HEADER, NO_MEMBER.into());
         client.state(request).await

@@ -13,24 +13,24 @@ use super::{AdminError, Members};
 use crate::raft::leadership::replaced;
 use crate::raft::types::{TypeConfig, Vote};
 
-/// How long a possible successor gets to answer.
+/// Timeout for querying a transfer target's state.
 const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 /// A member that lags by more entries than this would not catch up in time.
 const MAX_LAG: u64 = 4096;
-/// How long writes wait for the successor.
+/// How long writes stay paused waiting for the target to take over.
 const WRITE_PAUSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How much longer the leader waits for it.
+/// How much longer the leader waits after that before it aborts the transfer.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Members {
-    /// Hands leadership to `to`, or to the member that is furthest ahead.
+    /// Transfers leadership to `to`, or by default to the most up-to-date healthy voter.
     pub(crate) async fn transfer(&self, to: Option<MemberId>) -> Result<(), AdminError> {
         if to == Some(self.id) {
             return Ok(());
         }
         let target = self.successor(to).await?;
         let members = self.clone();
-        // The task "transfer" is not cancelled with its caller: it may have to be undone.
+        // Spawn, so that cancelling the caller cannot skip the rollback.
         let transfer = tokio::spawn(async move { members.transfer_to(target).await });
         transfer.await.map_err(|error| AdminError::Unknown(error.to_string()))?
     }
@@ -55,7 +55,7 @@ impl Members {
         Err(AdminError::Unavailable("no other voter is ready to become leader".into()))
     }
 
-    /// Could this voter take over right now?
+    /// Checks that this voter could become leader right now.
     async fn check(
         &self,
         metrics: &RaftMetrics<TypeConfig>,
@@ -81,7 +81,7 @@ impl Members {
 
     pub(crate) async fn transfer_to(&self, target: MemberId) -> Result<(), AdminError> {
         let timers = self.peers.timers;
-        // Until another master leads; those who want to write meanwhile wait for that.
+        // Pause writes until another master is the leader.
         let pause = self.proposer.pause().await;
         let vote = self.raft.server_metrics().borrow_watched().vote;
         let trigger = self.raft.trigger().transfer_leader(target).await;
@@ -90,7 +90,7 @@ impl Members {
         if tokio::time::timeout(timers.scale(WRITE_PAUSE_TIMEOUT), &mut changed).await.is_ok() {
             return Ok(());
         }
-        // It does not go as it should: writes do not wait for it any longer.
+        // The transfer is taking too long, so stop holding back writes.
         drop(pause);
         if tokio::time::timeout(timers.scale(TRANSFER_TIMEOUT), changed).await.is_ok() {
             return Ok(());
@@ -99,9 +99,9 @@ impl Members {
         Err(AdminError::Unavailable("leadership transfer timed out".into()))
     }
 
-    /// openraft keeps a leader in its transfer for the rest of its term, and lets no leader stand for
-    /// election. So it casts the vote that `target` should have asked for, which ends its leadership,
-    /// and stands in the term after.
+    /// Aborts a transfer. openraft keeps a leader in the transferring state for the rest of its
+    /// term, and does not let a leader campaign. So this member grants the vote that `target`
+    /// should have requested, which makes it step down, and then campaigns in the following term.
     async fn undo_transfer(&self, vote: Vote, target: MemberId) {
         let read =
             self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
@@ -112,7 +112,7 @@ impl Members {
         tracing::warn!("leadership transfer timed out; starting a new election");
         let vote = Vote::new(vote.leader_id.term + 1, target);
         let request = VoteRequest { vote, last_log_id, leadership_transfer: true };
-        // Both fail only when Raft has ended.
+        // Both calls fail only if Raft has stopped.
         if self.raft.vote(request).await.is_ok() {
             let _ = self.raft.trigger().elect(false).await;
         }

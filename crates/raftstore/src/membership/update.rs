@@ -16,12 +16,12 @@ use crate::store::RaftStore;
 /// A file that `quorate set-address` puts in the data directory when it cannot reach a leader. The
 /// master then publishes its new URLs itself.
 pub(crate) const MOVED: &str = "address-changed";
-/// How long a master at the new peer URL gets to answer.
+/// Timeout for probing the new peer URL.
 const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 impl Members {
-    /// Gives a member the URLs of `new` that are not empty.
+    /// Updates a member's URLs to those in `new`. An empty URL leaves the old value unchanged.
     pub(super) async fn update(&self, new: pb::Member) -> Result<Member, AdminError> {
         let (id, metrics) = (new.id, self.metrics());
         let membership = metrics.membership_config.membership();
@@ -48,7 +48,7 @@ impl Members {
             let voters: Vec<_> = membership.voter_ids().collect();
             self.check_move(id, &info, &voters).await?;
         }
-        // First, because the member's own acknowledgement may be needed to commit the change.
+        // Route first: committing the change may need this member's own acknowledgement.
         self.peers.set_route(id, info.clone());
         let nodes = ChangeMembers::SetNodes([(id, info.clone())].into());
         if let Err(error) = self.raft.change_membership(nodes, true).await {
@@ -59,15 +59,15 @@ impl Members {
         Ok(member(id, &info, membership))
     }
 
-    /// Refuses a peer URL at which another member answers, whose votes would count twice, and one
-    /// that would cost the quorum until the member listens there.
+    /// Rejects a peer URL that is served by another member, whose votes would count twice, or that
+    /// would lose the quorum until the member listens there.
     async fn check_move(
         &self,
         id: MemberId,
         info: &MemberNode,
         voters: &[MemberId],
     ) -> Result<(), AdminError> {
-        // Not under its id, which would replace the connections to its present address.
+        // Probe without the member's ID, to avoid replacing the connections to its current address.
         match self.peers.states([(NO_MEMBER, info)], STATE_QUERY_TIMEOUT).await.pop() {
             Some((_, state)) if state.member == id => return Ok(()),
             Some(_) => {
@@ -75,7 +75,8 @@ impl Members {
             }
             None => {}
         }
-        // A leader replicates over its own connections, wherever it is said to listen.
+        // A leader replicates over outbound connections, so its advertised URL does not affect
+        // quorum.
         if id == self.id || !voters.contains(&id) {
             return Ok(());
         }

@@ -11,7 +11,7 @@ async fn update(cluster: &Cluster, via: usize, id: u64, url: &str) -> Result<Mem
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_is_reached_at_its_new_address() {
+async fn replication_follows_updated_peer_url() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let moved = cluster.other_than(leader);
@@ -37,7 +37,7 @@ async fn a_member_is_reached_at_its_new_address() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_single_master_publishes_its_new_address_itself() {
+async fn single_master_publishes_new_address() {
     let mut cluster = Cluster::empty("http", |_| {});
     cluster.members.truncate(1);
     cluster.nodes.truncate(1);

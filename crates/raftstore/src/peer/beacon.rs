@@ -1,9 +1,9 @@
-//! Liveness beacons: a thread that does nothing else sends each follower one byte at a fixed
-//! interval. Heartbeats come from Raft's thread, and stop while it is busy or waits for the disk.
-//! Beacons stop only when the whole process does not run, or is cut off.
+//! Liveness beacons: a dedicated thread sends each follower one byte at a fixed interval.
+//! Heartbeats come from Raft's thread and stop while it is busy or blocked on the disk. Beacons
+//! stop only when the whole process is frozen or partitioned.
 //!
-//! A follower subscribes on a connection of its own to the peer port, with the same TLS as gRPC. Its
-//! first byte is [`BEACON`], with which no HTTP/2 connection starts in either direction. A master
+//! A follower subscribes on a separate connection to the peer port, with the same TLS as gRPC. The
+//! first byte is [`BEACON`], which never starts an HTTP/2 connection in either direction. A master
 //! that predates beacons closes the connection.
 
 use std::time::Duration;
@@ -18,15 +18,16 @@ use tokio::time::{sleep, timeout};
 
 use super::{Io, Peer, Peers};
 
-/// The subscription request, and each beacon.
+/// The byte sent both as the subscription request and as each beacon.
 pub(super) const BEACON: u8 = b'*';
 /// Not configurable, so that masters with different options agree on it.
 const INTERVAL: Duration = Duration::from_millis(50);
-/// Far more than there are masters: a subscriber that lost power counts until TCP gives up on it.
+/// Far above the number of masters, because a subscriber that lost power counts until TCP times
+/// out.
 const MAX_SUBSCRIBERS: usize = 256;
 /// Timeout of subscribing, and of sending or receiving one beacon.
 const IO_TIMEOUT: Duration = Duration::from_secs(2);
-/// First and longest delay before a follower subscribes again.
+/// Initial and maximum backoff before a follower resubscribes.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(20);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 
@@ -59,7 +60,7 @@ async fn serve(mut subscribers: mpsc::Receiver<Box<dyn Io>>) {
             tracing::warn!(limit = MAX_SUBSCRIBERS, "rejected beacon subscriber: limit reached");
             continue;
         }
-        // Task "beacon": ends with its connection, and the follower subscribes again.
+        // The task exits when its connection fails; the follower then resubscribes.
         tasks.spawn(async move {
             while let Ok(Ok(())) = timeout(IO_TIMEOUT, send(&mut subscriber)).await {
                 sleep(INTERVAL).await;
@@ -73,7 +74,7 @@ async fn send(connection: &mut Box<dyn Io>) -> io::Result<()> {
     connection.flush().await
 }
 
-/// The beacons of `leader`. The stream never ends: it subscribes again whenever that is needed.
+/// An endless stream of the beacons from `leader`. Resubscribes with backoff after errors.
 pub(super) fn receive<'a>(peers: &'a Peers, leader: &'a Peer) -> impl Stream<Item = ()> + 'a {
     futures::stream::unfold(None, move |mut subscription| async move {
         let mut delay = MIN_RETRY_DELAY;

@@ -30,7 +30,7 @@ async fn only_masters_receive_beacons() {
 }
 
 #[tokio::test]
-async fn the_http2_settings_of_an_older_master_are_not_a_beacon() {
+async fn http2_settings_frame_is_not_a_beacon() {
     let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", port.local_addr().unwrap());
     let older = async {

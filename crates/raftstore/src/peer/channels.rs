@@ -7,11 +7,11 @@ use quorate_pki::{LiveTls, Tls};
 use tokio::runtime::Handle;
 use tonic::transport::{Channel, Endpoint, Error};
 
-/// Counts the replacements. A long-lived stream is reopened when this has changed, before the peer
-/// closes the connection of the earlier certificate.
+/// Incremented each time the channels are replaced. Long-lived streams are reopened when it
+/// changes, before the peer closes the connection that uses the old certificate.
 pub(crate) type Generation = u64;
 
-/// Channels that present one certificate. They connect when they are used, and again when they break.
+/// Channels that share one client certificate. They connect lazily and reconnect after a failure.
 #[derive(Debug)]
 pub(super) struct Channels {
     pub generation: Generation,
@@ -23,10 +23,10 @@ pub(super) struct Channels {
 /// The channels for the current certificate.
 #[derive(Debug)]
 pub(super) struct LiveChannels {
-    /// Without TLS settings.
+    /// The base endpoint, without TLS settings.
     pub endpoint: Endpoint,
     tls: Option<LiveTls>,
-    /// Where the connections live, whoever is the first to use them.
+    /// The runtime that drives the connections, whichever runtime uses them first.
     runtime: Handle,
     current: Mutex<(Option<Arc<Tls>>, Arc<Channels>)>,
 }

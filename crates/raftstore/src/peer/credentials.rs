@@ -16,13 +16,13 @@ use crate::membership::epoch::{self, NO_MEMBER};
 const CLUSTER_HEADER: &str = "quorate-cluster";
 pub(crate) const MEMBER_HEADER: &str = "quorate-member";
 const INCARNATION_HEADER: &str = "quorate-incarnation";
-/// The oldest version that the caller speaks, which is its cluster version. A master that knows only
-/// version 1 demands exactly "1" here, so it takes part until the upgrade is finalized.
+/// The oldest protocol version that the caller supports, which is its cluster version. A version 1
+/// master requires exactly "1" here, so it can participate until the upgrade is finalized.
 const PROTOCOL_HEADER: &str = "quorate-protocol";
-/// The newest version that the caller speaks.
+/// The newest protocol version that the caller supports.
 const PROTOCOL_MAX_HEADER: &str = "quorate-protocol-max";
 
-/// Who this master is. Clones share what it learns later.
+/// This master's identity in peer calls. Updates are shared by all clones.
 #[derive(Clone, Debug)]
 pub(crate) struct Credentials {
     cluster_id: MetadataValue<Ascii>,
@@ -50,7 +50,8 @@ impl Credentials {
         *self.cluster.lock()
     }
 
-    /// The caller must belong to our cluster, incarnation and epoch, and share a version with us.
+    /// Checks that the caller has the same cluster ID, incarnation and epoch, and a common protocol
+    /// version.
     pub(crate) fn check(&self, request: &Request<()>) -> Result<(), Status> {
         let text = |header| request.metadata().get(header).and_then(|value| value.to_str().ok());
         let number = |header| text(header).and_then(|text| text.parse::<u64>().ok());

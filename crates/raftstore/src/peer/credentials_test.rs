@@ -13,21 +13,21 @@ fn call(mut from: Credentials) -> Request<()> {
 }
 
 #[test]
-fn masters_need_one_version_in_common() {
+fn peers_need_a_common_protocol_version() {
     let mut released = call(master(1, None));
     released.metadata_mut().remove(PROTOCOL_MAX_HEADER);
     assert_eq!(released.metadata().get(PROTOCOL_HEADER).unwrap(), "1", "what version 1 demands");
     master(1, Some(7)).check(&released).unwrap();
     let refused = master(2, Some(7)).check(&released).unwrap_err();
     assert!(refused.message().contains("upgrade the older one"), "{refused}");
-    // One that has not applied the upgrade yet, in both directions.
+    // A peer that has not applied the upgrade yet is compatible in both directions.
     master(2, None).check(&call(master(1, None))).unwrap();
     master(1, None).check(&call(master(2, None))).unwrap();
     master(2, None).check(&call(master(NEWEST_VERSION + 1, None))).unwrap_err();
 }
 
 #[test]
-fn another_incarnation_is_refused() {
+fn rejects_different_incarnation() {
     master(2, Some(7)).check(&call(master(2, Some(7)))).unwrap();
     master(2, Some(7)).check(&call(master(1, None))).unwrap();
     let refused = master(2, Some(7)).check(&call(master(2, Some(8)))).unwrap_err();

@@ -30,21 +30,20 @@ use crate::raft::{Raft, codec, running_clock};
 use crate::reads::quorum::is_quorum;
 use crate::state::State;
 
-/// Pauses between two attempts to watch a leader that is there but does not serve: the first, which
-/// a process that is just ending needs to close its port after its connections, and the longest.
+/// Initial and maximum backoff for reconnecting to a leader whose port is open but not serving. The
+/// initial delay gives an exiting process time to close its port after its connections.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(5);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// First pause before the other followers are asked again whether they miss the leader too. They
-/// notice its death at nearly the same time.
+/// Initial backoff for polling whether the other followers also suspect the leader. It is short
+/// because they all detect a crash at nearly the same time.
 const MIN_POLL_DELAY: Duration = Duration::from_millis(1);
-/// How long the other followers get to say how they are: a round trip, and as much to spare.
+/// Timeout for querying the other followers: twice the supported round-trip time.
 const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(200);
-/// Head start of a follower with a better claim, per such follower.
+/// How long a follower delays its campaign for each better candidate.
 const CANDIDATE_HEAD_START: Duration = Duration::from_millis(80);
-/// After this time an election that has brought forth no leader has failed: it takes some 10 ms on
-/// a quiet machine. Two followers whose logs still grew when they asked each other may both have
-/// stood, and the election timeout would let half a second go by. Each round lasts twice as long
-/// as the one before: disks may be slow.
+/// Timeout of the first early election; one takes about 10 ms on an idle machine. Two followers may
+/// split the vote if their logs grew while they compared them, and waiting for the election timeout
+/// would cost half a second. Doubles each round, to allow for slow disks.
 const ELECTION_ROUND_TIMEOUT: Duration = Duration::from_millis(250);
 /// Early elections that a follower starts before it falls back to the election timeout.
 const MAX_ELECTION_ROUNDS: u32 = 3;
@@ -52,7 +51,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Delay before the leader is checked again after the last round.
 const RECHECK_DELAY: Duration = Duration::from_millis(500);
 
-/// What the other followers have answered.
+/// The states reported by the other followers.
 type Followers = Vec<(MemberId, pb::StateReply)>;
 
 /// The task that monitors the current leader.
@@ -82,7 +81,7 @@ impl FailureDetector {
             };
             tokio::select! {
                 () = cancel.cancelled() => return,
-                // It is gone and we have done our part: look again if nobody leads after all.
+                // After campaigning, check the old leader again if no new one gets elected.
                 () = watching => tokio::select! {
                     () = cancel.cancelled() => return,
                     led = new_leader_elected(&mut metrics, vote, leader) => if !led { return },
@@ -101,10 +100,10 @@ impl FailureDetector {
         self.peers.get(id, self.members().membership().get_node(&id)?).ok()
     }
 
-    /// Returns when the leader is gone and this master has done its part.
+    /// Waits until the leader has failed, and then campaigns.
     async fn watch(&self, vote: Vote, leader: MemberId) {
         let peer = loop {
-            // A new member may hear of its first leader before it hears who the members are.
+            // A new member may learn of its first leader before it receives the membership.
             match self.peer(leader) {
                 Some(peer) => break peer,
                 None => tokio::time::sleep(MAX_RETRY_DELAY).await,
@@ -124,11 +123,11 @@ impl FailureDetector {
         self.campaign(vote, leader, others).await;
     }
 
-    /// If a leader that was given up sends a beacon soon, it had only stalled.
+    /// Records a stall if the suspected leader sends a beacon soon after all.
     fn learn_if_alive(&self, leader: Arc<Peer>) {
         let (peers, timeout) = (Arc::clone(&self.peers), Arc::clone(&self.timeout));
         let (waited, start) = (timeout.current(), Instant::now());
-        // Task "suspicion": ends within the election timeout.
+        // The task exits within the election timeout.
         tokio::spawn(async move {
             let mut beacons = pin!(beacon::receive(&peers, &leader));
             if tokio::time::timeout(timeout.limit(), beacons.next()).await.is_ok() {
@@ -137,7 +136,7 @@ impl FailureDetector {
         });
     }
 
-    /// Waits until a quorum has found the leader's process gone.
+    /// Waits until a quorum has detected that the leader's process exited.
     async fn process_gone(&self, vote: Vote, leader: &Peer) -> Followers {
         let (mut watched, mut pause) = (None, MIN_POLL_DELAY);
         loop {
@@ -150,15 +149,16 @@ impl FailureDetector {
         }
     }
 
-    /// Waits until a quorum receives neither heartbeats nor beacons; `None` when raft has ended.
+    /// Waits until a quorum receives neither heartbeats nor beacons. `None` if Raft has stopped.
     async fn process_silent(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
         let mut beacons = pin!(beacon::receive(&self.peers, leader));
-        // An older leader sends none, and is left to the election timeout.
+        // Wait for a first beacon: an older leader sends none, and is left to the election timeout.
         beacons.next().await;
         loop {
             let (mut overdue, last) = (false, Instant::now());
             let missed = async {
-                // After a pause of the whole machine, the leader has time to send again.
+                // Use the running clock, so that the leader can resume sending after a machine-wide
+                // pause.
                 running_clock::sleep(self.timeout.current()).await;
                 overdue = true;
                 self.heartbeats_missed(vote, leader).await
@@ -174,8 +174,8 @@ impl FailureDetector {
         }
     }
 
-    /// While beacons are overdue: suspects the leader whenever heartbeats are too, and waits until a
-    /// quorum does. `None` when raft has ended.
+    /// Runs while beacons are overdue. Suspects the leader whenever heartbeats are overdue too, and
+    /// waits until a quorum agrees. `None` if Raft has stopped.
     async fn heartbeats_missed(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
         let (mut agreed, mut pause) = (None, MIN_POLL_DELAY);
         loop {
@@ -187,7 +187,7 @@ impl FailureDetector {
                 tokio::time::sleep(overdue - silent).await;
                 continue;
             }
-            // Only now: a heartbeat may have arrived while the others were asked.
+            // Return only after rechecking: a heartbeat may have arrived during the query.
             if agreed.is_some() {
                 return agreed;
             }
@@ -207,7 +207,8 @@ impl FailureDetector {
             .then_some(others)
     }
 
-    /// How the other voters are that answer soon.
+    /// Queries the state of all voters except this member and the leader, omitting those that time
+    /// out.
     async fn ask_followers(&self, leader: MemberId) -> Followers {
         let stored = self.members();
         let members = stored.membership();
@@ -216,8 +217,8 @@ impl FailureDetector {
         self.peers.states(others, STATE_QUERY_TIMEOUT).await
     }
 
-    /// Stands for election, unless another follower has a better claim and uses it; and again, until
-    /// somebody leads.
+    /// Campaigns unless a better candidate does so first. Retries until a leader is elected, for up
+    /// to [`MAX_ELECTION_ROUNDS`] rounds.
     async fn campaign(&self, before: Vote, gone: MemberId, mut others: Followers) {
         let mut metrics = self.raft.server_metrics();
         let mut vote = before;
@@ -249,11 +250,12 @@ impl FailureDetector {
         }
     }
 
-    /// How many other voters have a longer log, or the same and a smaller id; `None` when raft has
-    /// ended.
+    /// Counts the other voters with a longer log, or an equal log and a smaller ID. `None` if Raft
+    /// has stopped.
     async fn better_claims(&self, others: Followers) -> Option<u32> {
-        // Read after theirs: what the leader had sent before its end may only just arrive, and two
-        // followers that both compare an old end with a new one both give way.
+        // Read the local log after the others' states, since the leader's last entries may still be
+        // arriving. Otherwise two followers could each compare a stale local log with the other's
+        // newer one, and both defer.
         let last = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await.ok()?;
         let better = others
             .into_iter()
@@ -264,7 +266,8 @@ impl FailureDetector {
     }
 }
 
-/// Waits until somebody leads, and not as `leader` did by `vote`; false when raft has ended.
+/// Waits until there is a leader, with a vote or ID different from `vote` and `leader`. Returns
+/// false if Raft has stopped.
 async fn new_leader_elected(
     metrics: &mut openraft::type_config::alias::WatchReceiverOf<
         TypeConfig,
@@ -286,13 +289,13 @@ async fn new_leader_elected(
     }
 }
 
-/// How long ago this member has heard of the one who has its vote.
+/// Time since this member last heard from the leader or candidate that it voted for.
 pub(crate) fn silence(state: &openraft::RaftState<TypeConfig>) -> Duration {
     state.vote_last_modified().map_or(Duration::ZERO, |heard| heard.elapsed())
 }
 
-/// Are `own`, which suspects the leader of `vote`, and those of the `others` who have lost that leader
-/// as well a quorum? A follower that is cut off from a leader whom the others reach must not depose it.
+/// Whether `own` and those `others` that have also lost the leader of `vote` form a quorum. A
+/// partitioned follower must not depose a leader that the others can reach.
 fn quorum_suspects(
     members: &Membership,
     own: MemberId,
@@ -303,7 +306,8 @@ fn quorum_suspects(
     let term = vote.leader_id.term;
     let lost = others.iter().filter(|(_, state)| {
         let theirs = state.vote.unwrap_or_default();
-        // A master of version 1 reports only its heartbeats, which a busy leader delays too.
+        // A version 1 master reports only heartbeat age, which also grows when the leader is merely
+        // busy.
         let long_silent = state.newest_version == 0
             && theirs.term == term
             && Duration::from_millis(state.silence_ms) >= overdue * 2;
@@ -312,16 +316,16 @@ fn quorum_suspects(
     is_quorum(members, &lost.map(|(id, _)| *id).chain([own]).collect::<Vec<_>>())
 }
 
-/// Waits until the process that answers at this peer's address seems to have ended. `watched` is its
-/// number, once that is known.
+/// Waits until the process at this peer's address appears to have exited. `watched` holds its
+/// random process ID once known.
 async fn process_ended(peers: &Peers, peer: &Peer, watched: &mut Option<u64>) {
     let mut pause = MIN_RETRY_DELAY;
     loop {
         if let Ok(alive) = peer.urgent().alive(pb::AliveRequest {}).await {
             let mut alive = alive.into_inner();
-            // Ends with the connection or with the leader's orderly shutdown.
+            // The stream ends when the connection breaks or the leader shuts down gracefully.
             while let Ok(Some(pb::AliveReply { process })) = alive.message().await {
-                // It was quick to come back, but it does not lead any more.
+                // A different ID means that the process restarted, so it is no longer the leader.
                 if *watched.get_or_insert(process) != process {
                     return;
                 }

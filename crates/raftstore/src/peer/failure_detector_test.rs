@@ -9,10 +9,10 @@ use super::*;
 use crate::options::PeerListen;
 use crate::tests::cluster_test::{Cluster, until};
 
-/// By the member's name.
+/// Listening sockets by member name.
 type Ports = Arc<Mutex<HashMap<String, TcpListener>>>;
 
-/// Each member's port is held open by the test, so it never refuses.
+/// Starts a cluster whose peer ports are held open by the test, so they never refuse connections.
 async fn with_held_ports(election_timeout: Duration) -> (Cluster, Ports) {
     let ports = Ports::default();
     let held = Arc::clone(&ports);
@@ -38,9 +38,9 @@ async fn more_beacons(cluster: &Cluster, leader: usize, count: u64) {
     }
 }
 
-/// Its kernel completes handshakes, and nothing else comes from it.
+/// The leader's kernel still completes TCP handshakes, but the process sends nothing.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_frozen_leader_is_replaced_without_the_election_timeout() {
+async fn frozen_leader_is_replaced_early() {
     let (mut cluster, _ports) = with_held_ports(Duration::from_secs(3)).await;
     let (leader, _) = cluster.leader().await;
     cluster.put(leader, "k", "v").await.unwrap();
@@ -53,7 +53,7 @@ async fn a_frozen_leader_is_replaced_without_the_election_timeout() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_whose_runtime_is_blocked_is_left_to_the_election_timeout() {
+async fn busy_leader_is_not_replaced_early() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, term) = cluster.leader().await;
     more_beacons(&cluster, leader, 1).await;
@@ -63,7 +63,7 @@ async fn a_leader_whose_runtime_is_blocked_is_left_to_the_election_timeout() {
         runtime.spawn(async move { blocked.recv() });
         release
     };
-    // More than there are workers: each takes one, and never gets to the rest.
+    // Spawn more blocking tasks than there are workers, so that every worker is blocked.
     let blockers: Vec<_> = (0..8).map(block).collect();
     more_beacons(&cluster, leader, 3).await;
     let followers: Vec<_> = (0..3).filter(|i| *i != leader).map(|i| cluster.store(i)).collect();
@@ -74,9 +74,9 @@ async fn a_leader_whose_runtime_is_blocked_is_left_to_the_election_timeout() {
     cluster.stop().await;
 }
 
-/// What tells a new process from the old one is its number.
+/// The followers recognise the restart by the changed process ID.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_is_back_at_once_is_replaced_at_once() {
+async fn restarted_leader_triggers_early_election() {
     let (mut cluster, _ports) = with_held_ports(Duration::from_secs(20)).await;
     let (leader, term) = cluster.leader().await;
     cluster.put(leader, "k", "v").await.unwrap();
@@ -98,7 +98,7 @@ async fn a_leader_that_is_back_at_once_is_replaced_at_once() {
 
 /// Both followers have voted for themselves, so neither wins that term.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_election_that_nobody_wins_is_repeated_before_the_election_timeout() {
+async fn split_vote_is_retried_early() {
     let mut cluster =
         Cluster::start(|options| options.election_timeout = Duration::from_secs(300)).await;
     let (leader, term) = cluster.leader().await;
@@ -130,7 +130,7 @@ fn deposes(voters: u64, own: MemberId, others: &[(MemberId, pb::StateReply)]) ->
 }
 
 #[test]
-fn only_a_quorum_that_misses_the_same_leader_gives_it_up() {
+fn early_election_requires_quorum_of_suspicions() {
     let follower = |id, suspected| (id, state(Vote::new_committed(7, 1), suspected, 300));
     assert!(deposes(3, 2, &[follower(3, 7)]));
     assert!(!deposes(3, 2, &[]), "it is cut off itself");
@@ -141,7 +141,7 @@ fn only_a_quorum_that_misses_the_same_leader_gives_it_up() {
 }
 
 #[test]
-fn one_follower_that_is_refused_by_the_leaders_port_is_no_quorum() {
+fn firewalled_follower_cannot_depose_leader() {
     let vote = Vote::new_committed(7, 1);
     let with = |other| deposes(3, 2, &[(3, other)]);
     assert!(!with(state(vote, 0, 50)), "the other follower reaches the leader");
@@ -151,7 +151,7 @@ fn one_follower_that_is_refused_by_the_leaders_port_is_no_quorum() {
 }
 
 #[test]
-fn a_follower_of_version_1_counts_after_a_longer_silence() {
+fn v1_follower_counts_after_longer_silence() {
     let with = |vote, silence_ms| {
         deposes(3, 2, &[(3, pb::StateReply { newest_version: 0, ..state(vote, 0, silence_ms) })])
     };

@@ -17,22 +17,22 @@ use tonic::{Code, Status};
 
 use super::Peer;
 
-/// Requests that wait to be sent, and those that a leader works on, of one stream.
+/// Per-stream limit on requests queued by the follower, and on requests in progress on the leader.
 const MAX_PENDING_REQUESTS: usize = 256;
-/// After a larger reply a new stream is opened: both ends would keep their buffers for good.
+/// A larger reply causes the stream to be replaced, since both ends would keep their grown buffers.
 const LARGE_REPLY_BYTES: usize = 1 << 20;
 
-/// Why a request has no reply.
+/// Why a forwarded request got no reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ForwardError {
-    /// The leader has certainly not taken it.
+    /// The leader definitely did not accept the request.
     NotTaken,
-    /// It may have.
+    /// The stream broke, so the leader may or may not have accepted the request.
     Broken(String),
 }
 
 type Answer = Result<ForwardReply, ForwardError>;
-/// By the number of their requests; `None` when the stream has ended.
+/// Waiting callers by request number; `None` once the stream has ended.
 type Callers = Arc<Mutex<Option<HashMap<u64, oneshot::Sender<Answer>>>>>;
 
 /// The follower's end of the stream, which closes when this is dropped.
@@ -49,7 +49,7 @@ impl ForwardStream {
         replies: impl Stream<Item = Result<ForwardReply, Status>> + Send + Unpin + 'static,
     ) -> Self {
         let callers = Arc::new(Mutex::new(Some(HashMap::new())));
-        // The task "forward replies": ends with the stream. Without it its callers time out.
+        // The task exits with the stream. If it dies, the callers time out.
         tokio::spawn(deliver(replies, Arc::clone(&callers)));
         Self { requests, callers, sent: AtomicU64::new(0) }
     }
@@ -77,12 +77,12 @@ async fn deliver(
             Some(Ok(reply)) if reply.last => break ForwardError::NotTaken,
             Some(Ok(reply)) => reply,
             Some(Err(status)) => break ForwardError::Broken(status.message().to_owned()),
-            // A stream that is reset may look like this, too.
+            // A stream reset can also look like a clean end.
             None => break ForwardError::Broken("the stream was closed".into()),
         };
         let caller = callers.lock().as_mut().and_then(|callers| callers.remove(&reply.number));
         if let Some(caller) = caller {
-            // It may have given up.
+            // The caller may have been cancelled.
             let _ = caller.send(Ok(reply));
         }
     };
@@ -91,12 +91,12 @@ async fn deliver(
 }
 
 impl Peer {
-    /// Passes writes on to this member. Has no time limit of its own, and is safe to cancel.
+    /// Forwards writes to this member. Cancel-safe; has no timeout of its own.
     pub(crate) async fn forward(&self, request: ForwardRequest) -> Answer {
         match self.forwards().await {
             Ok(stream) => {
                 let reply = stream.call(request).await?;
-                // While it is locked, mostly another one is being opened.
+                // If the lock is held, a replacement stream is usually being opened already.
                 if reply.encoded_len() > LARGE_REPLY_BYTES
                     && let Ok(mut kept) = self.forwards.try_lock()
                 {
@@ -104,7 +104,8 @@ impl Peer {
                 }
                 Ok(reply)
             }
-            // An older master leads, during an upgrade.
+            // During an upgrade the leader may lack the streaming RPC, so fall back to the unary
+            // one.
             Err(status) if status.code() == Code::Unimplemented => {
                 match Box::pin(self.urgent().forward(request)).await {
                     Ok(reply) => Ok(reply.into_inner()),
@@ -119,7 +120,7 @@ impl Peer {
         }
     }
 
-    /// The stream that is open, or a new one.
+    /// Returns the open forwarding stream, or opens a new one.
     async fn forwards(&self) -> Result<Arc<ForwardStream>, Status> {
         let mut kept = self.forwards.lock().await;
         let generation = self.generation();
@@ -128,7 +129,7 @@ impl Peer {
             return Ok(Arc::clone(open));
         }
         let (requests, outgoing) = mpsc::channel(MAX_PENDING_REQUESTS);
-        // Rare, and much larger than the rest of this future.
+        // Boxed because it is rarely needed and much larger than the rest of this future.
         let replies = Box::pin(self.urgent().forwards(ReceiverStream::new(outgoing))).await?;
         let stream = Arc::new(ForwardStream::new(requests, replies.into_inner()));
         *kept = Some((generation, Arc::clone(&stream)));
@@ -136,7 +137,8 @@ impl Peer {
     }
 }
 
-/// The leader's end: answers all of `requests`, and then says that it takes no more.
+/// The leader's end of the stream: replies to all `requests`, then sends a final message to signal
+/// that it accepts no more.
 pub(super) fn serve<F: Future<Output = ForwardReply>>(
     requests: impl Stream<Item = Result<ForwardRequest, Status>>,
     handle: impl Fn(ForwardRequest) -> F,

@@ -7,7 +7,8 @@ use tokio::time::{sleep, timeout};
 
 use super::*;
 
-/// With a leader that reads so many requests. It uses up each one's time, and answers with that.
+/// A stream to a fake leader that reads `reads` requests. It sleeps for each request's
+/// `timeout_ms`, and replies with that value as the index.
 fn connected(reads: usize) -> ForwardStream {
     let (requests, incoming) = mpsc::channel(MAX_PENDING_REQUESTS);
     let replies = serve(ReceiverStream::new(incoming).take(reads).map(Ok), |request| async move {
@@ -24,7 +25,7 @@ async fn call(stream: &ForwardStream, timeout_ms: u64) -> Result<u64, ForwardErr
 }
 
 #[tokio::test(start_paused = true)]
-async fn each_caller_gets_its_own_answer_and_waits_for_no_other() {
+async fn slow_request_does_not_block_others() {
     let stream = connected(usize::MAX);
     let within = |limit, takes| timeout(Duration::from_millis(limit), call(&stream, takes));
     let (given_up, slow, quick) = tokio::join!(within(5, 20), within(900, 500), within(50, 30));
@@ -34,7 +35,7 @@ async fn each_caller_gets_its_own_answer_and_waits_for_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_leader_that_ends_answers_what_it_has_read_and_the_rest_is_known_not_to_be_done() {
+async fn graceful_close_reports_unread_requests_not_taken() {
     let stream = connected(1);
     let both = tokio::join!(biased; call(&stream, 100), call(&stream, 10));
     assert_eq!(both, (Ok(100), Err(ForwardError::NotTaken)));
@@ -42,7 +43,7 @@ async fn a_leader_that_ends_answers_what_it_has_read_and_the_rest_is_known_not_t
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_any_other_end_only_what_was_not_sent_is_known_not_to_be_done() {
+async fn broken_stream_leaves_sent_requests_unknown() {
     for end in [None, Some(Err(Status::unavailable("reset")))] {
         let (requests, mut incoming) = mpsc::channel(MAX_PENDING_REQUESTS);
         let stream = ForwardStream::new(requests, stream::iter(end));

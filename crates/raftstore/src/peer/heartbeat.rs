@@ -15,9 +15,10 @@ use super::suspicion::SuspicionTimeout;
 use crate::options::Options;
 use crate::raft::Raft;
 
-/// openraft has one setting for the interval of heartbeats and for their timeout, so it would never see
-/// a reply over a link with a round trip near the interval. That setting is the timeout here, and this
-/// task keeps the interval. It runs on every master, and records late ticks as stalls.
+/// openraft uses one setting for both the heartbeat interval and the heartbeat timeout, so replies
+/// would always time out on a link whose round trip is near the interval. That setting is therefore
+/// used only as the timeout, and this task provides the interval. It runs on every master, and
+/// records late ticks as stalls.
 pub(crate) struct HeartbeatTask {
     pub raft: Raft,
     pub peers: Arc<Peers>,
@@ -96,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn an_acknowledgement_ends_the_pause() {
+    fn acknowledgement_ends_heartbeat_pause() {
         let mut check = check();
         while !check.tick(true) {}
         assert!(!check.tick(false));

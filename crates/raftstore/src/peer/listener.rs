@@ -21,20 +21,19 @@ use super::beacon::{BEACON, BeaconSender};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_CONCURRENT_HANDSHAKES: usize = 1024;
-/// How long a caller that is not admitted stays connected, to be told why.
+/// How long a rejected caller stays connected, so that it can receive the reason.
 const REFUSED_LINGER: Duration = Duration::from_secs(10);
 
 /// The caller's certificate; an extension of every request.
 #[derive(Clone)]
 pub(super) struct Caller(Option<Arc<Presented>>);
 
-/// An accepted connection.
 pub(super) struct Connection {
     io: Box<dyn Io>,
     caller: Caller,
 }
 
-/// The gRPC connections that complete their handshake.
+/// A stream of the gRPC connections that complete their handshake.
 pub(super) fn incoming(
     listener: TcpListener,
     gate: Option<Gate>,
@@ -100,7 +99,7 @@ async fn sniff(stream: impl Io) -> io::Result<(bool, impl Io)> {
     Ok((stream.fill_buf().await? == [BEACON], stream))
 }
 
-/// Checks the certificate of the connection on which a request arrived.
+/// Checks that the request's connection presented a master's certificate.
 pub(super) fn check_master(gate: &Gate, request: &Request<()>) -> Result<(), Status> {
     match request.extensions().get::<Caller>() {
         Some(Caller(Some(presented))) => admit(gate, presented),
@@ -108,8 +107,9 @@ pub(super) fn check_master(gate: &Gate, request: &Request<()>) -> Result<(), Sta
     }
 }
 
-/// Agents and administrators have certificates of the same CA, and a peer can write anything. Only
-/// a master's certificate is also valid for a server.
+/// Accepts only a master's certificate. Agents and administrators have certificates from the same
+/// CA, and a peer can write anything. Only a master's certificate is also valid as a server
+/// certificate.
 fn admit(gate: &Gate, presented: &Presented) -> Result<(), Status> {
     gate.check(presented).map_err(|refusal| Status::unauthenticated(refusal.to_string()))?;
     let certificate = &presented.info;

@@ -47,9 +47,9 @@ pub(crate) use forward_stream::ForwardError;
 use forward_stream::ForwardStream;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// A connection that is silent for this long is probed...
+/// Idle time after which a connection is pinged.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
-/// ...and given up after this long without an answer.
+/// Time without a ping response after which a connection is closed.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub(crate) type Client = PeerClient<InterceptedService<Channel, Credentials>>;
@@ -65,78 +65,82 @@ pub(crate) struct Peer {
     url: String,
     credentials: Credentials,
     channels: LiveChannels,
-    /// Locked while it is opened.
+    /// The write forwarding stream. The lock is held while it is being opened.
     forwards: tokio::sync::Mutex<Option<(Generation, Arc<ForwardStream>)>>,
-    /// The term in which this master found it failed as the leader; 0 for none. It takes a quorum of
-    /// such findings to elect another leader early.
+    /// The term in which this master suspects the peer of having failed as leader; 0 for none. An
+    /// early election needs a quorum of such suspicions.
     suspected_term: AtomicU64,
-    /// Beacons received from it.
+    /// Number of beacons received from the peer.
     #[cfg(test)]
     beacons: AtomicU64,
 }
 
 impl Peer {
-    /// Whether it had exited or stopped responding when this master last followed it.
+    /// Whether the peer had exited or stopped responding when this master last followed it.
     pub(crate) fn is_suspected(&self) -> bool {
         self.suspected_term.load(Ordering::Relaxed) != 0
     }
 
     fn client(&self, channel: Channel) -> Client {
         PeerClient::with_interceptor(channel, self.credentials.clone())
-            // What is asked is bounded, but not what is answered: all that a transaction has read.
+            // Requests are bounded in size, but a response holds everything that a transaction
+            // read.
             .max_decoding_message_size(usize::MAX)
             .max_encoding_message_size(usize::MAX)
     }
 
-    /// For replication.
+    /// A client on the replication connection.
     pub(crate) fn bulk(&self) -> Client {
         self.client(self.channels.current().bulk.clone())
     }
 
-    /// For everything small.
+    /// A client on the connection for small, latency-sensitive messages.
     pub(crate) fn urgent(&self) -> Client {
         self.client(self.channels.current().urgent.clone())
     }
 
-    /// A new connection, for a snapshot.
+    /// A client on a new connection, for a snapshot transfer.
     pub(crate) fn separate(&self) -> Client {
         self.client(self.channels.current().endpoint.connect_lazy())
     }
 
-    /// Of the connections that new calls use.
+    /// The generation of the connections that new calls use.
     pub(crate) fn generation(&self) -> Generation {
         self.channels.current().generation
     }
 
-    /// What its machine says to a handshake.
+    /// Probes the peer's port with a TCP handshake.
     async fn probe(&self, timeout: Duration) -> ProbeResult {
         ProbeResult::probe(self.channels.endpoint.uri(), timeout).await
     }
 }
 
-/// All members we talk to.
+/// The connection pool for all other members.
 #[derive(Debug)]
 pub(crate) struct Peers {
     pub(crate) credentials: Credentials,
     pub(crate) timers: Timers,
-    /// Snapshots that are being sent.
+    /// Number of outgoing snapshot transfers in progress.
     pub(crate) transfers: AtomicU64,
     /// Set once a peer has refused this master's certificate as revoked.
     revoked: AtomicBool,
-    /// Set while this leader lets its followers elect another: see [`heartbeat`].
+    /// Set while this leader pauses heartbeats so that its followers can elect another; see
+    /// [`heartbeat`].
     heartbeats_paused: AtomicBool,
     tls: Option<Gate>,
-    /// Where the connections live, whoever is the first to use them.
+    /// The runtime that drives the connections, whichever runtime uses them first.
     runtime: Handle,
     peers: Mutex<HashMap<MemberId, Arc<Peer>>>,
-    /// Where Raft's own calls reach each member. openraft keeps its clients when a URL changes.
+    /// Each member's current address for Raft RPCs. Needed because openraft keeps its clients when
+    /// a URL changes.
     routes: Mutex<HashMap<MemberId, MemberNode>>,
-    /// The term of a leader that is gone; 0 for none.
+    /// The latest term whose leader was detected as failed; 0 for none.
     gone_term: AtomicU64,
 }
 
 impl Peers {
-    /// The leader of this term is gone: votes for the next term need not respect its lease.
+    /// Records that the leader of `term` has failed, so that vote requests for the next term may
+    /// ignore its lease.
     pub(crate) fn leader_gone(&self, term: u64) {
         self.gone_term.fetch_max(term, Ordering::Relaxed);
     }
@@ -147,7 +151,7 @@ impl Peers {
         peers.values().map(|peer| peer.suspected_term.load(Ordering::Relaxed)).max().unwrap_or(0)
     }
 
-    /// May an election for this term ignore the lease of the leader before?
+    /// Whether an election for `term` may ignore the previous leader's lease.
     pub(crate) fn ignores_lease(&self, term: u64) -> bool {
         let gone = self.gone_term.load(Ordering::Relaxed);
         gone != 0 && term == gone + 1
@@ -158,7 +162,7 @@ impl Peers {
         self.revoked.load(Ordering::Relaxed)
     }
 
-    /// Within the runtime that is to carry the connections.
+    /// Must be called on the runtime that is to drive the connections.
     pub(crate) fn new(
         cluster_id: &str,
         tls: Option<Gate>,
@@ -178,7 +182,7 @@ impl Peers {
         }))
     }
 
-    /// The connections to a member; new ones when its address has changed.
+    /// The connections to a member, recreated if its address has changed.
     pub(crate) fn get(&self, id: MemberId, info: &MemberInfo) -> Result<Arc<Peer>, Status> {
         let mut peers = self.peers.lock();
         if let Some(peer) = peers.get(&id)
@@ -191,20 +195,20 @@ impl Peers {
         Ok(peer)
     }
 
-    /// Sets where Raft's own calls reach a member.
+    /// Sets a member's address for Raft RPCs.
     pub(crate) fn set_route(&self, id: MemberId, node: MemberNode) {
         self.routes.lock().insert(id, node);
     }
 
-    /// The connections for Raft's own calls to a member.
+    /// The connections for Raft RPCs to a member.
     pub(crate) fn route(&self, id: MemberId) -> Result<Arc<Peer>, Status> {
         let node = self.routes.lock().get(&id).cloned();
         let node = node.ok_or_else(|| Status::unavailable("the member's address is unknown"))?;
         self.get(id, &node)
     }
 
-    /// Asks all of these members at once. Who has no answer within `timeout`, which is scaled to the
-    /// configured timers, is left out.
+    /// Calls all `members` concurrently. Omits those that fail or exceed `timeout`, which is scaled
+    /// by the heartbeat interval.
     pub(crate) async fn ask_all<'a, T, F>(
         &self,
         members: impl IntoIterator<Item = (MemberId, &'a MemberNode)>,
@@ -231,7 +235,7 @@ impl Peers {
         join_all(asked).await.into_iter().flatten().collect()
     }
 
-    /// The state of those of these members that answer within `timeout`.
+    /// Queries the state of `members`, omitting those that fail or exceed `timeout`.
     pub(crate) async fn states<'a>(
         &self,
         members: impl IntoIterator<Item = (MemberId, &'a MemberNode)>,

@@ -34,24 +34,24 @@ use crate::state::SnapshotData;
 type RpcError = RPCError<TypeConfig>;
 type Request = AppendEntriesRequest<TypeConfig>;
 
-/// Most AppendEntries requests in flight to one member.
+/// Maximum number of AppendEntries requests in flight to one member.
 const MAX_APPENDS_IN_FLIGHT: usize = 64;
-/// A stream of entries on which an answer takes longer than this is given up.
+/// A replication stream is dropped if a reply takes longer than this.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Makes the clients that openraft's tasks use.
+/// Creates the RPC clients for openraft's tasks.
 pub(crate) struct NetworkFactory {
     pub peers: Arc<Peers>,
     pub id: MemberId,
-    /// Is this member's CORRUPT alarm on?
+    /// Whether this member's CORRUPT alarm is active.
     pub corrupt: Arc<AtomicBool>,
 }
 
 #[derive(Clone, Copy)]
 enum Purpose {
-    /// On the connection for what is large.
+    /// Uses the bulk connection.
     Replication,
-    /// On the urgent one, and within the time openraft gives.
+    /// Uses the urgent connection and openraft's timeout.
     Heartbeat,
 }
 
@@ -81,15 +81,15 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
     }
 }
 
-/// Calls to one member.
+/// The Raft RPC client for one member.
 pub(crate) struct Network {
     peers: Arc<Peers>,
     corrupt: Arc<AtomicBool>,
     id: MemberId,
     target: MemberId,
     purpose: Purpose,
-    /// The open append stream. It outlives openraft's sessions: those come and go with every
-    /// pause of the writers, and with every heartbeat.
+    /// The open append stream. It is reused across openraft's sessions, which end after every
+    /// heartbeat and whenever writes pause.
     stream: Option<AppendStream>,
 }
 
@@ -120,7 +120,7 @@ impl Network {
         RPCError::Timeout(Timeout { action, id: self.id, target: self.target, timeout })
     }
 
-    /// One urgent call, within the time openraft gives.
+    /// Makes one call on the urgent connection, with openraft's timeout.
     async fn call<T, F>(
         &self,
         action: RPCTypes,
@@ -139,8 +139,8 @@ impl Network {
         }
     }
 
-    /// `first` is on its way before the other side has answered anything: where answers take longer
-    /// than `limit`, heartbeats must arrive all the same.
+    /// Opens the append stream. `first` is sent without waiting for the peer's response, so that
+    /// heartbeats still arrive when responses take longer than `limit`.
     async fn open_stream(
         &self,
         first: Option<Request>,
@@ -154,7 +154,7 @@ impl Network {
         };
         let (requests, outgoing) = mpsc::channel(MAX_APPENDS_IN_FLIGHT);
         if let Some(first) = first {
-            // There is room: nothing else has been sent on it.
+            // Cannot fail: the channel is still empty.
             let _ = requests.try_send(codec::append_request_to(first));
         }
         let open = client.append(ReceiverStream::new(outgoing));
@@ -172,10 +172,10 @@ impl Network {
 struct Session<'s, S> {
     network: &'s mut Network,
     input: S,
-    /// Taken out of the network while answers are outstanding: a session that is dropped in the
-    /// middle takes the stream with it, so that no answer reaches the wrong session.
+    /// Owned by the session while replies are outstanding. Dropping a session midway thus closes
+    /// the stream, so that no reply reaches the wrong session.
     stream: Option<AppendStream>,
-    /// Longest wait for an answer.
+    /// Timeout for each reply.
     limit: Duration,
     outstanding: usize,
     exhausted: bool,
@@ -188,7 +188,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<'_, S> {
             return None;
         }
         let step = self.step().await;
-        // After anything but a match the other side ends the stream.
+        // The peer closes the stream after any reply other than a successful match.
         match &step {
             Some(Ok(Ok(_))) => {}
             None => {
@@ -286,7 +286,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
             let stream = match self.stream.take().filter(is_current) {
                 Some(stream) => stream,
                 None => {
-                    // Nothing is connected before there is something to send.
+                    // Do not connect until there is a request to send.
                     let first = input.next().await;
                     outstanding = usize::from(first.is_some());
                     self.open_stream(first, limit).await?

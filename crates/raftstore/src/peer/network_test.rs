@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn heartbeat() -> Request {
     Request {
-        // Found again among what is sent.
+        // A distinctive term, to search for in the bytes sent.
         vote: Vote::new_committed(0x1234_5678_9abc, 1),
         prev_log_id: None,
         leader_commit: None,
@@ -20,16 +20,16 @@ fn heartbeat() -> Request {
     }
 }
 
-/// On a machine that is so busy that answers come too late, followers must hear the leader.
+/// Followers must receive heartbeats even on a machine so busy that their responses time out.
 #[tokio::test]
-async fn a_heartbeat_is_sent_before_anything_is_answered() {
+async fn first_heartbeat_does_not_wait_for_response() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let peer_url = format!("http://{}", listener.local_addr().unwrap());
     let info = MemberNode::new(MemberInfo { name: "m2".into(), peer_url, ..MemberInfo::default() });
     let peers = Peers::new("test", None, Default::default()).unwrap();
     let factory = NetworkFactory { peers, id: 1, corrupt: Arc::default() };
     let mut network = factory.network(2, &info, Purpose::Heartbeat);
-    // Who takes everything and says nothing.
+    // A peer that reads everything and never responds.
     let hear = async {
         let (mut connection, _) = listener.accept().await.unwrap();
         let message = codec::append_request_to(heartbeat()).encode_to_vec();
@@ -37,7 +37,7 @@ async fn a_heartbeat_is_sent_before_anything_is_answered() {
         while !heard.windows(message.len()).any(|part| part == message) {
             assert!(connection.read_buf(&mut heard).await.unwrap() > 0, "it was given up");
         }
-        // It stays open until the answer has been waited for.
+        // Keep the connection open until the sender has timed out.
         connection
     };
     let input = stream::once(std::future::ready(heartbeat()));

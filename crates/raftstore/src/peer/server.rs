@@ -31,12 +31,12 @@ use crate::reads::{ReadIndex, quorum};
 use crate::state::State;
 use crate::write::forward::LocalProposer;
 
-/// How long a call waits for the end of a lease that is just being revoked.
+/// How long a lease request waits for a pending revocation of that lease.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 type BoxStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
-/// What the calls need.
+/// State shared by the RPC handlers.
 #[derive(Clone)]
 pub(crate) struct Handlers {
     pub raft: Raft,
@@ -46,23 +46,22 @@ pub(crate) struct Handlers {
     pub leases: Leases,
     pub members: Members,
     pub answers: QueryHandler,
-    /// See `AliveReply`.
+    /// This process's random ID; see `AliveReply`.
     pub process: u64,
-    /// Does this master take part yet? See [`crate::membership::bootstrap`].
+    /// Whether this master may participate in Raft yet; see [`crate::membership::bootstrap`].
     pub admitted: watch::Receiver<bool>,
-    /// Has this master been told to end?
+    /// Whether this master is shutting down.
     pub ends: watch::Receiver<bool>,
-    /// Does it know that the cluster exists, even without data?
+    /// Whether this master knows that the cluster exists, even if it has no data.
     pub joins: bool,
     pub space: Arc<SpacePressure>,
     pub cancel: CancellationToken,
 }
 
-/// The service on its port.
 pub(crate) struct PeerServer;
 
 impl PeerServer {
-    /// Serves until `handlers.cancel`.
+    /// Serves until `handlers.cancel` fires.
     pub(crate) async fn run(handlers: Handlers, socket: TcpListener) -> io::Result<()> {
         let (peers, cancel) = (Arc::clone(&handlers.members.peers), handlers.cancel.clone());
         let service = Service::new(handlers)
@@ -70,7 +69,7 @@ impl PeerServer {
             .max_encoding_message_size(usize::MAX);
         let incoming = listener::incoming(socket, peers.tls.clone(), BeaconSender::start()?);
         tonic::transport::Server::builder()
-            // h2 makes a system call for each frame, and an entry has up to 256 KiB.
+            // h2 makes one system call per frame, and an entry can be up to 256 KiB.
             .max_frame_size(256 << 10)
             .initial_stream_window_size(4 << 20)
             .initial_connection_window_size(8 << 20)
@@ -155,7 +154,8 @@ impl Peer for Handlers {
         self.admitted()?;
         use openraft::raft::{TransferLeaderError as E, TransferLeaderRequest};
         let request = request.into_inner();
-        // The others hear of it too: they may vote for the successor at once.
+        // Only the target refuses. Other members get the request too, so that they can vote for the
+        // target immediately.
         if request.to == self.members.id && self.state.corrupt.load(Relaxed) {
             return Err(Status::failed_precondition("this member's data is corrupt"));
         }
@@ -326,7 +326,7 @@ impl Peer for Handlers {
         &self,
         _request: Request<pb::AliveRequest>,
     ) -> Result<Response<Self::AliveStream>, Status> {
-        // After the first item only its end says something.
+        // After the first item the stream stays idle; its end signals that this process is gone.
         let first = futures::stream::iter([Ok(pb::AliveReply { process: self.process })]);
         let silence = first.chain(futures::stream::pending());
         Ok(self.while_running(silence))
@@ -341,7 +341,7 @@ impl Peer for Handlers {
 }
 
 impl Handlers {
-    /// Answers that end when this master does.
+    /// Wraps a response stream so that it ends when this master shuts down.
     fn while_running<T>(
         &self,
         answers: impl Stream<Item = Result<T, Status>> + Send + 'static,

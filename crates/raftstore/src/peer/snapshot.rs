@@ -23,14 +23,14 @@ use crate::state::{Digest, ReceivedFile, SnapshotData, State, snapshot_meta};
 
 pub(super) type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
-/// Chunks that wait to be sent.
+/// Maximum number of chunks queued for sending.
 const QUEUED_CHUNKS: usize = 4;
 /// A transfer that moves no chunk for this long has stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bytes a second at which the receiver is expected to install a snapshot, at least.
+/// The minimum expected snapshot installation rate, in bytes per second.
 const INSTALL_RATE: u64 = 1 << 20;
-/// The most that a chunk may expand to. It ends with one record, which may hold a whole batch's
-/// remembered result.
+/// Maximum decompressed size of a chunk. Its last record may hold the cached result of a whole
+/// batch.
 const MAX_CHUNK_BYTES: usize = 1024 * MAX_COMMAND_BYTES;
 
 /// How much of a snapshot has been handed to the connection.
@@ -40,7 +40,7 @@ struct Progress {
     wire_bytes: u64,
 }
 
-/// Counts as one of [`Peers::transfers`] while it lives.
+/// Guard that counts a transfer in [`Peers::transfers`] until dropped.
 struct Transfer<'a>(&'a Peers);
 
 impl<'a> Transfer<'a> {
@@ -65,7 +65,8 @@ pub(super) async fn send(
 ) -> Result<pb::SnapshotReply, Status> {
     let (member, index) = (peer.id, snapshot.meta.last_log_id.map(|id| id.index));
     let mut client = peer.separate();
-    // A member that is down holds no log back, and fills no log file.
+    // Check reachability first, so that a member that is down neither delays log purging nor floods
+    // the log output.
     let answer = timeout(STALL_TIMEOUT, client.state(pb::StateRequest {})).await;
     answer.map_err(|_| Status::deadline_exceeded("the member is unreachable"))??;
     let (_transfer, begin) = (Transfer::begin(peers), Instant::now());
@@ -73,8 +74,8 @@ pub(super) async fn send(
     let compress = Feature::CompressedSnapshots.is_enabled(peers.credentials.cluster().version);
     let (chunks, outgoing) = mpsc::channel(QUEUED_CHUNKS);
     let (report, progress) = watch::channel(Progress::default());
-    // Ends with the checkpoint, or when the call is given up. Its failure closes the stream without
-    // a trailer, which the receiver refuses.
+    // The task exits when the checkpoint is fully read or the call is dropped. On failure the
+    // stream ends without a trailer, which the receiver rejects.
     tokio::task::spawn_blocking(move || {
         if let Err(error) = read(vote, &snapshot, compress, &chunks, &report) {
             tracing::error!(%error, "failed to read the snapshot");
@@ -101,7 +102,7 @@ pub(super) async fn send(
     sent.map(tonic::Response::into_inner)
 }
 
-/// Cuts the snapshot into chunks. Blocking.
+/// Splits the snapshot into chunks and queues them. Blocks the calling thread.
 fn read(
     vote: Vote,
     snapshot: &Snapshot,
@@ -133,7 +134,7 @@ fn read(
     Ok(())
 }
 
-/// Resolves when chunks have stopped moving, or the installation after the last one is overdue.
+/// Resolves when the transfer stalls, or when the installation after the last chunk times out.
 async fn stalled(mut progress: watch::Receiver<Progress>) -> Status {
     loop {
         match timeout(STALL_TIMEOUT, progress.changed()).await {
@@ -147,7 +148,7 @@ async fn stalled(mut progress: watch::Receiver<Progress>) -> Status {
     Status::deadline_exceeded("timed out waiting for the member to install the snapshot")
 }
 
-/// Stores the stream in a file; nothing of the state is touched before it is complete.
+/// Writes the incoming snapshot to a file. The state is not modified until the file is complete.
 pub(super) async fn receive(
     state: &State,
     mut chunks: Streaming<pb::SnapshotChunk>,
@@ -174,7 +175,7 @@ pub(super) async fn receive(
             Part::Header(_) => return Err(cut()),
         };
         digest.update(&data);
-        // About half a megabyte into the page cache.
+        // Blocking is acceptable: this writes about half a megabyte to the page cache.
         file.write_all(&data).map_err(disk)?;
     };
     if trailer.checksum != digest.checksum {
@@ -199,7 +200,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_transfer_times_out_by_progress_not_by_duration() {
+    async fn transfer_times_out_only_without_progress() {
         let (report, progress) = watch::channel(Progress::default());
         let mut stalled = std::pin::pin!(stalled(progress));
         for _ in 0..1000 {

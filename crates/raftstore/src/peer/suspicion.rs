@@ -1,7 +1,8 @@
 //! Suspicion timeout: how long a leader may be silent before the failure detector suspects it.
 //!
-//! It grows with the stalls that this master sees, its own and the leader's, and shrinks again in calm.
-//! A stall beyond the election timeout teaches nothing, because no timeout would have bridged it.
+//! The timeout grows with the stalls that this master observes, in itself or in the leader, and
+//! decays when they stop. Stalls longer than the election timeout are ignored, because no suspicion
+//! timeout could cover them.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,7 @@ impl SuspicionTimeout {
         self.history.lock().timeout(self.base, Instant::now()).min(self.limit)
     }
 
-    /// The longest stall to learn from.
+    /// The upper bound of the timeout; longer stalls are ignored.
     pub(crate) fn limit(&self) -> Duration {
         self.limit
     }
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_stalls_that_waiting_can_bridge_raise_it() {
+    fn ignores_very_short_and_very_long_stalls() {
         let ms = Duration::from_millis;
         let timeout = SuspicionTimeout::new(ms(250), ms(1000));
         timeout.record_stall(ms(50));

@@ -13,7 +13,7 @@ use crate::raft::types::{
     log_id,
 };
 
-/// A message that lacks a part, or does not decode.
+/// A message that lacks a required field or fails to decode.
 #[derive(Debug, thiserror::Error)]
 #[error("malformed {0}")]
 pub(crate) struct Malformed(pub &'static str);
@@ -127,8 +127,8 @@ pub(crate) fn decode_entry(bytes: Bytes) -> Result<Entry, Malformed> {
     entry_from(decode_whole(bytes)?)
 }
 
-/// Decodes a part of the log. Protobuf skips unknown fields, and a replica that did so would
-/// diverge from those that know them.
+/// Decodes a log message, rejecting unknown fields. Protobuf would skip them, and this replica
+/// would then diverge from replicas that understand them.
 pub(crate) fn decode_whole<M: prost::Message + Default>(bytes: Bytes) -> Result<M, Malformed> {
     let length = bytes.len();
     let message = M::decode(bytes).map_err(|_| Malformed("log entry"))?;

@@ -7,7 +7,7 @@ fn entry(commands: Vec<Bytes>) -> Entry {
 }
 
 #[test]
-fn an_entry_keeps_all_its_commands() {
+fn entry_round_trips_all_commands() {
     let commands = vec![Bytes::from_static(b"one"), Bytes::new(), Bytes::from_static(b"three")];
     let bytes = entry_to(&entry(commands.clone())).encode_to_vec();
     let decoded = decode_entry(bytes.into()).unwrap();
@@ -18,7 +18,7 @@ fn an_entry_keeps_all_its_commands() {
 }
 
 #[test]
-fn a_log_with_one_command_for_each_entry_can_still_be_read() {
+fn decodes_legacy_single_command_entry() {
     let command = Bytes::from_static(b"one");
     let payload = Some(pb::entry::Payload::Command(command.clone()));
     let bytes = pb::Entry { term: 3, index: 7, payload }.encode_to_vec();
@@ -29,7 +29,7 @@ fn a_log_with_one_command_for_each_entry_can_still_be_read() {
 }
 
 #[test]
-fn an_unknown_payload_is_not_taken_for_a_blank_entry() {
+fn rejects_entry_with_unknown_payload() {
     let mut bytes = pb::Entry { term: 3, index: 7, payload: None }.encode_to_vec();
     assert!(matches!(decode_entry(bytes.clone().into()).unwrap().payload, Payload::Blank));
     // Field 15, one byte long.

@@ -26,9 +26,9 @@ pub(crate) fn member(id: MemberId, info: &MemberInfo, membership: &Membership) -
     }
 }
 
-/// Pauses before a request looks for a leader again, when nothing else wakes it: the first, and the
-/// longest. A new leader takes nothing before a quorum has answered it for the first time; that
-/// takes a moment, and its followers hear no news of it.
+/// Initial and maximum backoff before a request retries, absent a leadership change. Polling is
+/// needed because a new leader rejects requests until a quorum first responds to it, and followers
+/// are not notified when that happens.
 const MIN_RETRY_DELAY: Duration = Duration::from_millis(4);
 const MAX_RETRY_DELAY: Duration = Duration::from_millis(50);
 
@@ -44,12 +44,12 @@ impl LeaderRetry {
         Self { leadership, deadline: Instant::now() + limit, pause: MIN_RETRY_DELAY }
     }
 
-    /// Waits until the leadership changes, or a moment, which is longer each time; false once the
-    /// deadline has passed.
+    /// Waits for a leadership change or for the next backoff delay. Returns false once the deadline
+    /// has passed.
     pub(crate) async fn again(&mut self) -> bool {
         let pause = self.deadline.min(Instant::now() + self.pause);
         self.pause = match tokio::time::timeout_at(pause, self.leadership.changed()).await {
-            // Whoever leads now is as new as the news.
+            // Reset the backoff: a new leader will be ready soon.
             Ok(_) => MIN_RETRY_DELAY,
             Err(_) => (self.pause * 2).min(MAX_RETRY_DELAY),
         };
@@ -57,8 +57,8 @@ impl LeaderRetry {
     }
 }
 
-/// Resolves when this master knows that somebody else than `leader` leads. Who waits for an answer of
-/// `leader` may wait for a host that is cut off, of which nothing comes any more.
+/// Resolves when this master learns of a leader other than `leader`. Used to abandon requests to a
+/// leader that may be partitioned and never respond.
 pub(crate) async fn replaced(raft: &Raft, leader: MemberId) {
     let mut metrics = raft.server_metrics();
     loop {
@@ -67,7 +67,7 @@ pub(crate) async fn replaced(raft: &Raft, leader: MemberId) {
             return;
         }
         if metrics.changed().await.is_err() {
-            // Raft has ended: what is waited for has a time-out of its own.
+            // Raft has stopped. The caller's request has its own timeout.
             return std::future::pending().await;
         }
     }
@@ -78,8 +78,8 @@ pub(crate) struct LeadershipTask {
     pub raft: Raft,
     pub state: Arc<State>,
     pub sender: Arc<watch::Sender<Leadership>>,
-    /// A leader that no quorum has confirmed for this long does not count as ready: openraft
-    /// keeps such a leader in office (it only refuses writes).
+    /// A leader that no quorum has acknowledged for this long is not ready. openraft does not make
+    /// such a leader step down; it only rejects writes.
     pub quorum_timeout: Duration,
 }
 
@@ -113,21 +113,23 @@ impl LeadershipTask {
                 *published = current;
                 true
             });
-            // Not `Raft::is_leader`: that reads the metrics as a whole, which come after this news.
-            // A leader that believed them would sleep until the next election, never ready.
+            // Do not use `Raft::is_leader`: it reads the full metrics, which are published after
+            // the server metrics. With a stale value, a leader would sleep until the next election
+            // and never become ready.
             let leads = server.state == ServerState::Leader;
             tokio::select! {
                 () = cancel.cancelled() => return,
                 changed = metrics.changed() => if changed.is_err() { return },
-                // Applied entries matter only between the election and the first own entry.
+                // Applied entries matter only until the leader has applied its term's first entry.
                 _ = applied.changed(), if leads && ready.is_none() => {}
                 _ = tick.tick(), if leads => {}
             }
         }
     }
 
-    /// `server` is the news that woke the task: the metrics as a whole are published after it, and
-    /// reading the leader from those would at times miss the last change, for good on a follower.
+    /// Computes the leadership from `server`, the update that woke the task. The full metrics are
+    /// published later, so reading the leader from them could miss the last change, permanently on
+    /// a follower.
     fn current(&self, server: &ServerMetrics, applied: Applied) -> Leadership {
         let membership = server.membership_config.membership();
         let term = server.vote.leader_id.term;
@@ -135,7 +137,7 @@ impl LeadershipTask {
             .current_leader
             .and_then(|id| Some(member(id, membership.get_node(&id)?, membership)));
         let leads = server.state == ServerState::Leader && server.current_leader == Some(server.id);
-        // The only voter is its own quorum: openraft counts no acknowledgements for it.
+        // A sole voter is its own quorum, and openraft records no acknowledgements for it.
         let alone = membership.voter_ids().all(|voter| voter == server.id);
         let usable =
             self.state.machine.cluster().incarnation.is_some() && !self.state.corrupt.load(Relaxed);
@@ -144,7 +146,7 @@ impl LeadershipTask {
         Leadership { term, leader, ready }
     }
 
-    /// Has a quorum confirmed this leader of late? Looked at again with each tick.
+    /// Whether a quorum has acknowledged this leader recently. Rechecked on every tick.
     fn has_quorum(&self) -> bool {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();

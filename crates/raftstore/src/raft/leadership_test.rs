@@ -2,14 +2,14 @@
 
 use super::*;
 
-/// The clock of these tests stands still unless somebody waits for it.
+/// These tests use a paused clock that advances only during sleeps.
 #[tokio::test(start_paused = true)]
-async fn a_search_looks_again_soon_then_less_often_and_no_longer_than_it_may() {
+async fn retry_backs_off_until_deadline() {
     let limit = Duration::from_secs(1);
     let news = watch::Sender::new(Leadership { term: 1, leader: None, ready: None });
     let mut search = LeaderRetry::new(news.subscribe(), limit);
     let start = Instant::now();
-    // A leader that has just been elected takes writes after some milliseconds.
+    // A newly elected leader accepts writes within a few milliseconds.
     assert!(search.again().await);
     assert!(start.elapsed() <= Duration::from_millis(5), "{:?}", start.elapsed());
     let mut rounds = 0;
@@ -21,7 +21,7 @@ async fn a_search_looks_again_soon_then_less_often_and_no_longer_than_it_may() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn news_end_a_pause() {
+async fn leadership_change_resets_backoff() {
     let news = watch::Sender::new(Leadership { term: 1, leader: None, ready: None });
     let mut search = LeaderRetry::new(news.subscribe(), Duration::from_secs(1));
     for _ in 0..6 {

@@ -1,10 +1,11 @@
 //! Running clock: monotonic time that stands still while this process is stalled.
 //!
-//! A master that did not run has learned nothing about its peers, so its leases and timeouts must not
-//! expire meanwhile. etcd gets the same effect by counting ticks. Safety never depends on this clock.
+//! A stalled master has learned nothing about its peers, so its leases and timeouts must not expire
+//! during the stall. etcd gets the same effect by counting ticks. Safety never depends on this
+//! clock.
 //!
-//! A pending [`Sleep`] reads the clock every [`STEP`], and Raft's ticker is always one. A much longer
-//! gap between two readings is therefore a stall.
+//! A pending [`Sleep`] reads the clock every [`STEP`], and Raft's ticker always has one pending. A
+//! much longer gap between two readings is therefore a stall.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::pin::Pin;
@@ -36,7 +37,7 @@ impl RunningInstant {
         self.real.elapsed()
     }
 
-    /// The reading that follows this one at the time `real`.
+    /// The next reading after this one, taken at real time `real`.
     fn next(self, real: Instant) -> Self {
         let gap = real.saturating_duration_since(self.real);
         // On average, a stall begins in the middle of a step.
@@ -157,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stall_counts_as_less_than_a_step() {
+    fn stall_counts_as_less_than_one_step() {
         let start = RunningInstant::now();
         let late = start.next(start.real + STEP * 2);
         assert_eq!(late - start, STEP * 2, "a late timer is not a stall");
@@ -167,7 +168,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_timeout_lasts_until_its_deadline_and_prefers_a_result() {
+    async fn timeout_honours_deadline_and_prefers_ready_result() {
         let deadline = RunningInstant::now() + STEP * 3;
         assert!(timeout_at(deadline, std::future::pending::<()>()).await.is_err());
         assert_eq!(deadline - RunningInstant::now(), Duration::ZERO);

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-/// The default heartbeat interval. Every timeout between masters is stated for this interval, and
-/// allows for a round trip as long.
+/// The default heartbeat interval. All peer timeouts are specified for this interval, and allow for
+/// a round trip of the same length.
 pub(crate) const DEFAULT_HEARTBEAT: Duration = Duration::from_millis(100);
 
-/// Stretches timeouts for masters that are further apart.
+/// Scales peer timeouts for clusters with a longer round-trip time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timers {
     heartbeat: Duration,
@@ -19,12 +19,13 @@ impl Default for Timers {
 }
 
 impl Timers {
-    /// A shorter interval shortens nothing: disks and schedulers are no faster for it.
+    /// Intervals below the default do not shorten timeouts, since disk and scheduling delays stay
+    /// the same.
     pub(crate) fn new(heartbeat: Duration) -> Self {
         Self { heartbeat: heartbeat.max(DEFAULT_HEARTBEAT) }
     }
 
-    /// `timeout`, which is stated for [`DEFAULT_HEARTBEAT`], for the configured interval.
+    /// Scales `timeout` from [`DEFAULT_HEARTBEAT`] to the configured interval.
     pub(crate) fn scale(self, timeout: Duration) -> Duration {
         timeout.mul_f64(self.heartbeat.div_duration_f64(DEFAULT_HEARTBEAT))
     }

@@ -11,9 +11,9 @@ use prost::encoding::{WireType, encode_key, encode_varint};
 use quorate_proto::peer::Commands;
 use quorate_store::{Command, CommandResult, MemberId};
 
-/// Encoded [`quorate_store::Command`]s that have become one entry; each is independent of the
-/// others. One piece (the message `Commands`), which is only copied, to disk and to the other masters,
-/// until `apply` decodes it.
+/// The payload of one log entry: independent [`quorate_store::Command`]s encoded as a single
+/// `Commands` message. It is written to disk and replicated as opaque bytes, and decoded only by
+/// `apply`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal(pub Bytes);
 
@@ -28,12 +28,12 @@ impl Proposal {
         Self(Commands { commands }.encode_to_vec().into())
     }
 
-    /// The same with the leader's time in each command. In protobuf the last occurrence of a field
-    /// counts, so it is only appended.
+    /// Like [`Self::new`], but stamps each command with the leader's time. The field is simply
+    /// appended, because in protobuf the last occurrence wins.
     pub(crate) fn stamped(commands: &[Bytes]) -> Self {
-        /// Of `Commands.commands`.
+        /// The field number of `Commands.commands`.
         const FIELD: u32 = 1;
-        /// Its key and a length, at most.
+        /// Maximum size of the field's key and length prefix.
         const FRAME_BYTES: usize = 6;
         let time_ms = u64::try_from(quorate_clock::since_epoch().as_millis()).unwrap_or(u64::MAX);
         let time = Command { time_ms, ..Command::default() }.encode_to_vec();
@@ -53,35 +53,33 @@ impl Proposal {
     }
 }
 
-/// How a member is reached; part of the membership in the log.
+/// A member's name and addresses, stored in the log as part of the membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberInfo {
-    /// For people.
     pub name: String,
-    /// Where the other masters reach it.
     pub peer_url: String,
-    /// Where clients reach it.
     pub client_url: String,
-    /// A learner that gets its vote as soon as it has caught up.
+    /// Whether to promote this learner to voter once it has caught up.
     pub promote: bool,
 }
 
-/// A member as openraft keeps it: it copies them several times for each entry.
+/// openraft's node type. An `Arc`, because openraft clones nodes several times per entry.
 pub(crate) type MemberNode = Arc<MemberInfo>;
 
-/// Types of this crate for openraft. (Its macro for this knows no `Responder` of ours.)
+/// openraft type configuration, written by hand because its macro does not support this crate's
+/// `Responder`.
 #[derive(Debug, Clone, Copy, Default, Eq, PartialEq, Ord, PartialOrd)]
 pub struct TypeConfig;
 
 impl openraft::RaftTypeConfig for TypeConfig {
     type D = Proposal;
-    /// One for each command.
+    /// One result per command.
     type R = Vec<CommandResult>;
     type NodeId = MemberId;
     type Node = MemberNode;
     type Term = u64;
-    /// At most one leader per term, so that a term identifies a leader (leader work is fenced by
-    /// it).
+    /// At most one leader per term, so that a term identifies a leader and can fence controller and
+    /// scheduler writes.
     type LeaderId = leader_id_std::LeaderId<u64, MemberId>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
     type Payload = openraft::EntryPayload<Proposal, MemberId, MemberNode>;
@@ -115,7 +113,7 @@ pub(crate) fn log_id(term: u64, index: u64) -> LogId {
 
 type Then<T> = Box<dyn FnOnce(Option<T>) + Send>;
 
-/// Calls a function with the result, or with nothing when there will be none.
+/// Invokes a callback with the result, or with `None` if dropped without one.
 pub struct CallbackResponder<T>(Option<Then<T>>);
 
 impl<T> CallbackResponder<T> {

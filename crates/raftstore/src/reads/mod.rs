@@ -26,23 +26,24 @@ use stream::RequestStream;
 
 /// A round with this many readers does not linger for more.
 const FULL_BATCH_READERS: usize = 128;
-/// If the one follower that the leader asked does not respond in this time, it asks all.
+/// If the single follower that the leader asked does not respond in this time, the leader asks all
+/// voters.
 const SINGLE_FOLLOWER_TIMEOUT: Duration = Duration::from_millis(5);
 
-/// An index, or why there is none.
+/// A read index, or an error message.
 type Answer = Result<u64, String>;
 
-/// Asks for read indexes; cheap to clone.
+/// Handle for requesting read indexes; cheap to clone.
 #[derive(Clone)]
 pub(crate) struct ReadIndex {
-    /// Rounds of this master as leader.
+    /// Rounds in which this master confirms its own leadership.
     leading: Arc<Rounds>,
-    /// Rounds wherever the leader is.
+    /// Rounds that get the index from the current leader, local or remote.
     anywhere: Arc<Rounds>,
 }
 
 impl ReadIndex {
-    /// Makes its rounds on this runtime, until `cancel`.
+    /// Rounds run on the current runtime until `cancel` fires.
     pub(crate) fn start(
         raft: Raft,
         peers: Arc<Peers>,
@@ -55,7 +56,7 @@ impl ReadIndex {
             turn: AtomicUsize::new(0),
             stream: RequestStream::default(),
         });
-        // Its readers are masters, whose own have gathered already.
+        // No lingering: each caller is a master that has already batched its own readers.
         let leading =
             Rounds::new(1, None, cancel.clone(), move |_| Box::pin(Arc::clone(&confirmer).round()));
         let stream = RequestStream::default();
@@ -67,22 +68,22 @@ impl ReadIndex {
         Self { leading, anywhere }
     }
 
-    /// For the leader only.
+    /// Confirms this master's leadership and returns the read index. Fails on a follower.
     pub(crate) async fn leader_index(&self) -> Answer {
         self.leading.ask().await
     }
 
-    /// From this master or from the leader; it is applied here when the answer comes.
+    /// Gets a read index from the current leader, and waits until it is applied locally.
     pub(crate) async fn applied_index(&self) -> Answer {
         self.anywhere.ask().await
     }
 }
 
-/// Makes the rounds of this master as leader: a quorum confirms that it still leads.
+/// Runs ReadIndex rounds on the leader, confirming its leadership with a quorum.
 struct Confirmer {
     raft: Raft,
     peers: Arc<Peers>,
-    /// Which follower is asked first: the same one for as long as it answers in time.
+    /// Selects the follower to ask first. Advances only when that follower fails or is slow.
     turn: AtomicUsize,
     stream: RequestStream<pb::ConfirmRequest, pb::Confirmation>,
 }
@@ -109,7 +110,7 @@ impl Confirmer {
         quorum::confirmed_index(&self.raft, said).await
     }
 
-    /// A voter with which this master is a quorum.
+    /// Picks a voter that forms a quorum together with this master.
     fn follower(&self) -> Option<Arc<Peer>> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -120,7 +121,7 @@ impl Confirmer {
         self.peers.get(id, members.get_node(&id)?).ok()
     }
 
-    /// By heartbeats.
+    /// Confirms leadership with heartbeats to all voters.
     async fn ask_all(&self) -> Answer {
         match self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await {
             Ok(linearizer) => Ok(linearizer.read_log_id().index()),
@@ -129,11 +130,11 @@ impl Confirmer {
     }
 }
 
-/// Where a master asks that may or may not lead.
+/// Routes a ReadIndex round to the current leader, which may be this master.
 struct Locator {
     raft: Raft,
     peers: Arc<Peers>,
-    /// Rounds of this master as leader.
+    /// Used when this master is the leader.
     leading: Arc<Rounds>,
     stream: RequestStream<pb::ReadIndexRequest, pb::ReadIndexReply>,
 }
@@ -156,16 +157,17 @@ impl Locator {
             let peer = self.peers.get(leader, &info).map_err(|status| status.to_string())?;
             tokio::select! {
                 answer = self.ask_leader(&peer, readers) => return answer,
-                // Whoever leads now can be asked as well.
+                // Retry with the new leader.
                 () = replaced(&self.raft, leader) => {}
             }
         }
     }
 
-    /// A stream that has ended meanwhile costs the readers another try, on a new one.
+    /// Requests the index from a remote leader. If the cached stream has closed, the round fails
+    /// and the readers retry on a new stream.
     async fn ask_leader(&self, leader: &Peer, readers: usize) -> Answer {
         let confirmation = quorum::confirmation(&self.raft).await.ok();
-        // Leaders of earlier versions pace their rounds by the number.
+        // Leaders of earlier versions use the reader count to pace their rounds.
         let question = pb::ReadIndexRequest { readers: readers as u64, confirmation };
         let open =
             |mut client: Client, questions| async move { client.read_index(questions).await };

@@ -17,7 +17,7 @@ use quorate_store::MemberId;
 
 use crate::raft::types::{MemberNode, Membership, Vote};
 
-/// The masters' Raft, and that of the simulation.
+/// The openraft configuration shared by real masters and the simulation.
 pub(crate) trait Config:
     RaftTypeConfig<
         NodeId = MemberId,
@@ -31,7 +31,8 @@ pub(crate) trait Config:
 
 impl Config for crate::raft::types::TypeConfig {}
 
-/// This member's term. Raft itself is asked: its metrics may be older than a vote that it has sent.
+/// This member's ID and current term. Queries Raft directly, because its metrics may lag behind a
+/// vote that it has already sent.
 pub(crate) async fn confirmation<C: Config>(
     raft: &Raft<C, impl RaftStateMachine<C>>,
 ) -> Result<Confirmation, Fatal<C>> {
@@ -39,8 +40,9 @@ pub(crate) async fn confirmation<C: Config>(
     Ok(Confirmation { member: *raft.node_id(), term })
 }
 
-/// The index for readers who came before `other` was said; `None` when this member does not lead in
-/// that term, has committed nothing in it yet, or needs more than one other member.
+/// The read index for reads that arrived before `other` was generated. `None` if this member is not
+/// the leader of that term, has committed nothing in it yet, or does not form a quorum with the
+/// sender.
 pub(crate) async fn confirmed_index<C: Config>(
     raft: &Raft<C, impl RaftStateMachine<C>>,
     other: Confirmation,
@@ -49,7 +51,8 @@ pub(crate) async fn confirmed_index<C: Config>(
     let index = raft.with_raft_state(move |state| {
         let leads = state.server_state == ServerState::Leader
             && *state.vote_ref() == Vote::new_committed(other.term, pair[0]);
-        // Before an entry of its own is committed, a leader does not know all that is.
+        // A leader's commit index may be incomplete until it has committed an entry in its own
+        // term.
         let committed = state.local_committed().filter(|id| id.leader_id.term == other.term)?;
         let members = [state.membership_state.committed(), state.membership_state.effective()];
         let enough = members.iter().all(|stored| is_quorum(stored.membership(), &pair));
@@ -58,7 +61,7 @@ pub(crate) async fn confirmed_index<C: Config>(
     index.await.ok().flatten()
 }
 
-/// Are they most of the voters, and while those change, of both sets?
+/// Whether `some` includes a majority of the voters; in joint consensus, of both voter sets.
 pub(crate) fn is_quorum(membership: &Membership, some: &[MemberId]) -> bool {
     let most = |voters: &BTreeSet<MemberId>| {
         2 * voters.iter().filter(|voter| some.contains(voter)).count() > voters.len()

@@ -8,7 +8,7 @@ use super::*;
 use crate::tests::cluster_test::Cluster;
 
 #[test]
-fn two_are_a_quorum_of_three_voters_at_most() {
+fn pair_is_quorum_of_at_most_three() {
     let of = |sets: &[&[MemberId]], pair: [MemberId; 2]| {
         let sets = sets.iter().map(|set| set.iter().copied().collect()).collect();
         is_quorum(&Membership::new_with_defaults(sets, 1..=5), &pair)
@@ -22,7 +22,7 @@ fn two_are_a_quorum_of_three_voters_at_most() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_the_leader_of_that_very_term_is_confirmed() {
+async fn confirmation_requires_voter_in_leader_term() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, term) = cluster.leader().await;
     let follower = cluster.other_than(leader);
@@ -42,7 +42,7 @@ async fn only_the_leader_of_that_very_term_is_confirmed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_reads_with_either_follower_and_not_without_both() {
+async fn leader_read_needs_one_live_follower() {
     let mut cluster = Cluster::start(|o| o.request_timeout = Duration::from_secs(5)).await;
     let (leader, _) = cluster.leader().await;
     cluster.put(leader, "k", "v").await.unwrap();

@@ -13,17 +13,16 @@ use super::Answer;
 use crate::state::State;
 use crate::waiters::{Waiter, answer_all};
 
-/// Longest round.
 const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
-/// Longest wait until a round's index is applied; readers give up earlier by themselves.
+/// Maximum wait for a round's index to be applied. Readers have shorter timeouts of their own.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Reader = Waiter<Answer>;
 
-/// Invariant: a reader is answered by a round that began after it came.
+/// Invariant: a reader is answered only by a round that started after the reader arrived.
 pub(super) struct Rounds {
     waiting: Mutex<Batcher<Reader>>,
-    /// Makes one, for so many readers.
+    /// Runs one round for the given number of readers.
     round: Box<dyn Fn(usize) -> BoxFuture<'static, Answer> + Send + Sync>,
     state: Option<Arc<State>>,
     runtime: Handle,
@@ -31,9 +30,9 @@ pub(super) struct Rounds {
 }
 
 impl Rounds {
-    /// One at a time, on this runtime, until `cancel`. When many ask again as soon as they are answered,
-    /// a round waits a moment for up to `full` of them. With a state, answers come when the index is
-    /// applied to it.
+    /// Rounds run one at a time on the current runtime, until `cancel` fires. Under load, a round
+    /// lingers briefly to collect up to `full` readers. If `state` is given, readers are answered
+    /// only once it has applied the index.
     pub fn new(
         full: usize,
         state: Option<Arc<State>>,
@@ -47,8 +46,8 @@ impl Rounds {
     pub async fn ask(self: &Arc<Self>) -> Answer {
         let (reader, answered) = Waiter::new();
         if self.waiting.lock().push(reader, 1) {
-            // The task "read index": ends when nobody waits. When it fails, its readers get an error,
-            // and later ones run out of time.
+            // The task exits when no reader is waiting. If it panics, its readers get an error and
+            // later ones time out.
             self.runtime.spawn(Arc::clone(self).run());
         }
         answered.await.unwrap_or_else(|_| Err(stopping()))
@@ -67,12 +66,13 @@ impl Rounds {
                 }
                 None => Err(stopping()),
             };
-            // First, or those who are back at once would count twice.
+            // Call this before answering, or readers that return immediately would be counted
+            // twice.
             let next = self.waiting.lock().next(readers.len());
             match (&self.state, answer) {
                 (Some(state), Ok(index)) if state.next_index() <= index => {
-                    // The task "read apply": when it fails, its readers get an error. The next
-                    // round need not wait for it.
+                    // Wait for apply in a separate task, so that the next round can start. If the
+                    // task panics, its readers get an error.
                     tokio::spawn(answer_applied(Arc::clone(state), index, readers));
                 }
                 (_, answer) => answer_readers(readers, &answer),

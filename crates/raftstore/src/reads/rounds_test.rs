@@ -7,10 +7,10 @@ use tokio::time::{Instant, sleep};
 
 use super::*;
 
-/// Of the paused clock.
+/// Duration of one round on the paused clock.
 const ROUND: Duration = Duration::from_millis(1);
 
-/// Each answers with its own number.
+/// Rounds that answer with their sequence number, and a counter of rounds started.
 fn numbered() -> (Arc<Rounds>, Arc<AtomicU64>) {
     let begun = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&begun);
@@ -25,7 +25,7 @@ fn numbered() -> (Arc<Rounds>, Arc<AtomicU64>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readers_who_are_all_back_wait_for_nobody() {
+async fn no_linger_once_all_readers_return() {
     let (rounds, begun) = numbered();
     let begin = Instant::now();
     for _ in 0..10 {
@@ -35,7 +35,7 @@ async fn readers_who_are_all_back_wait_for_nobody() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn nobody_is_answered_by_a_round_that_began_before_it_came() {
+async fn reader_never_joins_round_in_progress() {
     let (rounds, begun) = numbered();
     let reader = async |number: u32| {
         for _ in 0..number {

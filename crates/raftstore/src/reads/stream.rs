@@ -25,8 +25,8 @@ impl<Q, A> Default for RequestStream<Q, A> {
 }
 
 impl<Q, A> RequestStream<Q, A> {
-    /// `open` makes the call, if there is none yet. When this fails or is given up the stream goes
-    /// with it, so that no answer reaches a later question.
+    /// Sends a request and waits for its response, calling `open` if no stream is open. An error or
+    /// cancellation drops the stream, so that a late response cannot be matched to a later request.
     pub async fn ask<F>(
         &self,
         peer: &Peer,
@@ -42,12 +42,12 @@ impl<Q, A> RequestStream<Q, A> {
             Some(stream) => stream,
             None => {
                 let (questions, outgoing) = mpsc::channel(1);
-                // Rare, and much larger than the rest of this future.
+                // Boxed because it is rarely needed and much larger than the rest of this future.
                 let answers = Box::pin(open(peer.urgent(), ReceiverStream::new(outgoing))).await?;
                 Open { to, questions, answers: answers.into_inner() }
             }
         };
-        // When nobody takes it any more, the answers say why.
+        // If the send fails, reading the response stream reports why.
         let _ = stream.questions.send(question).await;
         let ended = || Status::unavailable("the peer closed the stream");
         let answer = stream.answers.message().await?.ok_or_else(ended)?;

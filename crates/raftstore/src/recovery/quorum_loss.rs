@@ -30,31 +30,31 @@ use crate::recovery::restore::begin_log_after;
 use crate::state::{ReplicatedState, State, StateMeta};
 use crate::store::storage::{Storage, open_storage};
 
-/// More elections than the others can have held without the survivor.
+/// Exceeds the number of elections that the other masters can have held without the survivor.
 const SKIPPED_TERMS: u64 = 1_000_000;
-/// How long another master has to show that it lives.
+/// Timeout for probing whether another master is still listening.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A master as a recovery found it. Of several, that with the highest term, and then index, has most.
+/// A surviving master's position. The best survivor has the highest term, and then the highest
+/// index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Survivor {
-    /// Its name.
     pub name: String,
-    /// The term of the last entry that it has.
+    /// The term of its last log entry.
     pub term: u64,
-    /// The index of that entry.
+    /// The index of its last log entry.
     pub index: u64,
-    /// The names of the other members, which are given up.
+    /// The names of the other members, which the recovery removes.
     pub lost: Vec<String>,
 }
 
-/// Makes the master of `data_dir`, which does not run, the only member of its cluster, with all that
-/// its log has. Watches from earlier revisions then fail as compacted. With `dry_run` it only checks.
+/// Makes the stopped master in `data_dir` the only member of its cluster, applying its entire log.
+/// Watches from earlier revisions then fail as compacted. With `dry_run` it only runs the checks.
 /// Blocks while it reads the whole state.
 ///
 /// # Errors
-/// When another member still listens, or the data is wrong; nothing has changed then. After a failure
-/// on the way the master does not start until this has been repeated.
+/// If another member is still listening or the data is corrupt, in which case nothing is changed.
+/// After a failure midway, the master refuses to start until the recovery is rerun.
 pub async fn recover(data_dir: &Path, dry_run: bool) -> Result<Survivor, RaftStoreError> {
     let (_lock, identity) = DirectoryLock::of_master(data_dir)?;
     if data_dir.join(REMOVED).exists() {
@@ -82,7 +82,7 @@ pub async fn recover(data_dir: &Path, dry_run: bool) -> Result<Survivor, RaftSto
     recovered
 }
 
-/// What this master has and how it is reached, unless there is a reason not to go on from it.
+/// Checks that recovery from this master is safe, and returns its log position and member info.
 async fn examine(
     data_dir: &Path,
     identity: &Identity,
@@ -92,7 +92,7 @@ async fn examine(
     let refuse = |reason: String| Err(RaftStoreError::NoRecovery(reason));
     let name = identity.name.clone();
     let membership = last_membership(storage).await.map_err(unreadable)?;
-    // By name, too: a recovery that was interrupted has given it another id.
+    // Also match by name, because an interrupted recovery may have changed the ID.
     let (own, others): (Vec<_>, Vec<_>) =
         membership.nodes().partition(|(id, info)| **id == identity.member_id || info.name == name);
     let Some((_, own)) = own.first() else {
@@ -123,7 +123,7 @@ async fn examine(
     Ok((Survivor { name, term, index, lost }, own.into()))
 }
 
-/// The newest that this master has heard of, applied or not.
+/// The latest membership in this master's state or log, whether applied or not.
 async fn last_membership(storage: &mut Storage) -> io::Result<Membership> {
     let entries = storage.reader.entries_stream(storage.state.next_index()..).await;
     let newest = entries.try_fold(storage.state.membership(), async |before, entry| {
@@ -147,15 +147,15 @@ fn is_consistent(state: &State, member: MemberId) -> io::Result<bool> {
     Ok(!accused && state.machine.scrub().map_err(io::Error::other)?)
 }
 
-/// Makes `id` the only member. Can be repeated from wherever it was interrupted.
+/// Makes `id` the only member. Safe to rerun after an interruption at any point.
 async fn force_single_member(
     storage: &mut Storage,
     id: MemberId,
     own: MemberNode,
 ) -> io::Result<()> {
     let Storage { log, reader, state, .. } = storage;
-    // All of the log: a client may have been told of an entry before this member heard that it is
-    // committed.
+    // Apply the entire log: an entry may have been acknowledged to a client before this member
+    // learned that it was committed.
     let rest = reader.entries_stream(state.next_index()..).await.map_ok(|entry| (entry, None));
     ReplicatedState(Arc::clone(state)).apply(Box::pin(rest)).await?;
     failpoint::hit("recover-after-apply")?;
@@ -166,7 +166,7 @@ async fn force_single_member(
     let membership = Arc::new(StoredMembership::new(Some(first), alone));
     let meta = StateMeta { applied: Some(first), membership };
     state.machine.restart(Restart::Recover, meta.changes(true)).map_err(io::Error::other)?;
-    // It flushes the state, and is what new members get.
+    // The snapshot flushes the state, and is later sent to new members.
     state.snapshots.build(&state.backend)?;
     failpoint::hit("recover-after-state")?;
     begin_log_after(log, id, first).await

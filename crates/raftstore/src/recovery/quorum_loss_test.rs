@@ -7,7 +7,7 @@ use super::*;
 use crate::RaftStore;
 use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
 
-/// What a killed member held is released when its last thread has ended.
+/// Runs a recovery, retrying until the killed members' threads have released their ports and locks.
 async fn attempt(cluster: &Cluster, i: usize, dry_run: bool) -> Result<Survivor, RaftStoreError> {
     until("the killed have let go", async || {
         for dead in (0..3).filter(|i| !cluster.alive().contains(i)) {
@@ -24,8 +24,8 @@ async fn attempt(cluster: &Cluster, i: usize, dry_run: bool) -> Result<Survivor,
     .await
 }
 
-/// All are dead. The follower that is returned has the last write in its log only: that it is
-/// committed would have been noted with the next one.
+/// Kills all members. The returned follower has the last write in its log but not marked as
+/// committed, since the commit index is saved only with the next write.
 async fn lose_all() -> (Cluster, usize) {
     let mut cluster = Cluster::start(|options| options.join = options.name == "m4").await;
     let (leader, _) = cluster.leader().await;
@@ -38,7 +38,7 @@ async fn lose_all() -> (Cluster, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_survivor_goes_on_with_all_of_its_log_and_takes_new_members() {
+async fn recovered_survivor_keeps_log_and_accepts_members() {
     let (mut cluster, survivor) = lose_all().await;
     assert_eq!(attempt(&cluster, survivor, false).await.unwrap().lost.len(), 2);
     cluster.restart(survivor).await;
@@ -55,7 +55,7 @@ async fn a_survivor_goes_on_with_all_of_its_log_and_takes_new_members() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_goes_back_for_who_has_heard_more_than_the_survivor() {
+async fn recovery_skips_past_lost_terms_and_revisions() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (survivor, _) = cluster.leader().await;
     cluster.put(survivor, "k", "kept").await.unwrap();
@@ -76,10 +76,10 @@ async fn nothing_goes_back_for_who_has_heard_more_than_the_survivor() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lost_majority_that_comes_back_is_told_to_end_and_changes_nothing() {
+async fn returning_old_majority_is_fenced_off() {
     let (mut cluster, survivor) = lose_all().await;
     attempt(&cluster, survivor, false).await.unwrap();
-    // The worst order: they have a leader before they can hear of it.
+    // Worst case: the lost members elect a leader before they can learn of the recovery.
     let lost: Vec<_> = (0..3).filter(|i| *i != survivor).collect();
     for i in &lost {
         cluster.restart(*i).await;
@@ -89,7 +89,7 @@ async fn a_lost_majority_that_comes_back_is_told_to_end_and_changes_nothing() {
     for i in lost {
         let reason = tokio::time::timeout(TIMEOUT, cluster.store(i).fatal()).await.unwrap();
         assert!(reason.contains("was removed"), "{reason}");
-        // Had they been heard, the answer would have told them of the term to outbid.
+        // Had their Raft messages been accepted, the response would have revealed the new term.
         assert!(cluster.store(i).raft_metrics().current_term < SKIPPED_TERMS);
         cluster.kill(i);
     }
@@ -98,7 +98,7 @@ async fn a_lost_majority_that_comes_back_is_told_to_end_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refusal_and_a_dry_run_leave_the_cluster_as_it_was() {
+async fn refused_or_dry_run_recovery_changes_nothing() {
     let (mut cluster, survivor) = lose_all().await;
     attempt(&cluster, survivor, true).await.unwrap();
     let other = (survivor + 1) % 3;
@@ -112,7 +112,7 @@ async fn a_refusal_and_a_dry_run_leave_the_cluster_as_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_interrupted_recovery_must_and_can_be_repeated() {
+async fn interrupted_recovery_blocks_start_until_rerun() {
     let (mut cluster, survivor) = lose_all().await;
     for place in ["recover-after-apply", "recover-after-state", "recover-after-identity"] {
         failpoint::arm(Some(place));
@@ -134,7 +134,7 @@ async fn an_interrupted_recovery_must_and_can_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_state_that_does_not_reach_its_log_is_refused() {
+async fn refuses_gap_between_state_and_log() {
     let (cluster, survivor) = lose_all().await;
     let found = attempt(&cluster, survivor, false).await.unwrap();
     let mut storage = open_storage(&cluster.data_dir(survivor), Fatal::new()).await.unwrap();

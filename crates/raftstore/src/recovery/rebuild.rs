@@ -20,15 +20,14 @@ use crate::recovery::restore::{SnapshotInfo, fill, remove, verify, with_log};
 
 /// Marker file: the state was rebuilt, so the member's CORRUPT alarm may be cleared.
 const REBUILT_MARKER: &str = "rebuilt";
-/// How long another master may be silent.
+/// Timeout for each response from another master.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Replaces a member's state by that of another member, for a member whose data is wrong. Votes
-/// and log stay, so it takes part under its old id; entries that contradict the new state are dropped
-/// at the next start.
+/// Replaces a corrupt member's state with another member's. The vote and the log are kept, so the
+/// member keeps its ID. Entries that conflict with the new state are dropped at the next start.
 ///
 /// # Errors
-/// When no other member sends its state; then everything stays as it was.
+/// If no other member provides its state, in which case nothing is changed.
 pub async fn rebuild(options: &Options) -> Result<SnapshotInfo, RaftStoreError> {
     options.validate()?;
     let data_dir = &options.data_dir;
@@ -49,10 +48,10 @@ pub async fn rebuild(options: &Options) -> Result<SnapshotInfo, RaftStoreError> 
     remove(&old)?;
     fill(&image, &new, None)?;
     let failed = |error| RaftStoreError::io("cannot replace the state in", data_dir, error);
-    // Snapshots first: none of them may ever be newer than the state, or wrong as it was.
+    // Remove snapshots first: they may be corrupt too, or newer than the new state.
     remove(&data_dir.join("snapshots"))?;
     match std::fs::rename(&present, &old) {
-        // An earlier attempt died here.
+        // An earlier attempt crashed after this rename.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         renamed => renamed.map_err(failed)?,
     }
@@ -73,7 +72,7 @@ pub(crate) fn forget_rebuilt(data_dir: &Path) {
     }
 }
 
-/// Fetches the state of the other member that is furthest ahead, of those with sound data.
+/// Fetches the state of the most up-to-date member that is not corrupt.
 async fn fetch(
     peers: &Peers,
     options: &Options,
