@@ -1,10 +1,10 @@
-//! Reassembly of assignments that the leader has sent in chunks. Only the whole is applied, so a pod
-//! never arrives without its ConfigMaps or its NetworkPolicies.
+//! Reassembly of assignments that the leader sends in chunks. Only complete assignments are
+//! applied, so a pod never arrives without its ConfigMaps or its NetworkPolicies.
 
 use quorate_proto::v1;
 use quorate_proto::v1::master_message::Message as FromMaster;
 
-/// The chunks of one session that are not complete yet.
+/// Buffers one session's chunks until the last one arrives.
 #[derive(Default)]
 pub(super) struct Reassembly {
     set: Vec<v1::Object>,
@@ -14,7 +14,7 @@ pub(super) struct Reassembly {
 }
 
 impl Reassembly {
-    /// Returns the message to act on; `None` for a chunk that more will follow.
+    /// Returns the message to act on, or `None` for a non-final chunk.
     pub fn receive(&mut self, mut message: FromMaster) -> Option<FromMaster> {
         match &mut message {
             FromMaster::Assignments(chunk) if chunk.continued => {
@@ -34,7 +34,8 @@ impl Reassembly {
                     policies.groups.extend(earlier.groups);
                 }
             }
-            // The master has stopped sending, and starts over if it leads again.
+            // Discard partial assignments: the master has stopped sending, and starts over if it
+            // becomes leader again.
             FromMaster::Leadership(_) => *self = Self::default(),
             _ => {}
         }
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn chunks_are_delivered_with_the_last_one_unless_leadership_changes() {
+    fn reassembles_chunks_unless_leadership_changes() {
         let mut session = Reassembly::default();
         assert_eq!(session.receive(chunk(&["a"], &[1], true)), None);
         assert!(session.receive(FromMaster::StatusAck(v1::StatusAck::default())).is_some());

@@ -14,8 +14,8 @@ use tonic::transport::{Channel, Endpoint};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// Nodes per connection. Masters allow 4096 concurrent calls on one, and a node may have streams
-/// besides its session.
+/// Nodes per connection. Masters allow 4096 concurrent calls per connection, and a node may have
+/// streams besides its session.
 const NODES_PER_CONNECTION: usize = 1000;
 /// After a failed connection attempt, no node of the process retries within this time.
 const RECONNECT_DELAY: Duration = Duration::from_millis(100);
@@ -24,10 +24,9 @@ const SUCCESSOR_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// HTTP/2 flow-control windows: per connection and per stream.
 const WINDOW_BYTES: (u32, u32) = (8 << 20, 1 << 20);
 
-/// A connection, and which one it is.
+/// A pooled connection, with a number that identifies it.
 #[derive(Clone)]
 pub struct Connection {
-    /// For calls.
     pub channel: Channel,
     number: u64,
     /// The certificates that it was opened with.
@@ -40,16 +39,16 @@ struct Slot {
     failed: Option<(Instant, String)>,
 }
 
-/// What all sessions with one master share.
+/// State shared by all sessions with one master.
 struct Master {
     slots: Vec<Arc<tokio::sync::Mutex<Slot>>>,
-    /// Whoever holds it sends the heartbeats of the whole process.
+    /// The session that holds this permit sends the heartbeats for the whole process.
     beat: Arc<Semaphore>,
 }
 
-/// The connections of a process.
+/// The process's connection pool.
 pub struct Connections {
-    /// How many nodes the process has.
+    /// Number of nodes in the process.
     nodes: usize,
     tls: Option<LiveTls>,
     masters: Mutex<HashMap<String, Arc<Master>>>,
@@ -57,7 +56,7 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// No connections yet, for so many nodes.
+    /// Creates an empty pool sized for `nodes` nodes.
     #[must_use]
     pub fn new(nodes: usize, tls: Option<LiveTls>) -> Self {
         Self { nodes, tls, masters: Mutex::default(), next: AtomicU64::new(0) }
@@ -74,17 +73,17 @@ impl Connections {
         Arc::clone(masters.entry(url.to_owned()).or_insert_with(fresh))
     }
 
-    /// The turn to send heartbeats to the master for the whole process.
+    /// The semaphore whose holder sends the whole process's heartbeats to this master.
     #[must_use]
     pub fn beat(&self, url: &str) -> Arc<Semaphore> {
         Arc::clone(&self.master(url).beat)
     }
 
-    /// The connection that the node with this number uses. Opens one if there is none with the
+    /// Returns the connection for node number `node`, opening a new one if none exists with the
     /// current certificates.
     ///
     /// # Errors
-    /// When the master does not answer, or did not a moment ago.
+    /// If connecting fails, or failed less than `RECONNECT_DELAY` ago.
     pub async fn get(&self, url: &str, node: usize) -> Result<Connection, tonic::Status> {
         let master = self.master(url);
         let slot = Arc::clone(&master.slots[node % master.slots.len()]);
@@ -124,7 +123,7 @@ impl Connections {
         }
     }
 
-    /// The connection is of no use any more: the next one who asks gets a new one.
+    /// Discards a broken connection, so that the next `get` opens a new one.
     pub async fn broken(&self, url: &str, node: usize, connection: &Connection) {
         let master = self.master(url);
         let mut slot = master.slots[node % master.slots.len()].lock().await;
@@ -138,7 +137,7 @@ impl Connections {
         let (Some(live), Some(used)) = (&self.tls, &connection.tls) else {
             return std::future::pending().await;
         };
-        // The channel stays open while `live` exists.
+        // This cannot fail, because the watch channel stays open while `live` exists.
         let _ = live.subscribe().wait_for(|tls| tls.cert != used.cert).await;
         while self.get(url, node).await.is_err() {
             tokio::time::sleep(SUCCESSOR_RETRY_DELAY).await;

@@ -27,73 +27,63 @@ use self::connections::Connections;
 use self::task::SessionTask;
 use crate::machine::MachineId;
 
-/// A problem that shows at every reconnect is logged at most this often.
+/// Minimum interval between logs of a problem that recurs at every reconnect.
 pub const LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// An event from a session to the agent's main loop.
 pub enum SessionEvent {
-    /// A master answered.
+    /// A session was established.
     Up {
-        /// Number of the session; never used twice.
+        /// Session ID, which is never reused.
         session: u64,
-        /// The master's URL.
         url: String,
-        /// Its first message.
         welcome: v1::Welcome,
-        /// For statuses.
+        /// Sends statuses to the master.
         control: mpsc::Sender<ToMaster>,
-        /// For streams that the master asks for.
+        /// Carries the streams that the master requests.
         channel: Channel,
-        /// Ends the session. The next one follows at once when this is sent to, and after the
-        /// longest retry delay when it is dropped.
+        /// Ends the session. Sending on it reconnects without delay; dropping it reconnects after
+        /// the maximum backoff.
         reconnect: oneshot::Sender<()>,
     },
-    /// A message came.
+    /// A message arrived from a master.
     Message {
-        /// Of which session.
         session: u64,
-        /// The message.
         message: FromMaster,
     },
-    /// The session is over.
+    /// The session ended.
     Down {
-        /// Which.
         session: u64,
     },
-    /// A master takes this agent for another cluster's.
+    /// A master rejected this agent as belonging to another cluster.
     Refused {
-        /// The master's words.
         message: String,
     },
-    /// A master refuses this agent: another machine holds the node's name.
+    /// A master rejected this agent because another machine has the node's name.
     Duplicate {
-        /// The master's words.
         message: String,
     },
-    /// A master refuses this agent: a newer one of the same node is there.
+    /// A master rejected this agent because a newer instance of it is connected.
     Replaced {
-        /// The master's words.
         message: String,
     },
 }
 
 /// Registration data that every session sends to its master.
 pub struct Hello {
-    /// Name of the node.
     pub node_name: String,
-    /// Set as soon as it is known.
+    /// Set once the cluster ID is known.
     pub cluster_id: OnceLock<String>,
-    /// The Node object.
     pub node_json: Bytes,
-    /// Newer at each start.
+    /// Increases at every agent start.
     pub incarnation: u64,
-    /// Tells this machine from others.
+    /// Distinguishes this machine from others that claim the same node name.
     pub machine: Arc<MachineId>,
-    /// Of this node among those of the process.
+    /// Index of this node among the nodes of the process.
     pub number: usize,
-    /// Names the process when it has many nodes; empty for one.
+    /// Identifies a multi-node process; empty if the process has a single node.
     pub process: String,
-    /// The node has no use for Services.
+    /// Whether the node opts out of receiving Services.
     pub without_services: bool,
     /// Shared by the nodes of the process.
     pub connections: Arc<Connections>,
@@ -101,7 +91,7 @@ pub struct Hello {
 
 /// Handle of the task that maintains a session.
 struct SessionHandle {
-    /// Name of the master that answered there last; empty: none has yet.
+    /// Name of the master that last responded at this URL; empty if none has yet.
     master: String,
     end: CancellationToken,
 }
@@ -110,16 +100,15 @@ struct SessionHandle {
 pub struct Sessions {
     hello: Arc<Hello>,
     events: mpsc::Sender<SessionEvent>,
-    /// By the master's URL.
+    /// Keyed by the master's URL.
     kept: BTreeMap<String, SessionHandle>,
     next: Arc<std::sync::atomic::AtomicU64>,
-    /// The turn to move to a connection with a new certificate.
+    /// Ensures that only one session at a time moves to a connection with a new certificate.
     move_turn: Arc<Semaphore>,
     cancel: CancellationToken,
 }
 
 impl Sessions {
-    /// No sessions yet.
     #[must_use]
     pub fn new(
         hello: Arc<Hello>,
@@ -130,7 +119,7 @@ impl Sessions {
         Self { hello, events, kept: BTreeMap::new(), next: Arc::default(), move_turn, cancel }
     }
 
-    /// Keeps a session with this master from now on.
+    /// Starts maintaining a session with the master at `url`.
     pub fn add(&mut self, url: &str) {
         let url = url.trim_end_matches('/');
         if url.is_empty() || self.keeps(url) {
@@ -145,8 +134,7 @@ impl Sessions {
             next: self.next.clone(),
             move_turn: self.move_turn.clone(),
         };
-        // Keeps the session with one master; ends with the agent, or when another URL of that
-        // master is kept.
+        // Session task for one master. It ends with the agent, or when this URL is dropped.
         tokio::spawn(async move { end.run_until_cancelled(task.keep()).await });
     }
 
@@ -162,15 +150,15 @@ impl Sessions {
         });
     }
 
-    /// Is a session with the master at this URL kept?
+    /// Whether a session is maintained for this URL.
     #[must_use]
     pub fn keeps(&self, url: &str) -> bool {
         self.kept.contains_key(url)
     }
 
-    /// The master of this name has answered at `url`. A master ends the older of two sessions of
-    /// a node, so of several URLs that lead to it one is kept: one that masters name if such a
-    /// one is up, else the one that answered just now. Answers the URLs that are given up.
+    /// Records that `master` responded at `url`, and drops duplicate URLs of that master, because a
+    /// master closes the older of a node's two sessions. Prefers a URL that the masters advertise
+    /// (`named`) if it is `up`, and otherwise `url`. Returns the dropped URLs.
     pub fn deduplicate_urls(
         &mut self,
         url: &str,

@@ -9,8 +9,8 @@ const REJOIN: &str = "create a token with `quorate token create`, and run `quora
 const WRONG_NAME: &str = "start the agent with the --name in its certificate, or issue a \
                           certificate for this name";
 
-/// The problem and its remedy, if the session failed because of a certificate. `expired`: this
-/// machine's clock says so; the master's TLS alert often gets lost.
+/// Returns the problem and its remedy if the session failed because of a certificate. `expired`
+/// comes from the local clock, because the master's TLS alert is often lost.
 pub(super) fn explain(status: &Status, expired: bool) -> Option<(String, &'static str)> {
     if expired {
         return Some(("the node's certificate has expired".to_owned(), REJOIN));

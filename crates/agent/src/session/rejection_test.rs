@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn only_certificate_problems_get_a_remedy() {
+fn suggests_remedy_only_for_certificate_errors() {
     let remedy = |status: Status, expired| explain(&status, expired).map(|(_, remedy)| remedy);
     assert_eq!(remedy(Status::unavailable("connection refused"), false), None);
     assert_eq!(remedy(Status::unavailable("broken pipe"), true), Some(REJOIN));

@@ -1,5 +1,5 @@
-//! The agent's ends of resumable streams ([`quorate_pod_streams::resumable`]). A stream's handler runs
-//! once, and its input and output move to whichever link was confirmed last.
+//! Agent side of resumable streams ([`quorate_pod_streams::resumable`]). A stream's handler runs
+//! once, and its input and output move to the most recently confirmed link.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -20,10 +20,10 @@ use tokio_stream::wrappers::ReceiverStream;
 const MAX_STREAMS: usize = 1024;
 /// Maximum payload of one message to the master.
 const CHUNK_BYTES: usize = 64 * 1024;
-/// How long a process has to read the last input of a client that has left.
+/// Time that a process gets to read the remaining input after its client disconnects.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A client's messages. They end when it has gone.
+/// The messages from a client. The stream ends when the client disconnects.
 pub(super) type Input = BoxStream<'static, v1::Input>;
 type Output = mpsc::Sender<v1::AgentFrame>;
 
@@ -38,7 +38,8 @@ struct Handle {
 pub struct ResumableStreams(Arc<Mutex<HashMap<Bytes, Handle>>>);
 
 impl ResumableStreams {
-    /// Serves one call of a master as a link. The first call with a key also runs the stream.
+    /// Serves one gRPC call from a master as a link of the stream `key`. The first call for a key
+    /// also runs the handler.
     pub(super) async fn serve_link<F: Future<Output = ()>>(
         &self,
         key: Bytes,
@@ -64,7 +65,8 @@ impl ResumableStreams {
         tokio::join!(relay(input, output, far), attach, stream);
     }
 
-    /// The stream, and the receiver of its links if it is new; `None` at the limit.
+    /// Returns the stream's handle and, if the stream is new, the receiver of its links. Returns
+    /// `None` at the stream limit.
     fn find_or_add(&self, key: Bytes) -> Option<(Handle, Option<mpsc::Receiver<DuplexStream>>)> {
         let mut streams = self.0.lock();
         streams.retain(|_, handle| !handle.links.is_closed());

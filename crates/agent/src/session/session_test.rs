@@ -6,7 +6,7 @@ use super::*;
 const GIVEN: &str = "http://localhost:1";
 const NAMED: &str = "http://127.0.0.1:1";
 
-/// Sessions of which none ever comes up.
+/// Sessions that never connect.
 fn sessions(urls: &[&str]) -> (Sessions, mpsc::Receiver<SessionEvent>) {
     let hello = Hello {
         node_name: "n".into(),
@@ -36,13 +36,13 @@ fn nobody(_: &str) -> bool {
 }
 
 #[tokio::test]
-async fn of_two_urls_of_a_master_the_one_that_it_names_is_kept() {
+async fn dedup_prefers_advertised_url() {
     let (mut all, _events) = sessions(&[GIVEN, NAMED, "http://127.0.0.1:2"]);
     assert!(all.deduplicate_urls(GIVEN, "m1", named, nobody).is_empty());
     assert!(all.deduplicate_urls("http://127.0.0.1:2", "m2", nobody, nobody).is_empty());
     assert_eq!(all.deduplicate_urls(NAMED, "m1", named, nobody), [GIVEN]);
     assert!(!all.keeps(GIVEN) && all.keeps(NAMED) && all.keeps("http://127.0.0.1:2"));
-    // Whichever of the two answers first.
+    // The result is the same if the advertised URL responds first.
     let (mut all, _events) = sessions(&[GIVEN, NAMED]);
     assert!(all.deduplicate_urls(NAMED, "m1", named, nobody).is_empty());
     assert_eq!(all.deduplicate_urls(GIVEN, "m1", named, named), [GIVEN]);
@@ -50,17 +50,17 @@ async fn of_two_urls_of_a_master_the_one_that_it_names_is_kept() {
 }
 
 #[tokio::test]
-async fn the_url_that_works_is_not_given_up_for_one_that_does_not() {
+async fn dedup_keeps_working_url_while_advertised_is_down() {
     let (mut all, _events) = sessions(&[GIVEN, NAMED]);
     assert!(all.deduplicate_urls(NAMED, "m1", named, nobody).is_empty());
-    // The named one is down by now, and comes back later.
+    // The advertised URL is down at this point, and recovers below.
     assert!(all.deduplicate_urls(GIVEN, "m1", named, nobody).is_empty());
     assert!(all.keeps(GIVEN) && all.keeps(NAMED));
     assert_eq!(all.deduplicate_urls(NAMED, "m1", named, nobody), [GIVEN]);
 }
 
 #[tokio::test]
-async fn of_two_urls_that_nobody_names_one_is_kept() {
+async fn dedup_keeps_latest_unadvertised_url() {
     let (mut all, _events) = sessions(&[GIVEN, NAMED]);
     assert!(all.deduplicate_urls(GIVEN, "m1", nobody, nobody).is_empty());
     assert_eq!(all.deduplicate_urls(NAMED, "m1", nobody, nobody), [GIVEN]);
@@ -68,7 +68,7 @@ async fn of_two_urls_that_nobody_names_one_is_kept() {
 }
 
 #[test]
-fn a_master_must_choose_a_version_that_the_agent_speaks() {
+fn rejects_unsupported_protocol_version() {
     let chosen = |protocol| check_protocol(&v1::Welcome { protocol, ..Default::default() });
     assert_eq!((chosen(0).unwrap(), chosen(2).unwrap()), (1, 2));
     let error = chosen(3).unwrap_err();

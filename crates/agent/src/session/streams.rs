@@ -39,7 +39,6 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(10);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Why a stream failed.
 struct StreamError {
     reason: &'static str,
     message: String,
@@ -62,7 +61,7 @@ impl From<RuntimeError> for StreamError {
     }
 }
 
-/// Where output goes. Its end means that nobody reads any more.
+/// Sends output frames to the master. The channel closes when the client disconnects.
 #[derive(Clone)]
 struct Sink(mpsc::Sender<v1::AgentFrame>);
 
@@ -75,8 +74,8 @@ impl Sink {
         self.frame(Frame::Output(v1::Output { data: Some(data) })).await
     }
 
-    /// Does some work until its end, or until nobody reads any more. Whoever writes to a pod that
-    /// does not read hears of nothing else.
+    /// Runs `work` until it finishes or the client disconnects. A write to a pod that does not read
+    /// blocks, and would otherwise never notice the disconnect.
     async fn while_read(&self, work: impl Future<Output = ()>) {
         tokio::select! {
             () = work => {}
@@ -84,7 +83,7 @@ impl Sink {
         }
     }
 
-    /// Sends bytes in pieces of the size allowed.
+    /// Sends data in chunks of at most `CHUNK_BYTES`. Returns false if the client has disconnected.
     async fn bytes(&self, from: Output, mut data: Bytes) -> bool {
         while !data.is_empty() {
             let part = data.split_to(data.len().min(CHUNK_BYTES));
@@ -100,7 +99,7 @@ impl Sink {
     }
 }
 
-/// Opens the stream that the master asked for, and serves it to its end.
+/// Opens the stream that the master requested, and serves it to completion.
 pub async fn serve(
     runtime: Arc<dyn Runtime>,
     node_name: String,
@@ -154,7 +153,8 @@ async fn handle(
         let failure = v1::StreamFailure { reason: reason.to_owned(), message };
         sink.frame(Frame::Failure(failure)).await;
     }
-    // Dropping the master's side now would reset the call, and what was sent last be lost.
+    // Wait for the master to close the call. Dropping `input` first would reset it and lose the
+    // last frames.
     drop(sink);
     until_gone(&mut input).await;
 }
@@ -208,7 +208,7 @@ async fn read_node(
     sink: &Sink,
 ) -> Result<(), StreamError> {
     let endpoint = Endpoint::of(options).ok_or_else(unknown_kind)?;
-    // Never "NotFound", which the master takes for the reply of an older agent.
+    // Never return "NotFound", which the master interprets as an agent too old for this request.
     let failed = |error: RuntimeError| StreamError { reason: "Failed", message: error.to_string() };
     let body = stats.read(endpoint).await.map_err(failed)?;
     sink.bytes(Output::Stdout, Bytes::from(body)).await;
@@ -219,7 +219,7 @@ fn gone(message: String) -> StreamError {
     StreamError::not_found(message)
 }
 
-/// Waits until nobody reads any more.
+/// Discards input until the client disconnects.
 async fn until_gone(input: &mut Input) {
     while input.next().await.is_some() {}
 }
@@ -242,10 +242,11 @@ async fn exec(
     let Process::Exec(exec) = &process else { return Ok(()) };
     let wanted = OutputFilter { stdout: spec.stdout, stderr: spec.stderr };
     tokio::select! {
-        // Output that nobody takes any more ends, too, and would be taken for the program's end.
+        // Check for a disconnect first: it also ends the output copy, which would look like a
+        // normal exit.
         biased;
         () = sink.while_read(copy_input(runtime, &process, writer, input)) => {
-            // Whoever ran it has gone, and nobody would end it.
+            // The client has disconnected, so kill the process, which would otherwise leak.
             if let Err(error) = runtime.exec_kill(exec).await {
                 debug!(%error, "failed to kill exec process after client disconnect");
             }
@@ -364,7 +365,7 @@ async fn port_forward(
     let downwards = async {
         while let Some(message) = input.next().await {
             match message.data {
-                // A pod that no longer reads may still have something to say.
+                // Ignore write errors: a pod that has stopped reading may still send data.
                 Some(In::Stdin(data)) => drop(writer.write_all(&data).await),
                 Some(In::End(_)) => drop(writer.shutdown().await),
                 _ => {}
@@ -453,7 +454,7 @@ fn clamp(bytes: u64) -> usize {
     usize::try_from(bytes).unwrap_or(usize::MAX)
 }
 
-/// A container of the pod by its name, or the pod's only one.
+/// Validates a container name. An empty name selects the pod's only container.
 fn known<'a>(pod: &'a Pod, name: &str) -> Result<&'a str, StreamError> {
     let Some(spec) = &pod.spec else { return Err(gone("the pod has no spec".into())) };
     let main = spec.containers.iter().map(|c| c.name.as_str());

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn log_options_become_a_query() {
+fn converts_log_options_to_query() {
     let options = v1::LogOptions {
         follow: true,
         tail_lines: 5,
@@ -20,7 +20,7 @@ fn log_options_become_a_query() {
 }
 
 #[test]
-fn wrong_log_options_are_named() {
+fn log_option_errors_quote_invalid_value() {
     let time = v1::LogOptions { since_time: "yesterday".into(), ..Default::default() };
     assert!(log_query(&time).err().unwrap().message.contains("yesterday"));
     let stream = v1::LogOptions { stream: "stdin".into(), ..Default::default() };
@@ -28,7 +28,7 @@ fn wrong_log_options_are_named() {
 }
 
 #[test]
-fn only_a_running_container_of_the_pod_is_joined() {
+fn exec_requires_running_container_of_pod() {
     let pod = crate::pods::fake::pod("p", "Always", &["a", "b"]);
     let mut ended = crate::pods::fake::record("p", Role::App, "b", 0);
     ended.state = RunState::Exited;
@@ -39,7 +39,7 @@ fn only_a_running_container_of_the_pod_is_joined() {
 }
 
 #[tokio::test]
-async fn a_caller_who_leaves_is_noticed_though_the_pod_does_not_read() {
+async fn detects_disconnect_during_blocked_write() {
     let (sender, receiver) = mpsc::channel(1);
     let sink = Sink(sender);
     let (mut writer, _reader) = tokio::io::duplex(1);

@@ -20,7 +20,7 @@ use super::chunks::Reassembly;
 use super::connections::Connection;
 use super::{Hello, LOG_INTERVAL, SessionEvent, rejection};
 
-/// Versions of the node protocol that this agent speaks.
+/// Versions of the node protocol that this agent supports.
 const PROTOCOLS: RangeInclusive<u32> = 1..=2;
 /// Timeout for the response to Register.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -30,10 +30,11 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Capacity of the outgoing queue; only one status batch is in flight at a time.
 const CONTROL_QUEUE_LEN: usize = 8;
-/// Size limit of incoming messages. Masters before release 0.3 send all assignments in one.
+/// Size limit of incoming messages. Masters before release 0.3 send all assignments in a single
+/// message.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// The version that the master chose, if this agent speaks it.
+/// Returns the protocol version that the master chose, if this agent supports it.
 pub(super) fn check_protocol(welcome: &v1::Welcome) -> Result<u32, tonic::Status> {
     let protocol = welcome.protocol.max(1);
     if PROTOCOLS.contains(&protocol) {
@@ -47,17 +48,18 @@ pub(super) fn check_protocol(welcome: &v1::Welcome) -> Result<u32, tonic::Status
     )))
 }
 
-/// State of the reconnects to one master.
+/// Reconnect state for one master.
 struct Retry {
     wait: Duration,
-    /// The failure to connect has been logged.
+    /// Whether the connection failure has been logged.
     reported: bool,
-    /// The agent ended the last session because it does not trust the master.
+    /// Whether the agent ended the last session because it does not trust the master.
     rejected: bool,
     /// When a problem that needs an operator was last logged.
     alerted: Option<Instant>,
-    /// The session that the next one replaces, and the turn to do so. Its end is reported only
-    /// then, so that the master does not drop out of the Service `kubernetes` in between.
+    /// The session being replaced after a certificate renewal, and the permit for the move. Its
+    /// `Down` event waits for the next session, so that the master stays in the `kubernetes`
+    /// Service meanwhile.
     moving: Option<(u64, OwnedSemaphorePermit)>,
 }
 
@@ -120,7 +122,7 @@ impl SessionTask {
         }
     }
 
-    /// Limits the messages about a lasting problem to one per interval and process.
+    /// Rate-limits logs of a persistent problem to one per interval and process.
     fn may_alert(&self, retry: &mut Retry) -> bool {
         let due = retry.alerted.is_none_or(|at| at.elapsed() >= LOG_INTERVAL);
         if due {
@@ -137,7 +139,7 @@ impl SessionTask {
                 error!(master, error, remedy, "certificate rejected; pods keep running");
             }
         } else if !retry.reported && self.hello.process.is_empty() {
-            // For a process of many nodes, the connection reports it once.
+            // In a multi-node process, the connection pool logs this once instead.
             retry.reported = true;
             warn!(master, error = status.message(), "session with master failed; retrying");
         } else {
@@ -145,7 +147,7 @@ impl SessionTask {
         }
     }
 
-    /// Waits until the session can move to a connection with a new certificate, and it is its turn.
+    /// Waits for a connection with a new certificate, and then for the permit to move to it.
     async fn await_move(&self, connection: &Connection) -> Option<OwnedSemaphorePermit> {
         self.hello.connections.await_successor(&self.url, self.hello.number, connection).await;
         Arc::clone(&self.move_turn).acquire_owned().await.ok()
@@ -161,7 +163,7 @@ impl SessionTask {
         let connections = &self.hello.connections;
         let connection = connections.get(&self.url, self.hello.number).await?;
         let result = self.on(&connection, session, retry).await;
-        // A master that refuses or ends a session has nothing against the connection.
+        // Only `Unavailable` indicates a broken connection; a rejected or ended session does not.
         if result.as_ref().is_err_and(|status| status.code() == tonic::Code::Unavailable) {
             connections.broken(&self.url, self.hello.number, &connection).await;
         }
@@ -207,7 +209,8 @@ impl SessionTask {
             return Err(tonic::Status::internal("the master's first message was not Welcome"));
         };
         let protocol = check_protocol(&welcome)?;
-        // A master that the agent rejects is asked again every second.
+        // The agent reconnects to a rejected master every second, so log those reconnects at debug
+        // level.
         if self.hello.process.is_empty() && !std::mem::take(&mut retry.rejected) {
             info!(master = welcome.master_name, url = self.url, protocol, "connected to master");
         } else {
@@ -256,7 +259,7 @@ impl SessionTask {
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         let mut sequence = 0;
         let process = !self.hello.process.is_empty();
-        // One session of the process sends for all; when it ends, another takes over.
+        // One session sends the heartbeats for the whole process; when it ends, another takes over.
         let turn = self.hello.connections.beat(&self.url);
         let mut turn = std::pin::pin!(turn.acquire_owned());
         let mut beating = None;
@@ -271,8 +274,8 @@ impl SessionTask {
                 _ = ticks.tick(), if !process || beating.is_some() => {
                     sequence += 1;
                     let beat = ToMaster::Heartbeat(v1::Heartbeat { sequence });
-                    // A full queue means that the connection does not move; its keepalive
-                    // will end it.
+                    // A full queue means that the connection has stalled; its keepalive will close
+                    // it.
                     if let Err(mpsc::error::TrySendError::Closed(_)) = control.try_send(beat) {
                         return Err(tonic::Status::unavailable("the connection is closed"));
                     }

@@ -15,24 +15,24 @@ const CPU_PERIOD: f64 = 100_000.0;
 
 type Labels = Vec<(&'static str, String)>;
 
-/// What a series describes: the machine, a pod, its sandbox or a container.
+/// The subject of a time series: the machine, a pod, a sandbox or a container.
 #[derive(Default)]
 struct Subject<'a> {
     /// The path of the cgroup.
     id: &'a str,
     pod: Option<&'a PodRef>,
     record: Option<&'a ContainerInfo>,
-    /// Valid in its CPU time and working set.
+    /// Usage in which only the CPU time and working set are guaranteed to be valid.
     usage: Option<CgroupUsage>,
-    /// Valid in all its fields.
+    /// Usage read from a cgroup, in which all fields are valid.
     cgroup: Option<CgroupUsage>,
     network: &'a [Interface],
-    /// The file systems that it writes to, and the bytes that it uses on each.
+    /// The file systems that the subject writes to, and the bytes that it uses on each.
     disks: Vec<(&'a Disk, u64)>,
 }
 
 impl<'a> Subject<'a> {
-    /// Its sample of a metric that has these further labels.
+    /// Builds a sample with the subject's labels plus `extra`.
     fn sample<V>(&self, extra: &[(&'static str, &str)], value: V) -> Sample<Labels, V> {
         let (record, pod) = (self.record, self.pod);
         let own = [
@@ -47,12 +47,12 @@ impl<'a> Subject<'a> {
         Sample(labels.collect(), value)
     }
 
-    /// Its record, unless it is a sandbox.
+    /// The container's record; `None` unless the subject is a non-sandbox container.
     fn container(&self) -> Option<&'a ContainerInfo> {
         self.usage.and(self.record)
     }
 
-    /// Its cgroup's figures, if a CPU quota applies.
+    /// The cgroup's usage, if a CPU quota applies.
     fn limited(&self) -> Option<CgroupUsage> {
         let quota = self.record.is_some_and(|record| record.resources.cpu.quota.is_some());
         self.cgroup.filter(|usage| quota || usage.cpu_periods > 0)
@@ -64,7 +64,7 @@ struct Writer<'a> {
     subjects: Vec<Subject<'a>>,
 }
 
-/// Renders the endpoint.
+/// Renders the response body.
 pub fn metrics(snapshot: &Snapshot) -> String {
     let mut subjects = vec![machine(snapshot)];
     for pod in &snapshot.pods {

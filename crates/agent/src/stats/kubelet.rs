@@ -10,7 +10,7 @@ use crate::runtime::{ContainerInfo, RunState};
 
 type Labels = Vec<(&'static str, String)>;
 
-/// The agent's own metrics.
+/// Renders `/metrics`, the agent's own metrics.
 pub fn metrics(snapshot: &Snapshot, agent: &AgentMetrics) -> String {
     let mut scrape = Scrape::default();
     let name = [Sample([("node", snapshot.node.name.clone())], 1)];
@@ -49,8 +49,8 @@ pub fn metrics(snapshot: &Snapshot, agent: &AgentMetrics) -> String {
     scrape.finish()
 }
 
-/// CPU and memory of the node, its pods and their containers. As a kubelet's, the samples carry the
-/// time of the measurement, from which metrics-server computes rates.
+/// Renders `/metrics/resource`: CPU and memory of the node, its pods and their containers. As with
+/// the kubelet, the samples carry timestamps, from which metrics-server computes rates.
 pub fn resource(snapshot: &Snapshot) -> String {
     let mut measured = Scrape::default();
     let containers = snapshot.containers().map(|c| (container_labels(&c.record), c.usage));

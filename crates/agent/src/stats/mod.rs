@@ -46,7 +46,7 @@ pub enum Endpoint {
 }
 
 impl Endpoint {
-    /// The endpoint that a master asks for, if this agent has it.
+    /// Parses a master's request; `None` if this agent does not support the endpoint.
     #[must_use]
     pub fn of(options: &v1::NodeReadOptions) -> Option<Self> {
         match options.path.as_str() {
@@ -65,7 +65,7 @@ impl Endpoint {
 pub struct Stats {
     context: Arc<Context>,
     meter: Mutex<Meter>,
-    /// Requests are measured one at a time, which bounds their share of the node's CPU.
+    /// Serializes the measurements for requests, which bounds their CPU usage.
     measuring: tokio::sync::Mutex<()>,
 }
 
@@ -105,7 +105,7 @@ impl Stats {
     /// The response body of an endpoint.
     ///
     /// # Errors
-    /// When the container runtime does not respond.
+    /// If the container runtime does not respond.
     pub async fn read(&self, endpoint: Endpoint) -> Result<String, RuntimeError> {
         Ok(match endpoint {
             Endpoint::Health => self.context.runtime.info().await.map(|_| "ok".to_owned())?,
@@ -141,7 +141,7 @@ impl Stats {
     }
 }
 
-/// Nanoseconds as seconds.
+/// Converts nanoseconds to seconds.
 fn seconds(nanos: u64) -> f64 {
     nanos as f64 / 1e9
 }

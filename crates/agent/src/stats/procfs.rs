@@ -1,4 +1,4 @@
-//! Parsers for the files in `/proc` that statistics need beside the cgroup files.
+//! Parsers for the `/proc` files that supplement the cgroup statistics.
 
 use std::path::Path;
 
@@ -13,7 +13,6 @@ pub struct Traffic {
     pub dropped: u64,
 }
 
-/// A network interface.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Interface {
     pub name: String,
@@ -26,7 +25,7 @@ pub fn read(file: &str) -> String {
     std::fs::read_to_string(Path::new("/proc").join(file)).unwrap_or_default()
 }
 
-/// The interfaces in `net/dev`, without the loopback and the host's ends of container links.
+/// Parses `/proc/net/dev`, skipping loopback and the host ends of container links.
 pub fn interfaces(net_dev: &str) -> Vec<Interface> {
     let parse = |line: &str| {
         let (name, counters) = line.rsplit_once(':')?;
@@ -47,7 +46,7 @@ pub fn interfaces(net_dev: &str) -> Vec<Interface> {
     net_dev.lines().filter_map(parse).collect()
 }
 
-/// The interface of the default route in `net/route`.
+/// Finds the interface of the default route in `/proc/net/route`.
 pub fn default_interface(net_route: &str) -> Option<&str> {
     net_route.lines().find_map(|line| {
         let mut fields = line.split_whitespace();
@@ -56,23 +55,24 @@ pub fn default_interface(net_route: &str) -> Option<&str> {
     })
 }
 
-/// The path of a container's cgroup in `PID/cgroup`. None if the process is not the container's.
+/// Finds a container's cgroup path in `/proc/PID/cgroup`. Returns `None` if the process is not in
+/// that container.
 pub fn container_cgroup<'a>(cgroups: &'a str, id: &str) -> Option<&'a str> {
     cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).find(|path| path.contains(id))
 }
 
-/// The source of the mount in `mounts` that holds `path`.
+/// Finds the source device of the mount that contains `path`.
 pub fn device<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
     let holding = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ');
         let (source, point) = (fields.next()?, fields.next()?);
         path.starts_with(point.replace("\\040", " ")).then_some((source, point.len()))
     });
-    // Of equal ones the last, which covers the others.
+    // On a tie, `max_by_key` returns the last mount, which shadows the earlier ones.
     holding.max_by_key(|(_, length)| *length).map(|(source, _)| source)
 }
 
-/// The boot time in `stat`.
+/// Parses the boot time from `/proc/stat`.
 pub fn boot_time(stat: &str) -> Option<Timestamp> {
     let second = stat.lines().find_map(|line| line.strip_prefix("btime "))?;
     Timestamp::from_second(second.trim().parse().ok()?).ok()

@@ -1,5 +1,5 @@
-//! One measurement of the node and its running containers. Figures come from cgroup files and
-//! `/proc`. The runtime's statistics are expensive, and serve only where those cannot be read.
+//! One measurement of the node and its running containers, read from cgroup files and `/proc`. The
+//! runtime's statistics are expensive, and are only a fallback.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,15 +17,15 @@ use crate::runtime::{ContainerInfo, PodRef, Role, RunState, RuntimeError};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Detail {
     CpuAndMemory,
-    /// Also network and storage.
+    /// CPU and memory, plus network and storage.
     Full,
 }
 
-/// The node and its pods at one time.
+/// Point-in-time statistics of the node and its pods.
 pub struct Snapshot {
     pub time: Timestamp,
     pub node: NodeStats,
-    /// The pods of which something runs.
+    /// The pods with at least one running container or sandbox.
     pub pods: Vec<PodStats>,
 }
 
@@ -36,13 +36,13 @@ pub struct NodeStats {
     /// None on a hollow node.
     pub machine: Option<MachineUsage>,
     pub boot_time: Option<Timestamp>,
-    /// The cgroup of all pods.
+    /// Usage of the parent cgroup of all pods.
     pub all_pods: Option<CgroupUsage>,
     /// The interface of the default route comes first.
     pub network: Vec<Interface>,
-    /// Holds the agent's data directory.
+    /// The file system with the agent's data directory.
     pub node_fs: Option<Disk>,
-    /// Holds the runtime's images, writable layers and logs.
+    /// The file system with the runtime's images, writable layers and logs.
     pub image_fs: Option<Disk>,
     /// The state of every container, sandboxes included.
     pub states: Vec<RunState>,
@@ -67,7 +67,8 @@ pub struct PodStats {
 
 pub struct ContainerStats {
     pub record: ContainerInfo,
-    /// Path of its cgroup. If none, `usage` is the runtime's: CPU time and working set only.
+    /// Path of the container's cgroup. If `None`, `usage` comes from the runtime, and has only CPU
+    /// time and working set.
     pub cgroup: Option<String>,
     pub usage: CgroupUsage,
 }
@@ -89,7 +90,8 @@ impl Snapshot {
 }
 
 impl PodStats {
-    /// The usage of its cgroup, or else the sums of its containers' CPU times and working sets.
+    /// The usage of the pod's cgroup, or else the sums of its containers' CPU times and working
+    /// sets.
     pub fn usage(&self) -> CgroupUsage {
         self.cgroup.as_ref().map_or_else(|| sum(self.containers.iter()), |(_, usage)| *usage)
     }
@@ -140,7 +142,7 @@ pub async fn take(context: &Arc<Context>, detail: Detail) -> Result<Snapshot, Ru
     Ok(snapshot)
 }
 
-/// A snapshot of these containers that has no figures yet.
+/// Builds a snapshot of these containers, without any measurements yet.
 pub fn of_records(records: Vec<ContainerInfo>) -> Snapshot {
     let states = records.iter().map(|record| record.state).collect();
     let mut pods: BTreeMap<PodRef, PodStats> = BTreeMap::new();
@@ -217,7 +219,7 @@ fn read_pod(context: &Context, pod: &mut PodStats, detail: Detail) {
     }
 }
 
-/// A container's process id and cgroup path, unless the id now belongs to another process.
+/// A container's PID and cgroup path, or `None` if the PID has been reused by another process.
 fn locate(record: &ContainerInfo) -> Option<(u32, String)> {
     let pid = record.pid?;
     let cgroups = procfs::read(&format!("{pid}/cgroup"));

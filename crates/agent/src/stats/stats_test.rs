@@ -16,7 +16,8 @@ const NET_DEV: &str = "Inter-|   Receive |  Transmit\n face |bytes packets|bytes
     eth0:100 2 3 4 0 0 0 0 500 6 7 8 0 0 0 0\n\
     veth12: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0\n";
 
-/// Pod `p`: container `a` read from its cgroup, `b` sampled by the runtime, and one that has ended.
+/// A snapshot of pod `p`: container `a` is read from its cgroup, `b` is sampled by the runtime, and
+/// `init` has exited.
 fn measured(cpu_nanos: u64) -> Snapshot {
     let mut ended = record("p", Role::Init, "init", 0);
     ended.state = RunState::Exited;
@@ -49,7 +50,7 @@ fn values<'a>(text: &'a str, name: &str, part: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn cadvisor_series_are_unique_and_only_of_measured_figures() {
+fn cadvisor_omits_duplicate_and_unmeasured_series() {
     let text = cadvisor::metrics(&measured(1_500_000_000));
     let cpu = "container_cpu_usage_seconds_total";
     assert_eq!(values(&text, cpu, "namespace=\"default\",pod=\"p\""), ["1.5", "1.5"]);
@@ -78,7 +79,7 @@ fn kubelet_metrics_count_containers_and_sum_pods() {
 }
 
 #[test]
-fn rates_come_from_two_snapshots_and_reach_the_summary() {
+fn computes_rates_for_report_and_summary() {
     let (mut meter, start) = (Meter::default(), Instant::now());
     assert_eq!(meter.report(&measured(1_000_000_000), start), None);
     let second = measured(2_000_000_000);
@@ -100,7 +101,7 @@ fn rates_come_from_two_snapshots_and_reach_the_summary() {
 }
 
 #[test]
-fn a_hollow_node_without_pods_reports_nothing() {
+fn empty_hollow_node_sends_no_report() {
     let (mut meter, start) = (Meter::default(), Instant::now());
     for second in 0..2 {
         let now = start + Duration::from_secs(second);

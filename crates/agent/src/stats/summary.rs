@@ -1,4 +1,4 @@
-//! `/stats/summary`: the kubelet's Summary API. What was not measured is omitted.
+//! `/stats/summary`: the kubelet's Summary API. Values that were not measured are omitted.
 
 use quorate_objects::time::format;
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use super::snapshot::{ContainerStats, Disk, PodStats, Snapshot};
 use super::usage::Rates;
 use crate::resources::CgroupUsage;
 
-/// Renders the endpoint.
+/// Renders the response body.
 pub fn summary(snapshot: &Snapshot, rates: &Rates) -> Value {
     let writer = Writer { snapshot, rates, time: format(snapshot.time) };
     let pods: Vec<Value> = snapshot.pods.iter().map(|pod| writer.pod(pod)).collect();
@@ -99,7 +99,7 @@ impl Writer<'_> {
         })
     }
 
-    /// The sum of the rates that are known.
+    /// The sum of the containers' CPU rates, skipping unknown ones.
     fn rate<'c>(&self, containers: impl Iterator<Item = &'c ContainerStats>) -> Option<u64> {
         let known = containers.filter_map(|one| self.rates.containers.get(&one.record.id).copied());
         known.reduce(u64::saturating_add)
@@ -109,7 +109,7 @@ impl Writer<'_> {
         json!({"time": self.time, "usageNanoCores": rate, "usageCoreNanoSeconds": usage.cpu_nanos})
     }
 
-    /// Figures that do not come from a cgroup have only the working set.
+    /// Renders memory statistics. If they do not come from a cgroup, only the working set is known.
     fn memory(&self, usage: CgroupUsage, from_cgroup: bool) -> Value {
         let working_set = usage.working_set_bytes;
         if !from_cgroup {

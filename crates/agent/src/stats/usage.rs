@@ -12,11 +12,11 @@ use super::snapshot::{PodStats, Snapshot};
 #[derive(Default)]
 pub struct Rates {
     pub node: Option<u64>,
-    /// By container id.
+    /// Keyed by container ID.
     pub containers: HashMap<String, u64>,
 }
 
-/// Turns CPU times into rates.
+/// Computes CPU rates from cumulative CPU times.
 #[derive(Default)]
 pub struct Meter {
     pub rates: Rates,
@@ -27,7 +27,8 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// None for the first snapshot, and on a hollow node that runs nothing.
+    /// Builds the usage report. Returns `None` for the first snapshot, and on a hollow node without
+    /// containers.
     pub fn report(&mut self, snapshot: &Snapshot, now: Instant) -> Option<v1::UsageReport> {
         let hollow = snapshot.node.machine.is_none();
         if hollow && snapshot.containers().next().is_none() {
@@ -60,7 +61,7 @@ impl Meter {
     }
 }
 
-/// None until one of its containers has been measured twice.
+/// A pod's usage; `None` until one of its containers has been measured twice.
 fn pod_usage(pod: &PodStats, rates: &Rates) -> Option<v1::PodUsage> {
     let containers = pod.containers.iter().filter_map(|container| {
         let usage = v1::Usage {
@@ -78,7 +79,7 @@ fn pod_usage(pod: &PodStats, rates: &Rates) -> Option<v1::PodUsage> {
     })
 }
 
-/// Nanocores, from two CPU times in nanoseconds.
+/// CPU rate in nanocores, from two cumulative CPU times in nanoseconds.
 fn rate(before: u64, after: u64, window: Duration) -> u64 {
     let used = u128::from(after.saturating_sub(before));
     u64::try_from(used * 1_000_000_000 / window.as_nanos().max(1)).unwrap_or(u64::MAX)

@@ -1,7 +1,7 @@
-//! Service load balancing (the role of kube-proxy): keeps the node's nftables table in sync with the
-//! Services. The table stays when the agent exits, so connections do not depend on it.
+//! Service load balancing (the role of kube-proxy): keeps the node's nftables table in sync with
+//! the Services. The table stays when the agent exits, so connections do not depend on the agent.
 //!
-//! What the kernel cannot serve goes to the userspace [`proxy`].
+//! Addresses that nftables cannot serve go to the userspace [`proxy`].
 
 pub mod addresses;
 mod conntrack;
@@ -33,7 +33,7 @@ use crate::pods::outbox::Outbox;
 pub(super) const RESYNC_INTERVAL: Duration = Duration::from_secs(5);
 /// Exists when the module `br_netfilter` is loaded.
 pub(super) const BRIDGE_NETFILTER: &str = "/proc/sys/net/bridge/bridge-nf-call-iptables";
-/// Limit on the problems that go into the node's condition.
+/// Maximum number of problems reported in the node condition.
 const MAX_PROBLEMS: usize = 10;
 
 fn table_prefix(cluster: &str) -> String {
@@ -48,7 +48,7 @@ pub fn table_name(cluster: &str, node: &str) -> String {
 
 /// Deletes the tables of a cluster's nodes on this machine.
 pub async fn remove_tables(cluster: &str) {
-    // Without `nft` or root, no agent has created one.
+    // Without `nft` or root, no agent can have created a table.
     let Ok(tables) = run("nft", &["list", "tables"]).await else { return };
     let prefix = table_prefix(cluster);
     let tables = tables.lines().filter_map(|line| line.strip_prefix("table ")?.split_once(' '));
@@ -71,17 +71,17 @@ pub struct Services {
     pub table: watch::Receiver<Option<Plan>>,
     pub proxy_table: watch::Sender<proxy::table::Table>,
     pub proxy_problems: watch::Receiver<Vec<String>>,
-    /// Addresses that are not served, or only in part.
+    /// Errors for the addresses that are not fully served.
     pub problems: watch::Sender<Vec<String>>,
     pub metrics: Arc<AgentMetrics>,
-    /// Takes the Events of Services.
+    /// Destination for Events about Services.
     pub outbox: Arc<Outbox>,
 }
 
-/// What the kernel has.
+/// The ruleset and table last applied to the kernel; `None` if unknown.
 type Applied = Option<(Ruleset, Arc<Table>)>;
 
-/// What the sync task remembers.
+/// State that is carried across syncs.
 #[derive(Default)]
 struct State {
     applied: Applied,
@@ -117,8 +117,9 @@ impl Services {
         }
     }
 
-    /// Listing a chain takes over a second with 5,000 Services. A dry run of deleting the sentinel does
-    /// not, and fails with EBUSY for as long as the rule that refers to it exists.
+    /// Whether the table has not been flushed. Listing a chain takes over a second with 5,000
+    /// Services, so this dry-runs deleting the sentinel chain instead, which fails with EBUSY while
+    /// a rule still refers to it.
     async fn is_intact(&self) -> bool {
         let delete = ["--check", "delete", "chain", "ip", &self.table_name, ruleset::SENTINEL];
         run("nft", &delete).await.is_err_and(|error| error.contains("busy"))
@@ -178,7 +179,8 @@ impl Services {
         self.problems.send_if_modified(|old| std::mem::replace(old, problems) != *old);
     }
 
-    /// Tells the owner of each Service, who may not be allowed to read nodes, of a new problem.
+    /// Emits an Event on each Service with a new problem, because its owner may lack permission to
+    /// read node conditions.
     fn record_events(&self, problems: &[Problem], reported: &mut BTreeSet<Problem>) {
         let mut seen = BTreeSet::new();
         let first = problems.iter().filter(|problem| seen.insert(&problem.service));
@@ -189,7 +191,8 @@ impl Services {
         *reported = current;
     }
 
-    /// A load balancer on the node's address must not take a port from sshd or a master.
+    /// Whether a host process listens on the address. A load balancer on the node's address must
+    /// not take a port from sshd or a master.
     fn is_taken_by_host(
         &self,
         (address, protocol): Key,
@@ -238,13 +241,14 @@ impl Services {
     }
 }
 
-/// The kernel routes no packet between a loopback address and a pod.
+/// Whether the frontend or a backend is on loopback. The kernel does not route between loopback
+/// addresses and pods.
 fn involves_loopback((address, _): Key, frontend: &Frontend) -> bool {
     frontend.backends.iter().chain([&address]).any(|address| address.ip().is_loopback())
 }
 
 impl State {
-    /// Applies `table` without the Services that nftables rejects, which it removes from it.
+    /// Applies `table`. Services that nftables rejects are quarantined and removed from `table`.
     async fn apply_accepted(
         &mut self,
         ruleset: Ruleset,
@@ -265,7 +269,7 @@ impl State {
         if !self.quarantine.search(&Vec::from_iter(names), script).await {
             return Err(error);
         }
-        // A rejected transaction has changed nothing.
+        // The rejected transaction left the kernel unchanged.
         self.applied = before;
         self.remove_quarantined(table);
         apply(&mut self.applied, ruleset, table).await
@@ -276,7 +280,8 @@ impl State {
     }
 }
 
-/// Brings the kernel to `table` in one transaction: by the difference, or else from scratch.
+/// Applies `table` in one transaction: incrementally if possible, or else by replacing the whole
+/// table.
 async fn apply(applied: &mut Applied, ruleset: Ruleset, table: &Arc<Table>) -> Result<(), String> {
     let nft = async |script: String| run_with("nft", &["-f", "-"], &script).await;
     let mut changed: BTreeSet<Key> = table.keys().copied().collect();

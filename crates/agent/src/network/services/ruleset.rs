@@ -1,5 +1,5 @@
-//! nftables ruleset for Services: renders the transactions that create a node's table and that change it.
-//! No I/O. Every name in it is made of addresses and numbers, never of users' text.
+//! nftables ruleset for Services: renders the transactions that create and update a node's table.
+//! No I/O. All names in it consist of addresses and numbers, never of user-supplied text.
 //!
 //! A verdict map sends a connection's first packet to its frontend's chain, which picks an endpoint
 //! and applies DNAT, so the cost does not grow with the number of Services.
@@ -12,19 +12,18 @@ use quorate_objects::net::Ipv4Net;
 use super::table::{Exposure, Frontend, Key, Protocol, Table};
 use crate::network::host::iptables::SERVICE_MARK;
 
-/// An empty chain that `prerouting` refers to, until somebody flushes the table.
+/// An empty chain that `prerouting` jumps to. If that reference is gone, the table was flushed.
 pub const SENTINEL: &str = "sentinel";
-/// Bit of the connection mark: replies must come back through this node.
+/// Connection mark bit that requests masquerading, so that replies return through this node.
 const MASQUERADE_MARK: &str = "0x8000";
 const DESTINATION: &str = "ip daddr . meta l4proto . th dport";
 const DESTINATION_TYPE: &str = "ipv4_addr . inet_proto . inet_service";
-/// Clients that one endpoint remembers for session affinity.
+/// Maximum number of clients tracked per endpoint for session affinity.
 const MAX_AFFINITY_CLIENTS: u32 = 65_535;
 
 /// Everything about the node that the rules depend on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Ruleset {
-    /// Name of the table.
     pub name: String,
     pub pod_cidr: Ipv4Net,
     /// The kernel has `br_netfilter`, so it also translates replies between pods of one bridge.
@@ -98,7 +97,8 @@ impl Ruleset {
                 &rules,
             );
         }
-        // A floating address is one of the host's, but must not lead to its programs or host ports.
+        // A floating address belongs to the host, but must not expose the host's processes or host
+        // ports.
         txn.push("add set", "floating { type ipv4_addr; }");
         let not_a_service = format!("meta l4proto != icmp ct mark & {SERVICE_MARK} == 0");
         for hook in ["input", "forward"] {
@@ -122,8 +122,8 @@ impl Ruleset {
         }
         change_floating(&mut txn, old, new);
         if self.shared_host {
-            // The host's own connections are translated by the newest hook. That must be a running
-            // agent's, not that of a killed one whose endpoints are stale.
+            // The newest output hook translates the host's own connections. Recreate this one so
+            // that it takes precedence over that of a killed agent, whose endpoints are stale.
             txn.push("delete chain", "output");
             output_chain(&mut txn);
         }
@@ -134,7 +134,8 @@ impl Ruleset {
         let pods = self.pod_cidr;
         let mut rules = Vec::new();
         if self.bridge_netfilter {
-            // A pod that reaches itself must not see its own address as the source.
+            // Hairpin: a pod that reaches itself through a Service must not see its own address as
+            // the source.
             let ips = (0..pods.size().min(256)).filter_map(|offset| pods.nth(offset));
             let pairs: Vec<String> = ips.map(|ip| format!("{ip} . {ip}")).collect();
             let pairs = pairs.join(", ");
@@ -148,14 +149,15 @@ impl Ruleset {
         }
         let marked = format!("ct mark & {MASQUERADE_MARK} != 0");
         if let Some(gateway) = pods.nth(1).filter(|_| !self.shared_host) {
-            // The overlay's device has no address. Remote pods route the bridge's back through it.
+            // The overlay device has no address, so SNAT to the bridge's, which other nodes route
+            // back through the overlay.
             rules.push(format!("{marked} oifname \"qr-*\" snat to {gateway}"));
         }
         rules.push(format!("{marked} masquerade fully-random"));
         // The first NAT decision is final, so this keeps Docker from masquerading traffic between pods,
         // whatever the order of its rules.
         rules.push(format!("ip saddr {pods} oifname \"qr*\" snat to ip saddr"));
-        // Docker has such a rule too, but does not restore it after a firewall's reload.
+        // Docker has the same rule, but does not restore it after a firewall reload.
         rules.push(format!("ip saddr {pods} masquerade"));
         txn.chain("postrouting", "nat hook postrouting priority 90", &rules);
     }
@@ -180,7 +182,7 @@ impl Ruleset {
             txn.push("flush chain", &chain);
             txn.push("delete chain", &chain);
         }
-        // Endpoints that stay keep their clients.
+        // Endpoints that remain keep their session affinity sets.
         let (before, after) = (sticky_endpoints(key, old), sticky_endpoints(key, new));
         for name in before.keys().filter(|name| !after.contains_key(*name)) {
             txn.push("flush chain", name);
@@ -256,7 +258,7 @@ fn change_floating(txn: &mut Transaction<'_>, old: &Table, new: &Table) {
     }
 }
 
-/// The map or set that has a frontend's address.
+/// Name of the map or set that holds a frontend's address.
 fn collection((_, protocol): Key, frontend: &Frontend) -> &'static str {
     match frontend.exposure {
         _ if protocol == Protocol::Any && frontend.backends.is_empty() => "all-ports-no-endpoints",
@@ -275,7 +277,8 @@ fn endpoint_name(key: Key, backend: SocketAddrV4, seconds: u32) -> String {
     format!("{}-to-{}-{}-{seconds}s", chain_name(key), backend.ip(), backend.port())
 }
 
-/// With session affinity each endpoint has a chain and a set of its clients, both of one name.
+/// The frontend's session affinity endpoints, by name. Each has a chain and a set of clients with
+/// that name.
 fn sticky_endpoints(
     key: Key,
     frontend: Option<&Frontend>,

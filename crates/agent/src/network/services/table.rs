@@ -14,21 +14,21 @@ use quorate_objects::net::Ipv4Net;
 
 use crate::network::dns::fittest;
 
-/// Annotation of a Service: with "true", its ClusterIP also leads to its endpoints on the ports that
-/// it does not list.
+/// Service annotation. If "true", the ClusterIP also forwards unlisted ports to the endpoints.
 const ALL_PORTS_ANNOTATION: &str = "quorate.dev/all-ports";
-/// Label of a slice that names its Service.
+/// EndpointSlice label that names the owning Service.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The Service whose endpoints are the masters.
 const API_SERVICE: &str = "default/kubernetes";
 /// Kubernetes' default and maximum for `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const AFFINITY_SECONDS: i32 = 10_800;
 const MAX_AFFINITY_SECONDS: i32 = 86_400;
-/// Budget of one Service, in set elements, of which nftables loads about 100,000 per second.
+/// Cost limit of one Service, in set elements. nftables loads about 100,000 per second.
 const MAX_SERVICE_COST: usize = 400_000;
-/// Budget of all Services of one namespace.
+/// Cost limit of all Services in one namespace.
 const MAX_NAMESPACE_COST: usize = 1_000_000;
-/// What a chain costs of it. Each frontend has one, and with session affinity each of its endpoints.
+/// Cost of a chain, in set elements. Each frontend has one chain, plus one per endpoint with
+/// session affinity.
 const CHAIN_COST: usize = 64;
 
 /// Transport protocol of a Service port.
@@ -36,7 +36,7 @@ const CHAIN_COST: usize = 64;
 pub enum Protocol {
     Tcp,
     Udp,
-    /// Every protocol and port of an address. The ports of its key and its backends are 0.
+    /// Matches every protocol and port of an address. Its key and backends use port 0.
     Any,
 }
 
@@ -50,7 +50,7 @@ impl fmt::Display for Protocol {
     }
 }
 
-/// Which of a Service's addresses a frontend is.
+/// The kind of Service address that a frontend serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Exposure {
     ClusterIp,
@@ -63,16 +63,16 @@ pub enum Exposure {
     External,
 }
 
-/// Where clients connect.
+/// A frontend's address and protocol.
 pub type Key = (SocketAddrV4, Protocol);
 
-/// The key of the ports of an address that have no key of their own.
+/// The wildcard key for an address, which matches ports that have no key of their own.
 #[must_use]
 pub fn any_port(ip: Ipv4Addr) -> Key {
     (SocketAddrV4::new(ip, 0), Protocol::Any)
 }
 
-/// What happens to connections to one address.
+/// The endpoints and routing options of one Service address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Frontend {
     /// "namespace/name" of the Service, for messages.
@@ -83,7 +83,7 @@ pub struct Frontend {
     pub local_backends: Option<BTreeSet<SocketAddrV4>>,
     /// `loadBalancerSourceRanges`, without overlaps; `None` allows every client.
     pub source_ranges: Option<Vec<Ipv4Net>>,
-    /// How long a client stays with its endpoint.
+    /// Session affinity timeout.
     pub affinity_seconds: Option<u32>,
 }
 
@@ -97,7 +97,7 @@ pub struct LocalNode<'a> {
     pub address: IpAddr,
 }
 
-/// What the node serves, and why it leaves out the rest.
+/// The addresses that the node serves, and the reasons why others are excluded.
 #[derive(Clone, Debug, Default)]
 pub struct Plan {
     pub table: Table,
@@ -109,7 +109,7 @@ pub struct Plan {
 /// Why a Service, or one of its addresses, is not served.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
-    /// "namespace/name".
+    /// "namespace/name" of the Service.
     pub service: String,
     pub message: String,
 }
@@ -128,8 +128,9 @@ impl Problem {
 }
 
 impl Plan {
-    /// Removes the frontends that would capture the cluster's own traffic, and so could not be deleted
-    /// again. `masters` are the client addresses that the agent knows beside the `kubernetes` Service's.
+    /// Removes the frontends that would capture the cluster's own traffic, which would also make
+    /// their Services impossible to delete. `masters` are API addresses that the agent knows in
+    /// addition to the `kubernetes` Service's endpoints.
     pub fn exempt_cluster_ports(&mut self, nodes: &BTreeSet<Ipv4Addr>, masters: &[SocketAddrV4]) {
         let api = self.table.values().filter(|frontend| frontend.service == API_SERVICE);
         let masters: BTreeSet<_> =
@@ -151,7 +152,8 @@ impl Plan {
         self.protect_node_ports();
     }
 
-    /// An external IP does not take the port of a NodePort or load balancer on another node.
+    /// Removes external IPs that would take the port of a NodePort or load balancer on another
+    /// node.
     fn protect_node_ports(&mut self) {
         let on_nodes = (self.table.iter())
             .filter(|(_, one)| matches!(one.exposure, Exposure::NodePort | Exposure::OnNode));
@@ -171,7 +173,8 @@ impl Plan {
         });
     }
 
-    /// The same for a UDP port that the nodes use only at times.
+    /// Removes the frontends on the nodes' WireGuard UDP port, which is reserved only while
+    /// encryption is enabled.
     pub fn exempt_tunnel_port(&mut self, port: u16) {
         for node in &self.nodes {
             let key = (SocketAddrV4::new(*node, port), Protocol::Udp);
@@ -230,7 +233,7 @@ pub fn build(
     Plan { table, problems, nodes: BTreeSet::new() }
 }
 
-/// Namespace and name.
+/// A Service's namespace and name.
 type Identity<'a> = (&'a str, &'a str);
 
 fn identity(service: &Service) -> Identity<'_> {
@@ -238,7 +241,8 @@ fn identity(service: &Service) -> Identity<'_> {
     (namespace.as_deref().unwrap_or_default(), name.as_deref().unwrap_or_default())
 }
 
-/// The Services to leave out, and why. A namespace loses its most expensive ones.
+/// The Services that exceed a cost limit, with the reason. A namespace over its limit loses its
+/// most expensive Services first.
 fn over_budget(mut costs: Vec<(Identity<'_>, usize)>) -> HashMap<Identity<'_>, &'static str> {
     costs.sort_unstable_by_key(|(identity, cost)| (*cost, *identity));
     let mut spent: HashMap<&str, usize> = HashMap::new();
@@ -257,7 +261,7 @@ fn over_budget(mut costs: Vec<(Identity<'_>, usize)>) -> HashMap<Identity<'_>, &
     excess.collect()
 }
 
-/// An upper estimate of the Service's rules, computed without building them.
+/// An upper estimate of the cost of the Service's rules, computed without building them.
 fn cost(service: &Service, slices: &[&EndpointSlice], node: LocalNode<'_>) -> usize {
     let Some(spec) = &service.spec else { return 0 };
     let has_cluster_ip = spec.cluster_ip.as_ref().is_some_and(|ip| ip.parse::<Ipv4Addr>().is_ok());
@@ -272,7 +276,8 @@ fn cost(service: &Service, slices: &[&EndpointSlice], node: LocalNode<'_>) -> us
     each.saturating_mul(addresses).saturating_mul(spec.ports.as_ref().map_or(0, Vec::len))
 }
 
-/// nft rejects overlapping elements of a set. A range that cannot be parsed matches nobody.
+/// The Service's source ranges, without overlaps, which nft rejects in a set. An invalid range
+/// matches no client.
 fn source_ranges(service: &Service) -> Option<Vec<Ipv4Net>> {
     let listed = load_balancer::source_ranges(service);
     let mut ranges: Vec<Ipv4Net> = listed.iter().filter_map(|range| range.parse().ok()).collect();
@@ -355,7 +360,8 @@ fn frontends(
     all
 }
 
-/// An address that a Service may take over: none that only has a meaning on one machine or link.
+/// Parses an external IP. Rejects loopback, unspecified, link-local and multicast addresses, except
+/// the node's own.
 fn external_ip(text: &str, node: LocalNode<'_>) -> Option<Ipv4Addr> {
     let ip: Ipv4Addr = text.parse().ok()?;
     let special =
@@ -363,8 +369,9 @@ fn external_ip(text: &str, node: LocalNode<'_>) -> Option<Ipv4Addr> {
     (!special || ip == node.address).then_some(ip)
 }
 
-/// `ipMode: Proxy` marks the address of a machine that receives the traffic itself. The built-in load
-/// balancer lists the nodes that way, and each node serves its own.
+/// The load balancer IPs that this node serves. `ipMode: Proxy` marks the address of a machine that
+/// receives the traffic itself. The built-in load balancer lists the nodes that way, and each node
+/// serves only its own address.
 fn load_balancer_ips(service: &Service, node: LocalNode<'_>) -> Vec<Ipv4Addr> {
     if service.spec.as_ref().and_then(|spec| spec.type_.as_deref()) != Some("LoadBalancer") {
         return Vec::new();
@@ -384,8 +391,8 @@ fn affinity_seconds(spec: &ServiceSpec) -> Option<u32> {
     (spec.session_affinity.as_deref() == Some("ClientIP")).then_some(seconds.unsigned_abs())
 }
 
-/// The `wanted` ready endpoints of a port, or of all ports. Without any, the terminating ones that
-/// still serve.
+/// The `wanted` ready endpoints of `port`, or of all ports if it is `None`. If none is ready, falls
+/// back to terminating endpoints that are still serving.
 fn backends(
     slices: &[&EndpointSlice],
     port: Option<&ServicePort>,

@@ -45,7 +45,7 @@ fn tcp(address: &str) -> Key {
 }
 
 #[test]
-fn cluster_ip_and_node_port_lead_to_ready_endpoints() {
+fn cluster_ip_and_node_port_use_ready_endpoints() {
     let table = table(json!({
         "type": "NodePort", "clusterIP": "10.9.0.1", "sessionAffinity": "ClientIP",
         "ports": [
@@ -63,19 +63,19 @@ fn cluster_ip_and_node_port_lead_to_ready_endpoints() {
 }
 
 #[test]
-fn headless_and_external_name_services_have_no_address() {
+fn skips_headless_and_external_name_services() {
     assert!(table(json!({"clusterIP": "None", "ports": [{"port": 80}]})).is_empty());
     assert!(table(json!({"type": "ExternalName", "ports": [{"port": 80}]})).is_empty());
 }
 
 #[test]
-fn a_port_of_another_name_has_no_endpoints() {
+fn mismatched_port_name_has_no_endpoints() {
     let table = table(json!({"clusterIP": "10.9.0.1", "ports": [{"name": "x", "port": 80}]}));
     assert!(table[&tcp("10.9.0.1:80")].backends.is_empty());
 }
 
 #[test]
-fn local_policies_use_this_nodes_endpoints_and_fall_back_to_terminating_ones() {
+fn local_policy_falls_back_to_terminating_endpoints() {
     let table = table(json!({
         "clusterIP": "10.9.0.1", "internalTrafficPolicy": "Local", "externalTrafficPolicy": "Local",
         "ports": [{"name": "http", "port": 80, "nodePort": 30080}],
@@ -86,7 +86,7 @@ fn local_policies_use_this_nodes_endpoints_and_fall_back_to_terminating_ones() {
 }
 
 #[test]
-fn a_node_serves_its_own_load_balancer_address_and_virtual_ones() {
+fn serves_own_and_virtual_load_balancer_ips() {
     let spec = json!({
         "type": "LoadBalancer", "externalIPs": ["198.51.100.7", "127.0.0.1", "169.254.0.1", "x"],
         "loadBalancerSourceRanges": [" 203.0.113.0/24", "nonsense"], "ports": [{"port": 80}],
@@ -103,7 +103,7 @@ fn a_node_serves_its_own_load_balancer_address_and_virtual_ones() {
 }
 
 #[test]
-fn an_external_ip_does_not_take_over_a_cluster_ip() {
+fn external_ip_cannot_hijack_cluster_ip() {
     let owner = service(json!({"clusterIP": "10.9.0.1", "ports": [{"port": 80}]}), json!([]));
     let thief = service(json!({"externalIPs": ["10.9.0.1"], "ports": [{"port": 80}]}), json!([]));
     for services in [[owner.clone(), thief.clone()], [thief, owner]] {
@@ -115,7 +115,7 @@ fn an_external_ip_does_not_take_over_a_cluster_ip() {
 }
 
 #[test]
-fn an_external_ip_does_not_take_over_a_floating_address() {
+fn external_ip_cannot_hijack_floating_address() {
     let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80}]});
     let mut owner = service(spec, json!([{"ip": "192.0.2.99", "ipMode": "VIP"}]));
     let announced = json!([{
@@ -132,7 +132,7 @@ fn an_external_ip_does_not_take_over_a_floating_address() {
 }
 
 #[test]
-fn the_api_service_avoids_masters_that_are_down_unless_all_are() {
+fn api_service_prefers_connected_masters() {
     let mut table =
         table(json!({"clusterIP": "10.9.0.1", "ports": [{"name": "http", "port": 443}]}));
     let key = tcp("10.9.0.1:443");
@@ -144,7 +144,7 @@ fn the_api_service_avoids_masters_that_are_down_unless_all_are() {
 }
 
 #[test]
-fn all_ports_lead_to_the_fittest_endpoints() {
+fn all_ports_service_prefers_serving_endpoints() {
     let mut web = Service::clone(&service(json!({"clusterIP": "10.9.0.1"}), json!([])));
     let annotations = [ALL_PORTS_ANNOTATION, "quorate.dev/dns-prefer-ready"];
     web.metadata.annotations = Some(annotations.map(|key| (key.into(), "true".into())).into());
@@ -165,7 +165,7 @@ fn all_ports_lead_to_the_fittest_endpoints() {
 }
 
 #[test]
-fn no_other_service_gets_a_port_of_the_api_address() {
+fn api_address_is_reserved_on_all_ports() {
     let owner = json!({
         "metadata": {"name": api_address::NAME, "namespace": api_address::NAMESPACE},
         "spec": {"type": "LoadBalancer", "loadBalancerClass": api_address::CLASS, "ports": [{"port": 7001}]},
@@ -182,7 +182,7 @@ fn no_other_service_gets_a_port_of_the_api_address() {
 }
 
 #[test]
-fn source_ranges_come_from_the_field_or_the_annotation_and_do_not_overlap() {
+fn source_ranges_merge_and_field_overrides_annotation() {
     let ranges = |listed: Value| {
         let spec = json!({"type": "LoadBalancer", "ports": [{"port": 80}], "loadBalancerSourceRanges": listed});
         let mut service = Arc::unwrap_or_clone(service(spec, json!([{"ip": "192.0.2.99"}])));
@@ -198,7 +198,7 @@ fn source_ranges_come_from_the_field_or_the_annotation_and_do_not_overlap() {
 }
 
 #[test]
-fn a_service_over_its_budget_is_left_out_and_others_are_served() {
+fn skips_only_over_budget_service() {
     let ports: Vec<_> = (1..=10_000).map(|port| json!({"port": port})).collect();
     let ips: Vec<_> = (0..10_000).map(|n| Ipv4Addr::from_bits(0x6440_0000 + n)).collect();
     let huge = service(json!({"ports": ports, "externalIPs": ips}), json!([]));
@@ -210,7 +210,7 @@ fn a_service_over_its_budget_is_left_out_and_others_are_served() {
 }
 
 #[test]
-fn the_ports_of_masters_and_of_the_overlay_are_never_captured() {
+fn never_captures_master_or_overlay_ports() {
     let (master, node, other) = ("192.0.2.10", "192.0.2.20", "192.0.2.30");
     let ports =
         json!([{"port": 80}, {"port": 6443}, {"port": 7101}, {"port": 7201, "protocol": "UDP"}]);
@@ -229,7 +229,7 @@ fn the_ports_of_masters_and_of_the_overlay_are_never_captured() {
 }
 
 #[test]
-fn a_namespace_loses_its_largest_services() {
+fn over_budget_namespace_drops_largest_services() {
     let large = MAX_SERVICE_COST;
     let costs = [("a", "x", large), ("a", "y", large), ("a", "z", large), ("a", "small", 65)];
     let costs = costs.into_iter().chain([("b", "z", large)]);
@@ -238,7 +238,7 @@ fn a_namespace_loses_its_largest_services() {
 }
 
 #[test]
-fn an_external_ip_takes_no_port_from_a_load_balancer() {
+fn external_ip_cannot_hijack_load_balancer_port() {
     let ingress = json!([{"ip": "192.0.2.1", "ipMode": "Proxy"}]);
     let balancer = service(json!({"type": "LoadBalancer", "ports": [{"port": 80}]}), ingress);
     let spec = json!({"externalIPs": ["192.0.2.2"], "ports": [{"port": 80}, {"port": 81}]});
