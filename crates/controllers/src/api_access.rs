@@ -25,27 +25,27 @@ use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
 const ROOT_CA_FIELD: &str = "ca.crt";
-/// The Service, in [`NAMESPACE`].
+/// Name of the API's Service in [`NAMESPACE`].
 const SERVICE: &str = "kubernetes";
 const NAMESPACE: &str = "default";
-/// Port of the Service, and its name.
+/// Name and number of the Service's port.
 pub(crate) const PORT: (&str, i32) = ("https", 443);
 /// How often the list of masters is polled: it rarely changes, and no watch event reports it.
 const MASTER_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Makes the token that a Secret is to hold, of the service account of this name; it ends with both.
+/// Issues a token for the named service account, valid while both the Secret and the account exist.
 pub type SecretToken = Arc<
     dyn Fn(Arc<Object>, String) -> BoxFuture<'static, Result<String, RegistryError>> + Send + Sync,
 >;
 
-/// How programs in pods, and others that are given a token, reach the masters.
+/// The CA, URLs and tokens that pods and other token holders need to reach the API.
 #[derive(Clone)]
 pub struct ApiAccess {
-    /// The cluster's CA certificates as they are now, in PEM; empty without TLS.
+    /// Returns the cluster's current CA certificates in PEM; empty without TLS.
     pub ca_certificate: Arc<dyn Fn() -> String + Send + Sync>,
-    /// The masters' URLs as they are now.
+    /// Returns the masters' current URLs.
     pub urls: Arc<dyn Fn() -> Vec<String> + Send + Sync>,
-    /// For Secrets of type `kubernetes.io/service-account-token`.
+    /// Issues the tokens for Secrets of type `kubernetes.io/service-account-token`.
     pub token: SecretToken,
 }
 
@@ -55,14 +55,13 @@ impl fmt::Debug for ApiAccess {
     }
 }
 
-/// Publishes the authority's certificate in every namespace; keys are namespaces.
+/// Publishes the CA certificate in every namespace. Keys are namespaces.
 pub struct RootCa {
     context: Arc<Context>,
     access: ApiAccess,
 }
 
 impl RootCa {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>, access: &ApiAccess) -> Self {
         Self { context, access: access.clone() }
@@ -115,14 +114,13 @@ impl Controller for RootCa {
     }
 }
 
-/// Keeps the Service `kubernetes` and what is behind it. Its only key is the Service.
+/// Maintains the `kubernetes` Service and its Endpoints. The only key is that Service.
 pub struct ApiService {
     context: Arc<Context>,
     access: ApiAccess,
 }
 
 impl ApiService {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>, access: ApiAccess) -> Self {
         Self { context, access }
@@ -137,7 +135,7 @@ impl ApiService {
         let service = Service {
             metadata: meta(NAMESPACE, SERVICE),
             spec: Some(ServiceSpec {
-                // The first address of the network is kept free for it.
+                // The first address of the service CIDR is reserved for this Service.
                 cluster_ip: network.nth(1).map(|address| address.to_string()),
                 ports: Some(vec![ServicePort {
                     name: Some(name.to_owned()),
@@ -217,8 +215,8 @@ pub(crate) fn created<T>(result: Result<T, ControllerError>) -> Result<(), Contr
     }
 }
 
-/// One for each port that masters have, in order. Masters whose URL has a host name are left out:
-/// endpoints are addresses.
+/// Groups the masters' addresses into one subset per port, sorted. URLs with a hostname are
+/// skipped, because endpoints must be IP addresses.
 pub(crate) fn subsets(urls: &[String]) -> Vec<EndpointSubset> {
     let mut by_port: BTreeMap<u16, Vec<IpAddr>> = BTreeMap::new();
     for url in urls {

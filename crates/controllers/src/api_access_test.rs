@@ -29,7 +29,7 @@ fn masters_are_grouped_by_port() {
 }
 
 #[tokio::test]
-async fn pods_find_the_masters_and_their_authority() {
+async fn publishes_root_ca_and_kubernetes_service() {
     let cluster = Cluster::new(0).await;
     let urls = Arc::new(urls);
     let ca_certificate = Arc::new(|| "PEM".to_owned());
@@ -79,7 +79,7 @@ async fn pods_find_the_masters_and_their_authority() {
         ports == [7001, 7002]
     })
     .await;
-    // What users break is put right.
+    // A deleted ConfigMap is recreated, and a new namespace gets one.
     let now = DeleteOptions::default();
     cluster.registry.delete(&kinds::CONFIG_MAP, "default", "kube-root-ca.crt", &now).await.unwrap();
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "late"}});

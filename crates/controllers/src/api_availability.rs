@@ -19,7 +19,6 @@ use crate::framework::queue::Key;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const AVAILABLE: &str = "Available";
 
-/// The controller; keys are APIServices.
 pub(crate) struct ApiAvailability {
     context: Arc<Context>,
 }

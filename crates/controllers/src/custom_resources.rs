@@ -20,19 +20,17 @@ use crate::framework::queue::Key;
 /// How often a terminating CRD is checked while its custom resources wait for finalizers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The controller of CustomResourceDefinitions.
 pub struct CustomResources {
     context: Arc<Context>,
 }
 
 impl CustomResources {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 
-    /// Accepts the definition's names unless another kind of its group has one of them.
+    /// Accepts the CRD's names unless another kind in its group uses one of them.
     async fn name(&self, definition: &CustomResourceDefinition) -> Result<(), ControllerError> {
         let others = self.context.list::<CustomResourceDefinition>(None);
         let taken = find_conflict(definition, others.iter().map(|other| &**other));
@@ -44,7 +42,7 @@ impl CustomResources {
         Ok(())
     }
 
-    /// Deletes all objects of the definition's kind; says whether any are left.
+    /// Deletes all custom resources of the CRD. Returns whether any remain.
     async fn empty(&self, definition: &str) -> Result<bool, ControllerError> {
         let registry = self.context.registry();
         let Some(kind) = kinds::find(|kind| kind.is_custom() && kind.resource() == definition)
@@ -64,8 +62,8 @@ impl CustomResources {
         Ok(left)
     }
 
-    /// Ends a definition that is being deleted. Nothing is made of its kind any more: what is
-    /// made compares the definition's revision, and the cache has that of the deletion.
+    /// Finalizes a terminating CRD. No new custom resources can appear: each create is conditional
+    /// on the CRD's revision, and the cache already shows the deletion.
     async fn end(&self, name: &str) -> Result<Requeue, ControllerError> {
         if self.empty(name).await? {
             return Ok(Requeue::After(POLL_INTERVAL));
@@ -98,7 +96,7 @@ impl Controller for CustomResources {
         if *object.kind != CUSTOM_RESOURCE_DEFINITION {
             return Vec::new();
         }
-        // What one does not have, or has no longer, another may wait for.
+        // Another CRD may be waiting for a name that this change frees.
         let mut keys = self.all_keys();
         keys.push(key_of(object));
         keys
@@ -108,7 +106,7 @@ impl Controller for CustomResources {
         self.context.keys(&CUSTOM_RESOURCE_DEFINITION)
     }
 
-    /// One: who gets a name is decided one after the other.
+    /// A single worker serializes the decisions on name conflicts.
     fn workers(&self) -> Option<usize> {
         Some(1)
     }
@@ -132,18 +130,18 @@ impl Controller for CustomResources {
 /// A name of a CRD that another kind already uses.
 #[derive(Debug, PartialEq, Eq)]
 struct NameConflict {
-    /// Kubernetes' reason: `KindConflict`, …
+    /// The condition reason as in Kubernetes, such as `KindConflict`.
     reason: &'static str,
     name: String,
 }
 
-/// The first name of the definition that another kind of its group has.
+/// The first of the CRD's names that another kind in its group already uses.
 fn find_conflict<'a>(
     definition: &CustomResourceDefinition,
     others: impl Iterator<Item = &'a CustomResourceDefinition>,
 ) -> Option<NameConflict> {
     let (group, own) = (&definition.spec.group, &definition.spec.names);
-    // Names of resources, and names of kinds: two things that may look alike.
+    // Resource names and kind names do not conflict with each other.
     let (mut resources, mut kinds_taken) = (Vec::new(), Vec::new());
     for kind in kinds::builtin().iter().filter(|kind| kind.group == *group) {
         resources.extend([kind.plural, kind.singular].map(str::to_owned));
@@ -168,12 +166,12 @@ fn find_conflict<'a>(
     let hit = |taken: &[String], (reason, name): (&'static str, &String)| {
         taken.contains(name).then(|| NameConflict { reason, name: name.clone() })
     };
-    // The kind first: whoever has the same will have other names alike as well.
+    // Report a kind conflict first, because it usually causes the other conflicts.
     let mut found = wanted_kinds.filter_map(|one| hit(&kinds_taken, one));
     found.next().or_else(|| wanted.filter_map(|one| hit(&resources, one)).next())
 }
 
-/// Says in the definition's status what comes of its names.
+/// Writes the result of the name check to the CRD's status.
 fn accept(definition: &mut CustomResourceDefinition, taken: Option<&NameConflict>) {
     let names = definition.spec.names.clone();
     let status = definition.status.get_or_insert_default();
@@ -188,7 +186,7 @@ fn accept(definition: &mut CustomResourceDefinition, taken: Option<&NameConflict
     let text = format!("{:?} is already in use", taken.name);
     set(conditions, "NamesAccepted", false, taken.reason, &text);
     let mut all = conditions.iter();
-    // What is served once stays, under the names that it has.
+    // An established CRD stays served under its previously accepted names.
     if !all.any(|condition| condition.type_ == "Established" && condition.status == "True") {
         set(conditions, "Established", false, "NotAccepted", "not all names are accepted");
         let none = CustomResourceDefinitionNames::default();

@@ -36,7 +36,7 @@ fn is(cluster: &Cluster, name: &str, type_: &str, status: &str) -> bool {
 }
 
 #[tokio::test]
-async fn names_are_given_once_and_again_when_they_are_free() {
+async fn conflicting_crd_waits_until_name_is_freed() {
     let cluster = Cluster::new(0).await;
     let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
     let group = "names.example.com";
@@ -49,7 +49,7 @@ async fn names_are_given_once_and_again_when_they_are_free() {
     assert_eq!(message, "\"Box\" is already in use");
     assert!(is(&cluster, second, "Established", "False"));
 
-    // With the definition go its objects, and then its names are free.
+    // Deleting the CRD deletes its custom resources, and then frees its names.
     let kind = Kind::by_gvk("names.example.com/v1", "Box").unwrap();
     cluster
         .create(json!({

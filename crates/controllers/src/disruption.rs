@@ -30,20 +30,18 @@ const EVICTION_TIMEOUT: Duration = Duration::from_secs(120);
 const UNKNOWN_SCALE_MESSAGE: &str = "spec.maxUnavailable and percentages require pods of a scalable \
     controller, such as a Deployment; otherwise specify spec.minAvailable as a number";
 
-/// The controller of PodDisruptionBudgets.
 pub struct DisruptionBudgets {
     context: Arc<Context>,
 }
 
 impl DisruptionBudgets {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 
-    /// How many pods there shall be: what the pods' controllers say, each asked once. `None`: one
-    /// of them does not say it, or no pod has any.
+    /// The expected pod count: the sum of the replicas of the pods' distinct controllers. `None` if
+    /// a controller has no scale, or no pod has a controller.
     fn expected(&self, pods: &[Arc<Pod>]) -> Option<i32> {
         let mut scales = HashMap::new();
         for object in pods {
@@ -56,13 +54,13 @@ impl DisruptionBudgets {
         if scales.is_empty() && !pods.is_empty() {
             return None;
         }
-        // All ReplicaSets of a Deployment have named that one.
+        // Deduplicate by UID: all ReplicaSets of a Deployment resolve to that Deployment.
         let scales: HashMap<String, i32> = scales.into_values().collect();
         Some(scales.into_values().fold(0, i32::saturating_add))
     }
 
-    /// The uid and the replicas of what scales the pods of a controller: any kind that has a scale,
-    /// and of a ReplicaSet its Deployment.
+    /// The UID and replica count of `owner`, which can be any kind with a scale subresource. A
+    /// ReplicaSet resolves to its Deployment.
     fn scale_of(&self, namespace: &str, owner: &OwnerReference) -> Option<(String, i32)> {
         let find = |owner: &OwnerReference| {
             let kind = Kind::by_gvk(&owner.api_version, &owner.kind)?;
@@ -88,7 +86,7 @@ fn selector_of(budget: &PodDisruptionBudget) -> Option<Selector> {
     Selector::from_label_selector(budget.spec.as_ref()?.selector.as_ref()?).ok()
 }
 
-/// The status that the pods give; `expected`: how many there shall be, if anybody says so.
+/// Computes the PDB's status and the requeue delay. `expected` is the expected pod count, if known.
 pub(crate) fn status(
     budget: &PodDisruptionBudget,
     pods: &[Arc<Pod>],
@@ -105,7 +103,7 @@ pub(crate) fn status(
     let (healthy, present) = (count(healthy.count()), count(pods.len()));
     let wanted = wanted(&spec, present, expected);
     let trouble = if wanted.is_none() { UNKNOWN_SCALE_MESSAGE } else { "" };
-    // As in Kubernetes none may go when nobody knows of how many.
+    // As in Kubernetes, no disruption is allowed when the expected pod count is unknown.
     let (expected, desired) = wanted.unwrap_or((present, present));
     let allowed = if expected > 0 { (healthy - desired).max(0) } else { 0 };
     let mut status = PodDisruptionBudgetStatus {
@@ -122,27 +120,27 @@ pub(crate) fn status(
     (status, wait)
 }
 
-/// How many pods there shall be, and how many of them healthy. `None`: it asks for a share of what
-/// nobody says.
+/// The expected and the desired healthy pod counts. `None` if the budget depends on an expected
+/// count that is unknown.
 fn wanted(
     spec: &PodDisruptionBudgetSpec,
     present: i32,
     expected: Option<i32>,
 ) -> Option<(i32, i32)> {
     match (&spec.min_available, &spec.max_unavailable) {
-        // A plain number is one, whatever the controllers say.
+        // An integer `minAvailable` does not depend on the controllers' replicas.
         (Some(IntOrString::Int(number)), _) => Some((present, (*number).max(0))),
         (Some(share_of), _) => expected.map(|all| (all, share(share_of, all, true))),
         (None, Some(unavailable)) => {
             expected.map(|all| (all, (all - share(unavailable, all, true)).max(0)))
         }
-        // A budget that says nothing keeps one.
+        // A budget with neither field requires one healthy pod.
         (None, None) => Some((expected.unwrap_or(present), 1)),
     }
 }
 
-/// Pods whose eviction was allowed and has not shown yet, and when the first of these is
-/// believed no longer.
+/// The pods whose eviction was approved but which are not terminating yet, and the time until the
+/// first of these approvals expires.
 fn still_disrupted(
     old: &PodDisruptionBudgetStatus,
     pods: &[Arc<Pod>],
@@ -204,14 +202,14 @@ impl Controller for DisruptionBudgets {
             return self.budgets(object.namespace(), |s| s.matches_labels(labels));
         }
         if *object.kind == kinds::NODE {
-            // Its pods are healthy only while it answers.
+            // Pods count as healthy only while their node is reachable.
             let pods = self.context.registry().cache().pods_on(object.name());
             let of = |pod: &Arc<Object>| {
                 self.budgets(pod.namespace(), |s| s.matches_labels(pod.meta.labels.as_ref()))
             };
             return pods.iter().flat_map(of).collect();
         }
-        // How many pods there shall be may have changed.
+        // The expected pod count may have changed.
         if object.kind.scale().is_some() {
             return self.budgets(object.namespace(), |_| true);
         }
@@ -225,7 +223,7 @@ impl Controller for DisruptionBudgets {
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
         let found = self.context.get::<PodDisruptionBudget>(&key.namespace, &key.name);
         let Some(budget) = found else { return Ok(Requeue::Done) };
-        // Without a selector it selects nothing.
+        // A PDB without a selector matches no pods.
         let selector = selector_of(&budget).unwrap_or_else(Selector::nothing);
         let all = self.context.registry().cache().list(&kinds::POD, Some(&key.namespace));
         let matching = all.iter().filter(|object| selector.matches(object.labels()));

@@ -20,7 +20,7 @@ fn pods(ready: usize, unready: usize) -> Vec<Arc<Pod>> {
     (0..ready + unready).map(one).collect()
 }
 
-/// Desired and allowed.
+/// Returns `desiredHealthy` and `disruptionsAllowed`.
 fn figures(spec: &Value, pods: &[Arc<Pod>], expected: i32) -> (i32, i32) {
     let now = quorate_objects::time::timestamp();
     let (status, _) = status(&budget(spec, &json!({})), pods, Some(expected), now);
@@ -29,20 +29,20 @@ fn figures(spec: &Value, pods: &[Arc<Pod>], expected: i32) -> (i32, i32) {
 }
 
 #[test]
-fn how_many_may_go() {
+fn computes_disruptions_allowed() {
     assert_eq!(figures(&json!({"minAvailable": 2}), &pods(3, 0), 3), (2, 1));
     assert_eq!(figures(&json!({"minAvailable": 2}), &pods(2, 1), 3), (2, 0));
     assert_eq!(figures(&json!({"minAvailable": "50%"}), &pods(3, 0), 3), (2, 1));
     assert_eq!(figures(&json!({"maxUnavailable": 1}), &pods(3, 0), 3), (2, 1));
-    // What the controller wants counts, not what happens to be there.
+    // The controller's desired replicas count, not the number of existing pods.
     assert_eq!(figures(&json!({"maxUnavailable": 1}), &pods(3, 0), 5), (4, 0));
     assert_eq!(figures(&json!({"maxUnavailable": "100%"}), &pods(3, 0), 3), (0, 3));
     assert_eq!(figures(&json!({"minAvailable": 0}), &[], 0), (0, 0), "nobody to evict");
 }
 
-/// Three pods that were made by hand, or by what says no number.
+/// The three pods have no controller, or a controller without a scale.
 #[test]
-fn none_may_go_of_pods_whose_number_nobody_says() {
+fn unknown_scale_allows_no_disruptions() {
     let now = quorate_objects::time::timestamp();
     let look = |spec: Value| status(&budget(&spec, &json!({})), &pods(3, 0), None, now).0;
     for spec in [json!({"maxUnavailable": 1}), json!({"minAvailable": "50%"})] {
@@ -54,7 +54,7 @@ fn none_may_go_of_pods_whose_number_nobody_says() {
 }
 
 #[test]
-fn an_allowed_eviction_counts_until_it_shows() {
+fn pending_eviction_counts_against_budget() {
     let now: Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();
     let old =
         json!({"disruptedPods": {"p0": "2026-01-01T00:00:30Z", "gone": "2026-01-01T00:00:30Z"}});

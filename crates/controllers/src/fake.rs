@@ -18,15 +18,15 @@ use tokio_util::sync::CancellationToken;
 use crate::LeaderOptions;
 use crate::api_access::SecretToken;
 
-/// How long a test waits for something that has to come.
+/// Timeout for waiting on a condition in a test.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A cluster in memory.
+/// An in-memory cluster.
 pub struct Cluster {
     pub store: Arc<MemoryStore>,
     pub registry: Registry,
     pub cancel: CancellationToken,
-    /// Nodes whose agents are silent.
+    /// Nodes whose agents send no heartbeats and do no work.
     pub dead: Arc<Mutex<HashSet<String>>>,
     /// Pods of these images never become ready.
     pub broken: Arc<Mutex<HashSet<String>>>,
@@ -40,7 +40,7 @@ impl Drop for Cluster {
     }
 }
 
-/// Options with short times.
+/// Options with short intervals, for tests.
 pub fn options() -> LeaderOptions {
     LeaderOptions {
         resync_interval: Duration::from_secs(2),
@@ -49,13 +49,13 @@ pub fn options() -> LeaderOptions {
     }
 }
 
-/// Its tokens are the names of their accounts.
+/// A token issuer that returns the account's name as the token.
 pub fn secret_token() -> SecretToken {
     Arc::new(|_, account| Box::pin(async move { Ok(account) }))
 }
 
 impl Cluster {
-    /// With nodes `n1`, `n2`, … that run pods.
+    /// Starts a cluster with nodes `n1`, `n2`, … and their fake agents.
     pub async fn new(nodes: usize) -> Self {
         Self::with_options(nodes, RegistryOptions::default()).await
     }
@@ -75,7 +75,7 @@ impl Cluster {
         cluster
     }
 
-    /// A node that runs pods.
+    /// Adds a node and starts its fake agent.
     pub async fn add_node(&self, name: &str) {
         self.create(node(name)).await;
         self.spawn_agent(name.to_owned());
@@ -85,7 +85,7 @@ impl Cluster {
         self.store.leadership().borrow().term
     }
 
-    /// Task "fake agent": ends with the cluster.
+    /// Spawns a fake agent task that runs until the cluster is dropped.
     fn spawn_agent(&self, name: String) {
         let (registry, cancel) = (self.registry.clone(), self.cancel.clone());
         let (dead, broken) = (Arc::clone(&self.dead), Arc::clone(&self.broken));
@@ -106,7 +106,7 @@ impl Cluster {
         });
     }
 
-    /// These agents fall silent, or speak again, all at one moment.
+    /// Stops or resumes the agents of these nodes, all at the same instant.
     pub fn silence(&self, nodes: &[&str], silent: bool) {
         let mut dead = self.dead.lock();
         for node in nodes {
@@ -119,8 +119,8 @@ impl Cluster {
         self.registry.heartbeats().record_all(nodes.iter().copied(), Instant::now());
     }
 
-    /// Creates an object, and waits until the cache shows it: what a test does not find there
-    /// later is gone.
+    /// Creates an object and waits until it is in the cache, so that a later cache miss means
+    /// deletion.
     pub async fn create(&self, value: Value) -> Arc<Object> {
         let object = self.registry.create(value, &WriteOptions::default()).await.unwrap();
         self.registry.cache().wait(object.revision, WAIT_TIMEOUT).await.unwrap();
@@ -141,7 +141,7 @@ impl Cluster {
         self.registry.cache().get(kind, "default", name).map(|object| object.value())
     }
 
-    /// Changes an object of the namespace `default`.
+    /// Updates an object in the `default` namespace, retrying on conflicts.
     pub async fn change(&self, kind: &'static Kind, name: &str, change: impl Fn(&mut Value)) {
         loop {
             let consistency = Consistency::Linearizable;
@@ -163,7 +163,7 @@ impl Cluster {
         .await;
     }
 
-    /// Ends a pod well.
+    /// Sets a pod's phase to Succeeded.
     pub async fn succeed(&self, name: &str) {
         let object = self.registry.cache().get(&kinds::POD, "default", name).unwrap();
         let mut status = object.value()["status"].clone();
@@ -172,24 +172,24 @@ impl Cluster {
         assert!(self.registry.write_batch(vec![write], None).await.iter().all(Result::is_ok));
     }
 
-    /// Pods that neither ended nor are being deleted.
+    /// Pods that are neither terminated nor terminating.
     pub fn active(&self) -> Vec<Arc<Pod>> {
         let pods = self.registry.cache().list(&kinds::POD, None);
         let pods = pods.iter().map(|object| object.typed::<Pod>().unwrap());
         pods.filter(|pod| pod::is_active(pod)).collect()
     }
 
-    /// Active pods that are ready.
+    /// The number of active pods that are ready.
     pub fn ready(&self) -> usize {
         self.active().iter().filter(|pod| pod::is_ready(pod)).count()
     }
 
-    /// Waits for a condition that the cache has to show.
+    /// Waits until the condition holds, rechecking on every cache change. Panics on timeout.
     pub async fn until(&self, what: &str, condition: impl Fn(&Self) -> bool) {
         let mut revision = self.registry.cache().subscribe();
         let wait = async {
             while !condition(self) {
-                // Time alone changes some conditions.
+                // Also poll, because some conditions change without a write.
                 let _ = tokio::time::timeout(Duration::from_millis(50), revision.changed()).await;
             }
         };
@@ -211,7 +211,7 @@ impl Cluster {
         lines.collect()
     }
 
-    /// Reads the newest state into the cache.
+    /// Waits until the cache has caught up with the store.
     pub async fn settle(&self) {
         let all = ListOptions::default();
         let consistency = Consistency::Linearizable;
@@ -219,7 +219,7 @@ impl Cluster {
     }
 }
 
-/// Records that the node is heard, unless it is to be silent; which of the two.
+/// Records a heartbeat unless the node is in `dead`. Returns whether it was recorded.
 fn heartbeat(registry: &Registry, node: &str, dead: &Mutex<HashSet<String>>) -> bool {
     let dead = dead.lock();
     let heard = !dead.contains(node);
@@ -229,7 +229,7 @@ fn heartbeat(registry: &Registry, node: &str, dead: &Mutex<HashSet<String>>) -> 
     heard
 }
 
-/// Removes the data of volumes on the node that are to go, and says so.
+/// Simulates deleting the data of the node's terminating PVs, and removes their data finalizer.
 async fn remove_data(registry: &Registry, node: &str, removed: &Mutex<HashSet<String>>) {
     for object in registry.cache().list(&kinds::PERSISTENT_VOLUME, None) {
         let volume = object.typed::<PersistentVolume>().unwrap();
@@ -241,14 +241,15 @@ async fn remove_data(registry: &Registry, node: &str, removed: &Mutex<HashSet<St
             list.retain(|one| one != storage::DATA_FINALIZER);
             true
         };
-        // As an agent does it: first the data, then the word; a second time does no harm.
+        // Like a real agent, delete the data before removing the finalizer. Both steps are
+        // idempotent.
         removed.lock().insert(data.name.to_owned());
         let (kind, options) = (&kinds::PERSISTENT_VOLUME, WriteOptions::default());
         let _ = registry.modify(kind, "", object.name(), &options, change).await;
     }
 }
 
-/// Marks what is bound to the node Running and Ready, and ends what is being deleted.
+/// Marks the node's pending pods Running and Ready, and finishes deleting its terminating pods.
 pub async fn agent_step(registry: &Registry, node: &str, broken: &HashSet<String>) {
     let mut writes = Vec::new();
     for object in registry.cache().pods_on(node) {
@@ -278,7 +279,7 @@ pub async fn agent_step(registry: &Registry, node: &str, broken: &HashSet<String
         }
     }
     if !writes.is_empty() {
-        // What fails is tried again in the next step.
+        // Failed writes are retried in the next step.
         registry.write_batch(writes, None).await;
     }
 }
@@ -293,13 +294,13 @@ fn pod_status(pod: &Object, status: &Value) -> Write {
     }
 }
 
-/// The exit code of a pod of an image such as `exits:3`; other pods run for ever.
+/// The exit code of a pod with an image such as `exits:3`. Other pods run forever.
 fn ends(pod: &Pod) -> Option<i32> {
     let image = pod.spec.as_ref()?.containers.first()?.image.as_deref()?;
     image.strip_prefix("exits:")?.parse().ok()
 }
 
-/// A node with room for many pods.
+/// A minimal Node manifest.
 pub fn node(name: &str) -> Value {
     json!({
         "apiVersion": "v1", "kind": "Node",
@@ -326,7 +327,7 @@ pub fn template(name: &str, image: &str) -> Value {
     })
 }
 
-/// A StatefulSet with one claim per pod.
+/// A StatefulSet with one PVC per pod.
 pub fn stateful_set(name: &str, replicas: i64, image: &str) -> Value {
     let claim = json!({"metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"],
         "resources": {"requests": {"storage": "1Gi"}}}});
@@ -339,7 +340,6 @@ pub fn stateful_set(name: &str, replicas: i64, image: &str) -> Value {
     })
 }
 
-/// A DaemonSet.
 pub fn daemon_set(name: &str, image: &str) -> Value {
     json!({
         "apiVersion": "apps/v1", "kind": "DaemonSet",

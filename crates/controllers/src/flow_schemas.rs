@@ -17,7 +17,6 @@ use crate::framework::queue::Key;
 
 const DANGLING: &str = "Dangling";
 
-/// The controller; keys are FlowSchemas.
 pub(crate) struct FlowSchemas {
     context: Arc<Context>,
 }
@@ -60,7 +59,7 @@ impl Controller for FlowSchemas {
     }
 }
 
-/// The schema with its condition brought up to date; `None` if it is.
+/// Returns the FlowSchema with an updated `Dangling` condition, or `None` if nothing changed.
 fn with_condition(schema: &FlowSchema, level_exists: bool) -> Option<FlowSchema> {
     let level = &schema.spec.priority_level_configuration.name;
     let (status, reason, message) = if level_exists {

@@ -18,30 +18,28 @@ use crate::framework::queue::Key;
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
 
-/// The controller of owner references.
 pub struct GarbageCollector {
     context: Arc<Context>,
 }
 
-/// What an owner reference points at.
+/// The state of the owner that an owner reference names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Owner {
-    /// It exists, or nobody can tell: see [`owner_key`].
+    /// The owner exists, or cannot be resolved (see [`owner_key`]).
     Alive,
-    /// It exists and waits for its dependents to go.
+    /// The owner is in foreground deletion, waiting for its dependents.
     Waiting,
-    /// It does not exist (any more).
+    /// The owner does not exist.
     Gone,
 }
 
 impl GarbageCollector {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 
-    /// Looks the owner up, by uid: a later object of the same name is another one.
+    /// Looks up the owner. An object with the same name but another UID does not count.
     fn owner(&self, object: &Object, reference: &OwnerReference) -> Owner {
         let Some(Key { kind, namespace, name }) = owner_key(object, reference) else {
             return Owner::Alive;
@@ -60,8 +58,8 @@ impl GarbageCollector {
         self.context.registry().cache().by_owner(&object.key().namespace, object.uid())
     }
 
-    /// Deletes a dependent, or, when another owner lives, takes the references to owners that are
-    /// gone or wait for it out of it. Says whether it has taken any out.
+    /// Deletes a dependent that has no live owner. If it has one, removes its references to gone or
+    /// waiting owners instead. Returns whether any references were removed.
     async fn as_dependent(&self, object: &Arc<Object>) -> Result<bool, ControllerError> {
         let references = object.meta.owner_references.as_deref().unwrap_or_default();
         if references.is_empty() || is_deleting(object) {
@@ -91,7 +89,7 @@ impl GarbageCollector {
         Ok(false)
     }
 
-    /// Kubernetes says so in the same words.
+    /// Records the same warning event as Kubernetes.
     fn warn_invalid_owners(&self, object: &Object, references: &[OwnerReference]) {
         for one in references.iter().filter(|one| is_misplaced(object, one)) {
             let OwnerReference { api_version, kind, name, uid, .. } = one;
@@ -104,7 +102,7 @@ impl GarbageCollector {
         }
     }
 
-    /// Carries out the finalizers of an owner that is being deleted.
+    /// Processes the finalizers of an owner that is being deleted.
     async fn as_owner(&self, object: &Arc<Object>) -> Result<Requeue, ControllerError> {
         if !is_deleting(object) {
             return Ok(Requeue::Done);
@@ -122,7 +120,7 @@ impl GarbageCollector {
         let place = Some(key_of(object));
         let blocks = |dependent: &Arc<Object>| {
             let references = dependent.meta.owner_references.iter().flatten();
-            // A reference that leads elsewhere, or nowhere, would keep it waiting for ever.
+            // A reference that does not resolve to this owner would block its deletion forever.
             let mut ours =
                 references.filter(|r| r.uid == object.uid() && owner_key(dependent, r) == place);
             ours.any(|r| r.block_owner_deletion == Some(true))
@@ -133,7 +131,8 @@ impl GarbageCollector {
             for dependent in &dependents {
                 let_go |= self.as_dependent(dependent).await?;
             }
-            // Of those that stay no event tells this owner.
+            // A dependent that only lost its reference triggers no event for this owner, so
+            // requeue.
             return Ok(if let_go { Requeue::After(Duration::ZERO) } else { Requeue::Done });
         }
         self.remove_finalizer(object, FOREGROUND).await?;
@@ -172,26 +171,26 @@ fn has_finalizer(object: &Object, name: &str) -> bool {
     object.meta.finalizers.iter().flatten().any(|finalizer| finalizer == name)
 }
 
-/// The kind that is meant: owners may be named in any version of theirs.
+/// Resolves the reference's kind by group and kind name, in any API version.
 fn kind_of(reference: &OwnerReference) -> Option<&'static Kind> {
     let (group, _) = reference.api_version.rsplit_once('/').unwrap_or_default();
     kinds::find(|kind| kind.kind == reference.kind && kind.group == group)
 }
 
-/// Does an object without a namespace name an owner that has one? Nobody can tell which it is.
+/// Whether a cluster-scoped object names a namespaced owner, which cannot be resolved.
 fn is_misplaced(object: &Object, reference: &OwnerReference) -> bool {
     kind_of(reference).is_some_and(|kind| kind.namespaced && object.namespace().is_empty())
 }
 
-/// Where an owner is to be found; `None`: nobody can tell, because its kind is not served here or
-/// the object is misplaced.
+/// The owner's key. `None` if its kind is not served, or a cluster-scoped object names a namespaced
+/// owner.
 fn owner_key(object: &Object, reference: &OwnerReference) -> Option<Key> {
     let kind = kind_of(reference).filter(|_| !is_misplaced(object, reference))?;
     let namespace = if kind.namespaced { object.namespace() } else { "" };
     Some(Key { kind, namespace: namespace.to_owned(), name: reference.name.clone() })
 }
 
-/// Is there something to do for an object now or later?
+/// Whether the object has owners, or is terminating with a garbage collection finalizer.
 fn concerns(object: &Object) -> bool {
     let owned = object.meta.owner_references.as_ref().is_some_and(|refs| !refs.is_empty());
     owned
@@ -207,14 +206,14 @@ impl Controller for GarbageCollector {
 
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
-        // Events are many and own nothing.
+        // Skip Event objects: they are numerous and own nothing.
         if *object.kind == kinds::EVENT {
             return Vec::new();
         }
         let mut keys = Vec::new();
         if event.kind == EventKind::Deleted {
             keys.extend(self.dependents(object).iter().map(|dependent| key_of(dependent)));
-            // Owners that wait for this one.
+            // Its owners may be waiting for it in foreground deletion.
             let references = object.meta.owner_references.iter().flatten();
             keys.extend(references.filter_map(|reference| owner_key(object, reference)));
         } else if concerns(object) {

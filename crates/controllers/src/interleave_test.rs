@@ -27,17 +27,17 @@ use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
 const CASES: u64 = 40;
-/// Steps after the user's last change within which the end must be reached.
+/// Maximum steps from the user's last change to convergence.
 const STEPS_MAX: usize = 20_000;
 
 /// A user's change.
 #[derive(Clone)]
 enum Change {
     Create(Value),
-    /// Sets `spec.<field>` of the scenario's object.
+    /// Sets the field at this JSON pointer in the scenario's object.
     Set(&'static str, Value),
     Image(&'static str),
-    /// Deletes some pod.
+    /// Deletes a random pod.
     Kill,
     /// Deletes the scenario's object.
     Delete(Propagation),
@@ -48,10 +48,10 @@ struct Scenario {
     name: &'static str,
     kind: &'static quorate_objects::Kind,
     changes: Vec<Change>,
-    /// Holds in every state: all pods that exist.
+    /// The invariant, checked against all existing pods after every pod change.
     always: fn(&BTreeMap<String, Arc<Pod>>),
-    /// The end.
-    /// Gets the pods too that have succeeded while their Job held them for counting.
+    /// Whether the scenario has converged. Also receives the UIDs of the pods that succeeded while
+    /// they had their Job's tracking finalizer.
     done: fn(&Cluster, &BTreeSet<String>) -> bool,
 }
 
@@ -99,14 +99,14 @@ impl Simulation {
         self.nodes.push(name.to_owned());
     }
 
-    /// A new leader: all that the one before had in memory is lost.
+    /// Simulates a leader change, which discards all in-memory controller state.
     fn restart(&mut self) {
         self.restarts += 1;
         let mut options = fake::options();
         options.job_back_off = std::time::Duration::ZERO;
         let all =
             crate::manager::controllers(&self.cluster.registry, self.cluster.term(), &options);
-        // Those that go by the clock are tested elsewhere.
+        // Controllers that depend on wall-clock time are tested elsewhere.
         let clocked =
             ["node-lifecycle", "taint-eviction", "pod-collector", "horizontalpodautoscaler"];
         let all = all.into_iter().filter(|(c, _)| !clocked.contains(&c.name()));
@@ -118,7 +118,8 @@ impl Simulation {
             .collect();
     }
 
-    /// Hands out what has happened, and checks every state on the way.
+    /// Dispatches pending watch events to the controllers, checking the invariant on each pod
+    /// change.
     async fn observe(&mut self, always: fn(&BTreeMap<String, Arc<Pod>>)) {
         self.cluster.settle().await;
         while let Some(event) = self.next_event() {
@@ -142,7 +143,7 @@ impl Simulation {
     }
 
     fn next_event(&mut self) -> Option<ObjectEvent> {
-        // The cache is up to date: what there is comes without waiting.
+        // The cache has caught up, so all pending events are available without waiting.
         self.events.next().now_or_never().map(Result::unwrap)
     }
 
@@ -174,7 +175,7 @@ impl Simulation {
         let Some(object) = unbound.choose(&mut self.rng).map(|pod| Arc::clone(pod)) else { return };
         let spec = object.spec.as_ref().unwrap();
         let allowed = |name: &&String| {
-            // A node that has just been added may not have shown yet.
+            // A newly added node may not be in the cache yet.
             let node = self.cluster.registry.cache().get(&kinds::NODE, "", name);
             let node = node.and_then(|node| node.typed::<Node>().ok());
             node.is_some_and(|node| quorate_objects::affinity::allows(spec, &node))
@@ -188,7 +189,7 @@ impl Simulation {
             revision: None,
             node: (*node).clone(),
         };
-        // It may be gone meanwhile.
+        // Errors are ignored: the pod may already be deleted.
         self.cluster.registry.write_batch(vec![bind], None).await;
     }
 
@@ -211,7 +212,7 @@ impl Simulation {
                 let names: Vec<String> = self.pods.keys().cloned().collect();
                 if let Some(name) = names.choose(&mut self.rng) {
                     let options = DeleteOptions::default();
-                    // It may be gone meanwhile.
+                    // Errors are ignored: the pod may already be deleted.
                     let _ =
                         self.cluster.registry.delete(&kinds::POD, "default", name, &options).await;
                 }
@@ -311,7 +312,7 @@ fn images(cluster: &Cluster) -> HashMap<String, usize> {
 }
 
 #[test]
-fn deployments() {
+fn deployment_converges_within_max_surge() {
     let mut web = fake::deployment("web", 4, "a");
     web["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 1}});
     run(&Scenario {
@@ -340,7 +341,7 @@ fn deployments() {
 }
 
 #[test]
-fn stateful_sets() {
+fn stateful_set_converges_with_stable_names() {
     run(&Scenario {
         name: "stateful sets",
         kind: &kinds::STATEFUL_SET,
@@ -369,9 +370,10 @@ fn stateful_sets() {
     });
 }
 
-/// Claims go with pods that are scaled away, and pods that come back never get one that goes.
+/// Scaling down deletes the pods' PVCs, and a recreated pod never keeps a PVC that is being
+/// deleted.
 #[test]
-fn stateful_sets_that_drop_claims() {
+fn stateful_set_converges_with_pvc_deletion() {
     let mut web = fake::stateful_set("web", 3, "a");
     web["spec"]["persistentVolumeClaimRetentionPolicy"] =
         json!({"whenDeleted": "Delete", "whenScaled": "Delete"});
@@ -404,7 +406,7 @@ fn stateful_sets_that_drop_claims() {
 }
 
 #[test]
-fn daemon_sets() {
+fn daemon_set_keeps_one_pod_per_node() {
     run(&Scenario {
         name: "daemon sets",
         kind: &kinds::DAEMON_SET,
@@ -441,9 +443,10 @@ fn is_complete(cluster: &Cluster) -> bool {
     all.any(|one| one["type"] == "Complete" && one["status"] == "True")
 }
 
-/// Every success counts once, wherever leaders die: exactly as many as asked for.
+/// Each success is counted exactly once, wherever the leader fails, and completions are not
+/// exceeded.
 #[test]
-fn jobs() {
+fn job_counts_each_success_once() {
     let spec = json!({"completions": 6, "parallelism": 3, "backoffLimit": 50});
     run(&Scenario {
         name: "jobs",
@@ -473,7 +476,7 @@ fn jobs() {
 }
 
 #[test]
-fn indexed_jobs() {
+fn indexed_job_runs_one_pod_per_index() {
     let spec = json!({"completions": 5, "parallelism": 5, "completionMode": "Indexed",
         "backoffLimit": 50});
     run(&Scenario {
@@ -501,9 +504,10 @@ fn indexed_jobs() {
     });
 }
 
-/// A Job that leaves its pods behind: whoever takes it out of them first, they are let go.
+/// A Job is deleted with the Orphan policy. Its pods lose the tracking finalizer, whether the
+/// garbage collector or the Job controller acts first.
 #[test]
-fn orphans_of_jobs() {
+fn orphaned_job_pods_lose_finalizer() {
     let spec = json!({"completions": 6, "parallelism": 3, "backoffLimit": 50});
     run(&Scenario {
         name: "orphans of jobs",
@@ -529,9 +533,9 @@ fn orphans_of_jobs() {
     });
 }
 
-/// Owners that go take everything along, and a quota is exact in the end.
+/// The quota is never exceeded, and its usage is exact after convergence.
 #[test]
-fn quotas() {
+fn quota_holds_during_rollout() {
     let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota",
         "metadata": {"name": "few", "namespace": "default"}, "spec": {"hard": {"pods": "3"}}});
     run(&Scenario {

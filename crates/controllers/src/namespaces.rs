@@ -16,13 +16,11 @@ use crate::framework::queue::Key;
 /// How often a terminating namespace is checked while its pods shut down.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// The controller that ends namespaces.
 pub struct Namespaces {
     context: Arc<Context>,
 }
 
 impl Namespaces {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }

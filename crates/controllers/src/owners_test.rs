@@ -1,5 +1,5 @@
-//! Tests of which owner references count: those within a namespace, and those to cluster-scoped
-//! owners.
+//! Tests of owner reference scope: a reference is valid within its namespace, or to a
+//! cluster-scoped owner.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -31,7 +31,7 @@ fn stored_guest(cluster: &Cluster) -> Option<Arc<Object>> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owner_has_no_dependents_in_another_namespace() {
+async fn ignores_cross_namespace_owner_references() {
     let cluster = Cluster::new(0).await;
     let mut set = deployment("web", 1, "a");
     set["kind"] = json!("ReplicaSet");
@@ -49,7 +49,7 @@ async fn an_owner_has_no_dependents_in_another_namespace() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_scoped_owner_has_dependents_in_every_namespace() {
+async fn cluster_scoped_owner_spans_namespaces() {
     let cluster = Cluster::new(0).await;
     let (api_version, kind) = ("rbac.authorization.k8s.io/v1", "ClusterRole");
     let role = json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "owner"}});

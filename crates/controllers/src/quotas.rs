@@ -18,20 +18,18 @@ use crate::framework::queue::Key;
 /// without charging them.
 const QUOTA_PROPAGATION_DELAY: Duration = Duration::from_secs(5);
 
-/// The controller of ResourceQuotas.
 pub struct Quotas {
     context: Arc<Context>,
 }
 
 impl Quotas {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 }
 
-/// Can the object use less of a quota than before? What it uses more is counted by the registry.
+/// Whether the event may have lowered the object's quota usage. The registry charges increases.
 fn may_use_less(event: &ObjectEvent, object: &Object) -> bool {
     match event.kind {
         EventKind::Deleted => true,
@@ -71,10 +69,10 @@ impl Controller for Quotas {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        // Decoded before the cache is locked, so that nobody waits for that.
+        // Decode the pods before locking the cache, to keep the lock short.
         let _pods = self.context.list::<Pod>(Some(&key.namespace));
-        // The quota and what uses it at one revision: whoever was admitted after it has changed
-        // the quota too, and the write below is refused.
+        // Read the quota and its usage at one revision. Any later admission also updates the quota,
+        // so the write below would fail with a conflict.
         let found = self.context.registry().cache().read(|view| {
             let object = view.get(&kinds::RESOURCE_QUOTA, &key.namespace, &key.name)?;
             let quota = object.typed::<ResourceQuota>().ok()?;

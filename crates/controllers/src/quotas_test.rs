@@ -5,9 +5,9 @@ use serde_json::json;
 use super::*;
 use crate::fake::Cluster;
 
-/// What is made counts itself; only what goes or shrinks is worth a count of the namespace.
+/// Creations are charged at admission, so only deletions and reductions need a recount.
 #[tokio::test]
-async fn only_what_may_use_less_is_looked_at() {
+async fn recounts_only_when_usage_may_drop() {
     let cluster = Cluster::new(0).await;
     let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
     let quotas = Quotas::new(context);
@@ -43,9 +43,9 @@ async fn only_what_may_use_less_is_looked_at() {
     assert_eq!(wanted(EventKind::Added, &few), ["few"]);
 }
 
-/// A master that did not know of it has perhaps admitted something meanwhile.
+/// A master whose cache did not have the quota yet may have admitted objects without charging them.
 #[tokio::test]
-async fn a_new_quota_is_counted_twice() {
+async fn new_quota_is_recounted_after_delay() {
     let cluster = Cluster::new(0).await;
     let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
     let quotas = Quotas::new(context);

@@ -30,7 +30,7 @@ fn all(controller: &impl Controller) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn of_pods_only_those_are_looked_at_for_which_something_is_to_be_done() {
+async fn resync_enqueues_only_pods_needing_work() {
     let cluster = Cluster::new(0).await;
     // Nodes without agents, so that nothing changes by itself.
     cluster.create(fake::node("here")).await;
@@ -51,7 +51,7 @@ async fn of_pods_only_those_are_looked_at_for_which_something_is_to_be_done() {
         "volumeClaimTemplate": {"spec": {"accessModes": ["ReadWriteOnce"],
                                          "resources": {"requests": {"storage": "1Gi"}}}}}}]);
     cluster.create(waits).await;
-    // The word alone brings no claim.
+    // The word "ephemeral" in a label must not count as an ephemeral volume.
     let mut named = pod("named", "here");
     named["metadata"]["labels"] = json!({"kind": "ephemeral"});
     cluster.create(named).await;
@@ -66,7 +66,7 @@ async fn of_pods_only_those_are_looked_at_for_which_something_is_to_be_done() {
 }
 
 #[tokio::test]
-async fn a_node_that_was_missing_for_a_while_has_its_whole_grace_the_next_time() {
+async fn missing_node_grace_resets_when_node_returns() {
     let cluster = Cluster::new(0).await;
     cluster.create(pod("a", "late")).await;
     cluster.settle().await;
@@ -77,7 +77,7 @@ async fn a_node_that_was_missing_for_a_while_has_its_whole_grace_the_next_time()
     collector.reconcile(&key).await.unwrap();
     cluster.create(fake::node("late")).await;
     cluster.settle().await;
-    // No news of the node came through, only the regular look at everything.
+    // The collector learns of the new node from a resync only, without a watch event.
     assert_eq!(all(&collector), Vec::<String>::new());
     let options = DeleteOptions::default();
     cluster.registry.delete(&kinds::NODE, "", "late", &options).await.unwrap();

@@ -20,18 +20,18 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// Annotations: the account, by the user; and its uid, once the Secret holds a token.
+/// Annotations on the Secret. The user sets the account name; the controller adds the account's UID
+/// when it writes the token.
 const ACCOUNT: &str = "kubernetes.io/service-account.name";
 const ACCOUNT_UID: &str = "kubernetes.io/service-account.uid";
 
-/// Fills the Secrets; keys are these.
+/// Populates service account token Secrets. Keys are those Secrets.
 pub struct AccountTokens {
     context: Arc<Context>,
     access: ApiAccess,
 }
 
 impl AccountTokens {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>, access: ApiAccess) -> Self {
         Self { context, access }
@@ -57,7 +57,7 @@ impl AccountTokens {
             data.insert(field.to_owned(), ByteString(text.as_bytes().to_vec()));
         };
         put("namespace", object.namespace());
-        // Without TLS there is none.
+        // The CA bundle is empty without TLS.
         let bundle = (self.access.ca_certificate)();
         if !bundle.is_empty() {
             put("ca.crt", &bundle);
@@ -111,7 +111,7 @@ impl Controller for AccountTokens {
             }
             // The account may be applied after its Secret.
             None if uid.is_empty() => {}
-            // What it holds was of an account that is gone.
+            // The token belongs to a deleted service account.
             _ => {
                 let meta = &secret.meta;
                 self.context.delete(&kinds::SECRET, meta, None, Propagation::Background).await?;

@@ -20,14 +20,14 @@ fn secret(name: &str, account: &str) -> Value {
 }
 
 #[tokio::test]
-async fn secrets_hold_tokens_for_as_long_as_their_account_is_there() {
+async fn token_secrets_are_populated_and_deleted_with_account() {
     let cluster = Cluster::new(0).await;
     let urls = Arc::new(Vec::<String>::new);
     let ca_certificate = Arc::new(|| "PEM".to_owned());
     let api = ApiAccess { ca_certificate, urls, token: secret_token() };
     let options = LeaderOptions { api: Some(api), ..options() };
     let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options);
-    // The first comes before its account.
+    // This Secret is created before its service account.
     cluster.create(secret("early", "robot")).await;
     let account = json!({"apiVersion": "v1", "kind": "ServiceAccount",
                          "metadata": {"name": "robot", "namespace": "default"}});
@@ -51,7 +51,7 @@ async fn secrets_hold_tokens_for_as_long_as_their_account_is_there() {
 }
 
 #[tokio::test]
-async fn a_new_signing_key_replaces_the_tokens() {
+async fn signing_key_rotation_replaces_tokens() {
     let cluster = Cluster::new(0).await;
     let (ca_certificate, urls) = (Arc::new(String::new), Arc::new(Vec::<String>::new));
     let api = ApiAccess { ca_certificate, urls, token: secret_token() };

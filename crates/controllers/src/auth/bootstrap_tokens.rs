@@ -14,13 +14,12 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// Looks after these Secrets; keys are theirs.
+/// Deletes expired bootstrap token Secrets. Keys are the token Secrets.
 pub struct BootstrapTokens {
     context: Arc<Context>,
 }
 
 impl BootstrapTokens {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }

@@ -9,7 +9,7 @@ use crate::ControllerManager;
 use crate::fake::{Cluster, options};
 
 #[tokio::test]
-async fn tokens_go_when_their_time_is_over_and_no_others() {
+async fn deletes_only_expired_tokens() {
     let cluster = Cluster::new(0).await;
     let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
     let create = async |id: &str, left: Option<u64>| {

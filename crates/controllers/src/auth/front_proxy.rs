@@ -23,7 +23,7 @@ const NAMESPACE: &str = FRONT_PROXY_SECRET.0;
 const SECRET: &str = FRONT_PROXY_SECRET.1;
 const CONFIG_MAP: &str = "extension-apiserver-authentication";
 
-/// The controller. Its only key is the ConfigMap.
+/// Maintains the front-proxy Secret and ConfigMap. The only key is the ConfigMap.
 pub(crate) struct FrontProxy {
     context: Arc<Context>,
     access: ApiAccess,

@@ -16,13 +16,12 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// Fills in aggregated ClusterRoles; keys are theirs.
+/// Fills in the rules of aggregated ClusterRoles. Keys are those roles.
 pub struct RoleAggregation {
     context: Arc<Context>,
 }
 
 impl RoleAggregation {
-    /// Creates the controller.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }

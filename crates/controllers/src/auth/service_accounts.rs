@@ -13,13 +13,12 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// The controller of default service accounts; its keys are namespaces.
+/// Creates the `default` service accounts. Keys are namespaces.
 pub struct ServiceAccounts {
     context: Arc<Context>,
 }
 
 impl ServiceAccounts {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }

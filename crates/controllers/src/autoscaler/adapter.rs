@@ -17,7 +17,7 @@ use super::{PodWithUsage, TOLERANCE};
 const CUSTOM: &str = "custom.metrics.k8s.io";
 const EXTERNAL: &str = "external.metrics.k8s.io";
 
-/// The proposed replica count and the metric's status, or why there is none.
+/// The proposed replica count and the metric's status, or an error message.
 pub(super) type Measured = Result<(i32, MetricStatus), String>;
 
 /// Reads the metrics of one scale target.

@@ -18,7 +18,7 @@ fn proposed(current: i32, samples: &[Sample], percent: i32) -> i32 {
 }
 
 #[test]
-fn replicas_follow_the_ratio() {
+fn replicas_scale_with_usage_ratio() {
     assert_eq!(proposed(2, &samples(&[100, 100]), 50), 4);
     assert_eq!(proposed(2, &samples(&[52, 52]), 50), 2, "within the tolerance");
     assert_eq!(proposed(4, &samples(&[10, 10, 10, 10]), 50), 1);
@@ -35,7 +35,7 @@ fn replicas_follow_the_ratio() {
 }
 
 #[test]
-fn the_largest_requests_can_be_counted_with() {
+fn huge_requests_do_not_overflow() {
     let container =
         |name: &str| json!({"name": name, "resources": {"requests": {"memory": "5Ei"}}});
     let value = json!({"metadata": {"name": "p", "uid": "p"},
@@ -56,7 +56,7 @@ fn the_largest_requests_can_be_counted_with() {
 }
 
 #[test]
-fn the_largest_changes_use_up_their_period() {
+fn huge_scale_changes_do_not_overflow() {
     let most = spec(json!(null));
     let mut memory = ScalingHistory::default();
     memory.changed(1000, i32::MAX);
@@ -65,14 +65,14 @@ fn the_largest_changes_use_up_their_period() {
 }
 
 #[test]
-fn pods_without_a_figure_change_as_little_as_may_be() {
+fn missing_metrics_dampen_scaling() {
     let missing = Sample { usage: None, request: 100, ready: true };
     let unready = Sample { usage: Some(100), request: 100, ready: false };
     let with = |usages: &[i64], more: Sample| [samples(usages), vec![more]].concat();
-    // Up: the third is taken to be idle. 200 of 150 instead of 200 of 100.
+    // Scaling up, the third pod is assumed idle: the ratio is 200/150 instead of 200/100.
     assert_eq!(proposed(3, &with(&[100, 100], missing), 50), 4);
     assert_eq!(proposed(3, &with(&[100, 100], unready), 50), 4, "what has just started, too");
-    // Down: it is taken to be busy.
+    // Scaling down, the third pod is assumed to use its full request.
     assert_eq!(proposed(3, &with(&[10, 10], missing), 50), 3);
 }
 
@@ -87,7 +87,7 @@ fn replicas(limited: LimitedScale) -> i32 {
 }
 
 #[test]
-fn down_waits_for_its_window() {
+fn scale_down_respects_stabilization_window() {
     let spec = spec(json!(null));
     let mut memory = ScalingHistory::default();
     assert_eq!(replicas(memory.limit(&spec, 5, 5, 1000)), 5);
@@ -99,7 +99,7 @@ fn down_waits_for_its_window() {
 }
 
 #[test]
-fn policies_bound_each_period() {
+fn policies_limit_scaling_per_period() {
     let mut memory = ScalingHistory::default();
     let default = spec(json!(null));
     let first = memory.limit(&default, 2, 20, 1000);
@@ -128,7 +128,7 @@ fn policies_bound_each_period() {
 }
 
 #[test]
-fn no_target_is_scaled_beyond_the_replica_limit() {
+fn replicas_are_capped_at_global_limit() {
     let unbounded = HorizontalPodAutoscalerSpec { max_replicas: i32::MAX, ..spec(json!(null)) };
     let limited = ScalingHistory::default().limit(&unbounded, 90_000, i32::MAX, 1000);
     assert_eq!(limited.replicas, quorate_objects::MAX_REPLICAS);
@@ -221,7 +221,7 @@ async fn scaled_by(kind: &str, mut source: Value) -> (Value, Value) {
 }
 
 #[tokio::test]
-async fn a_deployment_is_scaled_by_an_adapters_metrics() {
+async fn scales_deployment_on_adapter_metrics() {
     let front = json!({"apiVersion": "v1", "kind": "Service", "name": "front"});
     let valid = "ValidMetricFound";
     for (kind, source, wanted, reason) in [

@@ -15,9 +15,9 @@ const MAX_HISTORY_SECONDS: i64 = 3600;
 /// the current replica count as the first proposal.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ScalingHistory {
-    /// Second and replicas of each proposal.
+    /// Unix time in seconds and replica count of each proposal.
     proposals: Vec<(i64, i32)>,
-    /// Second and difference of each change.
+    /// Unix time in seconds and replica delta of each scale change.
     changes: Vec<(i64, i32)>,
 }
 
@@ -49,13 +49,14 @@ fn rules(spec: &HorizontalPodAutoscalerSpec) -> (HPAScalingRules, HPAScalingRule
 }
 
 impl ScalingHistory {
-    /// Notes a change of the replicas.
+    /// Records a change of the replica count.
     pub fn changed(&mut self, now: i64, by: i32) {
         self.changes.push((now, by));
         self.changes.retain(|(at, _)| now - at <= MAX_HISTORY_SECONDS);
     }
 
-    /// Notes a proposal, and says what may follow from it.
+    /// Records a proposal, then applies the stabilization windows, policies and replica bounds to
+    /// it.
     pub fn limit(
         &mut self,
         spec: &HorizontalPodAutoscalerSpec,
@@ -104,7 +105,8 @@ impl ScalingHistory {
         LimitedScale { replicas, why }
     }
 
-    /// Within its window, up follows the lowest proposal and down the highest.
+    /// Scales up only to the lowest proposal in the scale-up window, and down only to the highest
+    /// proposal in the scale-down window.
     fn stabilised(
         &self,
         up: &HPAScalingRules,
@@ -124,7 +126,7 @@ impl ScalingHistory {
         current.max(low).min(high)
     }
 
-    /// Replicas at the begin of a period.
+    /// The replica count `period` seconds ago.
     fn at_start(&self, current: i32, period: i32, now: i64) -> i32 {
         let start = now - i64::from(period);
         let within = self.changes.iter().filter(|(at, _)| *at > start).map(|(_, by)| *by);
@@ -156,7 +158,7 @@ impl ScalingHistory {
             if policy.type_ == "Pods" {
                 return start.saturating_sub(policy.value);
             }
-            // Rounded up: a tenth of five would else never be taken away.
+            // Round up, or 10% of five replicas would never remove a pod.
             let less = (i64::from(start) * i64::from(policy.value) + 99) / 100;
             i32::try_from(i64::from(start) - less).unwrap_or_default()
         };

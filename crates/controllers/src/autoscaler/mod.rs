@@ -32,13 +32,12 @@ use adapter::{Adapter, Measured};
 use behavior::ScalingHistory;
 use proposal::{Proposal, Sample, Target};
 
-/// Differences below this share are left alone (Kubernetes' default).
+/// No scaling happens while a metric is within this fraction of its target (Kubernetes' default).
 const TOLERANCE: f64 = 0.1;
-/// Time for reading all metrics of one HPA.
+/// Timeout for reading all metrics of one HPA.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const NANOS_PER_MILLI: u64 = 1_000_000;
 
-/// The controller of HorizontalPodAutoscalers.
 pub struct Autoscalers {
     context: Arc<Context>,
     interval: Duration,
@@ -64,7 +63,7 @@ struct MetricsReading {
 }
 
 impl Autoscalers {
-    /// The controller; `interval`: between two looks at the figures.
+    /// `interval` is the time between two evaluations of an HPA's metrics.
     #[must_use]
     pub fn new(context: Arc<Context>, interval: Duration) -> Self {
         Self { context, interval, memory: Mutex::default() }
@@ -100,7 +99,7 @@ impl Autoscalers {
         Ok(ScaleTarget { object, value, replicas, selector })
     }
 
-    /// The pods of the target that count, with what they use.
+    /// The target's active pods, with their resource usage.
     fn pods(&self, scaled: &ScaleTarget) -> Vec<PodWithUsage> {
         let registry = self.context.registry();
         let namespace = scaled.object.namespace();
@@ -111,7 +110,7 @@ impl Autoscalers {
         let with_usage = active.map(|object| {
             let name = object.metadata.name.as_deref().unwrap_or_default();
             let usage = registry.metrics().pod(namespace, name);
-            // A later pod of the same name is another one.
+            // Ignore usage reported for another pod of the same name.
             let usage = usage.map(|(usage, _)| usage);
             let usage = usage.filter(|usage| Some(&usage.uid) == object.metadata.uid.as_ref());
             (object, usage)
@@ -150,7 +149,7 @@ impl Autoscalers {
                 }
             }
         }
-        // With a figure missing, the others may ask for more but not for less.
+        // If a metric failed, the remaining metrics may scale up but not down.
         if reading.failure.is_some() {
             reading.proposal = reading.proposal.filter(|proposed| *proposed > scaled.replicas);
         }
@@ -171,7 +170,7 @@ impl Autoscalers {
         Ok(())
     }
 
-    /// Decides and scales; returns the status.
+    /// Computes the desired replica count, scales the target and returns the HPA's new status.
     async fn advance(
         &self,
         key: &Key,
@@ -265,7 +264,7 @@ async fn measure(metric: &MetricSpec, adapter: &Adapter<'_>) -> Measured {
     }
 }
 
-/// What a Resource or ContainerResource metric asks for.
+/// Computes the proposal for a Resource or ContainerResource metric.
 fn one(metric: &MetricSpec, current: i32, pods: &[PodWithUsage]) -> Result<Proposal, String> {
     let (name, target, container) = source(metric).ok_or("unknown metric source")?;
     let memory = name == "memory";
@@ -291,7 +290,7 @@ fn one(metric: &MetricSpec, current: i32, pods: &[PodWithUsage]) -> Result<Propo
         let containers = object.spec.iter().flat_map(|spec| &spec.containers);
         let counted = containers.filter(|one| container.is_none_or(|name| name == one.name));
         let requests: Vec<i64> = counted.map(|one| request(one, memory)).collect();
-        // One container that requests nothing makes the pod's share meaningless.
+        // The pod's utilization is undefined if any container has no request.
         let request = if requests.contains(&0) { 0 } else { proposal::total(requests) };
         Sample { usage: used, request, ready: pod::is_ready(object) }
     };
@@ -316,7 +315,7 @@ fn request(container: &Container, memory: bool) -> i64 {
     }
 }
 
-/// Name of the resource, target, container.
+/// The metric's resource name, target and, for a ContainerResource metric, container name.
 fn source(metric: &MetricSpec) -> Option<(&str, &MetricTarget, Option<&str>)> {
     if let Some(source) = &metric.resource {
         return Some((source.name.as_str(), &source.target, None));
@@ -378,7 +377,7 @@ impl Controller for Autoscalers {
         "horizontalpodautoscaler"
     }
 
-    /// Only what users change: figures are looked at in intervals.
+    /// Only spec changes trigger a reconcile. Metrics are polled at each resync.
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = event.object.as_ref() else { return Vec::new() };
         if *object.kind != kinds::HORIZONTAL_POD_AUTOSCALER {

@@ -3,42 +3,41 @@
 //! As in Kubernetes, replicas scale with the ratio of the current average to the target, and pods
 //! without metrics are assumed to have the usage that causes the smallest change.
 
-/// A pod of the target.
+/// The usage and request of one pod of the scale target.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sample {
-    /// What it uses: thousandths of a processor, or bytes. `None`: nobody has said so.
+    /// In millicores, bytes, or thousandths of a custom metric. `None` if no usage was reported.
     pub usage: Option<i64>,
-    /// What it requests, in the same unit.
+    /// The pod's resource request, in the same unit as `usage`.
     pub request: i64,
-    /// Is it ready?
     pub ready: bool,
 }
 
-/// What is aimed at, per pod.
+/// The target value per pod.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Target {
-    /// Percent of what is requested.
+    /// In percent of the requests.
     Utilization(i32),
-    /// So much, in the unit of the samples.
+    /// An absolute value, in the unit of the samples.
     Average(i64),
 }
 
-/// What a figure asks for.
+/// The replica count that one metric proposes, with the metric's current value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Proposal {
     pub replicas: i32,
-    /// The present average per pod.
+    /// Current average usage per pod.
     pub average: i64,
-    /// The same in percent of the requests.
+    /// Current usage in percent of the requests.
     pub utilization: Option<i32>,
 }
 
-/// A sum of what users may make as large as they like: it ends at the largest number.
+/// A saturating sum, because users can make these numbers arbitrarily large.
 pub(super) fn total(numbers: impl IntoIterator<Item = i64>) -> i64 {
     numbers.into_iter().fold(0, i64::saturating_add)
 }
 
-/// The sum of usages over what the target allows for these pods.
+/// The ratio of total usage to the total that the target allows for these pods.
 fn ratio(samples: &[(i64, i64)], target: Target) -> f64 {
     let usage = total(samples.iter().map(|(usage, _)| *usage));
     let allowed = match target {
@@ -59,15 +58,15 @@ fn to_f64(value: i64) -> f64 {
     value as f64
 }
 
-/// Rounded up, within `i32`.
+/// Rounds up and clamps to `0..=i32::MAX`.
 fn ceil(value: f64) -> i32 {
     value.ceil().clamp(0.0, f64::from(i32::MAX)) as i32
 }
 
-/// Works out how many replicas there should be.
+/// Computes the desired replica count from per-pod samples.
 ///
 /// # Errors
-/// Why nothing can be said.
+/// If no ready pod has metrics, or a pod has no request and the target is a utilization.
 pub(super) fn propose(
     current: i32,
     samples: &[Sample],
@@ -108,7 +107,7 @@ pub(super) fn propose(
     }
     let mut all = measured;
     if first < 1.0 {
-        // To scale down for want of figures would be rash: they use all that they may.
+        // Missing metrics must not cause a scale-down, so assume that those pods are fully used.
         all.extend(missing.iter().map(|request| match target {
             Target::Utilization(percent) => {
                 (request.saturating_mul(i64::from(percent.max(100))) / 100, *request)
@@ -131,7 +130,8 @@ pub(super) fn propose(
     proposal(if against { current } else { replicas })
 }
 
-/// The replicas at which `total`, which `pods` pods cause or work off together, would meet `goal`.
+/// The replica count that would bring a workload-wide metric from `total`, measured with `pods`
+/// pods, to `goal`.
 pub(super) fn propose_total(current: i32, total: i64, goal: i64, pods: i64, tolerance: f64) -> i32 {
     let goal = to_f64(goal.max(1));
     if (to_f64(total) / goal - 1.0).abs() <= tolerance {

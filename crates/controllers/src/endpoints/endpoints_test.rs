@@ -37,7 +37,7 @@ fn shape(slices: &[EndpointSlice]) -> Vec<(Option<i32>, usize)> {
 }
 
 #[test]
-fn ports_by_number_and_by_name() {
+fn resolves_numeric_and_named_ports() {
     let pods = [pod("a", 1, true), pod("b", 2, true), pod("c", 2, false)];
     let by_number = slices(&service(json!(8080)), &pods, |_| NodeState::Up);
     assert_eq!(shape(&by_number), [(Some(8080), 2)]);
@@ -47,7 +47,7 @@ fn ports_by_number_and_by_name() {
 }
 
 #[test]
-fn pods_of_lost_nodes_and_pods_that_go_are_not_ready() {
+fn terminating_pods_and_deleted_nodes_are_unready() {
     let mut going = Pod::clone(&pod("a", 1, true));
     going.metadata.deletion_timestamp = Some(quorate_objects::time::now());
     let pods = [Arc::new(going), pod("b", 2, true)];
@@ -68,7 +68,7 @@ fn flags(pods: &[(bool, NodeState)]) -> Vec<String> {
 }
 
 #[test]
-fn traffic_leaves_a_node_only_if_it_has_somewhere_to_go() {
+fn traffic_leaves_node_only_if_alternative_exists() {
     use NodeState::{ShuttingDown, Unreachable, Up};
     assert_eq!(flags(&[(true, Up), (true, Unreachable)]), ["rs-", "---"]);
     assert_eq!(flags(&[(false, Up), (true, Unreachable)]), ["---", "rs-"]);
@@ -78,7 +78,7 @@ fn traffic_leaves_a_node_only_if_it_has_somewhere_to_go() {
 }
 
 #[test]
-fn a_pod_marked_node_lost_remains_the_last_endpoint() {
+fn node_lost_pod_remains_last_endpoint() {
     let mut marked = Pod::clone(&pod("a", 1, true));
     pod::set_condition(&mut marked, "Ready", "False", Some(pod::NODE_LOST), None);
     let slices = slices(&service(json!(80)), &[Arc::new(marked)], |_| NodeState::Unreachable);
@@ -86,7 +86,7 @@ fn a_pod_marked_node_lost_remains_the_last_endpoint() {
 }
 
 #[test]
-fn many_endpoints_are_cut_into_slices_with_different_names() {
+fn splits_endpoints_into_uniquely_named_slices() {
     let pods: Vec<_> = (0..250).map(|n| pod(&format!("p{n}"), n, true)).collect();
     let slices = slices(&service(json!(80)), &pods, |_| NodeState::Up);
     assert_eq!(shape(&slices).iter().map(|(_, n)| *n).collect::<Vec<_>>(), [100, 100, 50]);

@@ -7,21 +7,21 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort
 
 use super::{SLICE_MAX, slice};
 
-/// The label of Endpoints that are written here.
+/// Label that marks the Endpoints written by this controller.
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";
 const MANAGER: &str = "endpoint-controller";
-/// Endpoints of users with this label set to `true` are left alone.
+/// User-written Endpoints with this label set to `true` are not mirrored.
 const SKIP: &str = "endpointslice.kubernetes.io/skip-mirror";
-/// Addresses in one object; clients that need more read slices (Kubernetes' limit).
+/// Maximum addresses in one Endpoints object, as in Kubernetes. Clients that need more read slices.
 const ADDRESSES_MAX: usize = 1000;
 
-/// Were they written here?
+/// Whether this controller wrote the Endpoints.
 pub(super) fn is_ours(endpoints: &Endpoints) -> bool {
     let labels = endpoints.metadata.labels.as_ref();
     labels.and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|manager| manager == MANAGER)
 }
 
-/// The Endpoints of a Service with these slices.
+/// Builds a Service's Endpoints object from its slices.
 pub(super) fn addresses(service: &Service, slices: &[EndpointSlice]) -> Endpoints {
     let mut left = ADDRESSES_MAX;
     let subsets: Vec<EndpointSubset> =
@@ -68,7 +68,7 @@ fn subset(slice: &EndpointSlice, left: &mut usize) -> Option<EndpointSubset> {
     })
 }
 
-/// The slices of a Service without a selector, whose Endpoints a user has written.
+/// Mirrors the user-written Endpoints of a Service without a selector into slices.
 pub(super) fn slices(service: &Service, given: &Endpoints) -> Vec<EndpointSlice> {
     let labels = given.metadata.labels.as_ref();
     if labels.and_then(|labels| labels.get(SKIP)).is_some_and(|value| value == "true") {
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_endpoints_become_slices_and_come_back() {
+    fn user_endpoints_round_trip_through_slices() {
         let service = serde_json::from_value(json!({"metadata": {"name": "db", "uid": "u1"}}));
         let service: Service = service.unwrap();
         let subset = json!({"addresses": [{"ip": "192.168.0.1"}],

@@ -30,19 +30,18 @@ use crate::framework::queue::Key;
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
 const MANAGER: &str = "endpointslice-controller.quorate.dev";
-/// Endpoints in one slice (Kubernetes' default).
+/// Maximum endpoints per slice (Kubernetes' default).
 const SLICE_MAX: usize = 100;
 
-/// The controller of EndpointSlices.
+/// The EndpointSlice controller. Keys are Services.
 pub struct Endpoints {
     context: Arc<Context>,
-    /// Pods that were behind a Service when it was last looked at: a pod that no longer matches
-    /// still concerns it.
+    /// The pods that backed each Service at its last reconcile, so that a pod that stops matching
+    /// the selector still triggers that Service.
     behind: Mutex<HashMap<Key, HashSet<String>>>,
 }
 
 impl Endpoints {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context, behind: Mutex::default() }
@@ -67,7 +66,7 @@ impl Endpoints {
         keys.into_iter().collect()
     }
 
-    /// The older form of the same, for the clients that read it.
+    /// Writes the legacy Endpoints object, for clients that do not read slices.
     async fn write_addresses(&self, mut wanted: Addresses) -> Result<(), ControllerError> {
         let meta = &wanted.metadata;
         let (namespace, name) = (meta.namespace.as_deref(), meta.name.as_deref());
@@ -151,7 +150,7 @@ fn slices(
         }
     }
     if slices.is_empty() {
-        // An empty slice says "nobody", which is different from "not looked at yet".
+        // An empty slice distinguishes "no endpoints" from "not reconciled yet".
         slices.push(slice(service, 0, Vec::new(), Vec::new()));
     }
     slices
@@ -191,7 +190,8 @@ fn slice(
         endpoints: Some(endpoints),
         ports: Some(ports),
         metadata: ObjectMeta {
-            // The uid keeps it apart from the slices of an earlier Service of that name.
+            // The UID prefix avoids collisions with the slices of an earlier Service of the same
+            // name.
             name: Some(if number == 0 {
                 format!("{name}-{short}")
             } else {
@@ -231,7 +231,7 @@ fn endpoint(service: &Service, object: &Pod, conditions: EndpointConditions) -> 
     }
 }
 
-/// The pod's port behind a port of the Service; `None` when it has no port of that name.
+/// Resolves a Service port to the pod's port. `None` if the pod lacks the named target port.
 fn resolve(port: &ServicePort, object: &Pod) -> Option<EndpointPort> {
     let protocol = port.protocol.clone().unwrap_or_else(|| "TCP".to_owned());
     let number = match &port.target_port {
@@ -310,14 +310,14 @@ impl Controller for Endpoints {
         let service = self.context.get::<Service>(&key.namespace, &key.name);
         let service = service.filter(|service| service.metadata.deletion_timestamp.is_none());
         let Some(service) = service else {
-            // The slices go with their owner.
+            // The garbage collector deletes the slices of a deleted Service.
             self.behind.lock().remove(key);
             return Ok(Requeue::Done);
         };
         let mut present = self.context.owned::<EndpointSlice>(&service.metadata);
         present.retain(|slice| is_ours(slice.metadata.labels.as_ref()));
         let Some(selector) = selector_of(&service) else {
-            // Users say what is behind it: by Endpoints, or by slices of their own.
+            // Without a selector, users supply the backends, as Endpoints or as their own slices.
             let given = self.context.get::<Addresses>(&key.namespace, &key.name);
             let given = given.filter(|given| !mirror::is_ours(given));
             let wanted = given.map(|given| mirror::slices(&service, &given)).unwrap_or_default();

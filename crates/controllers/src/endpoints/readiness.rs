@@ -1,7 +1,8 @@
 //! Endpoint conditions: which of a Service's pods receive traffic. No I/O.
 //!
-//! Traffic leaves a node that is unreachable, isolated or shutting down, unless it has nowhere else to go. An
-//! unreachable node may only have lost its agent, or the masters.
+//! Traffic avoids a node that is unreachable, isolated or shutting down, unless the Service has no
+//! other endpoint. An unreachable node's pods may still work: its agent may have crashed, or lost
+//! its connection to the masters.
 
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::api::discovery::v1::EndpointConditions;
@@ -44,7 +45,7 @@ pub(super) fn conditions(pods: &[(&Pod, NodeState)], publish_all: bool) -> Vec<E
                 NodeState::Unreachable => !any_reachable,
                 NodeState::Deleted => false,
             };
-        // As a terminating endpoint, it still gets the traffic that may not leave its node.
+        // A terminating endpoint still receives node-local traffic.
         let terminating =
             pod::is_deleting(object) || (*node == NodeState::ShuttingDown && any_stays);
         EndpointConditions {

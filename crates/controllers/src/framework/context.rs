@@ -19,16 +19,16 @@ use serde_json::Value;
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// How long a reconciliation waits for the cache to show what was written before.
+/// How long a reconcile waits for the cache to reflect the controller's earlier writes.
 const CACHE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before retrying a write whose outcome is unknown.
 const WRITE_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Characters of generated name suffixes; without vowels, so that they spell no words.
 const NAME_SUFFIX_ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
-/// A name is to fit into a label together with the suffix.
+/// Maximum length of a generated name's prefix, so that prefix and suffix fit in a label value.
 const PREFIX_MAX: usize = 58;
 
-/// What a controller reads and writes with. Each controller has its own.
+/// A controller's client for reads and writes. Each controller has its own.
 pub struct Context {
     registry: Registry,
     term: Term,
@@ -37,19 +37,17 @@ pub struct Context {
 }
 
 impl Context {
-    /// For one controller of the leader of `term`.
+    /// Creates the client of one controller, whose writes are fenced with `term`.
     #[must_use]
     pub fn new(registry: Registry, term: Term, component: &'static str) -> Self {
         Self { registry, term, component, written: AtomicU64::new(0) }
     }
 
-    /// The registry.
     #[must_use]
     pub fn registry(&self) -> &Registry {
         &self.registry
     }
 
-    /// The leader's term.
     #[must_use]
     pub fn term(&self) -> Term {
         self.term
@@ -58,26 +56,26 @@ impl Context {
     /// Waits until the cache shows everything that this controller has written.
     ///
     /// # Errors
-    /// When the cache does not get there in time.
+    /// If the cache does not catch up in time.
     pub async fn caught_up(&self) -> Result<(), ControllerError> {
         let revision = self.written.load(Ordering::Acquire);
         Ok(self.registry.cache().wait(revision, CACHE_TIMEOUT).await?)
     }
 
-    /// One object from the cache.
+    /// Reads an object from the cache.
     #[must_use]
     pub fn get<T: Typed>(&self, namespace: &str, name: &str) -> Option<Arc<T>> {
         decoded(&self.registry.cache().get(T::kind(), namespace, name)?)
     }
 
-    /// All objects of a type from the cache.
+    /// Lists the objects of a type from the cache.
     #[must_use]
     pub fn list<T: Typed>(&self, namespace: Option<&str>) -> Vec<Arc<T>> {
         let all = self.registry.cache().list(T::kind(), namespace);
         all.iter().filter_map(decoded).collect()
     }
 
-    /// The dependents of a type that `owner` has.
+    /// The dependents of `owner` that are of type `T`.
     #[must_use]
     pub fn owned<T: Typed>(&self, owner: &ObjectMeta) -> Vec<Arc<T>> {
         let namespace = owner.namespace.as_deref().unwrap_or_default();
@@ -91,8 +89,8 @@ impl Context {
         owned.iter().filter(|object| object.kind == T::kind()).filter_map(decoded).collect()
     }
 
-    /// The pods as far as anybody knows: on a node that does not answer none is ready, whatever it
-    /// said last. To decide with, and never to be written.
+    /// Returns the pods with Ready=Unknown for those on unreachable nodes, whatever they last
+    /// reported. The result is for decisions only and must never be written back.
     #[must_use]
     pub fn as_known(&self, mut pods: Vec<Arc<Pod>>) -> Vec<Arc<Pod>> {
         let lost = self.registry.cache().lost_nodes();
@@ -112,11 +110,11 @@ impl Context {
         self.registry.cache().list(kind, None).iter().map(|object| key_of(object)).collect()
     }
 
-    /// Creates an object. A name is made here when there is only a `generateName`, so that a
-    /// creation with unknown outcome can be tried again without being made twice.
+    /// Creates an object. A `generateName` is resolved here, so that a create with an unknown
+    /// outcome can be retried under the same name without creating a duplicate.
     ///
     /// # Errors
-    /// As the registry.
+    /// If the registry fails the write.
     pub async fn create<T: Typed>(&self, object: &T) -> Result<Arc<Object>, ControllerError> {
         let mut value = value_of(object)?;
         let meta = &value["metadata"];
@@ -129,7 +127,7 @@ impl Context {
             let result = self.registry.create(value.clone(), &self.options()).await;
             match self.noted(result) {
                 Err(ControllerError::OutcomeUnknown(_)) => unknown = true,
-                // Ours, of the attempt before: the name is random.
+                // The previous attempt succeeded: a random name is unlikely to collide otherwise.
                 Err(ControllerError::AlreadyExists(_)) if unknown => {
                     let text = |field: &str| value["metadata"][field].as_str().unwrap_or_default();
                     let (namespace, name) = (text("namespace"), text("name"));
@@ -146,15 +144,15 @@ impl Context {
     /// Replaces an object (not its status); its resourceVersion is the precondition.
     ///
     /// # Errors
-    /// As the registry.
+    /// If the registry fails the write.
     pub async fn update<T: Typed>(&self, object: &T) -> Result<Arc<Object>, ControllerError> {
         self.update_value(value_of(object)?).await
     }
 
-    /// [`Context::update`] of an object of any kind.
+    /// [`Context::update`] for an untyped object.
     ///
     /// # Errors
-    /// As the registry.
+    /// If the registry fails the write.
     pub async fn update_value(&self, value: Value) -> Result<Arc<Object>, ControllerError> {
         let result = self.registry.update(value, &self.options()).await;
         self.noted(result)
@@ -163,7 +161,7 @@ impl Context {
     /// Replaces an object's status; its resourceVersion is the precondition.
     ///
     /// # Errors
-    /// As the registry.
+    /// If the registry fails the write.
     pub async fn update_status<T: Typed>(
         &self,
         object: &T,
@@ -172,10 +170,10 @@ impl Context {
         self.noted(result)
     }
 
-    /// Deletes an object, as long as it is this very one. Gone already is fine.
+    /// Deletes an object, with its UID as a precondition. Succeeds if the object is already gone.
     ///
     /// # Errors
-    /// As the registry.
+    /// If the registry fails the write.
     pub async fn delete(
         &self,
         kind: &'static Kind,
@@ -195,7 +193,8 @@ impl Context {
         loop {
             let result = self.registry.delete(kind, namespace, name, &options).await;
             match self.noted(result.map(|deleted| deleted.object)) {
-                // Another one might be deleted in its place if this one's fate were left open.
+                // Retry until the outcome is known, or the controller might delete a second object
+                // in its place.
                 Err(ControllerError::OutcomeUnknown(_)) => {
                     tokio::time::sleep(WRITE_RETRY_DELAY).await
                 }
@@ -205,7 +204,7 @@ impl Context {
         }
     }
 
-    /// Tells users what happened to an object.
+    /// Records a Kubernetes Event about an object.
     pub fn event<T: Typed>(&self, about: &T, event_type: EventType, reason: &str, message: &str) {
         let meta = about.metadata();
         let object = ObjectReference {
@@ -227,7 +226,7 @@ impl Context {
         });
     }
 
-    /// [`Context::event`] about an object of any kind.
+    /// [`Context::event`] for an untyped object.
     pub fn event_about(&self, object: &Object, kind: EventType, reason: &str, message: &str) {
         let (component, fence) = (self.component, Some(self.term));
         let record = EventRecord::about(object, kind, reason, message, component, fence);
@@ -238,7 +237,7 @@ impl Context {
         WriteOptions::fenced(self.term)
     }
 
-    /// Remembers the revision of a write.
+    /// Records the revision of a successful write, for [`Context::caught_up`].
     fn noted(
         &self,
         result: Result<Arc<Object>, RegistryError>,
@@ -249,7 +248,6 @@ impl Context {
     }
 }
 
-/// The key of an object.
 #[must_use]
 pub fn key_of(object: &Object) -> Key {
     Key {
@@ -259,7 +257,7 @@ pub fn key_of(object: &Object) -> Key {
     }
 }
 
-/// The key of the controller of an object, when it is of this kind.
+/// The key of an object's controlling owner, if that owner is of this kind.
 #[must_use]
 pub fn controller_key(kind: &'static Kind, meta: &ObjectMeta) -> Option<Key> {
     let owner = pod::controller_of(meta)?;

@@ -19,25 +19,25 @@ use crate::framework::queue::{Key, WorkQueue};
 
 /// A reconciliation that takes longer may be waiting for an admission webhook.
 const SLOW_AFTER: Duration = Duration::from_millis(250);
-/// Reconciliations that one worker keeps in flight while they are slow.
+/// Maximum number of slow reconciliations that one worker keeps in flight.
 const MAX_IN_FLIGHT: usize = 64;
 
 /// What to do with a key after it was reconciled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Requeue {
-    /// Nothing: an event will wake it.
+    /// Do not requeue; wait for the next event or resync.
     Done,
-    /// Look again after this time.
+    /// Requeue after this delay.
     After(Duration),
 }
 
-/// A controller brings the world nearer to what objects say, one key at a time.
+/// A controller reconciles actual state with desired state, one key at a time.
 ///
-/// Invariant: `reconcile` takes no input but the key. Events only wake it; it reads the cache,
-/// which is at least as new as everything this controller has written.
+/// Invariant: the key is the only input of `reconcile`; events only trigger it. It reads from the
+/// cache, which reflects all of this controller's earlier writes.
 #[async_trait]
 pub trait Controller: Send + Sync + 'static {
-    /// For logs and metrics; unique.
+    /// A unique name, for logs and metrics.
     fn name(&self) -> &'static str;
 
     /// The keys to reconcile because of a watch event.
@@ -46,24 +46,24 @@ pub trait Controller: Send + Sync + 'static {
     /// All keys, for a resync.
     fn all_keys(&self) -> Vec<Key>;
 
-    /// The resync interval; `None`: the default.
+    /// The resync interval, or `None` for the default.
     fn interval(&self) -> Option<Duration> {
         None
     }
 
-    /// How many keys may be worked on at the same time; `None`: the common number.
+    /// How many keys may be reconciled concurrently, or `None` for the default.
     fn workers(&self) -> Option<usize> {
         None
     }
 
-    /// Brings one key nearer to what it shall be.
+    /// Reconciles one key.
     ///
     /// # Errors
-    /// Anything that makes it worthwhile to try again later.
+    /// Any error requeues the key with backoff, except `Fenced`, which stops the controllers.
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError>;
 }
 
-/// Works on the keys of one controller until cancelled, one at a time.
+/// Worker loop: reconciles the keys of one controller, one at a time, until cancelled.
 ///
 /// In a cluster with admission webhooks, the worker takes the next key while a slow reconciliation
 /// continues, so that objects behind a hanging webhook cannot occupy all workers. Controllers that
@@ -76,7 +76,7 @@ pub(crate) async fn work(
 ) {
     let mut running = FuturesUnordered::new();
     let mut latest = 0_u64;
-    // When the latest reconciliation counts as slow; `None` once it does, or has ended.
+    // When the latest reconciliation will count as slow. `None` once it is slow or has finished.
     let mut slow_at: Option<Instant> = None;
     let mut overlap = false;
     loop {
@@ -102,10 +102,10 @@ pub(crate) async fn work(
     }
 }
 
-/// Reconciles one key and gives it back to the queue. Returns `number`.
+/// Reconciles one key and reports the result to the queue. Returns `number`.
 ///
-/// Invariant: a panic over one object is that object's failure, and ends no other work. The next
-/// leader would meet the same object.
+/// Invariant: a panic fails only this key and stops no other work, because the next leader would
+/// panic on the same object.
 async fn process(
     controller: &dyn Controller,
     queue: &WorkQueue,
@@ -136,7 +136,7 @@ async fn process(
             queue.failed(&key);
         }
         Err(_) => {
-            // Where and why is in the log already, as of every panic.
+            // The panic's location and message are already logged.
             tracing::error!(controller = name, %key, "reconcile panicked; requeueing");
             queue.failed(&key);
         }
@@ -161,21 +161,21 @@ pub(crate) async fn resync_loop(
         tokio::select! {
             () = cancel.cancelled() => return,
             _ = ticks.tick() => {}
-            // One that comes during a pass is seen after it.
+            // A signal that arrives during a resync triggers another resync afterwards.
             Ok(()) = missed.changed() => {}
         }
         let turn = tokio::select! {
             () = cancel.cancelled() => return,
             turn = turns.acquire() => turn,
         };
-        // To look at every object takes longer than the tasks of this runtime may wait.
+        // Scanning every object would block the async runtime for too long.
         let controller = Arc::clone(&controller);
         let keys = tokio::task::spawn_blocking(move || controller.all_keys()).await;
         drop(turn);
         match keys {
             Ok(keys) => keys.into_iter().for_each(|key| queue.add(key)),
             Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-            // The process ends.
+            // The runtime is shutting down.
             Err(_) => return,
         }
     }

@@ -6,7 +6,7 @@ use tokio::sync::mpsc;
 use super::*;
 use crate::fake::{Cluster, WAIT_TIMEOUT};
 
-/// Cannot get over the object `bad`.
+/// A controller that panics on the object named `bad`.
 struct Fragile {
     looks: mpsc::UnboundedSender<String>,
 }
@@ -33,7 +33,7 @@ impl Controller for Fragile {
 }
 
 #[tokio::test]
-async fn a_panic_over_one_object_keeps_no_other_waiting() {
+async fn reconcile_panic_does_not_block_other_keys() {
     let cluster = Cluster::new(0).await;
     let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
     let (looks, mut seen) = mpsc::unbounded_channel();

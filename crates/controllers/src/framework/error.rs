@@ -2,31 +2,29 @@
 
 use quorate_registry::RegistryError;
 
-/// Why a reconciliation ended early.
+/// Why a reconciliation failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerError {
-    /// Somebody changed the object meanwhile; look again.
+    /// The object was modified concurrently.
     #[error("conflict: {0}")]
     Conflict(String),
-    /// The object is gone.
     #[error("not found: {0}")]
     NotFound(String),
-    /// An object of that name is there already.
     #[error("already exists: {0}")]
     AlreadyExists(String),
-    /// The store is in a newer term: this leader's work is over.
+    /// The store is in a newer term, so this master has lost leadership.
     #[error("leadership lost: {0}")]
     Fenced(String),
     /// The write may or may not take effect.
     #[error("outcome unknown: {0}")]
     OutcomeUnknown(String),
-    /// Anything else; tried again with back-off.
+    /// Any other error; retried with backoff.
     #[error("{0}")]
     Other(String),
 }
 
 impl ControllerError {
-    /// Is it part of normal life, and not worth a warning?
+    /// Whether the error is expected in normal operation and needs no warning.
     #[must_use]
     pub fn is_benign(&self) -> bool {
         matches!(self, Self::Conflict(_) | Self::NotFound(_) | Self::Fenced(_))
@@ -53,15 +51,14 @@ impl From<RegistryError> for ControllerError {
     }
 }
 
-/// Why leader work ended although nobody stopped it.
+/// Why the controller manager stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaderError {
-    /// A task of leader work panicked: a bug. The process must not go on half alive.
+    /// A task panicked, which is a bug. The process must exit rather than run without that task.
     #[error("controller manager task \"{task}\" failed: {reason}")]
     TaskFailed {
-        /// Which.
         task: String,
-        /// Its panic message or error.
+        /// The task's panic message or error.
         reason: String,
     },
 }

@@ -21,7 +21,7 @@ struct Entry {
 }
 
 impl ControllerMetrics {
-    /// Creates the queue of the controller `name`, which replaces that of an earlier term.
+    /// Creates the work queue of controller `name`, replacing the queue from an earlier term.
     pub(crate) fn new_queue(&self, name: &'static str) -> Arc<WorkQueue> {
         let mut entries = self.0.lock();
         let entry = entries.entry(name).or_default();

@@ -17,7 +17,7 @@ fn value(metrics: &ControllerMetrics, name: &str) -> Option<f64> {
 }
 
 #[tokio::test]
-async fn a_queue_reports_its_adds_work_and_retries() {
+async fn reports_adds_work_and_retries() {
     let metrics = ControllerMetrics::default();
     let queue = metrics.new_queue("job");
     for name in ["a", "a", "b", "c"] {
@@ -37,7 +37,7 @@ async fn a_queue_reports_its_adds_work_and_retries() {
 }
 
 #[test]
-fn counters_outlast_a_term_and_gauges_do_not() {
+fn counters_survive_term_change_but_gauges_reset() {
     let metrics = ControllerMetrics::default();
     metrics.new_queue("job").add(key("a"));
     assert_eq!(value(&metrics, "depth"), Some(0.0));

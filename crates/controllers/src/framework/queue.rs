@@ -10,23 +10,21 @@ use quorate_objects::Kind;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-/// First and longest back-off of a key that fails.
+/// Initial and maximum backoff of a failing key.
 const BACK_OFF_FIRST: Duration = Duration::from_millis(20);
 const BACK_OFF_LONGEST: Duration = Duration::from_secs(10);
-/// No key waits longer than a day. Times that users write may lie further ahead than an [`Instant`]
-/// can; whoever is woken too early waits again.
+/// Maximum requeue delay. User-supplied times could overflow an [`Instant`]; a key that is
+/// reconciled too early is simply requeued.
 const WAIT_LONGEST: Duration = Duration::from_secs(24 * 60 * 60);
-/// Upper bounds of the buckets of waiting and working times, in seconds.
+/// Histogram bucket bounds for queue and work durations, in seconds.
 const DURATION_BOUNDS: &[f64] = &[0.0001, 0.001, 0.01, 0.1, 0.25, 1.0, 2.5, 10.0, 60.0];
 
-/// What a reconciliation is about: an object, which may exist or not.
+/// Identifies the object to reconcile, which need not exist.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Key {
-    /// Its kind.
     pub kind: &'static Kind,
-    /// Its namespace; empty for kinds without.
+    /// Empty for cluster-scoped kinds.
     pub namespace: String,
-    /// Its name.
     pub name: String,
 }
 
@@ -40,14 +38,14 @@ impl std::fmt::Display for Key {
     }
 }
 
-/// What a queue has done so far. Clones share their values.
+/// A queue's cumulative metrics. Clones share their values.
 #[derive(Clone, Debug)]
 pub struct QueueCounters {
     pub adds: Counter,
     pub retries: Counter,
-    /// From when a key is ready until a worker takes it.
+    /// Time from a key becoming ready until a worker takes it.
     pub waited: Histogram,
-    /// From then until the worker gives it back.
+    /// Time from a worker taking a key until it finishes.
     pub worked: Histogram,
 }
 
@@ -62,19 +60,19 @@ impl Default for QueueCounters {
     }
 }
 
-/// What a queue holds at one moment.
+/// A snapshot of a queue's depth and in-progress work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueLoad {
-    /// Keys that wait for a worker, without those that wait for a time.
+    /// Keys waiting for a worker, excluding delayed requeues.
     pub depth: usize,
-    /// For how long keys have been worked on, in total.
+    /// Sum of the ages of the reconciliations in progress.
     pub unfinished: Duration,
-    /// The longest of these times.
+    /// Age of the oldest reconciliation in progress.
     pub longest: Duration,
 }
 
-/// A queue without duplicates, in which a key is worked on by one worker at a time, with
-/// back-off per key. Its size is bounded by the number of objects.
+/// A deduplicating queue with per-key backoff. Only one worker at a time holds a given key. The
+/// size is bounded by the number of objects.
 #[derive(Debug, Default)]
 pub struct WorkQueue {
     state: Mutex<State>,
@@ -83,13 +81,13 @@ pub struct WorkQueue {
 
 #[derive(Debug, Default)]
 struct State {
-    /// With the time at which each became ready.
+    /// Keys waiting for a worker, with the time each became ready.
     ready: VecDeque<(Key, Instant)>,
-    /// In `ready`.
+    /// The keys in `ready`, for deduplication.
     queued: HashSet<Key>,
-    /// Being worked on, since this time.
+    /// Keys being reconciled, with their start times.
     busy: HashMap<Key, Instant>,
-    /// Being worked on, and to be looked at again afterwards.
+    /// Keys that were added while being reconciled, and are requeued afterwards.
     again: HashSet<Key>,
     later: BTreeMap<(Instant, u64), Key>,
     due: HashMap<Key, (Instant, u64)>,
@@ -141,12 +139,11 @@ impl State {
 }
 
 impl WorkQueue {
-    /// An empty queue that adds to these counters.
+    /// Creates an empty queue that reports to `counters`.
     pub fn new(counters: QueueCounters) -> Self {
         Self { state: Mutex::new(State { counters, ..State::default() }), changed: Notify::new() }
     }
 
-    /// What it holds at `now`.
     pub fn load(&self, now: Instant) -> QueueLoad {
         let state = self.state.lock();
         let ages = || state.busy.values().map(|since| now.saturating_duration_since(*since));
@@ -154,13 +151,13 @@ impl WorkQueue {
         QueueLoad { depth: state.ready.len(), unfinished, longest }
     }
 
-    /// Adds a key, unless it is there.
+    /// Adds a key unless it is already queued.
     pub fn add(&self, key: Key) {
         self.state.lock().add(key);
         self.changed.notify_one();
     }
 
-    /// Takes the next key; waits for one. Safe to cancel.
+    /// Waits for the next key and takes it. Cancel-safe.
     pub async fn next(&self) -> Key {
         loop {
             let changed = self.changed.notified();
@@ -172,7 +169,7 @@ impl WorkQueue {
             };
             if let Some(key) = key {
                 if more {
-                    // One permit may stand for several keys: pass it on to the next worker.
+                    // One notification may cover several keys, so wake the next worker.
                     self.changed.notify_one();
                 }
                 return key;
@@ -187,7 +184,7 @@ impl WorkQueue {
         }
     }
 
-    /// The work on a key is done; look at it again after `again`, when given.
+    /// Marks a key as reconciled, and requeues it after `again`, if given.
     pub fn done(&self, key: &Key, again: Option<Duration>) {
         self.done_at(key, again, Instant::now());
     }
@@ -200,7 +197,7 @@ impl WorkQueue {
         self.changed.notify_one();
     }
 
-    /// The work on a key failed: look at it again after its back-off.
+    /// Marks a key as failed, and requeues it with backoff.
     pub fn failed(&self, key: &Key) {
         self.failed_at(key, Instant::now());
     }
@@ -212,7 +209,7 @@ impl WorkQueue {
         *failures = failures.saturating_add(1);
         let factor = 2_u32.saturating_pow(*failures - 1);
         let wait = BACK_OFF_FIRST.saturating_mul(factor).min(BACK_OFF_LONGEST);
-        // A change during the attempt does not break the back-off of a key that keeps failing.
+        // An event during the attempt must not bypass the backoff of a key that keeps failing.
         state.again.remove(key);
         Self::release(&mut state, key, Some(wait), now);
         drop(state);

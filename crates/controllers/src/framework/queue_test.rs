@@ -14,7 +14,7 @@ fn now_or_never(queue: &WorkQueue) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_key_is_queued_once_and_worked_on_by_one() {
+async fn deduplicates_and_serializes_keys() {
     let queue = WorkQueue::default();
     queue.add(key("a"));
     queue.add(key("a"));
@@ -28,7 +28,7 @@ async fn a_key_is_queued_once_and_worked_on_by_one() {
 }
 
 #[test]
-fn failures_back_off_and_success_forgets_them() {
+fn backoff_grows_and_resets_on_success() {
     let queue = WorkQueue::default();
     let mut now = Instant::now();
     queue.add(key("a"));
@@ -46,7 +46,7 @@ fn failures_back_off_and_success_forgets_them() {
 }
 
 #[test]
-fn the_earlier_of_two_times_counts() {
+fn earliest_requeue_time_wins() {
     let queue = WorkQueue::default();
     let now = Instant::now();
     queue.add(key("a"));
@@ -58,9 +58,9 @@ fn the_earlier_of_two_times_counts() {
     assert!(queue.state.lock().later.is_empty());
 }
 
-/// A Job's deadline may be as far away as its user likes.
+/// A Job's deadline can be arbitrarily far in the future.
 #[test]
-fn a_wait_without_end_is_cut_short() {
+fn requeue_delay_is_capped() {
     let queue = WorkQueue::default();
     let now = Instant::now();
     queue.add(key("a"));
@@ -92,7 +92,7 @@ async fn every_worker_is_woken() {
 }
 
 #[test]
-fn the_load_shows_work_that_is_stuck() {
+fn load_reports_unfinished_work() {
     let (queue, start, second) = (WorkQueue::default(), Instant::now(), Duration::from_secs(1));
     for name in ["a", "b", "c"] {
         queue.add(key(name));

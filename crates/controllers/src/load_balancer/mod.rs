@@ -44,28 +44,28 @@ impl Version {
     }
 }
 
-/// The controller.
+/// The load balancer controller.
 ///
-/// Invariant: no two Services have the same floating address. One worker assigns them, the fence stops
-/// an earlier leader, and `in_flight` covers the writes that the cache may not show.
+/// Invariant: no two Services have the same floating address. A single worker assigns addresses,
+/// fencing stops a deposed leader, and `in_flight` covers writes that are not in the cache yet.
 pub struct LoadBalancers {
     context: Arc<Context>,
     pod_cidr: Ipv4Net,
-    /// Addresses that were sent in a write. Even a write that failed may take effect later, until its
-    /// Service has another version.
+    /// Addresses sent in a status write. They stay reserved until the Service's resourceVersion
+    /// changes, because even a write that failed may still take effect.
     in_flight: Mutex<HashMap<Ipv4Addr, Version>>,
-    /// The last mistake in the pool that got an event.
+    /// The last pool error reported as an Event, to avoid repeating it.
     reported: Mutex<Option<String>>,
 }
 
 impl LoadBalancers {
-    /// The controller; `pod_cidr` applies unless the cluster has stored another.
+    /// `pod_cidr` applies unless the cluster has stored a different one.
     #[must_use]
     pub fn new(context: Arc<Context>, pod_cidr: Ipv4Net) -> Self {
         Self { context, pod_cidr, in_flight: Mutex::default(), reported: Mutex::default() }
     }
 
-    /// The pool, if it has a ConfigMap.
+    /// Parses the address pool. `None` if its ConfigMap does not exist.
     async fn pool(
         &self,
         machines: &BTreeSet<Ipv4Addr>,
@@ -201,7 +201,7 @@ impl Controller for LoadBalancers {
         let pool = self.pool(&machines).await?;
         let mut failure = None;
         for (service, outcome) in self.decide(pool.as_ref(), &nodes, &machines) {
-            // The others do not wait for one that has changed meanwhile.
+            // A conflict on one Service must not block the others.
             failure = self.publish(&service, outcome.as_ref()).await.err().or(failure);
         }
         failure.map_or(Ok(Requeue::Done), Err)

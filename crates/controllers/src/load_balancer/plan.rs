@@ -1,7 +1,7 @@
 //! Load balancer planner: decides each Service's addresses and the node that announces them. No I/O.
 //!
-//! A Service that has an address keeps it whatever happens to the pool, until its
-//! `spec.loadBalancerIP` names another one that is available.
+//! Pool changes never take an address from a Service. It keeps the address until its
+//! `spec.loadBalancerIP` names another available one.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::net::Ipv4Addr;
@@ -18,25 +18,24 @@ use super::status::{Addresses, DRAINING, NO_NODES, Outcome, Problem, READY, ingr
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
 pub const HOLLOW: &str = "quorate.dev/hollow";
 
-/// What a plan is made from.
 pub struct Inputs<'a> {
-    /// `None` without the ConfigMap.
+    /// The parsed pool; `None` if its ConfigMap does not exist.
     pub pool: Option<&'a Result<Pool, String>>,
     /// All Services, of any type.
     pub services: &'a [Arc<Service>],
     pub nodes: &'a [Arc<Node>],
     /// The addresses of nodes and masters, and the API address.
     pub machines: &'a BTreeSet<Ipv4Addr>,
-    /// Addresses that a write may have given to the Service with that UID, unseen by the cache.
+    /// Addresses in writes that the cache does not show yet, each with its Service's UID.
     pub in_flight: &'a HashMap<Ipv4Addr, String>,
     /// The names of the nodes that have a Service's endpoints.
     pub endpoint_nodes: &'a dyn Fn(&Service) -> BTreeSet<String>,
 }
 
-/// A Service and its outcome, which is `None` if it is no longer this controller's.
+/// A Service and its outcome, which is `None` if this controller no longer manages it.
 pub type Decision = (Arc<Service>, Option<Outcome>);
 
-/// Decides for every Service that is or was this controller's.
+/// Computes an outcome for every Service that this controller manages or used to manage.
 pub fn plan(inputs: &Inputs<'_>) -> Vec<Decision> {
     let mut ours: Vec<&Arc<Service>> = inputs.services.iter().collect();
     ours.retain(|service| managed(service).is_some() || condition(service, READY).is_some());
@@ -58,7 +57,7 @@ pub fn is_local(spec: &ServiceSpec) -> bool {
     spec.external_traffic_policy.as_deref() == Some("Local")
 }
 
-/// Whether a Service has its ports on the nodes' addresses.
+/// Whether a Service is exposed on the nodes' own addresses instead of a floating address.
 fn is_on_nodes(service: &Service) -> bool {
     let waits_for_nodes = condition(service, READY).is_some_and(|ready| ready.reason == NO_NODES);
     floating_address(service).is_none() && (waits_for_nodes || !ingress(service).is_empty())
@@ -97,18 +96,19 @@ fn is_draining(this: &Node) -> bool {
 
 struct Planner<'a> {
     inputs: &'a Inputs<'a>,
-    /// The UIDs of the Services that have each address. An address that this plan takes from a
-    /// Service is not free yet, because that write may fail.
+    /// The UIDs of the Services that use each address. An address that this plan releases is not
+    /// free yet, because that write may fail.
     users: HashMap<Ipv4Addr, BTreeSet<&'a str>>,
-    /// Floating addresses that a Service keeps. Should two have the same, the older one wins.
+    /// Floating addresses already kept by a Service in this plan. If two Services have the same
+    /// one, the older wins.
     kept: HashSet<Ipv4Addr>,
-    /// Addresses that some `loadBalancerIP` names, which no other Service gets.
+    /// Addresses requested by a `loadBalancerIP`, which are never assigned automatically.
     requested: HashSet<Ipv4Addr>,
-    /// The rest of the pool.
+    /// Pool addresses not yet considered for allocation.
     unvisited: Box<dyn Iterator<Item = Ipv4Addr> + 'a>,
     /// The number of addresses that each node announces.
     load: HashMap<&'a str, usize>,
-    /// Who has each port of the nodes' addresses.
+    /// The owner of each port and protocol on the nodes' addresses.
     ports: HashMap<(i32, &'a str), String>,
 }
 
@@ -146,7 +146,7 @@ impl<'a> Planner<'a> {
     }
 
     fn decide(&mut self, service: &'a Service, spec: &'a ServiceSpec) -> Outcome {
-        // A machine that has joined with this address needs it more.
+        // Give up a floating address if a machine has joined with it as its own IP.
         let held = floating_address(service)
             .filter(|ip| !self.inputs.machines.contains(ip) && self.kept.insert(*ip));
         let (ip, problem) = match self.choose_address(service, spec, held) {
@@ -179,7 +179,7 @@ impl<'a> Planner<'a> {
         Outcome { addresses, problem: unserved.or(problem) }
     }
 
-    /// The floating address that a Service should have; `None` for the nodes' addresses.
+    /// The floating address that a Service should have, or `None` to use the nodes' addresses.
     fn choose_address(
         &mut self,
         service: &Service,
@@ -249,7 +249,8 @@ impl<'a> Planner<'a> {
         serving.collect()
     }
 
-    /// A move breaks the open connections, so the announcer stays as long as it is a candidate.
+    /// Chooses the node that announces the address. A move breaks open connections, so the current
+    /// node stays as long as it is eligible.
     fn choose_announcer(
         &mut self,
         service: &Service,
@@ -270,7 +271,8 @@ impl<'a> Planner<'a> {
             *self.load.entry(chosen).or_default() += 1;
             return (Some(chosen.to_owned()), None);
         }
-        // When no node is ready the masters may be the ones that are cut off, so it stays.
+        // If no node is ready, the masters may be the ones partitioned, so keep the current
+        // announcer.
         let stays =
             self.inputs.nodes.iter().any(|this| Some(name(this)) == present && is_able(this));
         let message = "no ready node can announce the address; that takes an up-to-date agent that runs \
@@ -278,7 +280,8 @@ impl<'a> Planner<'a> {
         (present.filter(|_| stays).map(str::to_owned), Some(Problem::new(NO_NODES, message)))
     }
 
-    /// The address of the node that announced before `next`, while it still serves its connections.
+    /// The IP of the previous announcer, while that node is shutting down and draining its
+    /// connections.
     fn draining(&self, service: &Service, next: Option<&str>) -> Option<String> {
         let recorded = condition(service, DRAINING).map(|draining| draining.message.as_str());
         let others = self.inputs.nodes.iter().filter(|this| Some(name(this)) != next);

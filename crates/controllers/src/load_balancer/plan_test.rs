@@ -78,7 +78,7 @@ fn summary(service: &Service) -> String {
 }
 
 #[test]
-fn addresses_are_spread_over_nodes_until_the_pool_is_exhausted() {
+fn spreads_addresses_until_pool_is_exhausted() {
     let mut cluster = Cluster::new(Some("192.0.2.10-192.0.2.11"));
     for _ in 0..3 {
         cluster.add(json!({}));
@@ -93,7 +93,7 @@ fn addresses_are_spread_over_nodes_until_the_pool_is_exhausted() {
 }
 
 #[test]
-fn an_address_moves_only_when_its_node_fails_and_another_is_ready() {
+fn address_fails_over_only_to_ready_node() {
     let mut cluster = Cluster::new(Some("192.0.2.10"));
     cluster.add(json!({}));
     assert_eq!(cluster.step(), ["10 n1 FloatingAddress"]);
@@ -130,7 +130,7 @@ fn only_eligible_nodes_announce() {
 }
 
 #[test]
-fn a_requested_address_must_be_in_the_pool_and_free() {
+fn requested_address_must_be_free_in_pool() {
     let mut cluster = Cluster::new(Some("192.0.2.10-192.0.2.12"));
     cluster.add(json!({}));
     for ip in ["192.0.2.10", "192.0.2.10", "192.0.2.99", "nonsense"] {
@@ -150,7 +150,7 @@ fn a_requested_address_must_be_in_the_pool_and_free() {
 }
 
 #[test]
-fn no_change_of_the_pool_takes_an_address_away() {
+fn pool_changes_keep_assigned_addresses() {
     let mut cluster = Cluster::new(None);
     cluster.add(json!({}));
     cluster.add(json!({}));
@@ -169,14 +169,14 @@ fn no_change_of_the_pool_takes_an_address_away() {
 }
 
 #[test]
-fn an_address_that_may_be_in_use_is_not_given_out() {
+fn skips_addresses_in_use_or_in_flight() {
     let mut cluster = Cluster::new(Some("192.0.2.10-192.0.2.13"));
     cluster.add(json!({"loadBalancerClass": "other", "externalIPs": ["192.0.2.10"]}));
     cluster.add(json!({}));
     cluster.add(json!({}));
     cluster.in_flight.insert(Ipv4Addr::new(192, 0, 2, 11), "s2".to_owned());
     assert_eq!(cluster.step(), ["", "12 n1 FloatingAddress", "11 n2 FloatingAddress"]);
-    // Of two Services with one address, the older keeps it.
+    // If two Services have the same address, the older one keeps it.
     cluster.in_flight.clear();
     let status = cluster.services[1].status.clone();
     Arc::make_mut(&mut cluster.services[2]).status = status;
@@ -184,7 +184,7 @@ fn an_address_that_may_be_in_use_is_not_given_out() {
 }
 
 #[test]
-fn a_machine_that_joins_with_a_floating_address_gets_it() {
+fn releases_address_of_joining_machine() {
     let mut cluster = Cluster::new(Some("192.0.2.10"));
     cluster.add(json!({}));
     cluster.step();
@@ -194,7 +194,7 @@ fn a_machine_that_joins_with_a_floating_address_gets_it() {
 }
 
 #[test]
-fn a_node_that_shuts_down_keeps_its_open_connections() {
+fn shutting_down_announcer_drains_connections() {
     let mut cluster = Cluster::new(Some("192.0.2.100-192.0.2.101"));
     cluster.add(json!({}));
     cluster.step();

@@ -13,7 +13,7 @@ pub const NAMESPACE: &str = "kube-system";
 pub const NAME: &str = "load-balancer-pool";
 const KEY: &str = "addresses";
 const MAX_ENTRIES: usize = 1024;
-/// Characters of a user's text that a message quotes.
+/// Maximum characters of user input that an error message quotes.
 const MAX_QUOTED_CHARS: usize = 64;
 
 /// Addresses that the cluster uses for something else.
@@ -34,7 +34,7 @@ impl Pool {
     /// Parses the ConfigMap.
     ///
     /// # Errors
-    /// A message about the first mistake.
+    /// A description of the first invalid entry.
     pub fn parse(config: &ConfigMap, in_use: &InUse<'_>) -> Result<Self, String> {
         let ranges = ranges(config, in_use)
             .map_err(|error| format!("ConfigMap {NAMESPACE}/{NAME} is invalid: {error}"))?;
@@ -51,7 +51,7 @@ impl Pool {
     }
 }
 
-/// A user's text for a message.
+/// Truncates and quotes user input for an error message.
 pub fn quoted(text: &str) -> String {
     format!("{:?}", text.chars().take(MAX_QUOTED_CHARS).collect::<String>())
 }

@@ -20,7 +20,7 @@ pub fn pool(addresses: &str) -> Result<Pool, String> {
 }
 
 #[test]
-fn a_pool_lists_addresses_ranges_and_cidrs() {
+fn parses_addresses_ranges_and_cidrs() {
     let pool =
         pool("192.0.2.9, 192.0.2.20 - 192.0.2.21\n192.0.2.252/30\r\n192.0.2.30/31,192.0.2.5/32\n")
             .unwrap();
@@ -31,7 +31,7 @@ fn a_pool_lists_addresses_ranges_and_cidrs() {
 }
 
 #[test]
-fn a_mistake_is_named() {
+fn rejects_invalid_pool_with_reason() {
     for (addresses, part) in [
         (" ", "must list 1 to"),
         ("192.0.2.9,nonsense", "\"nonsense\" is not"),

@@ -8,12 +8,12 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use quorate_objects::load_balancer::{ANNOUNCED, condition};
 use quorate_objects::time;
 
-/// The condition that marks a Service's status as this controller's.
+/// The condition that marks a Service's status as managed by this controller.
 pub const READY: &str = "quorate.dev/LoadBalancerReady";
 /// The condition whose message is the address of the previous announcer, while that node is
 /// shutting down. The new announcer passes it the packets of connections that were open at the move.
 pub const DRAINING: &str = "quorate.dev/Draining";
-/// Reason: the Service has its address or its ports, but no node serves them.
+/// Condition reason: the Service has its address or ports, but no node serves them.
 pub const NO_NODES: &str = "NoNodes";
 
 /// Where a Service is served.
@@ -24,7 +24,7 @@ pub enum Addresses {
     Floating { ip: Ipv4Addr, node: Option<String>, draining: Option<String> },
 }
 
-/// Why a Service is not served, or not as its spec and the pool say.
+/// Why a Service is not served, or is served differently than its spec and the pool specify.
 #[derive(Debug)]
 pub struct Problem {
     reason: &'static str,
@@ -50,8 +50,8 @@ pub fn ingress(service: &Service) -> &[LoadBalancerIngress] {
     status.and_then(|status| status.ingress.as_deref()).unwrap_or_default()
 }
 
-/// The spec of a Service that is this controller's: it names no class, and has no address from another
-/// controller.
+/// The Service's spec if this controller manages it: a LoadBalancer with no class and no address
+/// from another controller.
 pub fn managed(service: &Service) -> Option<&ServiceSpec> {
     let spec = service.spec.as_ref()?;
     let ours = condition(service, READY).is_some() || ingress(service).is_empty();
@@ -59,7 +59,8 @@ pub fn managed(service: &Service) -> Option<&ServiceSpec> {
         .then_some(spec)
 }
 
-/// The Service with the status for `outcome`; for `None`, without anything of this controller's.
+/// Returns the Service with the status for `outcome`. `None` clears this controller's addresses and
+/// conditions.
 pub fn with_outcome(service: &Service, outcome: Option<&Outcome>) -> Service {
     with_summary(service, outcome, READY)
 }
@@ -79,7 +80,7 @@ pub fn with_summary(service: &Service, outcome: Option<&Outcome>, summary: &str)
     };
     let entries: Vec<LoadBalancerIngress> = match outcome.map(|outcome| &outcome.addresses) {
         None | Some(Addresses::Pending) => Vec::new(),
-        // The mode keeps each node from intercepting traffic to the others' addresses.
+        // `ipMode: Proxy` keeps each node from intercepting traffic to the other nodes' addresses.
         Some(Addresses::Nodes { ips, .. }) => {
             ips.iter().map(|ip| entry(ip.clone(), "Proxy")).collect()
         }

@@ -16,10 +16,10 @@ use crate::framework::controller::Requeue;
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// Changes of a kind that are kept for watchers.
+/// Events kept per kind in the watch ring buffer.
 const RING: usize = 4;
 
-/// Whoever comes waits while it is closed.
+/// Blocks callers while closed.
 #[derive(Default)]
 struct Gate {
     closed: Mutex<bool>,
@@ -33,7 +33,7 @@ impl Gate {
     }
 
     fn pass(&self) {
-        // Not for ever: a test that fails must end.
+        // Time out, so that a failing test terminates.
         let deadline = Instant::now() + WAIT_TIMEOUT;
         let mut closed = self.closed.lock();
         while *closed && Instant::now() < deadline {
@@ -42,7 +42,7 @@ impl Gate {
     }
 }
 
-/// A controller of ConfigMaps that is stopped where it looks.
+/// A ConfigMap controller whose event dispatch and resync can be blocked.
 struct Slow {
     context: Arc<Context>,
     dispatching: Gate,
@@ -82,10 +82,10 @@ async fn create(cluster: &Cluster, name: &str) {
     cluster.create(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta})).await;
 }
 
-/// Neither those that were missed, nor those that come while the passes look, which have looked
-/// at their kind already.
+/// Covers both the events lost in the watch gap and those that arrive after the resync has listed
+/// their kind.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_lost_between_a_full_pass_and_the_next_watch() {
+async fn watch_gap_resync_loses_no_events() {
     let small = RegistryOptions { watch_ring: RING, ..RegistryOptions::default() };
     let cluster = Cluster::with_options(0, small).await;
     let slow = Arc::new(Slow {
@@ -108,7 +108,7 @@ async fn nothing_is_lost_between_a_full_pass_and_the_next_watch() {
 
     slow.passing.set(true);
     slow.dispatching.set(true);
-    // More than the ring holds beside what the dispatcher may have taken out of it.
+    // Overflow the ring buffer, even if the dispatcher has already taken some events.
     for number in 0..3 * RING {
         create(&cluster, &format!("missed-{number}")).await;
     }

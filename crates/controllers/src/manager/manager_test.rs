@@ -16,8 +16,8 @@ fn start(cluster: &Cluster) -> ControllerManager {
     ControllerManager::start(cluster.registry.clone(), cluster.term(), options())
 }
 
-/// Starts the work and waits until it has found all nodes ready: a pod that comes earlier may
-/// find only one of them.
+/// Starts the controller manager and waits until all nodes are Ready. A pod created earlier might
+/// see only one schedulable node.
 async fn start_ready(cluster: &Cluster) -> ControllerManager {
     let leader = start(cluster);
     let ready = |n: &Arc<Object>| n.value()["status"]["conditions"][0]["status"] == json!("True");
@@ -31,7 +31,7 @@ fn on_node(cluster: &Cluster, node: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deployment_runs_and_is_scaled() {
+async fn deployment_runs_and_scales() {
     let cluster = Cluster::new(2).await;
     let leader = start_ready(&cluster).await;
     cluster.create(deployment("web", 4, "a")).await;
@@ -50,7 +50,7 @@ async fn a_deployment_runs_and_is_scaled() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rollout_keeps_its_bounds_at_every_step() {
+async fn rollout_respects_surge_and_unavailable_limits() {
     let cluster = Cluster::new(3).await;
     let leader = start_ready(&cluster).await;
     let mut web = deployment("web", 4, "a");
@@ -72,7 +72,7 @@ async fn a_rollout_keeps_its_bounds_at_every_step() {
     let image =
         |p: &k8s_openapi::api::core::v1::Pod| p.spec.as_ref().unwrap().containers[0].image.clone();
     let observe = async {
-        // Every single state that the store has been in.
+        // Check every intermediate state of the store.
         loop {
             let event = watcher.next().await.unwrap();
             let Some(object) = event.object else { continue };
@@ -100,7 +100,7 @@ async fn a_rollout_keeps_its_bounds_at_every_step() {
             .map(str::to_owned)
     };
     assert_eq!(revision(&cluster).as_deref(), Some("2"));
-    // Back to the old template: its ReplicaSet is used again.
+    // Rolling back to the old template reuses its ReplicaSet.
     set_image("a").await;
     cluster
         .until("it is rolled back", |c| {
@@ -113,7 +113,7 @@ async fn a_rollout_keeps_its_bounds_at_every_step() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_broken_template_takes_no_more_than_its_share() {
+async fn broken_rollout_stalls_within_limits() {
     let cluster = Cluster::new(2).await;
     cluster.broken.lock().insert("bad".into());
     let leader = start_ready(&cluster).await;
@@ -124,13 +124,13 @@ async fn a_broken_template_takes_no_more_than_its_share() {
             value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("bad");
         })
         .await;
-    // 25 % of 4: one more and one less.
+    // 25% of 4 replicas: one surge pod and one unavailable pod.
     cluster.until("two of the new ones exist", |c| c.active().len() == 5 && c.ready() == 3).await;
     leader.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_node_is_replaced_and_its_return_noticed() {
+async fn replaces_pods_of_dead_node_until_recovery() {
     let cluster = Cluster::new(2).await;
     let leader = start_ready(&cluster).await;
     cluster.create(deployment("web", 4, "a")).await;
@@ -151,10 +151,10 @@ async fn a_dead_node_is_replaced_and_its_return_noticed() {
     leader.stop().await.unwrap();
 }
 
-/// Else the scheduler sends it pods that wait for room, and they are lost.
+/// Otherwise the scheduler would bind pending pods to the dead node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dead_node_stays_so_when_the_leader_changes() {
-    // Two of three would be most of them.
+async fn dead_node_stays_unreachable_after_leader_change() {
+    // Four nodes, because losing two of three would count as a mass outage.
     let cluster = Cluster::new(4).await;
     let old = start_ready(&cluster).await;
     let find = |c: &Cluster, name: &str| c.registry.cache().get(&kinds::NODE, "", name).unwrap();
@@ -166,7 +166,7 @@ async fn a_dead_node_stays_so_when_the_leader_changes() {
     let before = find(&cluster, "n2").revision;
     cluster.store.set_term(cluster.term() + 1);
     let new = start(&cluster);
-    // Once this is seen, the time that a new leader gives to all nodes is over.
+    // Once n3 is marked unreachable, the new leader's initial grace period has ended.
     cluster.dead.lock().insert("n3".into());
     cluster.until("n3 is lost", |c| is_lost(c, "n3")).await;
     assert_eq!(find(&cluster, "n2").revision, before, "nobody has called it anything else");
@@ -175,9 +175,10 @@ async fn a_dead_node_stays_so_when_the_leader_changes() {
     new.stop().await.unwrap();
 }
 
-/// Pods that tolerate its silence stay there, but neither budgets nor rollouts count on them.
+/// Pods that tolerate the unreachable taint stay on the node, but PDBs and rollouts count them as
+/// unavailable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn pods_of_a_silent_node_are_not_available() {
+async fn pods_on_unreachable_node_are_unavailable() {
     let cluster = Cluster::new(2).await;
     let leader = start_ready(&cluster).await;
     let mut web = deployment("web", 4, "a");
@@ -209,13 +210,14 @@ async fn pods_of_a_silent_node_are_not_available() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nothing_is_evicted_when_most_nodes_fall_silent() {
+async fn mass_outage_evicts_nothing() {
     let cluster = Cluster::new(3).await;
     let leader = start_ready(&cluster).await;
     cluster.create(deployment("web", 3, "a")).await;
     cluster.until("it is ready", |c| c.ready() == 3).await;
     let before: HashSet<_> = cluster.active().iter().map(|p| p.metadata.uid.clone()).collect();
-    // One that is silent a moment longer than the others would be one of three, and not most.
+    // Silence all nodes at once: a node that failed slightly earlier would count as a single
+    // failure.
     let all = ["n1", "n2", "n3"];
     cluster.silence(&all, true);
     cluster
@@ -237,7 +239,7 @@ async fn nothing_is_evicted_when_most_nodes_fall_silent() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn dependents_go_with_their_owner_or_stay() {
+async fn deletion_follows_propagation_policy() {
     let cluster = Cluster::new(1).await;
     let leader = start_ready(&cluster).await;
     let count = |c: &Cluster, kind| c.registry.cache().list(kind, Some("default")).len();
@@ -259,7 +261,7 @@ async fn dependents_go_with_their_owner_or_stay() {
     leader.stop().await.unwrap();
 }
 
-/// A ConfigMap with these owners: apiVersion, the object itself, blockOwnerDeletion.
+/// Creates a ConfigMap with these owners, each given as (apiVersion, object, blockOwnerDeletion).
 async fn owned(cluster: &Cluster, name: &str, owners: &[(&str, &Object, bool)]) -> Arc<Object> {
     let reference = |(version, owner, blocks): &(&str, &Object, bool)| {
         json!({"apiVersion": version, "kind": owner.kind.kind, "name": owner.name(),
@@ -271,7 +273,7 @@ async fn owned(cluster: &Cluster, name: &str, owners: &[(&str, &Object, bool)]) 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_dependent_with_another_owner_keeps_nobody_waiting() {
+async fn shared_dependent_does_not_block_foreground_deletion() {
     let cluster = Cluster::new(0).await;
     let leader = start(&cluster);
     let (a, b) = (owned(&cluster, "a", &[]).await, owned(&cluster, "b", &[]).await);
@@ -289,9 +291,10 @@ async fn a_dependent_with_another_owner_keeps_nobody_waiting() {
     leader.stop().await.unwrap();
 }
 
-/// Whose owner it is nobody can tell: it stays, its users hear of it, and nobody waits for it.
+/// The reference cannot be resolved, so the object stays, gets a warning event, and does not block
+/// the owner's deletion.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_object_without_a_namespace_has_no_owner_in_one() {
+async fn cluster_scoped_object_ignores_namespaced_owner() {
     let cluster = Cluster::new(0).await;
     let leader = start(&cluster);
     let owner = owned(&cluster, "owner", &[]).await;
@@ -315,7 +318,7 @@ async fn an_object_without_a_namespace_has_no_owner_in_one() {
         DeleteOptions { propagation: Propagation::Foreground, ..DeleteOptions::default() };
     cluster.delete(&kinds::CONFIG_MAP, "owner", options).await;
     cluster.until("it is gone", |c| c.get(&kinds::CONFIG_MAP, "owner").is_none()).await;
-    // The next one has been looked at after it.
+    // Once this later dependent is collected, the ClusterRole has been processed too.
     let next = owned(&cluster, "next", &[("v1", &owner, false)]).await;
     cluster
         .until("a real dependent goes", |c| c.get(&kinds::CONFIG_MAP, next.name()).is_none())
@@ -325,7 +328,7 @@ async fn an_object_without_a_namespace_has_no_owner_in_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_owner_may_be_named_in_any_version_of_its_kind() {
+async fn owner_reference_resolves_in_any_version() {
     let cluster = Cluster::new(0).await;
     let leader = start(&cluster);
     let version = |name: &str, storage: bool| {
@@ -361,7 +364,7 @@ async fn an_owner_may_be_named_in_any_version_of_its_kind() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn endpoints_follow_ready_pods_and_nodes_have_their_own_addresses() {
+async fn tracks_endpoints_and_allocates_node_cidrs() {
     let cluster = Cluster::new(4).await;
     let leader = start_ready(&cluster).await;
     cluster
@@ -394,7 +397,7 @@ async fn endpoints_follow_ready_pods_and_nodes_have_their_own_addresses() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_found_no_addresses_gets_those_of_one_that_goes() {
+async fn freed_cidr_goes_to_waiting_node() {
     let cluster = Cluster::new(3).await;
     let two = LeaderOptions { pod_cidr: Ipv4Net::new([10, 9, 0, 0].into(), 23), ..options() };
     let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), two);
@@ -414,7 +417,8 @@ async fn a_node_that_found_no_addresses_gets_those_of_one_that_goes() {
     let before = parts(&cluster);
     let (gone, freed) = before.iter().next().expect("there are two");
     cluster.delete(&kinds::NODE, gone, DeleteOptions::default()).await;
-    // Read once: between two readings the node may go, and each alone would look right.
+    // Check a single snapshot: if the node were deleted between two reads, each check could pass by
+    // itself.
     let passed_on = |parts: HashMap<String, String>| {
         parts.len() == 2 && !parts.contains_key(gone) && parts.values().any(|part| part == freed)
     };
@@ -423,14 +427,14 @@ async fn a_node_that_found_no_addresses_gets_those_of_one_that_goes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deposed_leader_changes_nothing_and_ends() {
+async fn deposed_leader_is_fenced_and_stops() {
     let cluster = Cluster::new(1).await;
     let mut old = start(&cluster);
     cluster.create(deployment("web", 1, "a")).await;
     cluster.until("it is ready", |c| c.ready() == 1).await;
     let term = cluster.term();
     cluster.store.set_term(term + 1);
-    // Nobody told the old one. What it tries now is refused, and it notices.
+    // The old leader is not notified. It finds out when its next write is fenced.
     cluster.scale("web", 3).await;
     tokio::time::timeout(WAIT_TIMEOUT, old.ended()).await.unwrap().unwrap();
     cluster.settle().await;
@@ -441,7 +445,7 @@ async fn a_deposed_leader_changes_nothing_and_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn lead_follows_leadership() {
+async fn controllers_restart_in_new_term() {
     let cluster = Cluster::new(1).await;
     let cancel = CancellationToken::new();
     let task = tokio::spawn(lead(
@@ -461,7 +465,7 @@ async fn lead_follows_leadership() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pause_stops_the_controllers_and_they_resume_in_the_same_term() {
+async fn pause_stops_and_resumes_controllers() {
     let cluster = Cluster::new(1).await;
     let (cancel, options) = (CancellationToken::new(), options());
     let pause = options.pause.clone();
@@ -482,10 +486,10 @@ async fn a_pause_stops_the_controllers_and_they_resume_in_the_same_term() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 6, ..ProptestConfig::default() })]
 
-    /// Leaders come and go at any moment while it is scaled: the end is exactly as many pods as
-    /// wanted, and never has a ReplicaSet created more than it was told.
+    /// Leadership changes at random times during scaling. The pod count never exceeds the highest
+    /// requested count, and converges to the last one.
     #[test]
-    fn no_double_creation_across_leaders(
+    fn leader_changes_create_no_duplicate_pods(
         steps in prop::collection::vec((1..12_i64, 0..60_u64, any::<bool>()), 2..7),
     ) {
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -507,7 +511,7 @@ proptest! {
                 let next = start(&cluster);
                 let old = std::mem::replace(&mut leader, next);
                 if *killed {
-                    // It goes on beside the new one until it notices by itself.
+                    // The old manager keeps running alongside the new one until it is fenced.
                     std::mem::forget(old);
                 } else {
                     old.stop().await.unwrap();

@@ -54,7 +54,7 @@ use crate::workloads::stateful_set::StatefulSets;
 
 /// Delay before retrying a failed startup or an interrupted watch.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// An error is logged each time that stopping has taken this much longer.
+/// Interval at which an error is logged while the controllers have not yet stopped.
 const SLOW_STOP_THRESHOLD: Duration = Duration::from_secs(5);
 /// How often expired Events are deleted.
 const EVENT_EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
@@ -69,7 +69,7 @@ pub struct ControllerManager {
     supervisor: JoinHandle<Result<(), LeaderError>>,
 }
 
-/// The tasks of a leader, each with its name.
+/// The controller manager's tasks, each with its name.
 #[derive(Default)]
 struct Tasks {
     running: futures::stream::FuturesUnordered<
@@ -84,14 +84,15 @@ impl Tasks {
         self.running.push(Box::pin(async move { (name, handle.await) }));
     }
 
-    /// Waits for all of them. The first that panics cancels the others; it is the error.
+    /// Waits for all tasks. The first task that fails cancels the others and is returned as the
+    /// error.
     async fn join(mut self, cancel: &CancellationToken) -> Result<(), LeaderError> {
         use futures::StreamExt as _;
         let mut outcome = Ok(());
         while let Some((task, result)) = self.running.next().await {
             let reason = match result {
                 Err(error) => error.to_string(),
-                // Without cancellation no task has a reason to end.
+                // Tasks only exit on cancellation.
                 Ok(()) if !cancel.is_cancelled() => "exited unexpectedly".to_owned(),
                 Ok(()) => continue,
             };
@@ -106,15 +107,15 @@ impl Tasks {
 }
 
 impl ControllerManager {
-    /// Starts the leader's work in `term`. Returns at once; work begins as soon as the cache
-    /// shows everything that was written before.
+    /// Starts the controllers and the scheduler in `term`. Returns immediately; they begin once the
+    /// cache reflects all earlier writes.
     #[must_use]
     pub fn start(registry: Registry, term: Term, options: LeaderOptions) -> Self {
         let standby = Standby::new(registry.clone(), options.scheduler.clone());
         Self::start_with(standby, registry, term, options)
     }
 
-    /// [`ControllerManager::start`] with a scheduler that knows the cluster already.
+    /// [`ControllerManager::start`] with a standby scheduler whose cache is already warm.
     fn start_with(
         standby: Standby,
         registry: Registry,
@@ -124,7 +125,7 @@ impl ControllerManager {
         let cancel = CancellationToken::new();
         let begin = Instant::now();
         let inner = cancel.clone();
-        // Task "leader supervisor": its result is the leader's; see `ControllerManager::ended`.
+        // The supervisor task. `ControllerManager::ended` returns its result.
         let supervisor = tokio::spawn(async move {
             if !prepare(&registry, term, &inner).await {
                 return Ok(());
@@ -140,17 +141,16 @@ impl ControllerManager {
         Self { term, cancel, supervisor }
     }
 
-    /// The term in which it leads.
     #[must_use]
     pub fn term(&self) -> Term {
         self.term
     }
 
-    /// Waits until the work has ended by itself: because the term is over, or because a task
-    /// has failed. Safe to cancel.
+    /// Waits until the manager stops by itself, because the term is over or a task failed.
+    /// Cancel-safe.
     ///
     /// # Errors
-    /// [`LeaderError`] when a task has failed.
+    /// If a task failed.
     pub async fn ended(&mut self) -> Result<(), LeaderError> {
         match (&mut self.supervisor).await {
             Ok(result) => result,
@@ -164,7 +164,7 @@ impl ControllerManager {
     /// Cancels all tasks and waits for them.
     ///
     /// # Errors
-    /// [`LeaderError`] when a task has failed.
+    /// If a task failed.
     pub async fn stop(mut self) -> Result<(), LeaderError> {
         let begin = Instant::now();
         self.cancel.cancel();
@@ -189,8 +189,8 @@ impl Drop for ControllerManager {
     }
 }
 
-/// Waits until the cache shows everything written before this term, and makes what every
-/// cluster has. Says whether work may begin.
+/// Waits until the cache reflects all writes from earlier terms, and creates the system objects and
+/// roles. Returns false if cancelled or fenced.
 async fn prepare(registry: &Registry, term: Term, cancel: &CancellationToken) -> bool {
     loop {
         let attempt = async {
@@ -216,7 +216,7 @@ async fn prepare(registry: &Registry, term: Term, cancel: &CancellationToken) ->
     }
 }
 
-/// Controllers, each with what it reads and writes with.
+/// Controllers, each with its client.
 type Controllers = Vec<(Arc<dyn Controller>, Arc<Context>)>;
 
 pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptions) -> Controllers {
@@ -285,11 +285,11 @@ fn start_controllers(
     options: &LeaderOptions,
     cancel: &CancellationToken,
 ) {
-    // Before the first pass looks at anything: what happens from here on is an event.
+    // Taken before the first resync, so that every later change arrives as an event.
     let from = registry.cache().revision();
     let missed = watch::Sender::new(());
     let mut routes = Vec::new();
-    // One after the other: together they would keep the processors from everybody else.
+    // Resync one controller at a time: all at once would starve other work of CPU.
     let turns = Arc::new(Semaphore::new(1));
     for (controller, context) in controllers {
         let queue = options.metrics.new_queue(controller.name());
@@ -320,7 +320,7 @@ fn start_rest(
     let over = cancel.clone();
     tasks.spawn("scheduler".to_owned(), async move {
         scheduler.await;
-        // It ends by itself only when the term is over, and then all has to.
+        // The scheduler exits by itself only when the term is over, so stop the controllers too.
         over.cancel();
     });
     let (registry, cancel) = (registry.clone(), cancel.clone());
@@ -340,8 +340,8 @@ fn start_rest(
 
 type Routes = Vec<(Arc<dyn Controller>, Arc<WorkQueue>)>;
 
-/// Hands every event after the revision `from` to the queues of the controllers that want it.
-/// `missed` hears when some were missed.
+/// Routes every watch event after revision `from` to the controllers' work queues. Signals `missed`
+/// when events were lost.
 async fn dispatch(
     registry: Registry,
     mut from: u64,
@@ -359,7 +359,8 @@ async fn dispatch(
             () = cancel.cancelled() => return,
             () = tokio::time::sleep(RETRY_DELAY) => {}
         }
-        // First from where to go on, then the passes: they cover what was before.
+        // Take the resume revision before triggering the resyncs, so that they cover everything
+        // before it.
         from = registry.cache().revision();
         missed.send_replace(());
     }
@@ -383,19 +384,19 @@ async fn follow(registry: &Registry, routes: &Routes, from: u64) -> RegistryErro
     }
 }
 
-/// Starts and stops the leader's work as leadership comes and goes, until `cancel`. While another
-/// master leads, a standby of the scheduler follows the cache.
+/// Runs the controllers and the scheduler whenever this master is the leader, until `cancel`. While
+/// another master leads, a standby scheduler follows the cache.
 ///
 /// # Errors
-/// [`LeaderError`] when a controller manager task failed: the process has to end, so that
-/// another master takes over instead of a leader that works by half.
+/// If a controller manager task failed. The process must then exit, so that another master replaces
+/// this partly working leader.
 pub async fn lead(
     mut leadership: watch::Receiver<Leadership>,
     registry: Registry,
     options: LeaderOptions,
     cancel: CancellationToken,
 ) -> Result<(), LeaderError> {
-    // What a leader's scheduler has assumed is worth nothing afterwards: then a new one begins.
+    // Assumed pods are invalid once a term ends, so each term uses a new scheduler.
     let standby = || Standby::new(registry.clone(), options.scheduler.clone());
     let mut waiting = standby();
     loop {
@@ -439,7 +440,7 @@ pub async fn lead(
         if paused {
             continue;
         }
-        // The store may tell a writer that the term is over before it tells us.
+        // A write may be fenced before the leadership channel reports the end of the term.
         let gone = tokio::select! {
             () = cancel.cancelled() => true,
             next = leadership.wait_for(|now| now.ready != Some(term)) => next.is_err(),

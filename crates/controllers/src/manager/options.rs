@@ -13,40 +13,37 @@ use crate::framework::metrics::ControllerMetrics;
 use crate::load_balancer::api_address::ApiAddressHealth;
 use crate::rebalance::RebalanceOptions;
 
-/// Settings of leader work; the same on all masters.
+/// Options of the controller manager and the scheduler; the same on all masters.
 #[derive(Clone, Debug)]
 pub struct LeaderOptions {
-    /// A node that is silent for this long is NotReady. Agents send a heartbeat every 500 ms.
+    /// A node is NotReady after this long without a heartbeat. Agents send one every 500 ms.
     pub node_grace: Duration,
     /// Seconds after which all pods without a toleration of their own are evicted from an
     /// unreachable node, but at least 300 for those of StatefulSets. `None`: it depends on the pod.
     pub default_unreachable_seconds: Option<u64>,
-    /// Pods that are being deleted are removed from the store, without the agent's word, when
-    /// their node has not answered for this long.
+    /// Terminating pods are force-deleted after their node has been unreachable for this long.
     pub force_delete_after: Duration,
-    /// Pods of a node whose Node object is gone are removed after this time.
+    /// Pods are force-deleted after their Node object has been missing for this long.
     pub missing_node_grace: Duration,
-    /// Addresses of pods; each node gets a /24.
+    /// The cluster's pod CIDR; each node gets a /24.
     pub pod_cidr: Ipv4Net,
     /// Every controller reconciles all its keys this often, regardless of events.
     pub resync_interval: Duration,
-    /// Keys of one controller that are worked on at the same time.
+    /// Number of workers per controller.
     pub workers: usize,
-    /// The pause of a Job after the first failure of a pod; it doubles with each further one.
+    /// A Job's backoff after its first pod failure. It doubles with each further failure.
     pub job_back_off: Duration,
-    /// Autoscalers look at the figures this often.
+    /// How often HPAs are evaluated.
     pub autoscale_interval: Duration,
-    /// Whether and how pods are moved to even out the nodes.
     pub rebalance: RebalanceOptions,
-    /// How programs in pods reach the masters; `None`: they are not told.
+    /// How pods reach the API. `None` disables the controllers that publish or depend on it.
     pub api: Option<ApiAccess>,
     /// Probes the masters for the API address; `None`: its controller does not run.
     pub api_address: Option<Arc<ApiAddressHealth>>,
-    /// The scheduler's settings.
     pub scheduler: SchedulerOptions,
     /// Lets a restore stop the controllers and the scheduler that [`crate::lead`] runs.
     pub pause: Pause,
-    /// Where the work queues are measured.
+    /// The work queue metrics.
     pub metrics: ControllerMetrics,
 }
 

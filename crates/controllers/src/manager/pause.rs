@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 
-/// Shared between [`crate::lead`] and whoever needs the controllers stopped.
+/// Shared between [`crate::lead`] and callers that need the controllers stopped.
 #[derive(Clone, Debug, Default)]
 pub struct Pause {
     /// Number of callers that hold a pause or wait for one.
@@ -20,7 +20,7 @@ pub struct PauseGuard {
     _stopped: OwnedMutexGuard<()>,
 }
 
-/// Counts in [`Pause::requests`] until it is dropped.
+/// Counted in [`Pause::requests`] until dropped.
 #[derive(Debug)]
 struct Request(watch::Sender<usize>);
 

@@ -27,7 +27,6 @@ const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const OUTAGE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 const HOSTNAME: &str = "kubernetes.io/hostname";
 
-/// The controller that evicts.
 pub struct TaintEviction {
     context: Arc<Context>,
     configured_seconds: Option<u64>,
@@ -42,7 +41,8 @@ impl TaintEviction {
 
     fn verdict(&self, object: &Pod, outage: &Outage<'_>) -> Verdict {
         let mobility = mobility::of(&self.context, object);
-        // The first verdict must not wait for a look at all pods of the owner.
+        // Check for obstacles only once replacement has begun, so that the first verdict is not
+        // delayed by a scan of the owner's pods.
         let replacing = mobility == Mobility::Replaceable && pod::is_being_replaced(object);
         let obstacle = replacing.then(|| self.obstacle(object)).flatten();
         let configured_seconds = self.configured_seconds;
@@ -74,15 +74,15 @@ impl TaintEviction {
     }
 }
 
-/// Whether the pod's required anti-affinity keeps pods off other nodes than its own.
+/// Whether the pod's required anti-affinity also excludes pods from nodes other than its own.
 fn repels_beyond_node(object: &Pod) -> bool {
     let anti = object.spec.as_ref().and_then(|s| s.affinity.as_ref()?.pod_anti_affinity.as_ref());
     let terms = anti.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref());
     terms.into_iter().flatten().any(|term| term.topology_key != HOSTNAME)
 }
 
-/// How long the pod may stay; `None`: for ever. `outage` is the taint that a verdict covers, with
-/// its [`Verdict::evict_after`].
+/// Time until the pod is evicted, or `None` if never. `outage` is the taint that a verdict covers,
+/// with its [`Verdict::evict_after`].
 fn stays(
     object: &Pod,
     taints: &[Taint],
@@ -104,7 +104,7 @@ fn stays(
     left.min()
 }
 
-/// The pod with the conditions that the verdict calls for; `None` if it has them.
+/// Returns the pod with the conditions that the verdict requires, or `None` if nothing changes.
 fn marked(object: &Pod, verdict: Option<(Fault, &Verdict)>) -> Option<Pod> {
     if verdict.is_none() && pod::condition(object, pod::NODE_UNAVAILABLE).is_none() {
         return None;
@@ -120,7 +120,7 @@ fn marked(object: &Pod, verdict: Option<(Fault, &Verdict)>) -> Option<Pod> {
         let message = Some("the pod was Ready when its node became unreachable");
         pod::set_condition(&mut new, "Ready", "False", Some(pod::NODE_LOST), message);
     } else if !unreachable && pod::is_presumed_unready(object) {
-        // An agent whose session survived the outage has no change to report.
+        // Restore Ready here: an agent whose session survived the outage has no change to report.
         pod::set_condition(&mut new, "Ready", "True", None, None);
     }
     (new.status != object.status).then_some(new)

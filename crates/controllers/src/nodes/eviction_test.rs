@@ -23,7 +23,7 @@ fn left(key: &str, effect: &str, passed: i64, verdict: Option<Option<i64>>) -> O
 }
 
 #[test]
-fn time_counts_from_the_taint() {
+fn eviction_delay_starts_at_taint_time() {
     assert_eq!(left(UNREACHABLE, "NoExecute", 10, Some(Some(300))), Some(290));
     assert_eq!(left(UNREACHABLE, "NoExecute", 301, Some(Some(300))), Some(0));
     assert_eq!(left(UNREACHABLE, "NoExecute", 1_000, Some(None)), None);
@@ -32,7 +32,7 @@ fn time_counts_from_the_taint() {
 }
 
 #[test]
-fn a_clock_set_back_does_not_extend_a_wait() {
+fn clock_rollback_does_not_delay_eviction() {
     assert_eq!(left(UNREACHABLE, "NoExecute", -3600, Some(Some(0))), Some(0));
     assert_eq!(left(UNREACHABLE, "NoExecute", -3600, Some(Some(300))), Some(300));
 }
@@ -77,7 +77,7 @@ fn mount_host_path(spec: &mut Value, path: &str, read_only: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_short_outage_costs_no_pod() {
+async fn short_outage_deletes_no_pods() {
     let mut bare = template("bare", "slow");
     (bare["apiVersion"], bare["kind"]) = (json!("v1"), json!("Pod"));
     (bare["metadata"]["name"], bare["metadata"]["namespace"]) = (json!("bare"), json!("default"));
@@ -121,7 +121,7 @@ async fn a_short_outage_costs_no_pod() {
     cluster.until("two replacements exist", |c| c.active().len() == before.len() + 2).await;
     assert_eq!(cluster.ready(), 0);
 
-    // The next leader finds the marks, and removes them.
+    // A new leader removes the conditions that the previous leader set.
     leader.stop().await.unwrap();
     cluster.silence(&["n1"], false);
     cluster.store.set_term(cluster.term() + 1);
@@ -133,7 +133,7 @@ async fn a_short_outage_costs_no_pod() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_shutdown_replaces_replicas_and_reports_those_that_fit_nowhere() {
+async fn shutdown_replaces_pods_and_reports_blocked_ones() {
     let crowded = with("crowded", |spec| {
         let term =
             json!({"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "other"}}});

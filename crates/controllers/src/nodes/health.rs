@@ -18,11 +18,12 @@ pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) enum NodeHealth {
     /// A heartbeat arrived within the grace period.
     Ready,
-    /// Ready, but its pods reach no other node's. It gets no new pods and no traffic.
+    /// Ready, but its pods cannot reach pods on other nodes. The node gets no new pods and no
+    /// traffic.
     Isolated,
     /// Heartbeats arrive, and the agent has yet to apply its assignments. The node stays as it is.
     Syncing,
-    /// The same after [`SYNC_TIMEOUT`]. The node gets no new pods, and its pods keep running.
+    /// Still syncing after [`SYNC_TIMEOUT`]. The node gets no new pods, and its pods keep running.
     SyncFailed,
     /// Heartbeats arrive, but the container runtime does not respond: pods run unsupervised.
     RuntimeDown,
@@ -47,8 +48,8 @@ pub(super) fn most_isolated(nodes: &[Arc<Node>]) -> bool {
     checked().filter(|one| pod_network::reports_isolation(one)).count() * 2 >= checked().count()
 }
 
-/// A node becomes Ready only once it has applied its assignments. One that is Ready keeps its taints
-/// up to date meanwhile.
+/// A node becomes Ready only once it has applied its assignments. A node that is already Ready
+/// stays so while it syncs, and its taints are kept up to date.
 pub(super) fn with_sync(
     node: &Node,
     health: NodeHealth,
@@ -62,7 +63,7 @@ pub(super) fn with_sync(
     }
 }
 
-/// The condition Ready that the node shall have; `None`: it has it.
+/// The Ready condition that the node should have, or `None` if it already has it.
 pub(crate) fn condition(node: &Node, verdict: NodeHealth) -> Option<NodeCondition> {
     let (status, reason, message) = match verdict {
         NodeHealth::Ready | NodeHealth::Isolated => {
@@ -100,13 +101,13 @@ pub(crate) fn condition(node: &Node, verdict: NodeHealth) -> Option<NodeConditio
     })
 }
 
-/// Does a taint not say since when it holds? Evictions count from that, whoever leads, and what
-/// `kubectl taint` writes says nothing.
+/// Whether a NoExecute taint lacks `timeAdded`, which `kubectl taint` does not set. Eviction delays
+/// count from that time, across leader changes.
 fn is_undated(taint: &Taint) -> bool {
     taint.effect == "NoExecute" && taint.time_added.is_none()
 }
 
-/// The taints that the node shall have; `None`: it has them.
+/// The taints that the node should have, or `None` if it already has them.
 pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
     let mut wanted: Vec<(&str, &str)> = match verdict {
         NodeHealth::Ready => vec![],
@@ -127,7 +128,8 @@ pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
         }
     }
     wanted.dedup();
-    // Older agents report no pressure conditions, so such a taint on their nodes is the operator's.
+    // Older agents report no pressure conditions, so a pressure taint on their nodes was set by the
+    // operator.
     let ours = |taint: &Taint| {
         let follows = |(kind, key): &(&str, &str)| {
             taint.key == *key
@@ -143,7 +145,7 @@ pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
     if right && !present.iter().any(is_undated) {
         return None;
     }
-    // Those that stay keep their time.
+    // Existing taints keep their `timeAdded`.
     let (kept, mut taints): (Vec<_>, Vec<_>) = present.into_iter().partition(ours);
     for (key, effect) in wanted {
         let old = kept.iter().find(|t| t.key == key && t.effect == effect).cloned();

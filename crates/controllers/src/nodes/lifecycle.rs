@@ -37,31 +37,32 @@ const CHECKS_PER_GRACE: u32 = 8;
 /// A node whose heartbeats reach only other masters gets no new pods after this many grace periods.
 /// By then, a leader that most nodes cannot reach has transferred leadership.
 const UNSCHEDULABLE_AFTER_PERIODS: u32 = 3;
-/// Grace periods for which nodes must reach only other masters before leadership is transferred, if
-/// that affects most nodes, and if it affects any. The second is much longer because every leader
-/// change has a small cost for all nodes.
+/// How many grace periods nodes must reach only other masters before leadership is transferred: the
+/// first value if most nodes are affected, the second if any is. The second is much longer because
+/// every leader change has a small cost for all nodes.
 const TRANSFER_PERIODS_MOST_NODES: u32 = 1;
 const TRANSFER_PERIODS_ANY_NODE: u32 = 14;
 
-/// Time since a node's last heartbeat, less the extra grace that its recent stalls give it;
-/// [`Duration::MAX`] if there was none.
+/// Time since a node's last heartbeat, minus the extra grace for its recent stalls.
+/// [`Duration::MAX`] if there was no heartbeat.
 #[derive(Clone, Copy, Debug)]
 struct HeartbeatAge {
-    /// By this master.
+    /// Age of the last heartbeat that this master received.
     here: Duration,
-    /// By any master.
+    /// Age of the last heartbeat that any master received.
     anywhere: Duration,
-    /// For how long this master has led and known the node. Longer silence is not held against it.
+    /// How long this master has been the leader and known the node. Earlier missed heartbeats do
+    /// not count.
     known: Duration,
 }
 
 impl HeartbeatAge {
-    /// For how long the node has been silent to this leader.
+    /// How long the node has been unreachable from this leader.
     fn silent_here(self) -> Duration {
         self.here.min(self.known)
     }
 
-    /// For how long it has been silent to all masters.
+    /// How long the node has been unreachable from all masters.
     fn silent(self) -> Duration {
         self.anywhere.min(self.known)
     }
@@ -69,9 +70,10 @@ impl HeartbeatAge {
 
 /// The result of the last query to the other masters.
 struct PeerReport {
-    /// When they had answered.
+    /// When the replies arrived.
     at: Instant,
-    /// The nodes that were silent here; and since when others have heard each, if they do.
+    /// The nodes that are unreachable from this master, each with the time since which only other
+    /// masters reach it, or `None` if no master does.
     silent: HashMap<String, Option<Instant>>,
 }
 
@@ -84,33 +86,33 @@ struct ClusterHealth {
     most_isolated: bool,
 }
 
-/// Have so many nodes lost their pods just now that the next one has to wait?
+/// Whether the eviction rate limit is reached, so that the next node's evictions must wait.
 fn eviction_limit_reached(nodes: &[Arc<Node>], now: Timestamp) -> bool {
     let recent = nodes.iter().filter(|node| {
         let taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
         let mut ours = taints.filter(|t| t.key == UNREACHABLE && t.effect == "NoExecute");
-        // A time in the future was written by a clock that has been turned back since.
+        // A future timestamp was written before the clock was set back.
         let recent = |at: Timestamp| now.duration_since(at).abs() < EVICTION_WINDOW;
         ours.any(|t| t.time_added.as_ref().is_some_and(|at| recent(at.0)))
     });
     recent.count() >= EVICTION_LIMIT_NODES.max(nodes.len() * EVICTION_LIMIT_PERCENT / 100)
 }
 
-/// The controller of the nodes' condition Ready and of the taints that follow from it.
+/// Maintains each node's Ready condition and the taints that follow from it.
 pub struct NodeLifecycle {
     context: Arc<Context>,
     heartbeats: Arc<Heartbeats>,
     grace: Duration,
-    /// Since when this master leads: all nodes have a full grace period from then.
+    /// When this master became the leader. Every node gets a full grace period from then.
     begun: Instant,
-    /// Nodes that were never heard, by when they were first seen: a new Node object has a full
-    /// grace period too.
+    /// When each node without any heartbeat was first seen, so that a new Node also gets a full
+    /// grace period.
     first_seen: Mutex<HashMap<String, Instant>>,
     asked: tokio::sync::Mutex<PeerReport>,
 }
 
 impl NodeLifecycle {
-    /// The controller, over its context. Gives every node a fresh grace period.
+    /// Every node starts with a full grace period.
     #[must_use]
     pub fn new(context: Arc<Context>, grace: Duration) -> Self {
         let heartbeats = context.registry().heartbeats();
@@ -124,19 +126,19 @@ impl NodeLifecycle {
         self.grace / CHECKS_PER_GRACE
     }
 
-    /// A node that is silent here may be heard by another master; then the fault is on the way to
-    /// this one, and not the node's.
+    /// Asks the other masters for their heartbeats. If they still reach a node that this master
+    /// cannot, the fault is in the network path and not in the node.
     async fn query_peers(&self, node: &str) {
         let mut asked = self.asked.lock().await;
         if asked.at.elapsed() < self.monitor_period() && asked.silent.contains_key(node) {
             return;
         }
-        // About all nodes: who leads instead has to hear more of them.
+        // Ask about all nodes, because a successor must reach more of them than this leader.
         let names: Vec<String> =
             self.context.keys(&kinds::NODE).into_iter().map(|key| key.name).collect();
         let registry = self.context.registry();
-        // Both sides are judged as of the question: a node that dies meanwhile would count as heard
-        // there and as lost here.
+        // Evaluate both sides as of the time of the query. Otherwise a node that dies during the
+        // query would look reachable to the peers but not to this master.
         let asking = Instant::now();
         let heard =
             registry.query_peer_heartbeats(names.clone(), self.grace, self.monitor_period()).await;
@@ -154,11 +156,11 @@ impl NodeLifecycle {
         let long: Vec<_> = silent.values().map(long).collect();
         let successor = successor(names.len(), &long, self.grace, heard);
         if successor.is_some() {
-            // Should it not take over, the next attempt has to wait as long as the first.
+            // Reset the timers, so that a failed transfer is retried only after the same delay.
             silent.values_mut().flatten().for_each(|since| *since = now);
         }
         *asked = PeerReport { at: now, silent };
-        // Other nodes are judged while leadership moves.
+        // Release the lock, so that other nodes are reconciled during the transfer.
         drop(asked);
         if let Some(to) = successor {
             self.transfer_leadership(to).await;
@@ -229,7 +231,8 @@ impl NodeLifecycle {
     }
 }
 
-/// `situation` is asked for only when the node is silent: there are many nodes.
+/// Classifies a node by its heartbeats. `situation` scans all nodes, so it is called only if this
+/// node is unreachable.
 fn classify(
     node: &Node,
     heartbeat_age: HeartbeatAge,
@@ -251,8 +254,8 @@ fn classify(
         let wait = situation.most_unreachable || (situation.eviction_limit_reached && !already);
         return if wait { NodeHealth::EvictionDeferred } else { NodeHealth::Unreachable };
     }
-    // Only others hear it, or it still has time because this master leads since just now. Neither
-    // makes a node better than it was: the scheduler would send pods to it.
+    // Either only other masters reach the node, or a new leader's grace period is still running.
+    // Neither may make the node Ready again, or the scheduler would send it pods.
     let is_unknown = node::condition(node, node::READY).is_some_and(|c| c.status == "Unknown");
     if is_unknown && already && heartbeat_age.anywhere >= grace {
         return NodeHealth::Unreachable;
@@ -263,16 +266,18 @@ fn classify(
     as_reported
 }
 
-/// Who had better lead: a master that hears more of the nodes than this one, which can tell the
-/// others nothing. `silent`: of the nodes that are silent here, for how long other masters have
-/// heard each; `None`: they do not. `heard`: how many of all nodes each other master hears.
+/// The master to transfer leadership to, if one reaches more nodes. Only the leader can send
+/// assignments to nodes.
+/// - `silent`: for each node that is unreachable from here, how long only other masters have
+///   reached it; `None` if none does.
+/// - `heard`: how many nodes each other master reaches.
 fn successor(
     nodes: usize,
     silent: &[Option<Duration>],
     grace: Duration,
     heard: Vec<(MemberId, usize)>,
 ) -> Option<MemberId> {
-    // A node that returns may reach the others a moment earlier: that does not count.
+    // Ignore short differences: a recovering node may reach the other masters slightly earlier.
     let deaf_to = |periods: u32| {
         silent.iter().filter(|long| long.is_none_or(|long| long >= periods * grace)).count()
     };
@@ -298,15 +303,15 @@ impl Controller for NodeLifecycle {
         vec![key_of(object)]
     }
 
-    /// Only nodes of which something has to be written: this runs several times a second. And, now
-    /// and then, one that is silent here, so that the other masters are asked about all: what they
-    /// say is true for a short time only.
+    /// Runs several times a second, so returns only the nodes that need a write. Periodically adds
+    /// one unreachable node, to trigger a query of the other masters before their last answer goes
+    /// stale.
     fn all_keys(&self) -> Vec<Key> {
         let nodes = self.context.list::<Node>(None);
         let now = Instant::now();
         let situation = OnceCell::new();
         let situation = || *situation.get_or_init(|| self.situation(&nodes, now));
-        // Who holds the lock is asking.
+        // If the lock is held, a query is already in flight.
         let mut ask = self.asked.try_lock().is_ok_and(|asked| asked.at.elapsed() >= self.grace / 2);
         let due = nodes.iter().filter_map(|node| {
             let name = node.metadata.name.clone()?;

@@ -17,7 +17,7 @@ fn effects(taints: Option<Vec<Taint>>) -> Option<Vec<String>> {
 }
 
 #[test]
-fn taints_follow_the_verdict_and_leave_others_alone() {
+fn taints_follow_health_and_preserve_user_taints() {
     let own = json!({"key": "gpu", "effect": "NoSchedule"});
     let lost = |effect: &str| json!({"key": UNREACHABLE, "effect": effect, "timeAdded": "2026-01-01T00:00:00Z"});
     let alive = tainted(json!([own]));
@@ -34,15 +34,15 @@ fn taints_follow_the_verdict_and_leave_others_alone() {
     let silent = tainted(json!([own, lost("NoSchedule"), lost("NoExecute")]));
     assert_eq!(effects(taints(&silent, NodeHealth::Unreachable)), None);
     assert_eq!(effects(taints(&silent, NodeHealth::Ready)).unwrap(), ["gpu:NoSchedule"]);
-    // The time of a taint that stays is kept: evictions count from it.
+    // An existing taint keeps its `timeAdded`, from which eviction delays count.
     let half = tainted(json!([lost("NoSchedule")]));
     let grown = taints(&half, NodeHealth::Unreachable).unwrap();
     assert_eq!(grown[0].time_added, half.spec.unwrap().taints.unwrap()[0].time_added);
 }
 
-/// Without its time a pod that tolerates it for a while would stay for ever.
+/// Without `timeAdded`, a pod with `tolerationSeconds` would never be evicted.
 #[test]
-fn a_taint_that_users_add_gets_its_time() {
+fn user_no_execute_taint_gets_time_added() {
     let by_hand = json!([{"key": "gpu", "effect": "NoSchedule"},
                          {"key": "broken", "effect": "NoExecute"}]);
     let mut node = tainted(by_hand);
@@ -53,7 +53,7 @@ fn a_taint_that_users_add_gets_its_time() {
 }
 
 #[test]
-fn the_condition_changes_only_with_the_verdict() {
+fn ready_condition_changes_only_with_health() {
     let unknown = tainted(json!([]));
     assert_eq!(condition(&unknown, NodeHealth::Ready).unwrap().status, "True");
     assert_eq!(condition(&unknown, NodeHealth::Unreachable).unwrap().status, "Unknown");
@@ -64,7 +64,7 @@ fn the_condition_changes_only_with_the_verdict() {
 }
 
 #[test]
-fn a_node_without_engine_or_pod_network_gets_no_pods() {
+fn runtime_or_network_failure_taints_node() {
     let with = |kind: &str, status: &str| -> Node {
         let conditions = json!([{"type": kind, "status": status}]);
         serde_json::from_value(
@@ -88,7 +88,7 @@ fn a_node_without_engine_or_pod_network_gets_no_pods() {
 }
 
 #[test]
-fn a_failure_that_spreads_is_slowed_down() {
+fn evictions_are_rate_limited() {
     let now: Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();
     let lost = |at: &str| {
         let taint = json!({"key": UNREACHABLE, "effect": "NoExecute", "timeAdded": at});
@@ -107,7 +107,7 @@ fn a_failure_that_spreads_is_slowed_down() {
 }
 
 #[test]
-fn a_clock_that_was_turned_back_keeps_no_dead_node_waiting() {
+fn clock_rollback_does_not_trigger_rate_limit() {
     let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
     let taint =
         json!({"key": UNREACHABLE, "effect": "NoExecute", "timeAdded": "2026-01-01T01:00:00Z"});
@@ -117,7 +117,7 @@ fn a_clock_that_was_turned_back_keeps_no_dead_node_waiting() {
 
 const GRACE: Duration = Duration::from_secs(2);
 
-/// A node in this condition, with these effects of the taint for silence.
+/// A node with this Ready status, and unreachable taints with these effects.
 fn found(ready: &str, effects: &[&str]) -> Node {
     let taint = |effect: &&str| json!({"key": UNREACHABLE, "effect": effect, "timeAdded": "2026-01-01T00:00:00Z"});
     let mut node = tainted(effects.iter().map(taint).collect());
@@ -126,8 +126,8 @@ fn found(ready: &str, effects: &[&str]) -> Node {
     node
 }
 
-/// What a leader makes of a node that was heard so many grace periods ago here, and anywhere, when
-/// it has led for so many.
+/// Classifies a node. In grace periods, `here` and `anywhere` are the heartbeat ages at this master
+/// and at any master, and `led` is how long this master has been the leader.
 fn judged(node: &Node, here: u32, anywhere: u32, led: u32) -> NodeHealth {
     let heartbeat_age =
         HeartbeatAge { here: here * GRACE, anywhere: anywhere * GRACE, known: led * GRACE };
@@ -139,9 +139,9 @@ fn judged(node: &Node, here: u32, anywhere: u32, led: u32) -> NodeHealth {
     classify(node, heartbeat_age, GRACE, situation)
 }
 
-/// Else pods are bound to a dead node, and what tolerates it for a while does so anew.
+/// Otherwise pods would be bound to a dead node, and `tolerationSeconds` would restart.
 #[test]
-fn the_time_that_a_new_leader_gives_makes_no_node_better() {
+fn new_leader_grace_does_not_revive_nodes() {
     let lost = found("Unknown", &["NoSchedule", "NoExecute"]);
     let waits = found("Unknown", &["NoSchedule"]);
     for node in [lost, waits] {
@@ -158,7 +158,7 @@ fn the_time_that_a_new_leader_gives_makes_no_node_better() {
 }
 
 #[test]
-fn a_node_that_only_others_hear_gets_no_more_pods_and_keeps_those_it_has() {
+fn partial_partition_blocks_scheduling_without_eviction() {
     let mut node = found("True", &[]);
     assert_eq!(
         judged(&node, UNSCHEDULABLE_AFTER_PERIODS - 1, 0, 1800),
@@ -172,14 +172,14 @@ fn a_node_that_only_others_hear_gets_no_more_pods_and_keeps_those_it_has() {
     assert_eq!(effects(wanted.clone()).unwrap(), [format!("{UNREACHABLE}:NoSchedule")]);
     node.spec.get_or_insert_default().taints = wanted;
     assert!(!node::is_lost(&node), "nothing is evicted, and Services keep its pods");
-    // One that was silent to all, and comes back to others only.
+    // A node that was unreachable from all masters, and reconnects only to the other masters.
     let lost = found("Unknown", &["NoSchedule", "NoExecute"]);
     assert_eq!(judged(&lost, 2, 0, 1800), NodeHealth::UnreachableFromLeader);
     assert_eq!(judged(&lost, 0, 0, 1800), NodeHealth::Ready);
 }
 
 #[test]
-fn a_deaf_leader_gives_way_to_a_master_that_hears_more_nodes() {
+fn leadership_moves_to_better_connected_master() {
     let successor = |nodes, silent: &[Option<u32>], heard: &[(MemberId, usize)]| {
         let silent: Vec<_> = silent.iter().map(|long| long.map(|long| long * GRACE)).collect();
         successor(nodes, &silent, GRACE, heard.to_vec())
@@ -196,9 +196,9 @@ fn a_deaf_leader_gives_way_to_a_master_that_hears_more_nodes() {
     assert_eq!(successor(4, &[long; 4], &[]), None, "nobody else answers");
 }
 
-/// There may be thousands of them, and each is looked at whenever it changes.
+/// There may be thousands of nodes, and each is reconciled whenever it changes.
 #[tokio::test]
-async fn a_node_that_is_heard_is_judged_without_a_look_at_all_others() {
+async fn healthy_node_needs_no_cluster_scan() {
     let cluster = crate::fake::Cluster::new(0).await;
     let context = Arc::new(Context::new(cluster.registry.clone(), 1, "test"));
     let lifecycle = NodeLifecycle::new(context, Duration::from_secs(3600));
@@ -208,7 +208,7 @@ async fn a_node_that_is_heard_is_judged_without_a_look_at_all_others() {
 }
 
 #[test]
-fn pressure_taints_follow_the_conditions_that_an_agent_reports() {
+fn pressure_taints_follow_node_conditions() {
     for (kind, key) in PRESSURES {
         let status = |value: &str| {
             serde_json::from_value(json!({"conditions": [{"type": kind, "status": value}]}))
@@ -245,7 +245,7 @@ fn ready_waits_for_applied_assignments() {
 }
 
 #[test]
-fn isolated_nodes_are_avoided_only_as_a_minority() {
+fn isolated_nodes_are_avoided_only_if_minority() {
     let node = |isolated: bool| -> Arc<Node> {
         let (status, reason) =
             if isolated { ("False", pod_network::ISOLATED) } else { ("True", "") };

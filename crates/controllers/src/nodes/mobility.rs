@@ -15,19 +15,19 @@ use crate::workloads::replicated::Replicated;
 
 /// The label of everything that `quorate compose` deploys.
 const COMPOSE_PROJECT: &str = "compose.quorate.dev/project";
-/// Host directories that every node has its own copy of, and that hold no application's data.
+/// Host directories that exist separately on every node and hold no application data.
 const SYSTEM_DIRS: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
 /// The prefix of the taints that follow from a node's current state.
 const STATE_TAINTS: &str = "node.kubernetes.io/";
 
-/// How freely a pod can leave its node. The texts complete "because …".
+/// How freely a pod can leave its node. Each string is a reason, shown to users after "because".
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Mobility {
     /// A replacement may start elsewhere while this pod still runs.
     Replaceable,
-    /// It can run elsewhere, but a second copy or a move may do harm.
+    /// The pod can run elsewhere, but a second copy or a move may do harm.
     Exclusive(String),
-    /// It can run nowhere else.
+    /// The pod cannot run on any other node.
     Pinned(String),
 }
 
@@ -49,7 +49,7 @@ impl Claim {
         self.volume.as_ref().is_none_or(|volume| storage::reaches(volume, name, &labels))
     }
 
-    /// Whether pods on two nodes can use it at the same time, and see the same data.
+    /// Whether pods on two nodes can use the PVC at the same time and see the same data.
     fn is_shared(&self) -> bool {
         let spec = self.volume.as_ref().and_then(|volume| volume.spec.as_ref());
         let local = spec.is_none_or(|spec| spec.host_path.is_some() || spec.local.is_some());
@@ -77,7 +77,8 @@ pub(super) fn of(context: &Context, object: &Pod) -> Mobility {
 }
 
 fn pinned(context: &Context, object: &Pod, spec: &PodSpec, claims: &[Claim]) -> Option<String> {
-    // `compose up` pins these by affinity, but release 0.2 deployed them without one.
+    // `compose up` pins Compose pods that write host data by affinity, but release 0.2 deployed
+    // them without it.
     let labels = object.metadata.labels.as_ref();
     if labels.is_some_and(|labels| labels.contains_key(COMPOSE_PROJECT))
         && let Some(path) = written_host_paths(spec).find(|path| !is_system_path(path))
@@ -109,7 +110,8 @@ fn tolerates_reservations(object: &Pod, node: &Node) -> bool {
     pod::untolerated(object, &taints, &["NoSchedule", "NoExecute"]).is_none()
 }
 
-/// Generic ephemeral volumes are left out: a replacement gets its own, as with an emptyDir.
+/// The pod's PVCs, except generic ephemeral volumes: a replacement gets its own, as with an
+/// emptyDir.
 fn claims(context: &Context, object: &Pod, spec: &PodSpec) -> Vec<Claim> {
     let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
     let claim = |volume: &Volume| {

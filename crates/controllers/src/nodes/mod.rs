@@ -24,7 +24,7 @@ use quorate_registry::{Propagation, WriteOptions};
 use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
 
-/// The taint of a node that answers and says it is not ready.
+/// The taint of a node that is reachable but not ready.
 pub(crate) const NOT_READY: &str = "node.kubernetes.io/not-ready";
 /// The node conditions that report a shortage, and the taint that each causes.
 pub(crate) const PRESSURES: [(&str, &str); 3] = [
@@ -32,10 +32,9 @@ pub(crate) const PRESSURES: [(&str, &str); 3] = [
     ("DiskPressure", "node.kubernetes.io/disk-pressure"),
     ("PIDPressure", "node.kubernetes.io/pid-pressure"),
 ];
-/// The taint by which an administrator says that a node is off for certain.
+/// The taint with which an administrator confirms that a node is powered off.
 pub(crate) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
-/// Does the node have this taint with this effect?
 pub(crate) fn has_taint(node: &Node, key: &str, effect: &str) -> bool {
     taints_of(node).iter().any(|taint| taint.key == key && taint.effect == effect)
 }
@@ -44,8 +43,8 @@ fn taints_of(node: &Node) -> &[Taint] {
     node.spec.as_ref().and_then(|spec| spec.taints.as_deref()).unwrap_or_default()
 }
 
-/// Deletes a pod because of its node, and first says so on the pod (`why`: reason and message):
-/// rules of Jobs tell by it that the pod has not failed.
+/// Deletes a pod because of its node. First sets the DisruptionTarget condition, with `why` as
+/// reason and message, so that a Job's pod failure policy can tell the deletion from a failure.
 async fn disrupt(
     context: &Context,
     object: &Pod,

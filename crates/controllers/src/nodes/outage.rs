@@ -19,7 +19,7 @@ pub(super) enum Fault {
     Unreachable,
     /// Its agent is stopping the pods, because the machine or its container runtime is going down.
     ShuttingDown,
-    /// Containers may well be running.
+    /// The container runtime is unresponsive, but containers may still be running.
     RuntimeDown,
 }
 
@@ -56,9 +56,9 @@ impl<'a> Outage<'a> {
 /// Why a replacement cannot start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Obstacle {
-    /// It fits on no node.
+    /// The replacement fits on no node.
     Unschedulable,
-    /// The old pod itself may be in its way, through a quota or anti-affinity.
+    /// The old pod itself may block the replacement, through a quota or anti-affinity.
     OldPod,
 }
 
@@ -76,13 +76,14 @@ pub(super) struct Facts<'a> {
 pub(super) struct Verdict {
     /// The reason of the pod's [`pod::NODE_UNAVAILABLE`] condition.
     pub reason: &'static str,
-    /// Its message, which is the same for as long as the decision is.
+    /// The condition's message, which does not change while the decision stands.
     pub message: String,
     /// Seconds from the taint to the eviction; `None`: the pod is not evicted.
     pub evict_after: Option<i64>,
 }
 
-/// The pod's own limit for a taint. `None`: it has no toleration. `Some(None)`: no limit.
+/// The pod's `tolerationSeconds` for a taint. `None` if the pod does not tolerate it, `Some(None)`
+/// if it tolerates it indefinitely.
 pub(super) fn tolerated_seconds(object: &Pod, taint: &Taint) -> Option<Option<i64>> {
     let all = object.spec.iter().flat_map(|spec| spec.tolerations.iter().flatten());
     let matching: Vec<_> = all.filter(|toleration| pod::tolerates(toleration, taint)).collect();

@@ -44,7 +44,7 @@ fn pinned() -> Mobility {
 }
 
 #[test]
-fn the_default_depends_on_mobility() {
+fn default_verdict_depends_on_mobility() {
     let pod = pod("ReplicaSet", &json!([]));
     for node in [unreachable(), node(NOT_READY, node::SHUTDOWN)] {
         assert_eq!(decided(&node, &facts(&pod, Mobility::Replaceable)), ("Replacing", None));
@@ -56,7 +56,7 @@ fn the_default_depends_on_mobility() {
 }
 
 #[test]
-fn the_message_says_what_happens_and_when() {
+fn message_states_verdict_and_eviction_time() {
     let (node, pod) = (unreachable(), pod("Job", &json!([])));
     assert_eq!(
         decide(&Outage::of(&node).unwrap(), &facts(&pod, exclusive())).message,
@@ -66,7 +66,7 @@ fn the_message_says_what_happens_and_when() {
 }
 
 #[test]
-fn tolerations_override_everything() {
+fn tolerations_override_flag_and_mobility() {
     for seconds in [Some(0), Some(i64::MAX), None] {
         let own = json!([{"key": UNREACHABLE, "operator": "Exists", "tolerationSeconds": seconds}]);
         let pod = pod("StatefulSet", &own);
@@ -78,7 +78,7 @@ fn tolerations_override_everything() {
 }
 
 #[test]
-fn the_flag_applies_to_all_pods() {
+fn default_toleration_flag_applies_to_all_pods() {
     let with = |node: &Node, owner, seconds| {
         let pod = pod(owner, &json!([]));
         decided(node, &Facts { configured_seconds: Some(seconds), ..facts(&pod, pinned()) }).1
@@ -90,7 +90,7 @@ fn the_flag_applies_to_all_pods() {
 }
 
 #[test]
-fn no_replacement_that_could_land_on_the_same_node() {
+fn waits_if_replacement_tolerates_failed_node() {
     let own = json!([{"operator": "Exists", "effect": "NoSchedule"}]);
     let pod = pod("ReplicaSet", &own);
     assert_eq!(
@@ -100,7 +100,7 @@ fn no_replacement_that_could_land_on_the_same_node() {
 }
 
 #[test]
-fn a_pod_that_may_block_its_replacement_is_evicted_in_the_end() {
+fn evicts_pod_that_blocks_its_replacement() {
     let pod = pod("ReplicaSet", &json!([]));
     let with = |obstacle| {
         let facts = Facts { obstacle: Some(obstacle), ..facts(&pod, Mobility::Replaceable) };

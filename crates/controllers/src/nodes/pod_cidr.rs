@@ -14,33 +14,34 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// Length of the prefix of a node's part.
+/// Prefix length of a node's pod CIDR.
 const NODE_PREFIX: u8 = 24;
 
-/// The controller of `spec.podCIDR`.
+/// Assigns `spec.podCIDR` to nodes.
 ///
-/// Invariant: no two nodes have the same part. One worker assigns them, from a cache that shows
-/// all it has assigned before; the fence keeps an earlier leader from assigning more.
+/// Invariant: no two nodes have the same CIDR. A single worker assigns CIDRs from a cache that
+/// reflects its earlier writes, and fencing stops a deposed leader.
 pub struct NodeCidrAllocator {
     context: Arc<Context>,
     pods: Ipv4Net,
 }
 
 impl NodeCidrAllocator {
-    /// The controller; `pods`: the addresses of all pods, unless the cluster has decided otherwise.
+    /// `pods` is the cluster's pod CIDR, unless the cluster has stored a different one.
     #[must_use]
     pub fn new(context: Arc<Context>, pods: Ipv4Net) -> Self {
         Self { context, pods }
     }
 }
 
-/// Pods of a hollow node have no network, and thousands of them would use all addresses up.
+/// Hollow nodes get no CIDR: their pods have no network, and thousands of such nodes would exhaust
+/// the range.
 fn is_hollow(node: &Node) -> bool {
     let labels = node.metadata.labels.as_ref();
     labels.and_then(|labels| labels.get("quorate.dev/hollow")).is_some_and(|value| value == "true")
 }
 
-/// The node's part; `None`: it has none yet.
+/// The node's pod CIDR, if assigned.
 fn part(node: &Node) -> Option<&str> {
     let cidr = node.spec.as_ref().and_then(|spec| spec.pod_cidr.as_deref());
     cidr.filter(|cidr| !cidr.is_empty())
@@ -56,7 +57,7 @@ impl Controller for NodeCidrAllocator {
         "node-addresses"
     }
 
-    /// What matters are nodes without a part, and those that give theirs back.
+    /// Triggered by nodes that lack a CIDR, and by deleted nodes, which free theirs.
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = event.object.as_ref().filter(|object| *object.kind == kinds::NODE)
         else {
@@ -69,7 +70,7 @@ impl Controller for NodeCidrAllocator {
         Vec::new()
     }
 
-    /// All nodes at once: to see what is taken, all have to be looked at.
+    /// One key for all nodes, because finding a free CIDR requires scanning all of them.
     fn all_keys(&self) -> Vec<Key> {
         vec![Key { kind: &kinds::NODE, namespace: String::new(), name: "*".to_owned() }]
     }
@@ -99,7 +100,7 @@ impl Controller for NodeCidrAllocator {
             spec.pod_cidr = Some(free.clone());
             spec.pod_cidrs = Some(vec![free.clone()]);
             taken.insert(free);
-            // The others do not wait for one that has changed meanwhile.
+            // A conflict on one node must not block the others.
             if let Err(error) = self.context.update(&node).await {
                 failure = Some(error);
             }

@@ -24,12 +24,12 @@ use crate::workloads::pod_control::BURST;
 /// How many terminated pods are kept for inspection (Kubernetes' default).
 const MAX_TERMINATED_PODS: usize = 12_500;
 
-/// The controller that removes what no agent will.
+/// Deletes the pods that no agent will clean up.
 pub struct PodCollector {
     context: Arc<Context>,
     force_delete_after: Duration,
     missing_node_grace: Duration,
-    /// Since when a node that pods name has been missing.
+    /// When each node that pods are bound to was first found missing.
     missing: Mutex<HashMap<String, Instant>>,
     silent: UnreachableSince,
     ended_kept: usize,
@@ -41,7 +41,8 @@ pub struct PodCollector {
 struct UnreachableSince(Mutex<HashMap<String, (Timestamp, Instant)>>);
 
 impl UnreachableSince {
-    /// `since`: the time that the node's condition gives for the beginning of its silence.
+    /// How long the node has been unreachable. `since` is the transition time of its Ready
+    /// condition.
     fn of(&self, node: &str, since: Timestamp, now: Instant) -> Duration {
         let mut nodes = self.0.lock();
         let seen = nodes.entry(node.to_owned()).or_insert((since, now));
@@ -53,7 +54,7 @@ impl UnreachableSince {
 }
 
 impl PodCollector {
-    /// The controller; for the times see [`crate::LeaderOptions`].
+    /// For the durations, see [`crate::LeaderOptions`].
     #[must_use]
     pub fn new(
         context: Arc<Context>,
@@ -70,7 +71,7 @@ impl PodCollector {
         }
     }
 
-    /// Removes pods that have ended, the oldest first, as long as there are more than are kept.
+    /// Deletes terminated pods beyond the retention limit, oldest first.
     async fn remove_ended(&self) -> Result<Requeue, ControllerError> {
         let mut ended = self.context.registry().cache().list(&kinds::POD, None);
         ended.retain(|pod| has_ended(pod));
@@ -85,7 +86,7 @@ impl PodCollector {
         Ok(if surplus > BURST { Requeue::After(Duration::ZERO) } else { Requeue::Done })
     }
 
-    /// How long the pod has to wait for its removal. `None`: its agent takes care of it.
+    /// Time until the pod is force-deleted, or `None` if its agent is responsible for it.
     fn wait(&self, object: &Pod) -> Option<Duration> {
         let name = pod::node_name(object)?;
         let Some(node) = self.context.get::<Node>("", name) else {
@@ -96,12 +97,12 @@ impl PodCollector {
         if !pod::is_deleting(object) {
             return None;
         }
-        // An administrator vouches for it: what ran there runs no more.
+        // An administrator has confirmed that nothing runs on the node.
         if has_taint(&node, OUT_OF_SERVICE, "NoExecute") {
             return Some(Duration::ZERO);
         }
-        // Its containers may still run, and there must never be two of one identity: it holds its
-        // name until its agent, or an administrator, says otherwise.
+        // A StatefulSet pod's containers may still run, and its identity must never exist twice.
+        // The pod keeps its name until its agent or an administrator confirms that it has stopped.
         if controller_key(&kinds::STATEFUL_SET, &object.metadata).is_some() {
             return None;
         }
@@ -117,7 +118,7 @@ fn has_ended(pod: &Object) -> bool {
     matches!(pod.field("status.phase"), Some("Succeeded" | "Failed")) && !pod.is_deleting()
 }
 
-/// Stands for all pods that have ended.
+/// The key that stands for all terminated pods.
 fn all_ended() -> Key {
     Key { kind: &kinds::POD, namespace: String::new(), name: "*".to_owned() }
 }
@@ -146,8 +147,8 @@ impl Controller for PodCollector {
         let nodes = cache.list(&kinds::NODE, None);
         let nodes: HashSet<&str> = nodes.iter().map(|node| node.name()).collect();
         self.missing.lock().retain(|name, _| !nodes.contains(name.as_str()));
-        // Of all others their agents take care; to look at each of them would cost a large cluster
-        // more than everything else that a new leader does.
+        // Agents handle all other pods. In a large cluster, reconciling each of those would cost
+        // more than all of a new leader's other work.
         let concerns = |pod: &Object| {
             let node = pod.field("spec.nodeName").filter(|node| !node.is_empty());
             node.is_some_and(|node| pod.is_deleting() || !nodes.contains(node))

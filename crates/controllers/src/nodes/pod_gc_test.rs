@@ -7,7 +7,7 @@ use super::*;
 use crate::fake::Cluster;
 
 #[test]
-fn silence_is_measured_by_a_clock_that_cannot_be_turned() {
+fn unreachable_time_uses_monotonic_clock() {
     let (silence, start) = (UnreachableSince::default(), Instant::now());
     let seconds = |seconds| start + Duration::from_secs(seconds);
     let long_ago: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
@@ -18,14 +18,14 @@ fn silence_is_measured_by_a_clock_that_cannot_be_turned() {
     );
     assert_eq!(silence.of("n1", long_ago, seconds(90)), Duration::from_secs(90));
     assert_eq!(silence.of("n2", long_ago, seconds(90)), Duration::ZERO, "each node has its own");
-    // It was heard in between.
+    // The node recovered in between, so this is a new outage.
     let again: Timestamp = "2026-01-01T01:00:00Z".parse().unwrap();
     assert_eq!(silence.of("n1", again, seconds(100)), Duration::ZERO);
     assert_eq!(silence.of("n1", again, seconds(130)), Duration::from_secs(30));
 }
 
 #[tokio::test]
-async fn of_the_pods_that_have_ended_the_newest_are_kept() {
+async fn keeps_newest_terminated_pods() {
     let cluster = Cluster::new(0).await;
     let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
     let mut collector = PodCollector::new(context, Duration::MAX, Duration::MAX);

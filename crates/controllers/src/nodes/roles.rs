@@ -16,19 +16,18 @@ use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
 const LABEL: &str = "node-role.kubernetes.io/control-plane";
-/// Annotation of a node whose label this controller has set. A label that a user set stays.
+/// Marks the nodes whose label this controller set. A label set by a user is never removed.
 const MANAGED: &str = "quorate.dev/managed-role";
 /// No watch event reports a change of the masters.
 const MASTER_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The controller of the control-plane label. Its only key stands for all nodes.
+/// Maintains the control-plane label. A single key stands for all nodes.
 pub struct NodeRoles {
     context: Arc<Context>,
     access: ApiAccess,
 }
 
 impl NodeRoles {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>, access: ApiAccess) -> Self {
         Self { context, access }
@@ -48,7 +47,7 @@ fn is_on_master(node: &Node, urls: &[String]) -> bool {
     })
 }
 
-/// The node with the right label; none if it has that already.
+/// Returns the node with the label added or removed, or `None` if nothing changes.
 fn relabelled(node: &Node, urls: &[String]) -> Option<Node> {
     let meta = &node.metadata;
     let labelled = meta.labels.as_ref().is_some_and(|all| all.contains_key(LABEL));
@@ -89,7 +88,7 @@ impl Controller for NodeRoles {
     async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {
         let urls = (self.access.urls)();
         let mut result = Ok(Requeue::After(MASTER_POLL_INTERVAL));
-        // An empty list says nothing about where the masters are.
+        // An empty list means that the masters are unknown, so change no labels.
         for node in self.context.list::<Node>(None).iter().filter(|_| !urls.is_empty()) {
             if let Some(node) = relabelled(node, &urls)
                 && let Err(error) = self.context.update(&node).await

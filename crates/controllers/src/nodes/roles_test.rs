@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 
 #[test]
-fn the_label_follows_the_masters_unless_a_user_set_it() {
+fn label_follows_masters_unless_user_set() {
     let node = json!({"status": {"addresses": [
         {"type": "InternalIP", "address": "192.0.2.1"}, {"type": "Hostname", "address": "a"},
     ]}});

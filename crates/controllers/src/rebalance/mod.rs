@@ -19,12 +19,12 @@ use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 use plan::{Move, State};
 
-/// Settings of the rebalance; the same on all masters.
+/// Options of the rebalancer; the same on all masters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RebalanceOptions {
-    /// Pods that are moving at the same time, at most; 0: none is ever moved.
+    /// Maximum number of pods moving at the same time. 0 disables rebalancing.
     pub max_moves: usize,
-    /// Between two looks.
+    /// Time between two rebalancing passes.
     pub interval: Duration,
     /// A node has to be ready for this long before pods are moved to it.
     pub settled: Duration,
@@ -36,14 +36,13 @@ impl Default for RebalanceOptions {
     }
 }
 
-/// The controller that moves pods. Its one key stands for the cluster.
+/// The rebalancer. A single key stands for the whole cluster.
 pub struct Rebalance {
     context: Arc<Context>,
     options: RebalanceOptions,
 }
 
 impl Rebalance {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>, options: RebalanceOptions) -> Self {
         Self { context, options }
@@ -65,7 +64,7 @@ impl Rebalance {
         State { nodes, pods: pods.collect() }
     }
 
-    /// Pods that are on their way: going, or not yet ready where they came to.
+    /// The number of replicated pods that count as moving: terminating, or not yet ready.
     fn moving(&self) -> usize {
         let pods = self.context.list::<Pod>(None);
         let on_the_way = |object: &&Arc<Pod>| {
@@ -74,7 +73,7 @@ impl Rebalance {
         pods.iter().filter(|object| plan::is_replicated(object)).filter(on_the_way).count()
     }
 
-    /// Says whether the pod goes.
+    /// Evicts the pod. Returns false if a PDB refuses the eviction.
     async fn apply(&self, step: &Move) -> Result<bool, ControllerError> {
         let meta = &step.pod.metadata;
         let options = DeleteOptions {
@@ -102,7 +101,7 @@ impl Controller for Rebalance {
         "rebalance"
     }
 
-    /// It has time: it looks in intervals only.
+    /// Rebalancing is not urgent, so it runs only periodically.
     fn keys_for_event(&self, _event: &ObjectEvent) -> Vec<Key> {
         Vec::new()
     }

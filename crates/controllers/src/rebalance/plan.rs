@@ -12,12 +12,13 @@ use quorate_objects::{affinity, pod};
 
 /// Pods with this annotation set to `false` stay where they are.
 pub(super) const ANNOTATION: &str = "quorate.dev/rebalance";
-/// A node is clearly less loaded than another if it runs at least this many fewer pods …
+/// A node is clearly less loaded than another if it runs at least this many fewer pods, and also
+/// meets [`MIN_POD_GAP_PERCENT`].
 const MIN_POD_GAP: usize = 4;
-/// … and at least this percentage fewer.
+/// The minimum difference in pods, as a percentage of the busier node's pods.
 const MIN_POD_GAP_PERCENT: usize = 25;
 
-/// A cluster at one moment.
+/// A snapshot of the cluster.
 pub(super) struct State {
     /// Nodes that are ready, schedulable, and have been so for a while.
     pub nodes: Vec<Arc<Node>>,
@@ -25,11 +26,11 @@ pub(super) struct State {
     pub pods: Vec<Arc<Pod>>,
 }
 
-/// A pod that had better be elsewhere.
+/// A pod to evict for a better balance.
 #[derive(Clone, Debug)]
 pub(super) struct Move {
     pub pod: Arc<Pod>,
-    /// A node that is better; the scheduler decides.
+    /// A better node for the pod. The scheduler makes the actual choice.
     pub towards: String,
     gain: (usize, usize),
 }
@@ -48,7 +49,8 @@ pub(super) fn is_replicated(object: &Pod) -> bool {
         .is_some_and(|owner| matches!(owner.kind.as_str(), "ReplicaSet" | "ReplicationController"))
 }
 
-/// Only pods that are replaced, and that lose nothing by it.
+/// Whether the pod may be moved: it is ready and replicated, has not opted out, and has no PVC or
+/// hostPath.
 fn may_move(object: &Pod) -> bool {
     let annotations = object.metadata.annotations.as_ref();
     let allowed = annotations.and_then(|a| a.get(ANNOTATION)).is_none_or(|value| value != "false");
@@ -58,7 +60,7 @@ fn may_move(object: &Pod) -> bool {
 }
 
 fn accepts(node: &Node, object: &Pod) -> bool {
-    // What it asked for itself, not what it got.
+    // Check the pod's own constraints, ignoring the node that it is bound to.
     let Some(spec) = object.spec.as_ref() else { return false };
     let spec = PodSpec { node_name: None, ..spec.clone() };
     let taints = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();
@@ -66,7 +68,7 @@ fn accepts(node: &Node, object: &Pod) -> bool {
         && pod::untolerated(object, &taints, &["NoSchedule", "NoExecute"]).is_none()
 }
 
-/// The moves that help, the best first; at most one per owner.
+/// The moves that improve the balance, best first, and at most one per owner.
 pub(super) fn moves(state: &State) -> Vec<Move> {
     let mut total: HashMap<&str, usize> = HashMap::new();
     let mut owned: HashMap<(Owner<'_>, &str), usize> = HashMap::new();

@@ -37,7 +37,7 @@ fn moved(pod: &str, node: &str) -> Vec<(String, String)> {
 }
 
 #[test]
-fn what_is_uneven_is_moved_one_by_one() {
+fn moves_one_pod_per_unbalanced_owner() {
     let plain = |owner, node, count| pods(owner, node, count, |_| {});
     assert_eq!(planned(two(), vec![plain("a", "n1", 2)]), moved("a-n1-0", "n2"));
     assert!(planned(two(), vec![plain("a", "n1", 1)]).is_empty(), "one is as good there");
@@ -48,7 +48,7 @@ fn what_is_uneven_is_moved_one_by_one() {
 }
 
 #[test]
-fn single_pods_leave_a_crowded_node() {
+fn single_replica_pods_leave_overloaded_node() {
     let singles = |count: usize| -> Vec<Vec<Arc<Pod>>> {
         (0..count).map(|n| pods(&format!("s{n}"), "n1", 1, |_| {})).collect()
     };
@@ -57,7 +57,7 @@ fn single_pods_leave_a_crowded_node() {
 }
 
 #[test]
-fn what_stays_where_it_is() {
+fn ineligible_pods_are_not_moved() {
     let with = |change: fn(&mut Value)| planned(two(), vec![pods("a", "n1", 3, change)]);
     assert!(with(|v| v["metadata"]["annotations"][ANNOTATION] = json!("false")).is_empty());
     assert!(

@@ -16,15 +16,15 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// Of nodes on which containers only pretend to run.
+/// The label of hollow nodes, which only simulate containers.
 pub(super) const HOLLOW: &str = "quorate.dev/hollow";
 
-/// The controller of PersistentVolumeClaims: it binds, and makes volumes.
+/// Binds PVCs and provisions their PVs.
 pub struct PvcBinder {
     context: Arc<Context>,
 }
 
-/// Why a claim stays as it is.
+/// Why a PVC cannot be bound yet, reported as an Event.
 struct Pending {
     event_type: EventType,
     reason: &'static str,
@@ -42,7 +42,6 @@ impl Pending {
 }
 
 impl PvcBinder {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
@@ -53,7 +52,7 @@ impl PvcBinder {
         Key { kind, namespace: namespace.to_owned(), name: name.to_owned() }
     }
 
-    /// A claim that is being deleted goes when no pod uses it any more.
+    /// Removes the protection finalizer of a terminating PVC once no pod uses it.
     async fn remove_finalizers(
         &self,
         claim: &PersistentVolumeClaim,
@@ -74,7 +73,7 @@ impl PvcBinder {
         Ok(())
     }
 
-    /// A claim that names its volume.
+    /// Binds a PVC that has a `volumeName`.
     async fn bind_to(
         &self,
         claim: &PersistentVolumeClaim,
@@ -105,7 +104,7 @@ impl PvcBinder {
         Ok(None)
     }
 
-    /// A claim that names none.
+    /// Finds or provisions a PV for a PVC without a `volumeName`.
     async fn find_or_make(
         &self,
         claim: &PersistentVolumeClaim,
@@ -125,7 +124,7 @@ impl PvcBinder {
         }
         let node = node.filter(|_| waits);
         let node = match node.map(|name| (name, self.context.get::<Node>("", name))) {
-            // The node has gone before there was anything on it: the scheduler chooses again.
+            // The selected node was deleted before provisioning, so let the scheduler choose again.
             Some((name, None)) => return self.choose_again(claim, name).await,
             Some((_, node)) => node,
             None => None,
@@ -146,7 +145,8 @@ impl PvcBinder {
         self.provision(claim, &class, node).await
     }
 
-    /// A claim without a class gets the default one as soon as there is one.
+    /// Assigns the default StorageClass to a PVC that has none. Without a default class, tries to
+    /// bind an existing PV.
     async fn classify(
         &self,
         claim: &PersistentVolumeClaim,
@@ -182,7 +182,7 @@ impl PvcBinder {
         Ok(Some(Pending::warning("ProvisioningFailed", text)))
     }
 
-    /// The volume that is the claim's already, or the smallest one that is free for it.
+    /// The PV already reserved for the PVC, or else the smallest available PV that matches.
     fn free_volume(
         &self,
         claim: &PersistentVolumeClaim,
@@ -208,7 +208,8 @@ impl PvcBinder {
         best.cloned()
     }
 
-    /// Makes a volume, if it is ours to make. `node`: where the claim's first pod will be.
+    /// Provisions a PV if the class uses the built-in provisioner. `node` is the node selected for
+    /// the PVC's first pod.
     async fn provision(
         &self,
         claim: &PersistentVolumeClaim,
@@ -236,7 +237,7 @@ impl PvcBinder {
             return Ok(Some(Pending::warning("ProvisioningFailed", text)));
         };
         let node = node.metadata.name.as_deref().unwrap_or_default();
-        // Only a class that an earlier release stored can have these.
+        // Only a class stored by an earlier release can have invalid parameters.
         for (key, why) in storage::parameter_errors(class) {
             let text = format!("StorageClass parameter {key:?} is ignored: {why}");
             self.context.event(claim, EventType::Warning, "ParameterIgnored", &text);
@@ -245,7 +246,7 @@ impl PvcBinder {
         let name = volume.metadata.name.clone().unwrap_or_default();
         let made = match self.context.create(&volume).await {
             Ok(made) => made.typed::<PersistentVolume>()?,
-            // Of a leader before.
+            // A previous leader created the PV.
             Err(ControllerError::AlreadyExists(_)) => {
                 let known = self.context.get::<PersistentVolume>("", &name);
                 let known = known.filter(|volume| volume.metadata.deletion_timestamp.is_none());
@@ -260,7 +261,7 @@ impl PvcBinder {
         Ok(None)
     }
 
-    /// For volumes that do not wait for a pod: a node with few of them.
+    /// The schedulable node with the fewest volumes, for `Immediate` binding.
     fn emptiest_node(&self) -> Option<Arc<Node>> {
         let volumes = self.context.list::<PersistentVolume>(None);
         let count = |node: &Node| {
@@ -283,7 +284,7 @@ impl PvcBinder {
         open.min_by_key(|node| (count(node), node.metadata.name.clone()))
     }
 
-    /// First the volume says whose it is, then the claim which it has.
+    /// Binds the PV and the PVC: writes the PV's `claimRef` first, then the PVC's `volumeName`.
     async fn bind(
         &self,
         claim: &PersistentVolumeClaim,
@@ -349,7 +350,7 @@ impl Controller for PvcBinder {
                 let text = |text: &Option<String>| text.clone().unwrap_or_default();
                 return vec![self.key(&text(&reference.namespace), &text(&reference.name))];
             }
-            // A free one may be what any of them waits for.
+            // An available PV may satisfy any pending PVC.
             return self.pending();
         }
         if *object.kind == kinds::STORAGE_CLASS {
@@ -358,7 +359,7 @@ impl Controller for PvcBinder {
         if *object.kind == kinds::POD {
             let gone = event.kind == quorate_registry::EventKind::Deleted;
             let over = gone || matches!(object.field("status.phase"), Some("Succeeded" | "Failed"));
-            // Most pods have none, and are not decoded for it.
+            // Most pods have no PVCs, so check the raw text before decoding.
             let claims = over && (object.mentions("claimName") || object.mentions("ephemeral"));
             let pod = claims.then(|| object.typed::<Pod>().ok()).flatten();
             return pod.map_or_else(Vec::new, |pod| {
@@ -392,7 +393,7 @@ impl Controller for PvcBinder {
 }
 
 impl PvcBinder {
-    /// Claims that are not bound.
+    /// The keys of all unbound PVCs.
     fn pending(&self) -> Vec<Key> {
         let claims = self.context.list::<PersistentVolumeClaim>(None);
         let open = claims.iter().filter(|claim| {

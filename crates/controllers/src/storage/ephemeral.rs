@@ -14,13 +14,12 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// The controller of `volumes[].ephemeral` of pods; its keys are pods.
+/// Creates the PVCs for `volumes[].ephemeral`. Keys are pods.
 pub struct EphemeralClaims {
     context: Arc<Context>,
 }
 
 impl EphemeralClaims {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
@@ -72,7 +71,7 @@ fn volumes(object: &Pod) -> impl Iterator<Item = &Volume> {
     all.filter(|volume| volume.ephemeral.is_some())
 }
 
-/// Does the pod bring claims along? Hardly any does, so that most are not decoded for it.
+/// Whether the pod has ephemeral volumes. Few do, so the raw text is checked before decoding.
 fn brings(object: &Object) -> bool {
     object.mentions("ephemeral")
         && object.typed::<Pod>().is_ok_and(|pod| volumes(&pod).next().is_some())

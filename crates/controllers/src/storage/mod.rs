@@ -16,7 +16,7 @@ pub use claims::PvcBinder;
 pub use ephemeral::EphemeralClaims;
 pub use volumes::Volumes;
 
-/// Takes a finalizer away; says whether it was there.
+/// Removes a finalizer. Returns whether it was present.
 fn release(meta: &mut ObjectMeta, finalizer: &str) -> bool {
     let Some(list) = &mut meta.finalizers else { return false };
     let before = list.len();

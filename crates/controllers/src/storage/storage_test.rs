@@ -86,7 +86,7 @@ fn said(cluster: &Cluster, reason: &str) -> Option<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_claim_is_made_where_its_first_pod_runs_and_keeps_the_next_one_there() {
+async fn pvc_is_provisioned_on_first_consumer_node() {
     let cluster = Cluster::new(3).await;
     let leader = start(&cluster).await;
     cluster.create(claim("data", &json!({}))).await;
@@ -110,7 +110,7 @@ async fn a_claim_is_made_where_its_first_pod_runs_and_keeps_the_next_one_there()
         assert_eq!(node_of(&cluster, "one").unwrap(), node, "round {round}");
     }
 
-    // A claim that is used stays; then it goes, its volume with it, and the data.
+    // A deleted PVC stays while a pod uses it. Then the PVC, its PV and the data are deleted.
     delete(&cluster, &kinds::PERSISTENT_VOLUME_CLAIM, "default", "data").await;
     let marked = |c: &Cluster| {
         let claim = c.get(&kinds::PERSISTENT_VOLUME_CLAIM, "data").expect("it is used");
@@ -125,7 +125,7 @@ async fn a_claim_is_made_where_its_first_pod_runs_and_keeps_the_next_one_there()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_immediate_claim_is_made_at_once_and_retained_data_stays() {
+async fn immediate_binding_with_retain_keeps_data() {
     let cluster = Cluster::new(1).await;
     let leader = start(&cluster).await;
     cluster.create(class("kept", storage::PROVISIONER, "Retain", false)).await;
@@ -139,7 +139,7 @@ async fn an_immediate_claim_is_made_at_once_and_retained_data_stays() {
     cluster.until("the volume is gone", |c| volumes(c).is_empty()).await;
     assert!(cluster.removed_data.lock().is_empty(), "its data stays");
 
-    // Data on a node that is gone keeps no object.
+    // A PV whose node was deleted does not wait for its data to be removed.
     cluster.create(class("fast", storage::PROVISIONER, "Delete", false)).await;
     cluster.create(claim("lost", &json!({"storageClassName": "fast"}))).await;
     cluster.until("it is bound", |c| phase(c, "lost").as_deref() == Some("Bound")).await;
@@ -151,7 +151,7 @@ async fn an_immediate_claim_is_made_at_once_and_retained_data_stays() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn claims_that_cannot_be_provided_say_why() {
+async fn unprovisionable_pvc_reports_reason() {
     let cluster = Cluster::new(1).await;
     let leader = start(&cluster).await;
     cluster.create(claim("shared", &json!({"accessModes": ["ReadWriteMany"]}))).await;
@@ -176,7 +176,7 @@ async fn claims_that_cannot_be_provided_say_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn volumes_that_exist_are_bound_the_smallest_that_will_do_first() {
+async fn binds_smallest_matching_pv() {
     let cluster = Cluster::new(1).await;
     let leader = start(&cluster).await;
     cluster.create(class("slow", storage::NO_PROVISIONER, "Retain", false)).await;
@@ -193,7 +193,7 @@ async fn volumes_that_exist_are_bound_the_smallest_that_will_do_first() {
     cluster.create(claim("b", &json!({"storageClassName": "slow", "volumeName": "right"}))).await;
     let taken = |c: &Cluster| said(c, "FailedBinding").is_some_and(|m| m.contains("already bound"));
     cluster.until("it is refused", taken).await;
-    // Meant for a claim that comes later.
+    // This PV is reserved for a PVC that is created later.
     let meant = json!({"claimRef": {"namespace": "default", "name": "c"}});
     cluster.create(static_volume("meant", "slow", "1Gi", &meant)).await;
     cluster.create(claim("d", &json!({"storageClassName": "slow"}))).await;
@@ -206,7 +206,7 @@ async fn volumes_that_exist_are_bound_the_smallest_that_will_do_first() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_brings_its_claim_along_and_takes_it_away() {
+async fn ephemeral_pvc_follows_pod_lifecycle() {
     let cluster = Cluster::new(1).await;
     let leader = start(&cluster).await;
     let brings = json!({"ephemeral": {"volumeClaimTemplate": {"spec": {
@@ -221,7 +221,7 @@ async fn a_pod_brings_its_claim_along_and_takes_it_away() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_claim_without_a_class_gets_the_default_one_when_there_is_one() {
+async fn default_class_is_assigned_retroactively() {
     let cluster = Cluster::new(1).await;
     let leader = start(&cluster).await;
     cluster

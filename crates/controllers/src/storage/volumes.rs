@@ -20,19 +20,17 @@ use crate::framework::queue::Key;
 /// How often the node that deletes a shared volume is checked.
 const CLEANUP_RECHECK: Duration = Duration::from_secs(10);
 
-/// The controller of PersistentVolumes.
 pub struct Volumes {
     context: Arc<Context>,
 }
 
 impl Volumes {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 
-    /// "Available", "Bound" or "Released".
+    /// The phase that the PV should have: "Available", "Bound" or "Released".
     fn phase(&self, volume: &PersistentVolume) -> &'static str {
         let Some(reference) = storage::claim_ref(volume) else { return "Available" };
         if reference.uid.as_deref().unwrap_or_default().is_empty() {
@@ -40,8 +38,7 @@ impl Volumes {
         }
         let namespace = reference.namespace.as_deref().unwrap_or_default();
         let name = reference.name.as_deref().unwrap_or_default();
-        // Whoever sees the volume's reference has seen the claim before: one that is not there is
-        // gone, not late.
+        // The cache shows a PVC before any `claimRef` with its UID, so a missing PVC was deleted.
         let claim = self.context.get::<PersistentVolumeClaim>(namespace, name);
         let claim = claim.filter(|claim| storage::is_bound_to(volume, claim));
         let own = volume.metadata.name.as_deref();
@@ -51,7 +48,7 @@ impl Volumes {
         if claim.is_some_and(has) { "Bound" } else { "Released" }
     }
 
-    /// Carries out the reclaim policy of a volume that was a claim's; answers why it cannot.
+    /// Applies the reclaim policy of a released PV. Returns a message if the policy is unsupported.
     async fn reclaim(&self, volume: &PersistentVolume) -> Result<Option<String>, ControllerError> {
         let spec = volume.spec.clone().unwrap_or_default();
         match spec.persistent_volume_reclaim_policy.as_deref() {
@@ -100,8 +97,8 @@ impl Volumes {
         nodes.iter().filter(|node| able(node)).filter_map(|node| node.metadata.name.clone()).min()
     }
 
-    /// Takes away what keeps a volume that is being deleted, as far as it is ours to do: its
-    /// node's agent takes away the last one when it has removed the data.
+    /// Removes the finalizers of a terminating PV that is not bound. If there is data to delete,
+    /// the node's agent removes the data finalizer afterwards.
     async fn remove_finalizers(&self, volume: &PersistentVolume) -> Result<(), ControllerError> {
         if self.phase(volume) == "Bound" {
             return Ok(());
@@ -122,7 +119,7 @@ impl Volumes {
                 self.context.event(volume, EventType::Warning, "VolumeDelete", &text);
                 changed |= release(&mut freed.metadata, DATA_FINALIZER);
             }
-            // It is to be kept.
+            // The data is retained.
             None => changed |= release(&mut freed.metadata, DATA_FINALIZER),
         }
         if changed {
@@ -174,7 +171,8 @@ impl Controller for Volumes {
         }
         let phase = self.phase(&volume);
         let known = volume.status.as_ref().and_then(|status| status.phase.as_deref());
-        // First it says so, and then, woken by that, the policy is carried out.
+        // Write the Released phase first. That write triggers another reconcile, which applies the
+        // policy.
         if phase == "Released" && matches!(known, Some("Released" | "Failed")) {
             if let Some(why) = self.reclaim(&volume).await? {
                 self.set_phase(&volume, "Failed", Some(why)).await?;

@@ -21,40 +21,38 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// The annotation of a Job with the time it stands for.
+/// The annotation that holds a Job's scheduled time.
 const SCHEDULED_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// A last schedule time further in the future than this was written with a wrong clock.
 const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(60);
 /// Added to every wait, because timers may fire slightly early.
 const TIMER_SLACK: Duration = Duration::from_millis(20);
 
-/// The controller of CronJobs.
 pub struct CronJobs {
     context: Arc<Context>,
 }
 
 impl CronJobs {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 }
 
-/// What is due.
+/// The result of evaluating a schedule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Due {
-    /// The time for which a Job is to be made now.
+    /// The scheduled time for which to create a Job now.
     pub run: Option<Timestamp>,
-    /// A time that is too long ago to be made up for.
+    /// A scheduled time that was missed by more than `startingDeadlineSeconds`.
     pub missed: Option<Timestamp>,
-    /// When to look again.
+    /// The next scheduled time.
     pub next: Option<Timestamp>,
-    /// The last run lies in the future: begin anew from the present.
+    /// The last run is in the future, so the schedule restarts from the current time.
     pub reset: bool,
 }
 
-/// Works out what is due. `last`: the last time for which a Job was made.
+/// Evaluates the schedule at `now`. `last` is the CronJob's `lastScheduleTime`.
 pub(crate) fn due(
     schedule: &Schedule,
     created: Timestamp,
@@ -83,7 +81,7 @@ fn job_name(owner: &CronJob, at: Timestamp) -> String {
     format!("{name}-{}", at.as_second() / 60)
 }
 
-/// The Job of a time.
+/// Builds the Job for a scheduled time.
 fn new_job(owner: &CronJob, at: Timestamp) -> Job {
     let template = &owner.spec.job_template;
     let meta = template.metadata.clone().unwrap_or_default();
@@ -134,7 +132,7 @@ impl CronJobs {
         Ok(())
     }
 
-    /// Removes Jobs that have ended beyond the history limits.
+    /// Deletes finished Jobs beyond the history limits.
     async fn clean_up(&self, owner: &CronJob, jobs: &[Arc<Job>]) -> Result<(), ControllerError> {
         let spec = &owner.spec;
         for (condition, limit) in [
@@ -155,7 +153,8 @@ impl CronJobs {
         Ok(())
     }
 
-    /// Makes the Job of a time, as the concurrency policy says. Says whether it is settled.
+    /// Creates the Job for a scheduled time, following the concurrency policy. Returns false if
+    /// `Forbid` blocks it.
     async fn run(
         &self,
         owner: &CronJob,
@@ -183,7 +182,7 @@ impl CronJobs {
                 self.context.event(owner, EventType::Normal, "SuccessfulCreate", &text);
                 Ok(true)
             }
-            // Made before its time was noted down, by us or by the leader before.
+            // This or a previous leader created the Job but did not record `lastScheduleTime`.
             Err(ControllerError::AlreadyExists(_)) => Ok(true),
             Err(error) => {
                 let text = format!("Error creating job: {error}");
@@ -204,7 +203,8 @@ impl CronJobs {
         }
     }
 
-    /// Does what is due; notes it down in the status. Returns how long to wait.
+    /// Starts the run that is due, if any, and records it in the status. Returns the time until the
+    /// next run.
     async fn advance(
         &self,
         owner: &CronJob,

@@ -12,34 +12,34 @@ fn hourly(last: Option<&str>, deadline: Option<i64>, now: &str) -> Due {
 }
 
 #[test]
-fn the_last_time_that_was_missed_and_no_other() {
+fn starts_only_latest_missed_run() {
     let first = hourly(None, None, "00:59:59");
     assert_eq!((first.run, first.next), (None, Some(at("01:00:00"))));
     assert_eq!(hourly(None, None, "01:00:00").run, Some(at("01:00:00")));
     assert_eq!(hourly(Some("01:00:00"), None, "01:30:00").run, None, "it was served");
-    // Ten hours without a leader, or a clock that jumps ahead: one run, not ten.
+    // Ten hours without a leader, or a forward clock jump, cause one run instead of ten.
     let late = hourly(Some("01:00:00"), None, "11:30:00");
     assert_eq!((late.run, late.next), (Some(at("11:00:00")), Some(at("12:00:00"))));
 }
 
 #[test]
-fn the_deadline_for_starting() {
+fn skips_run_past_starting_deadline() {
     assert_eq!(hourly(None, Some(60), "01:00:59").run, Some(at("01:00:00")));
     let late = hourly(None, Some(60), "01:02:00");
     assert_eq!((late.run, late.missed), (None, Some(at("01:00:00"))));
 }
 
 #[test]
-fn a_clock_that_goes_back() {
-    // A little: the time was served already, so nothing runs twice.
+fn tolerates_clock_moving_backwards() {
+    // After a small jump, the run that already started is not repeated.
     let small = hourly(Some("02:00:00"), None, "01:59:30");
     assert_eq!((small.run, small.reset), (None, false));
-    // Much: waiting until then would be a standstill.
+    // After a large jump, the schedule resets instead of stalling until the clock catches up.
     assert!(hourly(Some("09:00:00"), None, "02:30:00").reset);
 }
 
 #[test]
-fn the_job_of_a_time() {
+fn job_is_named_after_scheduled_time() {
     let mut owner: CronJob = serde_json::from_value(serde_json::json!({
         "metadata": {"name": "backup", "namespace": "default", "uid": "u"},
         "spec": {"schedule": "0 * * * *", "jobTemplate": {"metadata": {"labels": {"a": "b"}},
@@ -55,7 +55,7 @@ fn the_job_of_a_time() {
 }
 
 #[test]
-fn an_interval_counts_from_creation_and_then_from_the_last_run() {
+fn interval_starts_at_creation_or_last_run() {
     let schedule = Schedule::parse("@every 1h30m", None).unwrap();
     let times = |last: Option<&str>, now: &str| {
         let found = due(&schedule, at("00:10:00"), last.map(at), None, at(now));

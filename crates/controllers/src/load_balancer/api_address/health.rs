@@ -21,10 +21,11 @@ use crate::api_access::subsets;
 const TOPIC: &str = "api-address";
 pub(super) const PROBE_INTERVAL: Duration = Duration::from_millis(250);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// A probe that fails sooner was refused: the store scales timeouts with `--heartbeat-ms`, but to no
-/// less than a tenth.
+/// A probe that fails faster than this was refused and did not time out: the store scales timeouts
+/// with `--heartbeat-ms`, but never below a tenth.
 const REFUSAL_TIME: Duration = Duration::from_millis(50);
-/// A self-check expires, because the Raft thread answers probes even if the API's runtime hangs.
+/// How long a passed self-check stays valid. It must expire, because the Raft thread answers probes
+/// even if the API's runtime hangs.
 const CHECK_LIFETIME: Duration = Duration::from_secs(1);
 /// How long a master that shuts down waits for the address to move.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -36,17 +37,17 @@ const PROPAGATION_DELAY: Duration = Duration::from_millis(300);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Health {
     Serving,
-    /// It is shutting down, and finishes its requests.
+    /// The master is shutting down and draining its requests.
     Stopping,
-    /// It failed its self-check, or the probe timed out.
+    /// The master failed its self-check, or the probe timed out.
     Unready,
     /// The probe was refused, as when the process has exited.
     Down,
-    /// It has another `--api-address` or none, or runs a release without the flag.
+    /// The master has a different `--api-address` or none, or runs a release without the flag.
     Unconfigured,
 }
 
-/// One master's part in the API address.
+/// This master's health check for the API address, and the leader's prober.
 pub struct ApiAddressHealth {
     /// This master's `--api-address`.
     pub(super) address: Option<Ipv4Addr>,
@@ -77,7 +78,7 @@ impl PeerTopic for ApiAddressHealth {
 }
 
 impl ApiAddressHealth {
-    /// Creates it, and answers the leader's probes from now on.
+    /// Creates the health check and registers it to answer the leader's probes.
     #[must_use]
     pub fn new(address: Option<Ipv4Addr>, store: SharedStore, registry: Registry) -> Arc<Self> {
         let (passed_at, stopping) = (Mutex::default(), AtomicBool::new(false));
@@ -130,7 +131,7 @@ impl ApiAddressHealth {
         }
     }
 
-    /// Probes all masters. This one comes first.
+    /// Probes all masters. This master is first in the result.
     pub(super) async fn probe(&self, address: Ipv4Addr) -> Vec<(Member, Health)> {
         let (request, start) = (Value::from(address.to_string()), Instant::now());
         let mut replies = self.registry.ask_peers(TOPIC, request.clone(), PROBE_TIMEOUT).await;

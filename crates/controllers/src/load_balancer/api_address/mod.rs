@@ -35,7 +35,7 @@ use crate::framework::queue::Key;
 /// Not [`status::READY`], which would make the load balancer controller clear the status.
 const ASSIGNED: &str = "quorate.dev/ApiAddressAssigned";
 
-/// The controller. Its only key is the Service.
+/// The API address controller. The only key is its Service.
 pub struct ApiAddress {
     context: Arc<Context>,
     health: Arc<ApiAddressHealth>,
@@ -43,13 +43,14 @@ pub struct ApiAddress {
 }
 
 impl ApiAddress {
-    /// The controller; an unresponsive master keeps the address for `grace`.
+    /// An unresponsive master keeps the address for `grace`.
     #[must_use]
     pub fn new(context: Arc<Context>, health: Arc<ApiAddressHealth>, grace: Duration) -> Self {
         Self { context, health, placement: Mutex::new(Placement::new(grace)) }
     }
 
-    /// The Service's status, and the URL of the master behind it.
+    /// Chooses the master that holds the address. Returns the Service's status and that master's
+    /// URL.
     fn decide(
         &self,
         service: &Service,
@@ -57,7 +58,8 @@ impl ApiAddress {
         masters: &[(Member, Health)],
     ) -> (Outcome, Option<String>) {
         let nodes = self.context.list::<Node>(None);
-        // Agents close the other ports of a floating address, which would cut that machine off.
+        // Reject a machine's own IP: agents block all other ports of a floating address, which
+        // would cut that machine off.
         if machines(&self.context, &nodes).contains(&ip) {
             let error = Unusable { address: ip, reason: "belongs to a node or master".to_owned() };
             let problem = Some(Problem::new("AddressUnavailable", error.to_string()));
@@ -124,7 +126,7 @@ impl ApiAddress {
     }
 }
 
-/// The API address that the cluster has recorded.
+/// The API address stored in the Service's spec.
 pub(super) fn recorded(context: &Context) -> Option<Ipv4Addr> {
     let service = context.get::<Service>(NAMESPACE, NAME).filter(|service| is_service(service))?;
     service.spec.as_ref()?.load_balancer_ip.as_ref()?.parse().ok()
@@ -151,7 +153,8 @@ fn candidate<'a>(
     on_machine.max_by_key(|one| one.node_ready)
 }
 
-/// The Service with the fields that this controller owns. Others, such as source ranges, stay.
+/// Sets the Service fields that this controller owns, and preserves the others, such as source
+/// ranges.
 fn with_spec(mut service: Service, ip: Ipv4Addr) -> Service {
     let spec = service.spec.get_or_insert_default();
     spec.type_ = Some("LoadBalancer".to_owned());
@@ -178,7 +181,7 @@ impl Controller for ApiAddress {
         "api-address"
     }
 
-    /// It polls, because no watch event reports the health of a master.
+    /// This controller polls, because no watch event reports the health of a master.
     fn keys_for_event(&self, _: &ObjectEvent) -> Vec<Key> {
         Vec::new()
     }
@@ -224,7 +227,7 @@ mod tests {
     use crate::fake::Cluster;
 
     #[tokio::test]
-    async fn the_stored_service_is_stable_and_left_alone_by_the_load_balancer_controller() {
+    async fn service_is_stable_and_ignored_by_lb_controller() {
         let cluster = Cluster::new(0).await;
         let context = Context::new(cluster.registry.clone(), cluster.term(), "test");
         let ip = Ipv4Addr::new(192, 0, 2, 10);

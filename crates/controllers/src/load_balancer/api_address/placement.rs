@@ -18,16 +18,16 @@ impl Candidate<'_> {
         self.health == Health::Serving && self.node_ready
     }
 
-    /// Whether it cannot hold the address, but still serves the connections that it has.
+    /// Whether the master must give up the address but still serves its open connections.
     pub fn is_draining(&self) -> bool {
         self.health == Health::Stopping || (self.health == Health::Serving && !self.node_ready)
     }
 }
 
-/// The failure detector for the holder.
+/// Failure detector for the master that holds the address.
 pub(super) struct Placement {
     grace: Duration,
-    /// The holder's node, and the end of the first of its consecutive failed probes.
+    /// The holder's node, and when its current run of failed probes was first seen.
     failing: Option<(String, Instant)>,
 }
 
@@ -36,8 +36,9 @@ impl Placement {
         Self { grace, failing: None }
     }
 
-    /// The next holder. A move resets connections, so one failed probe never causes it, and the
-    /// address neither moves back nor leaves its `present` node without a healthy successor.
+    /// Chooses the next holder. A move resets connections, so a single failed probe never causes
+    /// one, the address does not fail back, and it leaves its `present` node only for a healthy
+    /// master.
     pub fn choose<'a>(
         &mut self,
         candidates: &'a [Candidate<'a>],
@@ -76,7 +77,8 @@ mod tests {
         Candidate { url: "", health, node, node_address: "", node_ready: true }
     }
 
-    /// The holder after each probe of the masters a and b, at a time in milliseconds. a begins.
+    /// The holder after each probe of masters a and b. Times are in milliseconds; a is the initial
+    /// holder.
     fn holders(probes: &[(u64, Health, Health)]) -> String {
         let (mut placement, start) = (Placement::new(GRACE), Instant::now());
         let mut holder = "a".to_owned();
@@ -90,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_master_loses_the_address_for_good() {
+    fn address_fails_over_without_failback() {
         for (health, ms) in [(Down, 250), (Unready, 2000)] {
             let probes = [(0, health, Serving), (ms, health, Serving), (9000, Serving, Serving)];
             assert_eq!(holders(&probes), "abb");

@@ -20,13 +20,11 @@ use crate::workloads::pod_control::{self, BURST, Workload};
 use crate::workloads::revisions::{self, HASH_LABEL};
 use plan::State;
 
-/// The controller of DaemonSets.
 pub struct DaemonSets {
     context: Arc<Context>,
 }
 
 impl DaemonSets {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
