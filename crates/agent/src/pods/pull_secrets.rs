@@ -12,10 +12,10 @@ use crate::runtime::Credentials;
 use crate::runtime::docker::auth_config::{field, user};
 use crate::runtime::docker::spec::{HUB, registry_host, split_reference};
 
-/// What a pod's Secrets hold for an image.
+/// The result of searching a pod's `imagePullSecrets` for an image.
 #[derive(Default)]
 pub struct PullSecrets {
-    /// The matching credentials, those for the longest path first.
+    /// The matching credentials, longest path prefix first.
     pub credentials: Vec<Credentials>,
     /// Why Secrets or entries were skipped. They do not block the pull: the image may be public.
     pub problems: Vec<String>,
@@ -63,7 +63,8 @@ pub fn find(pod: &Pod, image: &str, lookup: &dyn Lookup) -> PullSecrets {
     PullSecrets { credentials, problems }
 }
 
-/// The entries by registry. The older `.dockercfg` has the map without `auths` around it.
+/// The Secret's entries, by registry. The legacy `.dockercfg` format has the same map without the
+/// `auths` wrapper.
 fn entries(secret: &Secret) -> Option<Map<String, Value>> {
     let data = secret.data.as_ref()?;
     if let Some(text) = data.get(".dockerconfigjson") {
@@ -73,9 +74,9 @@ fn entries(secret: &Secret) -> Option<Map<String, Value>> {
     serde_json::from_slice(&data.get(".dockercfg")?.0).ok()
 }
 
-/// An image's registry, and its path there with a slash at its end.
+/// Splits an image reference into its registry host and its repository path, with a trailing slash.
 fn registry_of(image: &str) -> (&str, String) {
-    // One with a digest may have a tag, too.
+    // Split twice, because a reference may have both a tag and a digest.
     let (name, _) = split_reference(split_reference(image).0);
     let (host, path) = match name.split_once('/') {
         Some((host, path)) if host.contains(['.', ':']) || host == "localhost" => (host, path),
@@ -86,8 +87,8 @@ fn registry_of(image: &str) -> (&str, String) {
     (host, if official { format!("library/{path}/") } else { format!("{path}/") })
 }
 
-/// The same of what an entry is for: "https://index.docker.io/v1/", "host:5000", "host/team". It
-/// may name the version of the protocol, which is no part of a path.
+/// Splits an entry's key, such as "https://index.docker.io/v1/", "host:5000" or "host/team", into
+/// registry host and path prefix. A leading API version (`v1/`, `v2/`) is not part of the path.
 fn place_of(entry: &str) -> (&str, String) {
     let place = entry.split_once("://").map_or(entry, |(_, place)| place);
     let (host, path) = place.split_once('/').unwrap_or((place, ""));
@@ -98,7 +99,7 @@ fn place_of(entry: &str) -> (&str, String) {
     (registry_host(host), unversioned.unwrap_or(&path).to_owned())
 }
 
-/// A part of the wanted name may be "*".
+/// Whether `host` matches `wanted`, in which any DNS label may be "*".
 fn same_host(wanted: &str, host: &str) -> bool {
     let (wanted, host) = (wanted.split('.'), host.split('.'));
     wanted.clone().count() == host.clone().count()

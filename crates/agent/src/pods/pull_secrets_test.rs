@@ -10,7 +10,7 @@ use serde_json::json;
 use super::*;
 use crate::assignments::{Assignments, SharedLookup};
 
-/// Searches these Secrets and one that is missing.
+/// Runs `find` for a pod that lists these Secrets and one that does not exist.
 fn search(image: &str, secrets: &[(&str, Value)]) -> PullSecrets {
     let mut all = Assignments::default();
     let names: Vec<String> = (0..=secrets.len()).map(|number| number.to_string()).collect();
@@ -42,7 +42,7 @@ fn config(place: &str) -> (&'static str, Value) {
 }
 
 #[test]
-fn an_entry_is_for_the_images_of_its_registry_and_path() {
+fn entries_match_by_registry_and_path() {
     for (image, place, fits) in [
         ("ubuntu", "https://index.docker.io/v1/", true),
         ("ubuntu:24.04", "docker.io", true),
@@ -70,7 +70,7 @@ fn an_entry_is_for_the_images_of_its_registry_and_path() {
 }
 
 #[test]
-fn all_forms_are_read_and_the_most_specific_goes_first() {
+fn parses_all_formats_most_specific_first() {
     let auth = ByteString(b"a:b:c".to_vec());
     let both = json!({"auths": {
         "host.org": {"auth": auth, "username": "other"},
@@ -84,7 +84,7 @@ fn all_forms_are_read_and_the_most_specific_goes_first() {
 }
 
 #[test]
-fn skipped_secrets_and_entries_are_reported() {
+fn reports_skipped_secrets_and_entries() {
     let entries = json!({"Auths": {"host.org": {"auth": "!"}, "other.org": {"auth": "!"}}});
     let found = search("host.org/app", &[(".dockerconfigjson", entries), ("unknown", json!({}))]);
     assert!(found.credentials.is_empty());

@@ -15,7 +15,7 @@ use crate::runtime::{ContainerInfo, LogQuery};
 
 /// Kubernetes' default path in the container.
 pub const PATH: &str = "/dev/termination-log";
-/// Kubernetes' limits: bytes of the file, bytes and lines of the log.
+/// Kubernetes' limits for the message file and for the log fallback.
 const MAX_FILE_BYTES: u64 = 4096;
 const MAX_LOG_BYTES: usize = 2048;
 const MAX_LOG_LINES: u64 = 80;
@@ -24,10 +24,11 @@ fn file(data_dir: &Path, uid: &str, container: &str, attempt: u32) -> PathBuf {
     pod_dir(data_dir, uid).join("containers").join(container).join(attempt.to_string())
 }
 
-/// Makes the file for a new container, and removes the one before those that are still shown.
+/// Creates the message file for a new container, and deletes the file from two attempts ago, which
+/// the status no longer shows.
 ///
 /// # Errors
-/// When the disk refuses.
+/// If the disk write fails.
 pub fn prepare(data_dir: &Path, uid: &str, container: &str, attempt: u32) -> io::Result<PathBuf> {
     if let Some(old) = attempt.checked_sub(2) {
         let _ = fs::remove_file(file(data_dir, uid, container, old));
@@ -37,12 +38,12 @@ pub fn prepare(data_dir: &Path, uid: &str, container: &str, attempt: u32) -> io:
         fs::create_dir_all(folder)?;
     }
     fs::write(&path, [])?;
-    // Any user of the container may write.
+    // The container may run as any user.
     fs::set_permissions(&path, fs::Permissions::from_mode(0o666))?;
     Ok(path)
 }
 
-/// What the container of a record that has ended left; empty when it said nothing.
+/// Reads an exited container's termination message; empty if it left none.
 pub async fn message(context: &Context, container: &Container, record: &ContainerInfo) -> String {
     let Some(folder) = &context.data_dir else { return String::new() };
     let path = file(folder, &record.pod.uid, &record.container, record.attempt);
@@ -78,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_words_are_read_up_to_their_limit_and_old_ones_go() {
+    fn caps_message_size_and_removes_old_files() {
         let folder = tempfile::tempdir().unwrap();
         let first = prepare(folder.path(), "u", "c", 0).unwrap();
         assert_eq!(read(&first), "");

@@ -8,18 +8,17 @@ use quorate_proto::v1;
 
 /// Events per pod, container and reason that pass unthrottled.
 const BURST: u32 = 10;
-/// Minimum interval between later ones.
+/// Minimum interval between Events after the burst.
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
 
-/// Lets the first few events of a pod for one reason through, and then one a minute: a probe that
-/// fails all night is no news.
+/// Keeps a repeating Event, such as that of a probe that keeps failing, from flooding the masters.
 #[derive(Default)]
 pub(super) struct Throttle {
     seen: HashMap<(String, String, String), (u32, Instant)>,
 }
 
 impl Throttle {
-    /// May it be told?
+    /// Whether the Event may be sent. If so, it is counted.
     pub(super) fn admits(&mut self, event: &v1::PodEvent, now: Instant) -> bool {
         let key = (event.uid.clone(), event.field_path.clone(), event.reason.clone());
         let (count, last) = self.seen.entry(key).or_insert((0, now));
@@ -31,7 +30,7 @@ impl Throttle {
         admitted
     }
 
-    /// The pod is gone.
+    /// Drops the state of a removed pod.
     pub(super) fn forget(&mut self, uid: &str) {
         self.seen.retain(|(of, _, _), _| of != uid);
     }
@@ -42,7 +41,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_repeats_is_told_now_and_then() {
+    fn repeated_events_are_rate_limited() {
         let (mut throttle, start) = (Throttle::default(), Instant::now());
         let event = |uid: &str| v1::PodEvent { uid: uid.into(), ..Default::default() };
         let told = (0..100).filter(|_| throttle.admits(&event("1"), start)).count();

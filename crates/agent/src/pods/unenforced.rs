@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{PodStatus, ResourceRequirements};
 
 use crate::runtime::{HostInfo, Resources};
 
-/// The Event message for a container that has such a limit.
+/// The Warning Event's message, if the container has a limit that the node cannot enforce.
 pub fn warning(host: &HostInfo, resources: &Resources) -> Option<String> {
     let limits = [("memory", resources.memory_limit), ("cpu", resources.cpu.quota)];
     let ignored = limits
@@ -14,7 +14,7 @@ pub fn warning(host: &HostInfo, resources: &Resources) -> Option<String> {
     if ignored { host.unenforced_limits() } else { None }
 }
 
-/// Removes such limits from a status, which shows only what is in force.
+/// Removes unenforced limits from a status, which shows only the limits in force.
 pub fn hide(host: &HostInfo, status: &mut PodStatus) {
     if host.missing_controllers.is_empty() {
         return;
@@ -28,8 +28,8 @@ pub fn hide(host: &HostInfo, status: &mut PodStatus) {
     }
 }
 
-/// The resources of a status, with the hidden limits taken from the spec. Without them, a restarted
-/// agent would see a resize.
+/// Reverses [`hide`]: adds the spec's unenforced limits to the resources from a status. Otherwise a
+/// restarted agent would mistake the difference for a resize.
 pub fn restore(
     host: &HostInfo,
     mut shown: ResourceRequirements,

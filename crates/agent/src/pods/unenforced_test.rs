@@ -10,7 +10,7 @@ fn without_memory() -> HostInfo {
 }
 
 #[test]
-fn only_an_ignored_limit_causes_a_warning() {
+fn warns_only_about_unenforced_limits() {
     let limited = Resources { memory_limit: Some(1), ..Resources::default() };
     assert!(warning(&without_memory(), &limited).unwrap().contains("memory"));
     assert_eq!(warning(&without_memory(), &Resources::default()), None);
@@ -18,7 +18,7 @@ fn only_an_ignored_limit_causes_a_warning() {
 }
 
 #[test]
-fn an_ignored_limit_is_hidden_and_restored() {
+fn unenforced_limit_is_hidden_and_restored() {
     let spec: ResourceRequirements =
         serde_json::from_value(json!({"limits": {"cpu": "1", "memory": "32Mi"}})).unwrap();
     let container = ContainerStatus { resources: Some(spec.clone()), ..Default::default() };

@@ -32,46 +32,43 @@ use super::budget::Budget;
 use super::env::expand;
 use crate::runtime::{Attached, ExecSpec, OutputChunks, Process, Runtime, RuntimeError};
 
-/// Kubernetes' defaults.
+/// Kubernetes' probe defaults.
 const DEFAULT_PERIOD_SECONDS: i32 = 10;
 const DEFAULT_TIMEOUT_SECONDS: i32 = 1;
 const DEFAULT_FAILURE_THRESHOLD: i32 = 3;
-/// How much of the end of exec output, where the error usually is, a failure message includes. With
-/// its prefix, the message fits into an Event.
+/// How much of the exec output's tail, where the error usually is, goes into a failure message.
+/// With its prefix, the message still fits in an Event.
 const MAX_OUTPUT_BYTES: usize = 900;
-/// Interval of polling for the exit code after the output has closed.
+/// Poll interval for the exit code after the output has closed.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Where a container is reached.
+/// The container that a probe or hook runs against.
 #[derive(Clone)]
 pub struct Target {
-    /// The engine.
     pub runtime: Arc<dyn Runtime>,
-    /// The engine's id of the container.
+    /// The container ID.
     pub id: String,
-    /// Address of the pod.
+    /// The pod IP.
     pub ip: IpAddr,
-    /// As the pod has it: its named ports.
+    /// The container's spec, for its probes, named ports and variables.
     pub container: Arc<Container>,
 }
 
 /// Timing and thresholds of a probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ProbeTiming {
-    /// Before the first.
+    /// Delay before the first probe.
     pub delay: Duration,
-    /// Between two.
     pub period: Duration,
-    /// For one.
     pub timeout: Duration,
-    /// In a row until it counts.
+    /// Consecutive successes needed to pass (`successThreshold`).
     pub successes: u32,
-    /// In a row until it counts.
+    /// Consecutive failures needed to fail (`failureThreshold`).
     pub failures: u32,
 }
 
 impl ProbeTiming {
-    /// With Kubernetes' defaults.
+    /// Reads a probe's timing, applying Kubernetes' defaults.
     #[must_use]
     pub fn of(probe: &Probe) -> Self {
         let seconds = |given: Option<i32>, default: i32| {
@@ -91,7 +88,7 @@ impl ProbeTiming {
     }
 }
 
-/// Counts results in a row.
+/// Counts consecutive probe results against the thresholds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Counter {
     timing: ProbeTiming,
@@ -100,13 +97,12 @@ pub struct Counter {
 }
 
 impl Counter {
-    /// Nothing counted yet.
     #[must_use]
     pub fn new(timing: ProbeTiming) -> Self {
         Self { timing, last: None, row: 0 }
     }
 
-    /// One more result; the verdict, when there are enough in a row.
+    /// Records a result. Returns it once its success or failure threshold is reached.
     pub fn count(&mut self, good: bool) -> Option<bool> {
         self.row = if self.last == Some(good) { self.row.saturating_add(1) } else { 1 };
         self.last = Some(good);
@@ -118,9 +114,9 @@ impl Counter {
 /// Why a check did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum ProbeError {
-    /// The container does not do what it should.
+    /// The container failed the check.
     Container(String),
-    /// The engine, or this machine, could not say: nothing is known of the container.
+    /// The engine or the node failed, so the container's health is unknown.
     Inconclusive(String),
 }
 
@@ -142,7 +138,7 @@ impl From<RuntimeError> for ProbeError {
     fn from(error: RuntimeError) -> Self {
         match error {
             RuntimeError::Failed(message) => Self::Container(message),
-            // An engine that was started again does not know of the program any more.
+            // `NotFound` is inconclusive too: a restarted engine no longer knows the exec process.
             RuntimeError::Unavailable(_) | RuntimeError::Timeout(_) | RuntimeError::NotFound(_) => {
                 Self::Inconclusive(error.to_string())
             }
@@ -150,8 +146,9 @@ impl From<RuntimeError> for ProbeError {
     }
 }
 
-/// Probes in its rhythm, until `verdict` says that it is enough. `failed` hears of every failure.
-/// What the engine could not find out counts neither way.
+/// Runs a probe periodically. Calls `failed` for every failure, and `verdict` for every result that
+/// has reached its threshold; stops when `verdict` returns true. Inconclusive probes are not
+/// counted.
 pub async fn watch(
     target: &Target,
     probe: &Probe,
@@ -182,14 +179,14 @@ pub async fn watch(
     }
 }
 
-/// Probes once.
+/// Runs a probe once, with `limit` as its timeout.
 async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), ProbeError> {
     let late = || format!("timed out after {limit:?}");
     if let Some(action) = &probe.exec {
         let action = &expanded(action, &target.container)?;
-        // The limit is the program's: how long the engine takes to start it does not count.
+        // The timeout covers only the process, not the time that the engine takes to start it.
         let mut program = match ExecProcess::start(target, action).await {
-            // An engine that answers otherwise can start nothing in this container.
+            // If the engine answers other calls, the start timeout is the container's fault.
             Err(RuntimeError::Timeout(_)) => {
                 target.runtime.info().await?;
                 return Err(ProbeError::Container(
@@ -201,7 +198,8 @@ async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), Pro
         if let Ok(ended) = timeout(limit, Box::pin(program.end())).await {
             return ended;
         }
-        // It is late only if the engine still answers: else that may be what is slow.
+        // Blame the container only if the engine still responds; otherwise the engine may have
+        // caused the timeout.
         target.runtime.exec_result(&program.exec).await?;
         return Err(ProbeError::Container(late()));
     }
@@ -231,10 +229,10 @@ fn expanded(action: &ExecAction, container: &Container) -> Result<ExecAction, St
     Ok(ExecAction { command: Some(words.collect::<Result<_, _>>()?) })
 }
 
-/// Runs a hook. It has no limit of its own: whoever calls it has.
+/// Runs a lifecycle hook. Any timeout is up to the caller.
 ///
 /// # Errors
-/// When it fails.
+/// If the hook fails.
 pub async fn hook(target: &Target, handler: &LifecycleHandler) -> Result<(), String> {
     if let Some(action) = &handler.exec {
         let run = async { ExecProcess::start(target, action).await?.end().await };
@@ -265,7 +263,7 @@ impl Drop for ExecProcess {
             return;
         }
         let (runtime, exec) = (self.runtime.clone(), std::mem::take(&mut self.exec));
-        // Task "exec kill": one call; when it fails, the program ends with its container.
+        // Task "exec kill": a single attempt. If it fails, the process dies with its container.
         if let Ok(handle) = tokio::runtime::Handle::try_current() {
             handle.spawn(async move {
                 let _ = runtime.exec_kill(&exec).await;
@@ -293,7 +291,7 @@ impl ExecProcess {
         Ok(Self { runtime, exec, _input: input, output, ended: false })
     }
 
-    /// Waits for its end, which is good when its exit code is 0.
+    /// Waits for the process to exit. A non-zero exit code is an error.
     async fn end(&mut self) -> Result<(), ProbeError> {
         let mut shown = Vec::new();
         while let Some(piece) = self.output.next().await {
@@ -319,7 +317,7 @@ impl ExecProcess {
     }
 }
 
-/// The number of a port that may be named.
+/// Resolves a numeric or named port.
 fn port(container: &Container, port: &IntOrString) -> Result<u16, String> {
     let number = match port {
         IntOrString::Int(number) => Some(*number),
@@ -332,7 +330,7 @@ fn port(container: &Container, port: &IntOrString) -> Result<u16, String> {
     number.ok_or_else(|| format!("the container has no port {port:?}"))
 }
 
-/// Connects; a host that the pod names may be a name.
+/// Connects to `host`, which may be a DNS name, or by default to the pod IP.
 async fn connect(target: &Target, host: Option<&str>, port: u16) -> Result<TcpStream, ProbeError> {
     let connected = match host.filter(|host| !host.is_empty()) {
         Some(host) => TcpStream::connect((host, port)).await,
@@ -341,8 +339,8 @@ async fn connect(target: &Target, host: Option<&str>, port: u16) -> Result<TcpSt
     connected.map_err(|e| unconnected(port, &e))
 }
 
-/// Why there is no connection. That this machine has no more files or ports for us says nothing of
-/// the container.
+/// Classifies a connection error. It is inconclusive if the node ran out of file descriptors or
+/// ports.
 fn unconnected(port: u16, error: &(dyn Error + 'static)) -> ProbeError {
     let message = format!("failed to connect to port {port}: {error}");
     let causes = std::iter::successors(Some(error), |&error| error.source());
@@ -371,7 +369,7 @@ async fn http(target: &Target, action: &HTTPGetAction) -> Result<(), ProbeError>
         IpAddr::V6(ip) => format!("[{ip}]"),
     });
     if action.scheme.as_deref() == Some("HTTPS") {
-        // As in Kubernetes: what the certificate says is of no interest to a probe.
+        // As in Kubernetes, probes do not verify the certificate.
         let stream = tls::unverified(stream, &host).await.map_err(|e| e.to_string())?;
         return Ok(request(stream, &host, port, action).await?);
     }
@@ -405,7 +403,7 @@ async fn request(
     let answer = tokio::select! {
         biased;
         answer = &mut answer => answer,
-        // The server closed it, perhaps just after its answer, which is there then.
+        // The server closed the connection, but its response may have arrived first.
         _ = connection => answer.await,
     };
     let status = answer.map_err(|e| e.to_string())?.status();

@@ -28,7 +28,8 @@ fn target(port: u16) -> (Arc<Fake>, Target) {
     (fake, target)
 }
 
-/// A server that answers every request with these words; the requests come back.
+/// Starts a server that replies to every request with `answer`. Returns its port and the requests
+/// that it receives.
 async fn server(answer: &'static str) -> (u16, tokio::sync::mpsc::UnboundedReceiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -46,7 +47,8 @@ async fn server(answer: &'static str) -> (u16, tokio::sync::mpsc::UnboundedRecei
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What is held against the container.
+/// Returns the message of a failure that counts against the container, and panics on any other
+/// result.
 fn bad(result: Result<(), ProbeError>) -> String {
     match result {
         Err(ProbeError::Container(message)) => message,
@@ -55,7 +57,7 @@ fn bad(result: Result<(), ProbeError>) -> String {
 }
 
 #[test]
-fn rhythms_have_kubernetes_defaults() {
+fn timing_uses_kubernetes_defaults() {
     let seconds = Duration::from_secs;
     let plain = ProbeTiming::of(&probe(json!({})));
     let defaults = ProbeTiming {
@@ -73,7 +75,7 @@ fn rhythms_have_kubernetes_defaults() {
 }
 
 #[test]
-fn a_verdict_needs_enough_results_in_a_row() {
+fn thresholds_need_consecutive_results() {
     let timing = ProbeTiming::of(&probe(json!({"successThreshold": 2, "failureThreshold": 3})));
     let mut counter = Counter::new(timing);
     let results = [false, false, true, false, false, false, false, true, true];
@@ -83,7 +85,7 @@ fn a_verdict_needs_enough_results_in_a_row() {
 }
 
 #[tokio::test]
-async fn http_probes_judge_by_the_status() {
+async fn http_probe_checks_status_code() {
     for (answer, good) in [
         ("HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n", true),
         ("HTTP/1.1 302 Found\r\nContent-Length: 0\r\n\r\n", true),
@@ -104,7 +106,7 @@ async fn http_probes_judge_by_the_status() {
 }
 
 #[tokio::test]
-async fn tcp_and_exec_probes_and_what_takes_too_long() {
+async fn probes_report_success_failure_and_timeout() {
     let (port, _requests) = server("").await;
     let (fake, to) = target(port);
     let tcp = probe(json!({"tcpSocket": {"port": port}}));
@@ -121,10 +123,10 @@ async fn tcp_and_exec_probes_and_what_takes_too_long() {
     fake.state.lock().exec_runs = true;
     let late = bad(once(&to, &exec, Duration::from_millis(50)).await);
     assert!(late.contains("timed out after"), "{late}");
-    // Nothing can be started in the container; that is its own fault if all else works.
+    // A timeout starting the exec counts against the container if the engine is otherwise healthy.
     fake.state.lock().exec_stuck = true;
     assert!(bad(once(&to, &exec, TEST_TIMEOUT).await).contains("timed out starting the exec"));
-    // Accepts and says nothing.
+    // A server that accepts connections but never responds.
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let silent = listener.local_addr().unwrap().port();
     let http = probe(json!({"httpGet": {"port": silent}}));
@@ -133,7 +135,7 @@ async fn tcp_and_exec_probes_and_what_takes_too_long() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn it_is_watched_until_the_verdict_is_enough() {
+async fn watch_probes_until_callback_stops_it() {
     let (fake, to) = target(1);
     fake.state.lock().exec_code = 1;
     let probe = probe(json!({"exec": {"command": ["x"]}, "periodSeconds": 5,
@@ -150,14 +152,14 @@ async fn it_is_watched_until_the_verdict_is_enough() {
         verdicts.fetch_add(1, Ordering::Relaxed) == 1
     })
     .await;
-    // After the delay, three to the first verdict and one more to the second.
+    // After the initial delay, three probes reach the first verdict and a fourth gives the second.
     assert_eq!(begun.elapsed().as_secs(), 7 + 3 * 5);
     assert_eq!(verdicts.load(Ordering::Relaxed), 2);
     assert_eq!(heard.load(Ordering::Relaxed), 4, "every failure is heard of");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_the_engine_cannot_say_is_not_held_against_the_container() {
+async fn engine_outage_does_not_fail_probe() {
     let (fake, to) = target(1);
     fake.state.lock().down = true;
     let probe = probe(json!({"exec": {"command": ["x"]}, "periodSeconds": 5,
@@ -169,7 +171,7 @@ async fn what_the_engine_cannot_say_is_not_held_against_the_container() {
     let verdict = |_| verdicts.fetch_add(1, Ordering::Relaxed) == 0;
     let begun = tokio::time::Instant::now();
     let mut watching = std::pin::pin!(watch(&to, &probe, failed, verdict));
-    // At 0, 5, 10 and 15 seconds.
+    // Probes run at 0, 5, 10 and 15 s.
     let away = timeout(Duration::from_secs(17), &mut watching).await;
     assert!(away.is_err(), "a verdict without any answer");
     assert_eq!(heard.load(Ordering::Relaxed), 0);
@@ -187,7 +189,7 @@ async fn what_the_engine_cannot_say_is_not_held_against_the_container() {
 struct Outer(#[source] io::Error);
 
 #[test]
-fn want_of_files_or_ports_on_the_node_is_not_held_against_the_container() {
+fn fd_or_port_exhaustion_is_inconclusive() {
     let error = |code: Errno| io::Error::from_raw_os_error(code as i32);
     for code in [Errno::EMFILE, Errno::ENFILE, Errno::EADDRNOTAVAIL] {
         assert!(matches!(unconnected(1, &error(code)), ProbeError::Inconclusive(_)), "{code}");
@@ -201,7 +203,7 @@ fn want_of_files_or_ports_on_the_node_is_not_held_against_the_container() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_engine_that_goes_while_a_program_runs_says_nothing_of_it() {
+async fn engine_outage_during_exec_is_inconclusive() {
     let (fake, to) = target(1);
     fake.state.lock().exec_runs = true;
     let probe = probe(json!({"exec": {"command": ["x"]}}));
@@ -213,7 +215,7 @@ async fn an_engine_that_goes_while_a_program_runs_says_nothing_of_it() {
 }
 
 #[test]
-fn variables_are_expanded_in_an_exec_probe() {
+fn exec_probe_expands_variables() {
     let env = json!([{"name": "A", "value": "1"}, {"name": "B", "value": "$(A)2"}]);
     let container: Container = serde_json::from_value(json!({"name": "c", "env": env})).unwrap();
     let action = probe(json!({"exec": {"command": ["$(B)", "$(other)", "$$(A)"]}})).exec.unwrap();

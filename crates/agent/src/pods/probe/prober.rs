@@ -18,7 +18,7 @@ use crate::pods::events::Recorder;
 use crate::pods::plan::{is_sidecar, sandbox_ip};
 use crate::runtime::{ContainerInfo, Role, RunState, Runtime};
 
-/// The probes of one pod.
+/// Runs the probes of one pod.
 pub struct Prober {
     results: Arc<Mutex<ProbeResults>>,
     tasks: HashMap<String, AbortOnDropHandle<()>>,
@@ -27,20 +27,20 @@ pub struct Prober {
 }
 
 impl Prober {
-    /// No probes yet.
     #[must_use]
     pub fn new(wake: Arc<Notify>) -> Self {
         Self { results: Arc::default(), tasks: HashMap::new(), wake }
     }
 
-    /// What they say now.
+    /// A snapshot of the current results.
     #[must_use]
     pub fn results(&self) -> ProbeResults {
         self.results.lock().clone()
     }
 
-    /// Probes what runs, and nothing else. `known` is the pod's last status: what was ready
-    /// before the agent was started again stays ready until its probe says otherwise.
+    /// Starts probing newly running containers and stops probing the rest. `known` is the pod's
+    /// last status: a container that was ready before an agent restart stays ready until its probe
+    /// fails.
     pub fn sync(
         &mut self,
         runtime: &Arc<dyn Runtime>,
@@ -76,14 +76,15 @@ impl Prober {
                 events: events.clone(),
                 role: record.role,
             };
-            // Probes one container; ends when that does, or when a probe has condemned it.
+            // Probes one container. The task ends when the container stops or its startup probe
+            // fails.
             let task = tokio::spawn(task.run(before.started));
             self.tasks.insert(record.id.clone(), AbortOnDropHandle::new(task));
         }
     }
 }
 
-/// The container of a record, when it has probes.
+/// The spec of the record's container, if it has probes.
 fn probed<'a>(pod: &'a Pod, record: &ContainerInfo) -> Option<&'a Container> {
     let spec = pod.spec.as_ref()?;
     let container = match record.role {
@@ -98,7 +99,7 @@ fn probed<'a>(pod: &'a Pod, record: &ContainerInfo) -> Option<&'a Container> {
     probes.iter().any(|probe| probe.is_some()).then_some(container)
 }
 
-/// What was known of this very container.
+/// The initial probe state: what the last status reported for this container ID.
 fn before(known: Option<&PodStatus>, record: &ContainerInfo) -> ProbeState {
     let lists = known.map(|s| [&s.container_statuses, &s.init_container_statuses]);
     let mut all = lists.into_iter().flatten().flatten().flatten();

@@ -7,7 +7,7 @@ use std::time::Duration;
 /// A failed startup or liveness probe.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeFailure {
-    /// For the Killing Event.
+    /// The message for the Killing Event.
     pub message: String,
     /// The probe's own grace period, which replaces the pod's.
     pub grace: Option<Duration>,
@@ -16,11 +16,12 @@ pub struct ProbeFailure {
 /// Probe results of one container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ProbeState {
-    /// Its startup probe has succeeded.
+    /// Whether the startup probe has passed.
     pub started: bool,
-    /// Its readiness probe succeeds.
+    /// Whether the readiness probe is passing.
     pub ready: bool,
-    /// Its startup or liveness probe has failed for good: it has to end.
+    /// Set when the startup or liveness probe reaches its failure threshold; the container must
+    /// then be killed.
     pub failed: Option<ProbeFailure>,
 }
 

@@ -53,10 +53,10 @@ impl ServerCertVerifier for NoCertVerifier {
     }
 }
 
-/// A TLS connection to whoever answers.
+/// Opens a TLS connection without verifying the server's certificate.
 ///
 /// # Errors
-/// When the handshake fails.
+/// If the handshake fails.
 pub async fn unverified(stream: TcpStream, host: &str) -> io::Result<TlsStream<TcpStream>> {
     let provider = ring::default_provider();
     let config = ClientConfig::builder_with_provider(Arc::new(provider.clone()))

@@ -1,12 +1,12 @@
-//! Isolation and devices that a node may be unable to give, and the AppArmor profile and SELinux
-//! label of a container.
+//! Checks for isolation and device settings that a node may not support, and resolves a container's
+//! AppArmor profile and SELinux label.
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, PodSecurityContext, PodSpec};
 
 use crate::runtime::HostInfo;
 
 const APPARMOR_ANNOTATION_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
-/// SELinux types that lift confinement, so a node without SELinux already gives what they ask for.
+/// SELinux types that disable confinement, and so can be satisfied by a node without SELinux.
 const UNCONFINED_SELINUX_TYPES: [&str; 2] = ["type:spc_t", "type:unconfined_t"];
 
 /// The AppArmor confinement that a container asks for.
@@ -18,7 +18,7 @@ enum AppArmor<'a> {
 }
 
 impl<'a> AppArmor<'a> {
-    /// The container's field takes precedence over its annotation, and that over the pod's field.
+    /// Order of precedence: the container's field, its annotation, then the pod's field.
     fn of(pod: &'a Pod, container: &'a Container) -> Option<Self> {
         let own = container.security_context.as_ref().and_then(|c| c.app_armor_profile.as_ref());
         let of_pod = pod_context(pod).and_then(|context| context.app_armor_profile.as_ref());
@@ -60,7 +60,7 @@ pub(super) fn apparmor_profile(pod: &Pod, container: &Container) -> Option<Strin
     }
 }
 
-/// The parts of the container's SELinux label. Its options replace the pod's as a whole.
+/// The parts of the container's SELinux label. The container's options replace the pod's entirely.
 pub(super) fn selinux_label(pod: &Pod, container: &Container) -> Vec<String> {
     let own = container.security_context.as_ref().and_then(|c| c.se_linux_options.as_ref());
     let Some(options) = own.or_else(|| pod_context(pod)?.se_linux_options.as_ref()) else {
@@ -78,7 +78,7 @@ pub(super) fn selinux_label(pod: &Pod, container: &Container) -> Vec<String> {
     parts.into_iter().filter_map(part).collect()
 }
 
-/// Whether the container's SELinux options restrict it. Those of a privileged one never do.
+/// Whether the container's SELinux options confine it. A privileged container is never confined.
 fn needs_selinux(pod: &Pod, container: &Container) -> bool {
     let label = selinux_label(pod, container);
     let privileged = container.security_context.as_ref().and_then(|c| c.privileged) == Some(true);

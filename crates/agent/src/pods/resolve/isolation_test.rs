@@ -24,7 +24,7 @@ fn capable() -> HostInfo {
 }
 
 #[test]
-fn some_settings_are_never_available() {
+fn rejects_unsupported_settings_on_every_node() {
     let seccomp = json!({"seccompProfile": {"type": "Localhost", "localhostProfile": "p"}});
     for (spec, container, field) in [
         (json!({"hostUsers": false}), json!({}), "hostUsers"),
@@ -41,7 +41,7 @@ fn some_settings_are_never_available() {
 }
 
 #[test]
-fn some_isolation_depends_on_the_node() {
+fn isolation_features_require_node_support() {
     for (container, field) in [
         (context(json!({"appArmorProfile": {"type": "RuntimeDefault"}})), "appArmorProfile"),
         (context(json!({"seLinuxOptions": {"level": "s0:c1"}})), "seLinuxOptions"),
@@ -55,7 +55,7 @@ fn some_isolation_depends_on_the_node() {
 }
 
 #[test]
-fn settings_that_ask_for_no_isolation_run_anywhere() {
+fn unconfined_settings_run_on_any_node() {
     for container in [
         context(json!({"appArmorProfile": {"type": "Unconfined"}})),
         context(json!({"seLinuxOptions": {}})),
@@ -69,7 +69,7 @@ fn settings_that_ask_for_no_isolation_run_anywhere() {
 }
 
 #[test]
-fn the_nearest_apparmor_profile_wins() {
+fn most_specific_apparmor_profile_wins() {
     let local = |name: &str| {
         context(json!({"appArmorProfile": {"type": "Localhost", "localhostProfile": name}}))
     };

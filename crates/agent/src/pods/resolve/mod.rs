@@ -25,10 +25,10 @@ use crate::runtime::{
     Role, SandboxSpec, Security,
 };
 
-/// Kubernetes' default.
+/// Kubernetes' default termination grace period.
 const DEFAULT_GRACE_SECONDS: u32 = 30;
 
-/// Who a pod is.
+/// The pod's namespace, name and uid.
 #[must_use]
 pub fn pod_ref(pod: &Pod) -> PodRef {
     let text = |value: &Option<String>| value.clone().unwrap_or_default();
@@ -39,7 +39,7 @@ pub fn pod_ref(pod: &Pod) -> PodRef {
     }
 }
 
-/// Seconds that the pod's containers get to stop.
+/// The pod's termination grace period, in seconds.
 #[must_use]
 pub fn grace(pod: &Pod) -> u32 {
     let deleting = pod.metadata.deletion_grace_period_seconds;
@@ -50,16 +50,16 @@ pub fn grace(pod: &Pod) -> u32 {
 /// The OCI runtime that the pod's RuntimeClass selects.
 ///
 /// # Errors
-/// If the pod has a class whose handler is unknown. It must not get a sandbox then.
+/// If the RuntimeClass's handler is unknown. No sandbox may be created in that case.
 pub fn handler(pod: &Pod) -> Result<Option<String>, String> {
     let Some(spec) = &pod.spec else { return Ok(None) };
     Ok(runtime_handler::of_pod(spec)?.map(str::to_owned))
 }
 
-/// Checks that this node can give the pod a new sandbox with all the isolation that it asks for.
+/// Checks that this node can create a sandbox for the pod with all the isolation that it requests.
 ///
 /// # Errors
-/// The message names the field and the remedy.
+/// If a setting is unsupported. The message names the field and the remedy.
 pub fn check_supported(pod: &Pod, host: &HostInfo) -> Result<(), String> {
     let Some(spec) = &pod.spec else { return Ok(()) };
     super::budget::check_counts(spec)?;
@@ -79,7 +79,7 @@ fn host_ports(spec: &PodSpec, node_ip: IpAddr) -> Vec<HostPort> {
         let number = |n: i32| u16::try_from(n).unwrap_or_default();
         let host_ip = port.host_ip.clone().filter(|ip| !ip.is_empty());
         let port = HostPort {
-            // The node's own address: several nodes may share a host.
+            // Default to the node's own address, because several nodes may share a host.
             host_ip: host_ip.unwrap_or_else(|| node_ip.to_string()),
             host_port: number(host_port),
             container_port: number(port.container_port),
@@ -92,7 +92,7 @@ fn host_ports(spec: &PodSpec, node_ip: IpAddr) -> Vec<HostPort> {
     ports
 }
 
-/// The pod's sandbox. `server` is the node's cluster DNS server.
+/// Builds the pod's sandbox spec. `server` is the node's cluster DNS server.
 #[must_use]
 pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr>) -> SandboxSpec {
     let spec = pod.spec.clone().unwrap_or_default();
@@ -126,7 +126,7 @@ pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr
     }
 }
 
-/// When to pull a container's image: what it says, or Kubernetes' rule by the tag.
+/// The container's `imagePullPolicy`, or Kubernetes' default for its image tag.
 #[must_use]
 pub fn pull_policy(container: &Container) -> PullPolicy {
     let image = container.image.as_deref().unwrap_or_default();
@@ -143,13 +143,12 @@ pub fn pull_policy(container: &Container) -> PullPolicy {
 /// Parameters of a container to create that do not come from the Pod.
 #[derive(Debug, Clone)]
 pub struct CreateParams<'a> {
-    /// Init or app.
     pub role: Role,
     /// See `ContainerInfo::attempt`.
     pub attempt: u32,
     /// See `ContainerInfo::failures`.
     pub failures: u32,
-    /// Id of the sandbox.
+    /// ID of the sandbox to join.
     pub sandbox: &'a str,
 }
 
@@ -157,7 +156,7 @@ pub struct CreateParams<'a> {
 pub struct VolumeInputs<'a> {
     /// The agent's data directory.
     pub folder: &'a Path,
-    /// Where those of claims are.
+    /// Mount sources of the PVC and `nfs` volumes, by volume name.
     pub claimed: BTreeMap<String, MountSource>,
     /// Tokens of the pod's service account.
     pub tokens: service_account::TokenFiles,
@@ -165,11 +164,13 @@ pub struct VolumeInputs<'a> {
     pub dns_server: Option<Ipv4Addr>,
 }
 
-/// A container of the pod. Makes or refreshes the pod's volumes on the way; a node that keeps
-/// nothing has none. `image_user`: as whom the image's program runs, where that counts.
+/// Builds a container's spec, and creates or refreshes the pod's volumes. `volumes` is `None` on a
+/// node without a data directory. `image_user` is the image's `USER`, if the security context needs
+/// it.
 ///
 /// # Errors
-/// What is missing or wrong, in words: the reason is CreateContainerConfigError.
+/// If a reference or setting is missing or invalid. The message is reported as
+/// CreateContainerConfigError.
 pub fn container(
     volumes: Option<VolumeInputs<'_>>,
     pod: &Pod,
@@ -207,8 +208,8 @@ pub fn container(
         failures: params.failures,
         sandbox: params.sandbox.to_owned(),
         host_network: pod_spec.host_network == Some(true),
-        // An unknown handler prevents new sandboxes, so this one is an older agent's, and has the
-        // default runtime.
+        // An unknown handler prevents new sandboxes, so in that case an older agent created this
+        // sandbox, with the default runtime.
         handler: handler(pod).unwrap_or_default(),
         pid: match (pod_spec.host_pid, pod_spec.share_process_namespace) {
             (Some(true), _) => PidNamespace::Host,
@@ -255,8 +256,8 @@ fn container_security(
     host: &HostInfo,
     image_user: &str,
 ) -> Result<Security, String> {
-    // The others were checked before the sandbox started. In a sandbox of an older agent, they
-    // restart as they ran before.
+    // Init and app containers were checked before the sandbox started. In a sandbox created by an
+    // older agent, they restart unchecked, as they ran before.
     if role == Role::Ephemeral {
         isolation::check_container(pod, container, host)?;
     }

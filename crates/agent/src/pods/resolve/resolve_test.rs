@@ -9,7 +9,7 @@ fn parse<T: serde::de::DeserializeOwned>(value: serde_json::Value) -> T {
 }
 
 #[test]
-fn the_pull_policy_follows_the_tag_unless_said() {
+fn pull_policy_defaults_from_image_tag() {
     for (image, said, policy) in [
         ("a", None, PullPolicy::Always),
         ("a:latest", None, PullPolicy::Always),
@@ -26,7 +26,7 @@ fn the_pull_policy_follows_the_tag_unless_said() {
 }
 
 #[test]
-fn host_ports_listen_at_the_nodes_address() {
+fn host_ports_bind_to_node_address() {
     let pod: Pod = parse(json!({
         "metadata": {"name": "p", "namespace": "d", "uid": "u"},
         "spec": {"containers": [{"name": "c", "ports": [
@@ -41,7 +41,7 @@ fn host_ports_listen_at_the_nodes_address() {
 }
 
 #[test]
-fn only_an_added_container_is_refused_in_a_running_sandbox() {
+fn only_ephemeral_containers_recheck_isolation() {
     let pod: Pod = parse(json!({"spec": {"containers": [], "securityContext": {
         "appArmorProfile": {"type": "Localhost", "localhostProfile": "web"},
         "seLinuxOptions": {"level": "s0:c1"},
@@ -57,7 +57,7 @@ fn only_an_added_container_is_refused_in_a_running_sandbox() {
 }
 
 #[test]
-fn a_runtime_class_needs_exactly_one_handler() {
+fn runtime_class_needs_exactly_one_handler() {
     let of = |class: Option<&str>, selector: serde_json::Value| {
         let spec = json!({"containers": [], "runtimeClassName": class, "nodeSelector": selector});
         handler(&parse(json!({"spec": spec})))
@@ -71,7 +71,7 @@ fn a_runtime_class_needs_exactly_one_handler() {
 }
 
 #[test]
-fn an_annotation_replaces_the_images_user_but_not_the_security_context() {
+fn user_annotation_overrides_image_not_security_context() {
     let user = |annotated: &str, context: serde_json::Value| {
         let pod: Pod =
             parse(json!({"metadata": {"annotations": {"user.quorate.dev/c": annotated}}}));

@@ -4,19 +4,20 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodSecurityContext, SecurityCon
 
 use crate::runtime::Security;
 
-/// Prefix of a pod's annotations that replace the `USER` of a container's image. The container's
-/// name follows it.
+/// Prefix of the pod annotations that override the `USER` of a container's image. The suffix is the
+/// container's name.
 const USER_ANNOTATION_PREFIX: &str = "user.quorate.dev/";
 
-/// The `user[:group]` that the pod puts in the place of the image's. It grants nothing that a choice
-/// of image does not: the security context overrides it, and `runAsNonRoot` checks it.
+/// The `user[:group]` from the pod's annotation, which overrides the image's user. It grants no
+/// more than choosing another image would: the security context overrides it, and `runAsNonRoot`
+/// checks it.
 pub(super) fn annotated_user<'a>(pod: &'a Pod, container: &Container) -> Option<&'a str> {
     let key = format!("{USER_ANNOTATION_PREFIX}{}", container.name);
     pod.metadata.annotations.as_ref()?.get(&key).map(String::as_str).filter(|user| !user.is_empty())
 }
 
-/// Whether the image's user is needed: the container names no user, and either must not run as root
-/// or names a group.
+/// Whether the image's user is needed: `runAsUser` is unset, and `runAsNonRoot` or `runAsGroup` is
+/// set.
 #[must_use]
 pub fn leaves_user_to_image(pod: &Pod, container: &Container) -> bool {
     let pod = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
@@ -41,17 +42,17 @@ impl RunAs {
         }
     }
 
-    /// In Docker's form: "uid" or "uid:gid"; empty: the image's.
+    /// The user in Docker's format, "uid" or "uid:gid". An empty string means the image's user.
     ///
     /// # Errors
-    /// When it would be root and must not be.
+    /// If `runAsNonRoot` is set and the user is, or may be, root.
     fn resolve(&self, image_user: &str) -> Result<String, String> {
         match (self.user, self.non_root) {
             (Some(0), true) => return Err("runAsNonRoot is set and runAsUser is 0".into()),
             (None, true) => check_non_root(image_user)?,
             _ => {}
         }
-        // With only a group it stays the image's user, whose own group counts no more.
+        // With only `runAsGroup`, keep the image's user and replace its group.
         let image_user = image_user.split(':').next().filter(|user| !user.is_empty());
         Ok(match (self.user, self.group) {
             (Some(user), Some(group)) => format!("{user}:{group}"),
@@ -62,10 +63,11 @@ impl RunAs {
     }
 }
 
-/// Is the user of an image, for all one can see, another one than root?
+/// Checks that the image's user is verifiably not root.
 ///
 /// # Errors
-/// When it is root, or a name, behind which root may be; in Kubernetes' words, and what to do.
+/// If the user is root, or is non-numeric and so may be root. The message is Kubernetes', plus a
+/// remedy.
 fn check_non_root(user: &str) -> Result<(), String> {
     let name = user.split(':').next().unwrap_or_default();
     match name.parse::<u32>() {
@@ -78,7 +80,7 @@ fn check_non_root(user: &str) -> Result<(), String> {
     }
 }
 
-/// Everything but AppArmor and SELinux, which depend on the node.
+/// Resolves the security settings except AppArmor and SELinux, which depend on the node.
 pub(super) fn security(
     pod: Option<&PodSecurityContext>,
     container: Option<&SecurityContext>,

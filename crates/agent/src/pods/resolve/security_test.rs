@@ -9,7 +9,7 @@ fn parse<T: serde::de::DeserializeOwned>(value: serde_json::Value) -> T {
 }
 
 #[test]
-fn the_containers_security_goes_before_the_pods() {
+fn container_security_context_overrides_pod() {
     let pod = parse(json!({"runAsUser": 1, "runAsGroup": 2, "fsGroup": 3}));
     let container = parse(json!({"runAsUser": 5, "readOnlyRootFilesystem": true}));
     let security = security(Some(&pod), Some(&container), "").unwrap();
@@ -19,7 +19,7 @@ fn the_containers_security_goes_before_the_pods() {
 }
 
 #[test]
-fn a_container_that_must_not_be_root_is_none() {
+fn enforces_run_as_non_root() {
     for (user, fine) in [
         ("1000", true),
         ("1000:0", true),
@@ -42,7 +42,7 @@ fn a_container_that_must_not_be_root_is_none() {
 }
 
 #[test]
-fn a_group_alone_leaves_the_user_to_the_image() {
+fn run_as_group_alone_keeps_image_user() {
     let group: SecurityContext = parse(json!({"runAsGroup": 3000}));
     let careful: SecurityContext = parse(json!({"runAsGroup": 3000, "runAsNonRoot": true}));
     for (image_user, user) in

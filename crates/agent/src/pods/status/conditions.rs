@@ -24,7 +24,7 @@ pub(super) fn update(
     let uninitialized = (!initialized)
         .then(|| ("ContainersNotInitialized", "init containers have not all succeeded".to_owned()));
     let mut list = status.conditions.take().unwrap_or_default();
-    // Those of others are theirs to tell.
+    // The agent reports only its own conditions.
     list.retain(|condition| AGENT_CONDITIONS.contains(&condition.type_.as_str()));
     set(&mut list, "PodScheduled", None, input.now);
     set(&mut list, "Initialized", uninitialized, input.now);
@@ -37,7 +37,7 @@ pub(super) fn update(
         _ => None,
     };
     if let Some(message) = disruption {
-        // It was dropped from the list above, but keeps its time.
+        // The condition was filtered out above. Restore it to keep its transition time.
         let before = input.previous.conditions.iter().flatten();
         list.extend(before.filter(|one| one.type_ == DISRUPTION_TARGET).cloned());
         let cause = Some((TERMINATION_BY_NODE, message.to_owned()));
@@ -46,7 +46,8 @@ pub(super) fn update(
     status.conditions = Some(list);
 }
 
-/// The first readiness gate that somebody keeps closed, as the pod was assigned.
+/// The reason and message for the first readiness gate that is not True in the assigned pod's
+/// status.
 fn gate(pod: &Pod) -> Option<(&'static str, String)> {
     let gates = pod.spec.iter().flat_map(|spec| spec.readiness_gates.iter().flatten());
     let open = |kind: &str| {
@@ -58,13 +59,13 @@ fn gate(pod: &Pod) -> Option<(&'static str, String)> {
     Some(("ReadinessGatesNotReady", text))
 }
 
-/// True, or false with reason and message.
+/// Sets a condition to True, or to False with the reason and message in `problem`.
 fn set(list: &mut Vec<PodCondition>, kind: &str, problem: Option<(&str, String)>, now: Timestamp) {
     let value = if problem.is_none() { "True" } else { "False" };
     put(list, kind, value, problem, now);
 }
 
-/// Adds or replaces a condition. One that keeps its value keeps its time.
+/// Adds or replaces a condition. Its `lastTransitionTime` is kept if its status is unchanged.
 pub fn put(
     list: &mut Vec<PodCondition>,
     kind: &str,

@@ -32,24 +32,20 @@ pub const VANISHED: &str = "The container was removed before its exit could be o
 /// Exit code of a container whose exit was not observed, as in Kubernetes.
 pub const UNKNOWN_EXIT_CODE: i32 = 137;
 
-/// What the status is computed from.
+/// Inputs of the status computation.
 pub struct Input<'a> {
     /// The pod as assigned.
     pub pod: &'a Pod,
-    /// Its containers.
     pub records: &'a [ContainerInfo],
-    /// Failures.
     pub memory: &'a WorkerState,
-    /// The status that we told last, or the assigned one: what did not change keeps its times.
-    /// The conditions of others in it are left out.
+    /// The status last reported, or else the one in the assigned pod. Unchanged fields keep their
+    /// timestamps. Conditions that the agent does not own are not copied.
     pub previous: &'a PodStatus,
-    /// Address of the node.
     pub host_ip: IpAddr,
-    /// The present.
     pub now: Timestamp,
 }
 
-/// The status of a pod.
+/// Computes a pod's status.
 #[must_use]
 pub fn compute(input: &Input<'_>) -> PodStatus {
     let Some(spec) = input.pod.spec.as_ref() else { return input.previous.clone() };
@@ -84,7 +80,8 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
     let besides = spec.init_containers.iter().flatten().zip(&inits);
     let besides = besides.filter(|(init, _)| is_sidecar(init)).map(|(_, status)| status);
     conditions::update(input, &mut status, initialized, &besides.chain(&apps).collect::<Vec<_>>());
-    // A pod that was refused has no containers to show, so kubectl shows the pod's reason.
+    // A pod rejected at admission has no container statuses, so that kubectl shows the pod's
+    // reason.
     let refused = input.records.is_empty() && status.reason.as_deref() == Some("Evicted");
     status.init_container_statuses = (!refused && !inits.is_empty()).then_some(inits);
     status.container_statuses = (!refused).then_some(apps);
@@ -104,8 +101,8 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
 
 /// Sets the phase, and the reason if the node terminated the pod.
 ///
-/// Controllers replace a pod as soon as its phase is terminal, so that phase is reported only when
-/// none of its containers runs any more.
+/// Controllers replace a pod as soon as its phase is terminal, so a terminal phase is reported only
+/// when all its containers have stopped.
 fn set_phase(
     input: &Input<'_>,
     status: &mut PodStatus,
@@ -149,7 +146,7 @@ fn set_phase(
     status.phase = Some(phase.to_owned());
 }
 
-/// Cuts what a container has said, or the engine of it.
+/// Truncates each of a container's termination and waiting messages to `bytes`.
 fn cut_messages(status: &mut ContainerStatus, bytes: usize) {
     for state in [&mut status.state, &mut status.last_state].into_iter().flatten() {
         let waiting = state.waiting.as_mut().and_then(|waiting| waiting.message.as_mut());
@@ -219,7 +216,8 @@ fn container_status(
     status
 }
 
-/// The mounts that the pod's spec does not show, each under the name of its Docker volume.
+/// Mounts of the image's `VOLUME`s that are not in the pod's spec, each named after its Docker
+/// volume.
 fn image_volumes(container: &Container, record: &ContainerInfo) -> Option<Vec<VolumeMountStatus>> {
     let in_spec = |target: &str| {
         container.volume_mounts.iter().flatten().any(|mount| mount.mount_path == target)
@@ -257,7 +255,8 @@ fn not_begun(input: &Input<'_>, initialized: bool) -> ContainerState {
     }
 }
 
-/// A failed pull shows its error for a second, then that it waits to try again.
+/// The waiting state for a failed step. A failed pull shows ErrImagePull for 1 s, then
+/// ImagePullBackOff.
 fn waiting_for(failure: &StepFailure, container: &Container, now: Timestamp) -> ContainerState {
     let shown = failure.at.saturating_add(SignedDuration::from_secs(1)).unwrap_or(now);
     if failure.reason == "ErrImagePull" && now >= shown {
@@ -275,7 +274,7 @@ fn back_off(input: &Input<'_>, container: &Container, record: &ContainerInfo) ->
         let message = "stopped for a node shutdown; starts again afterwards";
         return waiting(node::SHUTDOWN, Some(message.to_owned()));
     }
-    // It starts as soon as there is a new sandbox.
+    // The container lost its sandbox, and restarts without backoff once there is a new one.
     if !record.start_failed() && !record.sandbox.is_empty() && !has_sandbox(&record.sandbox) {
         return not_begun(input, true);
     }
@@ -327,7 +326,8 @@ fn terminated(input: &Input<'_>, record: &ContainerInfo) -> ContainerState {
     }
 }
 
-/// Kubernetes' times have no fractions; ours must compare equal with what comes back.
+/// Truncates to whole seconds, as Kubernetes does, so that a status compares equal after a round
+/// trip through the API.
 fn seconds(time: Timestamp) -> Timestamp {
     Timestamp::from_second(time.as_second()).unwrap_or(time)
 }

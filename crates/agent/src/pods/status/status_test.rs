@@ -33,7 +33,7 @@ fn condition(status: &PodStatus, kind: &str) -> PodCondition {
 }
 
 #[test]
-fn exits_have_kubernetes_reasons() {
+fn exit_reasons_match_kubernetes() {
     let object = pod("p", "Never", &["a"]);
     for (code, oom, word, phase) in [
         (0, false, "Completed", "Succeeded"),
@@ -52,7 +52,7 @@ fn exits_have_kubernetes_reasons() {
 }
 
 #[test]
-fn a_container_that_cannot_start_says_why() {
+fn start_failure_shows_error_then_backoff() {
     let object = pod("p", "Always", &["a"]);
     let mut failed = record("p", Role::App, "a", 0);
     (failed.state, failed.started_at) = (RunState::Created, None);
@@ -69,7 +69,7 @@ fn a_container_that_cannot_start_says_why() {
 }
 
 #[test]
-fn a_failed_pull_becomes_a_back_off() {
+fn failed_pull_becomes_image_pull_backoff() {
     let object = pod("p", "Always", &["a"]);
     let mut memory = WorkerState::default();
     let failure =
@@ -83,7 +83,7 @@ fn a_failed_pull_becomes_a_back_off() {
 }
 
 #[test]
-fn conditions_keep_their_time_until_they_change() {
+fn unchanged_conditions_keep_transition_time() {
     let object = pod("p", "Always", &["a"]);
     let running = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 0)];
     let first = status(&object, &running, &WorkerState::default(), now());
@@ -116,7 +116,7 @@ fn with(object: &Pod, path: &str, value: serde_json::Value) -> Pod {
 }
 
 #[test]
-fn probes_decide_what_is_started_and_ready() {
+fn probes_determine_started_and_ready() {
     let container = json!({"name": "a", "image": "img:1",
         "startupProbe": {"exec": {"command": ["x"]}},
         "readinessProbe": {"exec": {"command": ["x"]}}});
@@ -139,7 +139,7 @@ fn probes_decide_what_is_started_and_ready() {
 }
 
 #[test]
-fn a_readiness_gate_keeps_a_pod_from_being_ready() {
+fn readiness_gate_blocks_ready_condition() {
     let mut object = pod("p", "Always", &["a"]);
     object.spec.as_mut().unwrap().readiness_gates =
         serde_json::from_value(json!([{"conditionType": "example.org/open"}])).unwrap();
@@ -156,7 +156,8 @@ fn a_readiness_gate_keeps_a_pod_from_being_ready() {
     .unwrap();
     let open = status(&object, &running, &WorkerState::default(), now());
     assert_eq!(condition(&open, "Ready").status, "True");
-    // An agent that was started anew begins with what it is told, and does not repeat it.
+    // A restarted agent starts from the assigned status, but does not report the gate's condition
+    // as its own.
     let assigned = object.status.clone().unwrap();
     let told = |object: &Pod| {
         compute(&Input {
@@ -175,7 +176,7 @@ fn a_readiness_gate_keeps_a_pod_from_being_ready() {
 }
 
 #[test]
-fn a_terminated_pod_is_unready_at_once_and_fails_when_nothing_runs() {
+fn terminated_pod_fails_only_after_containers_stop() {
     let evicted = Termination::Evicted { message: "no memory".into(), node_pressure: true };
     for (termination, word) in
         [(Termination::DeadlineExceeded, "DeadlineExceeded"), (evicted, "Evicted")]
@@ -191,7 +192,7 @@ fn a_terminated_pod_is_unready_at_once_and_fails_when_nothing_runs() {
             let marked =
                 stopping.conditions.iter().flatten().any(|c| c.type_ == "DisruptionTarget");
             assert_eq!(marked, word == "Evicted");
-            // It exits with 0 on the signal.
+            // The container exits with 0 on the stop signal.
             records[1].state = RunState::Exited;
             let stopped = status(&object, &records, &memory, now());
             assert_eq!(stopped.phase.as_deref(), Some("Failed"));
@@ -203,7 +204,7 @@ fn a_terminated_pod_is_unready_at_once_and_fails_when_nothing_runs() {
 }
 
 #[test]
-fn a_sidecars_crash_makes_a_pod_unready_but_not_pending() {
+fn sidecar_crash_leaves_pod_running_but_unready() {
     let mut object = pod("p", "Always", &["a"]);
     let sidecar = json!([{"name": "s", "image": "img:1", "restartPolicy": "Always"}]);
     object.spec.as_mut().unwrap().init_containers = serde_json::from_value(sidecar).unwrap();
@@ -216,7 +217,7 @@ fn a_sidecars_crash_makes_a_pod_unready_but_not_pending() {
 }
 
 #[test]
-fn a_pods_containers_share_the_room_for_their_last_words() {
+fn container_messages_share_pod_size_limit() {
     let names: Vec<String> = (0..90).map(|number| format!("c{number}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let object = pod("p", "Never", &names);
@@ -224,7 +225,8 @@ fn a_pods_containers_share_the_room_for_their_last_words() {
     let ended = names.iter().map(|name| {
         let mut ended = record("p", Role::App, name, 0);
         ended.state = RunState::Exited;
-        // Six bytes each in JSON; and one character that no cut may divide.
+        // Each control character takes six bytes in JSON. The final multi-byte character must not
+        // be split.
         memory.messages.insert(ended.id.clone(), "\u{1}".repeat(4000) + "ä");
         ended
     });

@@ -12,7 +12,7 @@ const MAX_TAG_BYTES: usize = 128;
 const MAX_REPOSITORY_BYTES: usize = 255;
 const MIN_DIGEST_DIGITS: usize = 32;
 
-/// Makes a container's image present, as its policy has it, and describes it.
+/// Pulls a container's image if its pull policy requires that, and returns the image's details.
 pub(super) async fn ensure_image(
     context: &Context,
     pod: &Pod,
@@ -64,7 +64,7 @@ pub(super) async fn ensure_image(
         events.warning(part, "FailedToRetrieveImagePullSecret", message);
     }
     pulled.map_err(failed)?;
-    // A pull also adds an image when the tag has moved.
+    // The pull added an image if there was none before, or if the tag has moved.
     let after = context.runtime.image(&image).await?.unwrap_or_default();
     if before.is_none_or(|before| before.id != after.id) {
         context.pulled.record_pull(&image).await;
@@ -104,7 +104,7 @@ fn check_name(image: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Whether a text is not empty and has only letters, digits and the `other` characters.
+/// Whether `text` is non-empty and contains only ASCII letters, digits and characters from `other`.
 fn consists_of(text: &str, other: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || other.contains(c))
 }

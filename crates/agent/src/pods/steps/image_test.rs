@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn image_names_follow_the_reference_grammar() {
+fn image_names_follow_reference_grammar() {
     let digest = format!("app:1@sha256:{}", "a".repeat(64));
     for good in ["app", "a__b/c--d.e:V_1", "localhost:5000/a/b", "Host/a", "[::1]:5/a", &digest] {
         assert_eq!(check_name(good), Ok(()), "{good}");

@@ -52,11 +52,11 @@ pub fn needs_leader_confirmation(context: &Context, pod: &Pod) -> bool {
     matches!(owner, Some("StatefulSet" | "Job")) && !context.objects.read().is_confirmed()
 }
 
-/// Takes a step of a pod that shall run. `told` is its newest status. `limits` is the pod as its
-/// cgroup is to be sized, which differs from `pod` during a resize.
+/// Executes one step for a pod that should be running. `told` is its last reported status. `limits`
+/// is the pod used to size its cgroup, which differs from `pod` during a resize.
 ///
 /// # Errors
-/// Why it cannot be taken now.
+/// If the step fails or must wait for a dependency.
 pub async fn execute(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
@@ -87,7 +87,7 @@ pub async fn execute(
     }
 }
 
-/// The address that a pod's sandbox is to get.
+/// Chooses the IP for a new sandbox, preferring the pod's previous one.
 fn address(context: &Context, told: Option<&PodStatus>) -> Option<Ipv4Addr> {
     let objects = context.objects.read();
     let range = objects.pod_cidr()?.parse().ok()?;
@@ -124,10 +124,11 @@ async fn start_sandbox(
     }
 }
 
-/// The tokens of the pod's service account that its volumes want.
+/// Fetches the service account tokens that the pod's volumes need.
 ///
 /// # Errors
-/// When there are none yet: they, and what goes with them, come by themselves.
+/// If a token or the root CA ConfigMap is not available yet. The container then waits in
+/// ContainerCreating.
 async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::TokenFiles, StepError> {
     let Some(folder) = &context.data_dir else { return Ok(service_account::TokenFiles::default()) };
     let waiting = |message| StepError::Failed { reason: CONTAINER_CREATING, message };
@@ -145,7 +146,7 @@ async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::TokenFi
     }
 }
 
-/// What is known on the node only.
+/// Collects the values that are known only on the node.
 pub fn node_values(context: &Context, status: Option<&PodStatus>) -> NodeValues {
     NodeValues {
         node_name: context.node_name.clone(),
@@ -164,7 +165,7 @@ async fn start_container(
     name: &str,
     params: CreateParams<'_>,
 ) -> Result<(), StepError> {
-    // A node that keeps nothing has no volumes.
+    // A node without a data directory has no volumes, so it adds no service account volume.
     let pod =
         &if context.data_dir.is_some() { service_account::complete(pod) } else { Arc::clone(pod) };
     let Some(container) = find_container(pod, params.role, name) else { return Ok(()) };
@@ -193,7 +194,7 @@ async fn start_container(
     let (shared, pod) = (context.clone(), dns::with_own_names(pod, &values.pod_ip, &services));
     let (role, attempt, failures) = (params.role, params.attempt, params.failures);
     let sandbox = params.sandbox.to_owned();
-    // Volumes are written here: the disk may be slow.
+    // This writes the volumes, and so blocks on disk I/O.
     let resolved = tokio::task::spawn_blocking(move || {
         let lookup = SharedLookup(shared.objects.clone());
         let params = CreateParams { role, attempt, failures, sandbox: &sandbox };
@@ -233,8 +234,8 @@ async fn launch(
         events.warning(part, "ResourceLimitsNotEnforced", message);
     }
     match context.runtime.start_container(spec).await {
-        // The engine keeps what it could not start, with the reason; back-off follows from
-        // that. What it could not even make leaves no trace but this.
+        // The engine keeps a container that failed to start, with its error, and restart backoff
+        // handles it. A failure to create leaves no container, so it must be returned as an error.
         Err(RuntimeError::Failed(message) | RuntimeError::NotFound(message)) => {
             let all = context.runtime.list(Some(&spec.pod.uid)).await?;
             let traced = all
@@ -258,7 +259,7 @@ async fn launch(
     post_start(context, container, spec, events).await
 }
 
-/// Runs the hook of a container that was started just now, if it has one.
+/// Runs the postStart hook of a container that has just started, if it has one.
 async fn post_start(
     context: &Context,
     container: Container,
@@ -276,7 +277,7 @@ async fn post_start(
     if let Err(message) = probe::hook(&target, &hook).await {
         let part = Some((spec.role, spec.name.as_str()));
         events.warning(part, "FailedPostStartHook", message.clone());
-        // As Kubernetes does: a container whose beginning failed does not go on.
+        // As in Kubernetes, a container whose postStart hook fails is killed.
         let grace = Duration::from_secs(u64::from(spec.grace));
         context.runtime.stop(&record.id, grace).await?;
         return Err(StepError::Failed { reason: "PostStartHookError", message });
@@ -284,13 +285,13 @@ async fn post_start(
     Ok(())
 }
 
-/// The container whose processes an ephemeral one sees.
+/// The `targetContainerName` of an ephemeral container, whose PID namespace it joins.
 fn ephemeral_target(pod: &Pod, name: &str) -> Option<String> {
     let mut all = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
     all.find(|one| one.name == name)?.target_container_name.clone().filter(|n| !n.is_empty())
 }
 
-/// A container as the pod has it.
+/// Finds a container in the pod's spec by role and name.
 pub fn find_container(pod: &Pod, role: Role, name: &str) -> Option<Container> {
     let spec = pod.spec.as_ref()?;
     let list = match role {

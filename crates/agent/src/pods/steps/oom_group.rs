@@ -9,7 +9,7 @@ use crate::pods::context::Context;
 use crate::resources::Cgroup;
 use crate::runtime::ContainerSpec;
 
-/// Call it once the container has started. A failure does not fail the container.
+/// Call after the container has started. A failure here does not fail the container.
 pub(super) async fn enable(context: &Context, spec: &ContainerSpec) {
     if !context.host.local || !context.cgroups.is_unified() {
         return;
@@ -18,7 +18,8 @@ pub(super) async fn enable(context: &Context, spec: &ContainerSpec) {
     let started = all.into_iter().find(|r| r.container == spec.name && r.attempt == spec.attempt);
     let Some((pid, id)) = started.and_then(|record| Some((record.pid?, record.id))) else { return };
     let set = move || Cgroup::of_process(pid).and_then(|cgroup| cgroup.set_oom_group(&id));
-    // The container may have ended, and an agent without root has warned at startup.
+    // Two errors are expected: the container may have exited, and a non-root agent has already
+    // warned at startup.
     if let Ok(Err(error)) = tokio::task::spawn_blocking(set).await
         && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied)
     {

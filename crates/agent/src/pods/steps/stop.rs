@@ -20,10 +20,11 @@ pub const MIN_GRACE: Duration = Duration::from_secs(2);
 /// The failed liveness and startup probes, by container id.
 pub type FailedProbes = HashMap<String, ProbeFailure>;
 
-/// Stops containers at once, each after its preStop hook, which has the same grace.
+/// Stops containers concurrently, each after its preStop hook. The hook counts against the grace
+/// period.
 ///
 /// # Errors
-/// When the engine fails.
+/// If the runtime fails.
 pub async fn stop_all(
     context: &Context,
     pod: Option<&Pod>,
@@ -48,7 +49,7 @@ async fn stop_one(
     let begun = tokio::time::Instant::now();
     let record = records.iter().find(|record| record.id == *id);
     if record.is_some_and(|record| record.role == Role::Sandbox) {
-        // A sandbox survives its stop signal, and has nothing to finish.
+        // Kill a sandbox at once: it does not exit on its stop signal, and has nothing to finish.
         return context.runtime.stop(id, Duration::ZERO).await;
     }
     let of = record.map(|record| (Recorder::new(context, record.pod.clone()), record));

@@ -17,10 +17,10 @@ use crate::pods::events::Recorder;
 use crate::pods::resolve::pod_ref;
 use crate::runtime::{MountSource, RuntimeError, VolumeSpec};
 
-/// Annotation of a PV whose Docker volume existed before it.
+/// Annotation on a PV that adopted an existing Docker volume.
 const ADOPTED_ANNOTATION: &str = "quorate.dev/adopted";
 
-/// What a claim's volume is.
+/// The storage that backs a volume on this node.
 #[derive(Debug, PartialEq, Eq)]
 enum Source {
     DockerVolume(VolumeSpec),
@@ -31,13 +31,13 @@ enum Source {
 type Resolved = (Source, Vec<&'static str>);
 
 /// The mount sources of the pod's PVCs and `nfs` volumes, by volume name. Creates missing Docker
-/// volumes. `first`: no container of the pod uses them yet, so `fsGroup` is applied.
+/// volumes. Set `first` if the pod has no containers yet; `fsGroup` is applied only then.
 ///
 /// A volume that a driver mounts has an empty `folder`, because the agent cannot reach its content.
 ///
 /// # Errors
-/// A claim is not bound (yet), or to a volume that cannot be used here; or the pod has to wait for a
-/// Secret that a reboot erased.
+/// If a PVC is not bound yet, its PV cannot be used on this node, or the pod must wait for a Secret
+/// that was lost in a reboot.
 pub async fn mount_sources(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
@@ -101,7 +101,8 @@ async fn provide(
     }
 }
 
-/// A Docker volume that only describes how to mount a file system, and so is removed with the pod.
+/// A per-pod Docker volume. It only describes how to mount a file system, so it is removed with the
+/// pod.
 fn for_pod(pod: &Pod, volume: &str, claim: String, driver: VolumeDriver) -> VolumeSpec {
     let uid = uid_of(pod);
     VolumeSpec {
@@ -127,7 +128,7 @@ fn volume_error(volume: &str, message: String) -> StepError {
     StepError::Failed { reason: CONFIG_ERROR, message: format!("volume \"{volume}\": {message}") }
 }
 
-/// It comes by itself, soon: no failure.
+/// The error for a dependency that should appear soon: the container waits in ContainerCreating.
 fn waiting(message: String) -> StepError {
     StepError::Failed { reason: CONTAINER_CREATING, message }
 }

@@ -52,7 +52,7 @@ fn look(objects: &[Value]) -> Result<Source, (&'static str, String)> {
 }
 
 #[test]
-fn what_is_not_there_yet_is_waited_for() {
+fn waits_for_missing_or_unbound_pvc() {
     let cases: [(Vec<Value>, &str); 4] = [
         (vec![], "\"c\" not found"),
         (vec![claim(None)], "is not bound yet"),
@@ -74,7 +74,7 @@ fn what_is_not_there_yet_is_waited_for() {
 }
 
 #[test]
-fn a_claim_leads_to_its_data() {
+fn resolves_pvc_to_volume_source() {
     let docker = |node: &str| {
         volume(&json!({"csi": {"driver": PROVISIONER, "volumeHandle": "pvc-cu",
             "volumeAttributes": {"node": node}}}))
@@ -99,7 +99,7 @@ fn a_claim_leads_to_its_data() {
 }
 
 #[test]
-fn an_nfs_volume_is_mounted_by_the_local_driver_for_each_pod() {
+fn nfs_pv_becomes_per_pod_docker_volume() {
     let nfs = |server: &str| {
         volume(&json!({"nfs": {"path": "/x", "server": server, "readOnly": true},
             "mountOptions": ["nfsvers=4.1", "hard"]}))

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use super::safe_path::{self, PathFd};
 
-/// New files in such a directory belong to its group.
+/// New files in a setgid directory inherit its group.
 const SETGID: u32 = 0o2000;
 /// Mode bits that `fsGroup` adds to directories.
 pub const GROUP_DIR_MODE: u32 = SETGID | 0o770;
@@ -21,11 +21,12 @@ pub fn fs_group(pod: &Pod) -> Option<u32> {
     security.fs_group.and_then(|group| u32::try_from(group).ok())
 }
 
-/// Gives a volume and everything in it to the group, which may read and write it, as Kubernetes
-/// does. With `fsGroupChangePolicy: OnRootMismatch` only when the volume itself is not the group's.
+/// Recursively gives the pod's `fsGroup` ownership of a volume and read-write access, as Kubernetes
+/// does. With `fsGroupChangePolicy: OnRootMismatch`, does nothing if the volume's root already has
+/// the group and the setgid bit.
 ///
 /// # Errors
-/// When the disk refuses.
+/// If changing a file's group or mode fails.
 pub fn apply_fs_group(pod: &Pod, folder: &Path) -> io::Result<()> {
     let Some(group) = fs_group(pod) else { return Ok(()) };
     let security = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
@@ -41,7 +42,8 @@ pub fn apply_fs_group(pod: &Pod, folder: &Path) -> io::Result<()> {
     })
 }
 
-/// A container may have replaced the file with a symlink since it was `found`.
+/// Sets one entry's group and mode without following symlinks: a container may have replaced the
+/// entry with one since `found` was read.
 fn give_to_group(path: &Path, found: &fs::Metadata, group: u32) -> io::Result<()> {
     if found.gid() != group {
         lchown(path, None, Some(group))?;
@@ -68,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_in_each_other_need_no_room_for_calls() {
+    fn deep_walk_does_not_overflow_stack() {
         let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let mut deepest = folder.path().join("v");
         for _ in 0..1900 {
@@ -92,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_symlink_that_replaces_an_entry_during_the_walk_is_not_followed() {
+    fn walk_ignores_symlink_swapped_in_concurrently() {
         let folder = tempfile::tempdir().unwrap();
         let (volume, outside) = (folder.path().join("v"), folder.path().join("outside"));
         for directory in [&volume.join("entry"), &outside.join("secret")] {
@@ -114,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_given_to_the_group_and_links_are_not_followed() {
+    fn applies_fs_group_without_following_symlinks() {
         let folder = tempfile::tempdir().unwrap();
         let own = fs::metadata(folder.path()).unwrap().gid();
         let place = folder.path().join("v");

@@ -12,7 +12,7 @@ use super::paths::{self, MOUNTS_DIR, uid_of};
 use super::{disk, mount_points, mounts, volumes_of};
 use crate::data_dir::{is_own_dir, make_private};
 
-/// Any user of any container may write, as in Kubernetes.
+/// World-writable, as in Kubernetes.
 const DEFAULT_MODE: u32 = 0o777;
 
 fn in_memory(source: &EmptyDirVolumeSource) -> bool {
@@ -84,7 +84,7 @@ fn directory(pod: &Pod, place: PathBuf, mode: u32) -> io::Result<PathBuf> {
     Ok(place)
 }
 
-/// The pod's own memory limit, or that of its containers together if each has one.
+/// The pod-level memory limit or, if every container has a limit, the effective total of those.
 fn memory_limit(pod: &Pod) -> Option<i64> {
     fn limit(resources: Option<&ResourceRequirements>) -> Option<i64> {
         resources?.limits.as_ref()?.get("memory").map(quantity::bytes).filter(|bytes| *bytes > 0)

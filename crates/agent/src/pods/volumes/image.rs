@@ -9,14 +9,14 @@ use crate::runtime::{
     Bind, ContainerSpec, ImageVolume, MountSource, Runtime, RuntimeError, VolumeSpec,
 };
 
-/// Annotation of a pod: with "true", its image's volumes stay when it is deleted, because
-/// PersistentVolumes have taken them over.
+/// Pod annotation. If "true", the pod's image volumes survive its deletion, because
+/// PersistentVolumes have adopted them.
 const KEEP_ANNOTATION: &str = "quorate.dev/keep-image-volumes";
 
-/// Mounts a volume of the pod at each of `paths` where the container has no mount.
+/// Mounts a pod-owned Docker volume at each of `paths` that the container does not already mount.
 ///
 /// # Errors
-/// When a volume cannot be created.
+/// If a volume cannot be created.
 pub async fn mount(
     runtime: &dyn Runtime,
     spec: &mut ContainerSpec,
@@ -49,11 +49,11 @@ pub fn are_kept(pod: Option<&Pod>) -> bool {
     annotations.and_then(|all| all.get(KEEP_ANNOTATION)).is_some_and(|value| value == "true")
 }
 
-/// Removes a container. One that an earlier release created has Docker's anonymous volumes, which
-/// go with it unless they are kept.
+/// Removes a container. A container created by an earlier release has anonymous Docker volumes,
+/// which are removed with it unless [`are_kept`] is true.
 ///
 /// # Errors
-/// When the runtime fails.
+/// If the runtime fails.
 pub async fn remove_container(
     runtime: &dyn Runtime,
     pod: Option<&Pod>,

@@ -34,12 +34,12 @@ use crate::assignments::lookup::Lookup;
 use crate::data_dir::{self, PODS_DIR};
 use crate::runtime::MountSource;
 
-/// Mode of files from ConfigMaps when the pod names none.
+/// File mode when the volume sets no `defaultMode`.
 const DEFAULT_MODE: i32 = 0o644;
-/// What a file costs of the pod's budget beside its content.
+/// Bytes charged to the pod's budget per file, in addition to its content.
 const FILE_OVERHEAD_BYTES: usize = 1024;
 
-/// Is it made of files that the node writes, and writes again when they change?
+/// Whether the agent writes the volume's files and keeps them up to date.
 #[must_use]
 pub fn has_files(volume: &Volume) -> bool {
     volume.config_map.is_some()
@@ -57,10 +57,11 @@ fn volumes_of(pod: &Pod) -> impl Iterator<Item = &Volume> {
     pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten())
 }
 
-/// Creates or refreshes all volumes except PVCs and `nfs` volumes, and returns where each is.
+/// Creates or refreshes all volumes except PVCs and `nfs` volumes, and returns their paths by
+/// volume name.
 ///
 /// # Errors
-/// When a source is missing or of a kind that we do not know, or the disk refuses.
+/// If a source is missing or unsupported, or a disk write fails.
 pub fn prepare(
     data_dir: &Path,
     pod: &Pod,
@@ -81,8 +82,8 @@ pub fn prepare(
     .collect()
 }
 
-/// Refreshes all volumes, whatever becomes of the others. Answers what is missing or wrong: the
-/// containers that run keep what they have.
+/// Refreshes each volume that the agent writes, and returns the errors. A failed volume keeps its
+/// current files and does not block the others.
 pub fn refresh(
     data_dir: &Path,
     pod: &Pod,
@@ -131,17 +132,18 @@ fn write_volume(data_dir: &Path, pod: &Pod, volume: &Volume, files: &Files) -> i
     Ok(place)
 }
 
-/// Checks, or creates, what a hostPath volume of type `kind` refers to.
+/// Checks that a hostPath is of type `kind`, after creating it if the type calls for that.
 ///
 /// # Errors
-/// When it is not of that type.
+/// If the path cannot be created or has the wrong type.
 pub fn host_path(path: &Path, kind: &str) -> Result<PathBuf, String> {
     let shown = path.display();
     let created = match kind {
         _ if path.exists() => Ok(()),
         "DirectoryOrCreate" => fs::create_dir_all(path),
         "FileOrCreate" => fs::write(path, []),
-        // Unchecked: the engine may see a path that the agent cannot, and reports a missing one.
+        // The empty type is not checked: the engine may see a path that the agent cannot, and
+        // reports a missing path itself.
         "" => fs::create_dir_all(path).or(Ok(())),
         _ => Ok(()),
     };
@@ -160,7 +162,7 @@ pub fn host_path(path: &Path, kind: &str) -> Result<PathBuf, String> {
     if matches { Ok(path.to_owned()) } else { Err(format!("{shown} is not a {expected}{hint}")) }
 }
 
-/// Name in the volume, content, mode.
+/// Content and mode of each file, by path within the volume.
 type Files = BTreeMap<String, (Vec<u8>, i32)>;
 
 fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, String> {
@@ -211,7 +213,7 @@ fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, String
     Ok(Some(all))
 }
 
-/// Where files come from.
+/// The inputs from which a pod's volume files are built.
 struct Sources<'a> {
     pod: &'a Pod,
     lookup: &'a dyn Lookup,
@@ -250,7 +252,7 @@ impl Sources<'_> {
         self.select(&data.collect(), items, mode, optional)
     }
 
-    /// All keys, or those that `items` names.
+    /// Builds files for the keys that `items` lists, or for all keys if it lists none.
     fn select(
         &self,
         data: &BTreeMap<&String, &[u8]>,
@@ -300,8 +302,8 @@ impl Sources<'_> {
     }
 }
 
-/// Writes one version of the files, unless it is there already. The group, when there is one, may
-/// read them.
+/// Writes a new version of the files and switches `..data` to it, unless that version is already
+/// current. `group`, if set, gets read access.
 fn write_files(place: &Path, files: &Files, group: Option<u32>) -> io::Result<()> {
     let escapes = |name: &String| {
         name.starts_with('/') || name.starts_with("..") || name.split('/').any(|part| part == "..")
@@ -340,15 +342,15 @@ fn write_files(place: &Path, files: &Files, group: Option<u32>) -> io::Result<()
     Ok(())
 }
 
-/// The name of the version that `..data` leads to. Whatever else it leads to, in the volume or out
-/// of it, is not ours to remove.
+/// The version directory that `..data` points to. `None` for any other target, inside or outside
+/// the volume, because the agent must not remove that.
 fn version_name(link: &Path) -> Option<&OsStr> {
     let mut parts = link.components();
     let (Some(Component::Normal(name)), None) = (parts.next(), parts.next()) else { return None };
     name.as_encoded_bytes().starts_with(b"..").then_some(name)
 }
 
-/// One link for each name at the top, through `..data`; links of names that went are removed.
+/// Creates a symlink through `..data` for each top-level name, and removes stale symlinks.
 fn link_names(place: &Path, files: &Files) -> io::Result<()> {
     let tops: std::collections::BTreeSet<&str> =
         files.keys().filter_map(|name| name.split('/').next()).collect();
@@ -362,7 +364,7 @@ fn link_names(place: &Path, files: &Files) -> io::Result<()> {
         let entry = entry?;
         let name = entry.file_name();
         let name = name.to_string_lossy();
-        // What is not a link is the mount point of a nested volume.
+        // Keep entries that are not symlinks: they are mount points of nested volumes.
         if !name.starts_with("..") && !tops.contains(name.as_ref()) && entry.path().is_symlink() {
             fs::remove_file(entry.path())?;
         }
@@ -381,20 +383,20 @@ fn encode(files: &Files) -> Vec<u8> {
     all
 }
 
-/// Frees the emptyDirs, Secrets and tokens of a pod that has ended. Termination messages stay.
+/// Frees the emptyDirs, Secrets and tokens of a finished pod. Its termination messages are kept.
 ///
 /// # Errors
-/// When something cannot be unmounted or removed.
+/// If an unmount or removal fails.
 pub fn release(data_dir: &Path, pod: &Pod) -> io::Result<()> {
     let uid = uid_of(pod);
     let in_memory = remove_from_memory(data_dir, uid);
     in_memory.and(safe_path::remove(&pod_dir(data_dir, uid).join(VOLUMES_DIR)))
 }
 
-/// Removes everything that a pod had on the node.
+/// Removes all of a pod's files and mounts from the node.
 ///
 /// # Errors
-/// When something cannot be unmounted or removed.
+/// If an unmount or removal fails.
 pub fn remove(data_dir: &Path, uid: &str) -> io::Result<()> {
     let in_memory = remove_from_memory(data_dir, uid);
     in_memory.and(safe_path::remove(&pod_dir(data_dir, uid)))
@@ -403,7 +405,7 @@ pub fn remove(data_dir: &Path, uid: &str) -> io::Result<()> {
 /// Unmounts and removes the files of all pods of a stopped agent, and its memory directory.
 ///
 /// # Errors
-/// When something cannot be unmounted or removed.
+/// If an unmount or removal fails.
 pub fn remove_all(data_dir: &Path) -> io::Result<()> {
     let mut result = Ok(());
     for memory in data_dir::possible_memory_dirs(data_dir) {
@@ -433,7 +435,7 @@ fn remove_memory_dir(memory: &Path) -> io::Result<()> {
     safe_path::remove(memory)
 }
 
-/// Frees the memory of agents whose data directory was simply deleted.
+/// Removes the memory directories of agents whose data directory has been deleted.
 fn remove_abandoned() {
     for memory in data_dir::abandoned_memory_dirs() {
         if let Err(error) = remove_memory_dir(&memory) {

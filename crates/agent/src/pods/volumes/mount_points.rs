@@ -13,14 +13,16 @@ use super::safe_path::PathFd;
 const NONE: Option<&str> = None;
 const DOCKER_PID_FILE: &str = "/var/run/docker.pid";
 
-/// Binds an open file or directory to `target`. False: this agent cannot mount for the engine.
+/// Bind-mounts an open file or directory at `target`. Returns false if this agent cannot create
+/// mounts that the engine sees.
 pub(super) fn bind(source: &PathFd, target: &Path) -> io::Result<bool> {
     let source = source.path();
     create(target, source.is_dir())?;
     confirm(mount(Some(&source), target, NONE, MsFlags::MS_BIND, NONE), target)
 }
 
-/// Mounts a tmpfs at `target` unless one is there. False: this agent cannot mount for the engine.
+/// Mounts a tmpfs at `target` unless one is there. Returns false if this agent cannot create mounts
+/// that the engine sees.
 pub(super) fn tmpfs(target: &Path, options: &str) -> io::Result<bool> {
     let device = |path: &Path| fs::metadata(path).ok().map(|found| found.dev());
     if device(target).is_some_and(|own| Some(own) != target.parent().and_then(device)) {
@@ -47,9 +49,11 @@ fn create(target: &Path, directory: bool) -> io::Result<()> {
     if directory { fs::create_dir(target) } else { fs::write(target, []) }
 }
 
-/// Never recursive, so a mount that could not be detached causes an error and loses no data.
+/// Unmounts and removes a mount point. The removal is never recursive, so a failed unmount causes
+/// an error instead of data loss.
 fn remove(target: &Path) -> io::Result<()> {
-    // Otherwise detaching would propagate to the mounts below a shared source.
+    // Make the mount a slave first, or the unmount would propagate to the mounts below a shared
+    // source.
     let _ = mount(NONE, target, NONE, MsFlags::MS_REC | MsFlags::MS_SLAVE, NONE);
     let _ = umount2(target, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
     match fs::symlink_metadata(target) {

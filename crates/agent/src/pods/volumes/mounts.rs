@@ -1,4 +1,5 @@
-//! A container's `volumeMounts` as the runtime's binds: subPaths, mount flags and nested mounts.
+//! Converts a container's `volumeMounts` into runtime binds: subPaths, mount flags and nested
+//! mounts.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,16 +17,16 @@ use crate::runtime::{Bind, MountSource, Propagation};
 
 /// Files that are mounted into every container.
 const ETC_FILES: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
-/// Annotation of a pod: the volumes that are filled from the image while they are empty, separated
-/// by commas.
+/// Pod annotation: a comma-separated list of volumes that are populated from the image if they are
+/// empty.
 const POPULATE_ANNOTATION: &str = "quorate.dev/populate-volumes";
 
-/// What a container mounts, given where each volume is. Call it only when the container's previous
-/// instance has ended. With `recursiveReadOnly: IfPossible` the bind asks for a recursive mount, which the
-/// runtime makes only if the engine can.
+/// Builds a container's binds; `places` has each volume's source. Call only after the container's
+/// previous instance has exited. With `recursiveReadOnly: IfPossible` the bind requests a recursive
+/// mount, which the runtime makes only if the engine supports it.
 ///
 /// # Errors
-/// When a volume is missing, or a subPath cannot be mounted safely.
+/// If a volume is missing, or a subPath cannot be mounted safely.
 pub fn binds(
     data_dir: &Path,
     pod: &Pod,
@@ -78,8 +79,8 @@ pub fn binds(
     Ok(binds)
 }
 
-/// Whether the engine may copy the image's files into the volume. It does so as root, which a pod
-/// must not get on storage that others mount too, so only plain volumes on this node qualify.
+/// Whether the engine may copy the image's files into the volume. The copy runs as root, which must
+/// not be available to a pod on shared storage, so only plain local volumes qualify.
 fn is_populated(pod: &Pod, volume: &Volume, source: &MountSource) -> bool {
     let is_local =
         matches!(source, MountSource::Volume { folder, .. } if !folder.as_os_str().is_empty());
@@ -87,8 +88,8 @@ fn is_populated(pod: &Pod, volume: &Volume, source: &MountSource) -> bool {
     is_local && listed.is_some_and(|names| names.split(',').any(|name| name.trim() == volume.name))
 }
 
-/// Whether no container may write to it, whatever its mount says. The agent trusts what it finds in
-/// the volumes that it writes.
+/// Whether the volume is read-only regardless of its mount's `readOnly`. Volumes that the agent
+/// writes always are, because the agent trusts their content.
 fn is_read_only(volume: &Volume) -> bool {
     has_files(volume)
         || volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only) == Some(true)
@@ -104,7 +105,8 @@ pub(super) fn long_running(pod: &Pod) -> impl Iterator<Item = &Container> {
     })
 }
 
-/// The mounts of a volume, with their container's name, in containers that can run beside another.
+/// The mounts of a volume, with their container names, in the containers that can run concurrently:
+/// app, sidecar and ephemeral containers.
 pub(super) fn users<'a>(pod: &'a Pod, volume: &str) -> Vec<(&'a str, &'a VolumeMount)> {
     let ephemeral = pod.spec.iter().flat_map(|spec| spec.ephemeral_containers.iter().flatten());
     let ephemeral = ephemeral.map(|one| (&one.name, &one.volume_mounts));
@@ -114,7 +116,7 @@ pub(super) fn users<'a>(pod: &'a Pod, volume: &str) -> Vec<(&'a str, &'a VolumeM
         .collect()
 }
 
-/// The mount at `index` of a container, which has a subPath.
+/// A container's subPath mount; `index` is its position in `volumeMounts`.
 struct SubPath<'a> {
     pod: &'a Pod,
     container: &'a Container,
@@ -123,7 +125,8 @@ struct SubPath<'a> {
 }
 
 impl SubPath<'_> {
-    /// A path for the engine that no container can redirect before the engine mounts it.
+    /// Resolves the subPath to a host path that no container can swap for a symlink before the
+    /// engine mounts it.
     fn resolve(&self, data_dir: &Path, root: &Path, path: &Path) -> io::Result<PathBuf> {
         if root.as_os_str().is_empty() {
             return Err(io::Error::other(
@@ -151,7 +154,8 @@ impl SubPath<'_> {
         ))
     }
 
-    /// Only an emptyDir is out of reach of other pods.
+    /// Whether no other container can write to the volume. Only an emptyDir qualifies, because
+    /// other pods cannot reach it.
     fn has_no_other_writer(&self) -> bool {
         let mut mounts = users(self.pod, &self.volume.name).into_iter();
         self.volume.empty_dir.is_some()

@@ -36,7 +36,7 @@ fn name_source() -> Value {
 }
 
 #[test]
-fn a_sub_path_cannot_be_redirected_and_its_data_outlives_the_pod() {
+fn sub_path_resists_symlink_swap_and_keeps_data() {
     let (data, host) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let pod = pod(
         &json!([{"name": "v", "hostPath": {"path": host.path()}}]),
@@ -63,7 +63,7 @@ fn a_sub_path_cannot_be_redirected_and_its_data_outlives_the_pod() {
 }
 
 #[test]
-fn nested_mount_points_exist_and_survive_updates() {
+fn nested_mount_points_survive_updates() {
     let data = tempfile::tempdir().unwrap();
     let mut pod = pod(
         &json!([{"name": "outer", "downwardAPI": name_source()},
@@ -83,7 +83,7 @@ fn nested_mount_points_exist_and_survive_updates() {
 }
 
 #[test]
-fn the_disk_copy_of_an_earlier_release_is_updated_until_no_container_mounts_it() {
+fn legacy_disk_copy_is_updated_until_unused() {
     let data = tempfile::tempdir().unwrap();
     let sources =
         json!([{"secret": {"name": "s", "optional": true}}, {"downwardAPI": name_source()}]);

@@ -1,5 +1,6 @@
-//! Directory layout of a pod's files on the node. Secrets, tokens and all mounts of the agent are in
-//! its memory directory; everything else is in its data directory, which thus contains no mounts.
+//! Directory layout of a pod's files on the node. Secrets, tokens and all mounts that the agent
+//! makes are in the agent's memory directory. Everything else is in the data directory, which thus
+//! contains no mounts.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,12 +9,13 @@ use k8s_openapi::api::core::v1::Pod;
 
 use crate::data_dir::{PODS_DIR, create_memory_dir, memory_dir};
 
-/// In both directories of a pod: one directory per volume.
+/// Subdirectory of a pod's data and memory directories, with one directory per volume.
 pub(super) const VOLUMES_DIR: &str = "volumes";
-/// In a pod's memory directory: `VOLUME` for a tmpfs, `CONTAINER.INDEX` for a subPath.
+/// Subdirectory of a pod's memory directory for mount points, named `VOLUME` for a tmpfs and
+/// `CONTAINER.INDEX` for a subPath.
 pub(super) const MOUNTS_DIR: &str = "mounts";
 
-/// Where a pod's own files are.
+/// The pod's directory under `data_dir`.
 #[must_use]
 pub fn pod_dir(data_dir: &Path, uid: &str) -> PathBuf {
     data_dir.join(PODS_DIR).join(uid)
@@ -27,7 +29,8 @@ pub(super) fn on_disk(data_dir: &Path, uid: &str, volume: &str) -> PathBuf {
     pod_dir(data_dir, uid).join(VOLUMES_DIR).join(volume)
 }
 
-/// Exists once the pod has had everything that a container needs to start, also after a reboot.
+/// A marker that the pod has had everything needed to start a container at least once. It survives
+/// a reboot.
 pub(super) fn start_marker(data_dir: &Path, uid: &str) -> PathBuf {
     pod_dir(data_dir, uid).join("started")
 }

@@ -17,11 +17,11 @@ fn outside() -> io::Error {
     io::Error::other("the path must stay inside its volume")
 }
 
-/// Where `path` leads in the directory `root`, with links followed. What is not there (yet) is named
-/// as if it were.
+/// Resolves `path` within `root`, following symlinks. Components that do not exist yet are appended
+/// unchanged.
 ///
 /// # Errors
-/// When it leads out of the directory.
+/// If the path escapes `root`.
 pub fn find(root: &Path, path: &Path) -> io::Result<PathBuf> {
     let root = root.canonicalize()?;
     let mut real = root.clone();
@@ -41,21 +41,23 @@ pub fn find(root: &Path, path: &Path) -> io::Result<PathBuf> {
     Ok(real)
 }
 
-/// [`find`], with the directories made that are missing. Whoever may use the volume may use them.
+/// Like [`find`], but creates missing directories, with the same permissions as `root`.
 ///
 /// # Errors
-/// When it leads out of the directory: then nothing is made. When the disk refuses.
+/// If the path escapes `root`, in which case nothing is created, or if creating a directory fails.
 pub fn make(root: &Path, path: &Path) -> io::Result<PathBuf> {
     open(root, path).map(|(real, _)| real)
 }
 
-/// [`make`], with a descriptor that stays inside the volume whatever happens to the path later.
+/// Like [`make`], but also returns a descriptor that stays inside the volume even if the path is
+/// replaced later.
 pub(super) fn open(root: &Path, path: &Path) -> io::Result<(PathBuf, PathFd)> {
     let real = find(root, path)?;
     let root = root.canonicalize()?;
     let mode = fs::metadata(&root)?.mode() & INHERITED_MODE_BITS;
     let mut at = PathFd::open(&root)?;
-    // All links are followed by now. One that is met here was put there meanwhile, or leads nowhere.
+    // `find` resolved all symlinks, so any symlink here is dangling or was created concurrently,
+    // and is rejected.
     for part in real.strip_prefix(&root).map_err(|_| outside())? {
         let next = at.path().join(part);
         at = match PathFd::open(&next) {
@@ -71,15 +73,14 @@ pub(super) fn open(root: &Path, path: &Path) -> io::Result<(PathBuf, PathFd)> {
     Ok((real, at))
 }
 
-/// Removes what is at `path` with everything in it; fine when there is nothing. Links are removed
-/// and not followed, and mounts below `path` are not entered.
+/// Removes `path` recursively; a missing path is not an error. Symlinks are removed but not
+/// followed, and mounts below `path` are not entered.
 ///
-/// A container can make a tree that is deeper than a path can be long, than the stack has room for
-/// calls, and than this process may open files. So only one directory is open, and from there it
-/// goes down and up again.
+/// A container can create a tree deep enough to exceed `PATH_MAX`, the stack and the file
+/// descriptor limit. The traversal is therefore iterative and keeps only one directory open.
 ///
 /// # Errors
-/// When the disk refuses, or when somebody else changes the tree. What is gone by then stays gone.
+/// If a removal fails, or the tree is modified concurrently. The tree may then be partly removed.
 pub fn remove(path: &Path) -> io::Result<()> {
     let found = match fs::symlink_metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
@@ -93,7 +94,8 @@ pub fn remove(path: &Path) -> io::Result<()> {
     while let Some(level) = way.last_mut() {
         if let Some(name) = level.left.pop() {
             let below = at.path().join(&name);
-            // Unlike the device number, this also detects a bind mount of the same file system.
+            // `rmdir` fails with EBUSY on a mount point. Unlike comparing device numbers, this also
+            // detects a bind mount of the same file system.
             match fs::remove_dir(&below) {
                 Ok(()) => continue,
                 Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
@@ -121,7 +123,7 @@ pub fn remove(path: &Path) -> io::Result<()> {
 /// descriptor of the entry's directory, so only its last component can be replaced meanwhile.
 ///
 /// # Errors
-/// The first error of `visit`, or when a directory is moved during the walk.
+/// If `visit` fails, or a directory is moved during the walk.
 pub fn walk(
     root: &Path,
     mut visit: impl FnMut(&Path, &fs::Metadata) -> io::Result<bool>,
@@ -146,7 +148,8 @@ pub fn walk(
         if let Some(name) = level.left.pop() {
             let Ok(below) = PathFd::open(&at.path().join(name)) else { continue };
             let level = list(&below)?;
-            // A leaf needs no way back, which an unreadable directory would not have.
+            // Do not descend into a leaf directory: if it is unreadable, there is no way back up
+            // through `..`.
             if !level.left.is_empty() {
                 way.push(level);
                 at = below;
@@ -161,17 +164,17 @@ pub fn walk(
     Ok(())
 }
 
-/// A directory on the way to the current one.
+/// A directory on the traversal stack.
 struct Level {
-    /// In the one above.
+    /// The directory's name in its parent.
     name: OsString,
     identity: (u64, u64),
-    /// The directories in it that have not been entered yet.
+    /// Subdirectories that have not been visited yet.
     left: Vec<OsString>,
 }
 
 impl Level {
-    /// Removes from a directory all that is none.
+    /// Removes everything in a directory except its subdirectories, which are left to visit.
     fn clear(folder: &PathFd, name: OsString) -> io::Result<Self> {
         let mut left = Vec::new();
         for entry in fs::read_dir(folder.path())? {
@@ -192,7 +195,7 @@ pub(super) struct PathFd(File);
 
 impl PathFd {
     /// # Errors
-    /// When it is a link, too.
+    /// If the path cannot be opened or is a symlink.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW;
         let file = OpenOptions::new().read(true).custom_flags(flags.bits()).open(path)?;
@@ -203,7 +206,8 @@ impl PathFd {
         PathBuf::from(format!("/proc/self/fd/{}", self.0.as_raw_fd()))
     }
 
-    /// A directory that was moved has another parent, perhaps outside the tree.
+    /// Opens the parent directory and checks that it is `expected`. A directory that was moved has
+    /// another parent, possibly outside the tree.
     fn parent(&self, expected: &Level) -> io::Result<Self> {
         let parent = Self::open(&self.path().join(".."))?;
         if parent.identity()? != expected.identity {
@@ -212,7 +216,7 @@ impl PathFd {
         Ok(parent)
     }
 
-    /// Device and number: nothing else has both.
+    /// The device and inode numbers, which uniquely identify the file.
     fn identity(&self) -> io::Result<(u64, u64)> {
         let found = self.0.metadata()?;
         Ok((found.dev(), found.ino()))

@@ -9,7 +9,7 @@ fn entries(folder: &Path) -> usize {
 }
 
 #[test]
-fn no_link_leads_out_and_nothing_is_made_there() {
+fn rejects_paths_that_escape_volume() {
     let (folder, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let root = folder.path().join("v");
     fs::create_dir(&root).unwrap();
@@ -25,7 +25,7 @@ fn no_link_leads_out_and_nothing_is_made_there() {
 }
 
 #[test]
-fn links_within_are_followed_and_what_is_missing_is_as_open_as_the_volume() {
+fn follows_internal_symlinks_and_inherits_mode() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().canonicalize().unwrap();
     fs::set_permissions(&root, Permissions::from_mode(0o777)).unwrap();
@@ -44,8 +44,8 @@ fn links_within_are_followed_and_what_is_missing_is_as_open_as_the_volume() {
 }
 
 #[test]
-fn a_tree_is_removed_however_deep_it_is() {
-    // In memory where that can be had: some disks take long for so many directories.
+fn removes_very_deep_tree() {
+    // Use a tmpfs if possible: some disks are slow to create this many directories.
     let folder = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
     let (tree, next) = (folder.path().join("tree"), folder.path().join("next"));
     fs::create_dir(&tree).unwrap();

@@ -1,5 +1,5 @@
-//! What keeping Secrets and tokens off the disk means for a pod: which volumes are in memory, when the
-//! disk copy of an earlier release can go, and what it waits for after a reboot.
+//! Keeps a pod's Secrets and tokens off the disk: decides which volumes live in memory, deletes
+//! disk copies left by earlier releases, and makes pods wait for their Secrets after a reboot.
 
 use std::fs;
 use std::io;
@@ -34,8 +34,8 @@ pub fn leave_disk(data_dir: &Path, pod: &Pod, container: &Container) -> io::Resu
     Ok(())
 }
 
-/// Fails while the pod refers to a Secret that a reboot erased. That includes an optional one: it
-/// exists, so the pod must not start without it.
+/// Fails while the pod refers to a Secret that was lost in a reboot. Optional references count too:
+/// the Secret exists, so the pod must not start without it.
 pub fn check_available(assignments: &Assignments, pod: &Pod) -> Result<(), String> {
     let mut names: Vec<&String> = Vec::new();
     for volume in volumes_of(pod) {

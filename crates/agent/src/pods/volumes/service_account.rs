@@ -34,16 +34,18 @@ const VOLUME_NAME: &str = "kube-api-access";
 /// Kubernetes' lifetime for this volume's token, and its default for other projected tokens.
 const TOKEN_TTL_SECONDS: i64 = 3607;
 const DEFAULT_TTL_SECONDS: i64 = 3600;
-/// A token is renewed when so much of its life is over.
+/// A token is renewed after this percentage of its lifetime.
 const RENEW_PERCENT: u32 = 80;
 /// Timeout of one token request to a master.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long after the agent's start a pod waits for a master before it starts without its token.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a master may go on signing with the old key after another has announced the new one.
+/// How long a master may keep signing with the old key after another master has announced the new
+/// one.
 const KEY_CHANGE_DELAY: Duration = Duration::from_secs(2);
 
-/// The pod with what its object leaves out, unless it or its account does not want it.
+/// Returns the pod with the service account volume and its mounts added, unless
+/// `automountServiceAccountToken` is false or the pod already has a volume of that name.
 #[must_use]
 pub fn complete(pod: &Arc<Pod>) -> Arc<Pod> {
     let Some(spec) = &pod.spec else { return Arc::clone(pod) };
@@ -106,12 +108,12 @@ fn volume() -> Volume {
     }
 }
 
-/// Whether it is the volume that [`complete`] adds.
+/// Whether `candidate` is the volume that [`complete`] adds.
 pub(super) fn is_automatic(candidate: &Volume) -> bool {
     candidate.name == VOLUME_NAME && *candidate == volume()
 }
 
-/// Does it have the volume that only the node knows of?
+/// Whether the pod has a volume with the name that [`complete`] uses.
 #[must_use]
 pub fn is_completed(pod: &Pod) -> bool {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
@@ -124,17 +126,17 @@ pub type TokenFiles = BTreeMap<(String, String), Result<String, String>>;
 #[derive(Clone)]
 struct CachedToken {
     token: String,
-    /// For how long it is good.
+    /// The token's lifetime.
     life: Duration,
-    /// When it was asked for: by a clock that nobody turns, and by one that goes on while the
-    /// machine sleeps.
+    /// When the token was requested, by the monotonic clock (which cannot be set back) and by the
+    /// wall clock (which keeps running while the machine is suspended).
     asked: (Instant, Timestamp),
 }
 
 impl CachedToken {
     fn age(&self, now: Timestamp) -> Duration {
         let (asked, at) = self.asked;
-        // A clock that was turned back says less than nothing.
+        // If the wall clock was set back, the difference is negative and counts as zero.
         let told = Duration::try_from(now.duration_since(at)).unwrap_or_default();
         asked.elapsed().max(told)
     }
@@ -142,9 +144,9 @@ impl CachedToken {
 
 /// Service account tokens of the node's pods: requested on demand and renewed before they expire.
 pub struct TokenCache {
-    /// To a master; none while there is none.
+    /// The channel to a master; `None` while none is connected.
     channel: watch::Receiver<Option<Channel>>,
-    /// By the pod's uid, audience and lifetime.
+    /// Cached tokens, by pod uid, audience and lifetime in seconds.
     kept: Mutex<HashMap<(String, String, i64), CachedToken>>,
     created: Instant,
     /// Tokens requested before this may be signed with a key that is being retired.
@@ -152,7 +154,6 @@ pub struct TokenCache {
 }
 
 impl TokenCache {
-    /// None yet.
     #[must_use]
     pub fn new(channel: watch::Receiver<Option<Channel>>) -> Self {
         Self {
@@ -163,20 +164,21 @@ impl TokenCache {
         }
     }
 
-    /// The signing key has changed: every token is requested again at its next use. Until that
-    /// succeeds, the cached one stays in use.
+    /// Call when the signing key changes. Every token is then requested again at its next use;
+    /// until that succeeds, the cached one stays in use.
     pub fn renew_all(&self) {
         *self.outdated_before.lock() = Some(Instant::now() + KEY_CHANGE_DELAY);
     }
 
-    /// The tokens that the pod's volumes want. There is none where no master gives one, and none
-    /// from before is good. The automatic token is left out, rather than reported as an error, if
-    /// the pod ran before a reboot erased it: the pod then starts, and receives the token later.
+    /// Returns the tokens that the pod's volumes need. An entry is an error if no master issues the
+    /// token and no earlier one is available. Exception: if the pod ran before a reboot erased its
+    /// automatic token, that entry is omitted, so the pod starts and receives the token later.
     pub async fn of_pod(&self, data_dir: &Path, pod: &Pod) -> TokenFiles {
         let mut files = TokenFiles::new();
         for (volume, wanted) in wanted(pod) {
             let token = self.get(pod, wanted).await;
-            // One that the node had before it was started again; masters say if it is good.
+            // Fall back to the token written before the agent restarted. Its expiry is left for the
+            // masters to check.
             let kept = |error| written(data_dir, pod, &volume.name, &wanted.path).ok_or(error);
             let mut token = token.or_else(kept);
             if token.is_err()
@@ -207,7 +209,7 @@ impl TokenCache {
         tokio::time::timeout_at(deadline, connected).await.unwrap_or(false)
     }
 
-    /// The pod is gone.
+    /// Drops a pod's cached tokens.
     pub fn forget(&self, uid: &str) {
         self.kept.lock().retain(|(of, _, _), _| of != uid);
     }
@@ -265,13 +267,14 @@ impl TokenCache {
             answer.map_err(|_| format!("token request timed out after {REQUEST_TIMEOUT:?}"))?;
         let answer =
             answer.map_err(|e| format!("failed to request token: {}", e.message()))?.into_inner();
-        // Masters give the time that was asked for, or nothing; they name its end by their own clock.
+        // Masters grant exactly the requested lifetime or refuse. The expiry that they return is by
+        // their own clock, so it is not used.
         let life = Duration::from_secs(seconds.unsigned_abs());
         Ok(CachedToken { token: answer.token, life, asked })
     }
 }
 
-/// The tokens that a pod's volumes want, each with its volume.
+/// The token projections of a pod, each with its volume.
 fn wanted(pod: &Pod) -> impl Iterator<Item = (&Volume, &ServiceAccountTokenProjection)> {
     let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.flat_map(|volume| {
@@ -281,13 +284,15 @@ fn wanted(pod: &Pod) -> impl Iterator<Item = (&Volume, &ServiceAccountTokenProje
     })
 }
 
-/// The token in the volume's files: in memory, or on disk where an earlier release wrote it.
+/// Reads the token already in the volume: from memory, or from disk if an earlier release wrote it
+/// there.
 fn written(data_dir: &Path, pod: &Pod, volume: &str, path: &str) -> Option<String> {
     let uid = paths::uid_of(pod);
     let memory = paths::pod_memory(data_dir, uid);
     let in_memory = memory.map(|memory| memory.join(paths::VOLUMES_DIR).join(volume));
     let mut places = in_memory.into_iter().chain([paths::on_disk(data_dir, uid, volume)]);
-    // What is read here is given to the pod: no link in its volume may name a file of the node.
+    // The content is handed to the pod, so a symlink in the volume must not lead to one of the
+    // node's files.
     places.find_map(|place| fs::read_to_string(safe_path::find(&place, Path::new(path)).ok()?).ok())
 }
 

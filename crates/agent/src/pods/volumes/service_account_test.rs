@@ -14,7 +14,7 @@ fn pod(spec: &Value) -> Arc<Pod> {
 }
 
 #[test]
-fn every_container_finds_its_way_to_the_masters_unless_it_has_its_own() {
+fn mounts_token_unless_overridden_or_disabled() {
     let completed = complete(&pod(&json!({})));
     let spec = completed.spec.as_ref().unwrap();
     let mounts = |c: &k8s_openapi::api::core::v1::Container| {
@@ -31,7 +31,7 @@ fn every_container_finds_its_way_to_the_masters_unless_it_has_its_own() {
 }
 
 #[tokio::test]
-async fn without_a_master_the_token_on_the_disk_is_used() {
+async fn reuses_written_token_without_master() {
     let folder = tempfile::tempdir().unwrap();
     let (_sender, channel) = watch::channel(None);
     let tokens = TokenCache::new(channel);
@@ -43,7 +43,7 @@ async fn without_a_master_the_token_on_the_disk_is_used() {
     fs::create_dir_all(&place).unwrap();
     fs::write(place.join("token"), "t1").unwrap();
     assert_eq!(tokens.of_pod(folder.path(), &pod).await[&file], Ok("t1".to_owned()));
-    // Of the node's own files it gets none.
+    // A symlink to a file outside the volume is not followed.
     fs::write(folder.path().join("secret"), "s").unwrap();
     fs::remove_file(place.join("token")).unwrap();
     std::os::unix::fs::symlink(folder.path().join("secret"), place.join("token")).unwrap();
@@ -51,7 +51,7 @@ async fn without_a_master_the_token_on_the_disk_is_used() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_token_grows_old_whatever_becomes_of_the_clock() {
+async fn token_ages_despite_clock_jump_or_suspend() {
     let (hour, now) = (Duration::from_secs(3600), quorate_objects::time::timestamp());
     let kept = CachedToken { token: String::new(), life: hour, asked: (Instant::now(), now) };
     assert_eq!(kept.age(now), Duration::ZERO);
@@ -62,7 +62,7 @@ async fn a_token_grows_old_whatever_becomes_of_the_clock() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_a_reboot_only_the_automatic_token_may_come_later() {
+async fn only_automatic_token_is_optional_after_reboot() {
     let folder = tempfile::tempdir().unwrap();
     let (_sender, channel) = watch::channel(None);
     let tokens = TokenCache::new(channel);

@@ -14,7 +14,7 @@ fn files(list: &[(&str, &str)]) -> Files {
 }
 
 #[test]
-fn files_change_in_one_step_and_old_ones_go() {
+fn update_swaps_files_and_removes_old_version() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().join("v");
     write_files(&place, &files(&[("a", "1"), ("sub/b", "2")]), None).unwrap();
@@ -30,7 +30,7 @@ fn files_change_in_one_step_and_old_ones_go() {
 }
 
 #[test]
-fn a_link_that_somebody_has_planted_takes_nothing_with_it() {
+fn planted_data_symlink_deletes_nothing_outside() {
     let folder = tempfile::tempdir().unwrap();
     let (place, other) = (folder.path().join("v"), folder.path().join("other"));
     fs::create_dir_all(&place).unwrap();
@@ -48,7 +48,7 @@ fn a_link_that_somebody_has_planted_takes_nothing_with_it() {
 }
 
 #[test]
-fn a_file_cannot_leave_its_volume() {
+fn rejects_file_paths_outside_volume() {
     let folder = tempfile::tempdir().unwrap();
     for name in ["../x", "/x", "a/../../x"] {
         assert!(
@@ -59,7 +59,7 @@ fn a_file_cannot_leave_its_volume() {
 }
 
 #[test]
-fn nobody_else_gets_at_what_is_in_memory() {
+fn memory_directory_is_private() {
     let folder = tempfile::tempdir().unwrap();
     let mode = |path: &Path| fs::metadata(path).unwrap().mode() & 0o777;
     let (fresh, older) = (folder.path().join("fresh"), folder.path().join("older"));
@@ -72,7 +72,7 @@ fn nobody_else_gets_at_what_is_in_memory() {
     let link = folder.path().join("link");
     symlink(&older, &link).unwrap();
     assert!(make_private(&link).is_err());
-    // One that belongs to another user, whoever runs this.
+    // Use a directory owned by another user, whether or not the test runs as root.
     let mut other = Path::new("/proc");
     if nix::unistd::geteuid().is_root() {
         std::os::unix::fs::chown(&older, Some(12_345), None).unwrap();
@@ -82,7 +82,7 @@ fn nobody_else_gets_at_what_is_in_memory() {
 }
 
 #[test]
-fn a_projected_volume_has_the_files_of_all_its_sources() {
+fn projected_volume_merges_all_sources() {
     let lookup = crate::assignments::SharedLookup(std::sync::Arc::default());
     let object: Pod = serde_json::from_value(json!({
         "metadata": {"name": "p", "namespace": "default", "labels": {"app": "x"}}}))
@@ -114,7 +114,7 @@ fn a_projected_volume_has_the_files_of_all_its_sources() {
 }
 
 #[test]
-fn what_one_volume_lacks_keeps_no_other_from_being_refreshed() {
+fn failed_volume_does_not_block_refresh() {
     let folder = tempfile::tempdir().unwrap();
     let lookup = crate::assignments::SharedLookup(std::sync::Arc::default());
     let pod: Pod = serde_json::from_value(json!({
@@ -140,7 +140,7 @@ fn what_one_volume_lacks_keeps_no_other_from_being_refreshed() {
         assert!(errors[0].contains("configmap \"none\" not found"), "{errors:?}");
         assert!(errors[1].contains("token request timed out"), "{errors:?}");
         assert_eq!(fs::read_to_string(&place).unwrap(), token);
-        // A container does not start without what it mounts.
+        // Unlike a refresh, a container start fails on the first broken volume.
         let error = prepare(folder.path(), &pod, &lookup, &node, &tokens).unwrap_err();
         assert_eq!(error, errors[0]);
     }
@@ -152,7 +152,7 @@ fn what_one_volume_lacks_keeps_no_other_from_being_refreshed() {
 }
 
 #[test]
-fn one_key_can_be_in_two_items() {
+fn one_key_can_map_to_two_paths() {
     let items: Vec<KeyToPath> =
         serde_json::from_value(json!([{"key": "k", "path": "a"}, {"key": "k", "path": "b"}]))
             .unwrap();
@@ -185,7 +185,7 @@ fn host_path_types_are_checked() {
 }
 
 #[test]
-fn repeated_items_count_against_one_budget_for_the_pod() {
+fn volume_files_share_one_pod_budget() {
     let item =
         |n| json!({"path": format!("f{n}"), "fieldRef": {"fieldPath": "metadata.annotations"}});
     let items: Vec<_> = (0..100).map(item).collect();

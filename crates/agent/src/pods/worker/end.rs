@@ -1,4 +1,4 @@
-//! The end of a pod: termination by the node, deletion, and the release of what the pod held.
+//! Pod teardown: termination by the node, deletion, and the release of the pod's resources.
 
 use std::io;
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use crate::runtime::{ContainerInfo, Role, RuntimeError};
 const ORPHAN_GRACE_SECONDS: u32 = 10;
 
 impl Worker {
-    /// Decides whether the node ends the pod: it is not admitted, is evicted, or is past its
-    /// deadline.
+    /// Decides whether the node terminates the pod, because it is rejected at admission, evicted,
+    /// or past its deadline.
     pub(super) fn decide_termination(
         &mut self,
         pod: &Pod,
@@ -47,7 +47,7 @@ impl Worker {
         }
     }
 
-    /// Leads a pod that is deleted or unassigned to its end.
+    /// Executes the next teardown step for a deleted or unassigned pod.
     pub(super) async fn end(
         &mut self,
         assigned: Option<&Arc<Pod>>,
@@ -73,8 +73,9 @@ impl Worker {
         }
     }
 
-    /// Stops containers of a pod that ends, within what is left of its grace period. Only a shorter
-    /// grace period or an eviction interrupts that; the pod's own status coming back does not.
+    /// Stops containers of a terminating pod within the rest of its grace period. Only a shorter
+    /// grace period or an eviction interrupts the stop; other updates, such as the pod's own
+    /// status, do not.
     pub(super) async fn stop_for_good(
         &mut self,
         records: &[ContainerInfo],
@@ -86,7 +87,7 @@ impl Worker {
         if let Some(deadline) = self.shutdown_deadline() {
             left = left.min(deadline.saturating_duration_since(Instant::now()));
         }
-        // The runtime counts whole seconds, and would round down.
+        // Round to the nearest second, because the runtime would round down.
         let left = Duration::from_secs(left.as_secs() + u64::from(left.subsec_millis() >= 500));
         let grace = left.max(MIN_GRACE.min(all));
         info!(pod = %self.pod, grace_seconds = grace.as_secs(), "stopping pod");
@@ -108,8 +109,8 @@ impl Worker {
         self.verdict.as_ref().and_then(|verdict| verdict.grace).map_or(own, |grace| grace.min(own))
     }
 
-    /// Frees what an idle pod no longer needs, once its state is recorded on the node or by the
-    /// masters. Returns whether containers were removed.
+    /// Frees what an idle pod no longer needs, once its state is persisted on the node or by the
+    /// masters. Returns whether any containers were removed.
     pub(super) async fn reclaim(
         &mut self,
         pod: &Arc<Pod>,
@@ -140,7 +141,7 @@ impl Worker {
         Ok(removed)
     }
 
-    /// Returns whether there is nothing to retry.
+    /// Frees a finished pod's volumes. Returns false if that should be retried.
     async fn release_volumes(&self, pod: &Arc<Pod>) -> bool {
         let Some(folder) = self.context.data_dir.clone() else { return true };
         let pod = volumes::service_account::complete(pod);
@@ -154,7 +155,8 @@ impl Worker {
         volumes::image::remove_container(&*self.context.runtime, self.object.as_deref(), id).await
     }
 
-    /// Nothing runs any more.
+    /// Cleans up after the last container is removed, and reports the pod as terminated if it is
+    /// still assigned.
     async fn finish(&mut self, assigned: Option<&Arc<Pod>>) -> Synced {
         let mut removed = self.remove_volumes().await;
         if !volumes::image::are_kept(self.object.as_deref())
@@ -181,7 +183,8 @@ impl Worker {
         Ok(Some(RESYNC_INTERVAL))
     }
 
-    /// Says whether there is nothing more to do: what is not permitted now will not be later.
+    /// Removes the pod's files. Returns false if that should be retried; a permission error is
+    /// permanent, and is not retried.
     async fn remove_volumes(&self) -> bool {
         let Some(folder) = self.context.data_dir.clone() else { return true };
         let uid = self.pod.uid.clone();

@@ -2,8 +2,9 @@
 //! garbage collection or by `docker system prune`; the history keeps the last two of each name, so
 //! that nothing runs again and no exit code or restart count is lost.
 //!
-//! Ended containers and the agent's decisions are saved in the pod's directory. What the file lacks
-//! after a restart is taken from the pod's stored status.
+//! Exited containers and the agent's kill and termination decisions are saved in the pod's
+//! directory. After a restart, anything missing from the file is taken from the pod's stored
+//! status.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -27,7 +28,7 @@ use crate::runtime::{ContainerInfo, PodRef, Resources, Role, RunState};
 
 const FILE: &str = "history.json";
 
-/// Content of the file.
+/// The format of `history.json`.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Saved {
@@ -36,7 +37,7 @@ struct Saved {
     termination: Option<Termination>,
 }
 
-/// A container that has ended.
+/// The saved record of an exited container.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 struct Exit {
@@ -57,7 +58,7 @@ struct Exit {
     message: String,
 }
 
-/// The containers that a pod has had.
+/// A pod's current and recent containers, including removed ones.
 #[derive(Default)]
 pub(super) struct History {
     known: Vec<ContainerInfo>,
@@ -67,8 +68,8 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Recovers what an earlier agent knew, on the first call. A node without a data directory
-    /// keeps no containers across restarts, and recovers nothing.
+    /// On the first call, recovers the history from before the agent restarted. A node without a
+    /// data directory keeps no containers across restarts, and recovers nothing.
     pub(super) async fn load(
         &mut self,
         context: &Context,
@@ -96,8 +97,9 @@ impl History {
         }
     }
 
-    /// The containers that are `present` in the engine, followed by the remembered ones that are
-    /// not. Those have all ended, and are never old enough for the planner to remove them.
+    /// Returns the containers `present` in the engine, followed by remembered ones that the engine
+    /// no longer has. The latter count as exited, and are never old enough for the planner to
+    /// remove.
     pub(super) fn merge(
         &mut self,
         present: &[ContainerInfo],
@@ -226,8 +228,9 @@ fn read(path: &Path) -> io::Result<Saved> {
 fn write(folder: &Path, content: &Saved) -> io::Result<()> {
     let (path, text) = (folder.join(FILE), serde_json::to_vec(content)?);
     fs::create_dir_all(folder)?;
-    // A pod that was reported as failed may have been replaced, and must stay down even after a
-    // loss of power. An init container's exit is on the start path, and does not wait for the disk.
+    // Sync a termination to disk: a pod reported as failed may have been replaced, and must stay
+    // down even after a power loss. Other writes skip the fsync, because an init container's exit
+    // is on the pod's startup path.
     if content.termination.is_some() {
         return replace_file(&path, &text, PRIVATE_FILE_MODE);
     }
@@ -236,7 +239,8 @@ fn write(folder: &Path, content: &Saved) -> io::Result<()> {
     fs::rename(temporary, path)
 }
 
-/// A termination that the stored status shows. A full disk may have kept it out of the file.
+/// Recovers an eviction or shutdown from the stored status, in case a full disk kept it out of the
+/// file.
 fn reported_eviction(pod: &Pod) -> Option<Termination> {
     let mark = condition(pod, DISRUPTION_TARGET)?;
     let ours = mark.status == "True" && mark.reason.as_deref() == Some(TERMINATION_BY_NODE);
@@ -247,7 +251,7 @@ fn reported_eviction(pod: &Pod) -> Option<Termination> {
     })
 }
 
-/// The containers that the stored status shows, and whether each was running.
+/// The containers in the stored status, each with whether it was running.
 fn reported(pod: &Pod, present: &[ContainerInfo]) -> Vec<(Exit, bool)> {
     let Some(status) = &pod.status else { return Vec::new() };
     let mut all = Vec::new();
@@ -261,7 +265,8 @@ fn reported(pod: &Pod, present: &[ContainerInfo]) -> Vec<(Exit, bool)> {
             all.extend(states.filter_map(|state| from_state(role, container, state)));
         }
     }
-    // A status names no sandbox, and its times are rounded down to seconds.
+    // A status has no sandbox ID, so infer it from the start time, which the status truncates to
+    // seconds.
     for (exit, _) in &mut all {
         let Some(started) = &exit.started_at else { continue };
         let older = |r: &&ContainerInfo| {

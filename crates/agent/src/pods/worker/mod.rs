@@ -35,26 +35,27 @@ use crate::network::bridge::NetworkState;
 use crate::runtime::{ContainerInfo, PodRef, RuntimeError};
 use crate::shutdown::Phase;
 
-/// Interval of syncs without a trigger, in case an event was lost.
+/// Interval of the periodic resync, in case an event was lost.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
 /// Delay before retrying after a runtime error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Attempts before a FailedMount Event; a PVC's volume is usually available by then.
 const FAILED_MOUNT_THRESHOLD: u32 = 2;
 
-/// How long to wait after a sync; `None`: sync again at once.
+/// How long to wait before the next sync; `None` means sync again at once.
 type Synced = Result<Option<Duration>, RuntimeError>;
 
-/// What shall become of a pod.
+/// The desired state of a pod.
 #[derive(Debug, Clone)]
 pub enum Desired {
-    /// It is assigned. With a deletion timestamp it shall end, and that be told.
+    /// The pod is assigned to this node. If it has a deletion timestamp, it must be stopped and
+    /// reported as terminated.
     Assigned(Arc<Pod>),
-    /// It is not assigned (any more): nothing of it shall be left.
+    /// The pod is not assigned; its containers and files must be removed.
     Removed,
 }
 
-/// The worker of one pod.
+/// Reconciles one pod.
 pub struct Worker {
     context: Arc<Context>,
     pod: PodRef,
@@ -65,16 +66,16 @@ pub struct Worker {
     resize: Resize,
     prober: Prober,
     events: Recorder,
-    /// The last known object, for its grace and its last status.
+    /// The last known Pod, kept for its grace period and status.
     object: Option<Arc<Pod>>,
     status: Option<PodStatus>,
     /// The eviction verdict at the start of this sync.
     verdict: Option<Eviction>,
-    /// Why volumes could not be refreshed the last time.
+    /// The errors of the last volume refresh, so that each is logged only once.
     stale: Vec<String>,
-    /// When its end began: all that is stopped shares one grace.
+    /// When termination began. All containers share one grace period, counted from this time.
     ending: Option<Instant>,
-    /// The pod has ended, and its cgroup and volumes are freed.
+    /// Whether the pod has finished and its cgroup and volumes have been freed.
     released: bool,
     gone: bool,
     /// When the agent first saw the pod.
@@ -82,7 +83,6 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// A worker that has not looked yet.
     #[must_use]
     pub fn new(
         context: Arc<Context>,
@@ -112,7 +112,8 @@ impl Worker {
         }
     }
 
-    /// Works until nothing of a removed pod is left. Dropping it stops nothing.
+    /// Syncs the pod until it is unassigned and fully cleaned up. Dropping the future leaves the
+    /// containers running.
     pub async fn run(mut self) {
         loop {
             let assigned = self.latest();
@@ -127,7 +128,8 @@ impl Worker {
             };
             tokio::select! {
                 () = tokio::time::sleep(wait) => {}
-                // Perhaps what was missing is there now.
+                // A missing dependency may have arrived, so retry the containers that were waiting
+                // for one.
                 () = self.wake.notified() => {
                     let missing = [CONFIG_ERROR, CONTAINER_CREATING, POLICY_NOT_ENFORCED];
                     self.memory.containers.retain(|_, f| !missing.contains(&f.reason));
@@ -150,7 +152,8 @@ impl Worker {
         let shutting_down = self.context.shutdown.phase() != Phase::Running;
         let its_turn = self.shutdown_deadline().is_some();
         let Some(pod) = assigned.filter(|pod| !is_deleting(pod)) else {
-            // A pod that was replaced serves until traffic has left the node, like all others.
+            // During a node shutdown, a deleted pod keeps serving like all others, until traffic
+            // has drained from the node.
             if shutting_down && !its_turn && self.ending.is_none() {
                 return Ok(Some(RESYNC_INTERVAL));
             }
@@ -199,7 +202,7 @@ impl Worker {
         }
     }
 
-    /// Executes a step of a pod that is to keep running.
+    /// Executes a step for a pod that is not terminating.
     async fn run_step(&mut self, pod: &Arc<Pod>, records: &[ContainerInfo], step: &Step) -> Synced {
         debug!(pod = %self.pod, ?step, "running sync step");
         if let Step::Start { name, .. } = step {
@@ -211,7 +214,7 @@ impl Worker {
         let (context, limits) = (self.context.clone(), self.resize.cgroup_limits(pod));
         let told = self.status.clone();
         let work = Box::pin(execute(&context, pod, &limits, told.as_ref(), records, step, &failed));
-        // A pull may last; a deletion does not wait for it.
+        // Deleting the pod interrupts the step, which may be a long image pull.
         let terminating = |desired: &Desired| match desired {
             Desired::Removed => true,
             Desired::Assigned(pod) => is_deleting(pod),
@@ -225,7 +228,8 @@ impl Worker {
         }
     }
 
-    /// Counts a step that starts a sandbox or a container, unless it only waits for a dependency.
+    /// Updates the sandbox and container start metrics, unless the step is only waiting for a
+    /// dependency.
     fn count_start(&self, step: &Step, error: Option<&StepError>) {
         let reason = error.map(|error| match error {
             StepError::Runtime(_) => "RuntimeError",
@@ -247,8 +251,9 @@ impl Worker {
         }
     }
 
-    /// Runs a step, and keeps the status current meanwhile. `None`: the step was abandoned because
-    /// of an eviction, a node shutdown, the pod's end, or a change that `interrupts` it.
+    /// Runs a step, and keeps the status current meanwhile. Returns `None` if the step was
+    /// abandoned because the pod was evicted or finished, the node is shutting down, or
+    /// `interrupts` matched a change.
     async fn supervise<T>(
         &mut self,
         step: &Step,
@@ -264,7 +269,8 @@ impl Worker {
             }
         };
         let evicted = self.verdict.is_some();
-        // Stopping again would run the preStop hooks twice.
+        // A node shutdown does not interrupt a stop, because repeating it would run the preStop
+        // hooks twice.
         let (stops, priority) = (matches!(step, Step::Stop(_)), self.priority());
         tokio::select! {
             biased;
@@ -276,7 +282,7 @@ impl Worker {
         }
     }
 
-    /// Remembers what a step could not do, and forgets it when it could.
+    /// Records a step's failure for backoff and the status, or clears the record on success.
     fn note(&mut self, step: &Step, result: Result<(), StepError>) -> Synced {
         let now = quorate_objects::time::timestamp();
         match (step, result) {
@@ -325,8 +331,8 @@ impl Worker {
         Ok(None)
     }
 
-    /// A ConfigMap may have changed, or a token been renewed: its files follow. What one volume
-    /// lacks keeps no other from that.
+    /// Updates volume files, for example after a ConfigMap change or a token renewal. A failing
+    /// volume does not block the others.
     async fn refresh_volumes(&mut self, pod: &Arc<Pod>) {
         let Some(folder) = self.context.data_dir.clone() else { return };
         let pod = service_account::complete(pod);

@@ -15,17 +15,17 @@ use crate::pods::steps::find_container;
 use crate::pods::{status, termination, unenforced};
 use crate::runtime::{ContainerInfo, Role, RunState};
 
-/// A step that is shorter than this costs no additional container listing or status.
+/// Only steps that last longer than this get extra container listings and status reports.
 const SLOW_STEP: Duration = Duration::from_secs(1);
 
 impl Worker {
-    /// The pod as it is assigned now, if it is.
+    /// The latest version of the pod; `None` if it is not assigned.
     pub(super) fn latest(&mut self) -> Option<Arc<Pod>> {
         let desired = self.desired.borrow_and_update().clone();
         let Desired::Assigned(pod) = desired else { return None };
         let before = self.object.replace(pod.clone());
         if let Some(before) = before.filter(|before| !Arc::ptr_eq(before, &pod)) {
-            // A corrected image does not wait for the backoff of the wrong one.
+            // A changed image clears the backoff caused by the previous one.
             for (old, new) in containers(&before).zip(containers(&pod)) {
                 if old.image != new.image {
                     self.memory.containers.remove(&new.name);
@@ -35,8 +35,8 @@ impl Worker {
         Some(pod)
     }
 
-    /// Takes in the containers that are `present` in the engine. Returns the pod with the resources
-    /// that are allocated to it, and its containers including those that were removed.
+    /// Updates the worker's state from the containers `present` in the engine. Returns the pod with
+    /// its allocated resources, and its containers, including removed ones.
     pub(super) async fn observe(
         &mut self,
         pod: &Arc<Pod>,
@@ -52,8 +52,8 @@ impl Worker {
         (pod, records)
     }
 
-    /// Reports the status whenever something changes during a step. Returns when the step must be
-    /// abandoned because the pod has come to its end.
+    /// Reports the status whenever something changes during a step. Returns only if the pod
+    /// finishes or passes its deadline, in which case the step must be abandoned.
     pub(super) async fn report_during(&mut self, step: &Step) {
         tokio::time::sleep(SLOW_STEP).await;
         let running = self.ending.is_none();
@@ -83,7 +83,7 @@ impl Worker {
         }
     }
 
-    /// Probes what runs, and takes in what probes have found.
+    /// Syncs the probe tasks, collects their results, and marks unhealthy containers to be killed.
     fn probe(&mut self, pod: &Pod, records: &[ContainerInfo]) {
         let known = self.status.as_ref().or(pod.status.as_ref());
         let (runtime, host) = (&self.context.runtime, self.context.local_address);
@@ -116,7 +116,7 @@ impl Worker {
         self.resize.report(pod, &mut computed, self.context.runtime.runs_processes(), now);
         unenforced::hide(&self.context.host, &mut computed);
         self.record_backoff_events(pod, previous, &computed);
-        // Only a start that this worker saw: it may have adopted a running pod.
+        // Measure only a start that this worker observed, not the adoption of a running pod.
         let was = self.status.as_ref().and_then(|status| status.phase.as_deref());
         if was == Some("Pending")
             && matches!(computed.phase.as_deref(), Some("Running" | "Succeeded"))
@@ -186,7 +186,8 @@ impl Worker {
     }
 }
 
-/// Whether the stored status shows a pod that has ended completely. It is not changed after that.
+/// Whether the stored status shows a terminal, unready pod with no running container. Such a status
+/// is never updated.
 fn is_final(pod: &Pod) -> bool {
     let lists = pod.status.iter().flat_map(|s| [&s.init_container_statuses, &s.container_statuses]);
     let mut states = lists.flatten().flatten().filter_map(|container| container.state.as_ref());

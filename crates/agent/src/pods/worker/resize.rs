@@ -24,14 +24,14 @@ use crate::runtime::{ContainerInfo, HostInfo, RunState};
 const PENDING: &str = "PodResizePending";
 const IN_PROGRESS: &str = "PodResizeInProgress";
 const DEFERRED: &str = "Deferred";
-/// Interval between attempts at a resize that is deferred or has failed.
+/// Retry interval of a deferred or failed resize.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 type Requirements = Option<ResourceRequirements>;
 type List = BTreeMap<String, Quantity>;
 
-/// The allocated requests of a node's pods with a resize under way, by uid. Other pods have what
-/// their spec asks for. The lock keeps two resizes from taking the same room.
+/// The allocated requests of the node's pods that are being resized, by uid. Other pods hold what
+/// their spec requests. The lock keeps two resizes from claiming the same capacity.
 #[derive(Default)]
 pub struct Allocations(Mutex<HashMap<String, Resources>>);
 
@@ -44,7 +44,7 @@ pub(super) struct Resize {
     applied: Option<Arc<Pod>>,
     /// Reason and message of a resize that does not fit.
     pending: Option<(&'static str, String)>,
-    /// Why and when applying failed.
+    /// The message and time of the last failure to apply the resize.
     error: Option<(String, Instant)>,
     requested: bool,
 }
@@ -54,8 +54,8 @@ impl Resize {
         Self { node, allocated: None, applied: None, pending: None, error: None, requested: false }
     }
 
-    /// Allocates the resources of the pod's spec if they fit. Returns the pod with those that are
-    /// allocated.
+    /// Allocates the resources in the pod's spec if they fit the node. Returns the pod with its
+    /// allocated resources.
     pub(super) fn allocate(
         &mut self,
         context: &Context,
@@ -133,7 +133,8 @@ impl Resize {
             self.mark_applied(pod, &new.name);
         }
         if !restarting {
-            // The status still shows the old requests, which would count as well.
+            // Drop the status: it still shows the old requests, which would count towards the
+            // cgroup's size.
             let resized = Box::new(Pod { status: None, ..Pod::clone(pod) });
             context.cgroups.ensure(&resized).await?;
             self.applied = None;
@@ -141,7 +142,7 @@ impl Resize {
         Ok(())
     }
 
-    /// Notes that a container has the resources that `pod` gives it, or starts with them next.
+    /// Records that a container has the resources specified in `pod`, or will start with them.
     pub(super) fn mark_applied(&mut self, pod: &Pod, name: &str) {
         let Some(applied) = &mut self.applied else { return };
         let pairs = containers_mut(Arc::make_mut(applied)).zip(containers(pod));
@@ -150,24 +151,26 @@ impl Resize {
         }
     }
 
-    /// The pod as its cgroup is to be sized: during a resize, with room for the old and new limits.
+    /// The pod used to size its cgroup. During a resize, it has the larger of the old and new
+    /// limits.
     pub(super) fn cgroup_limits(&self, pod: &Arc<Pod>) -> Arc<Pod> {
         self.applied.as_ref().map_or_else(|| pod.clone(), |old| combine(pod, old, larger))
     }
 
-    /// When to try again, if the resize waits for something.
+    /// The retry delay, if the resize is deferred or has failed.
     pub(super) fn retry_in(&self) -> Option<Duration> {
         let deferred = matches!(self.pending, Some((DEFERRED, _)));
         (deferred || self.error.is_some()).then_some(RETRY_INTERVAL)
     }
 
-    /// From now on the pod's spec says what it holds of the node, if it is still there.
+    /// Drops the pod's allocation entry. If the pod still exists, the requests in its spec count
+    /// again.
     pub(super) fn forget(&self, uid: &str) {
         self.node.0.lock().remove(uid);
     }
 
-    /// Adds the resize conditions and the resources to a status. BestEffort pods have no resources
-    /// to show. Unless `always`, neither has a pod that was never resized.
+    /// Adds the resize conditions and the resources to a status. Resources are omitted for
+    /// BestEffort pods and, unless `always` is set, for pods that were never resized.
     pub(super) fn report(&self, pod: &Pod, status: &mut PodStatus, always: bool, now: Timestamp) {
         let active = !matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
         let error = self.error.as_ref().map(|(message, _)| ("Error", message.clone()));
@@ -213,7 +216,7 @@ fn pod_level(pod: &Pod) -> Option<&ResourceRequirements> {
     pod.spec.as_ref()?.resources.as_ref()
 }
 
-/// Requests and limits. An empty list counts as none.
+/// Returns the requests and the limits, treating an empty list as unset.
 fn lists(resources: Option<&ResourceRequirements>) -> (Option<&List>, Option<&List>) {
     let requests = resources.and_then(|r| r.requests.as_ref()).filter(|list| !list.is_empty());
     (requests, resources.and_then(|r| r.limits.as_ref()).filter(|list| !list.is_empty()))
@@ -225,7 +228,7 @@ fn same_resources(a: &Pod, b: &Pod) -> bool {
         && pairs.all(|(a, b)| lists(a.resources.as_ref()) == lists(b.resources.as_ref()))
 }
 
-/// A copy of `pod` in which `choose` makes all resources from its own and those of `other`.
+/// A copy of `pod` in which each container's and the pod's resources are `choose(own, other's)`.
 fn combine(
     pod: &Pod,
     other: &Pod,
@@ -241,7 +244,8 @@ fn combine(
     Arc::new(result)
 }
 
-/// `new`, with the higher of each request and limit. No limit is the highest.
+/// `new`, with each request and limit raised to the old value if that is higher. An unset limit
+/// counts as highest.
 fn larger(new: Option<&ResourceRequirements>, old: Option<&ResourceRequirements>) -> Requirements {
     let mut result = new?.clone();
     let (requests, limits) = lists(old);
@@ -284,8 +288,9 @@ fn recover(host: &HostInfo, pod: &Arc<Pod>, present: &[ContainerInfo]) -> Arc<Po
     Arc::new(result)
 }
 
-/// An older agent reported no resources and ignored resizes, so the container's own limits say what
-/// is in force. Its CPU shares do not: that agent computed them differently.
+/// Recovers the limits in force from the container itself, because older agents reported no
+/// resources and ignored resizes. CPU shares are not used, because those agents computed them
+/// differently.
 fn recover_limits(pod: &Pod, container: &mut Container, record: &ContainerInfo) {
     let (wanted, actual) = (qos::container_resources(pod, container), record.resources);
     let Some(limits) = container.resources.as_mut().and_then(|r| r.limits.as_mut()) else { return };
@@ -305,7 +310,7 @@ fn recover_limits(pod: &Pod, container: &mut Container, record: &ContainerInfo) 
     }
 }
 
-/// Checks that the requests which grow fit beside those of the node's other pods.
+/// Checks that the increased requests fit on the node alongside those of its other pods.
 fn check_fit(
     context: &Context,
     resized: &HashMap<String, Resources>,
@@ -346,7 +351,7 @@ fn check_fit(
     result
 }
 
-/// Whether a resource changes whose `resizePolicy` is `RestartContainer`.
+/// Whether the resize changes a resource whose `resizePolicy` is `RestartContainer`.
 fn needs_restart(old: &Container, new: &Container) -> bool {
     let amounts = |container: &Container, name: &str| {
         let (requests, limits) = lists(container.resources.as_ref());

@@ -1,5 +1,5 @@
-//! A pod's part in a node shutdown: its containers stop like those of a deleted pod, but the pod
-//! stays, and starts again afterwards unless its restart policy forbids that.
+//! Suspends a pod for a node shutdown: its containers stop like those of a deleted pod, but the pod
+//! remains, and starts again afterwards unless its restart policy forbids that.
 
 use std::sync::Arc;
 
@@ -13,17 +13,17 @@ use crate::runtime::{ContainerInfo, Role, RunState};
 use crate::shutdown;
 
 impl Worker {
-    /// Orphaned containers, whose pod is unknown, stop first.
+    /// The pod's shutdown priority. Orphaned containers, whose pod is unknown, stop first.
     pub(super) fn priority(&self) -> i32 {
         self.object.as_deref().map_or(i32::MIN, shutdown::priority)
     }
 
-    /// By when the pod must have stopped, once a node shutdown has reached its priority.
+    /// The deadline for stopping the pod; `None` until a node shutdown reaches its priority.
     pub(super) fn shutdown_deadline(&self) -> Option<Instant> {
         self.context.shutdown.phase().deadline(self.priority())
     }
 
-    /// Takes the next step towards a stopped pod.
+    /// Executes the next step in stopping the pod for a node shutdown.
     pub(super) async fn suspend(
         &mut self,
         pod: &Arc<Pod>,
@@ -31,7 +31,7 @@ impl Worker {
         now: Timestamp,
     ) -> Synced {
         if !is_over(pod, records, &self.memory) {
-            // A container that exits with 0 on SIGTERM has not completed its work.
+            // Record the kill, so that exiting with 0 on SIGTERM is not mistaken for completion.
             let running = records.iter().filter(|r| r.state == RunState::Running);
             for record in running.filter(|record| record.role != Role::Sandbox) {
                 if record.role == Role::App && restart_policy(pod, &record.container) == "Never" {

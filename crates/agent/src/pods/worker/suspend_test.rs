@@ -28,7 +28,7 @@ impl Fixture {
         self.manager.assign(&pods.iter().cloned().map(Arc::new).collect::<Vec<_>>());
     }
 
-    /// Serves the socket, and sends a request to stop through it.
+    /// Serves the shutdown socket and sends it a stop request.
     fn shut_down(&self, grace_seconds: u64) -> tokio::task::JoinHandle<Option<String>> {
         let (dir, context) = (self.folder.path().to_owned(), self.manager.context.clone());
         let grace = Duration::from_secs(grace_seconds);
@@ -38,7 +38,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn pods_stop_by_priority_and_start_again_without_backoff() {
+async fn pods_stop_by_priority_and_resume_without_backoff() {
     let mut fixture = fixture(Arc::default());
     let pods =
         [ranked("db", "Always", 9), ranked("job", "Never", 5), ranked("web", "OnFailure", 0)];
@@ -59,7 +59,8 @@ async fn pods_stop_by_priority_and_start_again_without_backoff() {
     let waiting = &status_of(&fixture.outbox, "web")["containerStatuses"][0]["state"]["waiting"];
     assert_eq!(waiting["reason"], "NodeShutdown");
 
-    // The next agent has only the data directory, and containers that exited cleanly.
+    // Simulate a reboot: the new agent finds only the data directory and containers that exited
+    // with 0.
     let Fixture { fake, folder, manager, .. } = fixture;
     drop(manager);
     fake.state.lock().records.iter_mut().for_each(|record| record.exit_code = 0);
@@ -72,7 +73,7 @@ async fn pods_stop_by_priority_and_start_again_without_backoff() {
 }
 
 #[tokio::test]
-async fn nothing_stops_or_starts_until_replacements_are_ready() {
+async fn draining_defers_pod_stops_and_starts() {
     let mut fixture = fixture(Arc::default());
     let (mut web, mut old) = (ranked("web", "Always", 0), ranked("old", "Always", 0));
     set_condition(&mut web, NODE_UNAVAILABLE, "True", Some(REPLACING), None);
@@ -98,7 +99,7 @@ async fn nothing_stops_or_starts_until_replacements_are_ready() {
 }
 
 #[tokio::test]
-async fn the_nodes_grace_period_limits_the_pods() {
+async fn node_grace_period_caps_pod_grace_period() {
     let mut fixture = fixture(Arc::default());
     let mut slow = ranked("slow", "Always", 0);
     slow.spec.as_mut().unwrap().termination_grace_period_seconds = Some(i64::from(u32::MAX));
@@ -111,7 +112,7 @@ async fn the_nodes_grace_period_limits_the_pods() {
 }
 
 #[tokio::test]
-async fn a_request_without_an_agent_is_not_an_error() {
+async fn shutdown_request_without_agent_succeeds() {
     let response = request_shutdown(Path::new("/nonexistent"), ShutdownRequest::Stop).await;
     assert_eq!(response.unwrap(), None);
 }

@@ -34,7 +34,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn pruning_reruns_nothing_even_across_an_agent_restart() {
+async fn pruned_containers_do_not_rerun() {
     for from_file in [true, false] {
         let mut first = fixture(Arc::default());
         let mut object = with_spec(json!({"restartPolicy": "Never",
@@ -67,7 +67,7 @@ async fn pruning_reruns_nothing_even_across_an_agent_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readiness_is_reported_during_a_stop_with_the_probes_grace() {
+async fn reports_unready_during_slow_liveness_kill() {
     let mut fixture = fixture(Arc::default());
     let exec = json!({"command": ["x"]});
     fixture.assign(&with_spec(json!({"containers": [{"name": "a", "image": "img:1",
@@ -92,7 +92,7 @@ fn sized(cpu: &str, memory: &str) -> Pod {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_resize_waits_for_room_and_restarts_only_by_policy() {
+async fn resize_waits_for_capacity_and_follows_policy() {
     let mut fixture = fixture(Arc::default());
     let limits = |status: &Value| status["containerStatuses"][0]["resources"]["limits"].clone();
     let mut other = sized("1", "64Mi");
@@ -123,7 +123,7 @@ async fn a_resize_waits_for_room_and_restarts_only_by_policy() {
 }
 
 #[tokio::test]
-async fn a_container_of_an_older_agent_is_not_resized() {
+async fn does_not_resize_older_agents_container() {
     let mut old = record("p", Role::App, "a", 0);
     (old.resources.cpu.shares, old.resources.cpu.quota) = (Some(1024), Some(50_000));
     old.resources.memory_limit = Some(64 << 20);
@@ -139,7 +139,7 @@ async fn a_container_of_an_older_agent_is_not_resized() {
 }
 
 #[tokio::test]
-async fn a_malformed_image_name_is_shown_until_it_is_corrected() {
+async fn reports_invalid_image_name_until_fixed() {
     let mut fixture = fixture(Arc::default());
     let named = |image: &str| with_spec(json!({"containers": [{"name": "a", "image": image}]}));
     fixture.assign(&named("Img:1"));
