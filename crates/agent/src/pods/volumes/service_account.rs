@@ -44,8 +44,9 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// one.
 const KEY_CHANGE_DELAY: Duration = Duration::from_secs(2);
 
-/// Returns the pod with the service account volume and its mounts added, unless
-/// `automountServiceAccountToken` is false or the pod already has a volume of that name.
+/// Returns the pod with the service account volume and its mounts added, unless it already has a
+/// volume of that name or opts out with `automountServiceAccountToken`. Admission copies a
+/// ServiceAccount's opt-out into the pod.
 #[must_use]
 pub fn complete(pod: &Arc<Pod>) -> Arc<Pod> {
     let Some(spec) = &pod.spec else { return Arc::clone(pod) };
