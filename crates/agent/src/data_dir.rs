@@ -1,7 +1,8 @@
 //! Data directory of the agent: lock, format version, owner and saved master URLs. The lock keeps
 //! out a second agent; `identity.json` keeps out the agent of another node or cluster.
 //!
-//! Each data directory has a companion *memory directory* on a tmpfs, for what must not reach a disk.
+//! Each data directory has a companion *memory directory* on a tmpfs, for data that must never be
+//! written to disk.
 
 use std::fs::{self, File, OpenOptions, Permissions};
 use std::io;
@@ -17,27 +18,27 @@ use serde::{Deserialize, Serialize};
 
 use crate::error::AgentError;
 
-/// Subdirectory for the pods' files, in the data directory and in the memory directory. Any container
-/// user may need to read them, so it is closed to other host users.
+/// Subdirectory for pod files, in both the data and the memory directory. The files must be
+/// readable by any container user, so this directory is what keeps other host users out.
 pub const PODS_DIR: &str = "pods";
 /// Mode of directories that only the agent's user may enter.
 pub const PRIVATE_DIR_MODE: u32 = 0o700;
 /// Mode of the agent's own files.
 pub const PRIVATE_FILE_MODE: u32 = 0o600;
 
-/// The format of the directory. Version 1 has no such file; version 2 adds this file,
-/// `machine.json`, and fields of `assignments.json`, all of which version 1 ignores.
+/// Format version of the data directory. Version 1 has no `format` file. Version 2 adds it,
+/// `machine.json` and some fields of `assignments.json`, all of which a version 1 agent ignores.
 const FORMAT: u32 = 2;
 const FORMAT_FILE: &str = "format";
 
 /// File with the masters' URLs, one per line.
 const MASTERS_FILE: &str = "masters";
 
-/// Where memory directories can be. Root prefers the first: other users cannot take a name there, and
-/// pods with `hostIPC` do not see it.
+/// Candidate parents of memory directories. An agent that runs as root prefers `/run`: other users
+/// cannot squat on a name there, and pods with `hostIPC` do not see it.
 const MEMORY_ROOTS: [&str; 2] = ["/run", "/dev/shm"];
 const MEMORY_PREFIX: &str = "quorate-agent-";
-/// In a memory directory: a symlink to its data directory.
+/// Name of the symlink from a memory directory to its data directory.
 const OWNER_LINK: &str = "data-dir";
 
 static MEMORY_ROOT: LazyLock<Option<PathBuf>> = LazyLock::new(|| {
@@ -61,7 +62,7 @@ pub fn memory_dir(data_dir: &Path) -> Option<PathBuf> {
 /// The memory directory, created if necessary. It lasts until the machine reboots.
 ///
 /// # Errors
-/// When the machine has no tmpfs for it, or another user has taken its name.
+/// If no tmpfs is available, or another user owns the path.
 pub fn create_memory_dir(data_dir: &Path) -> io::Result<PathBuf> {
     let missing = "Secrets and tokens need a tmpfs; mount one at /run or /dev/shm";
     let root = MEMORY_ROOT.as_ref().ok_or_else(|| io::Error::other(missing))?;
@@ -73,7 +74,7 @@ pub fn create_memory_dir(data_dir: &Path) -> io::Result<PathBuf> {
     }
 }
 
-/// Every path at which an agent of any user may have put the memory directory.
+/// All paths where the memory directory may be, whichever user the agent ran as.
 pub fn possible_memory_dirs(data_dir: &Path) -> [PathBuf; 2] {
     let name = memory_name(data_dir);
     MEMORY_ROOTS.map(|root| Path::new(root).join(&name))
@@ -98,10 +99,10 @@ pub fn is_own_dir(path: &Path) -> bool {
     found.is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw())
 }
 
-/// Creates a directory that only this user may enter, in a parent that anyone may write to.
+/// Creates a directory accessible only to this user. The parent may be world-writable.
 ///
 /// # Errors
-/// When it cannot be created, or something else has its name.
+/// If creation fails, or the path exists and is not a directory owned by this user.
 pub fn make_private(path: &Path) -> io::Result<()> {
     match fs::DirBuilder::new().mode(PRIVATE_DIR_MODE).create(path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
@@ -116,8 +117,8 @@ pub fn make_private(path: &Path) -> io::Result<()> {
     fs::set_permissions(path, Permissions::from_mode(PRIVATE_DIR_MODE))
 }
 
-/// The masters as they named themselves last: after years they may be others than the agent was
-/// told at its first start. None when nothing is known.
+/// The last saved master URLs, which may differ from those configured at the first start. Empty if
+/// none were saved.
 #[must_use]
 pub fn known_masters(data_dir: &Path) -> Vec<String> {
     let text = fs::read_to_string(data_dir.join(MASTERS_FILE)).unwrap_or_default();
@@ -127,7 +128,7 @@ pub fn known_masters(data_dir: &Path) -> Vec<String> {
 /// Saves the URLs that [`known_masters`] reads.
 ///
 /// # Errors
-/// When the disk refuses.
+/// If the disk write fails.
 pub fn save_masters(data_dir: &Path, urls: &[String]) -> io::Result<()> {
     let text = urls.join("\n") + "\n";
     replace_file(&data_dir.join(MASTERS_FILE), text.as_bytes(), PRIVATE_FILE_MODE)
@@ -136,28 +137,27 @@ pub fn save_masters(data_dir: &Path, urls: &[String]) -> io::Result<()> {
 /// Content of identity.json.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// Id of the cluster.
     pub cluster_id: String,
-    /// Name of the node.
     pub node_name: String,
 }
 
-/// A data directory that is ours as long as this lives.
+/// A data directory, locked exclusively until this value is dropped.
 pub struct DataDir {
     path: PathBuf,
     lock: Flock<File>,
 }
 
 impl DataDir {
-    /// Makes the directory if need be, and takes it.
+    /// Creates the directory if necessary and locks it.
     ///
     /// # Errors
-    /// When it cannot be made, another process has it, or its format is newer than this build's.
+    /// If the directory cannot be created, is locked by another process, or has a format newer than
+    /// this build supports.
     pub fn open(path: &Path) -> Result<Self, AgentError> {
         let refuse = |message: String| AgentError::DataDir { path: path.to_owned(), message };
         let format = read_format(path).map_err(refuse)?;
         fs::create_dir_all(path).map_err(|e| refuse(format!("failed to create it: {e}")))?;
-        // Docker takes absolute paths only.
+        // Docker accepts only absolute paths.
         let path = path.canonicalize().map_err(|e| refuse(e.to_string()))?;
         let file = OpenOptions::new()
             .create(true)
@@ -183,25 +183,25 @@ impl DataDir {
         Ok(Self { path, lock })
     }
 
-    /// Device and inode of the lock. Within one boot, only one process at a time can present them.
+    /// Device and inode of the lock file. Within one boot, only one process at a time can hold the
+    /// lock with this id.
     ///
     /// # Errors
-    /// When the file system does not answer.
+    /// If the lock file's metadata cannot be read.
     pub fn lock_id(&self) -> io::Result<String> {
         let lock = self.lock.metadata()?;
         Ok(format!("{}:{}", lock.dev(), lock.ino()))
     }
 
-    /// Where it is.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Id of the cluster that the directory belongs to, once it is known.
+    /// The id of the cluster that owns the directory, or `None` if it has not been claimed yet.
     ///
     /// # Errors
-    /// When it belongs to another node, or to another cluster than `cluster`.
+    /// If the directory belongs to another node, or to a cluster other than `cluster`.
     pub fn cluster(&self, node: &str, cluster: Option<&str>) -> Result<Option<String>, AgentError> {
         let refuse = |message: String| AgentError::DataDir { path: self.path.clone(), message };
         let text = match fs::read(self.path.join("identity.json")) {
@@ -228,12 +228,12 @@ impl DataDir {
         Ok(Some(identity.cluster_id))
     }
 
-    /// The number of this start: `now`, or one more than the last start had. A clock that has
-    /// been turned back in between must not make this agent the older one of two, which masters
-    /// send away.
+    /// Allocates and persists the incarnation number of this start: `now`, or the previous number
+    /// plus one if that is greater. Masters reject the older of two agents, so the number must
+    /// increase even if the clock was set back.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If the disk write fails.
     pub fn incarnation(&self, now: u64) -> Result<u64, AgentError> {
         let path = self.path.join("incarnation");
         let last = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse::<u64>().ok());
@@ -247,10 +247,10 @@ impl DataDir {
         Ok(next)
     }
 
-    /// Writes down whose it is.
+    /// Records the node and cluster that own the directory.
     ///
     /// # Errors
-    /// When the disk refuses.
+    /// If the disk write fails.
     pub fn claim(&self, node: &str, cluster: &str) -> Result<(), AgentError> {
         let identity = Identity { cluster_id: cluster.to_owned(), node_name: node.to_owned() };
         let text = serde_json::to_vec_pretty(&identity).unwrap_or_default();
@@ -263,7 +263,8 @@ impl DataDir {
     }
 }
 
-/// The format of a data directory, if this build can open it. Writes nothing.
+/// Reads the format version of a data directory, and fails if this build does not support it.
+/// Writes nothing.
 fn read_format(path: &Path) -> Result<u32, String> {
     let text = match fs::read_to_string(path.join(FORMAT_FILE)) {
         Ok(text) => text,

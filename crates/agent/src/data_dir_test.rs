@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_directory_serves_one_agent_at_a_time() {
+fn lock_excludes_second_agent() {
     let folder = tempfile::tempdir().unwrap();
     let first = DataDir::open(folder.path()).unwrap();
     let error = DataDir::open(folder.path()).err().unwrap().to_string();
@@ -13,7 +13,7 @@ fn a_directory_serves_one_agent_at_a_time() {
 }
 
 #[test]
-fn a_directory_belongs_to_one_node_of_one_cluster() {
+fn rejects_other_node_or_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let directory = DataDir::open(folder.path()).unwrap();
     assert_eq!(directory.cluster("n1", None).unwrap(), None);
@@ -26,7 +26,7 @@ fn a_directory_belongs_to_one_node_of_one_cluster() {
 }
 
 #[test]
-fn the_masters_of_today_are_known_at_the_next_start() {
+fn master_urls_round_trip() {
     let folder = tempfile::tempdir().unwrap();
     assert!(known_masters(folder.path()).is_empty());
     let urls = ["https://m1:7001", "https://m4:7001"].map(str::to_owned);
@@ -35,7 +35,7 @@ fn the_masters_of_today_are_known_at_the_next_start() {
 }
 
 #[test]
-fn a_later_start_has_the_greater_number_whatever_the_clock_says() {
+fn incarnation_increases_despite_clock_rollback() {
     let folder = tempfile::tempdir().unwrap();
     let data = DataDir::open(folder.path()).unwrap();
     assert_eq!(data.incarnation(1_000).unwrap(), 1_000);
@@ -45,7 +45,7 @@ fn a_later_start_has_the_greater_number_whatever_the_clock_says() {
 }
 
 #[test]
-fn nobody_else_gets_at_what_is_kept() {
+fn pod_dir_and_assignments_are_private() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("made").join("before");
     fs::create_dir_all(&path).unwrap();
@@ -65,7 +65,7 @@ fn nobody_else_gets_at_what_is_kept() {
 }
 
 #[test]
-fn an_older_format_opens_and_a_newer_one_is_left_untouched() {
+fn upgrades_old_format_and_rejects_newer() {
     let old = tempfile::tempdir().unwrap();
     fs::write(old.path().join("identity.json"), r#"{"cluster_id":"c1","node_name":"n1"}"#).unwrap();
     let opened = DataDir::open(old.path()).unwrap();

@@ -6,24 +6,23 @@ use thiserror::Error;
 
 use crate::runtime::RuntimeError;
 
-/// Why the agent ended. Everything else it survives.
+/// An error that terminates the agent. All other errors are handled internally.
 #[derive(Debug, Error)]
 pub enum AgentError {
-    /// An option is of no use.
+    /// An option is invalid.
     #[error("{0}")]
     Options(String),
     /// The data directory cannot be used.
     #[error("data directory {}: {message}", path.display())]
     DataDir {
-        /// Which.
         path: PathBuf,
-        /// What is wrong, and what to do.
+        /// The problem and how to fix it.
         message: String,
     },
     /// The container runtime cannot be used.
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
-    /// The masters belong to another cluster than this agent.
+    /// The master belongs to a different cluster than this node.
     #[error(
         "the master at {master} belongs to cluster {theirs}, this node to cluster {ours}; use \
          that cluster's masters, or an empty --data-dir to join the other cluster"
@@ -31,15 +30,15 @@ pub enum AgentError {
     WrongCluster {
         /// URL of the master.
         master: String,
-        /// Its cluster.
+        /// The master's cluster id.
         theirs: String,
-        /// The node's.
+        /// This node's cluster id.
         ours: String,
     },
-    /// No master has welcomed this agent, and one says that it belongs elsewhere.
+    /// A master refused the agent before any master had accepted it.
     #[error("{0}")]
     Refused(String),
-    /// Another machine holds the node's name; the master's explanation.
+    /// Another machine is registered under this node name. Holds the master's error message.
     #[error("{0}")]
     Duplicate(String),
     /// A newer agent of the same node has registered.

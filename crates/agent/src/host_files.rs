@@ -1,4 +1,5 @@
-//! What an agent leaves outside its data directory, and how `down` and `purge` remove it.
+//! Cleanup, for `down` and `purge`, of the cgroups, log links and mounts that an agent leaves on
+//! the host.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -11,7 +12,7 @@ use crate::{AgentOptions, remove_dangling_log_links, remove_pod_files};
 
 const FILE: &str = "locations.json";
 
-/// Content of [`FILE`]: the options that say where to look.
+/// Content of [`FILE`]: the options that locate the agent's cgroups and log links.
 #[derive(Serialize, Deserialize)]
 struct Locations {
     cgroup_root: Option<String>,
@@ -29,15 +30,15 @@ pub fn record(data_dir: &Path, options: &AgentOptions) {
 }
 
 /// Removes the empty cgroups and dangling log links of a stopped agent whose containers have been
-/// removed, and unless `keep_data` also its pods' files and mounts. Blocks.
+/// removed. Unless `keep_data` is set, also removes its pods' files and mounts. Does blocking I/O.
 ///
 /// # Errors
-/// When the pods' files cannot be removed.
+/// If the pods' files cannot be removed.
 pub fn clean_up_node(data_dir: &Path, keep_data: bool) -> io::Result<()> {
     let text = fs::read(data_dir.join(FILE)).unwrap_or_default();
     if let Ok(locations) = serde_json::from_slice::<Locations>(&text) {
         remove_dangling_log_links(&locations.log_dir);
-        // A root that no longer exists has nothing below it.
+        // If the cgroup root no longer exists, there is nothing to remove.
         if let Ok(cgroups) = Cgroups::below(locations.cgroup_root.as_deref()) {
             remove_unused_cgroups(&cgroups);
         }

@@ -58,75 +58,78 @@ use runtime::{Runtime, RuntimeInfo};
 use session::connections::Connections;
 use session::{Hello, SessionEvent, Sessions};
 
-/// Where Docker listens unless said otherwise.
+/// The default Docker endpoint.
 pub const DEFAULT_DOCKER: &str = "unix:///var/run/docker.sock";
 
-/// The directory that gets `containers/` and `pods/` with links to the containers' logs.
+/// The default parent of the `containers/` and `pods/` directories, which hold links to container
+/// logs.
 pub const DEFAULT_LOG_DIR: &str = "/var/log";
 
-/// Marks nodes on which nothing really runs.
+/// Label of hollow (simulated) nodes.
 pub const HOLLOW_LABEL: &str = "quorate.dev/hollow";
 
 /// After a reboot, how long the agent waits for a master to admit it before it starts the pods of
 /// its stored assignments. A cloned disk looks like a reboot.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How an agent runs.
+/// Configuration of an agent.
 #[derive(Debug, Clone)]
 pub struct AgentOptions {
     /// Name of the node, unique in the cluster.
     pub node_name: String,
-    /// URLs of masters; those that a master names in its welcome are added.
+    /// Initial master URLs. URLs that a master advertises in its Welcome are added.
     pub masters: Vec<String>,
-    /// Identity, assignments, volumes.
+    /// Directory for the node's identity, assignments and volumes.
     pub data_dir: PathBuf,
-    /// "unix:///path" or "tcp://host:port".
+    /// Docker endpoint: "unix:///path" or "tcp://host:port".
     pub docker: String,
-    /// Address at which others reach the node.
+    /// The address at which other machines reach this node.
     pub node_address: IpAddr,
-    /// What 1:1 NAT translates `node_address` to; none: there is no NAT.
+    /// The local address to which 1:1 NAT translates `node_address`; `None` without NAT.
     pub listen_address: Option<IpAddr>,
-    /// The pods' MTU; none: it follows the machine's.
+    /// MTU of pod interfaces; `None` derives it from the host's.
     pub mtu: Option<u32>,
-    /// Restricts the machine's other addresses at which NodePorts and load balancers answer.
+    /// CIDRs that restrict which of the host's other addresses serve NodePorts and load balancers.
     pub nodeport_addresses: Vec<Ipv4Net>,
-    /// Labels of the node, beside those that the agent knows itself.
+    /// Node labels, in addition to those that the agent sets itself.
     pub labels: BTreeMap<String, String>,
-    /// Taints of the node.
     pub taints: Vec<Taint>,
-    /// Thousandths of a core; none: what the machine has.
+    /// CPU capacity in millicores; `None` detects it.
     pub cpu_millis: Option<i64>,
-    /// Bytes; none: what the machine has.
+    /// Memory capacity; `None` detects it.
     pub memory_bytes: Option<i64>,
-    /// Pods at the same time; none: 110.
+    /// Maximum number of pods; `None` means 110.
     pub pods: Option<i64>,
-    /// Kept from pods for the operating system, the container engine and the agent.
+    /// Resources reserved for the operating system, the container engine and the agent.
     pub system_reserved: Reservation,
-    /// Kept from pods for a master; none: the machine runs no master.
+    /// Resources reserved for a master; `None` if the machine runs no master.
     pub master_reserved: Option<Reservation>,
-    /// Processes and threads per pod; none: the default; zero or less: no limit.
+    /// Maximum processes and threads per pod. `None` uses the default; zero or less means no limit.
     pub pod_max_pids: Option<i64>,
-    /// An existing cgroup to run the pods below; none: the root cgroup.
+    /// An existing cgroup to use as the parent of the pod cgroups; `None` uses the root cgroup.
     pub cgroup_root: Option<String>,
     /// Thresholds for eviction and garbage collection.
     pub eviction: EvictionOptions,
-    /// Limit for a graceful node shutdown.
+    /// Time limit for a graceful node shutdown.
     pub shutdown_grace_period: Duration,
     /// See [`DEFAULT_LOG_DIR`].
     pub log_dir: PathBuf,
-    /// Id of the cluster; none: what the data directory or the first master says.
+    /// The expected cluster id; `None` takes it from the data directory or the first master that
+    /// responds.
     pub cluster_id: Option<String>,
-    /// Certificates; none: plain http, to masters on loopback only. The agent renews its own
-    /// node certificate; the caller runs [`quorate_pki::LiveTls::follow_files`].
+    /// TLS certificates; `None` means plain HTTP, which is allowed only to masters on loopback. The
+    /// agent renews its own node certificate; the caller runs
+    /// [`quorate_pki::LiveTls::follow_files`].
     pub tls: Option<quorate_pki::LiveTls>,
-    /// The `quorate` binary, whose `dns` command calls [`run_dns`]; none: DNS is not served.
+    /// The `quorate` binary, whose `dns` command calls [`run_dns`]; `None` disables the DNS server.
     pub dns_program: Option<PathBuf>,
-    /// Called once the runtime has answered and the data directory is open; no master is needed.
+    /// Called once the runtime has responded and the data directory is open. Does not wait for a
+    /// master.
     pub on_ready: fn(),
 }
 
 impl AgentOptions {
-    /// Options with every default.
+    /// Creates options with defaults for all other fields.
     #[must_use]
     pub fn new(node_name: &str, masters: Vec<String>, data_dir: PathBuf, address: IpAddr) -> Self {
         Self {
@@ -184,14 +187,15 @@ impl AgentOptions {
     }
 }
 
-/// Runs a node until `cancel`. Its containers go on running afterwards.
+/// Runs the agent until `cancel` fires. Containers keep running afterwards.
 ///
 /// # Errors
-/// What keeps the agent from starting, or that another agent of the node took over.
+/// If the agent cannot start, or another agent for the same node replaces it.
 pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(), AgentError> {
     options.check()?;
     let (docker, name) = (options.docker.clone(), options.node_name.clone());
-    // Bound to no cluster: to describe the node, and to be told at once when there is none.
+    // Connect before the cluster id is known, to describe the node and to fail fast if Docker is
+    // down.
     let info = Docker::connect(&docker, "", &name).await?.describe().await?;
     let data_dir = DataDir::open(&options.data_dir)?;
     let known = data_dir.cluster(&name, options.cluster_id.as_deref())?;
@@ -210,7 +214,7 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
         without_services: false,
         connections: Arc::new(Connections::new(1, options.tls.clone())),
     };
-    // At once, or a DNS server that is running takes this agent for one of an older release.
+    // Done early; otherwise a running DNS server would mistake this agent for an older release.
     if options.dns_program.is_some()
         && let Err(error) = network::dns::prepare(data_dir.path())
     {
@@ -222,7 +226,7 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
         id,
         host: info.host.clone(),
         resources: budget.node,
-        // Replaced once the cluster is known, because the tree is named after it.
+        // Replaced once the cluster id is known, because the cgroup tree is named after it.
         cgroups: Arc::new(PodCgroups::disabled()),
         metrics: Arc::default(),
     };
@@ -238,11 +242,11 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
     run_node(&options, known, hello, machine, connect, cancel).await
 }
 
-/// Runs `count` hollow nodes until `cancel`: `node_name` of the options is the beginning of
-/// their names. They keep nothing; the data directory, if any, only belongs to this process.
+/// Runs `count` hollow nodes until `cancel` fires, using `options.node_name` as their name prefix.
+/// The nodes persist no state; the optional data directory only identifies this process.
 ///
 /// # Errors
-/// What keeps them from starting, or that another process took over.
+/// If the nodes cannot start, or another process replaces them.
 pub async fn run_hollow(
     options: AgentOptions,
     data_dir: Option<PathBuf>,
@@ -298,7 +302,7 @@ pub async fn run_hollow(
         let (runtime, known) = (Hollow::new(Arc::clone(&addresses)), options.cluster_id.clone());
         let connect = async |_| Ok((Arc::new(runtime) as Arc<dyn Runtime>, None));
         let (options, stop) = (options, stop.clone());
-        // Task of one hollow node: when one cannot go on, the process ends.
+        // One task per hollow node. If any of them exits, all are stopped.
         nodes.spawn(async move { run_node(&options, known, hello, machine, connect, stop).await });
     }
     info!(count, prefix = options.node_name, "started hollow nodes");
@@ -322,7 +326,7 @@ fn node_json(options: &AgentOptions, info: &RuntimeInfo, resources: NodeResource
 /// A node's runtime, and its pod cgroups unless the pods are simulated.
 type Connected = (Arc<dyn Runtime>, Option<PodCgroups>);
 
-/// One node; `connect` is called with the id of the cluster.
+/// Runs one node. `connect` is called with the cluster id.
 async fn run_node(
     options: &AgentOptions,
     known: Option<String>,
@@ -352,7 +356,7 @@ async fn serve_node(
     }
     let hello = Arc::new(hello);
     let (sender, mut events) = mpsc::channel(256);
-    // Ends the sessions and all that works for them, however this function is left.
+    // Stops the sessions and their tasks on every exit path.
     let stop = CancellationToken::new();
     let _stop = stop.clone().drop_guard();
     let mut sessions = Sessions::new(hello.clone(), sender, stop.clone());
@@ -380,8 +384,8 @@ async fn serve_node(
         serving.cancel();
         result
     };
-    // The proxy waits for its connections, and the next agent can start only after this one. The
-    // node would count as unreachable meanwhile, so the sessions end last.
+    // The proxy drains its connections, and the next agent cannot start until this one has exited.
+    // The sessions close last, so that the node does not count as unreachable during the drain.
     let serve = async {
         serving.cancelled().await;
         if let Some(proxy) = proxy {
@@ -393,8 +397,8 @@ async fn serve_node(
     result
 }
 
-/// Returns the id of the cluster as soon as the node may act on its stored assignments: at once
-/// after a restart of the agent, else when a master has admitted it, or none answers.
+/// Returns the cluster id once the node may act on its stored assignments: immediately after an
+/// agent restart, otherwise when a master admits the node or `ADMISSION_TIMEOUT` expires.
 async fn await_admission(
     known: Option<String>,
     machine: &Machine,
@@ -440,7 +444,8 @@ async fn await_admission(
     }
 }
 
-/// Grows with every start as long as the clock does; see [`DataDir::incarnation`].
+/// A clock-based incarnation number, which increases with every start unless the clock is set back.
+/// See [`DataDir::incarnation`].
 fn incarnation() -> u64 {
     u64::try_from(quorate_objects::time::timestamp().as_nanosecond()).unwrap_or_default()
 }

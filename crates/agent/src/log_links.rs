@@ -19,12 +19,12 @@ use crate::runtime::{ContainerInfo, PodRef, Role};
 
 const PODS: &str = "pods";
 const CONTAINERS: &str = "containers";
-/// The marker: a link, which is created atomically, whose target is `CLUSTER/NODE`.
+/// Name of the owner marker, a symlink to `CLUSTER/NODE`. A symlink is created atomically.
 const OWNER: &str = ".quorate-owner";
 /// Linux's limit for the length of a file name.
 const NAME_MAX: usize = 255;
 
-/// Links and their targets.
+/// Maps each link to its target.
 type Links = BTreeMap<PathBuf, PathBuf>;
 
 /// Maintains the log links of one node. The default does nothing.
@@ -33,12 +33,13 @@ pub struct LogLinks {
     directory: Option<Directory>,
     /// The ids of the containers whose links are up to date, by pod uid.
     linked: Mutex<HashMap<String, Vec<String>>>,
-    /// Only the first failure is a warning.
+    /// Whether a failure has been logged as a warning. Later failures are logged at debug level.
     warned: AtomicBool,
 }
 
 impl LogLinks {
-    /// Also removes this node's links to containers that disappeared while no agent ran.
+    /// On creation, removes this node's links to containers that were deleted while the agent was
+    /// down.
     #[must_use]
     pub fn new(log_dir: &Path, cluster: &str, node: &str) -> Self {
         let directory = Directory { root: absolute(log_dir), owner: Path::new(cluster).join(node) };
@@ -46,7 +47,7 @@ impl LogLinks {
         Self { directory: Some(directory), ..Self::default() }
     }
 
-    /// Makes a pod's links match its containers. Does no I/O if those have not changed.
+    /// Makes a pod's links match its containers. Does no I/O if the containers have not changed.
     pub async fn sync(&self, pod: &PodRef, records: &[ContainerInfo]) {
         let Some(directory) = &self.directory else { return };
         let logging = records.iter().filter(|r| r.role != Role::Sandbox && r.log_path.is_some());
@@ -71,7 +72,7 @@ impl LogLinks {
         self.linked.lock().remove(&pod.uid);
     }
 
-    /// Logs a failure. False if the next sync should try again.
+    /// Logs a failure, and returns false if the next sync should retry.
     fn is_settled(&self, pod: &PodRef, result: io::Result<()>) -> bool {
         let Err(error) = result else { return true };
         if self.warned.swap(true, Ordering::Relaxed) {
@@ -88,7 +89,7 @@ pub fn remove_dangling(log_dir: &Path) {
     sweep(&absolute(log_dir), |_| true);
 }
 
-/// The log directory, as one node uses it.
+/// The log directory and this node's owner marker.
 #[derive(Clone)]
 struct Directory {
     root: PathBuf,
@@ -135,7 +136,7 @@ impl Directory {
                 remove_link(link)?;
             }
         }
-        // In reverse, `pods` comes before `containers`, so no link is created dangling.
+        // Reverse order puts `pods` before `containers`, so that no link is created dangling.
         for (link, target) in wanted.iter().rev() {
             if existing.get(link) != Some(target) {
                 fs::create_dir_all(link.parent().unwrap_or(pod_dir))?;
@@ -197,7 +198,8 @@ fn remove_link(link: &Path) -> io::Result<()> {
     }
 }
 
-/// Removes a pod's container directories that are empty, and then its own if only the marker is left.
+/// Removes a pod's empty container directories, and then the pod directory if only the marker is
+/// left.
 fn remove_empty_directories(pod_dir: &Path) {
     let marker = pod_dir.join(OWNER);
     let mut empty = true;
@@ -209,7 +211,8 @@ fn remove_empty_directories(pod_dir: &Path) {
     }
 }
 
-/// Shortens the pod's name if necessary, so that the ids that make the name unique are kept.
+/// Builds a file name within `NAME_MAX` by truncating the pod name, never the ids that make it
+/// unique.
 fn file_name(before: &str, pod: &str, after: &str) -> String {
     let end = pod.floor_char_boundary(NAME_MAX.saturating_sub(before.len() + after.len()));
     format!("{before}{}{after}", &pod[..end])

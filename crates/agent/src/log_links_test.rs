@@ -21,7 +21,7 @@ fn names(dir: &Path) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn links_follow_the_containers_across_agent_restarts() {
+async fn links_track_containers_across_agent_restarts() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path();
     let records = [logging(root, "p", 0), logging(root, "p", 1)];
@@ -41,7 +41,7 @@ async fn links_follow_the_containers_across_agent_restarts() {
 }
 
 #[tokio::test]
-async fn links_of_other_owners_are_left_alone() {
+async fn links_of_other_owners_are_untouched() {
     let temp = tempfile::tempdir().unwrap();
     let root = temp.path();
     for (uid, node) in [("mine", "n1"), ("other", "n2")] {
@@ -71,7 +71,7 @@ async fn links_of_other_owners_are_left_alone() {
 }
 
 #[tokio::test]
-async fn a_long_pod_name_is_shortened() {
+async fn long_pod_name_is_truncated() {
     let temp = tempfile::tempdir().unwrap();
     let records = [logging(temp.path(), "p", 0), logging(temp.path(), "p", 1)];
     let pod = PodRef { name: "x".repeat(253), ..records[0].pod.clone() };

@@ -21,18 +21,19 @@ const FILE: &str = "machine.json";
 struct Stored {
     /// See `AgentIdentity.id`.
     id: String,
-    /// The instance that a leader last sent assignments to.
+    /// The value of `MachineId::instance` when a leader last sent assignments.
     admitted: String,
     /// See `AgentIdentity.duplicate`.
     duplicate: bool,
 }
 
-/// The identity that the nodes of this process present.
+/// The machine identity that this process's nodes present to the masters.
 pub struct MachineId {
     file: Option<PathBuf>,
     /// See `AgentIdentity.directory`.
     directory: String,
-    /// Boot id and `directory`: the same for restarts of the agent, and different for any copy.
+    /// Boot id plus `directory`. Stable across agent restarts, but changes after a reboot or in a
+    /// copy of the data directory.
     instance: String,
     stored: Mutex<Stored>,
 }
@@ -41,7 +42,7 @@ impl MachineId {
     /// Reads the identity of a data directory, or creates one.
     ///
     /// # Errors
-    /// When the file cannot be read or written.
+    /// If the file cannot be read or written.
     pub fn open(data_dir: &DataDir, boot: &str) -> Result<Self, AgentError> {
         let file = data_dir.path().join(FILE);
         let open = || -> io::Result<(Stored, String)> {
@@ -71,25 +72,26 @@ impl MachineId {
         Self { file: None, instance: directory.clone(), directory, stored: Mutex::default() }
     }
 
-    /// What masters are sent.
+    /// The identity to send to the masters.
     #[must_use]
     pub fn identity(&self) -> v1::AgentIdentity {
         let Stored { id, duplicate, .. } = self.stored.lock().clone();
         v1::AgentIdentity { id, directory: self.directory.clone(), duplicate }
     }
 
-    /// Has a leader accepted this very directory since the machine booted?
+    /// Whether a leader has admitted this data directory (not a copy of it) since the machine
+    /// booted.
     #[must_use]
     pub fn is_admitted(&self) -> bool {
         self.stored.lock().admitted == self.instance
     }
 
-    /// A leader has sent assignments. Writes to disk once per boot.
+    /// Records that a leader has sent assignments. Writes to disk once per boot.
     pub fn record_admitted(&self) {
         self.record(self.instance.clone(), false);
     }
 
-    /// A master has refused this machine because another one holds the node's name.
+    /// Records that a master refused this machine because another machine has its node name.
     pub fn record_duplicate(&self) {
         self.record(String::new(), true);
     }
@@ -104,7 +106,7 @@ impl MachineId {
         let Some(file) = &self.file else { return };
         let text = serde_json::to_vec(&*stored).unwrap_or_default();
         if let Err(error) = replace_file(file, &text, PRIVATE_FILE_MODE) {
-            // The next start asks the masters again.
+            // Not fatal: the next start waits for admission again.
             warn!(%error, file = %file.display(), "failed to save the node's admission state");
         }
     }

@@ -9,7 +9,7 @@ fn start(path: &Path, boot: &str) -> MachineId {
 }
 
 #[test]
-fn an_admission_holds_for_restarts_but_not_for_reboots_or_copies() {
+fn admission_survives_restart_but_not_reboot_or_copy() {
     let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     let first = start(original.path(), "boot");
     assert!(!first.is_admitted());
@@ -27,7 +27,7 @@ fn an_admission_holds_for_restarts_but_not_for_reboots_or_copies() {
 }
 
 #[test]
-fn a_refusal_is_remembered_until_a_leader_admits_the_machine() {
+fn duplicate_flag_persists_until_admission() {
     let directory = tempfile::tempdir().unwrap();
     start(directory.path(), "boot").record_duplicate();
     let rebooted = start(directory.path(), "next boot");

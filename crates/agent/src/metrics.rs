@@ -1,5 +1,5 @@
-//! Prometheus counters of one node's agent, with the names of the kubelet and kube-proxy where they
-//! have one. [`crate::stats`] serves them.
+//! Prometheus metrics of one node's agent, named like their kubelet and kube-proxy equivalents
+//! where those exist. [`crate::stats`] serves them.
 
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ impl Collect for AgentMetrics {
     }
 }
 
-/// Assigned pods, and the starts of pods and containers.
+/// Metrics for assigned pods, and for pod and container starts.
 #[derive(Debug)]
 pub struct PodMetrics {
     pub desired: Gauge,
@@ -98,7 +98,7 @@ impl Collect for PodMetrics {
     }
 }
 
-/// Calls to the container runtime.
+/// Metrics for calls to the container runtime.
 #[derive(Debug)]
 pub struct RuntimeMetrics {
     calls: Family<Labels<1>, Counter>,
@@ -117,7 +117,8 @@ impl Default for RuntimeMetrics {
 }
 
 impl RuntimeMetrics {
-    /// Runs a call. One that is abandoned is counted, but has no duration and is no error.
+    /// Runs and measures a runtime call. A cancelled call is counted, but records neither a
+    /// duration nor an error.
     pub async fn measure<T, E>(
         &self,
         operation: &'static str,
@@ -127,7 +128,7 @@ impl RuntimeMetrics {
         self.calls.get_or_create(&labels).inc();
         let result = call.await;
         self.duration.get_or_create(&labels).observe(started.elapsed());
-        // Also by 0, so that `rate()` sees the first error.
+        // Incrementing by 0 creates the series, so that `rate()` sees the first error.
         self.errors.get_or_create(&labels).inc_by(u64::from(result.is_err()));
         result
     }
@@ -144,7 +145,7 @@ impl Collect for RuntimeMetrics {
     }
 }
 
-/// Sessions with the masters.
+/// Metrics for the sessions with the masters.
 #[derive(Debug, Default)]
 pub struct SessionMetrics {
     pub open: Gauge,
@@ -163,7 +164,7 @@ impl Collect for SessionMetrics {
     }
 }
 
-/// Syncs of the nftables rules for Services.
+/// Metrics for syncs of the Services' nftables rules.
 #[derive(Debug)]
 pub struct ServiceMetrics {
     duration: Histogram,

@@ -22,19 +22,19 @@ use crate::runtime::{ComposeVolumes, RuntimeInfo};
 
 /// Default pod capacity, as in Kubernetes.
 const DEFAULT_MAX_PODS: i64 = 110;
-/// Marks Docker Compose's volumes in `status.volumesAttached` and `status.volumesInUse`.
+/// Name prefix of Docker Compose volumes in `status.volumesAttached` and `status.volumesInUse`.
 const COMPOSE_VOLUME_PREFIX: &str = "compose.docker.com/";
 
-/// The Node as the agent registers it.
+/// Builds the Node object that the agent registers.
 #[must_use]
 pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeResources) -> Node {
     let mut labels: BTreeMap<String, String> = [
         ("kubernetes.io/hostname", options.node_name.as_str()),
         ("kubernetes.io/os", "linux"),
         ("kubernetes.io/arch", architecture()),
-        // Earlier agents ignore `user.quorate.dev/*`, so a pod that relies on it selects this.
+        // Older agents ignore `user.quorate.dev/*`, so pods that rely on it select this label.
         ("quorate.dev/named-users", "true"),
-        // `compose up` uses these features only where agents have them.
+        // Feature labels: `compose up` uses these features only if the agents advertise them.
         ("quorate.dev/all-ports", "true"),
         ("quorate.dev/image-volumes", "true"),
     ]
@@ -94,10 +94,11 @@ fn resource_list(
     list
 }
 
-/// Measures the machine and divides it. Ephemeral storage is the file system of `data_dir`.
+/// Measures the machine and computes capacity, allocatable and cgroup limits. Ephemeral storage is
+/// the file system of `data_dir`.
 ///
 /// # Errors
-/// When that file system cannot be read, or the reservations leave nothing for pods.
+/// If that file system cannot be read, or the reservations leave nothing for pods.
 pub fn budget(
     options: &AgentOptions,
     cgroups: &Cgroups,
@@ -120,7 +121,7 @@ pub fn budget(
     Budget::new(options, machine, signed(usage.max_pids)).map_err(AgentError::Options)
 }
 
-/// Changes with each boot of the machine.
+/// The kernel's boot id, which changes at every boot.
 #[must_use]
 pub fn boot_id() -> String {
     line("/proc/sys/kernel/random/boot_id")
@@ -148,7 +149,7 @@ fn info(container_runtime_version: String, address: IpAddr) -> NodeSystemInfo {
         boot_id: boot_id(),
         container_runtime_version,
         kernel_version: line("/proc/sys/kernel/osrelease"),
-        // Tells the leader that this node can announce floating addresses.
+        // A non-empty value tells the leader that this node can announce floating addresses.
         kube_proxy_version: if floating::is_supported(address) {
             version.clone()
         } else {
@@ -162,7 +163,7 @@ fn info(container_runtime_version: String, address: IpAddr) -> NodeSystemInfo {
     }
 }
 
-/// A condition that one part of the agent decides entirely.
+/// The status, reason and message of a node condition, as set by the component that owns it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Reported {
     pub status: &'static str,
@@ -187,33 +188,34 @@ impl Reported {
 /// Local problems that the node reports in its conditions. The masters track reachability.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub struct NodeProblems {
-    /// The container engine does not answer.
+    /// The error, if the container engine does not respond.
     pub runtime: Option<String>,
-    /// The pods are stopped for a node shutdown.
+    /// Whether pods are being stopped for a node shutdown.
     pub shutdown: bool,
-    /// There is no pod network.
+    /// The reason why the pod network is not ready, if any.
     pub network: Option<String>,
-    /// Service addresses, DNS or the pods of other machines cannot be reached.
+    /// Problems that make Service IPs, DNS or pods on other nodes unreachable.
     pub services: Vec<String>,
-    /// NetworkPolicies cannot be enforced.
+    /// The reason why NetworkPolicies cannot be enforced, if any.
     pub policy: Option<String>,
-    /// The result of the network check; none on a hollow node.
+    /// The result of the network check; `None` on a hollow node.
     pub check: Option<Reported>,
-    /// The state of the tunnel's encryption, unless it is off.
+    /// The state of overlay encryption; `None` if it is disabled.
     pub encryption: Option<Reported>,
-    /// The node's WireGuard key, while it has a use.
+    /// The node's WireGuard public key, while one is needed.
     pub public_key: Option<String>,
-    /// A cgroup controller is missing.
+    /// Set if limits cannot be enforced because a cgroup controller is missing.
     pub unenforced_limits: Option<String>,
-    /// The runtime's version, once it has been upgraded under the agent.
+    /// The runtime's version, set only if it has changed since the agent started.
     pub runtime_version: Option<String>,
-    /// Available memory is below its eviction threshold.
+    /// Set while available memory is below its eviction threshold.
     pub memory_pressure: Option<String>,
-    /// Free disk space or inodes are below their eviction threshold.
+    /// Set while free disk space or inodes are below their eviction threshold.
     pub disk_pressure: Option<String>,
-    /// Free process IDs are below their eviction threshold.
+    /// Set while free PIDs are below their eviction threshold.
     pub pid_pressure: Option<String>,
-    /// Docker Compose's data, which `compose up` must not overlook.
+    /// The node's Docker Compose volumes, reported so that `compose up` does not miss existing
+    /// data.
     pub compose_volumes: ComposeVolumes,
 }
 
@@ -238,7 +240,8 @@ pub fn status(
     }
 }
 
-/// The node's conditions. One that stays keeps its time.
+/// Builds the node's conditions. A condition whose status is unchanged keeps its
+/// `lastTransitionTime`.
 #[must_use]
 pub fn conditions(
     problems: &NodeProblems,
@@ -246,7 +249,8 @@ pub fn conditions(
     now: Timestamp,
 ) -> Vec<NodeCondition> {
     let services = (!problems.services.is_empty()).then(|| problems.services.join("; "));
-    // Agents of all releases report this condition, so a shutdown never outlasts a rollback.
+    // Shutdown is reported in `RuntimeReady`, which agents of every release update, so it cannot
+    // get stuck after a rollback.
     let (runtime_reason, runtime) = if problems.shutdown {
         (node::SHUTDOWN, Some("the node is shutting down".to_owned()))
     } else {
@@ -329,10 +333,10 @@ fn condition(
     }
 }
 
-/// Reads "key=value:Effect" or "key:Effect".
+/// Parses a taint of the form "key=value:Effect" or "key:Effect".
 ///
 /// # Errors
-/// When it is neither.
+/// If the format or the effect is invalid.
 pub fn parse_taint(text: &str) -> Result<Taint, AgentError> {
     let wrong = || {
         AgentError::Options(format!(

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn taints_are_read_as_kubectl_writes_them() {
+fn parses_kubectl_taint_syntax() {
     let taint = parse_taint("a=b:NoSchedule").unwrap();
     assert_eq!((taint.key.as_str(), taint.value.as_deref()), ("a", Some("b")));
     assert_eq!(parse_taint("a:NoExecute").unwrap().value, None);
@@ -13,7 +13,7 @@ fn taints_are_read_as_kubectl_writes_them() {
 }
 
 #[test]
-fn a_trouble_turns_its_condition_and_keeps_the_others_times() {
+fn only_changed_condition_gets_new_transition_time() {
     let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
     let later: Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();
     let first = conditions(&NodeProblems::default(), &[], now);
@@ -27,7 +27,7 @@ fn a_trouble_turns_its_condition_and_keeps_the_others_times() {
 }
 
 #[test]
-fn the_node_has_what_was_said_or_what_is_there() {
+fn capacity_uses_flags_or_detected_values() {
     let address = "127.0.1.1".parse().unwrap();
     let mut options = AgentOptions::new("n", vec![], "/tmp".into(), address);
     options.cpu_millis = Some(1500);
@@ -46,7 +46,7 @@ fn the_node_has_what_was_said_or_what_is_there() {
 }
 
 #[test]
-fn each_pressure_has_a_condition() {
+fn disk_pressure_sets_only_its_condition() {
     let problems = NodeProblems { disk_pressure: Some("full".into()), ..Default::default() };
     let all = conditions(&problems, &[], Timestamp::UNIX_EPOCH);
     let status = |kind: &str| all.iter().find(|c| c.type_ == kind).unwrap().status.clone();
@@ -55,7 +55,7 @@ fn each_pressure_has_a_condition() {
 }
 
 #[test]
-fn runtimes_become_labels() {
+fn runtime_handlers_become_node_labels() {
     let options = AgentOptions::new("n", vec![], "/tmp".into(), "127.0.1.1".parse().unwrap());
     let handlers = vec!["runsc".to_owned(), "io.containerd.runc.v2".to_owned()];
     let runtime = RuntimeInfo { handlers, ..RuntimeInfo::default() };

@@ -17,7 +17,7 @@ fn all() -> LogOptions {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pods_containers_share_network_and_volume() {
+async fn pod_containers_share_network_and_volume() {
     let mut cluster = Cluster::start("share", 10).await;
     let writer = "mkdir -p /www; echo served > /www/index.html; echo written > /shared/f; \
                   exec busybox httpd -f -p 8080 -h /www";
@@ -26,7 +26,7 @@ async fn a_pods_containers_share_network_and_volume() {
     let mut web = pod("web", "Always", &[("writer", writer), ("reader", reader)]);
     web["spec"]["containers"][1]["env"] =
         json!([{"name": "WHO", "valueFrom": {"configMapKeyRef": {"name": "cm", "key": "who"}}}]);
-    // Without its ConfigMap the second container says so and waits.
+    // While its ConfigMap is missing, the second container waits with a config error.
     cluster.assign(std::slice::from_ref(&web)).await;
     let status = cluster
         .status("web", "missing its configmap", |s, _| {
@@ -53,7 +53,7 @@ async fn a_pods_containers_share_network_and_volume() {
     assert_eq!(log, "served\nwritten\nweb\nme\n");
     let error = cluster.log("web", all()).await.unwrap_err();
     assert!(error.contains("[writer reader]"), "{error}");
-    // The end: everything goes, and it is told.
+    // Deleting the pod removes its containers and files, and is reported to the master.
     let mut ending = web;
     ending["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
     ending["metadata"]["deletionGracePeriodSeconds"] = json!(1);
@@ -64,7 +64,7 @@ async fn a_pods_containers_share_network_and_volume() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn exits_are_told_and_crashes_restarted() {
+async fn reports_exits_and_restarts_crashed_containers() {
     let mut cluster = Cluster::start("exit", 20).await;
     let done = pod("done", "Never", &[("c", "echo bye; exit 0")]);
     let fail = pod("fail", "Never", &[("c", "exit 7")]);
@@ -101,7 +101,7 @@ async fn exits_are_told_and_crashes_restarted() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_sandbox_reaps_orphans_and_a_mount_path_may_have_a_colon() {
+async fn sandbox_reaps_orphans_and_mount_path_allows_colon() {
     let mut cluster = Cluster::start("reap", 90).await;
     let script = "p=`sh -c 'sleep 0.1 > /dev/null & echo $!'`; \
                   while [ -e /proc/$p ]; do sleep 0.1; done; test -d /a:b";
@@ -113,7 +113,7 @@ async fn the_sandbox_reaps_orphans_and_a_mount_path_may_have_a_colon() {
     cluster.status("shared", "succeeded", |s, _| s["phase"] == "Succeeded").await;
 }
 
-/// Id and time of start of all containers.
+/// The id, start time and running state of each container.
 fn starts(cluster: &Cluster) -> Vec<String> {
     let mut all: Vec<String> = cluster
         .containers()
@@ -125,7 +125,7 @@ fn starts(cluster: &Cluster) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_restarted_agent_adopts_and_then_removes_what_is_not_assigned() {
+async fn restarted_agent_adopts_pods_and_removes_unassigned() {
     let mut cluster = Cluster::start("adopt", 30).await;
     let keep = pod("keep", "Always", &[("c", "exec sleep 1000")]);
     let gone = pod("gone", "Always", &[("c", "exec sleep 1000")]);
@@ -136,7 +136,8 @@ async fn a_restarted_agent_adopts_and_then_removes_what_is_not_assigned() {
     assert_eq!(before.len(), 4);
     cluster.stop_agent().await;
     assert_eq!(starts(&cluster), before, "the agent's end ends no container");
-    // Even without what it kept, it touches nothing before the leader has spoken.
+    // Even without stored assignments, the agent touches no container until the leader sends
+    // assignments.
     std::fs::remove_file(cluster.folder().join("assignments.json")).unwrap();
     cluster.start_agent();
     cluster.agent_registered().await;
@@ -146,7 +147,7 @@ async fn a_restarted_agent_adopts_and_then_removes_what_is_not_assigned() {
     cluster.until_containers(2).await;
     let after = starts(&cluster);
     assert!(after.iter().all(|start| before.contains(start)), "{before:?} {after:?}");
-    // And with what it kept, it goes on without any word.
+    // With stored assignments, the agent restarts containers without hearing from a leader.
     cluster.stop_agent().await;
     let victim = docker(&[
         "ps",
@@ -177,23 +178,23 @@ async fn a_restarted_agent_adopts_and_then_removes_what_is_not_assigned() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_master_known_by_two_urls_has_one_session() {
+async fn master_with_two_urls_gets_one_session() {
     let mut cluster = Cluster::start_at("localhost", "twice", 40).await;
-    // A session of the other URL would end this one within a second.
+    // A second session through the other URL would replace this one within a second.
     cluster.calm(50).await;
     cluster.assign(&[pod("p", "Always", &[("c", "exec sleep 1000")])]).await;
     cluster.status("p", "running", |s, _| running(s)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pod_keeps_its_address_and_a_new_one_gets_none_that_was_free_just_now() {
+async fn pod_keeps_ip_and_freed_ip_is_not_reused() {
     let mut cluster = Cluster::start("address", 50).await;
     let sleeper = |name: &str| pod(name, "Always", &[("c", "exec sleep 1000")]);
     let address = |status: Value| status["podIP"].as_str().unwrap().to_owned();
     cluster.assign(&[sleeper("a"), sleeper("b")]).await;
     let a = address(cluster.status("a", "running", |s, _| running(s)).await);
     let b = address(cluster.status("b", "running", |s, _| running(s)).await);
-    // Docker gives the lowest address that is free.
+    // Free the lower IP, because Docker on its own would assign the lowest free address.
     let (goes, free, stays, kept) = if a < b { ("a", a, "b", b) } else { ("b", b, "a", a) };
     cluster.assign(&[sleeper(stays)]).await;
     cluster.until_containers(2).await;
@@ -209,7 +210,7 @@ async fn a_pod_keeps_its_address_and_a_new_one_gets_none_that_was_free_just_now(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_agent_that_waits_for_connections_to_end_is_still_heard() {
+async fn heartbeats_continue_while_proxy_drains() {
     let mut cluster = Cluster::start("planned", 60).await;
     let server = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let service = json!({
@@ -241,7 +242,7 @@ async fn an_agent_that_waits_for_connections_to_end_is_still_heard() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn impostors_and_incompatible_masters_touch_no_container() {
+async fn foreign_or_incompatible_master_leaves_containers_running() {
     let mut cluster = Cluster::start("impostor", 70).await;
     let sleeper = |name: &str| pod(name, "Always", &[("c", "exec sleep 1000")]);
     (cluster.revision, cluster.incarnation) = (100, Some(7));
@@ -255,7 +256,7 @@ async fn impostors_and_incompatible_masters_touch_no_container() {
     cluster.until_sessions(cluster.sessions() + 3).await;
     cluster.refuse(None);
     cluster.agent_registered().await;
-    // The agent ends the session of a leader that it rejects.
+    // The agent closes its session with a leader that it rejects.
     for (revision, incarnation) in [(500, Some(8)), (20, None)] {
         (cluster.term, cluster.revision, cluster.incarnation) = (9, revision, incarnation);
         let sessions = cluster.sessions();
@@ -270,7 +271,7 @@ async fn impostors_and_incompatible_masters_touch_no_container() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_clone_starts_none_of_the_pods_in_its_data_directory() {
+async fn cloned_data_dir_starts_no_pods() {
     let mut cluster = Cluster::start("clone", 80).await;
     cluster.assign(&[pod("p", "Always", &[("c", "exec sleep 1000")])]).await;
     cluster.status("p", "running", |s, _| running(s)).await;
@@ -278,9 +279,9 @@ async fn a_clone_starts_none_of_the_pods_in_its_data_directory() {
     for id in cluster.containers() {
         docker(&["rm", "-f", &id]);
     }
-    // A copy of the directory has another lock file.
+    // Simulate a copied directory, whose lock file has a different inode.
     std::fs::rename(cluster.folder().join("lock"), cluster.folder().join("original")).unwrap();
-    // Masters take some seconds to decide.
+    // Real masters take a few seconds to decide whether an agent is a duplicate.
     cluster.refuse(Some(tonic::Status::unavailable("undecided")));
     cluster.start_agent();
     cluster.until_sessions(cluster.sessions() + 6).await;

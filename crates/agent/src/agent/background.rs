@@ -23,12 +23,12 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 const RELEASE_INTERVAL: Duration = Duration::from_millis(500);
 /// Interval between health checks of the container runtime.
 const PING_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval between searches for Docker Compose's volumes.
+/// Interval between scans for Docker Compose volumes.
 const COMPOSE_VOLUMES_INTERVAL: Duration = Duration::from_secs(10);
 /// A runtime that does not respond within this time counts as hung; its events may be missing.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Writes the masters' URLs down whenever they change, for the next start.
+/// Persists the master URLs whenever they change, for use at the next start.
 pub(crate) fn save_masters(
     mut named: watch::Receiver<Vec<String>>,
     data_dir: PathBuf,
@@ -40,7 +40,7 @@ pub(crate) fn save_masters(
             let write = move || crate::data_dir::save_masters(&folder, &urls);
             let written = tokio::task::spawn_blocking(write).await;
             if let Err(error) = written.unwrap_or_else(|e| Err(std::io::Error::other(e))) {
-                // The next start knows those of its command line.
+                // Not fatal: the next start still has the URLs on its command line.
                 warn!(%error, "failed to save the master URLs");
             }
         }
@@ -48,8 +48,8 @@ pub(crate) fn save_masters(
     tokio::spawn(cancel.run_until_cancelled_owned(work));
 }
 
-/// Passes the runtime's events on, and tells when it does not answer. The events of one that has
-/// ended end, too; one that hangs just sends none, so it is asked now and then.
+/// Forwards container runtime events and reports whether the runtime is healthy. A runtime that
+/// exits closes its event stream, but a hung one just goes quiet, so the runtime is also pinged.
 pub(crate) fn events(
     runtime: Arc<dyn Runtime>,
     cgroups: Arc<PodCgroups>,
@@ -89,7 +89,8 @@ pub(crate) fn events(
     tokio::spawn(cancel.run_until_cancelled_owned(work));
 }
 
-/// Waits for the runtime, which may itself be waiting for sandboxes to end.
+/// Awaits `connect` while periodically releasing sandboxes, because an exiting runtime may be
+/// waiting for them to stop.
 async fn releasing_sandboxes<T>(cgroups: &PodCgroups, connect: impl Future<Output = T>) -> T {
     let mut connect = std::pin::pin!(connect);
     loop {
@@ -100,7 +101,7 @@ async fn releasing_sandboxes<T>(cgroups: &PodCgroups, connect: impl Future<Outpu
     }
 }
 
-/// Looks for Docker Compose's volumes now and then.
+/// Periodically lists the node's Docker Compose volumes.
 pub(crate) fn compose_volumes(
     runtime: Arc<dyn Runtime>,
     out: mpsc::Sender<InternalEvent>,
@@ -111,7 +112,7 @@ pub(crate) fn compose_volumes(
     }
     let work = async move {
         loop {
-            // After a failure the last result stays; `events` reports a runtime that is down.
+            // On failure the last result is kept; `events` reports that the runtime is down.
             if let Ok(found) = runtime.compose_volumes().await {
                 let _ = out.send(InternalEvent::ComposeVolumes(found)).await;
             }
@@ -121,7 +122,7 @@ pub(crate) fn compose_volumes(
     tokio::spawn(cancel.run_until_cancelled_owned(work));
 }
 
-/// Forwards events until the stream ends or the runtime stops responding; returns the error then.
+/// Forwards events until the stream ends (returns `None`) or a ping fails (returns the error).
 async fn forward_events(
     mut events: BoxStream<'static, String>,
     runtime: &dyn Runtime,
@@ -154,8 +155,8 @@ async fn with_timeout<T>(
     limited.unwrap_or(Err(RuntimeError::Timeout("ping")))
 }
 
-/// Removes the data of volumes that are to go, and tells so. One that is still in use is tried
-/// again.
+/// Deletes the data of volumes that are marked for deletion and reports each deletion to the
+/// leader. Failures, such as a volume still in use, are retried.
 pub(crate) fn remove_data(
     context: Arc<Context>,
     volume_deletions: Arc<Notify>,
@@ -197,7 +198,7 @@ async fn delete_pending_volumes(context: &Context) -> bool {
     done
 }
 
-/// Writes the assignments down after each change; several changes may share one write.
+/// Persists the assignments after each change; several changes may share one write.
 pub(crate) fn save(
     shared: SharedAssignments,
     dirty: Arc<Notify>,

@@ -4,7 +4,7 @@ use super::*;
 use crate::pods::fake::Fake;
 
 #[tokio::test(start_paused = true)]
-async fn a_runtime_that_hangs_is_told_and_that_it_answers_again() {
+async fn reports_runtime_hang_and_recovery() {
     let fake = Arc::new(Fake::default());
     let (sender, mut heard) = mpsc::channel(64);
     let cancel = CancellationToken::new();
@@ -19,7 +19,7 @@ async fn a_runtime_that_hangs_is_told_and_that_it_answers_again() {
     fake.state.lock().hangs = true;
     let InternalEvent::Runtime(Some(trouble)) = next().await else { panic!("no trouble") };
     assert!(trouble.contains("in time"), "{trouble}");
-    // And as long as it lasts.
+    // The error is repeated for as long as the runtime hangs.
     assert!(matches!(next().await, InternalEvent::Runtime(Some(_))));
     fake.state.lock().hangs = false;
     loop {

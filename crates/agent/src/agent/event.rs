@@ -5,23 +5,22 @@ use quorate_proto::v1;
 use crate::eviction::monitor::Notice;
 use crate::runtime::{ComposeVolumes, ContainerInfo};
 
-/// An event from a background task.
 pub(crate) enum InternalEvent {
     /// A container of the pod with this uid changed.
     Pod(String),
-    /// The runtime's events may have gaps: look at everything.
+    /// Runtime events may have been missed, so all pods must be resynced.
     Resync,
-    /// The runtime answers, or why not.
+    /// Runtime health: `None` if the runtime responds, otherwise the error.
     Runtime(Option<String>),
-    /// The runtime's name and version, as `nodeInfo` has them, after each reconnection.
+    /// The runtime's name and version in `nodeInfo` format, sent after each reconnection.
     RuntimeVersion(String),
-    /// Docker Compose's volumes on the node.
+    /// The Docker Compose volumes found on the node.
     ComposeVolumes(ComposeVolumes),
-    /// All containers of the node, to find orphans.
+    /// All containers on the node, listed for orphan cleanup.
     Containers(Vec<ContainerInfo>),
-    /// What the node and its containers use.
+    /// Resource usage of the node and its containers.
     Usage(v1::UsageReport),
-    /// A new key signs service account tokens.
+    /// The signing key for service account tokens has changed.
     TokenKeyChanged,
     /// A decision of the eviction monitor.
     Eviction(Notice),

@@ -14,7 +14,7 @@ const REMEDY: &str = "stop that master if it was started on an empty or old disk
                       the one to keep, see \"Rejected masters\" in docs/nodes.md";
 
 impl Agent {
-    /// A master sends another Welcome whenever the membership changes.
+    /// Handles a repeated Welcome, which a master sends whenever the membership changes.
     pub(super) fn welcomed_again(&mut self, session: u64, welcome: v1::Welcome) {
         let checked = self.shared.read().fence().check_incarnation(welcome.incarnation);
         match checked {
@@ -23,7 +23,8 @@ impl Agent {
         }
     }
 
-    /// Connects to the masters that a session's master names: one of them leads.
+    /// Connects to every master URL that this session's master advertises, since any of them may be
+    /// the leader.
     pub(super) fn learn_masters(&mut self, session: u64, urls: Vec<String>) {
         let Some(up) = self.up.get_mut(&session) else { return };
         urls.iter().for_each(|url| self.sessions.add(url));
@@ -51,8 +52,8 @@ impl Agent {
     /// Reports the cached objects, so that a new leader need not resend them.
     pub(super) fn report_held_objects(&mut self, session: u64, term: u64) {
         let Some(session) = self.up.get_mut(&session) else { return };
-        // A leader that hears nothing sends everything: so it is with too much to tell, or with a
-        // full queue.
+        // If the report is too large or the queue is full, none is sent and the leader resends all
+        // objects.
         if let Some(holding) = self.shared.read().holding(term) {
             session.in_sync = session.control.try_send(ToMaster::Holding(holding)).is_ok();
         }
@@ -96,8 +97,8 @@ impl Agent {
         }
     }
 
-    /// The previous leader's last message came after the agent had reported its objects to this
-    /// one, whose changes therefore do not apply. A new session starts over.
+    /// Reconnects to resynchronize. Needed when a late message from the previous leader changed the
+    /// cache after the agent had reported it to the new leader, whose deltas then no longer apply.
     fn resync(&mut self, session: u64) {
         if let Some(up) = self.up.remove(&session) {
             debug!(url = up.url, "reconnecting to resynchronize assignments");
@@ -115,7 +116,7 @@ impl Agent {
         }
         let url = up.url.clone();
         self.report_rejection(&url, rejection);
-        // The next session checks it again, so one that catches up is accepted.
+        // The master is checked again on reconnection, and is accepted once it has caught up.
         self.down(session);
     }
 
@@ -131,7 +132,7 @@ impl Agent {
             remedy = REMEDY,
             "rejected a master that does not have this cluster's state; pods keep running"
         );
-        // The fence may have learned to recognize that cluster.
+        // Persist the fence, which may have recorded the rejected cluster.
         self.dirty.notify_one();
     }
 }

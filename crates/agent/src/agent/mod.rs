@@ -54,17 +54,18 @@ const ORPHAN_SCAN_INTERVAL: Duration = Duration::from_secs(30);
 
 struct Session {
     url: String,
-    /// URLs of all masters, as this one names them.
+    /// The URLs of all masters, as advertised by this master.
     named: Vec<String>,
     control: mpsc::Sender<ToMaster>,
     channel: Channel,
     /// See [`SessionEvent::Up`].
     reconnect: oneshot::Sender<()>,
-    /// Its master knows which objects the agent holds, so that its changes apply to them.
+    /// Whether the master knows which objects the agent has cached, so that its deltas can be
+    /// applied.
     in_sync: bool,
 }
 
-/// All state of the loop.
+/// State of the agent's event loop.
 pub(crate) struct Agent {
     node_name: String,
     cluster: String,
@@ -76,59 +77,58 @@ pub(crate) struct Agent {
     resumable: ResumableStreams,
     machine_id: Arc<MachineId>,
     sessions: Sessions,
-    /// URLs of masters that the agent was started with.
+    /// The master URLs that the agent was started with.
     configured: Vec<String>,
     /// When the rejection of the master at each URL was last logged.
     rejections: BTreeMap<String, Instant>,
     up: BTreeMap<u64, Session>,
-    /// To some master, for questions that any of them answers.
+    /// A channel to one master, for requests that any master can serve.
     channel: watch::Sender<Option<Channel>>,
-    /// To all masters that have a session.
+    /// Channels to all connected masters.
     channels: watch::Sender<credentials::Channels>,
     context: Arc<Context>,
     /// The session whose master sent the newest assignments.
     leader: Option<u64>,
-    /// A master of the own cluster has answered since this agent started.
+    /// Whether a master of this node's cluster has accepted a session since the agent started.
     welcomed: bool,
     sequence: u64,
     in_flight: Option<InFlight>,
-    /// The leader could not write: not again before this.
+    /// No status batch is sent before this time. Set after a failed send or a failed write on the
+    /// leader.
     hold: Option<Instant>,
     problems: NodeProblems,
     reported_problems: Option<NodeProblems>,
     reported_conditions: Vec<NodeCondition>,
     first_runtime_version: Option<String>,
     net: NetworkManager,
-    /// Tells whoever writes assignments down.
+    /// Wakes the task that persists the assignments.
     dirty: Arc<Notify>,
-    /// URLs of all masters, for whoever writes them down.
+    /// Publishes the master URLs to the task that persists them.
     masters: watch::Sender<Vec<String>>,
-    /// Tells whoever removes the data of volumes.
+    /// Wakes the task that deletes volume data.
     volume_deletions: Arc<Notify>,
     internal: mpsc::Sender<InternalEvent>,
     internal_receiver: Option<mpsc::Receiver<InternalEvent>>,
     cancel: CancellationToken,
 }
 
-/// What the node has beside its runtime.
+/// Host facilities of a node, other than its container runtime.
 pub(crate) struct Machine {
-    /// Identity, assignments, volumes; none: the node keeps nothing.
+    /// Holds the identity, assignments and volumes. With `None`, nothing is persisted.
     pub data_dir: Option<PathBuf>,
-    /// Pods get addresses, and services are served.
+    /// Whether pod networking and Services are enabled.
     pub network: bool,
-    /// Tells it from other machines.
+    /// Distinguishes this machine from others that use the same node name.
     pub id: Arc<MachineId>,
-    /// What its engine supports.
+    /// Capabilities of the container engine.
     pub host: HostInfo,
-    /// Its capacity, and how much of it pods may use.
+    /// Capacity and allocatable resources.
     pub resources: NodeResources,
-    /// The cgroups of its pods.
     pub cgroups: Arc<PodCgroups>,
-    /// The counters of its agent.
     pub metrics: Arc<AgentMetrics>,
 }
 
-/// Builds what the pod workers share.
+/// Builds the context shared by all pod workers.
 fn pod_context(
     inputs: NetworkInputs<'_>,
     machine: &Machine,
@@ -168,7 +168,7 @@ fn pod_context(
     })
 }
 
-/// What is known before any part has reported a change.
+/// The node's problems at startup, before any component has reported a change.
 fn first_problems(host: &HostInfo, net: &NetworkManager) -> NodeProblems {
     let unenforced_limits = host.unenforced_limits();
     let mut problems = NodeProblems { unenforced_limits, ..NodeProblems::default() };
@@ -198,8 +198,8 @@ fn kept(file: &std::path::Path) -> Result<Assignments, AgentError> {
 }
 
 impl Agent {
-    /// Takes up what the last run left, and starts the tasks in the background. `serving` ends the
-    /// proxy, and `cancel` everything else.
+    /// Loads the stored assignments and starts the background tasks. `serving` stops the Service
+    /// proxy, and `cancel` stops everything else.
     pub(crate) fn start(
         options: &AgentOptions,
         machine: Machine,
@@ -288,7 +288,7 @@ impl Agent {
         Ok((agent, proxy))
     }
 
-    /// Runs until cancelled. What runs on the node goes on.
+    /// Runs the event loop until cancelled. Containers keep running afterwards.
     pub(crate) async fn run(
         mut self,
         early: Vec<SessionEvent>,
@@ -342,7 +342,8 @@ impl Agent {
         }
     }
 
-    /// A shutdown is reported until the runtime is back, so that the node does not appear to fail.
+    /// Keeps reporting a node shutdown until the runtime is back, so that it does not look like a
+    /// node failure.
     fn track_shutdown(&mut self) {
         let active = self.context.shutdown.phase() != Phase::Running;
         self.problems.shutdown =
@@ -356,7 +357,7 @@ impl Agent {
                 if welcome.cluster_id != self.cluster {
                     return self.refuse(url, welcome.cluster_id);
                 }
-                // It has been given up while this was on its way.
+                // The URL was dropped while this event was queued.
                 if !self.sessions.keeps(&url) {
                     return Ok(());
                 }
@@ -386,7 +387,7 @@ impl Agent {
                 error!(error = message, "a master rejected this agent: a newer one has registered");
                 return Err(AgentError::Replaced(self.node_name.clone()));
             }
-            // Once a master has welcomed it, another master's word does not end it.
+            // A refusal is fatal only if no master has accepted this agent yet.
             SessionEvent::Refused { message } if !self.welcomed => {
                 return Err(AgentError::Refused(message));
             }
@@ -431,14 +432,15 @@ impl Agent {
         self.net.set_masters(self.up.values().map(|session| session.url.as_str()), &self.shared);
     }
 
-    /// The leader's, if it is there.
+    /// Selects the leader's channel, or any other if the leader is not connected.
     fn choose_channel(&self) {
         let leader = self.leader.and_then(|session| self.up.get(&session));
         let session = leader.or_else(|| self.up.values().next());
         self.channel.send_replace(session.map(|session| session.channel.clone()));
     }
 
-    /// A master of another cluster: fatal for a node that has never heard its own.
+    /// Handles a master of another cluster. Fatal only if the node has never received assignments
+    /// from its own cluster.
     fn refuse(&self, master: String, theirs: String) -> Result<(), AgentError> {
         let wrong = AgentError::WrongCluster { master, theirs, ours: self.cluster.clone() };
         if self.shared.read().fence().term() == 0 {
@@ -450,7 +452,7 @@ impl Agent {
 
     fn lose_leader(&mut self) {
         self.leader = None;
-        // Whoever leads next hears it all again.
+        // Everything unacknowledged, and the node's status, is resent to the next leader.
         self.in_flight = None;
         self.reported_problems = None;
     }
@@ -469,13 +471,13 @@ impl Agent {
         }
     }
 
-    /// Notifies the components that a change of assignments affects.
+    /// Notifies the components affected by a change of assignments.
     fn apply_change(&mut self, change: &crate::assignments::Change) {
         if change.pods {
             let pods: Vec<_> = self.shared.read().pods().cloned().collect();
             self.manager.assign(&pods);
         }
-        // A pod may be waiting for a policy that is gone now.
+        // A pod may be blocked on a network policy that has just been removed.
         let released = change.policies && self.problems.policy.is_some();
         if change.configs || change.volumes || change.confirmed || released {
             self.manager.wake_all();
@@ -491,7 +493,7 @@ impl Agent {
             return;
         }
         let (runtime, internal) = (self.runtime.clone(), self.internal.clone());
-        // One look; when the runtime does not answer, the next round looks again.
+        // No retry on failure: the next periodic scan lists again.
         tokio::spawn(async move {
             match runtime.list(None).await {
                 Ok(records) => drop(internal.send(InternalEvent::Containers(records)).await),
@@ -525,7 +527,8 @@ impl Agent {
             }
             InternalEvent::ComposeVolumes(found) => self.problems.compose_volumes = found,
             InternalEvent::Runtime(trouble) => {
-                // The agent has reconnected to the runtime, so a restart of that is over.
+                // Reconnecting to the runtime means that its restart is over, which ends any
+                // shutdown phase.
                 if trouble.is_none() {
                     self.context.shutdown.resume();
                 }
@@ -534,7 +537,7 @@ impl Agent {
             InternalEvent::Containers(records) => self.manager.remove_orphans(&records),
             InternalEvent::Usage(report) => {
                 for session in self.up.values() {
-                    // A full queue: the next measurement is as good.
+                    // If the queue is full, drop the report; the next one supersedes it.
                     let _ = session.control.try_send(ToMaster::Usage(report.clone()));
                 }
             }
@@ -547,7 +550,7 @@ impl Agent {
         let (runtime, node) = (self.runtime.clone(), self.node_name.clone());
         let (stats, resumable) = (self.stats.clone(), self.resumable.clone());
         let serve = streams::serve(runtime, node, channel, pod, request, stats, resumable);
-        // Serves one stream; its failure is told to whoever asked for it.
+        // Stream errors are reported to the requester.
         tokio::spawn(self.cancel.clone().run_until_cancelled_owned(serve));
     }
 }

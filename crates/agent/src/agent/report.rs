@@ -49,14 +49,15 @@ impl Agent {
         }
     }
 
-    /// When `send` has to be tried again although nothing happens.
+    /// The next time `send` must run even without an event: the ack timeout, or the end of the
+    /// retry delay.
     pub(super) fn due(&self) -> Instant {
         let acknowledged = self.in_flight.as_ref().map(|sent| sent.sent + ACK_TIMEOUT);
         let due = self.leader.and_then(|_| acknowledged.or(self.hold));
         due.unwrap_or_else(|| Instant::now() + FAR_FUTURE)
     }
 
-    /// Sends what the leader has not heard, unless a batch is under way.
+    /// Sends unreported changes to the leader, unless a batch is in flight.
     pub(super) fn send(&mut self) {
         let Some(leader) = self.leader.and_then(|session| self.up.get(&session)) else { return };
         if self.in_flight.take_if(|sent| sent.sent.elapsed() >= ACK_TIMEOUT).is_some() {
@@ -95,7 +96,7 @@ impl Agent {
             let sequence = self.sequence;
             self.in_flight = Some(InFlight { sequence, batch, problems, sent: Instant::now() });
         } else {
-            // A full queue.
+            // The session's queue is full.
             self.hold = Some(Instant::now() + RETRY_DELAY);
         }
     }

@@ -5,7 +5,7 @@ use futures::FutureExt as _;
 use super::*;
 
 #[test]
-fn a_verdict_interrupts_only_its_own_pod_and_lasts_until_forgotten() {
+fn eviction_is_per_pod_until_forgotten() {
     let evictions = Evictions::default();
     let mut waiting = Box::pin(evictions.until_evicted("a"));
     assert!(waiting.as_mut().now_or_never().is_none());

@@ -1,5 +1,6 @@
-//! The record of the images that this agent pulled, and their removal, least recently used first.
-//! The engine may be shared with its owner and with other agents, so no other image is removed.
+//! Image garbage collection: tracks the images that this agent pulled and removes them in LRU
+//! order. The engine may be shared with the host's users and other agents, so no other image is
+//! ever removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -20,13 +21,13 @@ const FILE: &str = "pulled-images.json";
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 struct Record {
-    /// The names by which it was pulled, as pods spell them.
+    /// The references by which the image was pulled, as written in pod specs.
     names: BTreeSet<String>,
-    /// Unix time.
+    /// Unix time in seconds.
     last_used: i64,
 }
 
-/// By image id, because a name can later be given to somebody else's image.
+/// Keyed by image id, because a tag can later move to an image that this agent did not pull.
 type Records = BTreeMap<String, Record>;
 
 /// The images that this agent pulled. The default value records nothing.
@@ -42,7 +43,8 @@ fn now() -> i64 {
 }
 
 impl PulledImages {
-    /// Reads the record from the data directory. If it is damaged, its images are never removed.
+    /// Loads the record from the data directory. If the file is corrupt, the images listed in it
+    /// are never garbage collected.
     #[must_use]
     pub fn load(data_dir: &Path, runtime: Arc<dyn Runtime>) -> Self {
         let file = data_dir.join(FILE);
@@ -101,7 +103,7 @@ impl PulledImages {
     /// the node's pods.
     pub(super) async fn unused(&self, needed: &BTreeSet<String>) -> Vec<StoredImage> {
         let Some((_, runtime)) = &self.store else { return Vec::new() };
-        // Taken before the listing, so that an image pulled meanwhile is not taken for gone.
+        // Snapshot before listing, so that an image pulled in between is not treated as deleted.
         let mut known = self.records.lock().clone();
         if known.is_empty() {
             return Vec::new();
@@ -115,7 +117,8 @@ impl PulledImages {
         order
     }
 
-    /// Removes an image, or only this agent's names of it if somebody has added others.
+    /// Removes an image. If it has been given other tags, removes only the tags that this agent
+    /// pulled.
     pub(super) async fn remove(&self, image: &StoredImage) {
         if let Err(error) = self.try_remove(image).await {
             warn!(image = image.id, %error, "failed to remove an unused image");
@@ -132,7 +135,7 @@ impl PulledImages {
                 removed = true;
             }
         }
-        // Its tag has moved to a newer image.
+        // The image's tag has moved to a newer image, so remove it by id.
         if !removed && image.names.iter().all(|name| name.contains('@')) {
             runtime.remove_image(&image.id).await?;
             removed = true;
@@ -166,7 +169,7 @@ fn removal_order(
     unused.into_iter().map(|(_, image)| image.clone()).collect()
 }
 
-/// Whether more than `percent` of the file system is unavailable. Never true for 100.
+/// Whether disk usage (capacity minus available space) exceeds `percent`. Never true for 100.
 pub(super) fn is_fuller_than(disk: Filesystem, percent: u8) -> bool {
     let taken = disk.capacity.saturating_sub(disk.available);
     u128::from(taken) * 100 > u128::from(disk.capacity) * u128::from(percent)

@@ -4,7 +4,7 @@ use super::*;
 use crate::pods::fake::Fake;
 
 #[test]
-fn only_unused_pulled_images_go_and_the_oldest_first() {
+fn removes_unused_pulled_images_oldest_first() {
     let pulled = [("new", 9), ("old", 5), ("running", 1), ("awaited", 2), ("gone", 3)];
     let records = Records::from(pulled.map(|(id, last_used)| {
         (id.to_owned(), Record { names: BTreeSet::from([format!("{id}:1")]), last_used })
@@ -19,7 +19,7 @@ fn only_unused_pulled_images_go_and_the_oldest_first() {
 }
 
 #[test]
-fn fullness_is_measured_by_available_space() {
+fn disk_usage_is_based_on_available_space() {
     let disk = |available| Filesystem { capacity: 1000, available, ..Filesystem::default() };
     assert!(!is_fuller_than(disk(150), 85));
     assert!(is_fuller_than(disk(149), 85));
@@ -27,7 +27,7 @@ fn fullness_is_measured_by_available_space() {
 }
 
 #[tokio::test]
-async fn pulls_survive_a_restart_and_mere_use_is_no_pull() {
+async fn only_pulled_images_are_persisted() {
     let dir = tempfile::tempdir().unwrap();
     let load = || PulledImages::load(dir.path(), Arc::new(Fake::default()));
     let first = load();

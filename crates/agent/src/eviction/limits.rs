@@ -11,7 +11,7 @@ fn bytes(limit: &Quantity) -> u64 {
     u64::try_from(quantity::bytes(limit)).unwrap_or(0)
 }
 
-/// Names and limits of the emptyDir volumes that have one. Zero means no limit.
+/// Name and `sizeLimit` of each emptyDir volume that has a limit. Zero means no limit.
 fn volume_limits(object: &Pod) -> impl Iterator<Item = (&str, &Quantity)> {
     let volumes = object.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes.filter_map(|volume| {
@@ -25,7 +25,8 @@ fn container_limit(container: &Container) -> Option<&Quantity> {
     (bytes(limit) > 0).then_some(limit)
 }
 
-/// The sum of the limits of the containers that run at the same time; 0 if none has one.
+/// The pod's `ephemeral-storage` limit: the peak sum over containers that run concurrently, or 0 if
+/// none has a limit.
 fn pod_limit(spec: &PodSpec) -> u64 {
     pod::peak(spec, |container| container_limit(container).map_or(0, bytes), u64::saturating_add)
 }
@@ -38,8 +39,8 @@ pub(super) fn has_ephemeral_limit(object: &Pod) -> bool {
     object.spec.as_ref().is_some_and(|spec| pod_limit(spec) > 0)
 }
 
-/// Bytes in the pod's directory. Memory-backed emptyDirs are measured too where the agent could not
-/// mount a tmpfs, but they are not ephemeral storage.
+/// Ephemeral storage used in the pod's directory. Excludes memory-backed emptyDirs, which appear in
+/// the measurement if the agent could not mount a tmpfs.
 pub(super) fn directory_bytes(object: &Pod, storage: &PodStorage) -> u64 {
     let volumes = object.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes

@@ -27,7 +27,7 @@ fn using(layer: u64, log: u64, volume: u64, free: u64) -> PodStorage {
 }
 
 #[test]
-fn only_the_limited_volume_counts_against_its_limit() {
+fn size_limit_applies_per_volume() {
     let object = limited("0", "64Ki");
     assert!(has_volume_limit(&object));
     assert_eq!(volume_excess(&object, &using(999, 999, 64, 999)), None);
@@ -35,7 +35,7 @@ fn only_the_limited_volume_counts_against_its_limit() {
 }
 
 #[test]
-fn a_container_is_charged_for_its_layer_and_its_log() {
+fn container_limit_counts_layer_and_log() {
     let object = limited("100Ki", "0");
     assert!(has_ephemeral_limit(&object));
     assert_eq!(ephemeral_excess(&object, &using(60, 40, 0, 0)), None);
@@ -43,7 +43,7 @@ fn a_container_is_charged_for_its_layer_and_its_log() {
 }
 
 #[test]
-fn a_pod_is_also_charged_for_its_volumes() {
+fn pod_limit_includes_volumes() {
     let object = limited("100Ki", "0");
     assert_eq!(ephemeral_excess(&object, &using(50, 0, 50, 100)), None);
     assert!(ephemeral_excess(&object, &using(50, 0, 50, 101)).unwrap().ends_with(" 200Ki."));
@@ -52,7 +52,7 @@ fn a_pod_is_also_charged_for_its_volumes() {
 }
 
 #[test]
-fn zero_is_no_limit() {
+fn zero_limit_means_unlimited() {
     let (object, storage) = (limited("0", "0"), using(9, 9, 9, 9));
     assert!(!has_volume_limit(&object) && !has_ephemeral_limit(&object));
     assert_eq!(volume_excess(&object, &storage).or(ephemeral_excess(&object, &storage)), None);

@@ -1,5 +1,5 @@
-//! Protects the node from its pods: detects memory, disk and pid pressure, enforces storage limits,
-//! and removes unused images.
+//! Eviction: detects memory, disk and PID pressure, enforces storage limits, and garbage collects
+//! unused images.
 //!
 //! The tasks in `monitor` measure, and the pure functions in `pressure`, `ranking` and `limits`
 //! decide. The decisions are published in [`Evictions`], and pod workers carry them out.
@@ -23,14 +23,14 @@ pub use self::pressure::Pressure;
 pub use self::thresholds::Thresholds;
 use crate::resources::storage::PodStorage;
 
-/// When the agent evicts pods and removes images.
+/// Thresholds for pod eviction and image garbage collection.
 #[derive(Debug, Clone)]
 pub struct EvictionOptions {
-    /// Pods are evicted while less than this is available.
+    /// Hard eviction thresholds: pods are evicted while less than this is available.
     pub hard: Thresholds,
-    /// Unused images are removed when the engine's disk is fuller than this; 100 turns that off.
+    /// Image garbage collection starts above this usage of the engine's disk; 100 disables it.
     pub image_gc_high_percent: u8,
-    /// Their removal stops when the disk is no fuller than this.
+    /// Image garbage collection stops once disk usage is at or below this.
     pub image_gc_low_percent: u8,
 }
 
@@ -44,7 +44,7 @@ impl EvictionOptions {
     /// Validates the options.
     ///
     /// # Errors
-    /// When the percentages are out of range or in the wrong order.
+    /// If the percentages are out of range or in the wrong order.
     pub fn check(&self) -> Result<(), String> {
         let (high, low) = (self.image_gc_high_percent, self.image_gc_low_percent);
         if high > 100 {
@@ -63,19 +63,20 @@ impl EvictionOptions {
 /// The decision to evict a pod.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Eviction {
-    /// For the pod's status.
+    /// The message for the pod's status.
     pub message: String,
-    /// Time for its containers to stop; `None`: the pod's own grace period.
+    /// Overrides the pod's termination grace period.
     pub grace: Option<Duration>,
-    /// The cause is node pressure, not a limit of the pod, so it becomes a `DisruptionTarget`.
+    /// Whether the cause is node pressure rather than one of the pod's limits. If so, the pod gets
+    /// the `DisruptionTarget` condition.
     pub node_pressure: bool,
 }
 
 #[derive(Default)]
 struct State {
-    /// By pod uid.
+    /// Keyed by pod uid.
     verdicts: BTreeMap<String, Eviction>,
-    /// By pod uid.
+    /// Keyed by pod uid.
     storage: BTreeMap<String, PodStorage>,
     pressure: Pressure,
     reclaims_containers: bool,
@@ -89,16 +90,16 @@ pub struct Evictions {
 }
 
 impl Evictions {
-    /// Why the pod must be evicted, if it must. Its worker is woken when this changes.
+    /// The decision to evict the pod, if there is one. The pod's worker is woken when this changes.
     #[must_use]
     pub fn verdict(&self, uid: &str) -> Option<Eviction> {
         self.state.lock().verdicts.get(uid).cloned()
     }
 
-    /// Completes once the pod has a verdict.
+    /// Completes once the pod is marked for eviction.
     pub async fn until_evicted(&self, uid: &str) {
         loop {
-            // Created before the check, so that it receives a notification sent in between.
+            // Created before the check, so that a notification sent in between is not lost.
             let notified = self.evicted.notified();
             if self.verdict(uid).is_some() {
                 return;
@@ -107,21 +108,22 @@ impl Evictions {
         }
     }
 
-    /// Decides whether a pod that has never started may start.
+    /// Admission check for a pod that has never started.
     ///
     /// # Errors
-    /// The message with which it fails as `Evicted`.
+    /// If node pressure rules the pod out. The error is the message for its `Evicted` status.
     pub fn admit(&self, pod: &Pod) -> Result<(), String> {
         self.state.lock().pressure.admit(pod)
     }
 
-    /// Whether the engine's disk is short, so that workers must remove their ended containers.
+    /// Whether the engine's disk is low on space or inodes, in which case workers must remove their
+    /// exited containers.
     #[must_use]
     pub fn reclaims_containers(&self) -> bool {
         self.state.lock().reclaims_containers
     }
 
-    /// Drops everything about a removed pod.
+    /// Drops all state for a removed pod.
     pub fn forget(&self, uid: &str) {
         let mut state = self.state.lock();
         state.verdicts.remove(uid);
@@ -134,7 +136,7 @@ impl Evictions {
         self.state.lock().storage.get(uid).cloned()
     }
 
-    /// Publishes a verdict. The caller wakes the pod's worker.
+    /// Marks the pod for eviction. The caller must wake the pod's worker.
     fn evict(&self, uid: &str, eviction: Eviction) {
         self.state.lock().verdicts.insert(uid.to_owned(), eviction);
         self.evicted.notify_waiters();

@@ -1,5 +1,5 @@
-//! Node pressure, as pure functions: which resources are short, which conditions follow from that,
-//! and which pods a node under pressure admits.
+//! Node pressure, as pure functions: threshold checks, the resulting node conditions, and pod
+//! admission under pressure.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -10,7 +10,8 @@ use quorate_objects::pod;
 use super::ranking::is_critical;
 use super::thresholds::{Signal, Thresholds};
 
-/// A condition stays true for this long after its last shortage, so that it does not flap.
+/// A condition stays true for this long after its threshold was last crossed, so that it does not
+/// flap.
 const TRANSITION_PERIOD: Duration = Duration::from_secs(300);
 
 /// One measurement of a resource.
@@ -18,7 +19,7 @@ const TRANSITION_PERIOD: Duration = Duration::from_secs(300);
 pub(super) struct Reading {
     pub signal: Signal,
     pub available: u64,
-    /// 0: unknown or unlimited.
+    /// 0 if unknown or unlimited.
     pub capacity: u64,
 }
 
@@ -46,14 +47,12 @@ pub(super) fn shortages(readings: &[Reading], thresholds: &Thresholds) -> Vec<Sh
     found
 }
 
-/// The node's pressure conditions: the message of each that is true.
+/// The node's pressure conditions. Each field holds the condition's message while the condition is
+/// true.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Pressure {
-    /// MemoryPressure.
     pub memory: Option<String>,
-    /// DiskPressure.
     pub disk: Option<String>,
-    /// PIDPressure.
     pub pids: Option<String>,
 }
 
@@ -85,7 +84,7 @@ fn tolerates_memory(object: &Pod) -> bool {
         || pod::untolerated(object, &[taint], &["NoSchedule"]).is_none()
 }
 
-/// When each resource was last short, and its threshold then.
+/// For each signal, when it was last below its threshold, and that threshold.
 #[derive(Default)]
 pub(super) struct History(BTreeMap<Signal, (Instant, u64)>);
 
@@ -94,7 +93,8 @@ impl History {
     pub(super) fn update(&mut self, shortages: &[Shortage], now: Instant) -> Pressure {
         self.0.extend(shortages.iter().map(|short| (short.signal, (now, short.threshold))));
         self.0.retain(|_, (at, _)| now.duration_since(*at) < TRANSITION_PERIOD);
-        // Without the available amount, which would cause a status update at every reading.
+        // The message omits the available amount, which would cause a status update at every
+        // reading.
         let message = |wanted: fn(Signal) -> bool| {
             let (signal, (_, threshold)) = self.0.iter().find(|(signal, _)| wanted(**signal))?;
             Some(format!("{} fell below {}", signal.name(), signal.format(*threshold)))

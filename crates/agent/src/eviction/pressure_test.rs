@@ -10,14 +10,14 @@ fn short(readings: &[(Signal, u64, u64)]) -> Vec<Shortage> {
 }
 
 #[test]
-fn a_large_disk_with_gigabytes_free_is_not_short() {
+fn no_pressure_on_large_disk_with_gigabytes_free() {
     let (free, size) = (10 << 30, 250 << 30);
     assert!(short(&[(Signal::NodeBytes, free, size), (Signal::ImageBytes, free, size)]).is_empty());
     assert_eq!(short(&[(Signal::NodeBytes, 1 << 30, size)]).len(), 1);
 }
 
 #[test]
-fn memory_comes_first_and_unknown_capacities_are_ignored() {
+fn shortages_sort_memory_first_and_skip_unknown_capacity() {
     let found = short(&[
         (Signal::ImageInodes, 4, 100),
         (Signal::Pids, 4, 100),
@@ -29,7 +29,7 @@ fn memory_comes_first_and_unknown_capacities_are_ignored() {
 }
 
 #[test]
-fn a_condition_outlasts_its_shortage_by_the_transition_period() {
+fn condition_clears_after_transition_period() {
     let (mut history, start) = (History::default(), Instant::now());
     let raised = history.update(&short(&[(Signal::Memory, 0, 1 << 30)]), start);
     let message = Some("memory.available fell below 100Mi".to_owned());
@@ -39,7 +39,7 @@ fn a_condition_outlasts_its_shortage_by_the_transition_period() {
 }
 
 #[test]
-fn admission_depends_on_the_condition_and_the_pod() {
+fn admission_depends_on_pressure_and_pod_class() {
     let pods = [
         json!({"containers": [{"name": "best-effort"}]}),
         json!({"containers": [{"name": "tolerant"}], "tolerations": [{"operator": "Exists"}]}),

@@ -1,4 +1,4 @@
-//! Eviction order, as pure functions: which pod goes first when a resource is short.
+//! Eviction order, as pure functions: which pod to evict first under node pressure.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -11,11 +11,11 @@ use super::thresholds::Signal;
 
 /// The priority of `system-cluster-critical`; `system-node-critical` is higher.
 const CRITICAL_PRIORITY: i32 = 2_000_000_000;
-/// Evicting a pod that uses less disk than this would not help. This keeps a disk that something
-/// else has filled from costing the node all its pods.
+/// Pods that use less disk than this are not worth evicting. Otherwise a disk filled by something
+/// else would get every pod on the node evicted.
 const MIN_DISK_BYTES: u64 = 1 << 20;
 
-/// A pod and its usage of the resource that is short.
+/// A pod and its usage of the resource under pressure.
 pub(super) struct Candidate {
     pub pod: Arc<Pod>,
     pub usage: u64,
@@ -25,12 +25,12 @@ fn priority(object: &Pod) -> i32 {
     object.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)
 }
 
-/// Whether node pressure never evicts or rejects the pod.
+/// Whether the pod is exempt from node-pressure eviction and admission checks.
 pub(super) fn is_critical(object: &Pod) -> bool {
     priority(object) >= CRITICAL_PRIORITY
 }
 
-/// `None` for resources that pods cannot request.
+/// The pod's request for the signal's resource, or `None` if that resource cannot be requested.
 fn request(object: &Pod, signal: Signal) -> Option<u64> {
     let amount = match signal {
         Signal::Memory => pod::requests(object).memory_bytes,

@@ -36,28 +36,28 @@ const PODS: [Row; 5] = [
 ];
 
 #[test]
-fn usage_over_request_then_priority_then_excess() {
+fn ranks_by_exceeded_request_then_priority_then_excess() {
     for signal in [Signal::Memory, Signal::NodeBytes, Signal::ImageBytes] {
         assert_eq!(order(&PODS, signal), ["large-excess", "small-excess", "important", "within"]);
     }
 }
 
 #[test]
-fn pids_and_inodes_go_by_priority_then_usage() {
+fn pids_and_inodes_rank_by_priority_then_usage() {
     for signal in [Signal::Pids, Signal::NodeInodes] {
         assert_eq!(order(&PODS, signal), ["within", "small-excess", "large-excess", "important"]);
     }
 }
 
 #[test]
-fn a_pod_that_would_free_next_to_nothing_stays() {
+fn pod_with_negligible_usage_is_not_evicted() {
     let tiny = Candidate { usage: 8192, ..candidate(&("tiny", 0, 0, 0)) };
     assert!(victim(vec![tiny], Signal::NodeBytes).is_none());
     assert!(order(&[("pending", 0, 0, 0)], Signal::Memory).is_empty());
 }
 
 #[test]
-fn the_message_has_the_amounts() {
+fn eviction_message_includes_amounts() {
     let shortage = Shortage { signal: Signal::Memory, available: 2049, threshold: 100 << 20 };
     assert_eq!(
         message(&candidate(&("p", 0, 16, 300)), shortage),

@@ -8,7 +8,7 @@ use quorate_objects::quantity::{self, Quantity};
 /// 100 %, in the unit of [`Level::Share`].
 const WHOLE: u32 = 10_000;
 
-/// A resource that a node can run out of, in the order in which shortages are relieved.
+/// An eviction signal: a resource that a node can run out of. Ordered from most to least urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Signal {
     Memory,
@@ -96,14 +96,14 @@ impl Level {
     }
 }
 
-/// How little of each resource may be left before pods are evicted, for example
+/// Hard eviction thresholds: the minimum of each resource that must stay available, for example
 /// `memory.available<100Mi,nodefs.available<10%`. If a signal is listed twice, the smaller amount
 /// applies, which caps a percentage. A signal that is not listed never causes an eviction.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Thresholds(Vec<(Signal, Level)>);
 
 impl Default for Thresholds {
-    /// The percentages are capped, because a tenth of a large disk is plenty of room.
+    /// The percentages are capped, because 10% of a large disk is far more headroom than needed.
     fn default() -> Self {
         let capped = [
             (Signal::NodeBytes, 10, 2 << 30),
@@ -121,7 +121,7 @@ impl Default for Thresholds {
 }
 
 impl Thresholds {
-    /// The threshold of a resource with this capacity; 0 if it has none.
+    /// The signal's threshold for the given capacity, or 0 if the signal is not listed.
     pub(super) fn of(&self, signal: Signal, capacity: u64) -> u64 {
         let levels = self.0.iter().filter(|(listed, _)| *listed == signal);
         levels.map(|(_, level)| level.of(capacity)).min().unwrap_or(0)

@@ -21,14 +21,14 @@ fn only_listed_signals_have_a_threshold() {
 }
 
 #[test]
-fn printed_thresholds_parse_to_the_same() {
+fn thresholds_round_trip_through_display() {
     for thresholds in [Thresholds::default(), "pid.available<0.25%".parse().unwrap()] {
         assert_eq!(thresholds.to_string().parse::<Thresholds>().unwrap(), thresholds);
     }
 }
 
 #[test]
-fn errors_name_what_is_wrong() {
+fn parse_errors_name_the_problem() {
     for (text, expected) in [
         ("memory.available>1Gi", "expected SIGNAL<AMOUNT"),
         ("memory.free<1Gi", "use one of memory.available"),

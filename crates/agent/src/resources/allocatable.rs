@@ -1,4 +1,4 @@
-//! Divides a machine between the system, a master and pods.
+//! Node allocatable: divides a machine's resources between the system, a master and pods.
 
 use std::str::FromStr;
 
@@ -12,38 +12,36 @@ const GIB: i64 = 1 << 30;
 const SYSTEM_DEFAULT: Amounts =
     Amounts { cpu_millis: 100, memory_bytes: 256 * MIB, ephemeral_bytes: GIB };
 const SYSTEM_DEFAULT_PIDS: i64 = 1000;
-/// The system's default is at most a tenth of the machine.
+/// The default system reservation is capped at a tenth of the machine.
 const SYSTEM_DIVISOR: i64 = 10;
-/// Default reservation for a master. The disk covers its default storage quota and its log.
+/// Default reservation for a master. The disk amount covers the default storage quota and the Raft
+/// log.
 const MASTER_DEFAULT: Amounts =
     Amounts { cpu_millis: 500, memory_bytes: GIB, ephemeral_bytes: 10 * GIB };
-/// The master's default is at most a quarter of the machine.
+/// The default master reservation is capped at a quarter of the machine.
 const MASTER_DIVISOR: i64 = 4;
-/// Default limit of processes and threads per pod, on machines that allow many more.
+/// Default limit of processes and threads per pod, capped at half of what all pods may use.
 const DEFAULT_POD_PIDS: i64 = 32_768;
 
 /// Amounts of the resources that pods request.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Amounts {
-    /// Thousandths of a core.
     pub cpu_millis: i64,
-    /// Memory.
     pub memory_bytes: i64,
     /// Ephemeral storage; 0 on a node without a disk.
     pub ephemeral_bytes: i64,
 }
 
-/// What the node reports in its status.
+/// The capacity and allocatable resources that the node reports in its status.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NodeResources {
-    /// What the node has.
     pub capacity: Amounts,
-    /// What pods may request.
+    /// The amounts that pods may request.
     pub allocatable: Amounts,
 }
 
-/// Resources kept from pods, written as `cpu=500m,memory=1Gi,ephemeral-storage=2Gi,pid=1000`.
-/// A resource that is not named has its default.
+/// Resources reserved for non-pod use, written as
+/// `cpu=500m,memory=1Gi,ephemeral-storage=2Gi,pid=1000`. Omitted resources use their defaults.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Reservation {
     cpu_millis: Option<i64>,
@@ -84,29 +82,29 @@ impl FromStr for Reservation {
     }
 }
 
-/// What the node reports, and the limits that follow from it.
+/// The node's reported resources, and the cgroup limits derived from them.
 #[derive(Debug, Clone, Copy)]
 pub struct Budget {
-    /// Capacity and allocatable.
     pub node: NodeResources,
-    /// Bytes that all pods together may use.
+    /// Memory limit of all pods together, in bytes.
     pub memory_limit: i64,
-    /// Processes and threads of all pods together; none: no limit.
+    /// PID limit of all pods together; `None` means no limit.
     pub pids: Option<i64>,
-    /// Processes and threads of one pod; none: no limit.
+    /// PID limit of each pod; `None` means no limit.
     pub pod_pids: Option<i64>,
 }
 
-/// The division of one resource.
+/// Capacity and the pods' portion of one resource.
 struct Share {
     capacity: i64,
     allocatable: i64,
-    /// What pods may use, as opposed to request.
+    /// The amount that pods may actually use; `allocatable` only bounds their requests.
     usable: i64,
 }
 
-/// Divides the resource that `amount` and `named` select. `given` is the value of `--cpu` or
-/// `--memory`, which limits only requests unless a reservation names the resource too.
+/// Divides the resource selected by the accessors `amount` and `named`. `given` is the value of
+/// `--cpu` or `--memory`. It bounds only requests, not usage, unless the resource also has an
+/// explicit reservation.
 fn share(
     options: &AgentOptions,
     machine: Amounts,
@@ -131,10 +129,10 @@ fn share(
 }
 
 impl Budget {
-    /// Divides a machine that has these resources and `max_pids` process IDs (0: unknown).
+    /// Computes the budget for a machine with these resources and `max_pids` PIDs (0 if unknown).
     ///
     /// # Errors
-    /// When the reservations leave nothing of a resource for pods.
+    /// If the reservations leave none of some resource for pods.
     pub fn new(options: &AgentOptions, machine: Amounts, max_pids: i64) -> Result<Self, String> {
         let hard = &options.eviction.hard;
         let cpu =

@@ -10,7 +10,7 @@ fn options() -> AgentOptions {
 }
 
 #[test]
-fn allocatable_is_capacity_less_reservations_and_thresholds() {
+fn allocatable_is_capacity_minus_reservations_and_thresholds() {
     let budget = Budget::new(&options(), MACHINE, 32_768).unwrap();
     assert_eq!(budget.node.capacity, MACHINE);
     let expected =
@@ -21,7 +21,7 @@ fn allocatable_is_capacity_less_reservations_and_thresholds() {
 }
 
 #[test]
-fn a_master_takes_its_share_but_at_most_a_quarter() {
+fn master_reservation_is_capped_at_a_quarter() {
     let options = AgentOptions { master_reserved: Some(Reservation::default()), ..options() };
     let expected =
         Amounts { cpu_millis: 3400, memory_bytes: 7 * GIB - 356 * MIB, ephemeral_bytes: 84 * GIB };
@@ -32,7 +32,7 @@ fn a_master_takes_its_share_but_at_most_a_quarter() {
 }
 
 #[test]
-fn explicit_cpu_and_memory_stay_allocatable_unless_a_reservation_names_them() {
+fn explicit_capacity_ignores_default_reservations() {
     let mut options = AgentOptions { cpu_millis: Some(1500), memory_bytes: Some(GIB), ..options() };
     options.master_reserved = Some(Reservation::default());
     let budget = Budget::new(&options, MACHINE, 0).unwrap();
@@ -49,7 +49,7 @@ fn explicit_cpu_and_memory_stay_allocatable_unless_a_reservation_names_them() {
 }
 
 #[test]
-fn the_pod_pid_limit_can_be_set_or_lifted() {
+fn pod_pid_limit_can_be_set_or_disabled() {
     for (flag, expected) in [(None, Some(32_768)), (Some(100), Some(100)), (Some(-1), None)] {
         let options = AgentOptions { pod_max_pids: flag, ..options() };
         assert_eq!(Budget::new(&options, MACHINE, 4 << 20).unwrap().pod_pids, expected);
@@ -57,7 +57,7 @@ fn the_pod_pid_limit_can_be_set_or_lifted() {
 }
 
 #[test]
-fn invalid_reservations_are_refused() {
+fn rejects_invalid_reservations() {
     for (text, message) in [
         ("memory", "RESOURCE=QUANTITY"),
         ("gpu=1", "unknown resource"),

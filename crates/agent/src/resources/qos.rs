@@ -45,7 +45,8 @@ impl Resource {
         self.limit(container.resources.as_ref()).or_else(|| self.limit(spec?.resources.as_ref()))
     }
 
-    /// The most that the containers' limits allow at one time; none if a container has no limit.
+    /// The peak sum of the limits of containers that run concurrently; `None` if any container has
+    /// no limit.
     fn sum_of_limits(self, spec: &PodSpec) -> Option<i64> {
         let limit = |c: &Container| self.container_limit(Some(spec), c).unwrap_or(i64::MAX);
         Some(peak(spec, limit, i64::saturating_add)).filter(|sum| (1..i64::MAX).contains(sum))
@@ -73,7 +74,8 @@ fn resources(cpu_request: i64, cpu_limit: Option<i64>, memory_limit: Option<i64>
     Resources { cpu, memory_limit }
 }
 
-/// The weight and limits of a container. One without a limit of its own gets the pod-level limit.
+/// The CPU weight and limits of a container. A container without its own limit inherits the
+/// pod-level limit.
 #[must_use]
 pub fn container_resources(pod: &Pod, container: &Container) -> Resources {
     let spec = pod.spec.as_ref();
@@ -88,7 +90,8 @@ pub(super) fn pod_resources(pod: &Pod) -> Resources {
     resources(requests(pod).cpu_millis, limit(CPU), limit(MEMORY))
 }
 
-/// The name of a resource whose pod-level limit the containers' limits alone do not enforce.
+/// The name of a resource whose pod-level limit needs a pod cgroup, because the containers' limits
+/// add up to more.
 pub(super) fn limit_that_needs_pod_cgroup(pod: &Pod) -> Option<&'static str> {
     let spec = pod.spec.as_ref()?;
     let exceeded = |resource: &Resource| {
@@ -117,7 +120,7 @@ pub fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> 
     }
 }
 
-/// The memory request that counts for a Burstable container's OOM score.
+/// The memory request from which a Burstable container's OOM score is computed.
 fn protected_memory(spec: &PodSpec, container: &Container) -> i64 {
     let request = |c: &Container| {
         let own = c.resources.as_ref();
@@ -127,7 +130,8 @@ fn protected_memory(spec: &PodSpec, container: &Container) -> i64 {
     let sidecar = is_sidecar(container) && init.iter().any(|other| other.name == container.name);
     // A sidecar must not be killed before the containers that depend on it.
     let floor = spec.containers.iter().map(request).min().filter(|_| sidecar).unwrap_or(0);
-    // What the pod requests beyond its containers is divided equally among them.
+    // The part of the pod-level request that exceeds the containers' requests is split equally
+    // among them.
     let pod_level = MEMORY.request(spec.resources.as_ref()).unwrap_or(0);
     let spare = pod_level.saturating_sub(peak(spec, request, i64::saturating_add)).max(0);
     let count = i64::try_from(init.len() + spec.containers.len()).unwrap_or(i64::MAX).max(1);

@@ -20,7 +20,7 @@ fn flat(resources: Resources) -> (Option<i64>, Option<i64>, Option<i64>) {
 }
 
 #[test]
-fn requests_set_the_weight_and_limits_the_quota() {
+fn requests_set_shares_and_limits_set_quota() {
     for (own, expected) in [
         (json!({}), (Some(2), None, None)),
         (json!({"requests": {"cpu": "250m"}}), (Some(256), None, None)),
@@ -35,7 +35,7 @@ fn requests_set_the_weight_and_limits_the_quota() {
 }
 
 #[test]
-fn a_pod_is_limited_only_if_all_its_containers_are() {
+fn pod_limit_requires_limits_on_all_containers() {
     let limited = json!({"limits": {"cpu": "500m", "memory": "10Mi"}});
     let overhead = json!({"overhead": {"cpu": "1", "memory": "5Mi"}});
     let both = pod(&[limited.clone(), limited.clone()], overhead);
@@ -45,7 +45,7 @@ fn a_pod_is_limited_only_if_all_its_containers_are() {
 }
 
 #[test]
-fn a_pod_level_limit_needs_a_cgroup_only_if_containers_share_it() {
+fn only_shared_pod_level_limit_needs_cgroup() {
     let spec = json!({"resources": {"limits": {"memory": "16Mi"}}});
     let single = pod(&[json!({})], spec.clone());
     assert_eq!(container_resources(&single, first(&single)).memory_limit, Some(16 * MIB));
@@ -58,7 +58,7 @@ fn a_pod_level_limit_needs_a_cgroup_only_if_containers_share_it() {
 }
 
 #[test]
-fn the_oom_score_follows_the_class_and_the_memory_request() {
+fn oom_score_depends_on_qos_and_memory_request() {
     let requests = |memory: &str| json!({"requests": {"memory": memory}});
     for (own, spec, expected) in [
         (json!({}), json!({}), 1000),

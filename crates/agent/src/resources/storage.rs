@@ -1,4 +1,4 @@
-//! Disk usage of file systems, directory trees and container logs. Every function here blocks.
+//! Disk usage of file systems, directory trees and container logs. All functions do blocking I/O.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fs;
@@ -19,22 +19,21 @@ const WALK_TIMEOUT: Duration = Duration::from_secs(60);
 /// Size and free space of a file system.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Filesystem {
-    /// Total bytes.
+    /// Total size, in bytes.
     pub capacity: u64,
     /// Bytes that an unprivileged process can still write.
     pub available: u64,
-    /// Bytes in use.
+    /// Used space, in bytes.
     pub used: u64,
     /// Total inodes; 0 if the file system has no fixed number.
     pub inodes: u64,
-    /// Free inodes.
     pub inodes_free: u64,
 }
 
 /// Measures the file system that holds `path`.
 ///
 /// # Errors
-/// When the path is not accessible.
+/// If the path is not accessible.
 pub fn filesystem(path: &Path) -> io::Result<Filesystem> {
     let stats = nix::sys::statvfs::statvfs(path)?;
     let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size());
@@ -47,7 +46,7 @@ pub fn filesystem(path: &Path) -> io::Result<Filesystem> {
     })
 }
 
-/// Bytes of a pod's ephemeral storage.
+/// A pod's ephemeral storage usage, in bytes.
 #[derive(Debug, Clone, Default)]
 pub struct PodStorage {
     /// Writable layers, by container name.
@@ -56,16 +55,16 @@ pub struct PodStorage {
     pub logs: BTreeMap<String, u64>,
     /// emptyDir volumes on disk, by volume name.
     pub volumes: BTreeMap<String, u64>,
-    /// The volumes of its images, and the rest of its directory, such as `/etc/hosts`.
+    /// Image `VOLUME`s, plus the rest of the pod's directory, such as `/etc/hosts`.
     pub other: u64,
 }
 
 /// Disk usage of a directory tree.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct TreeUsage {
-    /// Allocated bytes.
+    /// Allocated size on disk, not apparent size.
     pub bytes: u64,
-    /// Files and directories.
+    /// Number of files and directories.
     pub inodes: u64,
 }
 
@@ -76,24 +75,24 @@ pub fn tree_usage(root: &Path) -> TreeUsage {
     usage_since(root, Timestamp::MIN)
 }
 
-/// [`tree_usage`] without the directories `excluded`, which are inside `root`.
+/// Like [`tree_usage`], but skips the `excluded` directories inside `root`.
 #[must_use]
 pub fn usage_without<'a>(root: &Path, excluded: impl Iterator<Item = &'a Path>) -> TreeUsage {
     let found = excluded.filter_map(|path| fs::symlink_metadata(path).ok());
     measure(root, Timestamp::MIN, found.map(|found| (found.dev(), found.ino())).collect())
 }
 
-/// [`tree_usage`] of only the entries that were created or changed at `since` or later.
+/// Like [`tree_usage`], but counts only entries created or changed at or after `since`.
 #[must_use]
 pub fn usage_since(root: &Path, since: Timestamp) -> TreeUsage {
     measure(root, since, HashSet::new())
 }
 
-/// `seen` has the device and inode numbers of what is not counted.
+/// `seen` holds the device and inode numbers of entries to skip.
 fn measure(root: &Path, since: Timestamp, mut seen: HashSet<(u64, u64)>) -> TreeUsage {
     let since = (since.as_second(), i64::from(since.subsec_nanosecond()));
     let (mut usage, mut device, started) = (TreeUsage::default(), None, Instant::now());
-    // A walk that ends early reports what it has counted.
+    // If the walk is aborted, the partial count is returned.
     let _ = safe_path::walk(root, |_, found| {
         if started.elapsed() > WALK_TIMEOUT {
             return Err(io::ErrorKind::TimedOut.into());

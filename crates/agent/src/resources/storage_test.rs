@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn a_file_system_has_a_size_and_a_missing_path_has_none() {
+fn filesystem_reports_size_or_fails_on_missing_path() {
     let dir = tempfile::tempdir().unwrap();
     let found = filesystem(dir.path()).unwrap();
     assert!(found.capacity > 0 && found.used + found.available <= found.capacity, "{found:?}");
@@ -11,7 +11,7 @@ fn a_file_system_has_a_size_and_a_missing_path_has_none() {
 }
 
 #[test]
-fn a_tree_counts_hard_links_once_and_follows_no_symbolic_links() {
+fn tree_usage_dedups_hard_links_and_ignores_symlinks() {
     let dir = tempfile::tempdir().unwrap();
     let (tree, outside) = (dir.path().join("tree"), dir.path().join("outside"));
     fs::create_dir_all(tree.join("sub")).unwrap();
@@ -27,7 +27,7 @@ fn a_tree_counts_hard_links_once_and_follows_no_symbolic_links() {
 }
 
 #[test]
-fn deeply_nested_directories_need_no_stack() {
+fn deep_nesting_does_not_overflow_stack() {
     let dir = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
     let root = dir.path().join("v");
     let mut deepest = root.clone();
@@ -46,7 +46,7 @@ fn deeply_nested_directories_need_no_stack() {
 }
 
 #[test]
-fn a_log_includes_its_rotated_files() {
+fn log_size_includes_rotated_files() {
     let dir = tempfile::tempdir().unwrap();
     for (name, bytes) in [("c.log", 1), ("c.log.1", 20), ("c.log.2", 300), ("other.log", 4000)] {
         fs::write(dir.path().join(name), vec![1; bytes]).unwrap();
@@ -55,7 +55,7 @@ fn a_log_includes_its_rotated_files() {
 }
 
 #[test]
-fn files_beyond_the_longest_path_count_and_excluded_directories_do_not() {
+fn counts_overlong_paths_and_skips_excluded_dirs() {
     let dir = tempfile::tempdir().unwrap();
     let (tree, next) = (dir.path().join("tree"), dir.path().join("next"));
     fs::create_dir(&tree).unwrap();

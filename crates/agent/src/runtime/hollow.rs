@@ -35,14 +35,14 @@ use super::{
 };
 
 const PREFIX: &str = "quorate.dev/hollow-";
-/// Addresses of hollow pods begin here: a range for carriers' networks, 100.64.0.0/10, in
-/// which nothing of a cluster is.
+/// First IP of hollow pods, in the carrier-grade NAT range 100.64.0.0/10, which the cluster does
+/// not otherwise use.
 const FIRST_ADDRESS: u32 = 0x6440_0001;
 const ADDRESSES: u32 = (1 << 22) - 2;
 const SIGTERM: i32 = 143;
 const SIGKILL: i32 = 137;
 
-/// What a pod's containers do.
+/// The simulated behaviour of a pod's containers, from its annotations.
 #[derive(Debug, Clone, Default, PartialEq)]
 struct Behaviour {
     start: SignedDuration,
@@ -56,7 +56,7 @@ struct Behaviour {
 
 impl Behaviour {
     /// # Errors
-    /// An annotation that is not what it should be, by its name.
+    /// If an annotation is invalid. The message names it.
     fn read(annotations: &BTreeMap<String, String>) -> Result<Self, String> {
         let text = |name: &str| annotations.get(&format!("{PREFIX}{name}")).map(String::as_str);
         let wrong = |name: &str, text: &str, what: &str| {
@@ -92,7 +92,7 @@ impl Behaviour {
     }
 }
 
-/// One container, or a sandbox.
+/// A simulated container or sandbox.
 struct Container {
     record: ContainerInfo,
     runs_at: Timestamp,
@@ -101,7 +101,7 @@ struct Container {
 }
 
 impl Container {
-    /// As it is at this time.
+    /// The container's state at time `now`.
     fn at(&self, now: Timestamp, exit_code: i32) -> ContainerInfo {
         let mut record = self.record.clone();
         if record.state == RunState::Exited {
@@ -130,23 +130,23 @@ struct Pod {
 #[derive(Default)]
 struct State {
     pods: BTreeMap<String, Pod>,
-    /// When time alone changes something, and of which pod.
+    /// Scheduled state changes, as pairs of time and pod uid.
     due: BTreeSet<(Timestamp, String)>,
     next: u64,
 }
 
-/// The containers of one hollow node.
+/// The simulated runtime of one hollow node.
 pub struct Hollow(Arc<Engine>);
 
 struct Engine {
     state: Mutex<State>,
     changed: Notify,
-    /// Shared by the nodes of the process.
+    /// Pod IP counter, shared by all nodes of the process.
     addresses: Arc<AtomicU32>,
 }
 
 impl Hollow {
-    /// No containers yet.
+    /// Creates a runtime with no containers.
     #[must_use]
     pub fn new(addresses: Arc<AtomicU32>) -> Self {
         Self(Arc::new(Engine { state: Mutex::default(), changed: Notify::new(), addresses }))
@@ -159,7 +159,8 @@ impl Engine {
         Ipv4Addr::from(FIRST_ADDRESS + number).into()
     }
 
-    /// Pods of which something has become due, and when the next will.
+    /// Pops the uids of pods with a state change that is due, and also returns the time of the next
+    /// change.
     fn take_due(&self, now: Timestamp) -> (Vec<String>, Option<Timestamp>) {
         let mut state = self.state.lock();
         let mut found = Vec::new();
@@ -187,7 +188,7 @@ impl Engine {
         self.changed.notify_one();
     }
 
-    /// Carries out `change` on a container, if it exists.
+    /// Applies `change` to a container, if it exists.
     fn change<T>(&self, id: &str, change: impl FnOnce(&mut Pod, usize) -> T) -> Option<T> {
         let (uid, _) = id.split_once('/')?;
         let mut state = self.state.lock();
@@ -199,7 +200,7 @@ impl Engine {
 
 fn record(pod: &PodRef, role: Role, name: &str, attempt: u32) -> ContainerInfo {
     ContainerInfo {
-        // The uid makes it unique in the cluster, and finds the pod.
+        // The pod uid makes the id unique in the cluster, and is used to look up the pod.
         id: format!("{}/{}/{name}/{attempt}", pod.uid, role.as_str()),
         pod: pod.clone(),
         role,
@@ -407,7 +408,7 @@ impl Runtime for Hollow {
                 let millis = u64::try_from(ran).unwrap_or(0);
                 Sample {
                     id: id.clone(),
-                    // Thousandths of a core for so many milliseconds, in nanoseconds.
+                    // Millicores × milliseconds × 1000 = nanoseconds of CPU time.
                     cpu_nanos: millis.saturating_mul(pod.behaviour.cpu_millis).saturating_mul(1000),
                     memory_bytes: pod.behaviour.memory_bytes,
                 }

@@ -36,7 +36,7 @@ async fn container(hollow: &Hollow) -> ContainerInfo {
 }
 
 #[tokio::test]
-async fn a_container_runs_until_it_is_stopped_and_goes_when_it_is_removed() {
+async fn container_can_be_started_stopped_and_removed() {
     let hollow = hollow();
     start(&hollow, &[("cpu", "250m"), ("memory", "1Mi")]).await;
     let running = container(&hollow).await;
@@ -54,10 +54,10 @@ async fn a_container_runs_until_it_is_stopped_and_goes_when_it_is_removed() {
 }
 
 #[tokio::test]
-async fn annotations_say_when_it_is_ready_and_how_it_ends() {
+async fn annotations_control_readiness_and_exit() {
     let hollow = hollow();
     let mut events = hollow.events().await.unwrap();
-    // Long enough to be seen unready on a busy machine.
+    // The delay is long enough to observe the unready state on a busy machine.
     let annotations = [("ready-after", "1"), ("run-seconds", "1.5"), ("exit-code", "7")];
     start(&hollow, &annotations).await;
     assert!(container(&hollow).await.unready);
@@ -69,7 +69,7 @@ async fn annotations_say_when_it_is_ready_and_how_it_ends() {
 }
 
 #[tokio::test]
-async fn wrong_annotations_are_named() {
+async fn invalid_annotation_is_named_in_error() {
     for (name, value) in [("run-seconds", "-1"), ("exit-code", "x"), ("cpu", "many")] {
         let pod = pod(&[(name, value)]);
         let sandbox = resolve::sandbox(&pod, 0, "127.0.0.1".parse().unwrap(), None);

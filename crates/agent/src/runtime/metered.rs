@@ -1,5 +1,5 @@
-//! A [`Runtime`] that counts and times the calls to another one. Operations have the kubelet's
-//! names where it has them.
+//! A [`Runtime`] wrapper that counts and times every call. Operations use the kubelet's names where
+//! those exist.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::{
 };
 use crate::metrics::AgentMetrics;
 
-/// Passes every call on to `inner`.
+/// Delegates every call to `inner` and records metrics.
 pub(crate) struct Metered {
     pub inner: Arc<dyn Runtime>,
     pub metrics: Arc<AgentMetrics>,

@@ -23,72 +23,64 @@ pub use self::spec::{
     PidNamespace, Propagation, Resources, SandboxSpec, Security, VolumeSpec,
 };
 
-/// What went wrong in the container engine.
+/// An error from the container engine.
 #[derive(Debug, Clone, Error)]
 pub enum RuntimeError {
-    /// The engine cannot be reached; the message says where it was sought and what to do.
+    /// The engine is unreachable. The message gives its address and a remedy.
     #[error("{0}")]
     Unavailable(String),
-    /// It did not answer in time.
+    /// The named operation timed out.
     #[error("the container runtime did not finish \"{0}\" in time")]
     Timeout(&'static str),
-    /// The thing does not exist (any longer).
+    /// The container, image or other object does not exist.
     #[error("{0}")]
     NotFound(String),
-    /// It refused.
+    /// The engine rejected the request.
     #[error("{0}")]
     Failed(String),
 }
 
-/// Why an image is not there.
+/// The reason why an image is unavailable.
 #[derive(Debug, Clone, Error)]
 pub enum ImageError {
-    /// `imagePullPolicy: Never` and it is not present.
+    /// The image is not present and `imagePullPolicy` is `Never`.
     #[error("image \"{0}\" is not present on the node and imagePullPolicy is Never")]
     NeverPull(String),
-    /// The pull failed.
     #[error("failed to pull image \"{image}\": {message}")]
     Pull {
-        /// As the pod names it.
+        /// The image reference from the pod spec.
         image: String,
-        /// The engine's words.
+        /// The engine's error message.
         message: String,
     },
-    /// The engine is at fault, not the image.
+    /// The engine failed for a reason unrelated to the image.
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
 }
 
-/// Who asks a registry for an image. Without `Debug`, so that no log tells a password.
+/// Registry credentials. Does not implement `Debug`, so that passwords cannot end up in logs.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Credentials {
     /// The registry's address: "host" or "host:port"; "docker.io" is Docker Hub.
     pub registry: String,
-    /// The user.
     pub username: String,
-    /// Its password or token.
+    /// A password or token.
     pub password: String,
 }
 
-/// When to pull, as in a container's `imagePullPolicy`.
+/// A container's `imagePullPolicy`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PullPolicy {
-    /// Even when it is present.
     Always,
-    /// Only when it is missing.
     IfNotPresent,
-    /// Not at all.
     Never,
 }
 
-/// Which pod something belongs to.
+/// Identifies a pod.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PodRef {
-    /// metadata.namespace
     pub namespace: String,
-    /// metadata.name
     pub name: String,
-    /// metadata.uid
     pub uid: String,
 }
 
@@ -98,21 +90,21 @@ impl std::fmt::Display for PodRef {
     }
 }
 
-/// The part that a container plays in its pod.
+/// A container's role in its pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Role {
-    /// Holds the pod's network.
+    /// Holds the pod's network namespace.
     Sandbox,
-    /// Runs to its end before the others start.
+    /// An init container.
     Init,
-    /// Does the pod's work.
+    /// A regular container, from `spec.containers`.
     App,
-    /// Added to a running pod to look into it.
+    /// An ephemeral container, added to a running pod for debugging.
     Ephemeral,
 }
 
 impl Role {
-    /// As written in labels.
+    /// The role's value in container labels.
     #[must_use]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -123,7 +115,7 @@ impl Role {
         }
     }
 
-    /// Reads what `as_str` wrote.
+    /// The inverse of `as_str`.
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         match text {
@@ -136,109 +128,101 @@ impl Role {
     }
 }
 
-/// Where a container is in its life.
+/// A container's lifecycle state.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RunState {
-    /// Not started yet, or its start failed (then `ContainerInfo::error` says why).
+    /// Not started yet, or failed to start (see `ContainerInfo::error`).
     Created,
-    /// Running (or paused).
+    /// Running or paused.
     Running,
-    /// Ended.
     Exited,
 }
 
 /// State of one container that exists in the runtime and carries this node's labels.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ContainerInfo {
-    /// The engine's id.
+    /// The engine's container id.
     pub id: String,
-    /// Whose it is.
     pub pod: PodRef,
-    /// Its part.
     pub role: Role,
     /// Name in the pod's spec; empty for a sandbox.
     pub container: String,
-    /// 0, 1, … : how often it had been started before.
+    /// Number of earlier starts of this container, so 0 for the first.
     pub attempt: u32,
-    /// How many quick failures in a row came before it.
+    /// Number of consecutive quick failures before this attempt.
     pub failures: u32,
-    /// Id of the sandbox whose network it joined; empty for a sandbox.
+    /// Id of the sandbox whose network the container joined; empty for a sandbox.
     pub sandbox: String,
-    /// Seconds that it gets to stop.
+    /// Termination grace period, in seconds.
     pub grace: u32,
-    /// As the pod names it.
+    /// The image reference from the pod spec.
     pub image: String,
-    /// "repository@digest" of the image, or the engine's id if it came from no registry.
+    /// The image's "repository@digest", or the engine's image id if it was not pulled from a
+    /// registry.
     pub image_id: String,
-    /// Where it is.
     pub state: RunState,
-    /// When it was made.
     pub created_at: Timestamp,
-    /// When it began to run.
     pub started_at: Option<Timestamp>,
-    /// When it ended.
     pub finished_at: Option<Timestamp>,
-    /// Of the main process.
+    /// Exit code of the main process.
     pub exit_code: i32,
-    /// Ended by the kernel for want of memory.
     pub oom_killed: bool,
-    /// Why it could not be started.
+    /// The engine's error message if the container failed to start.
     pub error: String,
-    /// Address, for a running sandbox on a network of its own.
+    /// The pod IP. Set only for a running sandbox that does not use the host network.
     pub ip: Option<IpAddr>,
-    /// It runs, but the engine itself says that it is not ready.
+    /// The runtime itself reports the running container as not ready. Only hollow nodes set this.
     pub unready: bool,
-    /// Its main process, while it runs on this machine.
+    /// PID of the main process, if the container is running on this machine.
     pub pid: Option<u32>,
-    /// The limits that are in force.
+    /// The limits currently in effect.
     pub resources: Resources,
-    /// The file with its output, if that is on this machine.
+    /// The container's log file, if it is on this machine.
     pub log_path: Option<PathBuf>,
-    /// The volumes that its image declares, in order.
+    /// The volumes declared by the container's image, sorted.
     pub image_volumes: Vec<ImageVolume>,
 }
 
 impl ContainerInfo {
-    /// Did it end, or never begin because its start failed?
+    /// Whether the container has exited or failed to start.
     #[must_use]
     pub fn ended(&self) -> bool {
         self.state == RunState::Exited || self.start_failed()
     }
 
-    /// Could the engine not start it?
     #[must_use]
     pub fn start_failed(&self) -> bool {
         self.state == RunState::Created && !self.error.is_empty()
     }
 
-    /// When it ended; for a failed start, when it was made.
+    /// The exit time, or the creation time if the container failed to start.
     #[must_use]
     pub fn end_time(&self) -> Timestamp {
         self.finished_at.unwrap_or(self.created_at)
     }
 }
 
-/// What the engine says of an image.
+/// Image metadata from the engine.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ImageInfo {
-    /// The engine's id.
+    /// The engine's image id.
     pub id: String,
-    /// As whom its program runs: a name or number, with or without a group; empty: as root.
+    /// The image's `USER`: a name or uid, optionally with a group. Empty means root.
     pub user: String,
-    /// The paths that it declares with `VOLUME`.
+    /// The paths that the image declares with `VOLUME`.
     pub volumes: Vec<String>,
 }
 
 /// An image in the engine's store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct StoredImage {
-    /// The engine's id.
+    /// The engine's image id.
     pub id: String,
-    /// Its tags and digests.
+    /// The image's tags and digests.
     pub names: Vec<String>,
-    /// Its size, including shared layers.
+    /// The image's size, including shared layers.
     pub bytes: u64,
-    /// A container uses it, whether of this node or not.
+    /// Whether any container uses the image, including containers that do not belong to this node.
     pub in_use: bool,
 }
 
@@ -249,22 +233,24 @@ pub struct HostInfo {
     pub local: bool,
     /// The engine manages cgroups through systemd, not through the cgroup file system.
     pub systemd_cgroups: bool,
-    /// The directory of its images and writable layers, and by default of its logs.
+    /// The directory of the engine's images and writable layers, and by default of its logs.
     pub root_dir: Option<PathBuf>,
-    /// The directory of its logs, if that is not `root_dir`.
+    /// The engine's log directory, if different from `root_dir`.
     pub log_dir: Option<PathBuf>,
-    /// Those of the cgroup controllers "memory", "cpu" and "pids" whose limits it ignores.
+    /// The cgroup controllers, out of "memory", "cpu" and "pids", whose limits the engine cannot
+    /// enforce.
     pub missing_controllers: Vec<&'static str>,
-    /// It applies AppArmor profiles.
+    /// Whether the engine applies AppArmor profiles.
     pub apparmor: bool,
-    /// It applies SELinux labels.
+    /// Whether the engine applies SELinux labels.
     pub selinux: bool,
-    /// It can make mounts read-only recursively.
+    /// Whether the engine supports recursively read-only mounts.
     pub recursive_read_only: bool,
 }
 
 impl HostInfo {
-    /// Which resource limits this node ignores, and the remedy; none if it enforces all.
+    /// A message naming the limits that this node cannot enforce, with a remedy; `None` if it
+    /// enforces all.
     #[must_use]
     pub fn unenforced_limits(&self) -> Option<String> {
         if self.missing_controllers.is_empty() {
@@ -285,62 +271,59 @@ impl HostInfo {
     }
 }
 
-/// What the engine says of itself.
+/// The engine's name, version and capabilities.
 #[derive(Debug, Clone, Default)]
 pub struct RuntimeInfo {
-    /// "docker".
+    /// "docker" or "hollow".
     pub name: String,
-    /// Its version.
     pub version: String,
-    /// The OCI runtimes that it offers.
+    /// Names of the available OCI runtimes.
     pub handlers: Vec<String>,
-    /// What it and its machine support.
+    /// Capabilities of the engine and its host.
     pub host: HostInfo,
 }
 
-/// How a container's log is read.
+/// Options for reading a container's log.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct LogQuery {
-    /// Wait for more.
+    /// Keep streaming new lines.
     pub follow: bool,
-    /// Begin each line with its time.
+    /// Prefix each line with its timestamp.
     pub timestamps: bool,
-    /// Only this many of the last lines.
+    /// Return only the last N lines.
     pub tail: Option<u64>,
-    /// Only what came after this second (Unix time).
+    /// Return only lines after this Unix time, in seconds.
     pub since: Option<i64>,
-    /// Leave out what came on standard output, or on standard error.
+    /// The stream to omit, if any.
     pub without: Option<Output>,
 }
 
-/// Where a process writes to.
+/// An output stream of a process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Output {
-    /// Standard output.
     Stdout,
-    /// Standard error.
     Stderr,
 }
 
-/// A program to run in a container beside its own.
+/// A command to execute in a running container.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct ExecSpec {
     /// Program and arguments.
     pub command: Vec<String>,
-    /// Its standard input is connected.
+    /// Whether to attach stdin.
     pub stdin: bool,
-    /// Its standard output is connected.
+    /// Whether to attach stdout.
     pub stdout: bool,
-    /// Its standard error is connected.
+    /// Whether to attach stderr.
     pub stderr: bool,
-    /// It gets a terminal.
+    /// Whether to allocate a TTY.
     pub tty: bool,
 }
 
-/// A process that one can talk to.
+/// The target process of an exec or attach session.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Process {
-    /// Started by `Runtime::exec`: the engine's id of it.
+    /// A process started by `Runtime::exec`, identified by its exec id.
     Exec(String),
     /// The main process of the container with this id.
     Main(String),
@@ -349,43 +332,43 @@ pub enum Process {
 /// A process's output, as a stream of stdout and stderr chunks.
 pub type OutputChunks = BoxStream<'static, Result<(Output, Bytes), RuntimeError>>;
 
-/// Both directions of a process.
+/// The input and output streams of an attached process.
 pub struct Attached {
-    /// Which.
     pub process: Process,
-    /// To its standard input; dropping it closes that.
+    /// The process's stdin. Dropping it closes the stream.
     pub input: Pin<Box<dyn AsyncWrite + Send>>,
-    /// What it writes, until it ends.
+    /// The process's output; ends when the process exits.
     pub output: OutputChunks,
 }
 
-/// A connection into a pod.
+/// A bidirectional connection to a pod.
 pub trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
-/// What a container has used so far.
+/// A sample of a container's resource usage.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sample {
-    /// The engine's id of the container.
+    /// The engine's container id.
     pub id: String,
-    /// Processor time since its start, in nanoseconds.
+    /// Cumulative CPU time since the container started.
     pub cpu_nanos: u64,
-    /// Bytes of its working set.
+    /// Working set size.
     pub memory_bytes: u64,
 }
 
-/// A container engine, bound to one node of one cluster: it sees and touches only
-/// containers that carry that node's labels.
+/// A container runtime, scoped to one node of one cluster: it lists and modifies only containers
+/// with that node's labels.
 #[async_trait]
 pub trait Runtime: Send + Sync + 'static {
-    /// Do containers really run, so that probes and hooks have somebody to talk to?
+    /// Whether containers run real processes, so that probes and hooks can be executed.
     fn runs_processes(&self) -> bool {
         true
     }
 
-    /// Is it there? Cheap; used at start and to report the node's condition. The
-    /// description is that of the last call of [`Self::events`], or of the connection.
+    /// Checks that the runtime responds, and describes it. Cheap; used at startup and for the
+    /// node's condition. The description is cached from the initial connection or the last call of
+    /// [`Self::events`].
     async fn info(&self) -> Result<RuntimeInfo, RuntimeError>;
 
     /// Whether containers stop when the engine does.
@@ -393,23 +376,24 @@ pub trait Runtime: Send + Sync + 'static {
         Ok(true)
     }
 
-    /// Makes the network from which pods get their addresses. Idempotent.
+    /// Creates the pod network with this CIDR. Idempotent.
     async fn ensure_network(&self, cidr: &str) -> Result<(), RuntimeError>;
 
-    /// All containers of this node, or of one pod of it.
+    /// Lists this node's containers, or only one pod's.
     async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError>;
 
-    /// Makes and starts a sandbox.
+    /// Creates and starts a sandbox.
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<(), RuntimeError>;
 
-    /// What is known of an image that is there; none when it is not.
+    /// Inspects a local image; `None` if it is not present.
     async fn image(&self, image: &str) -> Result<Option<ImageInfo>, RuntimeError>;
 
-    /// Gets the image from its registry, with the first credentials that it takes; none: without.
+    /// Pulls an image, trying `credentials` in order until the registry accepts one. The list may
+    /// be empty.
     async fn pull_image(&self, image: &str, credentials: &[Credentials]) -> Result<(), ImageError>;
 
-    /// Makes and starts a container. When only the start fails, the container stays and
-    /// its record says why.
+    /// Creates and starts a container. If only the start fails, the container is kept and
+    /// `ContainerInfo::error` has the reason.
     async fn start_container(&self, spec: &ContainerSpec) -> Result<(), RuntimeError>;
 
     /// Changes the limits of a running container.
@@ -418,29 +402,31 @@ pub trait Runtime: Send + Sync + 'static {
     /// Bytes in a container's writable layer. This may walk the layer, so it can be slow.
     async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError>;
 
-    /// All images of the engine.
+    /// Lists all of the engine's images.
     async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError>;
 
-    /// Removes a tag or digest, and the image with its last one. Fails if a container uses it.
+    /// Removes a tag or digest, and the image itself if that was its last name. Fails if a
+    /// container uses the image.
     async fn remove_image(&self, name: &str) -> Result<(), RuntimeError>;
 
-    /// Makes a volume unless it is there; answers the directory with its content. A volume with a
-    /// driver or options has its content there only while a container uses it, if at all.
+    /// Creates a volume if it is missing, and returns its data directory. For a volume with a
+    /// driver or options, the data may be there only while a container uses it, or not at all.
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError>;
 
-    /// Removes the volumes whose [`VolumeSpec::pod_uid`] is this one.
+    /// Removes the volumes whose [`VolumeSpec::pod_uid`] is `pod_uid`.
     async fn remove_pod_volumes(&self, pod_uid: &str) -> Result<(), RuntimeError>;
 
-    /// Removes a volume with its data. Fine when it is gone already.
+    /// Removes a volume and its data. Succeeds if it does not exist.
     async fn remove_volume(&self, name: &str) -> Result<(), RuntimeError>;
 
-    /// Asks it to end, and ends it after `grace`. Fine when it has ended already.
+    /// Sends a container its stop signal, and kills it after `grace`. Succeeds if it has already
+    /// exited.
     async fn stop(&self, id: &str, grace: Duration) -> Result<(), RuntimeError>;
 
-    /// Removes it, running or not. Fine when it is gone already.
+    /// Force-removes a container. Succeeds if it does not exist.
     async fn remove(&self, id: &str) -> Result<(), RuntimeError>;
 
-    /// Like [`Self::remove`], but leaves the anonymous volumes that the engine made for it.
+    /// Like [`Self::remove`], but keeps the container's anonymous volumes.
     async fn remove_keeping_volumes(&self, id: &str) -> Result<(), RuntimeError> {
         self.remove(id).await
     }
@@ -450,35 +436,35 @@ pub trait Runtime: Send + Sync + 'static {
         Ok(ComposeVolumes::new())
     }
 
-    /// Its output, standard output and error in the order written.
+    /// Streams a container's log, with stdout and stderr interleaved in write order.
     async fn logs(
         &self,
         id: &str,
         query: &LogQuery,
     ) -> Result<BoxStream<'static, Result<Bytes, RuntimeError>>, RuntimeError>;
 
-    /// Runs a program in a running container.
+    /// Executes a command in a running container.
     async fn exec(&self, id: &str, spec: &ExecSpec) -> Result<Attached, RuntimeError>;
 
-    /// Exit code of a program that `exec` started; none while it runs.
+    /// The exit code of a command started by `exec`; `None` while it is running.
     async fn exec_result(&self, exec: &str) -> Result<Option<i32>, RuntimeError>;
 
-    /// Ends a program that `exec` started. Fine when it has ended already.
+    /// Kills a command started by `exec`. Succeeds if it has already exited.
     async fn exec_kill(&self, exec: &str) -> Result<(), RuntimeError>;
 
-    /// Joins the main process of a running container.
+    /// Attaches to the main process of a running container.
     async fn attach(&self, id: &str, stdin: bool) -> Result<Attached, RuntimeError>;
 
-    /// Tells a process the size of its terminal.
+    /// Resizes a process's TTY.
     async fn resize(&self, process: &Process, columns: u16, rows: u16) -> Result<(), RuntimeError>;
 
     /// Connects to a TCP port on the loopback address of a sandbox.
     async fn connect(&self, sandbox: &str, port: u16) -> Result<Box<dyn Io>, RuntimeError>;
 
-    /// What the running containers have used.
+    /// Samples the resource usage of running containers.
     async fn samples(&self, ids: &[String]) -> Result<Vec<Sample>, RuntimeError>;
 
-    /// Uids of pods of which a container changed. Ends when the connection is lost; what
-    /// happened in between is not told, so the caller looks at everything again.
+    /// Streams the uids of pods whose containers change. The stream ends when the connection is
+    /// lost. Missed events are not replayed, so the caller must relist.
     async fn events(&self) -> Result<BoxStream<'static, String>, RuntimeError>;
 }

@@ -6,104 +6,100 @@ use std::path::{Path, PathBuf};
 
 use super::{PodRef, Role};
 
-/// One way in from outside: a container port with a host port.
+/// A mapping from a host port to a container port.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HostPort {
-    /// Address to listen on.
+    /// The host address to listen on.
     pub host_ip: String,
-    /// Port to listen on.
     pub host_port: u16,
-    /// Port in the pod.
     pub container_port: u16,
     /// "tcp", "udp" or "sctp".
     pub protocol: String,
 }
 
-/// What a sandbox is made from.
+/// Parameters for creating a sandbox.
 #[derive(Debug, Clone, PartialEq)]
 pub struct SandboxSpec {
-    /// Whose.
     pub pod: PodRef,
-    /// 0, 1, …
+    /// Number of earlier sandboxes of this pod.
     pub attempt: u32,
-    /// The engine's OCI runtime to use; none: its default.
+    /// The OCI runtime to use; `None` uses the engine's default.
     pub handler: Option<String>,
-    /// Host name in the pod.
     pub hostname: String,
-    /// Share the node's network instead of an own address.
+    /// Use the node's network namespace instead of a pod IP.
     pub host_network: bool,
     /// Share the node's IPC namespace.
     pub host_ipc: bool,
-    /// The pod's cgroup, in the notation of the engine's cgroup driver; none: the engine's default.
+    /// The pod's cgroup, in the notation of the engine's cgroup driver; `None` uses the engine's
+    /// default.
     pub cgroup_parent: Option<String>,
-    /// The address that it gets unless somebody else has that; none: any.
+    /// The preferred pod IP. If it is `None` or taken, the engine picks one.
     pub address: Option<Ipv4Addr>,
-    /// Ways in from outside.
     pub ports: Vec<HostPort>,
-    /// "name:address" lines for the runtime's /etc/hosts; see `dns`.
+    /// "name:address" entries for the runtime's /etc/hosts. Used in the same cases as `dns`.
     pub extra_hosts: Vec<String>,
-    /// For the runtime's /etc/resolv.conf. Containers mount the agent's files instead, except those
-    /// that an agent of release 0.1 starts in this sandbox after a rollback.
+    /// Settings for the runtime's /etc/resolv.conf. Containers normally mount the agent's files
+    /// instead; this matters only for containers that a release 0.1 agent starts in this sandbox
+    /// after a rollback.
     pub dns: Dns,
-    /// The pod's grace period in seconds, for which the sandbox outlasts a shutdown of the engine.
+    /// The pod's grace period, in seconds. The sandbox stays up this long when the engine shuts
+    /// down.
     pub grace: u32,
-    /// Kernel parameters of the pod's network.
+    /// Sysctls for the pod's namespaces.
     pub sysctls: BTreeMap<String, String>,
-    /// Of the pod.
+    /// The pod's annotations.
     pub annotations: BTreeMap<String, String>,
 }
 
-/// A pod's resolver.
+/// A pod's DNS resolver configuration.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Dns {
-    /// Addresses of name servers.
+    /// Addresses of DNS servers.
     pub servers: Vec<String>,
-    /// Search domains.
     pub searches: Vec<String>,
-    /// Resolver options.
     pub options: Vec<String>,
 }
 
-/// A volume of the engine, to be made when it is not there.
+/// An engine volume, which is created if it is missing.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct VolumeSpec {
-    /// Its name.
     pub name: String,
-    /// The claim that has it, as `namespace/name`.
+    /// The PVC that owns the volume, as `namespace/name`.
     pub claim: String,
-    /// The volume driver; none: the engine's local driver.
+    /// The volume driver; `None` uses the engine's local driver.
     pub driver: Option<String>,
-    /// Options of the driver.
+    /// Options passed to the volume driver.
     pub options: BTreeMap<String, String>,
-    /// Uid of the pod that the volume exists for, if it has no claim.
+    /// Uid of the owning pod, for a volume without a PVC.
     pub pod_uid: Option<String>,
-    /// It was not created for its claim, so it must exist, and Docker Compose must not be using it.
+    /// Whether the PVC adopts an existing volume. Such a volume is never created, and must not be
+    /// in use by Docker Compose.
     pub adopted: bool,
 }
 
-/// Docker Compose's volumes on a node, each with whether one of its running containers uses it.
+/// Maps each Docker Compose volume on a node to whether a running Compose container uses it.
 pub type ComposeVolumes = BTreeMap<String, bool>;
 
-/// A volume that a container has because its image declares it.
+/// A volume created for a `VOLUME` in a container's image.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ImageVolume {
-    /// In the container.
+    /// The mount path in the container.
     pub target: String,
-    /// The engine's name of the volume.
+    /// The volume's name in the engine.
     pub name: String,
-    /// Its directory on the engine's machine.
+    /// The volume's data directory on the engine's host.
     pub directory: Option<PathBuf>,
 }
 
 impl ImageVolume {
-    /// The name of the volume at `target`, which is the same for every instance of a container.
+    /// The name of the volume mounted at `target`. Stable across restarts of the container.
     #[must_use]
     pub fn name_for(pod_uid: &str, container: &str, target: &str) -> String {
         let hash = quorate_objects::fnv(format!("{container}:{target}").as_bytes());
         format!("quorate-{pod_uid}-image-{hash:016x}")
     }
 
-    /// Whether a volume has such a name, or that of one of Docker's anonymous volumes.
+    /// Whether `name` is that of one of the pod's image volumes, or of an anonymous Docker volume.
     #[must_use]
     pub fn is_name(name: &str, pod_uid: &str) -> bool {
         name.starts_with(&format!("quorate-{pod_uid}-image-"))
@@ -116,17 +112,16 @@ impl ImageVolume {
 pub enum MountSource {
     /// A file or directory.
     Path(PathBuf),
-    /// A volume of the engine. The engine is to know who uses it, so it is mounted by its name.
+    /// An engine volume. Mounted by name, so that the engine knows that it is in use.
     Volume {
-        /// Its name.
         name: String,
-        /// The directory with its content.
+        /// The volume's data directory.
         folder: PathBuf,
     },
 }
 
 impl MountSource {
-    /// The file or directory.
+    /// The source's path on the node.
     #[must_use]
     pub fn path(&self) -> &Path {
         match self {
@@ -135,23 +130,20 @@ impl MountSource {
     }
 }
 
-/// Something of the node that a container sees.
+/// A mount of a host path or volume into a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Bind {
-    /// On the node.
     pub source: MountSource,
-    /// In the container.
+    /// The mount path in the container.
     pub target: String,
-    /// Not to be written.
     pub read_only: bool,
-    /// Mounts below the source are read-only too.
+    /// Whether submounts of the source are read-only too.
     pub recursive_read_only: bool,
-    /// Which later mounts are visible on the other side.
     pub propagation: Propagation,
     /// The source belongs to the agent, so an engine with SELinux may relabel it for containers.
     pub relabel: bool,
-    /// If the source is an empty volume of the engine, it first receives the image's files at the
-    /// target, with their owners and modes.
+    /// If the source is an empty engine volume, first copy the image's files at the target into it,
+    /// preserving owners and modes.
     pub populate: bool,
 }
 
@@ -174,53 +166,46 @@ impl Bind {
 /// A volume mount's `mountPropagation`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Propagation {
-    /// Later mounts are not propagated.
+    /// Mounts are not propagated in either direction.
     #[default]
     None,
-    /// The container sees later mounts of the node.
+    /// Mounts made later on the node are visible in the container.
     HostToContainer,
-    /// The node also sees the container's mounts.
+    /// Mounts are propagated in both directions.
     Bidirectional,
 }
 
-/// What a container is made from. Everything is resolved: no reference is left.
+/// Parameters for creating a container, with all references to other objects resolved.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ContainerSpec {
-    /// Whose.
     pub pod: PodRef,
-    /// Its part.
     pub role: Role,
-    /// An init container that goes on running beside the others.
+    /// Whether this is a sidecar: an init container that keeps running alongside the others.
     pub sidecar: bool,
-    /// Its name.
     pub name: String,
     /// See `ContainerInfo::attempt`.
     pub attempt: u32,
     /// See `ContainerInfo::failures`.
     pub failures: u32,
-    /// Whose network it joins.
+    /// Id of the sandbox whose network the container joins.
     pub sandbox: String,
     /// Share the node's network.
     pub host_network: bool,
-    /// The engine's OCI runtime to use; none: its default.
+    /// The OCI runtime to use; `None` uses the engine's default.
     pub handler: Option<String>,
-    /// Whose processes it sees.
     pub pid: PidNamespace,
-    /// Seconds to stop.
+    /// Termination grace period, in seconds.
     pub grace: u32,
-    /// Reference of the image.
     pub image: String,
     /// Replaces the image's entry point unless empty.
     pub command: Vec<String>,
     /// Replaces the image's arguments unless empty.
     pub args: Vec<String>,
-    /// Replaces the image's unless empty.
+    /// Replaces the image's working directory unless empty.
     pub working_dir: String,
-    /// "NAME=value".
+    /// Environment variables, as "NAME=value".
     pub env: Vec<String>,
-    /// Volumes.
     pub binds: Vec<Bind>,
-    /// CPU and memory.
     pub resources: Resources,
     /// The pod's cgroup; see [`SandboxSpec::cgroup_parent`].
     pub cgroup_parent: Option<String>,
@@ -228,69 +213,66 @@ pub struct ContainerSpec {
     pub oom_score_adj: i64,
     /// Share the node's IPC namespace instead of the sandbox's.
     pub host_ipc: bool,
-    /// The signal that stops it, such as "SIGUSR1"; none: the image's.
+    /// The stop signal, such as "SIGUSR1"; `None` uses the image's.
     pub stop_signal: Option<String>,
-    /// Rights.
     pub security: Security,
-    /// Give it a terminal.
+    /// Whether to allocate a TTY.
     pub tty: bool,
-    /// Keep its standard input open.
+    /// Whether to keep stdin open.
     pub stdin: bool,
-    /// Close it when the first who is attached to it has closed it.
+    /// Whether to close stdin when the first attached client closes it.
     pub stdin_once: bool,
 }
 
-/// Whose processes a container sees.
+/// The PID namespace that a container runs in.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum PidNamespace {
-    /// Its own.
+    /// A private namespace.
     #[default]
     Own,
-    /// The node's.
+    /// The node's namespace.
     Host,
-    /// Those of the container with this id.
+    /// The namespace of the container with this id.
     Of(String),
 }
 
 /// The limits of a container that can change while it runs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Resources {
-    /// CPU weight and quota.
     pub cpu: Cpu,
-    /// Bytes; none: no limit.
+    /// In bytes; `None` means no limit.
     pub memory_limit: Option<i64>,
 }
 
-/// A container's share of the processors.
+/// A container's CPU weight and quota.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Cpu {
     /// Relative weight; 1024 is one core.
     pub shares: Option<i64>,
-    /// Microseconds within each 100 ms.
+    /// CPU time in microseconds per 100 ms period.
     pub quota: Option<i64>,
 }
 
-/// A container's rights.
+/// A container's security context.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Security {
-    /// "uid" or "uid:gid"; empty: the image's.
+    /// "uid" or "uid:gid"; empty uses the image's user.
     pub user: String,
-    /// Further groups.
+    /// Supplemental groups.
     pub groups: Vec<String>,
-    /// All rights.
     pub privileged: bool,
-    /// The root file system cannot be written.
+    /// Whether the root file system is read-only.
     pub read_only: bool,
-    /// No filter of system calls.
+    /// Whether seccomp filtering is disabled.
     pub unconfined: bool,
-    /// Setuid programs give no more rights.
+    /// Whether to block privilege escalation, such as through setuid programs.
     pub no_new_privileges: bool,
-    /// Name of an AppArmor profile, or "unconfined"; none: the engine's default.
+    /// Name of an AppArmor profile, or "unconfined"; `None` uses the engine's default.
     pub apparmor: Option<String>,
     /// Parts of the SELinux label, such as "level:s0:c1,c2".
     pub selinux: Vec<String>,
-    /// Capabilities to add.
+    /// Linux capabilities to add.
     pub cap_add: Vec<String>,
-    /// Capabilities to drop.
+    /// Linux capabilities to drop.
     pub cap_drop: Vec<String>,
 }

@@ -22,19 +22,19 @@ use crate::pods::context::Context;
 
 const SOCKET: &str = "shutdown.sock";
 const MAX_LINE_BYTES: u64 = 1024;
-/// For a request line, and for the runtime's answers to questions.
+/// Timeout for reading a request line, and for querying the runtime.
 const IO_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer than the longest grace period that the agent accepts.
 const RESPONSE_TIMEOUT: Duration = Duration::from_mins(22);
 
-/// What the agent is asked for.
+/// A request on the shutdown socket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ShutdownRequest {
     /// Stop the pods.
     Stop,
     /// Stop the pods, unless they would survive a stop of the container runtime.
     StopForRuntime,
-    /// Run the pods again.
+    /// Cancel the shutdown and restart the pods.
     Cancel,
 }
 
@@ -50,7 +50,8 @@ impl ShutdownRequest {
     }
 }
 
-/// The socket's path through an open directory, because a socket's path is limited to 108 bytes.
+/// The socket's path via `/proc/self/fd`, which keeps it within the 108-byte limit on Unix socket
+/// paths.
 fn socket_path(directory: &File) -> PathBuf {
     format!("/proc/self/fd/{}/{SOCKET}", directory.as_raw_fd()).into()
 }
@@ -62,11 +63,11 @@ async fn read_line(stream: &mut UnixStream, limit: Duration) -> io::Result<Strin
     Ok(line.trim_end().to_owned())
 }
 
-/// Sends a request to the agent of a data directory, and waits until it is carried out. Returns the
-/// agent's report, or `None` if no agent is listening.
+/// Sends a request to the agent that owns `data_dir`, and waits for it to complete. Returns the
+/// agent's status message, or `None` if no agent is listening.
 ///
 /// # Errors
-/// When the socket cannot be used, or the agent reports a failure.
+/// If the socket cannot be used, or the agent reports a failure.
 pub async fn request_shutdown(
     data_dir: &Path,
     request: ShutdownRequest,
@@ -94,10 +95,10 @@ pub async fn request_shutdown(
     }
 }
 
-/// Serves the socket until `cancel`.
+/// Serves the shutdown socket until `cancel` fires.
 ///
 /// # Errors
-/// When it cannot be created.
+/// If the socket cannot be created.
 pub(crate) fn serve(
     data_dir: &Path,
     context: Arc<Context>,
@@ -106,11 +107,11 @@ pub(crate) fn serve(
 ) -> io::Result<()> {
     let directory = File::open(data_dir)?;
     let path = socket_path(&directory);
-    // The data directory is locked, so a socket in it is a previous agent's.
+    // The data directory is locked, so an existing socket is stale.
     let _ = fs::remove_file(&path);
     let listener = UnixListener::bind(&path)?;
     fs::set_permissions(&path, Permissions::from_mode(PRIVATE_FILE_MODE))?;
-    // Task "shutdown socket": one request at a time, so sequences never overlap. It logs failures.
+    // Requests are served one at a time, so shutdown sequences never overlap.
     tokio::spawn(cancel.run_until_cancelled_owned(async move {
         loop {
             let served =
@@ -147,7 +148,8 @@ async fn execute(
             return Ok("the node's pods are starting");
         }
         ShutdownRequest::StopForRuntime if !stopped => {
-            // A runtime that hangs is restarted to repair it, and could stop no pod anyway.
+            // If the runtime hangs, it is being restarted as a fix, and could not stop any pod
+            // anyway.
             match timeout(IO_TIMEOUT, context.runtime.stops_containers_on_exit()).await {
                 Ok(Ok(true)) => {}
                 Ok(Ok(false)) => return Ok("Docker has live-restore enabled; pods keep running"),

@@ -17,25 +17,26 @@ use tokio::time::Instant;
 pub(crate) use self::control::serve;
 pub use self::control::{ShutdownRequest, request_shutdown};
 
-/// The default limit for a whole shutdown.
+/// The default time limit for a node shutdown.
 pub const DEFAULT_SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(300);
 
-/// How far a shutdown has come.
+/// The phase of a node shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// There is none.
+    /// No shutdown is in progress.
     #[default]
     Running,
-    /// Traffic leaves the node and replacements start. No pod is started or stopped.
+    /// Traffic is moving off the node and replacement pods are starting elsewhere. No local pod is
+    /// started or stopped.
     Draining,
-    /// Pods of at most this priority are stopped, by the deadline.
+    /// Pods with at most this priority must stop by the deadline.
     Stopping { priority: i32, deadline: Instant },
-    /// The sequence has ended. No pod runs.
+    /// The shutdown sequence has finished, and no pod may run.
     Stopped,
 }
 
 impl Phase {
-    /// By when a pod of this priority must have stopped; `None` while it may run.
+    /// The deadline by which a pod with priority `own` must stop; `None` while it may keep running.
     #[must_use]
     pub fn deadline(self, own: i32) -> Option<Instant> {
         match self {
@@ -46,11 +47,11 @@ impl Phase {
     }
 }
 
-/// The state that the sequence, the pod workers and the agent's loop share.
+/// Shutdown state shared by the sequence, the pod workers and the agent's main loop.
 #[derive(Debug, Default)]
 pub struct Shutdown {
     phase: watch::Sender<Phase>,
-    /// The agent has a session with a leader.
+    /// Whether the agent has a session with the leader.
     has_leader: AtomicBool,
 }
 
@@ -77,7 +78,7 @@ impl Shutdown {
         self.has_leader.load(Ordering::Relaxed)
     }
 
-    /// Lets pods run again, if the sequence has ended.
+    /// Lets pods run again. Does nothing unless the shutdown sequence has finished.
     pub fn resume(&self) {
         if self.phase() == Phase::Stopped {
             tracing::info!("node shutdown ended; starting pods");
@@ -85,14 +86,14 @@ impl Shutdown {
         }
     }
 
-    /// Returns when it is the turn of the pods of this priority.
+    /// Waits until pods of this priority must stop.
     pub async fn turn(&self, priority: i32) {
-        // The sender is `self`, so the channel stays open.
+        // Cannot fail: `self` holds the sender, so the channel stays open.
         let _ = self.subscribe().wait_for(|phase| phase.deadline(priority).is_some()).await;
     }
 }
 
-/// A pod's place in the order: the lowest stops first.
+/// A pod's shutdown priority. The lowest stops first.
 #[must_use]
 pub fn priority(pod: &Pod) -> i32 {
     pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)

@@ -1,5 +1,6 @@
-//! The shutdown sequence: waits for traffic to leave and for replacements, then stops the pods one
-//! priority at a time. Every wait is limited, so it also ends without masters or a working runtime.
+//! The shutdown sequence: waits for traffic to drain and for replacement pods, then stops the pods
+//! one priority at a time. Every wait has a timeout, so the sequence finishes even without masters
+//! or a working runtime.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,11 +17,12 @@ use crate::pods::resolve;
 use crate::runtime::{ContainerInfo, RunState};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long to wait for a leader to appear, or to store the last statuses.
+/// How long to wait for a leader to appear, or for it to acknowledge the final statuses.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the leader may take to decide on the pods. Leaders before release 0.3 never do.
+/// How long to wait for the leader to decide whether each pod gets a replacement. Leaders older
+/// than release 0.3 never decide.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(15);
-/// Replacements get this long, and at most half of the grace period.
+/// How long to wait for replacement pods, capped at half of the grace period.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time for other nodes and ingress controllers to apply the new endpoints, and for requests that
 /// are in flight to complete.
@@ -31,7 +33,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Stops all pods within about `grace_period`.
 ///
 /// # Errors
-/// When containers may still be running.
+/// If some containers may still be running.
 pub(super) async fn run(context: &Context, grace_period: Duration) -> Result<(), String> {
     let deadline = Instant::now() + grace_period;
     info!(grace_seconds = grace_period.as_secs(), "node shutdown started");
@@ -69,7 +71,7 @@ async fn until(limit: Duration, condition: impl Fn() -> bool) -> bool {
     true
 }
 
-/// Returns when no pod is waiting for a replacement, or no leader is there to start one.
+/// Waits until no pod is waiting for a replacement, or until no leader is reachable to create one.
 async fn drain(context: &Context) {
     let begun = Instant::now();
     let waits = |one: &Arc<Pod>| match pod::condition_reason(one, NODE_UNAVAILABLE) {
@@ -85,7 +87,7 @@ async fn drain(context: &Context) {
     }
 }
 
-/// Returns whether no container runs any more.
+/// Stops the pods in priority order, and returns whether all containers have stopped.
 async fn stop_pods(context: &Context, deadline: Instant) -> bool {
     let pods = pods(context);
     let mut needs = BTreeMap::<i32, Duration>::new();
@@ -105,13 +107,13 @@ async fn stop_pods(context: &Context, deadline: Instant) -> bool {
             warn!(priority = level, "pods did not stop in time");
         }
     }
-    // What is left: pods that have ended or are no longer assigned, and those that are overdue.
+    // Stop everything else: terminated or unassigned pods, and pods that missed their deadline.
     context.shutdown.set(Phase::Stopping { priority: i32::MAX, deadline });
     has_stopped(context, deadline + KILL_TIMEOUT, |_| true).await
 }
 
-/// The time for a priority that needs `need`. If `left` is too short for it and the `later` ones, it
-/// gets what those leave, but at least an equal share.
+/// The time budget for a priority group that needs `need`. If `left` cannot cover both it and the
+/// `later` groups, it gets what they leave over, but at least an equal share.
 fn share(left: Duration, need: Duration, later: &BTreeMap<i32, Duration>) -> Duration {
     let groups = u32::try_from(later.len() + 1).unwrap_or(u32::MAX);
     need.min(left.saturating_sub(later.values().sum()).max(left / groups))
@@ -136,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_grace_period_leaves_time_for_higher_priorities() {
+    fn long_grace_period_leaves_time_for_higher_priorities() {
         let seconds = Duration::from_secs;
         let share = |need, later: &[u64]| {
             let later = (0..).zip(later.iter().copied().map(seconds)).collect();

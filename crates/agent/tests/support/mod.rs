@@ -24,7 +24,7 @@ use tonic::{Request, Response, Status, Streaming};
 pub const IMAGE: &str = "quorate-agent-test/busybox:1";
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Runs `docker`, fails with its words.
+/// Runs the `docker` CLI and returns its stdout. Panics with its stderr on failure.
 pub fn docker(arguments: &[&str]) -> String {
     let output = Command::new("docker")
         .args(arguments)
@@ -39,7 +39,7 @@ pub fn docker(arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// An image with busybox and nothing else, from no registry.
+/// Builds a busybox-only image locally, without a registry.
 pub fn build_image() {
     let folder = tempfile::tempdir().unwrap();
     std::fs::copy("/bin/busybox", folder.path().join("busybox"))
@@ -54,11 +54,11 @@ pub fn build_image() {
 struct Received {
     out: Option<mpsc::Sender<Result<v1::MasterMessage, Status>>>,
     registered: Option<Value>,
-    /// The answer to every new session, instead of a Welcome.
+    /// If set, new sessions get this error instead of a Welcome.
     refusal: Option<Status>,
-    /// Sessions that the agent has asked for.
+    /// Number of session attempts by the agent.
     sessions: u64,
-    /// Heartbeats since an agent registered last.
+    /// Number of heartbeats since the last registration.
     calm: u64,
     statuses: Vec<(String, Value, bool)>,
     heartbeats: u64,
@@ -90,7 +90,8 @@ impl Nodes for Service {
         let heard = self.heard.clone();
         tokio::spawn(async move {
             let mut end = None;
-            // A stream that is reset instead of ended panics here, and the test waits in vain.
+            // If the agent resets the stream instead of closing it, this panics and the test times
+            // out.
             while let Some(v1::AgentFrame { frame: Some(frame) }) = frames.message().await.unwrap()
             {
                 match frame {
@@ -174,7 +175,7 @@ impl Nodes for Service {
                             heard.calm = 0;
                             heard.out.replace(out.clone())
                         };
-                        // As real masters do: a node has one session.
+                        // Like a real master, allow only one session per node.
                         if let Some(older) = older {
                             let _ = older.send(Err(Status::unavailable("a newer session"))).await;
                         }
@@ -209,7 +210,7 @@ impl Nodes for Service {
     }
 }
 
-/// A cluster of one pretended master and one real agent. Removes its containers at the end.
+/// A test cluster of one mock master and one real agent. Removes its containers on drop.
 pub struct Cluster {
     pub id: String,
     cidr: String,
@@ -218,19 +219,20 @@ pub struct Cluster {
     server: CancellationToken,
     folder: tempfile::TempDir,
     agent: Option<(CancellationToken, tokio::task::JoinHandle<Result<(), AgentError>>)>,
-    /// What the master sends with assignments.
+    /// The term, revision and incarnation that the master sends with assignments.
     pub term: u64,
     pub revision: u64,
     pub incarnation: Option<u64>,
 }
 
 impl Cluster {
-    /// A master, and an agent with a pod network of its own.
+    /// Starts a mock master and an agent with its own pod subnet.
     pub async fn start(name: &str, subnet: u8) -> Self {
         Self::start_at("127.0.0.1", name, subnet).await
     }
 
-    /// The agent is told that its master is on this host; the master itself names an address.
+    /// Like `start`, but the agent reaches the master through `host`, while the master advertises
+    /// its IP address.
     pub async fn start_at(host: &str, name: &str, subnet: u8) -> Self {
         build_image();
         let id = format!("{name}-{}", std::process::id());
@@ -290,7 +292,8 @@ impl Cluster {
         self.heard.lock().statuses.clear();
     }
 
-    /// Tells the agent to end, and waits until its master has heard it so often since.
+    /// Starts the agent's shutdown, and waits until the master has received `heartbeats` more
+    /// heartbeats.
     pub async fn end_agent(&self, heartbeats: u64) {
         let (cancel, _) = self.agent.as_ref().unwrap();
         cancel.cancel();
@@ -298,17 +301,17 @@ impl Cluster {
         self.until("heard", |heard| heard.heartbeats >= before + heartbeats).await;
     }
 
-    /// Waits until one session has sent so many heartbeats while no other began.
+    /// Waits for `heartbeats` consecutive heartbeats without a new registration.
     pub async fn calm(&self, heartbeats: u64) {
         self.until("calm", |heard| heard.calm >= heartbeats).await;
     }
 
-    /// How the master answers new sessions from now on; `None`: with a Welcome.
+    /// Makes the master reject new sessions with `refusal`, or accept them if it is `None`.
     pub fn refuse(&self, refusal: Option<Status>) {
         self.heard.lock().refusal = refusal;
     }
 
-    /// Waits until the agent exits by itself, and returns why.
+    /// Waits for the agent to exit on its own, and returns its error.
     pub async fn agent_error(&mut self) -> AgentError {
         let (_cancel, task) = self.agent.take().unwrap();
         tokio::time::timeout(TEST_TIMEOUT, task)
@@ -318,7 +321,7 @@ impl Cluster {
             .unwrap_err()
     }
 
-    /// How many sessions the agent has asked for.
+    /// Number of session attempts by the agent.
     pub fn sessions(&self) -> u64 {
         self.heard.lock().sessions
     }
@@ -331,7 +334,7 @@ impl Cluster {
         self.until("registered again", |heard| heard.registered.is_some()).await;
     }
 
-    /// The master says in full what the node shall run.
+    /// Sends the node a full set of assignments.
     pub async fn assign(&mut self, objects: &[Value]) {
         let node = json!({
             "apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"},
@@ -378,7 +381,8 @@ impl Cluster {
         }
     }
 
-    /// Waits for a status of a pod, from now or earlier, and answers it.
+    /// Waits until the pod has reported a status that satisfies `good`, and returns it. Earlier
+    /// reports count too.
     pub async fn status(
         &self,
         pod: &str,
@@ -395,7 +399,7 @@ impl Cluster {
         found
     }
 
-    /// Reads a log to its end.
+    /// Reads a pod's entire log.
     pub async fn log(&self, pod: &str, options: v1::LogOptions) -> Result<String, String> {
         {
             let mut heard = self.heard.lock();
@@ -443,7 +447,7 @@ impl Drop for Cluster {
             cancel.cancel();
         }
         self.server.cancel();
-        // On a thread of its own, because this one may be running the test's runtime.
+        // Use a separate thread, because the current one may be driving the test's Tokio runtime.
         let id = self.id.clone();
         let purge = std::thread::spawn(move || {
             let purge = quorate_agent::purge(quorate_agent::DEFAULT_DOCKER, &id, false);

@@ -1,5 +1,5 @@
-//! Background tasks of eviction. Reading the signals is a task of its own, so that neither a slow
-//! disk measurement nor a hung engine delays the node's conditions.
+//! Eviction monitor. Eviction signals are read in a separate task, so that neither a slow disk
+//! measurement nor a hung engine delays the node's conditions.
 
 mod relief;
 mod storage;
@@ -24,18 +24,17 @@ use super::{Eviction, EvictionOptions, Pressure};
 use crate::pods::context::Context;
 use crate::resources::storage::{Filesystem, filesystem};
 
-/// Interval between readings of the signals.
+/// Interval between readings of the eviction signals.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between checks of the image thresholds.
+/// Interval between checks of the image garbage collection thresholds.
 const IMAGE_GC_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What the monitor asks of the agent's main loop.
+/// A request from the monitor to the agent's main loop.
 pub enum Notice {
-    /// Report these conditions.
+    /// Report these pressure conditions in the node's status.
     Pressure(Pressure),
     /// Wake the worker of the pod with this uid.
     Wake(String),
-    /// Wake all workers.
     WakeAll,
 }
 
@@ -45,15 +44,15 @@ struct Monitor {
     data_dir: PathBuf,
     /// The engine's directory, if it is on this machine.
     engine_dir: Option<PathBuf>,
-    /// Both directories are on the same file system.
+    /// Whether `data_dir` and `engine_dir` are on the same file system.
     one_disk: bool,
     notices: mpsc::UnboundedSender<Notice>,
-    /// The most urgent shortage of the last reading.
+    /// The most urgent signal that was below its threshold at the last reading.
     shortage: watch::Sender<Option<Signal>>,
 }
 
-/// Starts the tasks, unless the node has no data directory. Call it before the first assignments
-/// from a master are applied.
+/// Starts the monitor's tasks, unless the node has no data directory. Must be called before the
+/// first assignments from a master are applied.
 pub fn start<E: Send + 'static>(
     context: Arc<Context>,
     options: &EvictionOptions,
@@ -88,7 +87,7 @@ fn spawn(cancel: &CancellationToken, task: impl Future<Output = ()> + Send + 'st
     tokio::spawn(cancel.clone().run_until_cancelled_owned(task));
 }
 
-/// Runs blocking work off the runtime's threads; a panic yields the default value.
+/// Runs `work` on the blocking thread pool. Returns the default value if it panics.
 async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(work).await.unwrap_or_default()
 }
@@ -122,7 +121,7 @@ impl Monitor {
         }
     }
 
-    /// Reads all signals now.
+    /// Reads all signals and returns those below their thresholds.
     async fn shortages(self: &Arc<Self>) -> Vec<Shortage> {
         let monitor = Arc::clone(self);
         blocking(move || pressure::shortages(&monitor.readings(), &monitor.options.hard)).await
@@ -161,13 +160,13 @@ impl Monitor {
         filesystem(self.engine_dir.as_deref()?).ok()
     }
 
-    /// Whether the signal is about the disk with images, writable layers and logs.
+    /// Whether the signal measures the disk that holds images, writable layers and logs.
     fn is_engine_disk(&self, signal: Signal) -> bool {
         matches!(signal, Signal::ImageBytes | Signal::ImageInodes)
             || (self.one_disk && signal.is_disk())
     }
 
-    /// Whether the signal is about the disk with emptyDir volumes.
+    /// Whether the signal measures the disk that holds emptyDir volumes.
     fn is_volume_disk(&self, signal: Signal) -> bool {
         matches!(signal, Signal::NodeBytes | Signal::NodeInodes)
             || (self.one_disk && signal.is_disk())
@@ -203,7 +202,7 @@ impl Monitor {
         containers.filter_map(|container| container.image.clone()).collect()
     }
 
-    /// The assigned pods that have not ended.
+    /// The assigned pods that are not in a terminal phase.
     fn live_pods(&self) -> Vec<Arc<Pod>> {
         let objects = self.context.objects.read();
         objects.pods().filter(|object| !pod::is_terminal(object)).cloned().collect()

@@ -1,5 +1,5 @@
-//! Relieves shortages: reclaims ended containers and unused images, then evicts one pod at a time
-//! and waits for its resources to be freed.
+//! Node-pressure eviction: first reclaims exited containers and unused images, then evicts one pod
+//! at a time and waits for its resources to be freed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,11 +17,13 @@ use crate::eviction::thresholds::Signal;
 use crate::pods::resolve::pod_ref;
 use crate::runtime::{ContainerInfo, Role, RunState};
 
-/// Time for an evicted pod's containers to stop. Their own grace period could exhaust the node.
+/// Grace period for pods evicted under pressure. Honouring their own grace period could exhaust the
+/// node.
 const GRACE: Duration = Duration::from_secs(1);
 /// How long to wait for an evicted pod's resources before the next pod is evicted.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(30);
-/// The wait for the removal of ended containers ends when their number stays the same this long.
+/// Stop waiting for exited containers to be removed if their count does not drop within this
+/// interval.
 const RECLAIM_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before the next attempt when no pod could be evicted.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -29,14 +31,14 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 impl Monitor {
     pub(super) async fn relieve_pressure(self: Arc<Self>) {
         let mut shortage = self.shortage.subscribe();
-        // Evicted already, so not chosen again even if they fail to stop.
+        // Pods already evicted. They are not chosen again, even if they fail to stop.
         let mut evicted = BTreeSet::new();
         loop {
             let Ok(Some(signal)) = shortage.wait_for(Option::is_some).await.map(|s| *s) else {
                 return;
             };
             evicted.retain(|uid: &String| self.context.evictions.verdict(uid).is_some());
-            // Measuring disks is slow, and memory and pids cannot wait for it.
+            // Measuring disk usage is slow, so memory or PID pressure interrupts it.
             let urgent = async {
                 let is_urgent = |now: &Option<Signal>| now.is_some_and(|now| !now.is_disk());
                 let _ = shortage.wait_for(is_urgent).await;
@@ -48,7 +50,7 @@ impl Monitor {
         }
     }
 
-    /// Evicts at most one pod.
+    /// Reclaims resources for `signal`, evicting at most one pod.
     async fn relieve(self: &Arc<Self>, signal: Signal, evicted: &mut BTreeSet<String>) {
         if self.is_engine_disk(signal) {
             let _ = timeout(RELEASE_TIMEOUT, self.until_containers_reclaimed()).await;
@@ -61,7 +63,7 @@ impl Monitor {
             warn!(signal = signal.name(), "a resource is short, but no pod can be evicted for it");
             return sleep(RETRY_DELAY).await;
         };
-        // The kernel may have killed the culprit while the pods were measured.
+        // Check again: the kernel may have killed the culprit while the pods were being measured.
         let Some(shortage) = self.current(signal).await else { return };
         let (message, pod) = (ranking::message(&victim, shortage), pod_ref(&victim.pod));
         warn!(%pod, signal = signal.name(), "evicting pod because of node pressure");
@@ -76,7 +78,8 @@ impl Monitor {
         self.shortages().await.into_iter().find(|shortage| shortage.signal == signal)
     }
 
-    /// Workers remove the containers, and may keep some, so this waits only while they progress.
+    /// Waits for the pod workers to remove exited containers. They may keep some, so the wait ends
+    /// as soon as the count stops dropping.
     async fn until_containers_reclaimed(&self) {
         let mut before = usize::MAX;
         while let Ok(records) = self.context.runtime.list(None).await {
@@ -114,7 +117,8 @@ impl Monitor {
         ranking::victim(candidates, signal)
     }
 
-    /// Completes when the pod has stopped, and either the shortage is over or the pod holds nothing.
+    /// Completes once the pod has stopped, and either the pressure is gone or the pod has released
+    /// the resource.
     async fn until_released(self: &Arc<Self>, pod: &Arc<Pod>, signal: Signal) {
         let runs = |r: &ContainerInfo| r.role != Role::Sandbox && r.state == RunState::Running;
         loop {

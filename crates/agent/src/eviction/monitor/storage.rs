@@ -1,5 +1,5 @@
-//! Periodic storage measurement: often for pods with limits, which it enforces, and rarely for the
-//! others, whose usage is needed only for metrics.
+//! Periodic storage measurement and limit enforcement. Pods with limits are measured often, and
+//! other pods rarely, since their usage is needed only for metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,20 +18,21 @@ use crate::resources::storage::PodStorage;
 
 /// Interval between measurements of the pods that have limits.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
-/// Minimum interval between complete measurements of any other pod.
+/// Minimum interval between full measurements of a pod without an `ephemeral-storage` limit.
 const SLOW_INTERVAL: Duration = Duration::from_secs(120);
-/// How many of those are measured per `LIMIT_INTERVAL`, which bounds the cost on a full node.
+/// Maximum number of pods without such a limit that are fully measured per `LIMIT_INTERVAL`. Bounds
+/// the cost on a full node.
 const SLOW_BATCH: usize = 3;
-/// Uids of the exempt pods, one per line.
+/// File with the uids of the exempt pods, one per line.
 const EXEMPT_FILE: &str = "storage-limit-exemptions";
 
-/// Pods that were on the node before its agent enforced `ephemeral-storage` limits, by uid, and
-/// whether they have been warned. An upgrade does not evict them for their limits.
+/// Maps the uid of each exempt pod to whether it has been warned. A pod is exempt if it predates
+/// the agent's enforcement of `ephemeral-storage` limits, so that an upgrade does not evict it.
 pub(super) type Exempt = BTreeMap<String, bool>;
 
 impl Monitor {
-    /// Without the file, this is the first start of an agent that enforces the limits, and the
-    /// stored assignments are those of its predecessor.
+    /// Loads the exempt pods. A missing file means that this is the first start of an agent that
+    /// enforces the limits, so all pods in the stored assignments become exempt.
     pub(super) fn load_exempt_pods(&self) -> Exempt {
         let file = self.data_dir.join(EXEMPT_FILE);
         let text = std::fs::read_to_string(&file).unwrap_or_else(|_| {

@@ -1,4 +1,4 @@
-//! Measures what a pod uses of each resource.
+//! Measures a pod's usage of memory, PIDs, disk space and inodes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -18,8 +18,8 @@ use crate::resources::storage::{
 use crate::resources::{Cgroup, CgroupUsage};
 use crate::runtime::{ContainerInfo, Role};
 
-/// The newest instance of each of the pod's containers. Ended init containers are left out, because
-/// a pod's limit covers only what runs at the same time.
+/// The newest instance of each of the pod's containers. Exited init containers are left out,
+/// because a pod's limit covers only containers that run concurrently.
 fn containers<'a>(pod: &Pod, records: &'a [ContainerInfo]) -> Vec<&'a ContainerInfo> {
     let mut own: Vec<&ContainerInfo> = records
         .iter()
@@ -33,8 +33,8 @@ fn containers<'a>(pod: &Pod, records: &'a [ContainerInfo]) -> Vec<&'a ContainerI
 }
 
 /// Estimates a running container's writable layer from the files in its root file system that are
-/// newer than the container. The engine counts no inodes, and some of its storage drivers cannot
-/// count bytes on a full disk. Blocks.
+/// newer than the container. The engine does not count inodes, and some storage drivers cannot
+/// count bytes on a full disk. Does blocking I/O.
 fn walk_layer(record: &ContainerInfo) -> Option<TreeUsage> {
     let root = PathBuf::from(format!("/proc/{}/root/", record.pid?));
     root.is_dir().then(|| usage_since(&root, record.created_at))
@@ -70,8 +70,8 @@ impl Monitor {
         }
     }
 
-    /// The pod's cgroup also counts its tmpfs volumes, but containers that an older agent started
-    /// are outside it.
+    /// The larger of the pod cgroup's usage and the sum over its containers. The pod cgroup
+    /// includes tmpfs volumes, but misses containers started by an older agent.
     fn cgroup_usage(&self, pod: &Pod, pids: &[u32], pick: fn(CgroupUsage) -> u64) -> u64 {
         let read = |cgroup: Cgroup| cgroup.usage().map_or(0, pick);
         let sum: u64 = pids.iter().filter_map(|pid| Cgroup::of_process(*pid).ok()).map(read).sum();
@@ -89,14 +89,14 @@ impl Monitor {
         trees.iter().map(|tree| tree.inodes).sum()
     }
 
-    /// Blocks.
+    /// Whether any of the pod's disk-backed volumes still has files. Does blocking I/O.
     pub(super) fn has_volume_data(&self, pod: &Pod) -> bool {
         let mut volumes = disk_volumes(&self.data_dir, pod).into_iter();
         volumes.any(|(_, path)| std::fs::read_dir(path).is_ok_and(|mut dir| dir.next().is_some()))
     }
 
-    /// Measures the pod's ephemeral storage and publishes the result. Writable layers cost the
-    /// most, so without `with_layers` they keep their last size.
+    /// Measures the pod's ephemeral storage and publishes the result. Writable layers are the most
+    /// expensive to measure, so their previous sizes are reused unless `with_layers` is set.
     pub(super) async fn measure_storage(
         &self,
         pod: &Arc<Pod>,

@@ -1,4 +1,4 @@
-//! One cgroup in the cgroup file system: its usage, its limits, its creation and its removal.
+//! Access to a single cgroup through the cgroup file system: usage, limits, creation and removal.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
@@ -33,7 +33,7 @@ impl Mount {
     }
 }
 
-/// The settings of a cgroup; none means no limit.
+/// The settings of a cgroup. `None` means no limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Limits {
     pub cpu_shares: i64,
@@ -44,17 +44,18 @@ pub(super) struct Limits {
 }
 
 impl Limits {
-    /// A CPU weight and no limits.
+    /// Settings with a CPU weight and no limits.
     pub(super) fn weight_only(cpu_shares: i64) -> Self {
         Self { cpu_shares, cpu_quota: None, memory: None, pids: None }
     }
 
-    /// The swap limit on cgroup v2. Swapping would let a cgroup exceed its memory limit.
+    /// The swap limit on cgroup v2: 0 if memory is limited, because swapping would let the cgroup
+    /// exceed that limit.
     pub(super) fn swap(self) -> Option<i64> {
         self.memory.map(|_| 0)
     }
 
-    /// The shares on the scale of cgroup v2.
+    /// Converts the CPU shares to a cgroup v2 `cpu.weight`.
     pub(super) fn cpu_weight(self) -> i64 {
         1 + (self.cpu_shares - MIN_SHARES) * (MAX_WEIGHT - 1) / (MAX_SHARES - MIN_SHARES)
     }
@@ -63,33 +64,31 @@ impl Limits {
 /// The counters of a cgroup, including its descendants.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct CgroupUsage {
-    /// CPU time used.
+    /// Cumulative CPU time.
     pub cpu_nanos: u64,
-    /// Periods of the CPU quota that have elapsed.
+    /// Number of elapsed CPU quota periods.
     pub cpu_periods: u64,
-    /// Periods in which the quota ran out.
+    /// Number of periods in which the cgroup was throttled.
     pub throttled_periods: u64,
-    /// Time spent throttled.
     pub throttled_nanos: u64,
     /// All charged memory, including the page cache.
     pub memory_bytes: u64,
-    /// `memory_bytes` less the inactive page cache.
+    /// `memory_bytes` minus the inactive page cache.
     pub working_set_bytes: u64,
-    /// Anonymous memory.
+    /// Anonymous memory only.
     pub rss_bytes: u64,
-    /// Page cache.
+    /// Size of the page cache.
     pub cache_bytes: u64,
-    /// Page faults.
     pub page_faults: u64,
-    /// Page faults that needed I/O.
+    /// Page faults that required I/O.
     pub major_page_faults: u64,
-    /// The cgroup's own memory limit.
+    /// The limit set on this cgroup itself, in bytes.
     pub memory_limit: Option<u64>,
-    /// Processes and threads.
+    /// Number of processes and threads.
     pub pids: u64,
 }
 
-/// One cgroup, of either version. It need not exist. All methods block.
+/// A handle to a v1 or v2 cgroup, which need not exist. Its methods do blocking I/O.
 #[derive(Debug, Clone)]
 pub struct Cgroup {
     mount: Arc<Mount>,
@@ -105,7 +104,7 @@ impl Cgroup {
     /// The cgroup that a process is in.
     ///
     /// # Errors
-    /// When the process is gone, or is in no memory cgroup.
+    /// If the process has exited, or is not in a memory cgroup.
     pub fn of_process(pid: u32) -> io::Result<Self> {
         Self::of_membership(Mount::system(), &fs::read_to_string(format!("/proc/{pid}/cgroup"))?)
     }
@@ -129,17 +128,17 @@ impl Cgroup {
         Self { mount: Arc::clone(&self.mount), path: self.path.join(name) }
     }
 
-    /// The last component of its path; empty for the root.
+    /// The last path component; empty for the root cgroup.
     pub(super) fn name(&self) -> &str {
         self.path.file_name().and_then(|name| name.to_str()).unwrap_or_default()
     }
 
-    /// Its absolute path within a hierarchy.
+    /// The cgroup's absolute path within a hierarchy.
     pub(super) fn path(&self) -> String {
         format!("/{}", self.path.display())
     }
 
-    /// Its directory in the hierarchy that has `controller`.
+    /// The cgroup's directory in the hierarchy of `controller`.
     pub(super) fn dir(&self, controller: &str) -> PathBuf {
         if self.mount.unified {
             self.mount.dir.join(&self.path)
@@ -157,7 +156,7 @@ impl Cgroup {
         dirs.iter().filter_map(|dir| Some(self.child(dir.file_name()?.to_str()?))).collect()
     }
 
-    /// The prefix of a file's name is its controller.
+    /// The path of a control file. The prefix of its name selects the controller.
     fn file(&self, name: &str) -> PathBuf {
         self.dir(name.split('.').next().unwrap_or_default()).join(name)
     }
@@ -166,7 +165,7 @@ impl Cgroup {
         fs::read_to_string(self.file(name)).unwrap_or_default()
     }
 
-    /// None for a missing file and for "max".
+    /// Reads a numeric control file; `None` if the file is missing or contains "max".
     fn number(&self, name: &str) -> Option<u64> {
         self.text(name).trim().parse().ok()
     }
@@ -184,7 +183,7 @@ impl Cgroup {
         self.number("pids.current").unwrap_or(0)
     }
 
-    /// Whether it or a descendant has processes. Needs no controller.
+    /// Whether the cgroup or a descendant has processes. Works without the pids controller.
     pub(super) fn has_processes(&self) -> bool {
         if self.pids() > 0 {
             return true;
@@ -195,11 +194,12 @@ impl Cgroup {
         subdirectories(&self.mount.dir).iter().any(|root| lists_processes(&root.join(&self.path)))
     }
 
-    /// Makes an OOM kill end all processes of the container with this ID, whose cgroup is this one
-    /// or an ancestor. Does nothing without the memory controller of cgroup v2.
+    /// Sets `memory.oom.group`, so that an OOM kill takes down all of a container's processes. The
+    /// container's cgroup must be this one or an ancestor. Does nothing without the cgroup v2
+    /// memory controller.
     ///
     /// # Errors
-    /// When the setting cannot be written.
+    /// If the setting cannot be written.
     pub fn set_oom_group(&self, container_id: &str) -> io::Result<()> {
         let is_container = |path: &&Path| {
             path.file_name().is_some_and(|name| name.to_string_lossy().contains(container_id))
@@ -209,7 +209,7 @@ impl Cgroup {
         if self.mount.unified && file.exists() { write(&file, "1") } else { Ok(()) }
     }
 
-    /// Its CPU shares; approximate on cgroup v2.
+    /// The cgroup's CPU shares; approximate on cgroup v2.
     pub(super) fn cpu_shares(&self) -> i64 {
         let read = |name| self.number(name).and_then(|number| i64::try_from(number).ok());
         let shares = if self.mount.unified {
@@ -224,10 +224,10 @@ impl Cgroup {
         shares.unwrap_or(MIN_SHARES)
     }
 
-    /// Reads its counters. Those of a controller that is not enabled are zero.
+    /// Reads the cgroup's counters. Counters of disabled controllers are zero.
     ///
     /// # Errors
-    /// When the cgroup does not exist or has no memory controller.
+    /// If the cgroup does not exist or has no memory controller.
     pub fn usage(&self) -> io::Result<CgroupUsage> {
         let memory_stat = fs::read_to_string(self.file("memory.stat"))?;
         let cpu_stat = self.text("cpu.stat");
@@ -259,11 +259,12 @@ impl Cgroup {
         })
     }
 
-    /// Creates it with the CPU, memory and pids controllers, unless it exists.
+    /// Creates the cgroup, if missing, with the CPU, memory and pids controllers.
     pub(super) fn create(&self) -> io::Result<()> {
         if !self.mount.unified {
             return V1_CONTROLLERS.iter().try_for_each(|controller| {
-                // Otherwise the directories would be created in the tmpfs that holds the mounts.
+                // Check that the hierarchy exists; otherwise the directories would be created in
+                // the tmpfs that holds the mounts.
                 let hierarchy = self.mount.dir.join(controller);
                 fs::metadata(&hierarchy).map_err(|error| with_path(&hierarchy, &error))?;
                 create_dir(&self.dir(controller))
@@ -304,7 +305,8 @@ impl Cgroup {
         results.into_iter().collect()
     }
 
-    /// Removes it and its descendants from every hierarchy, except those that have processes.
+    /// Removes the cgroup and its descendants from every hierarchy, except cgroups that have
+    /// processes.
     pub(super) fn remove(&self) {
         if self.mount.unified {
             return remove_empty(&self.dir("memory"));
@@ -324,7 +326,8 @@ pub(super) fn field(text: &str, key: &str) -> u64 {
     value.unwrap_or(0)
 }
 
-/// Whether a file's content matches. An unreadable file does, and a missing one does not.
+/// Applies `test` to a file's content. Returns false if the file is missing, and true if it is
+/// unreadable.
 fn may_match(file: &Path, test: impl FnOnce(&str) -> bool) -> bool {
     match fs::read_to_string(file) {
         Ok(text) => test(&text),
@@ -337,7 +340,7 @@ fn lists_processes(dir: &Path) -> bool {
         || subdirectories(dir).iter().any(|child| lists_processes(child))
 }
 
-/// Without symbolic links, which are aliases of v1 hierarchies.
+/// Lists subdirectories. Skips symlinks, which are aliases of v1 hierarchies.
 fn subdirectories(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     entries.filter(|e| e.file_type().is_ok_and(|kind| kind.is_dir())).map(|e| e.path()).collect()
@@ -347,7 +350,7 @@ fn remove_empty(dir: &Path) {
     for child in subdirectories(dir) {
         remove_empty(&child);
     }
-    // The kernel refuses while the cgroup has processes or children.
+    // Fails while the cgroup still has processes or children.
     let _ = fs::remove_dir(dir);
 }
 

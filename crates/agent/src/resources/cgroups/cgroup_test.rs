@@ -24,7 +24,7 @@ fn fill(cgroup: &Cgroup, files: &[(&str, &str)]) {
 }
 
 #[test]
-fn usage_is_read_from_v1() {
+fn reads_usage_from_cgroup_v1() {
     let dir = tempfile::tempdir().unwrap();
     let membership = "5:cpu,cpuacct:/other\n4:memory:/a/b\n0::/\n";
     let cgroup = Cgroup::of_membership(Mount::at(dir.path()), membership).unwrap();
@@ -45,7 +45,7 @@ fn usage_is_read_from_v1() {
 }
 
 #[test]
-fn usage_is_read_from_v2() {
+fn reads_usage_from_cgroup_v2() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("cgroup.controllers"), "").unwrap();
     let cgroup = Cgroup::of_membership(Mount::at(dir.path()), "0::/a/b\n").unwrap();
@@ -62,7 +62,7 @@ fn usage_is_read_from_v2() {
 }
 
 #[test]
-fn a_v2_weight_survives_being_read_as_shares() {
+fn v2_weight_round_trips_through_shares() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("cgroup.controllers"), "").unwrap();
     let cgroup = Cgroup::new(Mount::at(dir.path()), "a");
@@ -73,7 +73,7 @@ fn a_v2_weight_survives_being_read_as_shares() {
 }
 
 #[test]
-fn processes_are_found_without_the_pids_controller() {
+fn detects_processes_without_pids_controller() {
     let dir = tempfile::tempdir().unwrap();
     let v1 = Cgroup::new(Mount::at(dir.path()), "pod");
     let container = v1.child("container").dir("systemd");
@@ -92,7 +92,7 @@ fn processes_are_found_without_the_pids_controller() {
 }
 
 #[test]
-fn only_the_containers_cgroup_becomes_an_oom_group() {
+fn oom_group_is_set_only_on_container_cgroup() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("cgroup.controllers"), "memory").unwrap();
     let pod = Cgroup::new(Mount::at(dir.path()), "pod");

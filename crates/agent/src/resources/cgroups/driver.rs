@@ -6,7 +6,7 @@ use std::io;
 use super::cgroup::{Cgroup, Limits};
 use super::systemd::{SLICE, Systemd};
 
-/// Who manages the cgroups.
+/// The engine's cgroup driver.
 #[derive(Debug, Clone)]
 pub(super) enum Driver {
     /// The agent writes to the cgroup file system.
@@ -16,8 +16,8 @@ pub(super) enum Driver {
 }
 
 impl Driver {
-    /// The child of `parent` that is called `name`. A slice's name repeats those of its ancestors,
-    /// separated by dashes, so the dashes of `name` become underscores.
+    /// The child cgroup `name` of `parent`. A systemd slice's name includes its ancestors' names,
+    /// separated by dashes, so dashes in `name` become underscores.
     pub(super) fn child(&self, parent: &Cgroup, name: &str) -> Cgroup {
         match self {
             Self::Cgroupfs => parent.child(name),
@@ -29,8 +29,8 @@ impl Driver {
         }
     }
 
-    /// The name that [`Self::child`] was given, if that had no underscores. Under systemd it is
-    /// empty for a cgroup that is not a slice.
+    /// The inverse of [`Self::child`], for names without underscores. Under systemd, returns an
+    /// empty name for a cgroup that is not a slice.
     pub(super) fn name(&self, cgroup: &Cgroup) -> String {
         match self {
             Self::Cgroupfs => cgroup.name().to_owned(),
@@ -41,7 +41,7 @@ impl Driver {
         }
     }
 
-    /// The cgroup as the engine's `CgroupParent`.
+    /// The cgroup's name in the form that the engine expects in `CgroupParent`.
     pub(super) fn engine_name(&self, cgroup: &Cgroup) -> String {
         match self {
             Self::Cgroupfs => cgroup.path(),

@@ -1,4 +1,4 @@
-//! The machine as the node sees it: all of it, or the part that `--cgroup-root` allows.
+//! Capacity and usage of the machine, or of the part of it that `--cgroup-root` allows.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,18 +8,18 @@ use super::cgroup::{Cgroup, Mount, field};
 /// `/proc/stat` counts in hundredths of a second.
 const NANOS_PER_TICK: u64 = 10_000_000;
 
-/// Usage and size of the machine.
+/// Usage and capacity of the machine.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct MachineUsage {
-    /// CPU time used since the boot.
+    /// CPU time used since boot.
     pub cpu_nanos: u64,
-    /// Bytes of memory.
+    /// Total memory, in bytes.
     pub memory_capacity: u64,
-    /// Bytes that are free or can be reclaimed.
+    /// Free or reclaimable memory, in bytes.
     pub memory_available: u64,
-    /// Processes and threads.
+    /// Number of processes and threads.
     pub pids: u64,
-    /// The limit of `pids`.
+    /// Maximum number of processes and threads.
     pub max_pids: u64,
 }
 
@@ -38,10 +38,10 @@ impl Default for Cgroups {
 }
 
 impl Cgroups {
-    /// The cgroups below `root`, or all of them.
+    /// The cgroups below `root`, or the whole hierarchy if `root` is `None`.
     ///
     /// # Errors
-    /// When `root` is not the path of an existing cgroup.
+    /// If `root` is not the absolute path of an existing cgroup.
     pub fn below(root: Option<&str>) -> Result<Self, String> {
         let Some(path) = root else { return Ok(Self::default()) };
         if !path.starts_with('/') || path.split('/').any(|part| part == "." || part == "..") {
@@ -58,7 +58,8 @@ impl Cgroups {
         Ok(Self { root, ..Self::default() })
     }
 
-    /// Reads the machine's usage, or that of the root cgroup where it has lower limits. Blocks.
+    /// Reads the machine's usage. For each resource that `--cgroup-root` limits further, reads that
+    /// cgroup instead. Does blocking I/O.
     #[must_use]
     pub fn usage(&self) -> MachineUsage {
         let mut machine = self.whole_machine();

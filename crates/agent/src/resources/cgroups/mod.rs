@@ -1,7 +1,8 @@
 //! The node's cgroup tree, on cgroup v1 and v2, for Docker's cgroupfs and systemd drivers.
 //!
-//! The tree has the kubelet's shape. Guaranteed pods are children of its top; the others are in a
-//! cgroup per QoS class. The engine creates each container's cgroup below that of its pod.
+//! The layout matches the kubelet's. Guaranteed pods are direct children of the top-level cgroup;
+//! other pods are in one cgroup per QoS class. The engine creates each container's cgroup below its
+//! pod's.
 
 mod cgroup;
 mod driver;

@@ -17,9 +17,9 @@ use crate::resources::qos;
 use crate::runtime::HostInfo;
 
 enum State {
-    /// Nothing really runs on this node.
+    /// The node's pods are simulated and need no cgroups.
     Disabled,
-    /// The node runs containers but cannot create cgroups, for this reason.
+    /// The node runs containers but cannot create cgroups. Holds the reason.
     Unavailable(String),
     Enabled(Arc<Tree>),
 }
@@ -31,16 +31,17 @@ pub struct PodCgroups {
 }
 
 impl PodCgroups {
-    /// For a node whose pods are simulated: it creates nothing and accepts every limit.
+    /// A no-op instance for simulated pods: it creates nothing and accepts every limit.
     #[must_use]
     pub fn disabled() -> Self {
         Self { cgroups: Cgroups::default(), state: State::Disabled }
     }
 
-    /// Creates or adopts the node's tree. If that is impossible, warns and works without one.
+    /// Creates or adopts the node's cgroup tree. On failure, logs a warning and runs without pod
+    /// cgroups.
     ///
     /// # Errors
-    /// When it is impossible although `--cgroup-root` asks for it.
+    /// If the tree cannot be created and `--cgroup-root` is set.
     pub async fn open(
         cgroups: Cgroups,
         host: &HostInfo,
@@ -90,7 +91,7 @@ impl PodCgroups {
     /// containers. Does no I/O when nothing has changed.
     ///
     /// # Errors
-    /// When a limit of the pod cannot be enforced.
+    /// If one of the pod's limits cannot be enforced.
     pub async fn ensure(&self, pod: &Pod) -> Result<Option<String>, String> {
         let tree = match &self.state {
             State::Enabled(tree) => Arc::clone(tree),
@@ -119,7 +120,7 @@ impl PodCgroups {
         name.map(Some).map_err(|error| format!("failed to set up the pod's cgroup: {error}"))
     }
 
-    /// Removes the cgroup of a pod whose containers are gone or have ended.
+    /// Removes the cgroup of a pod whose containers have exited or been removed.
     pub async fn remove(&self, uid: &str) {
         let Some(tree) = self.tree().filter(|tree| tree.pod(uid).is_some()) else { return };
         let (tree, uid) = (Arc::clone(tree), uid.to_owned());
@@ -140,19 +141,19 @@ impl PodCgroups {
         self.tree()?.pod(uid)
     }
 
-    /// Kills the sandboxes that the engine is waiting for, and that no container needs any more.
+    /// Kills sandboxes that the engine is waiting to stop and whose pod has no other process left.
     pub async fn release_sandboxes(&self) {
         let Some(pods) = self.tree().map(|tree| tree.pods()) else { return };
         let _ = spawn_blocking(move || pods.iter().for_each(super::sandboxes::release)).await;
     }
 
-    /// The cgroup that contains all pods. Its memory limit leaves the reservations free.
+    /// The parent cgroup of all pods. Its memory limit excludes the reserved memory.
     #[must_use]
     pub fn all_pods(&self) -> Option<Cgroup> {
         self.tree().map(|tree| tree.top.clone())
     }
 
-    /// Usage of the machine, or of `--cgroup-root` where that has limits. Blocks.
+    /// Usage of the machine, or of `--cgroup-root` for resources that it limits. Does blocking I/O.
     #[must_use]
     pub fn machine_usage(&self) -> MachineUsage {
         self.cgroups.usage()

@@ -72,7 +72,7 @@ fn write(cgroup: &Cgroup, files: &[(&str, &str)]) {
     }
 }
 
-/// Makes the directories below `dir` removable.
+/// Simulates process exit by deleting all files below `dir`, which makes its directories removable.
 fn end_processes(dir: &Path) {
     for entry in fs::read_dir(dir).unwrap() {
         let path = entry.unwrap().path();
@@ -81,7 +81,7 @@ fn end_processes(dir: &Path) {
 }
 
 #[tokio::test]
-async fn v1_has_a_cgroup_per_class_and_pod() {
+async fn v1_creates_qos_and_pod_cgroups() {
     let dir = v1();
     let cgroups = open(&dir, "n1");
     let top = cgroups.all_pods().unwrap();
@@ -109,7 +109,7 @@ async fn v1_has_a_cgroup_per_class_and_pod() {
 }
 
 #[tokio::test]
-async fn v2_enables_controllers_and_follows_a_resize() {
+async fn v2_enables_controllers_and_applies_resize() {
     let dir = v2();
     let cgroups = open(&dir, "n1");
     cgroups.ensure(&guaranteed("a", "1Mi")).await.unwrap();
@@ -124,7 +124,7 @@ async fn v2_enables_controllers_and_follows_a_resize() {
 }
 
 #[tokio::test]
-async fn a_restart_adopts_pods_and_never_limits_them_below_their_usage() {
+async fn restart_adopts_pods_and_defers_limit_below_usage() {
     let dir = v2();
     let before = open(&dir, "n1");
     before.ensure(&burstable("a", "1")).await.unwrap();
@@ -141,7 +141,7 @@ async fn a_restart_adopts_pods_and_never_limits_them_below_their_usage() {
 }
 
 #[test]
-fn only_trees_without_an_agent_are_removed() {
+fn removes_only_abandoned_cgroup_trees() {
     let dir = v1();
     let (running, stopped) = (open(&dir, "n1"), open(&dir, "n2"));
     let (kept, removed) = (running.all_pods().unwrap(), stopped.all_pods().unwrap());
@@ -157,7 +157,7 @@ fn only_trees_without_an_agent_are_removed() {
 }
 
 #[tokio::test]
-async fn systemd_gets_slices_with_limits_as_unit_properties() {
+async fn systemd_driver_sets_limits_as_slice_properties() {
     let dir = v2();
     let log = dir.path().join("log");
     let options = ["-c", r#"echo "$@" >>"$0""#, log.to_str().unwrap()].map(str::to_owned).into();
@@ -202,7 +202,7 @@ async fn systemd_gets_slices_with_limits_as_unit_properties() {
 }
 
 #[tokio::test]
-async fn a_failed_removal_is_retried_after_the_next_one() {
+async fn failed_removal_is_retried_on_next_removal() {
     let dir = v2();
     let busy = dir.path().join("busy");
     let options = ["-c", r#"! test -e "$0""#, busy.to_str().unwrap()].map(str::to_owned).into();
@@ -223,7 +223,7 @@ async fn a_failed_removal_is_retried_after_the_next_one() {
 }
 
 #[tokio::test]
-async fn without_cgroups_only_a_shared_pod_level_limit_fails() {
+async fn only_shared_pod_limit_requires_cgroups() {
     let remote = HostInfo { local: false, ..HostInfo::default() };
     let cgroups = PodCgroups::open(Cgroups::default(), &remote, settings("n1", MIB)).await.unwrap();
     let limited = |containers: Value| -> Pod {
@@ -238,7 +238,7 @@ async fn without_cgroups_only_a_shared_pod_level_limit_fails() {
 }
 
 #[test]
-fn the_limits_of_the_cgroup_root_replace_those_of_the_machine() {
+fn cgroup_root_limits_override_machine_capacity() {
     let dir = v2();
     let proc = dir.path().join("proc");
     fs::create_dir_all(proc.join("sys/kernel")).unwrap();

@@ -1,7 +1,8 @@
 //! Early release of sandboxes while Docker is stopping or recovering from a crash.
 //!
-//! Docker then signals all containers at once, and waits for each. A sandbox's stop signal is
-//! SIGSTOP, so that it keeps the network up; without help, Docker would wait for its whole timeout.
+//! In both cases Docker signals all containers at once and waits for each to exit. A sandbox's stop
+//! signal is SIGSTOP, which keeps the pod's network up, so Docker would wait out its full timeout
+//! unless the agent kills the sandbox.
 
 use std::fs;
 
@@ -10,7 +11,8 @@ use nix::unistd::Pid;
 
 use super::cgroup::Cgroup;
 
-/// Kills the sandbox of a pod if it has been signalled and is the pod's last process. Blocks.
+/// Kills a pod's sandbox if it has received SIGSTOP and is the pod's last process. Does blocking
+/// I/O.
 pub(super) fn release(pod: &Cgroup) {
     let lists = pod.children().into_iter().map(|child| child.dir("memory").join("cgroup.procs"));
     let lists: String = lists.filter_map(|file| fs::read_to_string(file).ok()).collect();
@@ -19,7 +21,7 @@ pub(super) fn release(pod: &Cgroup) {
     let Some(pid) = only.parse().ok().filter(|pid| *pid > 1) else { return };
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     if stat.starts_with(&format!("{pid} (pause) T ")) {
-        // It may have ended meanwhile; otherwise Docker kills it later.
+        // Errors are ignored: either the process has already exited, or Docker kills it later.
         let _ = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
 }
@@ -37,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_signalled_sandbox_that_is_alone_is_killed() {
+    fn kills_only_stopped_sandbox_in_empty_pod() {
         let dir = tempfile::tempdir().unwrap();
         let pause = dir.path().join("pause");
         std::os::unix::fs::symlink("/bin/sleep", &pause).unwrap();

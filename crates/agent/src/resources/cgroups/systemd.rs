@@ -1,5 +1,5 @@
-//! Slices, for engines with the systemd cgroup driver. Limits are unit properties, because systemd
-//! overwrites a slice's cgroup files whenever it reloads.
+//! Management of systemd slices, for engines with the systemd cgroup driver. Limits are set as unit
+//! properties, because systemd overwrites a slice's cgroup files whenever it reloads.
 
 use std::io::{self, Read as _};
 use std::path::PathBuf;
@@ -10,15 +10,14 @@ use super::cgroup::{CPU_PERIOD, Cgroup, Limits};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// The suffix of a slice's name.
 pub(super) const SLICE: &str = ".slice";
 
-/// Access to the service manager.
+/// A `systemctl` client.
 #[derive(Debug, Clone)]
 pub(super) struct Systemd {
-    /// `systemctl`.
+    /// The `systemctl` executable; tests substitute another.
     pub program: &'static str,
-    /// Arguments that precede those of every command.
+    /// Arguments prepended to every command.
     pub options: Vec<String>,
     /// Where `set-property --runtime` stores its drop-ins.
     pub drop_ins: PathBuf,
@@ -37,8 +36,8 @@ impl Systemd {
         self.run(&["start", slice.name()], &[])
     }
 
-    /// Exempts a slice and those below it from systemd's shutdown, which would otherwise signal
-    /// all their containers at its very start.
+    /// Exempts a slice and its descendants from systemd's shutdown, which would otherwise signal
+    /// all their containers as soon as it begins.
     pub(super) fn exempt_from_shutdown(&self, top: &Cgroup) -> io::Result<()> {
         let mut changed = false;
         for dir in self.drop_in_dirs(top) {
@@ -63,7 +62,7 @@ impl Systemd {
         self.run(&["set-property", "--runtime", slice.name()], &properties)
     }
 
-    /// Stops the slice and those below it, except where that would kill processes.
+    /// Stops the slice and its descendants, except slices that still have processes.
     pub(super) fn remove(&self, slice: &Cgroup) -> io::Result<()> {
         for child in slice.children().iter().filter(|child| child.name().ends_with(SLICE)) {
             self.remove(child)?;
@@ -72,7 +71,7 @@ impl Systemd {
             return Ok(());
         }
         self.run(&["stop", slice.name()], &[])?;
-        // `systemctl revert` would do the same, and then reload all units.
+        // Delete the drop-ins directly, because `systemctl revert` would also reload all units.
         self.drop_in_dirs(slice).iter().try_for_each(|dir| match std::fs::remove_dir_all(dir) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),

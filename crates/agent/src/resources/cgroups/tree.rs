@@ -1,7 +1,8 @@
-//! The cgroups of one node: its top, the QoS classes and the pods. Everything here blocks.
+//! The cgroup tree of one node: the top-level cgroup, the QoS classes and the pods. Functions here
+//! do blocking I/O.
 //!
-//! A running agent holds a shared lock on the directory of its top. That tells its tree from those
-//! of agents that are gone, whose empty cgroups anyone may remove.
+//! A running agent holds a shared lock on its top-level cgroup directory. A tree without that lock
+//! is abandoned, and any process may remove its empty cgroups.
 
 use std::collections::BTreeMap;
 use std::fs::{File, TryLockError};
@@ -19,24 +20,22 @@ use super::systemd::{SLICE, Systemd};
 use crate::resources::Budget;
 use crate::resources::qos::{MAX_SHARES, MIN_SHARES, shares};
 
-/// The name of a tree's top is this, a dash, and a hash of the cluster's ID and the node's name.
+/// The top-level cgroup is named `quorate-HASH`, with a hash of the cluster id and the node name.
 const TREE_PREFIX: &str = "quorate";
 const HASH_DIGITS: usize = 16;
 const BURSTABLE: &str = "burstable";
 const BEST_EFFORT: &str = "besteffort";
 const POD_PREFIX: &str = "pod";
-/// How long to wait for another process that creates or removes trees.
+/// How long to wait for the lock held by another process that is creating or removing trees.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 const LOCK_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Whose tree it is, and its limits.
+/// The owner and the limits of a cgroup tree.
 #[derive(Debug, Clone)]
 pub struct TreeSettings {
-    /// ID of the cluster.
+    /// The cluster's id.
     pub cluster: String,
-    /// Name of the node.
     pub node: String,
-    /// The limits.
     pub budget: Budget,
 }
 
@@ -44,11 +43,11 @@ struct PodEntry {
     cgroup: Cgroup,
     burstable: bool,
     cpu_shares: i64,
-    /// None while the cgroup may have other limits than the last that were asked for.
+    /// The limits in effect; `None` if they may differ from the last ones requested.
     applied: Option<Limits>,
 }
 
-/// The state of the cgroups that all pods share.
+/// State of the top-level and Burstable cgroups, which pods share.
 #[derive(Default)]
 struct Shared {
     top_is_limited: bool,
@@ -60,16 +59,18 @@ pub(super) struct Tree {
     pub top: Cgroup,
     top_limits: Limits,
     pub pod_pids: Option<i64>,
-    /// By UID. Never locked during I/O.
+    /// Keyed by pod UID. The lock is never held during I/O.
     pods: Mutex<BTreeMap<String, PodEntry>>,
-    /// Cgroups of ended pods whose removal failed, by UID. Never locked during I/O.
+    /// Cgroups of terminated pods whose removal failed, keyed by pod UID. The lock is never held
+    /// during I/O.
     leftovers: Mutex<BTreeMap<String, Cgroup>>,
     shared: Mutex<Shared>,
     _in_use: Option<File>,
 }
 
 impl Tree {
-    /// Creates the tree, or adopts it with the pods that still have processes.
+    /// Creates the tree, or adopts an existing one along with the pod cgroups that still have
+    /// processes.
     pub(super) fn open(root: &Cgroup, driver: Driver, settings: &TreeSettings) -> io::Result<Self> {
         let is_slice = root.name().is_empty() || root.name().ends_with(SLICE);
         if matches!(driver, Driver::Systemd(_)) && !is_slice {
@@ -128,7 +129,7 @@ impl Tree {
         self.pods.lock().values().map(|entry| entry.cgroup.clone()).collect()
     }
 
-    /// The engine's name for the pod's cgroup, if that already has these limits. Does not block.
+    /// The engine's name for the pod's cgroup, if the cgroup already has these limits. Does no I/O.
     pub(super) fn up_to_date(&self, uid: &str, limits: Limits) -> Option<String> {
         let pods = self.pods.lock();
         let entry = pods.get(uid).filter(|entry| entry.applied == Some(limits))?;
@@ -154,8 +155,8 @@ impl Tree {
         self.driver.create(&cgroup)?;
         let applied = match set_limits_without_killing(&self.driver, &cgroup, limits) {
             Ok(complete) => complete.then_some(limits),
-            // Cgroup v1 refuses a quota below that of a container. In a resize, the container's is
-            // lowered next, and this is retried by the next call.
+            // Cgroup v1 rejects a pod quota below a container's quota. During a resize the
+            // container's quota is lowered next, and the next call retries.
             Err(error) if !is_new && error.kind() == io::ErrorKind::InvalidInput => {
                 debug!(%error, uid, "postponed lowering the limits of a pod's cgroup");
                 None
@@ -174,7 +175,7 @@ impl Tree {
         Ok(name)
     }
 
-    /// Removes a pod's cgroup. One that still has processes is left for the next call.
+    /// Removes a pod's cgroup. A cgroup that still has processes is left for the next call.
     pub(super) fn remove(&self, uid: &str) {
         let Some(cgroup) = self.pod(uid) else { return };
         if self.remove_cgroup(&cgroup) {
@@ -190,7 +191,7 @@ impl Tree {
         self.update_shared();
     }
 
-    /// Retries failed removals, until one fails again.
+    /// Retries failed removals, stopping at the first that fails again.
     fn remove_leftovers(&self) {
         loop {
             let Some((uid, cgroup)) = self.leftovers.lock().pop_first() else { return };
@@ -201,7 +202,7 @@ impl Tree {
         }
     }
 
-    /// Returns false after an error, which it logs.
+    /// Logs the error and returns false if the removal fails.
     fn remove_cgroup(&self, cgroup: &Cgroup) -> bool {
         let result = self.driver.remove(cgroup);
         if let Err(error) = &result {
@@ -210,7 +211,8 @@ impl Tree {
         result.is_ok()
     }
 
-    /// Gives the Burstable class the weight of its pods, and retries a postponed limit of the top.
+    /// Sets the Burstable cgroup's CPU weight to the sum of its pods' weights, and retries a
+    /// deferred memory limit on the top-level cgroup.
     fn update_shared(&self) {
         let mut shared = self.shared.lock();
         if !shared.top_is_limited {
@@ -231,8 +233,8 @@ impl Tree {
     }
 }
 
-/// Sets the limits, but keeps the present memory limit if the new one is below the usage, because
-/// the kernel would kill processes to meet it. Returns whether all limits were set.
+/// Sets the limits, but keeps the current memory limit if the new one is below current usage,
+/// because the kernel would kill processes to meet it. Returns whether all limits were set.
 fn set_limits_without_killing(
     driver: &Driver,
     cgroup: &Cgroup,
@@ -254,8 +256,8 @@ fn find_pods(driver: &Driver, parent: &Cgroup, burstable: bool) -> BTreeMap<Stri
     parent.children().into_iter().filter_map(entry).collect()
 }
 
-/// Removes the empty cgroups of all trees below `root` that no agent uses. Returns a lock that
-/// keeps other processes from doing the same, and so from removing a tree that is being created.
+/// Removes the empty cgroups of all abandoned trees below `root`. Returns an exclusive lock on
+/// `root`, which keeps other processes from removing a tree that the caller is about to create.
 fn remove_unused_trees(root: &Cgroup, driver: &Driver) -> Option<File> {
     let exclusive = File::open(root.dir("memory")).ok()?;
     let deadline = Instant::now() + LOCK_TIMEOUT;
@@ -281,7 +283,7 @@ fn remove_unused_trees(root: &Cgroup, driver: &Driver) -> Option<File> {
     Some(exclusive)
 }
 
-/// Removes the empty cgroups of agents that are not running. Blocks.
+/// Removes the empty cgroups of agents that are not running. Does blocking I/O.
 pub fn remove_unused_cgroups(cgroups: &Cgroups) {
     // Each driver recognises only its own names.
     for driver in [Driver::Cgroupfs, Driver::Systemd(Systemd::system())] {

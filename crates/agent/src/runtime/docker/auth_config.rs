@@ -4,7 +4,7 @@
 use k8s_openapi::ByteString;
 use serde_json::Value;
 
-/// A field of a JSON object.
+/// Looks up a non-null field of a JSON object, ignoring case.
 #[must_use]
 pub fn field<'a>(object: &'a Value, name: &str) -> Option<&'a Value> {
     let mut fields = object.as_object()?.iter();
@@ -12,7 +12,7 @@ pub fn field<'a>(object: &'a Value, name: &str) -> Option<&'a Value> {
     found.map(|(_, value)| value)
 }
 
-/// A string field, unless it is empty.
+/// Looks up a string field; an empty string counts as absent.
 #[must_use]
 pub fn text<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
     field(object, name)?.as_str().filter(|text| !text.is_empty())
@@ -21,7 +21,7 @@ pub fn text<'a>(object: &'a Value, name: &str) -> Option<&'a str> {
 /// The username and password of an entry of `auths`. Its `auth` field takes precedence.
 ///
 /// # Errors
-/// What is wrong with the entry. The message never quotes it.
+/// If the entry is malformed. The message never includes the entry's content.
 pub fn user(entry: &Value) -> Result<(String, String), &'static str> {
     let decoded = text(entry, "auth").map(decode);
     let pair = decoded.as_ref().and_then(|pair| pair.as_deref()?.split_once(':'));

@@ -3,7 +3,7 @@ use serde_json::json;
 use super::*;
 
 #[test]
-fn every_spelling_of_an_entry_is_read() {
+fn parses_all_auth_entry_variants() {
     for entry in [
         json!({"auth": "dTp+fn5+YQ=="}),
         json!({"auth": "dTp+fn5+YQ"}),
@@ -16,7 +16,7 @@ fn every_spelling_of_an_entry_is_read() {
 }
 
 #[test]
-fn an_unusable_entry_is_explained_without_quoting_it() {
+fn parse_error_does_not_leak_secret() {
     for entry in [json!({"auth": "secret!"}), json!({"password": "secret"}), json!(5)] {
         assert!(user(&entry).is_err_and(|problem| !problem.contains("secret")), "{entry}");
     }

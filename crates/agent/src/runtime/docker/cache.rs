@@ -1,7 +1,7 @@
 //! Cache of container inspections, which makes listing containers a single call.
 //!
-//! An entry is used only while Docker's list shows the same state. Events and the agent's own calls
-//! drop it, which covers changes that the list does not show, or shows late.
+//! An entry is used only while Docker's container list shows the same state. Events and the agent's
+//! own calls invalidate it, which covers changes that the list shows late or not at all.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use crate::runtime::{ContainerInfo, RunState};
 
 enum Entry {
-    /// The inspection with this ticket is under way.
+    /// The inspection with this ticket is in flight.
     Pending(u64),
     Known(Box<ContainerInfo>),
 }
@@ -24,13 +24,13 @@ struct State {
     digests: HashMap<String, Vec<String>>,
 }
 
-/// What is known of this node's containers and their images.
+/// Cached inspections of this node's containers, and the digests of their images.
 #[derive(Default)]
 pub struct Cache(Mutex<State>);
 
 impl Cache {
-    /// The record of a container, if it agrees with the listed state. A container that has not
-    /// started is always inspected, because the list does not show that its start failed.
+    /// The cached record of a container, if it matches the listed state. A container that has not
+    /// started is never served from the cache, because the list does not show a failed start.
     pub fn get(&self, id: &str, listed: Option<Listed>) -> Option<ContainerInfo> {
         let expected = match listed? {
             Listed::RUNNING | Listed::PAUSED => RunState::Running,
@@ -43,7 +43,7 @@ impl Cache {
         }
     }
 
-    /// Announces an inspection, and returns the ticket for storing its result.
+    /// Marks an inspection as in flight, and returns the ticket needed to store its result.
     pub fn begin(&self, id: &str) -> u64 {
         let mut state = self.0.lock();
         state.last_ticket += 1;
@@ -52,7 +52,7 @@ impl Cache {
         ticket
     }
 
-    /// Stores a record, unless the container changed while it was inspected.
+    /// Stores a record, unless the container changed during the inspection.
     pub fn store(&self, ticket: u64, record: &ContainerInfo) {
         if let Some(entry) = self.0.lock().containers.get_mut(&record.id)
             && matches!(entry, Entry::Pending(pending) if *pending == ticket)
@@ -66,24 +66,23 @@ impl Cache {
         self.0.lock().containers.remove(id);
     }
 
-    /// Drops everything except these containers and images.
+    /// Drops all entries except the containers and images in `ids`.
     pub fn retain(&self, ids: &HashSet<&str>) {
         let mut state = self.0.lock();
         state.containers.retain(|id, _| ids.contains(id.as_str()));
         state.digests.retain(|id, _| ids.contains(id.as_str()));
     }
 
-    /// The digests of an image, if they are known.
+    /// The cached digests of an image.
     pub fn digests(&self, image_id: &str) -> Option<Vec<String>> {
         self.0.lock().digests.get(image_id).cloned()
     }
 
-    /// Stores the digests of an image.
     pub fn store_digests(&self, image_id: &str, digests: Vec<String>) {
         self.0.lock().digests.insert(image_id.to_owned(), digests);
     }
 
-    /// Drops all digests, because a pull may have added one to an image that was present.
+    /// Drops all digests, because a pull may have added a digest to an existing image.
     pub fn invalidate_digests(&self) {
         self.0.lock().digests.clear();
     }

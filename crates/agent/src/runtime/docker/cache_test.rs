@@ -3,7 +3,7 @@ use crate::pods::fake;
 use crate::runtime::Role;
 
 #[test]
-fn a_record_is_used_while_the_list_agrees() {
+fn cache_hit_requires_matching_listed_state() {
     let (cache, record) = (Cache::default(), fake::record("p", Role::App, "c", 0));
     cache.store(cache.begin(&record.id), &record);
     assert_eq!(cache.get(&record.id, Some(Listed::RUNNING)).as_ref(), Some(&record));
@@ -15,7 +15,7 @@ fn a_record_is_used_while_the_list_agrees() {
 }
 
 #[test]
-fn an_inspection_that_overlaps_a_change_is_not_stored() {
+fn inspection_racing_with_change_is_discarded() {
     let (cache, record) = (Cache::default(), fake::record("p", Role::App, "c", 0));
     let stale = cache.begin(&record.id);
     cache.invalidate(&record.id);

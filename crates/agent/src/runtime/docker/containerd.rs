@@ -14,7 +14,7 @@ const DEFAULT_CONFIG: &str = "/etc/containerd/config.toml";
 const DEFAULT_ROOT: &str = "/var/lib/containerd";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// containerd's root directory; none with the classic image store, or if it cannot be found.
+/// containerd's root directory; `None` with the classic image store, or if it cannot be found.
 pub async fn image_root(system: &SystemInfo) -> Option<PathBuf> {
     if !uses_containerd_store(system) {
         return None;
@@ -33,7 +33,8 @@ fn uses_containerd_store(system: &SystemInfo) -> bool {
     status.any(|word| word.starts_with("io.containerd.snapshotter"))
 }
 
-/// The root that a NUL-separated command line selects, directly or through its configuration file.
+/// The root directory set by containerd's NUL-separated command line, either directly or through
+/// its configuration file.
 fn configured_root(command: &str, read: impl Fn(&str) -> String) -> PathBuf {
     let flag = |name: &str| {
         let mut words = command.split(['\0', '=']);
@@ -43,7 +44,7 @@ fn configured_root(command: &str, read: impl Fn(&str) -> String) -> PathBuf {
     let from_file = || {
         let file = flag("config").or_else(|| flag("c"));
         let config = read(file.as_deref().unwrap_or(DEFAULT_CONFIG));
-        // Tables have `root` keys of their own.
+        // Read only top-level keys, because TOML tables have `root` keys of their own.
         let mut lines = config.lines().map(str::trim).take_while(|line| !line.starts_with('['));
         let value = lines.find_map(|line| line.strip_prefix("root")?.trim().strip_prefix('='))?;
         value.split(['"', '\'']).nth(1).filter(|root| !root.is_empty()).map(str::to_owned)
@@ -56,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_root_comes_from_a_flag_the_file_or_the_default() {
+    fn root_comes_from_flag_config_or_default() {
         let read = |path: &str| match path {
             "/own.toml" => "version = 2\nroot = '/data' # images\n".to_owned(),
             _ => "#root = \"/old\"\n[plugins.x]\nroot = \"/plugin\"\n".to_owned(),

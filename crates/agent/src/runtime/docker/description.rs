@@ -8,14 +8,14 @@ use super::adapter::Adapter;
 use super::host::Host;
 use crate::runtime::{RuntimeError, RuntimeInfo};
 
-/// What was read from one run of the engine.
+/// The engine's properties, valid until the engine restarts.
 pub struct Description {
     pub host: Arc<Host>,
     pub info: RuntimeInfo,
 }
 
 impl Description {
-    /// Examines the engine at `address`.
+    /// Queries the engine at `address`.
     pub async fn read(adapter: &Adapter, address: &str) -> Result<Self, RuntimeError> {
         let system = adapter.system().await?;
         let host = Host::detect(address, &system, adapter.api()).await;
@@ -30,7 +30,7 @@ impl Description {
         Ok(Self { host: Arc::new(host), info })
     }
 
-    /// Logs how it differs from the previous description.
+    /// Logs version and configuration changes since the previous description.
     pub fn log_changes(&self, previous: &Self) {
         let (old, new) = (&previous.info, &self.info);
         if old.version != new.version {

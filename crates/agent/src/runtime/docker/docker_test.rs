@@ -10,28 +10,28 @@ use tokio::sync::mpsc;
 use super::spec::tests::{container_spec, sandbox_spec};
 use super::*;
 
-/// No answer takes longer, if one comes.
+/// A call that takes longer than this is considered hung.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 const INSPECTED: &str = r#"{"Id": "made", "Image": "sha256:1", "State": {"Running": true},
     "Config": {"Image": "img:1",
         "Labels": {"quorate.dev/role": "app", "quorate.dev/container": "c"}}}"#;
 
-/// An engine that runs everything and pulls nothing from the registry "dead", which is silent.
+/// A mock Docker Engine. Containers always start, and pulls from the registry "dead" hang.
 struct Engine {
-    /// Its address.
+    /// The mock's `tcp://` address.
     host: String,
-    /// The sandbox image is there.
+    /// Whether the sandbox image is present.
     pause: AtomicBool,
-    /// Somebody else has the address of the container that is started next.
+    /// Makes the next container start fail with "Address already in use".
     taken: AtomicBool,
-    /// It reports a newer version.
+    /// Makes the mock report a newer version.
     upgraded: AtomicBool,
-    /// How often its one container was inspected.
+    /// Number of inspections of the mock's only container.
     inspections: AtomicUsize,
-    /// The user whom registries know, as a part of the header.
+    /// A pull is authorized only if its request headers contain this string.
     known: String,
-    /// The heads of requests for pulls.
+    /// Receives the request line and headers of each pull.
     pulls: mpsc::UnboundedSender<String>,
 }
 
@@ -66,7 +66,7 @@ impl Engine {
         Arc::new(Docker { logins: None, ..Box::pin(connecting).await.unwrap().unwrap() })
     }
 
-    /// Takes one request and answers it.
+    /// Serves one HTTP request.
     async fn answer(&self, mut stream: TcpStream) {
         let mut head = Vec::new();
         while !head.windows(4).any(|end| end == b"\r\n\r\n") {
@@ -90,7 +90,7 @@ impl Engine {
              Connection: close\r\n\r\n{body}"
         );
         stream.write_all(answer.as_bytes()).await.unwrap();
-        // What the asker still sends is read, or it might lose the answer.
+        // Drain the request, or the client might lose the response.
         let _ = stream.read_to_end(&mut Vec::new()).await;
     }
 
@@ -133,7 +133,7 @@ impl Engine {
 }
 
 #[tokio::test]
-async fn pulls_that_do_not_end_keep_no_container_from_its_start() {
+async fn hung_pulls_do_not_block_container_start() {
     let (engine, mut pulls) = Engine::start("").await;
     let docker = engine.connect().await;
     for number in 0..CONCURRENT_PULLS {
@@ -148,7 +148,7 @@ async fn pulls_that_do_not_end_keep_no_container_from_its_start() {
 }
 
 #[tokio::test]
-async fn a_sandbox_image_that_somebody_has_removed_is_built_again() {
+async fn missing_sandbox_image_is_rebuilt() {
     let (engine, _pulls) = Engine::start("").await;
     let docker = engine.connect().await;
     for _ in 0..2 {
@@ -160,7 +160,7 @@ async fn a_sandbox_image_that_somebody_has_removed_is_built_again() {
 }
 
 #[tokio::test]
-async fn a_sandbox_whose_address_is_taken_gets_another_one() {
+async fn sandbox_gets_new_ip_on_conflict() {
     let (engine, _pulls) = Engine::start("").await;
     engine.pause.store(true, Ordering::Relaxed);
     let docker = engine.connect().await;
@@ -173,13 +173,13 @@ async fn a_sandbox_whose_address_is_taken_gets_another_one() {
 }
 
 #[tokio::test]
-async fn credentials_are_tried_until_the_registry_takes_some() {
+async fn pull_tries_credentials_until_accepted() {
     let by = |username: &str| Credentials {
         registry: "host:5000".into(),
         username: username.into(),
         password: "p".into(),
     };
-    // What begins with {"username":"right" in the header.
+    // The base64 encoding of `{"username":"right`.
     let (engine, mut pulls) = Engine::start("eyJ1c2VybmFtZSI6InJpZ2h0").await;
     let docker = engine.connect().await;
     let pull = async |by: &[Credentials]| {
@@ -195,10 +195,10 @@ async fn credentials_are_tried_until_the_registry_takes_some() {
 }
 
 #[tokio::test]
-async fn the_nodes_credentials_are_a_fallback() {
+async fn pull_falls_back_to_node_credentials() {
     let (engine, _pulls) = Engine::start("eyJ1c2VybmFtZSI6InJpZ2h0").await;
     let file = tempfile::NamedTempFile::new().unwrap();
-    // "right:p".
+    // The `auth` value is "right:p" in base64.
     std::fs::write(&file, r#"{"auths": {"host:5000": {"auth": "cmlnaHQ6cA=="}}}"#).unwrap();
     let mut docker = Arc::into_inner(engine.connect().await).unwrap();
     docker.logins = Some(file.path().to_owned());
@@ -207,7 +207,7 @@ async fn the_nodes_credentials_are_a_fallback() {
 }
 
 #[tokio::test]
-async fn a_container_is_inspected_again_only_after_a_change() {
+async fn inspection_is_cached_until_container_changes() {
     let (engine, _pulls) = Engine::start("").await;
     let docker = engine.connect().await;
     for inspections in 1..=2 {
@@ -220,7 +220,7 @@ async fn a_container_is_inspected_again_only_after_a_change() {
 }
 
 #[tokio::test]
-async fn only_a_malformed_name_fails_an_image_lookup() {
+async fn image_lookup_distinguishes_malformed_damaged_and_absent() {
     let (engine, _pulls) = Engine::start("").await;
     let docker = engine.connect().await;
     assert!(matches!(docker.image("BAD").await, Err(RuntimeError::Failed(_))));
@@ -241,7 +241,7 @@ async fn credentials_are_sent_in_url_safe_base64() {
 }
 
 #[tokio::test]
-async fn an_upgrade_is_noticed_at_the_reconnection() {
+async fn engine_upgrade_is_detected_on_reconnect() {
     let (engine, _pulls) = Engine::start("").await;
     let docker = engine.connect().await;
     assert!(!docker.host().info.apparmor);

@@ -5,30 +5,27 @@ use super::adapter::{Adapter, Subnet};
 use super::spec::label;
 use crate::runtime::RuntimeError;
 
-/// The ranges of all networks of the engine.
+/// The subnets of all of the engine's networks.
 ///
 /// # Errors
-/// When the engine cannot be reached.
+/// If the engine is unreachable.
 pub async fn subnets(docker: &str) -> Result<Vec<Subnet>, RuntimeError> {
     Adapter::connect(docker).await?.subnets().await
 }
 
-/// What was removed.
+/// Counts of the objects that [`purge`] removed.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Purged {
-    /// Number of containers.
     pub containers: usize,
-    /// Number of networks.
     pub networks: usize,
-    /// Number of volumes.
     pub volumes: usize,
 }
 
-/// Removes all containers and networks with the cluster's label, and, when that is wanted, the
-/// volumes of its claims with their data. Its agents must have ended.
+/// Removes all containers and networks with the cluster's label. If `volumes` is set, also removes
+/// its PVC volumes and their data. The cluster's agents must be stopped first.
 ///
 /// # Errors
-/// When the engine cannot be reached or refuses; what is gone by then stays gone.
+/// If the engine is unreachable or rejects a call. Earlier removals are not rolled back.
 pub async fn purge(docker: &str, cluster: &str, volumes: bool) -> Result<Purged, RuntimeError> {
     let adapter = Adapter::connect(docker).await?;
     let filter = vec![format!("{}={cluster}", label::CLUSTER)];
@@ -46,7 +43,7 @@ pub async fn purge(docker: &str, cluster: &str, volumes: bool) -> Result<Purged,
     crate::network::overlay::remove_unused(cluster).await;
     crate::network::services::remove_tables(cluster).await;
     crate::network::proxy::routes::remove_lock(cluster);
-    // Volumes that exist only for a pod are removed in any case.
+    // Pod-scoped volumes are always removed.
     let of_pods = (!volumes).then(|| label::UID.to_owned());
     for volume in adapter.volumes(filter.into_iter().chain(of_pods).collect()).await? {
         adapter.remove_volume(&volume).await?;

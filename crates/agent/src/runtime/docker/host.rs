@@ -10,35 +10,35 @@ use super::adapter::ApiVersion;
 use super::containerd;
 use crate::runtime::HostInfo;
 
-/// Limit of open files in a container. It was Docker's default for years; since Docker 29 containers
-/// inherit a soft limit of 1024, which many servers exceed.
+/// `RLIMIT_NOFILE` for containers. This was Docker's default before Docker 29, whose containers
+/// inherit a soft limit of 1024, too low for many servers.
 const OPEN_FILES: i64 = 1 << 20;
 const CAP_SYS_RESOURCE: u32 = 24;
-/// The first API and kernel with recursively read-only mounts.
+/// The oldest API and kernel versions that support recursively read-only mounts.
 const RECURSIVE_READ_ONLY_API: ApiVersion = (1, 44);
 const RECURSIVE_READ_ONLY_KERNEL: (u32, u32) = (5, 12);
-/// The first API that accepts sysctls of an interface only as endpoint options.
+/// From this API version on, per-interface sysctls are accepted only as endpoint options.
 const ENDPOINT_SYSCTLS_API: ApiVersion = (1, 48);
 
 /// The properties of an engine that affect how containers are created.
 #[derive(Debug, Clone, Default)]
 pub struct Host {
-    /// Those that the rest of the agent needs.
+    /// The properties that the rest of the agent needs.
     pub info: HostInfo,
-    /// The engine may raise resource limits and lower OOM scores. If it may not and is asked to, the
-    /// container does not start.
+    /// Whether the engine is privileged to raise rlimits and lower OOM scores. If it is not, a
+    /// container that asks for either fails to start.
     pub raises_limits: bool,
-    /// The limit of open files for containers; none: the engine's default.
+    /// `RLIMIT_NOFILE` for containers; `None` keeps the engine's default.
     pub open_files: Option<i64>,
-    /// Sysctls of the pod's interface must be options of its network endpoint.
+    /// Whether sysctls of the pod's interface must be passed as network endpoint options.
     pub endpoint_sysctls: bool,
 }
 
 impl Host {
-    /// Examines the engine at `address`.
+    /// Detects the properties of the engine at `address`.
     pub async fn detect(address: &str, system: &SystemInfo, api: ApiVersion) -> Self {
         let read = |path: &str| std::fs::read_to_string(path).unwrap_or_default();
-        // The socket may be forwarded to a virtual machine.
+        // Compare kernels, because the socket may be forwarded to a virtual machine.
         let kernel = read("/proc/sys/kernel/osrelease");
         let same_kernel = system.kernel_version.as_deref() == Some(kernel.trim());
         let pid = engine_pid(address).await.filter(|_| same_kernel);
@@ -70,8 +70,9 @@ impl Host {
     }
 }
 
-/// The process that has the engine's privileges; none if it is on another machine or outside our PID
-/// namespace. A TCP connection does not identify its peer, so init stands in for it.
+/// The PID whose privileges the engine has; `None` if the engine is on another machine or outside
+/// the agent's PID namespace. A TCP connection does not identify its peer, so PID 1 is assumed on
+/// loopback.
 async fn engine_pid(address: &str) -> Option<i32> {
     if let Some(rest) = address.strip_prefix("tcp://").or(address.strip_prefix("http://")) {
         let name = rest.rsplit_once(':').map_or(rest, |(name, _)| name).trim_matches(['[', ']']);

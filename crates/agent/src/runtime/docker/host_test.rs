@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn features_follow_the_engine_and_its_kernel() {
+fn detects_features_from_engine_and_kernel() {
     let system = |kernel: &str| SystemInfo {
         kernel_version: Some(kernel.into()),
         cgroup_driver: Some(SystemInfoCgroupDriverEnum::SYSTEMD),
@@ -15,7 +15,7 @@ fn features_follow_the_engine_and_its_kernel() {
 }
 
 #[test]
-fn raising_limits_needs_the_capability_outside_of_a_user_namespace() {
+fn raising_limits_needs_capability_in_initial_userns() {
     let (all, identity) = ("CapEff:\t000001ffffffffff\n", "   0   0 4294967295\n");
     assert!(can_raise_limits(all, identity));
     assert!(!can_raise_limits("CapEff:\t000001fffeffffff\n", identity));
@@ -23,7 +23,7 @@ fn raising_limits_needs_the_capability_outside_of_a_user_namespace() {
 }
 
 #[tokio::test]
-async fn only_a_loopback_address_is_local() {
+async fn only_loopback_tcp_engine_is_local() {
     for (address, local) in
         [("tcp://127.0.0.1:2375", true), ("tcp://[::1]:2375", true), ("tcp://other:2375", false)]
     {

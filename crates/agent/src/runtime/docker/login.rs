@@ -21,7 +21,7 @@ const TOKEN_USER: &str = "<token>";
 /// What a credential helper prints for a registry that it does not know.
 const NOT_FOUND: &str = "credentials not found";
 
-/// Where the Docker CLI keeps its configuration.
+/// The path of the Docker CLI's `config.json`.
 pub fn config_file() -> Option<PathBuf> {
     // A systemd service has no HOME.
     let home = || {
@@ -69,14 +69,15 @@ async fn read(file: &Path, registry: &str) -> io::Result<Option<DockerCredential
     Ok(found.map(|found| DockerCredentials { serveraddress: Some(address.to_owned()), ..found }))
 }
 
-/// The registry's value in one of the file's maps.
+/// The registry's entry in one of the config's maps, such as `auths` or `credHelpers`.
 fn entry_of<'a>(config: &'a Value, map: &str, registry: &str) -> Option<&'a Value> {
     let mut entries = field(config, map)?.as_object()?.iter();
     let found = entries.find(|(key, _)| registry_host(key).eq_ignore_ascii_case(registry));
     found.map(|(_, entry)| entry)
 }
 
-/// The registry's own helper, or else the default one, which needs no entry in `auths`.
+/// The registry's credential helper, or else the default `credsStore`, which needs no entry in
+/// `auths`.
 fn helper_of<'a>(config: &'a Value, registry: &str) -> Option<&'a str> {
     let own = entry_of(config, "credHelpers", registry).and_then(Value::as_str);
     own.or_else(|| text(config, "credsStore")).filter(|name| !name.is_empty())

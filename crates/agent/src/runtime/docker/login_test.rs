@@ -3,11 +3,11 @@
 use super::*;
 
 #[tokio::test]
-async fn credentials_go_only_to_their_registry() {
+async fn credentials_are_scoped_to_their_registry() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("config.json");
     assert!(find(&file, "busybox").await.is_none());
-    // "hub:p" and "own:p".
+    // The `auth` values are "hub:p" and "own:p" in base64.
     let config = serde_json::json!({"auths": {
         "https://index.docker.io/v1/": {"auth": "aHViOnA="},
         "host:5000": {"auth": "b3duOnA="},
@@ -26,7 +26,7 @@ async fn credentials_go_only_to_their_registry() {
 }
 
 #[test]
-fn the_default_helper_is_asked_without_an_entry() {
+fn creds_store_is_the_fallback_helper() {
     let config = serde_json::json!({"credsStore": "ecr-login", "credHelpers": {"A.org": "own", "b.org": ""}});
     assert_eq!(helper_of(&config, "a.org"), Some("own"));
     assert_eq!(helper_of(&config, "b.org"), None);
@@ -34,7 +34,7 @@ fn the_default_helper_is_asked_without_an_entry() {
 }
 
 #[test]
-fn a_helper_returns_a_password_or_a_token() {
+fn parses_helper_password_or_token() {
     let password = from_helper(br#"{"Username": "u", "Secret": "s"}"#).unwrap();
     assert_eq!(password.password.as_deref(), Some("s"));
     let token = from_helper(br#"{"Username": "<token>", "Secret": "s"}"#).unwrap();
@@ -42,7 +42,7 @@ fn a_helper_returns_a_password_or_a_token() {
 }
 
 #[tokio::test]
-async fn a_malformed_entry_does_not_hide_the_others() {
+async fn malformed_entry_does_not_affect_others() {
     let file = tempfile::NamedTempFile::new().unwrap();
     let config = r#"{"Auths": {"a.org": {"auth": "!"}, "b.org": {"Auth": "b3duOnA"}}}"#;
     std::fs::write(&file, config).unwrap();

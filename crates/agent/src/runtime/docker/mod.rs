@@ -46,16 +46,17 @@ use super::{
 };
 use crate::network::{bridge, netns};
 
-/// Starts under way at the same time; more would only make each slower.
+/// Maximum concurrent container starts; more would only slow each one down.
 const CONCURRENT_STARTS: usize = 4;
 
-/// Pulls under way at the same time. A registry may be slow or dead: no start waits for it.
+/// Maximum concurrent image pulls. Separate from starts, so that a slow or dead registry blocks no
+/// start.
 const CONCURRENT_PULLS: usize = 4;
 
-/// Measurements under way at the same time.
+/// Maximum concurrent stats requests.
 const CONCURRENT_SAMPLES: usize = 4;
 
-/// Docker as the runtime of one node.
+/// The Docker-backed container runtime of one node.
 pub struct Docker {
     adapter: Adapter,
     owner: Owner,
@@ -72,10 +73,10 @@ pub struct Docker {
 }
 
 impl Docker {
-    /// Finds the engine.
+    /// Connects to the engine at `address`.
     ///
     /// # Errors
-    /// When it does not answer or its version is not supported; the message says what to do.
+    /// If the engine does not respond or its version is not supported. The message suggests a fix.
     pub async fn connect(address: &str, cluster: &str, node: &str) -> Result<Self, RuntimeError> {
         let adapter = Adapter::connect(address).await?;
         let description = Box::pin(Description::read(&adapter, address)).await?;
@@ -92,10 +93,10 @@ impl Docker {
         })
     }
 
-    /// Describes the engine and its machine, and logs what it cannot do.
+    /// Describes the engine and its host, and warns about missing capabilities.
     ///
     /// # Errors
-    /// When the engine does not answer.
+    /// If the engine does not respond.
     pub async fn describe(&self) -> Result<RuntimeInfo, RuntimeError> {
         if !self.host().raises_limits {
             warn!(
@@ -130,8 +131,8 @@ impl Docker {
         Ok(())
     }
 
-    /// Creates a container. One with the same name is left from an attempt whose response we never
-    /// got, and is replaced.
+    /// Creates a container. An existing container with the same name is left over from an attempt
+    /// whose response was lost, and is replaced.
     async fn create(&self, name: &str, body: &ContainerCreateBody) -> Result<String, RuntimeError> {
         if let Some(id) = self.adapter.create(name, body).await? {
             return Ok(id);
@@ -141,7 +142,8 @@ impl Docker {
         self.adapter.create(name, body).await?.ok_or_else(taken)
     }
 
-    /// Creates and starts a container. The error has its id if only the start failed.
+    /// Creates and starts a container. If only the start fails, the error includes the container's
+    /// id.
     async fn run(
         &self,
         name: &str,
@@ -151,13 +153,14 @@ impl Docker {
         self.adapter.start(&id).await.map_err(|e| (Some(id), e))
     }
 
-    /// Inspects a container and caches the result; none when it is gone or not ours.
+    /// Inspects a container and caches the result; `None` if it does not exist or lacks the agent's
+    /// labels.
     async fn inspect(&self, id: &str) -> Result<Option<ContainerInfo>, RuntimeError> {
         let ticket = self.cache.begin(id);
         let inspected = self.adapter.inspect(id).await?;
         let record = inspected.and_then(|found| spec::record(&self.owner, &self.host(), found));
         let Some(mut record) = record else { return Ok(None) };
-        // Nobody reads a sandbox's image.
+        // Skip the digest lookup for sandboxes, whose image id is never used.
         if !record.container.is_empty() {
             let digests = self.digests(&record.image_id).await?;
             if let Some(name) = spec::digest_name(&record.image, &digests) {
@@ -183,8 +186,8 @@ impl Docker {
         Ok(digests)
     }
 
-    /// Pulls with each of the pod's credentials, then the node's, and without any if the pod has none.
-    /// Returns the first refusal if all fail.
+    /// Pulls an image, trying each of the pod's credentials, then the node's, and finally anonymous
+    /// access if the pod has none. Returns the first rejection if all attempts fail.
     async fn pull(&self, image: &str, of_pod: &[Credentials]) -> Result<(), RuntimeError> {
         let mut attempts: Vec<_> = of_pod.iter().map(|c| Some(spec::credentials(c))).collect();
         if let Some(file) = &self.logins {
@@ -196,7 +199,8 @@ impl Docker {
         let mut refusal = None;
         for credentials in attempts {
             match self.adapter.pull(image, credentials).await {
-                // Only a registry that responds may accept the next.
+                // Try the next credentials only after a rejection; after a timeout they would not
+                // help.
                 Err(error @ (RuntimeError::Failed(_) | RuntimeError::NotFound(_))) => {
                     refusal = refusal.or(Some(error));
                 }
@@ -206,7 +210,7 @@ impl Docker {
         refusal.map_or(Ok(()), Err)
     }
 
-    /// Fails unless the engine's process ids are valid on this machine.
+    /// Fails unless the engine is local, so that its PIDs are valid on this machine.
     fn require_local(&self, what: &str) -> Result<(), RuntimeError> {
         if self.host().info.local {
             return Ok(());
@@ -253,13 +257,13 @@ impl Runtime for Docker {
         let name = spec::container_name(&spec.pod, "POD", spec.attempt);
         let body = spec::sandbox(&self.owner, &self.host(), spec);
         let mut started = self.run(&name, &body).await;
-        // The engine has never had the image, or "docker system prune -a" has taken it, as it does
-        // when no container uses it.
+        // The sandbox image is missing: it was never created, or "docker system prune -a" removed
+        // it while no container used it.
         if matches!(started, Err((None, RuntimeError::NotFound(_)))) {
             Box::pin(self.ensure_pause_image()).await?;
             started = self.run(&name, &body).await;
         }
-        // Somebody else has the address, or the network has another range by now.
+        // The requested IP may be taken, or outside the network's current CIDR. Retry with any IP.
         if spec.address.is_some() && matches!(started, Err((_, RuntimeError::Failed(_)))) {
             let any = SandboxSpec { address: None, ..spec.clone() };
             started = self.run(&name, &spec::sandbox(&self.owner, &self.host(), &any)).await;
@@ -271,7 +275,7 @@ impl Runtime for Docker {
             return Ok(());
         };
         if let Some(id) = id {
-            // Without its network it is of no use; a later attempt makes a new one.
+            // A sandbox that failed to start is useless; the next attempt creates a new one.
             if let Err(e) = self.adapter.remove(&id).await {
                 warn!(pod = %spec.pod, error = %e, "failed to remove a sandbox that did not start");
             }
@@ -282,7 +286,7 @@ impl Runtime for Docker {
     async fn image(&self, image: &str) -> Result<Option<ImageInfo>, RuntimeError> {
         let Some(found) = self.adapter.image(image).await? else { return Ok(None) };
         let id = found.id.unwrap_or_default();
-        // Saves a call when the container that is about to start is listed.
+        // Cache the digests, which saves a call when the new container is first listed.
         self.cache.store_digests(&id, found.repo_digests.unwrap_or_default());
         let config = found.config.unwrap_or_default();
         let (user, volumes) = (config.user.unwrap_or_default(), config.volumes.unwrap_or_default());
@@ -364,7 +368,8 @@ impl Runtime for Docker {
     async fn remove_volume(&self, name: &str) -> Result<(), RuntimeError> {
         let Some(volume) = self.adapter.volume(name).await? else { return Ok(()) };
         if volume.labels.get(label::CLUSTER) != Some(&self.owner.cluster) {
-            // Somebody has made a PersistentVolume of it; that is no leave to remove it.
+            // A PersistentVolume may refer to a volume that the cluster did not create. Never
+            // delete its data.
             let text = format!(
                 "the Docker volume {name} does not belong to this cluster; remove it manually"
             );
@@ -416,9 +421,10 @@ impl Runtime for Docker {
         let state = self.adapter.exec_state(exec).await?;
         let pid = state.pid.filter(|pid| *pid > 1 && state.running == Some(true));
         let Some(pid) = pid.and_then(|pid| i32::try_from(pid).ok()) else { return Ok(()) };
-        // Docker has no call for this, so the process is signalled directly.
+        // Docker has no API to kill an exec, so the process is signalled directly.
         self.require_local("kill the process")?;
-        // The id may have been reused, or the socket may lead to another machine after all.
+        // Verify that the PID is in the container: it may have been reused, or the engine may be
+        // remote after all.
         let cgroups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
         if !state.container_id.is_some_and(|id| cgroups.contains(&id)) {
             return Ok(());
@@ -455,7 +461,7 @@ impl Runtime for Docker {
             async move { adapter.sample(&id).await }
         });
         let samples = futures::stream::iter(samples).buffer_unordered(CONCURRENT_SAMPLES);
-        // A container that has ended meanwhile has no sample.
+        // Skip containers that have exited in the meantime.
         Ok(samples.filter_map(|sample| std::future::ready(sample.ok().flatten())).collect().await)
     }
 
@@ -464,7 +470,7 @@ impl Runtime for Docker {
         let description = Box::pin(Description::read(&self.adapter, &self.address)).await?;
         description.log_changes(&self.description.read());
         *self.description.write() = description;
-        // Changes since the last subscription are unknown.
+        // Clear the cache, because events since the last subscription were missed.
         self.cache.retain(&HashSet::new());
         let cache = Arc::clone(&self.cache);
         let events = self.adapter.events(self.owner.filters(None), label::UID);

@@ -7,7 +7,7 @@ use bollard::models::{
 
 use crate::runtime::{Bind, HostInfo, ImageVolume, MountSource, Propagation};
 
-/// A container's mounts, in the two forms that Docker takes.
+/// A container's mounts, in the two forms that Docker accepts.
 #[derive(Debug, Default)]
 pub struct Mounts {
     /// For `HostConfig.Mounts`.
@@ -16,8 +16,8 @@ pub struct Mounts {
     pub relabelled: Vec<String>,
 }
 
-/// Converts `binds` for an engine. Read-only mounts are recursive only where it supports that; a pod
-/// that requires it has been refused before.
+/// Converts `binds` to Docker mounts. Read-only mounts are recursive only if the engine supports
+/// that; otherwise a pod that requires it has already been rejected.
 #[must_use]
 pub fn convert(binds: &[Bind], host: &HostInfo) -> Mounts {
     let mut mounts = Mounts::default();
@@ -30,7 +30,7 @@ pub fn convert(binds: &[Bind], host: &HostInfo) -> Mounts {
     mounts
 }
 
-/// The image's volumes among the mounts of a container.
+/// Selects the mounts of a container that come from its image's `VOLUME`s.
 #[must_use]
 pub fn image_volumes(mounts: Vec<MountPoint>, pod_uid: &str) -> Vec<ImageVolume> {
     let named = mounts.into_iter().filter_map(|mount| {
@@ -42,7 +42,7 @@ pub fn image_volumes(mounts: Vec<MountPoint>, pod_uid: &str) -> Vec<ImageVolume>
         })
     });
     let mut volumes: Vec<ImageVolume> = named.collect();
-    // Docker lists them in another order each time.
+    // Docker's order is not stable.
     volumes.sort();
     volumes
 }
@@ -52,22 +52,22 @@ fn target(bind: &Bind) -> String {
     format!("/{}", bind.target.trim_start_matches('/'))
 }
 
-/// The text form of a mount of the agent's own files; none for others, and where a colon would be
-/// ambiguous.
+/// The `HostConfig.Binds` string for a mount of the agent's own files. `None` for other mounts, and
+/// for paths with a colon, which would be ambiguous.
 fn relabelled(bind: &Bind) -> Option<String> {
     let MountSource::Path(path) = &bind.source else { return None };
     let source = path.to_str().filter(|_| bind.relabel)?;
     if source.contains(':') || bind.target.contains(':') {
         return None;
     }
-    // An engine that supports it makes "ro" recursive.
+    // Engines that support recursive read-only mounts apply "ro" recursively.
     let access = if bind.read_only { "ro" } else { "rw" };
     let propagation = match bind.propagation {
         Propagation::None => "",
         Propagation::HostToContainer => ",rslave",
         Propagation::Bidirectional => ",rshared",
     };
-    // The shared label, because a pod's containers may have different levels.
+    // Use the shared SELinux label ("z"), because a pod's containers may have different levels.
     Some(format!("{source}:{}:{access},z{propagation}", target(bind)))
 }
 
@@ -91,7 +91,7 @@ fn structured(bind: &Bind, host: &HostInfo) -> Mount {
             typ: Some(MountType::BIND),
             bind_options: Some(MountBindOptions {
                 propagation: match bind.propagation {
-                    // Docker's default. It rejects an explicit "rprivate" for paths that are in or
+                    // Use Docker's default. Docker rejects an explicit "rprivate" for paths in or
                     // above its root directory, such as "/".
                     Propagation::None => None,
                     Propagation::HostToContainer => Some(Mode::RSLAVE),

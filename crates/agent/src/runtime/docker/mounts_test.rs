@@ -5,7 +5,7 @@ use serde_json::json;
 use super::*;
 
 #[test]
-fn paths_keep_their_colons_and_options() {
+fn bind_mounts_keep_colons_and_options() {
     let plain = Bind::of_path("/d/a:b".into(), "data", true);
     let slave = Bind { propagation: Propagation::HostToContainer, ..plain.clone() };
     let recursive = Bind { recursive_read_only: true, ..plain.clone() };
@@ -25,7 +25,7 @@ fn paths_keep_their_colons_and_options() {
 }
 
 #[test]
-fn only_the_agents_own_files_are_relabelled() {
+fn relabels_only_agent_owned_files() {
     let own = Bind::of_path("/d/v".into(), "/v", true);
     let binds = [own, Bind { relabel: false, ..Bind::of_path("/etc".into(), "/host", false) }];
     let mounts = convert(&binds, &HostInfo { selinux: true, ..HostInfo::default() });
@@ -35,7 +35,7 @@ fn only_the_agents_own_files_are_relabelled() {
 }
 
 #[test]
-fn a_volume_receives_the_images_files_only_on_request() {
+fn volume_is_populated_only_on_request() {
     for populate in [false, true] {
         let source = MountSource::Volume { name: "pvc-1".into(), folder: "/d/pvc-1".into() };
         let bind = Bind { source, populate, ..Bind::of_path("/d".into(), "/data", false) };

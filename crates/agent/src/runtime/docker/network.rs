@@ -7,19 +7,20 @@ use super::{Docker, Subnet, spec};
 use crate::network::bridge;
 use crate::runtime::RuntimeError;
 
-/// Network option that keeps Docker from dropping packets to unpublished ports. Its nftables backend
-/// has no chain in which we could accept them.
+/// Network option that keeps Docker from dropping packets to unpublished ports. Docker's nftables
+/// backend has no chain in which the agent could accept them.
 const UNPROTECTED: (&str, &str) =
     ("com.docker.network.bridge.gateway_mode_ipv4", "nat-unprotected");
 
 impl Docker {
-    /// Applies what Docker's network lacks for pods. Idempotent.
+    /// Enables netfilter and hairpin mode on the bridge, which pods need and Docker does not set
+    /// up. Idempotent.
     async fn configure_network(&self) {
         bridge::enable_netfilter(&self.owner.bridge()).await;
         bridge::enable_hairpin(&self.owner.bridge()).await;
     }
 
-    /// Makes the pod network exist with this range. Idempotent.
+    /// Ensures that the pod network exists with this CIDR. Idempotent.
     pub(super) async fn reconcile_network(&self, cidr: &str) -> Result<(), RuntimeError> {
         let name = self.owner.network();
         let nftables = self.adapter.uses_nftables().await?;
@@ -31,7 +32,8 @@ impl Docker {
                 self.configure_network().await;
                 return Ok(());
             }
-            // A network cannot be changed, and Docker refuses to remove one that pods use.
+            // Docker networks are immutable, so recreate it. Docker refuses the removal while pods
+            // use the network.
             self.adapter.remove_network(&name).await.map_err(|error| {
                 RuntimeError::Failed(format!(
                     "failed to recreate pod network {name} for a new pod CIDR or Docker firewall \

@@ -19,9 +19,9 @@
 /// The configuration of the sandbox image, as Dockerfile instructions.
 pub const IMAGE_CONFIG: [&str; 2] = [r#"ENTRYPOINT ["/pause"]"#, "LABEL quorate.dev/image=pause"];
 
-/// Where the kernel puts the file; also the alignment of its only segment.
+/// The virtual address at which the ELF file is loaded.
 const BASE: u64 = 0x40_0000;
-/// File header (64) and one program header (56).
+/// Size in bytes of the ELF header (64) plus one program header (56).
 const HEADERS: u64 = 120;
 /// Bits of SIGINT (2), SIGTERM (15) and SIGCHLD (17): signal n is bit n - 1.
 const SIGNALS: u64 = (1 << 1) | (1 << 14) | (1 << 16);
@@ -87,7 +87,7 @@ const CODE_AARCH64: &[u32] = &[
     0xd400_0001, // svc #0
 ];
 
-/// The program for one of Docker's architecture names; none when we have none for it.
+/// The pause binary for a Docker architecture name; `None` if the architecture is not supported.
 #[must_use]
 pub fn program(architecture: &str) -> Option<Vec<u8>> {
     let (machine, code) = match architecture {
@@ -103,7 +103,7 @@ pub fn program(architecture: &str) -> Option<Vec<u8>> {
 /// The root file system of the sandbox image, as a tar archive.
 ///
 /// # Errors
-/// When the archive cannot be written.
+/// If the archive cannot be written.
 pub fn root_filesystem(program: &[u8]) -> std::io::Result<Vec<u8>> {
     let mut header = tar::Header::new_gnu();
     header.set_size(program.len() as u64);
@@ -114,7 +114,8 @@ pub fn root_filesystem(program: &[u8]) -> std::io::Result<Vec<u8>> {
     archive.into_inner()
 }
 
-/// An executable file with one segment that holds headers, code and the set of signals.
+/// Builds an ELF executable with a single segment that holds the headers, the code and the signal
+/// set.
 fn elf(machine: u16, code: &[u8]) -> Vec<u8> {
     let size = HEADERS + code.len() as u64 + 8;
     let mut file = Vec::new();

@@ -11,8 +11,8 @@ use nix::unistd::Pid;
 use super::program;
 
 #[test]
-fn the_set_of_signals_lies_where_the_code_looks() {
-    // lea rsi: 14 bytes of code before the next instruction, and 76 from there.
+fn signal_set_offsets_match_the_code() {
+    // The instruction after `lea rsi` is at code offset 14, and the signal set is 76 bytes further.
     let file = program("amd64").unwrap();
     assert_eq!(&file[120 + 14 + 76..], 0x1_4002u64.to_le_bytes());
     assert_eq!(&file[120 + 60 + 30..], 0x1_4002u64.to_le_bytes());
@@ -22,21 +22,21 @@ fn the_set_of_signals_lies_where_the_code_looks() {
 }
 
 #[test]
-fn every_architecture_has_a_program_or_is_refused() {
+fn builds_elf_only_for_supported_architectures() {
     for name in ["amd64", "x86_64", "arm64", "aarch64"] {
         assert!(program(name).unwrap().starts_with(b"\x7fELF"));
     }
     assert!(program("riscv64").is_none());
 }
 
-/// Runs it, so a wrong byte shows.
+/// Executes the binary, which catches errors in the machine code.
 #[test]
-fn it_reaps_children_and_exits_on_sigterm() {
+fn reaps_children_and_exits_on_sigterm() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("pause");
     std::fs::write(&path, program(std::env::consts::ARCH).unwrap()).unwrap();
     std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o755)).unwrap();
-    // It inherits the shell's child.
+    // After `exec`, the pause process inherits the shell's child.
     let mut shell = Command::new("sh");
     shell.args(["-c", "sleep 30 & echo $!; exec \"$0\""]).arg(&path);
     let mut child = shell.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
@@ -44,7 +44,7 @@ fn it_reaps_children_and_exits_on_sigterm() {
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut line).unwrap();
     let orphan = Pid::from_raw(line.trim().parse().unwrap());
     let pid = Pid::from_raw(i32::try_from(child.id()).unwrap());
-    // Once it sleeps in sigtimedwait its state is S; until then it must not have ended.
+    // Wait until the process sleeps in sigtimedwait (state S). It must not exit before that.
     let deadline = Instant::now() + Duration::from_secs(10);
     loop {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
@@ -57,7 +57,7 @@ fn it_reaps_children_and_exits_on_sigterm() {
         std::thread::yield_now();
     }
     kill(orphan, Signal::SIGKILL).unwrap();
-    // A zombie still accepts signals.
+    // `kill` succeeds on a zombie, so this loops until the child is reaped.
     while kill(orphan, None).is_ok() {
         assert!(Instant::now() < deadline, "the child was not reaped");
         std::thread::yield_now();

@@ -20,67 +20,64 @@ use crate::runtime::{
     RunState, SandboxSpec, Security, VolumeSpec,
 };
 
-/// Labels that we write; adoption reads them.
+/// Docker labels that the agent writes, and reads back to adopt containers after a restart.
 pub mod label {
-    /// Id of the cluster.
+    /// The cluster's id.
     pub const CLUSTER: &str = "quorate.dev/cluster";
-    /// Name of the node.
     pub const NODE: &str = "quorate.dev/node";
-    /// metadata.namespace of the pod.
     pub const NAMESPACE: &str = "quorate.dev/pod-namespace";
-    /// metadata.name of the pod.
     pub const POD: &str = "quorate.dev/pod-name";
-    /// metadata.uid of the pod.
     pub const UID: &str = "quorate.dev/pod-uid";
-    /// "sandbox", "init" or "app".
+    /// "sandbox", "init", "app" or "ephemeral".
     pub const ROLE: &str = "quorate.dev/role";
-    /// Name of the container in the pod.
+    /// The container's name in the pod spec.
     pub const CONTAINER: &str = "quorate.dev/container";
-    /// How often it was started before.
+    /// Number of earlier starts of the container.
     pub const ATTEMPT: &str = "quorate.dev/attempt";
-    /// Quick failures in a row before it.
+    /// Number of consecutive quick failures before this attempt.
     pub const FAILURES: &str = "quorate.dev/failures";
-    /// Id of the sandbox that it joined.
+    /// Id of the sandbox that the container joined.
     pub const SANDBOX: &str = "quorate.dev/sandbox";
-    /// Seconds that it gets to stop.
+    /// Termination grace period, in seconds.
     pub const GRACE: &str = "quorate.dev/grace-seconds";
-    /// Namespace and name of the claim that has a volume.
+    /// The `namespace/name` of the PVC that owns a volume.
     pub const CLAIM: &str = "quorate.dev/claim";
-    /// Hash of what it was made from.
+    /// Hash of the spec from which the container was created.
     pub const HASH: &str = "quorate.dev/spec-hash";
 }
 
-/// Docker Hub: the registry of images that name none.
+/// Docker Hub, the default registry for image references without a host.
 pub const HUB: &str = "docker.io";
-/// Other names of Docker Hub.
+/// Aliases of Docker Hub.
 const HUB_NAMES: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
-/// Image of the sandbox; the agent creates it.
+/// The sandbox image, which the agent builds locally.
 pub const PAUSE_IMAGE: &str = "quorate/pause:2";
-/// The kernel should kill a sandbox last: it frees nothing, and takes the pod's network with it.
+/// The OOM killer should pick a sandbox last: killing it frees no memory and takes down the pod's
+/// network.
 const SANDBOX_OOM_SCORE_ADJ: i64 = -998;
-/// Docker waits for a sandbox when it exits, and systemd kills it after 90 s by default.
+/// Cap on a sandbox's stop timeout. An exiting Docker waits for sandboxes, and systemd kills Docker
+/// after 90 s by default.
 const MAX_SANDBOX_STOP_SECONDS: u32 = 80;
 /// The lowest CPU weight.
 const SANDBOX_CPU_SHARES: i64 = 2;
-/// Each log file of a container, and how many of them.
+/// Log rotation: maximum size of each file, and number of files per container.
 const LOG_SIZE: (&str, &str) = ("16m", "3");
 /// The kernel's highest pid limit. Without one, systemd limits a container to `DefaultTasksMax`,
 /// which can be less than its pod may have.
 const MAX_PIDS: i64 = 1 << 22;
-/// Docker's period for processor quotas, in microseconds.
+/// Docker's CPU quota period, in microseconds.
 const CPU_PERIOD: i64 = 100_000;
 
-/// Which node of which cluster this is.
+/// The cluster and node that own a set of Docker objects.
 #[derive(Debug, Clone)]
 pub struct Owner {
-    /// Id of the cluster.
+    /// The cluster's id.
     pub cluster: String,
-    /// Name of the node.
     pub node: String,
 }
 
 impl Owner {
-    /// Filters for exactly this node's containers.
+    /// Label filters that select this node's containers, or only one pod's.
     #[must_use]
     pub fn filters(&self, pod_uid: Option<&str>) -> Vec<String> {
         let mut all = vec![
@@ -93,14 +90,14 @@ impl Owner {
         all
     }
 
-    /// Name of the node's network.
+    /// Name of the node's Docker network.
     #[must_use]
     pub fn network(&self) -> String {
         let short: String = self.cluster.chars().take(8).collect();
         format!("quorate-{short}-{}", self.node)
     }
 
-    /// Name of its bridge: the kernel allows 15 bytes.
+    /// Name of the network's bridge interface. Hashed, because the kernel allows only 15 bytes.
     #[must_use]
     pub fn bridge(&self) -> String {
         let hash = fnv(&[self.cluster.as_bytes(), b"/", self.node.as_bytes()].concat());
@@ -122,7 +119,8 @@ impl Owner {
     }
 }
 
-/// "host:5000/a/b:tag" or "a@sha256:…" in repository and tag (or digest); "latest" without.
+/// Splits a reference such as "host:5000/a/b:tag" or "a@sha256:…" into repository and tag (or
+/// digest). The tag defaults to "latest".
 #[must_use]
 pub fn split_reference(reference: &str) -> (&str, &str) {
     if let Some((repository, digest)) = reference.split_once('@') {
@@ -152,7 +150,8 @@ pub fn registry_of(image: &str) -> &str {
     }
 }
 
-/// The registry that an address such as `https://host/v1/` names.
+/// Extracts the registry host from an address such as `https://host/v1/`, normalizing Docker Hub's
+/// aliases.
 #[must_use]
 pub fn registry_host(address: &str) -> &str {
     let address = address.split_once("://").map_or(address, |(_, rest)| rest);
@@ -161,13 +160,14 @@ pub fn registry_host(address: &str) -> &str {
     if is_hub { HUB } else { host }
 }
 
-/// The address by which Docker knows a registry.
+/// The server address under which Docker keeps a registry's credentials.
 #[must_use]
 pub fn server_address(registry: &str) -> &str {
     if registry == HUB { "https://index.docker.io/v1/" } else { registry }
 }
 
-/// Selects from an image's "repository@digest" names that of the repository in `image`, or else any.
+/// From an image's "repository@digest" names, picks the one whose repository matches `image`, or
+/// else the first.
 #[must_use]
 pub fn digest_name<'a>(image: &str, names: &'a [String]) -> Option<&'a String> {
     // Docker abbreviates the names of Docker Hub. A reference may have a tag and a digest.
@@ -180,7 +180,8 @@ pub fn digest_name<'a>(image: &str, names: &'a [String]) -> Option<&'a String> {
     pinned.or_else(|| same().next()).or(names.first())
 }
 
-/// A registry's credentials in Docker's words. Some engines send them only where they belong.
+/// Converts registry credentials to Docker's type. The server address is set because some engines
+/// send credentials only to the matching registry.
 #[must_use]
 pub fn credentials(of: &Credentials) -> DockerCredentials {
     DockerCredentials {
@@ -191,13 +192,13 @@ pub fn credentials(of: &Credentials) -> DockerCredentials {
     }
 }
 
-/// Name of a container, for people; labels say the same for us.
+/// A human-readable container name. The agent itself identifies containers by their labels.
 #[must_use]
 pub fn container_name(pod: &PodRef, container: &str, attempt: u32) -> String {
     format!("qr_{container}_{}_{}_{}_{attempt}", pod.name, pod.namespace, pod.uid)
 }
 
-/// The node's network, with the subnet that the cluster gave the node.
+/// The create request for the node's pod network, with the node's pod CIDR.
 #[must_use]
 pub fn network(owner: &Owner, cidr: &str) -> NetworkCreateRequest {
     NetworkCreateRequest {
@@ -219,7 +220,7 @@ pub fn network(owner: &Owner, cidr: &str) -> NetworkCreateRequest {
     }
 }
 
-/// A volume in Docker's words.
+/// The create request for a volume.
 #[must_use]
 pub fn volume(owner: &Owner, spec: &VolumeSpec) -> VolumeCreateRequest {
     let user = match &spec.pod_uid {
@@ -254,7 +255,7 @@ fn log_config() -> HostConfigLogConfig {
     }
 }
 
-/// A sandbox in Docker's words.
+/// The create request for a sandbox container.
 #[must_use]
 pub fn sandbox(owner: &Owner, engine: &Host, spec: &SandboxSpec) -> ContainerCreateBody {
     let mut bindings: HashMap<String, Option<Vec<PortBinding>>> = HashMap::new();
@@ -297,8 +298,9 @@ pub fn sandbox(owner: &Owner, engine: &Host, spec: &SandboxSpec) -> ContainerCre
         hostname: (!spec.host_network).then(|| spec.hostname.clone()),
         exposed_ports: none_if_empty(bindings.into_keys().collect()),
         labels: Some(owner.labels(&spec.pod, Role::Sandbox, spec.attempt)),
-        // When Docker exits it signals all containers at once. The sandbox must keep the network up
-        // while the others use their grace period, so it is only suspended. The agent kills it.
+        // An exiting Docker signals all containers at once. The sandbox must keep the network up
+        // during the other containers' grace period, so its stop signal only suspends it. The agent
+        // kills it afterwards.
         stop_signal: Some("SIGSTOP".into()),
         stop_timeout: Some(i64::from(spec.grace.saturating_add(1).min(MAX_SANDBOX_STOP_SECONDS))),
         host_config: Some(host),
@@ -320,7 +322,7 @@ fn security_options(security: &Security) -> Vec<String> {
     flags.chain(apparmor).chain(selinux).collect()
 }
 
-/// A container in Docker's words.
+/// The create request for a pod's container.
 #[must_use]
 pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> ContainerCreateBody {
     let mut labels = owner.labels(&spec.pod, spec.role, spec.attempt);
@@ -356,7 +358,7 @@ pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> Containe
         cpu_period: cpu.quota.map(|_| CPU_PERIOD),
         cpu_quota: cpu.quota,
         memory: memory_limit,
-        // The same as the limit: no swap on top of it.
+        // Setting this equal to the memory limit disables swap.
         memory_swap: memory_limit,
         oom_score_adj: Some(engine.oom_score_adj(spec.oom_score_adj)),
         pids_limit: spec.cgroup_parent.as_ref().map(|_| MAX_PIDS),
@@ -386,7 +388,8 @@ pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> Containe
         labels: Some(labels),
         tty: Some(spec.tty),
         open_stdin: Some(spec.stdin),
-        // Else Docker ends an attached stream with its input, and the process reads on for ever.
+        // Without `stdin_once`, Docker ends an attached stream when its input closes, and the
+        // process never sees EOF.
         stdin_once: Some(spec.stdin_once),
         stop_timeout: Some(i64::from(spec.grace)),
         stop_signal: spec.stop_signal.clone(),
@@ -397,7 +400,8 @@ pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> Containe
     }
 }
 
-/// New limits for a running container. Docker cannot remove a memory limit.
+/// The update request that changes a running container's limits. Docker cannot remove a memory
+/// limit.
 #[must_use]
 pub fn update(resources: &Resources) -> ContainerUpdateBody {
     ContainerUpdateBody {
@@ -411,7 +415,8 @@ pub fn update(resources: &Resources) -> ContainerUpdateBody {
     }
 }
 
-/// What Docker tells of one of our containers; none when the labels are not ours.
+/// Converts a Docker inspection to a `ContainerInfo`; `None` if the container lacks the agent's
+/// labels.
 #[must_use]
 pub fn record(
     owner: &Owner,
@@ -472,7 +477,7 @@ pub fn record(
     })
 }
 
-/// Docker writes the year 1 for "never".
+/// Parses a Docker timestamp. Docker uses the year 1 for "never".
 fn time(text: Option<&str>) -> Option<Timestamp> {
     let time: Timestamp = text?.parse().ok()?;
     (time > Timestamp::UNIX_EPOCH).then_some(time)

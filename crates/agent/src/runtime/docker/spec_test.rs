@@ -80,7 +80,7 @@ pub(crate) fn sandbox_spec() -> SandboxSpec {
 }
 
 #[test]
-fn names_fit_the_kernel_and_tell_nodes_apart() {
+fn bridge_name_is_short_and_unique_per_node() {
     let one = owner().bridge();
     assert!(one.len() <= 15 && one.starts_with("qr"), "{one}");
     assert_ne!(one, Owner { node: "n2".into(), ..owner() }.bridge());
@@ -88,7 +88,7 @@ fn names_fit_the_kernel_and_tell_nodes_apart() {
 }
 
 #[test]
-fn a_container_joins_its_sandbox_with_all_its_settings() {
+fn container_spec_maps_to_docker_config() {
     let body = container(&owner(), &engine(), &container_spec());
     let host = body.host_config.unwrap();
     assert_eq!(host.network_mode.as_deref(), Some("container:sb"));
@@ -110,7 +110,7 @@ fn a_container_joins_its_sandbox_with_all_its_settings() {
 }
 
 #[test]
-fn a_volume_of_the_engine_is_mounted_by_its_name() {
+fn docker_volume_is_mounted_by_name() {
     let source = MountSource::Volume { name: "pvc-1".into(), folder: "/d/pvc-1".into() };
     let binds = vec![Bind { source, ..Bind::of_path("/d".into(), "/data", false) }];
     let host =
@@ -123,7 +123,7 @@ fn a_volume_of_the_engine_is_mounted_by_its_name() {
 }
 
 #[test]
-fn a_sandbox_has_the_pods_name_and_ports() {
+fn sandbox_sets_hostname_and_host_ports() {
     let spec = sandbox_spec();
     let body = sandbox(&owner(), &engine(), &spec);
     assert_eq!(body.hostname.as_deref(), Some("web"));
@@ -137,7 +137,7 @@ fn a_sandbox_has_the_pods_name_and_ports() {
 }
 
 #[test]
-fn a_sandbox_asks_for_its_address_in_the_nodes_network() {
+fn sandbox_requests_static_ip() {
     let address = Some(Ipv4Addr::new(10, 1, 0, 9));
     let body = sandbox(&owner(), &engine(), &SandboxSpec { address, ..sandbox_spec() });
     let endpoints = body.networking_config.unwrap().endpoints_config.unwrap();
@@ -146,7 +146,7 @@ fn a_sandbox_asks_for_its_address_in_the_nodes_network() {
 }
 
 #[test]
-fn labels_bring_a_record_back() {
+fn container_info_round_trips_through_labels() {
     let body = container(&owner(), &engine(), &container_spec());
     let inspected = serde_json::from_value(serde_json::json!({
         "Id": "abc", "Created": "2026-01-01T00:00:00Z", "Image": "sha256:1",
@@ -163,13 +163,13 @@ fn labels_bring_a_record_back() {
 }
 
 #[test]
-fn the_year_one_means_never() {
+fn zero_timestamp_parses_as_none() {
     assert_eq!(time(Some("0001-01-01T00:00:00Z")), None);
     assert!(time(Some("2026-01-01T00:00:00.123456789Z")).is_some());
 }
 
 #[test]
-fn docker_hub_has_an_address_of_its_own() {
+fn docker_hub_credentials_use_index_address() {
     for (registry, address) in [(HUB, "https://index.docker.io/v1/"), ("host:5000", "host:5000")] {
         let (username, password) = ("u".to_owned(), "p".to_owned());
         let of = credentials(&Credentials { registry: registry.into(), username, password });
@@ -178,7 +178,7 @@ fn docker_hub_has_an_address_of_its_own() {
 }
 
 #[test]
-fn the_handler_selects_the_runtime() {
+fn handler_selects_oci_runtime() {
     let handler = Some("runsc".to_owned());
     let first =
         sandbox(&owner(), &engine(), &SandboxSpec { handler: handler.clone(), ..sandbox_spec() });
@@ -189,13 +189,13 @@ fn the_handler_selects_the_runtime() {
 }
 
 #[test]
-fn an_unprivileged_engine_is_asked_for_no_limits_that_it_cannot_set() {
+fn unprivileged_engine_skips_ulimits_and_negative_oom_score() {
     let host = container(&owner(), &Host::default(), &container_spec()).host_config.unwrap();
     assert_eq!((host.oom_score_adj, host.ulimits), (Some(0), None));
 }
 
 #[test]
-fn isolation_settings_reach_docker() {
+fn passes_apparmor_selinux_and_host_ipc() {
     let security = Security {
         apparmor: Some("strict".into()),
         selinux: vec!["level:s0:c1,c2".into()],
@@ -208,7 +208,7 @@ fn isolation_settings_reach_docker() {
 }
 
 #[test]
-fn pids_and_paths_of_a_remote_engine_are_not_reported() {
+fn remote_engine_hides_pid_and_log_path() {
     let inspected: ContainerInspectResponse = serde_json::from_value(serde_json::json!({
         "Id": "abc", "LogPath": "/log", "State": {"Running": true, "Pid": 77},
         "Config": {"Labels": owner().labels(&pod(), Role::App, 0)},
@@ -224,7 +224,7 @@ fn pids_and_paths_of_a_remote_engine_are_not_reported() {
 }
 
 #[test]
-fn the_digest_is_that_of_the_pods_repository() {
+fn digest_name_prefers_matching_repository() {
     let names = ["host:1/a@sha256:1", "a@sha256:2", "a@sha256:3"].map(str::to_owned);
     for (image, index) in [("docker.io/library/a:1", 1), ("a:1@sha256:3", 2), ("retagged", 0)] {
         assert_eq!(digest_name(image, &names), Some(&names[index]), "{image}");

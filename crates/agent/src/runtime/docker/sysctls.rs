@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_settings_of_the_pods_interface_go_to_the_endpoint() {
+    fn only_eth0_sysctls_become_endpoint_options() {
         let names = ["net.ipv4.conf.all.a", "net.ipv4.conf.eth0.a", "net.ipv6.neigh.eth0.b"];
         let all = BTreeMap::from(names.map(|name| (name.to_owned(), "1".to_owned())));
         let (container, endpoint) = split(&all, true);

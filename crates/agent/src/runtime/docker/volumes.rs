@@ -1,4 +1,5 @@
-//! Docker volumes: creates the cluster's own, and finds and guards those of Docker Compose.
+//! Docker volumes: creates the cluster's volumes, lists Docker Compose's, and refuses to adopt one
+//! that Compose is still using.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -10,7 +11,7 @@ use crate::runtime::{ComposeVolumes, RuntimeError, VolumeSpec};
 
 /// Docker Compose's label on its containers and volumes.
 const COMPOSE_PROJECT: &str = "com.docker.compose.project";
-/// Limits the size of the Node object.
+/// Maximum number of Compose volumes reported, which bounds the size of the Node object.
 const MAX_REPORTED: usize = 256;
 
 fn volumes_of(container: &ContainerSummary) -> impl Iterator<Item = &String> {
@@ -58,7 +59,7 @@ impl Docker {
     async fn running_compose_containers(&self) -> Result<Vec<ContainerSummary>, RuntimeError> {
         let mut all = self.adapter.list(vec![COMPOSE_PROJECT.into()]).await?;
         all.retain(|one| {
-            // An image that Docker Compose built passes the label on to a pod's containers.
+            // Exclude pod containers, which inherit the label if Docker Compose built their image.
             let is_pod = one.labels.as_ref().is_some_and(|l| l.contains_key(spec::label::UID));
             !is_pod && matches!(one.state, Some(State::RUNNING | State::PAUSED | State::RESTARTING))
         });

@@ -13,14 +13,14 @@ fn references_split_into_repository_and_tag() {
 }
 
 #[tokio::test]
-async fn a_missing_engine_is_named_with_advice() {
+async fn missing_socket_error_has_path_and_remedy() {
     let error = Adapter::connect("unix:///nowhere/docker.sock").await.err().unwrap().to_string();
     assert!(error.contains("/nowhere/docker.sock"), "{error}");
     assert!(error.contains("start Docker"), "{error}");
 }
 
 #[test]
-fn the_newest_common_api_is_selected() {
+fn negotiates_newest_common_api_version() {
     let select = |oldest: &str, newest: &str| {
         common_api(&SystemVersion {
             min_api_version: Some(oldest.into()),

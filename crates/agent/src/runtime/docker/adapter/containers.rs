@@ -16,7 +16,7 @@ use super::{Adapter, CALL_TIMEOUT, SLOW_CALL_TIMEOUT, absent_is_none, unless_con
 use crate::runtime::{RuntimeError, Sample};
 
 impl Adapter {
-    /// All containers with all of the labels, running or not.
+    /// Lists the containers, running or not, that have all of `labels`.
     pub async fn list(&self, labels: Vec<String>) -> Result<Vec<ContainerSummary>, RuntimeError> {
         let options = ListContainersOptions {
             all: true,
@@ -26,7 +26,7 @@ impl Adapter {
         self.call(CALL_TIMEOUT, "list containers", self.docker.list_containers(Some(options))).await
     }
 
-    /// Everything about one container; none when it is gone.
+    /// Inspects a container; `None` if it does not exist.
     pub async fn inspect(
         &self,
         id: &str,
@@ -50,7 +50,7 @@ impl Adapter {
         self.call(CALL_TIMEOUT, "update container", call).await
     }
 
-    /// Creates a container and returns its id; none if the name is taken.
+    /// Creates a container and returns its id, or `None` if the name is taken.
     pub async fn create(
         &self,
         name: &str,
@@ -63,12 +63,11 @@ impl Adapter {
         Ok(self.call(SLOW_CALL_TIMEOUT, "create container", call).await?.map(|created| created.id))
     }
 
-    /// Starts a container.
     pub async fn start(&self, id: &str) -> Result<(), RuntimeError> {
         self.call(SLOW_CALL_TIMEOUT, "start container", self.docker.start_container(id, None)).await
     }
 
-    /// Stops a container; fine when it does not run or does not exist.
+    /// Stops a container. Succeeds if it is already stopped or does not exist.
     pub async fn stop(&self, id: &str, grace: Duration) -> Result<(), RuntimeError> {
         let seconds = i32::try_from(grace.as_secs()).unwrap_or(i32::MAX);
         let options = StopContainerOptions { t: Some(seconds), signal: None };
@@ -77,12 +76,12 @@ impl Adapter {
         absent_is_none(self.call(limit, "stop container", call).await).map(drop)
     }
 
-    /// Removes a container, running or not; fine when it does not exist.
+    /// Force-removes a container and its anonymous volumes. Succeeds if it does not exist.
     pub async fn remove(&self, id: &str) -> Result<(), RuntimeError> {
         self.remove_with(id, true).await
     }
 
-    /// The same, with or without its anonymous volumes.
+    /// Like [`Self::remove`], but removes anonymous volumes only if `volumes` is set.
     pub async fn remove_with(&self, id: &str, volumes: bool) -> Result<(), RuntimeError> {
         let options = RemoveContainerOptions { v: volumes, force: true, link: false };
         // A forced removal conflicts only with another removal of the same container.
@@ -90,9 +89,9 @@ impl Adapter {
         absent_is_none(self.call(SLOW_CALL_TIMEOUT, "remove container", call).await).map(drop)
     }
 
-    /// What a container has used; none when it does not run.
+    /// Samples a container's CPU and memory usage; `None` if it is not running.
     pub async fn sample(&self, id: &str) -> Result<Option<Sample>, RuntimeError> {
-        // One measurement, without the second one that Docker would wait for.
+        // `one_shot` keeps Docker from waiting for a second sample.
         let options = StatsOptionsBuilder::default().stream(false).one_shot(true).build();
         let mut stats = self.docker.stats(id, Some(options));
         let next = async { stats.next().await.transpose() };
@@ -100,7 +99,8 @@ impl Adapter {
         Ok(stats.and_then(|stats| {
             let cpu_nanos = stats.cpu_stats?.cpu_usage?.total_usage?;
             let memory = stats.memory_stats?;
-            // The kernel takes away what it has only cached, as Kubernetes counts.
+            // Report the working set, as Kubernetes does: exclude the reclaimable (inactive) page
+            // cache.
             let cached = memory
                 .stats
                 .and_then(|s| s.get("total_inactive_file").or(s.get("inactive_file")).copied())
@@ -110,7 +110,8 @@ impl Adapter {
         }))
     }
 
-    /// The id and the value of `label` of each container that changes and has all of the labels.
+    /// Streams lifecycle events of the containers that have all of `labels`, as pairs of container
+    /// id and the value of `label`.
     pub fn events(
         &self,
         labels: Vec<String>,

@@ -16,9 +16,10 @@ use crate::runtime::docker::spec::{split_reference, stored_name};
 
 /// A pull that reports no progress for this long is aborted.
 const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
-/// The same while a pull waits for a download slot or extracts a layer; both can be silent.
+/// Idle timeout while a pull waits for a download slot or extracts a layer; neither may report
+/// progress.
 const PULL_QUEUE_TIMEOUT: Duration = Duration::from_mins(60);
-/// Timeout of a whole pull.
+/// Timeout for an entire pull.
 const PULL_TIMEOUT: Duration = Duration::from_mins(4 * 60);
 
 /// The last status and byte count of each layer of a pull.
@@ -51,7 +52,7 @@ fn check_reference(reference: &str) -> Result<(), RuntimeError> {
     Err(RuntimeError::Failed(format!("invalid reference format: {reference:?}")))
 }
 
-/// Reads the progress of a pull or an import to its end.
+/// Consumes the progress stream of a pull or import, and fails if it stalls.
 async fn follow(
     host: &str,
     what: &'static str,
@@ -74,7 +75,7 @@ async fn follow(
 }
 
 impl Adapter {
-    /// An image that is present; none when it is not. [`RuntimeError::Failed`] means that the
+    /// Inspects a local image; `None` if it is not present. [`RuntimeError::Failed`] means that the
     /// reference is malformed.
     pub async fn image(&self, reference: &str) -> Result<Option<ImageInspect>, RuntimeError> {
         let what = "inspect image";
@@ -96,13 +97,13 @@ impl Adapter {
         }
     }
 
-    /// All images, without intermediate ones.
+    /// Lists all images except intermediate ones.
     pub async fn images(&self) -> Result<Vec<ImageSummary>, RuntimeError> {
         let call = self.docker.list_images(None::<ListImagesOptions>);
         self.call(SLOW_CALL_TIMEOUT, "list images", call).await
     }
 
-    /// Removes a tag or digest without force; fine when it does not exist.
+    /// Removes a tag or digest without force. Succeeds if it does not exist.
     pub async fn remove_image(&self, reference: &str) -> Result<(), RuntimeError> {
         check_reference(reference)?;
         let name = stored_name(reference);
@@ -110,7 +111,6 @@ impl Adapter {
         absent_is_none(self.call(SLOW_CALL_TIMEOUT, "remove image", call).await).map(drop)
     }
 
-    /// Pulls an image.
     pub async fn pull(
         &self,
         reference: &str,

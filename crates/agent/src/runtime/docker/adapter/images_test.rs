@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn references_that_would_alter_the_url_are_rejected() {
+fn rejects_references_that_alter_the_url() {
     for good in ["busybox", "host:5000/a/b_c:1.2-x", "[::1]:5000/a@sha256:00"] {
         assert!(check_reference(good).is_ok(), "{good}");
     }
@@ -11,7 +11,7 @@ fn references_that_would_alter_the_url_are_rejected() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_queued_pull_may_be_silent() {
+async fn idle_pull_times_out_unless_queued() {
     let pull = async |lines: &[(&str, &str)]| {
         let lines = lines.iter().map(|(id, status)| {
             let (id, status) = (Some((*id).to_owned()), Some((*status).to_owned()));
@@ -28,7 +28,7 @@ async fn only_a_queued_pull_may_be_silent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn repeated_lines_are_not_progress() {
+async fn repeated_status_lines_are_not_progress() {
     let pull = async |status: &str, step: i64| {
         let lines = futures::stream::iter(0..20_i64).then(|number| async move {
             tokio::time::sleep(PULL_IDLE_TIMEOUT / 10).await;
@@ -48,7 +48,7 @@ async fn repeated_lines_are_not_progress() {
 }
 
 #[test]
-fn an_image_with_a_digest_is_stored_without_its_tag() {
+fn stored_name_drops_tag_before_digest() {
     assert_eq!(stored_name("host:5000/a:1@sha256:00"), "host:5000/a@sha256:00");
     for name in ["host:5000/a@sha256:00", "host:5000/a:1", "a", "sha256:00"] {
         assert_eq!(stored_name(name), name);

@@ -36,21 +36,21 @@ const SLOW_CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// bollard's own timeout for the response headers, longer than all of the above.
 const CLIENT_TIMEOUT_SECONDS: u64 = 3600;
 
-/// A connection to a Docker Engine. It reconnects for each call, so an engine that was
-/// restarted needs nothing from us.
+/// A Docker Engine client. It reconnects for each call, so it keeps working after an engine
+/// restart.
 #[derive(Clone)]
 pub struct Adapter {
     docker: Docker,
     host: String,
-    /// The negotiated version, which every request carries.
+    /// The negotiated API version, which is added to every request.
     api: Arc<Mutex<ApiVersion>>,
 }
 
 impl Adapter {
-    /// Finds the engine and agrees on a version of its API.
+    /// Connects to the engine and negotiates an API version.
     ///
     /// # Errors
-    /// When it cannot be reached, or its version is not supported.
+    /// If the engine is unreachable or its version is not supported.
     pub async fn connect(host: &str) -> Result<Self, RuntimeError> {
         let docker = if let Some(path) = host.strip_prefix("unix://") {
             Docker::connect_with_unix(path, CLIENT_TIMEOUT_SECONDS, API_DEFAULT_VERSION)
@@ -82,12 +82,14 @@ impl Adapter {
         }
     }
 
-    /// The engine's version and architecture. Slow: the engine runs its helper programs for it.
+    /// The engine's version and architecture. Slow, because the engine runs its helper programs to
+    /// respond.
     pub async fn version(&self) -> Result<SystemVersion, RuntimeError> {
         self.call(CALL_TIMEOUT, "version", self.docker.version()).await
     }
 
-    /// Selects the API version. Needed again after a restart of the engine, which may be an upgrade.
+    /// Negotiates the API version. Must be repeated after an engine restart, which may have been an
+    /// upgrade.
     pub async fn negotiate(&self) -> Result<(), RuntimeError> {
         let api = common_api(&self.version().await?).map_err(|reason| {
             RuntimeError::Unavailable(format!("cannot use Docker at {}: {reason}", self.host))
@@ -140,7 +142,7 @@ fn common_api(engine: &SystemVersion) -> Result<ApiVersion, String> {
 /// Adds the version prefix to a request's path, which bollard drops when it builds the URI.
 fn with_version(mut request: BollardRequest, (major, minor): ApiVersion) -> BollardRequest {
     let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-    // These must work before a version is agreed on.
+    // These endpoints must work before a version has been negotiated.
     if matches!(path, "/version" | "/_ping") || path.starts_with("/v1.") {
         return request;
     }
@@ -204,7 +206,7 @@ fn explain(host: &str, what: &'static str, error: Error) -> RuntimeError {
     }
 }
 
-/// Says which engine did not answer, why, and what to do about it.
+/// Builds the error message for an unreachable engine: its address, the root cause and a remedy.
 fn unavailable(host: &str, error: &Error) -> String {
     let mut reason = error.to_string();
     let mut source = std::error::Error::source(error);

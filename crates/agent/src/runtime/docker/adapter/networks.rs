@@ -14,18 +14,17 @@ use crate::runtime::RuntimeError;
 pub struct Subnet {
     /// The network's name.
     pub network: String,
-    /// Its CIDR.
     pub range: Ipv4Net,
 }
 
 impl Adapter {
-    /// A network by name; none when there is none.
+    /// Inspects a network by name; `None` if it does not exist.
     pub async fn network(&self, name: &str) -> Result<Option<NetworkInspect>, RuntimeError> {
         let call = self.docker.inspect_network(name, None);
         absent_is_none(self.call(CALL_TIMEOUT, "inspect network", call).await)
     }
 
-    /// Names of the networks with all of the labels.
+    /// Names of the networks that have all of `labels`.
     pub async fn networks(&self, labels: Vec<String>) -> Result<Vec<String>, RuntimeError> {
         let options =
             ListNetworksOptions { filters: Some(HashMap::from([("label".to_owned(), labels)])) };
@@ -34,7 +33,7 @@ impl Adapter {
         Ok(networks.into_iter().filter_map(|network| network.name).collect())
     }
 
-    /// The IPv4 ranges that networks take.
+    /// The IPv4 subnets of all Docker networks.
     pub async fn subnets(&self) -> Result<Vec<Subnet>, RuntimeError> {
         let networks =
             self.call(CALL_TIMEOUT, "list networks", self.docker.list_networks(None)).await?;
@@ -48,14 +47,13 @@ impl Adapter {
         Ok(all)
     }
 
-    /// Makes a network.
     pub async fn create_network(&self, request: NetworkCreateRequest) -> Result<(), RuntimeError> {
         self.call(SLOW_CALL_TIMEOUT, "create network", self.docker.create_network(request))
             .await
             .map(drop)
     }
 
-    /// Removes a network.
+    /// Removes a network. Succeeds if it does not exist.
     pub async fn remove_network(&self, name: &str) -> Result<(), RuntimeError> {
         let call = self.docker.remove_network(name);
         absent_is_none(self.call(SLOW_CALL_TIMEOUT, "remove network", call).await).map(drop)

@@ -17,7 +17,7 @@ use super::{Adapter, CALL_TIMEOUT, explain};
 use crate::runtime::{Attached, ExecSpec, LogQuery, Output, Process, RuntimeError};
 
 impl Adapter {
-    /// A container's output.
+    /// Streams a container's logs.
     pub fn logs(
         &self,
         id: &str,
@@ -41,7 +41,7 @@ impl Adapter {
             .boxed()
     }
 
-    /// Makes and starts a program in a container; answers its id and its streams.
+    /// Starts a command in a container, and returns the exec id and the command's streams.
     pub async fn exec(
         &self,
         id: &str,
@@ -67,12 +67,12 @@ impl Adapter {
         }
     }
 
-    /// The state of a program that `exec` started.
+    /// The state of a command started by `exec`.
     pub async fn exec_state(&self, exec: &str) -> Result<ExecInspectResponse, RuntimeError> {
         self.call(CALL_TIMEOUT, "inspect exec", self.docker.inspect_exec(exec)).await
     }
 
-    /// Joins a container's main process.
+    /// Attaches to a container's main process.
     pub async fn attach(&self, id: &str, stdin: bool) -> Result<Attached, RuntimeError> {
         let options = AttachContainerOptionsBuilder::default()
             .stdin(stdin)
@@ -104,7 +104,7 @@ impl Adapter {
         Attached { process, input, output: output.boxed() }
     }
 
-    /// Sets the size of a terminal.
+    /// Resizes a process's TTY.
     pub async fn resize(
         &self,
         process: &Process,

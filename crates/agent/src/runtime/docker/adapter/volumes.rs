@@ -9,13 +9,13 @@ use super::{Adapter, CALL_TIMEOUT, SLOW_CALL_TIMEOUT, absent_is_none};
 use crate::runtime::RuntimeError;
 
 impl Adapter {
-    /// A volume by name; none when there is none.
+    /// Inspects a volume by name; `None` if it does not exist.
     pub async fn volume(&self, name: &str) -> Result<Option<Volume>, RuntimeError> {
         let call = self.docker.inspect_volume(name);
         absent_is_none(self.call(CALL_TIMEOUT, "inspect volume", call).await)
     }
 
-    /// Names of the volumes with all of the labels.
+    /// Names of the volumes that have all of `labels`.
     pub async fn volumes(&self, labels: Vec<String>) -> Result<Vec<String>, RuntimeError> {
         let options =
             ListVolumesOptions { filters: Some(HashMap::from([("label".to_owned(), labels)])) };
@@ -25,7 +25,6 @@ impl Adapter {
         Ok(found.into_iter().map(|volume| volume.name).collect())
     }
 
-    /// Makes a volume.
     pub async fn create_volume(
         &self,
         request: VolumeCreateRequest,
@@ -33,7 +32,7 @@ impl Adapter {
         self.call(SLOW_CALL_TIMEOUT, "create volume", self.docker.create_volume(request)).await
     }
 
-    /// Removes a volume and its data; fine when it does not exist.
+    /// Removes a volume and its data. Succeeds if it does not exist.
     pub async fn remove_volume(&self, name: &str) -> Result<(), RuntimeError> {
         let call = self.docker.remove_volume(name, None::<RemoveVolumeOptions>);
         absent_is_none(self.call(SLOW_CALL_TIMEOUT, "remove volume", call).await).map(drop)
