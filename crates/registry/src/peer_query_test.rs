@@ -18,7 +18,7 @@ fn respond(responder: &Responder, query: &Value) -> Value {
 }
 
 #[tokio::test]
-async fn a_topic_is_answered_while_its_handler_lives() {
+async fn topic_is_served_until_handler_is_dropped() {
     let responder = Responder::install(&*MemoryStore::new(), Arc::default());
     let echo: Arc<dyn PeerTopic> = Arc::new(Echo);
     responder.serve("echo", Arc::downgrade(&echo));
@@ -31,7 +31,7 @@ async fn a_topic_is_answered_while_its_handler_lives() {
 }
 
 #[tokio::test]
-async fn heartbeat_queries_keep_the_format_of_earlier_releases() {
+async fn heartbeat_query_format_is_backward_compatible() {
     let heartbeats = Arc::<Heartbeats>::default();
     heartbeats.record("n1");
     let responder = Responder::install(&*MemoryStore::new(), heartbeats);

@@ -21,21 +21,20 @@ const QUEUE_CAPACITY: usize = 1024;
 /// How long a create waits for the scheduler before writing the pod without a node.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A pod that is about to be created, and is bound nowhere.
+/// An unbound pod that is about to be created.
 pub struct NewPod {
-    /// As it will be written, but for its node.
+    /// The pod as it will be stored, except for its node.
     pub pod: Arc<Pod>,
-    /// For its node. Dropped, the pod is written without one.
+    /// Receives the placement. If it is dropped, the pod is written without a node.
     pub answer: oneshot::Sender<Placement>,
 }
 
-/// Where a new pod goes.
+/// The scheduler's decision for a new pod.
 pub struct Placement {
-    /// The node.
     pub node: String,
-    /// The term of who has decided that: once it is over, the pod is written without a node.
+    /// The scheduler's term. If it has ended, the pod is written without a node.
     pub fence: Term,
-    /// Told whether the pod was written; dropped when nobody knows.
+    /// Receives whether the pod was written; dropped if the outcome is unknown.
     pub written: oneshot::Sender<bool>,
 }
 
@@ -47,7 +46,7 @@ impl Placement {
             Err(RegistryError::OutcomeUnknown(_) | RegistryError::Internal(_)) => return,
             Err(_) => false,
         };
-        // Whoever has decided may have ended.
+        // The scheduler may have stopped.
         let _ = self.written.send(written);
     }
 }
@@ -71,8 +70,8 @@ impl PlacementChannel {
         receiver
     }
 
-    /// Binds a new pod before it is written, if somebody says where. `pod` is `value`, before and
-    /// after.
+    /// Binds a new pod before it is written, if the scheduler finds a node. `pod` is the decoded
+    /// form of `value`, and both are updated.
     pub(crate) async fn place(
         &self,
         value: &mut Value,
@@ -84,7 +83,7 @@ impl PlacementChannel {
         }
         let placement = self.ask(pod).await?;
         if options.origin.fence().is_some_and(|fence| fence != placement.fence) {
-            // Either its term is over or the writer's.
+            // The scheduler's and the writer's terms differ, so one of them has ended.
             let _ = placement.written.send(false);
             return None;
         }
@@ -98,7 +97,7 @@ impl PlacementChannel {
     }
 }
 
-/// The object as a pod, if it is one; `decoded`: if that has been done.
+/// The object as a pod, if it is one. Reuses `decoded` if given.
 pub(crate) fn as_pod(kind: &Kind, value: &Value, decoded: Option<Decoded>) -> Option<Arc<Pod>> {
     match decoded {
         _ if *kind != kinds::POD => None,
@@ -107,7 +106,7 @@ pub(crate) fn as_pod(kind: &Kind, value: &Value, decoded: Option<Decoded>) -> Op
     }
 }
 
-/// The status of a pod that is bound now.
+/// The pod's status with `PodScheduled=True`.
 pub(crate) fn scheduled(pod: &Pod) -> PodStatus {
     let mut bound = Pod { status: pod.status.clone(), ..Pod::default() };
     pod::set_condition(&mut bound, "PodScheduled", "True", None, None);

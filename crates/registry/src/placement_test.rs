@@ -25,8 +25,8 @@ fn pod(name: &str) -> Value {
     })
 }
 
-/// Creates a pod while somebody says in `term` that it goes to "n1". Returns its node, and what the
-/// one who said so was told.
+/// Creates a pod while a fake scheduler in `term` places it on "n1". Returns the pod's node and the
+/// outcome reported to the scheduler.
 async fn create(registry: &Registry, name: &str, term: Term) -> (Option<String>, Option<bool>) {
     let mut new_pods = registry.place_new_pods();
     let decide = async {
@@ -42,7 +42,7 @@ async fn create(registry: &Registry, name: &str, term: Term) -> (Option<String>,
 }
 
 #[tokio::test]
-async fn a_new_pod_is_written_once_with_its_node() {
+async fn new_pod_is_bound_in_one_write() {
     let (store, registry) = registry().await;
     let before = store.status().revision;
     let (node, told) = create(&registry, "a", 1).await;
@@ -53,19 +53,19 @@ async fn a_new_pod_is_written_once_with_its_node() {
     let pod = object.typed::<Pod>().unwrap();
     assert_eq!(pod::condition(&pod, "PodScheduled").unwrap().status, "True");
     assert_eq!(pod::phase(&pod), "Pending");
-    // The type was kept, not decoded: it says what the text says.
+    // The typed pod kept from the write matches the stored JSON.
     assert_eq!(*pod, Pod::from_json(&object.json).unwrap());
 }
 
 #[tokio::test]
-async fn who_places_a_pod_that_cannot_be_written_is_told() {
+async fn failed_create_is_reported_to_scheduler() {
     let (_, registry) = registry().await;
     registry.create(pod("a"), &WriteOptions::default()).await.unwrap();
     assert_eq!(create(&registry, "a", 1).await, (None, Some(false)));
 }
 
 #[tokio::test]
-async fn the_placement_of_a_term_that_is_over_does_not_count_and_the_pod_is_written() {
+async fn stale_term_placement_creates_unbound_pod() {
     let (store, registry) = registry().await;
     store.set_term(5);
     assert_eq!(create(&registry, "a", 4).await, (None, Some(false)));
@@ -74,14 +74,14 @@ async fn the_placement_of_a_term_that_is_over_does_not_count_and_the_pod_is_writ
 }
 
 #[tokio::test]
-async fn a_pod_of_which_nobody_says_where_it_goes_is_written_without_a_node() {
+async fn pod_without_placement_is_created_unbound() {
     let (_, registry) = registry().await;
     let options = WriteOptions::default();
     let mut new_pods = registry.place_new_pods();
     let refuse = async { drop(new_pods.recv().await) };
     let (created, ()) = tokio::join!(registry.create(pod("a"), &options), refuse);
     assert_eq!(created.unwrap().field("spec.nodeName"), None);
-    // The scheduler has ended.
+    // The scheduler has stopped.
     drop(new_pods);
     let created = registry.create(pod("b"), &options).await.unwrap();
     assert_eq!(created.field("spec.nodeName"), None);

@@ -14,8 +14,8 @@ use crate::object::{Object, ObjectKey};
 const REFERENCE_FIELDS: [&str; 5] =
     ["volumes", "imagePullSecrets", "envFrom", "valueFrom", "automountServiceAccountToken"];
 
-/// The ConfigMaps, Secrets and claims that a pod needs on its node. `hollow`: on a node whose pods
-/// only pretend to run, nobody reaches the masters.
+/// The ConfigMaps, Secrets and PVCs that a pod needs on its node. Pods on a `hollow` node are
+/// simulated and never call the API, so they need no CA certificate.
 #[must_use]
 pub fn references(object: &Object, hollow: bool) -> BTreeSet<ObjectKey> {
     let mut found = BTreeSet::new();
@@ -25,7 +25,7 @@ pub fn references(object: &Object, hollow: bool) -> BTreeSet<ObjectKey> {
         }
     };
     let certificate = ROOT_CA.to_owned();
-    // A new leader looks at all pods, and most are not worth decoding.
+    // A new leader calls this for every pod, so avoid decoding pods without references.
     if !REFERENCE_FIELDS.iter().any(|member| object.mentions(member)) {
         if !hollow {
             add(&kinds::CONFIG_MAP, Some(&certificate));
@@ -73,7 +73,7 @@ fn of_volumes(spec: &PodSpec, add: &mut Add<'_>) {
     }
 }
 
-/// Of a container of any kind.
+/// Adds the references in the environment of a regular, init or ephemeral container.
 fn of_environment(env: Option<&[EnvVar]>, from: Option<&[EnvFromSource]>, add: &mut Add<'_>) {
     for from in from.into_iter().flatten() {
         add(&kinds::CONFIG_MAP, from.config_map_ref.as_ref().map(|source| &source.name));

@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-/// What a pod refers to, as `Kind/name`.
+/// A pod's references, as `Kind/name`.
 fn refers(spec: &Value, hollow: bool) -> Vec<String> {
     let mut spec = spec.clone();
     spec["containers"].as_array_mut().unwrap().first_mut().unwrap()["name"] = json!("main");
@@ -13,7 +13,7 @@ fn refers(spec: &Value, hollow: bool) -> Vec<String> {
     found.into_iter().map(|key| format!("{}/{}", key.kind.kind, key.name)).collect()
 }
 
-/// A pod with such a volume.
+/// A pod spec with one volume of the given source.
 fn volume(source: &Value) -> Value {
     let mut volume = source.clone();
     volume["name"] = json!("v");
@@ -21,7 +21,7 @@ fn volume(source: &Value) -> Value {
 }
 
 #[test]
-fn a_pod_without_references_needs_the_certificate_unless_it_is_hollow_or_refuses_it() {
+fn pod_needs_ca_unless_hollow_or_opted_out() {
     let plain = json!({"containers": [{"image": "a"}]});
     assert_eq!(refers(&plain, false), ["ConfigMap/kube-root-ca.crt"]);
     assert_eq!(refers(&plain, true), Vec::<String>::new());
@@ -29,9 +29,9 @@ fn a_pod_without_references_needs_the_certificate_unless_it_is_hollow_or_refuses
     assert_eq!(refers(&refusing, false), Vec::<String>::new());
 }
 
-/// Each way to refer to something, alone: what is decided from the text alone misses none.
+/// Tests each type of reference on its own, to show that the JSON pre-filter misses none.
 #[test]
-fn every_reference_is_found() {
+fn finds_every_type_of_reference() {
     let env =
         |source: Value| json!({"containers": [{"env": [{"name": "E", "valueFrom": source}]}]});
     let key = json!({"name": "x", "key": "k"});

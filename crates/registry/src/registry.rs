@@ -60,24 +60,24 @@ pub(crate) struct Inner {
     pub failure: watch::Receiver<Option<String>>,
 }
 
-/// The answer to a list.
+/// The result of a list request.
 #[derive(Clone, Debug)]
 pub struct List {
-    /// The revision that the list shows; watch from here to miss nothing.
+    /// The revision of the list. A watch from this revision misses no change.
     pub revision: u64,
-    /// The objects, in order of namespace and name.
+    /// Sorted by namespace and name.
     pub items: Vec<Arc<Object>>,
-    /// Set when there is more.
+    /// Set if there are more pages.
     pub continue_token: Option<String>,
-    /// How many more there are; known for lists without selectors only.
+    /// The number of objects on later pages; known only for lists without selectors.
     pub remaining: Option<usize>,
 }
 
 impl Registry {
-    /// Waits until the cache has read its first list.
+    /// Waits until the cache has loaded its initial list.
     ///
     /// # Errors
-    /// [`RegistryError::Timeout`]
+    /// [`RegistryError::Timeout`] if it has not within `timeout`.
     pub async fn wait_synced(&self, timeout: Duration) -> Result<(), RegistryError> {
         self.inner.cache.wait(1, timeout).await
     }
@@ -93,13 +93,13 @@ impl Registry {
         }
     }
 
-    /// The cache: reads without waiting.
+    /// The watch cache, for reads that need not wait for it to catch up.
     #[must_use]
     pub fn cache(&self) -> &Cache {
         &self.inner.cache
     }
 
-    /// Liveness of nodes.
+    /// The node heartbeat tracker.
     #[must_use]
     pub fn heartbeats(&self) -> Arc<Heartbeats> {
         Arc::clone(&self.inner.heartbeats)
@@ -139,24 +139,22 @@ impl Registry {
     /// Transfers leadership to another master.
     ///
     /// # Errors
-    /// [`RegistryError::Unavailable`] when it does not take over.
+    /// [`RegistryError::Unavailable`] if the other master does not take over.
     pub async fn transfer_leadership(&self, to: MemberId) -> Result<(), RegistryError> {
         Ok(self.inner.store.transfer_leadership(Some(to)).await?)
     }
 
-    /// What nodes and containers use.
+    /// The resource usage of nodes and containers.
     #[must_use]
     pub fn metrics(&self) -> &Metrics {
         &self.inner.metrics
     }
 
-    /// Records Events.
     #[must_use]
     pub fn events(&self) -> &EventRecorder {
         &self.inner.events
     }
 
-    /// The settings.
     #[must_use]
     pub fn options(&self) -> &RegistryOptions {
         &self.inner.options
@@ -200,25 +198,25 @@ impl Registry {
         self.inner.aggregator.lock().as_ref().and_then(Weak::upgrade)
     }
 
-    /// The cluster's pod CIDR. It becomes `configured` if the cluster has none yet.
+    /// The cluster's pod CIDR. Stores `configured` if the cluster has none yet.
     ///
     /// # Errors
-    /// When the store cannot be read or written; only until one call has succeeded.
+    /// If the store cannot be read or written. Never fails after one call has succeeded.
     pub async fn pod_cidr(&self, configured: Ipv4Net) -> Result<Ipv4Net, RegistryError> {
         let Inner { store, proposer, cidrs, .. } = &*self.inner;
         resolve(store, proposer, &cidrs.pods, "pod-cidr", configured).await
     }
 
-    /// The cluster's Service CIDR. It becomes that of the options if the cluster has none yet.
+    /// The cluster's Service CIDR. Stores the one from the options if the cluster has none yet.
     ///
     /// # Errors
-    /// As [`Self::pod_cidr`].
+    /// The same as [`Self::pod_cidr`].
     pub async fn service_cidr(&self) -> Result<Ipv4Net, RegistryError> {
         let Inner { store, proposer, cidrs, options, .. } = &*self.inner;
         resolve(store, proposer, &cidrs.services, "service-cidr", options.service_cidr).await
     }
 
-    /// The same for code that cannot wait, after [`Self::service_cidr`] has succeeded.
+    /// The Service CIDR for synchronous code. Valid once [`Self::service_cidr`] has succeeded.
     pub(crate) fn known_service_cidr(&self) -> Ipv4Net {
         self.inner.cidrs.known_service_cidr().unwrap_or(self.inner.options.service_cidr)
     }
@@ -239,12 +237,12 @@ impl Registry {
     /// Waits until the cache is recent enough for a read with this consistency.
     ///
     /// # Errors
-    /// [`RegistryError::Unavailable`] when a linearizable read finds no quorum.
+    /// [`RegistryError::Unavailable`] if a linearizable read finds no quorum.
     pub async fn sync_cache(&self, consistency: Consistency) -> Result<(), RegistryError> {
         let timeout = self.inner.options.request_timeout;
         let revision = match consistency {
             Consistency::Linearizable => self.inner.store.read_revision().await?,
-            // By itself the cache stays at the last revision that changed an object.
+            // Unless a reader waits, the cache stays at the last revision that changed an object.
             Consistency::Serializable => *self.inner.store.applied().borrow(),
         };
         self.inner.cache.wait(revision, timeout).await?;
@@ -270,11 +268,11 @@ impl Registry {
         Ok(())
     }
 
-    /// Reads one object; `namespace` is ignored for kinds without.
+    /// Reads one object. `namespace` is ignored for cluster-scoped kinds.
     ///
     /// # Errors
-    /// [`RegistryError::NotFound`]; [`RegistryError::Unavailable`] when a linearizable read
-    /// finds no quorum.
+    /// [`RegistryError::NotFound`]; [`RegistryError::Unavailable`] if a linearizable read finds no
+    /// quorum.
     pub async fn get(
         &self,
         kind: &'static Kind,
@@ -287,10 +285,10 @@ impl Registry {
         found.ok_or_else(|| ObjectKey::new(kind, namespace, name).not_found())
     }
 
-    /// Reads all objects of a kind that match; `None` or "" means all namespaces.
+    /// Lists the matching objects of a kind. A `namespace` of `None` or "" means all namespaces.
     ///
     /// # Errors
-    /// [`RegistryError::Unavailable`] when a linearizable read finds no quorum.
+    /// [`RegistryError::Unavailable`] if a linearizable read finds no quorum.
     pub async fn list(
         &self,
         kind: &'static Kind,
@@ -320,7 +318,8 @@ impl Registry {
                 && object.matches_fields(&options.fields)
         });
         let items: Vec<_> = matching.by_ref().take(limit).collect();
-        // Without selectors the count of the rest is free; with them a look at one is enough.
+        // Without selectors, counting the rest is cheap. With selectors, only check for one more
+        // match.
         let rest = if everything { matching.count() } else { matching.take(1).count() };
         let last = items.last().filter(|_| rest > 0);
         let continue_token = last.map(|last| Page::after(last, revision).token());
@@ -328,11 +327,11 @@ impl Registry {
         Ok(List { revision, items, continue_token, remaining })
     }
 
-    /// Watches; see [`WatchOptions`].
+    /// Starts a watch; see [`WatchOptions`].
     ///
     /// # Errors
-    /// [`RegistryError::Gone`] when the revision is too old; [`RegistryError::Unavailable`]
-    /// while the cache has not been read yet.
+    /// [`RegistryError::Gone`] if the revision is too old; [`RegistryError::Unavailable`] if the
+    /// cache has not synced yet.
     pub fn watch(
         &self,
         kind: Option<&'static Kind>,
@@ -353,7 +352,7 @@ impl Registry {
     /// [`Self::watch`] with a field selector.
     ///
     /// # Errors
-    /// As [`Self::watch`].
+    /// The same as [`Self::watch`].
     pub fn watch_with(&self, options: WatchOptions) -> Result<ObjectWatcher, RegistryError> {
         check_fields(options.kind, &options.fields)?;
         if !self.inner.cache.synced() {
@@ -394,7 +393,7 @@ impl Registry {
         Ok((outcome?, seen))
     }
 
-    /// The object as the cache has it, or else as the store has it.
+    /// Reads an object from the cache, falling back to the store.
     pub(crate) async fn load(&self, key: &ObjectKey) -> Result<Loaded, RegistryError> {
         if let Some(object) = self.inner.cache.get(key.kind, &key.namespace, &key.name) {
             return Ok(Loaded { object, verified: false });
@@ -402,7 +401,7 @@ impl Registry {
         self.reload(key).await
     }
 
-    /// The object as the store has it now.
+    /// Reads an object from the store, bypassing the cache.
     pub(crate) async fn reload(&self, key: &ObjectKey) -> Result<Loaded, RegistryError> {
         Ok(Loaded { object: read_object(&self.inner.proposer.sealer, key).await?, verified: true })
     }
@@ -419,7 +418,7 @@ fn check_fields(kind: Option<&Kind>, fields: &FieldSelector) -> Result<(), Regis
     Ok(())
 }
 
-/// Where a page of a list begins. All pages of a list show the revision of the first one.
+/// A decoded continue token. All pages of a list are served at the first page's revision.
 struct Page {
     revision: u64,
     namespace: String,

@@ -98,7 +98,7 @@ fn bind(name: &str, node: &str) -> Write {
 }
 
 #[tokio::test]
-async fn create_sets_what_the_system_sets() {
+async fn create_sets_system_fields_and_defaults() {
     let f = fixture().await;
     let mut value = deployment("web");
     value["status"] = json!({"replicas": 7});
@@ -120,7 +120,7 @@ async fn create_sets_what_the_system_sets() {
 }
 
 #[tokio::test]
-async fn creation_needs_its_namespace() {
+async fn create_requires_active_namespace() {
     let f = fixture().await;
     let mut value = config_map("a", "v");
     value["metadata"]["namespace"] = json!("nowhere");
@@ -143,10 +143,10 @@ async fn creation_needs_its_namespace() {
     assert_eq!(error.code(), Code::Forbidden);
 }
 
-/// Others may keep a namespace, by its finalizers or by those of its specification, and only
-/// `finalize` changes the latter.
+/// Both `metadata.finalizers` and `spec.finalizers` block a namespace's removal, and only the
+/// `finalize` subresource changes the latter.
 #[tokio::test]
-async fn a_namespace_stays_as_long_as_anybody_wants_it() {
+async fn finalizers_block_namespace_removal() {
     let f = fixture().await;
     let namespace = |spec: &[&str], meta: &[&str]| {
         json!({
@@ -165,7 +165,7 @@ async fn a_namespace_stays_as_long_as_anybody_wants_it() {
         found.map(|object| object.value())
     };
     assert_eq!(found().await.unwrap()["spec"]["finalizers"], json!(["a/b"]));
-    // Not by an update of the object.
+    // A regular update cannot change `spec.finalizers`.
     f.update(namespace(&[], &["c/d"])).await.unwrap();
     assert_eq!(found().await.unwrap()["spec"]["finalizers"], json!(["a/b"]));
     let finalize = Subresource::Finalize;
@@ -178,7 +178,7 @@ async fn a_namespace_stays_as_long_as_anybody_wants_it() {
 }
 
 #[tokio::test]
-async fn of_two_creators_one_wins() {
+async fn only_one_concurrent_create_succeeds() {
     let f = fixture().await;
     let attempts = (0..8).map(|_| f.create(config_map("one", "v")));
     let results = futures::future::join_all(attempts).await;
@@ -188,7 +188,7 @@ async fn of_two_creators_one_wins() {
 }
 
 #[tokio::test]
-async fn updates_compare_revisions() {
+async fn update_checks_resource_version_and_uid() {
     let f = fixture().await;
     let first = f.create(config_map("a", "1")).await.unwrap();
     let mut stale = first.value();
@@ -199,7 +199,7 @@ async fn updates_compare_revisions() {
     stale["data"]["key"] = json!("3");
     let error = f.update(stale).await.unwrap_err();
     assert!(error.is_conflict(), "{error}");
-    // Writing what is there already is no write.
+    // A no-op update creates no revision.
     let same = f.update(value.clone()).await.unwrap();
     assert_eq!(same.revision, second.revision);
     value["metadata"]["uid"] = json!("other");
@@ -208,7 +208,7 @@ async fn updates_compare_revisions() {
 }
 
 #[tokio::test]
-async fn status_and_spec_are_apart() {
+async fn status_and_spec_update_independently() {
     let f = fixture().await;
     let made = f.create(deployment("web")).await.unwrap();
     let mut value = made.value();
@@ -237,7 +237,7 @@ async fn status_and_spec_are_apart() {
 }
 
 #[tokio::test]
-async fn concurrent_modifications_all_count() {
+async fn concurrent_modify_loses_no_update() {
     let f = fixture().await;
     f.create(config_map("count", "0")).await.unwrap();
     let options = WriteOptions::default();
@@ -256,7 +256,7 @@ async fn concurrent_modifications_all_count() {
 }
 
 #[tokio::test]
-async fn patches() {
+async fn applies_merge_json_and_strategic_patches() {
     let f = fixture().await;
     let made = f.create(deployment("web")).await.unwrap();
     let main = Subresource::Main;
@@ -300,9 +300,9 @@ async fn patches() {
     assert_eq!(bad.await.unwrap_err().code(), Code::BadRequest);
 }
 
-/// Charts give a namespace to all that they make.
+/// Helm charts set a namespace on every object, including cluster-scoped ones.
 #[tokio::test]
-async fn a_namespace_in_an_object_without_one_is_dropped() {
+async fn drops_namespace_of_cluster_scoped_object() {
     let f = fixture().await;
     let class = |value: i32| {
         json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "value": value,
@@ -317,7 +317,7 @@ async fn a_namespace_in_an_object_without_one_is_dropped() {
 }
 
 #[tokio::test]
-async fn pods_get_their_grace() {
+async fn pod_deletion_honours_grace_period() {
     let f = fixture().await;
     for name in ["unbound", "bound", "ended"] {
         f.create(pod(name)).await.unwrap();
@@ -350,7 +350,7 @@ async fn pods_get_their_grace() {
 }
 
 #[tokio::test]
-async fn binding_happens_once() {
+async fn pod_binds_only_once() {
     let f = fixture().await;
     let made = f.create(pod("p")).await.unwrap();
     let wrong = Write::Bind {
@@ -390,7 +390,7 @@ async fn binding_happens_once() {
 }
 
 #[tokio::test]
-async fn what_was_replaced_is_not_kept_decoded() {
+async fn superseded_object_is_not_kept_decoded() {
     use k8s_openapi::api::core::v1::ConfigMap;
     let f = fixture().await;
     f.create(config_map("a", "1")).await.unwrap();
@@ -412,7 +412,7 @@ async fn what_was_replaced_is_not_kept_decoded() {
 }
 
 #[tokio::test]
-async fn finalizers_keep_objects() {
+async fn finalizers_block_deletion() {
     let f = fixture().await;
     let mut value = config_map("a", "1");
     value["metadata"]["finalizers"] = json!(["example.com/wait"]);
@@ -435,7 +435,7 @@ async fn finalizers_keep_objects() {
 }
 
 #[tokio::test]
-async fn services_get_addresses_and_ports() {
+async fn allocates_cluster_ips_and_node_ports() {
     let f = fixture().await;
     let spec = json!({"type": "NodePort", "ports": [{"port": 80, "nodePort": 30080}]});
     let first = f.create(service("a", spec)).await.unwrap().value();
@@ -452,7 +452,8 @@ async fn services_get_addresses_and_ports() {
     assert_eq!(f.create(service("b", outside)).await.unwrap_err().code(), Code::Invalid);
     let headless = f.create(service("h", json!({"clusterIP": "None"}))).await.unwrap();
     assert_eq!(headless.value()["spec"]["clusterIPs"], json!(["None"]));
-    // An update without them keeps them; giving up the node port frees it.
+    // An update that omits the ClusterIP and NodePort keeps them; changing the type to ClusterIP
+    // frees the port.
     let kept = f.update(service("a", json!({"type": "NodePort"}))).await.unwrap().value();
     assert_eq!(kept["spec"]["clusterIP"], address.as_str());
     assert_eq!(kept["spec"]["ports"][0]["nodePort"], 30080);
@@ -464,7 +465,7 @@ async fn services_get_addresses_and_ports() {
 }
 
 #[tokio::test]
-async fn a_deposed_leader_writes_nothing() {
+async fn stale_leader_cannot_write() {
     let f = fixture().await;
     f.store.set_term(5);
     let old = WriteOptions::fenced(4);
@@ -478,7 +479,7 @@ async fn a_deposed_leader_writes_nothing() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_is_refused() {
+async fn rejects_oversized_object() {
     let f = fixture().await;
     // Within the limit of a ConfigMap, but twice as long in JSON.
     let error = f.create(config_map("a", &"\n".repeat(800 * 1024))).await.unwrap_err();
@@ -487,7 +488,7 @@ async fn what_is_too_large_is_refused() {
 }
 
 #[tokio::test]
-async fn dry_runs_write_nothing() {
+async fn dry_run_writes_nothing() {
     let f = fixture().await;
     let dry = WriteOptions { dry_run: true, ..WriteOptions::default() };
     let before = f.store.read_revision().await.unwrap();
@@ -497,7 +498,7 @@ async fn dry_runs_write_nothing() {
 }
 
 #[tokio::test]
-async fn lists_page_and_select() {
+async fn list_supports_pagination_and_selectors() {
     let f = fixture().await;
     for index in 0..5 {
         f.create(config_map(&format!("m{index}"), if index < 3 { "x" } else { "y" }))
@@ -541,7 +542,7 @@ async fn next(watcher: &mut ObjectWatcher) -> (EventKind, String) {
 }
 
 #[tokio::test]
-async fn watches_see_selectors_come_and_go() {
+async fn watch_reports_objects_entering_and_leaving_selector() {
     let f = fixture().await;
     f.create(config_map("a", "x")).await.unwrap();
     let before = f.create(config_map("b", "y")).await.unwrap().revision;
@@ -568,7 +569,7 @@ async fn watches_see_selectors_come_and_go() {
 }
 
 #[tokio::test]
-async fn slow_watchers_are_told() {
+async fn slow_watcher_gets_gone() {
     let options = RegistryOptions {
         watch_ring: 4,
         bookmark_interval: Duration::from_millis(20),
@@ -594,7 +595,7 @@ async fn slow_watchers_are_told() {
 }
 
 #[tokio::test]
-async fn events_are_counted() {
+async fn repeated_events_are_aggregated_and_expire() {
     let f = fixture().await;
     let object = f.create(pod("p")).await.unwrap();
     let record = |reason: &str| {
@@ -629,7 +630,7 @@ async fn events_are_counted() {
 }
 
 #[tokio::test]
-async fn however_many_events_are_old_they_all_go() {
+async fn expires_large_event_backlog() {
     let f = fixture().await;
     let event = |number: usize| {
         let name = format!("e{number}");
@@ -645,7 +646,7 @@ async fn however_many_events_are_old_they_all_go() {
 }
 
 #[tokio::test]
-async fn the_cache_has_indexes() {
+async fn cache_indexes_by_owner_and_node() {
     let f = fixture().await;
     let owner = f.create(config_map("owner", "v")).await.unwrap();
     let mut owned = pod("owned");
@@ -682,7 +683,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..40)
 }
 
-/// Replays a watch; it must arrive at what the store holds.
+/// Replays a watch up to revision `until`, and returns each object's resulting revision.
 async fn replay(watcher: &mut ObjectWatcher, until: u64) -> BTreeMap<String, u64> {
     let mut seen = BTreeMap::new();
     loop {
@@ -704,7 +705,7 @@ async fn replay(watcher: &mut ObjectWatcher, until: u64) -> BTreeMap<String, u64
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
     #[test]
-    fn cache_and_watch_equal_the_store(steps in steps()) {
+    fn cache_and_watch_match_store(steps in steps()) {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(async {
             let bookmark_interval = Duration::from_millis(5);
@@ -727,7 +728,7 @@ proptest! {
                     Step::Compact => {
                         let revision = f.store.read_revision().await.unwrap();
                         let kind = Some(CommandKind::Compact(CompactRequest { revision }));
-                        // What is compacted already cannot be compacted again.
+                        // Fails if this revision is already compacted.
                         let _ = f.store.propose(Command { kind, ..Command::default() }).await;
                     }
                 }

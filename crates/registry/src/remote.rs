@@ -10,16 +10,14 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 /// Namespace and name of the Secret with the client certificate for extension servers.
 pub const FRONT_PROXY_SECRET: (&str, &str) = ("kube-system", "front-proxy-client");
 
-/// Where an HTTPS server is.
+/// The address of an HTTPS server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Destination {
     /// An `https://` URL.
     Url(String),
     /// A ready endpoint of a Service. Its certificate must name `NAME.NAMESPACE.svc`.
     Service {
-        /// The Service's namespace.
         namespace: String,
-        /// The Service's name.
         name: String,
         /// A port of the Service, not of its pods.
         port: u16,
@@ -42,9 +40,8 @@ impl fmt::Display for Destination {
 /// An HTTPS server, and how to verify it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
-    /// Where it is.
     pub destination: Destination,
-    /// Trusted certificates in PEM; if empty, those of the master's host.
+    /// Trusted certificates in PEM format. If empty, the host's trust store is used.
     pub ca_bundle: Vec<u8>,
     /// Accept any certificate.
     pub insecure_skip_verify: bool,
@@ -56,7 +53,7 @@ pub trait Remote: Send + Sync {
     /// Posts a JSON body, and returns the body of a 2xx response.
     ///
     /// # Errors
-    /// Why there is no such response within `timeout`.
+    /// If no 2xx response arrives within `timeout`.
     async fn post_json(
         &self,
         target: &Target,
@@ -68,25 +65,22 @@ pub trait Remote: Send + Sync {
 /// The `Available` condition of an APIService.
 #[derive(Clone, Debug)]
 pub struct Availability {
-    /// The condition's status.
     pub available: bool,
-    /// The condition's reason.
     pub reason: &'static str,
-    /// The condition's message.
     pub message: String,
 }
 
 /// Access to the extension servers of APIServices.
 #[async_trait]
 pub trait Aggregator: Send + Sync {
-    /// What this master found; `None` until it has probed the current spec.
+    /// The result of this master's last probe; `None` until it has probed the current spec.
     fn availability(&self, service: &APIService) -> Option<Availability>;
 
     /// Reads `/apis/GROUP/VERSION/PATH` in the group's preferred available version. Empty query
     /// parameters are left out.
     ///
     /// # Errors
-    /// Why there is no successful response.
+    /// If the request does not get a successful response.
     async fn get(
         &self,
         group: &str,

@@ -10,12 +10,12 @@ use quorate_store::{
 
 use crate::error::RegistryError;
 
-/// The record that names the key which seals new values, as of one read.
+/// A snapshot of the store record that names the active encryption key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ActiveKey {
     /// `None`: encryption is not enabled.
     pub id: Option<String>,
-    /// The record's revision; 0 without one.
+    /// The record's revision; 0 if it does not exist.
     pub revision: Revision,
 }
 
@@ -43,25 +43,25 @@ pub struct Sealer {
 }
 
 impl Sealer {
-    /// For the values in `store`.
     #[must_use]
     pub fn new(store: SharedStore, keys: Keys) -> Self {
         Self { store, keys }
     }
 
-    /// Reads which key is active.
+    /// Reads the active key record.
     ///
     /// # Errors
-    /// When the store cannot be read.
+    /// If the store cannot be read.
     pub async fn active(&self, consistency: Consistency) -> Result<ActiveKey, StoreError> {
         let found = self.store.range(RangeRequest::key(ACTIVE_KEY), consistency).await?;
         Ok(ActiveKey::of(found.kvs.first()))
     }
 
-    /// What to store under `key`, on the condition [`ActiveKey::unchanged`].
+    /// Encrypts `plain` if `key` is protected and encryption is enabled. The write must compare
+    /// [`ActiveKey::unchanged`].
     ///
     /// # Errors
-    /// When this master lacks the active key.
+    /// If this master lacks the active key.
     pub async fn seal(
         &self,
         active: &ActiveKey,
@@ -76,7 +76,7 @@ impl Sealer {
     /// The plaintext of the value that is stored under `key`.
     ///
     /// # Errors
-    /// When this master lacks the value's key, or the value is damaged.
+    /// If this master lacks the value's encryption key, or the value is corrupt.
     pub async fn open(&self, key: &[u8], stored: Bytes) -> Result<Bytes, RegistryError> {
         let Some(id) = sealed_with(&stored).filter(|_| is_protected(key)) else {
             return Ok(stored);
@@ -86,7 +86,7 @@ impl Sealer {
     }
 }
 
-/// The plaintext of a record, with the keys that are loaded now.
+/// Decrypts a record using only the keys that are already loaded.
 pub(crate) fn plaintext<'a>(
     keys: &Keys,
     record: &'a KeyValue,

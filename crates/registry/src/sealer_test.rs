@@ -33,7 +33,7 @@ async fn key_of_secret(store: &MemoryStore) -> Option<String> {
 }
 
 #[tokio::test]
-async fn a_new_cluster_seals_secrets_and_every_read_path_opens_them() {
+async fn new_cluster_encrypts_secrets_transparently() {
     let (store, keys) = (MemoryStore::new(), new_keys());
     let first = master(&store, &keys);
     first.ensure_system_objects(None).await.unwrap();
@@ -41,7 +41,7 @@ async fn a_new_cluster_seals_secrets_and_every_read_path_opens_them() {
     first.update(secret("bmV3"), &WriteOptions::default()).await.unwrap();
     assert_eq!(key_of_secret(&store).await, keys.ids().pop());
 
-    // One has watched the changes, the other lists.
+    // The first master got the Secret by watch; the second gets it from its initial list.
     for registry in [&first, &master(&store, &keys)] {
         let read = registry.get(&kinds::SECRET, "default", "s", Consistency::Linearizable);
         assert_eq!(read.await.unwrap().value()["data"]["password"], "bmV3");
@@ -60,7 +60,7 @@ async fn a_new_cluster_seals_secrets_and_every_read_path_opens_them() {
 }
 
 #[tokio::test]
-async fn a_secret_that_precedes_the_system_namespaces_is_sealed() {
+async fn encrypts_secret_created_before_bootstrap() {
     let (store, keys) = (MemoryStore::new(), new_keys());
     let registry = master(&store, &keys);
     let namespace =
@@ -71,7 +71,7 @@ async fn a_secret_that_precedes_the_system_namespaces_is_sealed() {
 }
 
 #[tokio::test]
-async fn an_existing_cluster_seals_only_after_activation() {
+async fn existing_cluster_encrypts_only_after_activation() {
     let (store, keys) = (MemoryStore::new(), new_keys());
     master(&store, &Keys::default()).ensure_system_objects(None).await.unwrap();
     let registry = master(&store, &keys);
@@ -85,7 +85,7 @@ async fn an_existing_cluster_seals_only_after_activation() {
 }
 
 #[tokio::test]
-async fn a_master_without_the_key_fails_and_names_it() {
+async fn master_fails_with_missing_key_id() {
     let (store, keys) = (MemoryStore::new(), new_keys());
     let id = keys.ids().remove(0);
     let (founder, running) = (master(&store, &keys), master(&store, &new_keys()));

@@ -20,8 +20,9 @@ impl Registry {
     /// A metadata.resourceVersion that it sets is a precondition.
     ///
     /// # Errors
-    /// [`RegistryError::BadRequest`] when the body is no such patch, [`RegistryError::Invalid`]
-    /// when it does not apply or its result is not valid, and those of [`Registry::update`].
+    /// [`RegistryError::BadRequest`] if the body is not a patch of this kind,
+    /// [`RegistryError::Invalid`] if it does not apply or its result is invalid, and the errors of
+    /// [`Registry::update`].
     #[expect(clippy::too_many_arguments, reason = "they are what a PATCH request carries")]
     pub async fn patch(
         &self,
@@ -40,7 +41,7 @@ impl Registry {
         self.edit(&key, subresource, options, &mut |old| {
             let patched = apply_patch(&key, patch_kind, &body, old.value())?;
             check_identity(&key, &patched, old)?;
-            // What the patch has not set is the object's own.
+            // The resourceVersion can differ only if the patch has set it.
             if precondition::revision(&key, &patched)?.is_some_and(|given| given != old.revision) {
                 return Err(key.conflict(MODIFIED_MESSAGE));
             }
@@ -53,8 +54,8 @@ impl Registry {
 /// Applies a patch to a value; `key` is for error messages.
 ///
 /// # Errors
-/// [`RegistryError::BadRequest`] when the body is no such patch, [`RegistryError::Invalid`] when
-/// it does not apply.
+/// [`RegistryError::BadRequest`] if the body is not a patch of this kind,
+/// [`RegistryError::Invalid`] if it does not apply.
 pub fn apply_patch(
     key: &ObjectKey,
     patch_kind: PatchKind,
@@ -79,7 +80,7 @@ pub fn apply_patch(
             strategic::merge(&mut value, body).map_err(bad)?;
         }
     }
-    // Whoever goes on with it may take this for granted.
+    // Callers rely on the result being an object with metadata.
     if value.get("metadata").is_some_and(Value::is_object) {
         return Ok(value);
     }

@@ -14,7 +14,7 @@ use super::*;
 use crate::registry_test::fixture;
 use crate::{ApplyOptions, Code, Consistency};
 
-/// What patches are made of: fields that are there, directives, and others.
+/// The vocabulary of generated patches: real field names, directives and edge cases.
 const WORDS: &[&str] = &[
     "metadata",
     "spec",
@@ -100,7 +100,7 @@ fn operations() -> impl Strategy<Value = Value> {
     prop::collection::vec(operation, 0..6).prop_map(Value::from)
 }
 
-/// Random bytes, random values, and values that begin like the object.
+/// Random bytes, random JSON, and JSON whose outer structure matches the Deployment.
 fn body() -> impl Strategy<Value = Vec<u8>> {
     let inside = value().prop_map(|inner| json!({"metadata": {"name": "web"}, "spec": inner}));
     let deeper = value().prop_map(|inner| json!({"spec": {"template": {"spec": inner}}}));
@@ -133,7 +133,7 @@ fn deployment() -> Value {
 }
 
 #[test]
-fn any_patch_has_an_answer() {
+fn arbitrary_patches_never_corrupt_object() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let f = runtime.block_on(fixture());
     let options = WriteOptions::default();
@@ -192,7 +192,7 @@ fn apply_to(value: Value, patch: Value) -> Result<Value, RegistryError> {
 }
 
 #[test]
-fn json_patch_is_as_lenient_as_in_kubernetes() {
+fn json_patch_matches_kubernetes_leniency() {
     for (op, path, expected) in [
         ("replace", "/x/new", Some(json!({"list": [1, 2], "new": 9}))),
         ("replace", "/x/list/-1", Some(json!({"list": [1, 9]}))),
@@ -214,17 +214,17 @@ fn json_patch_is_as_lenient_as_in_kubernetes() {
 }
 
 #[test]
-fn copies_are_bounded() {
+fn json_patch_limits_copies_depth_and_operations() {
     let start = || json!({"metadata": {}, "x": "0123456789"});
     let copy = |path: &str| json!({"op": "copy", "from": "", "path": path});
-    // Each doubles the whole.
+    // Each copy doubles the document.
     let bomb: Vec<Value> = (0..40).map(|number| copy(&format!("/c{number}"))).collect();
     let text = apply_to(start(), bomb.into()).unwrap_err().to_string();
     assert!(text.contains("copy operations exceed 20000 values in total"), "{text}");
     let large = json!({"metadata": {}, "x": "x".repeat(2 << 20)});
     let text = apply_to(large, json!([copy("/a"), copy("/b")])).unwrap_err().to_string();
     assert!(text.contains("copy operations exceed 3145728 bytes in total"), "{text}");
-    // The copy doubles the depth; no stack is deep enough for what a body can ask for.
+    // The copy doubles the depth, so without a limit a patch could overflow the stack.
     let nest = |levels: usize| json!({"op": "add", "path": "/a".repeat(levels), "value": {}});
     let deep: Vec<Value> = (1..=60).map(nest).chain([copy(&"/a".repeat(61))]).collect();
     let text = apply_to(start(), deep.into()).unwrap_err().to_string();
@@ -237,9 +237,9 @@ fn copies_are_bounded() {
     assert_eq!(fine["c"]["x"], "0123456789");
 }
 
-/// A large subtree that goes to and fro, and a long list whose first item goes again and again.
+/// Moves a large subtree back and forth, and repeatedly removes the first item of a long list.
 #[test]
-fn moves_are_bounded() {
+fn json_patch_limits_moved_values() {
     let start = || json!({"metadata": {}, "x": vec![0; 20_000]});
     let go = |from: &str, path: &str| json!({"op": "move", "from": from, "path": path});
     let swing = (0..5_000).flat_map(|_| [go("/x", "/y"), go("/y", "/x")]);
@@ -248,14 +248,14 @@ fn moves_are_bounded() {
         let text = apply_to(start(), patch).unwrap_err().to_string();
         assert!(text.contains("move more than 50000000 values in total"), "{text}");
     }
-    // As many as there may be, at the end.
+    // The maximum number of appends is fine, because they shift nothing.
     let grow = (0..10_000).map(|_| json!({"op": "add", "path": "/x/-", "value": 0}));
     let grown = apply_to(start(), grow.collect()).unwrap();
     assert_eq!(grown["x"].as_array().unwrap().len(), 30_000);
 }
 
 #[test]
-fn what_is_patched_stays_an_object_with_metadata() {
+fn patch_result_must_be_object_with_metadata() {
     for path in ["", "/metadata"] {
         for value in [json!(5), json!("x"), json!([]), Value::Null] {
             let patch = json!([{"op": "replace", "path": path, "value": value}]);
@@ -270,9 +270,9 @@ fn what_is_patched_stays_an_object_with_metadata() {
     }
 }
 
-/// In an object it is an empty text.
+/// In a full object, by contrast, a null value is the empty string.
 #[test]
-fn a_null_in_a_patch_takes_away() {
+fn null_in_merge_patch_removes_key() {
     let key = ObjectKey::new(&kinds::CONFIG_MAP, "default", "m");
     let map = json!({"metadata": {"name": "m"}, "data": {"a": "1", "b": "2"}});
     for how in [PatchKind::Merge, PatchKind::Strategic] {
@@ -281,9 +281,9 @@ fn a_null_in_a_patch_takes_away() {
     }
 }
 
-/// A list as long as a request can carry is not compared item by item with itself.
+/// Merging the longest list that fits in a request must not take quadratic time.
 #[test]
-fn long_lists_are_merged_quickly() {
+fn strategic_merge_scales_to_long_lists() {
     let list = |count: usize| -> Value {
         (0..count).map(|number| json!({"name": format!("c{number}"), "image": "i"})).collect()
     };
@@ -292,12 +292,12 @@ fn long_lists_are_merged_quickly() {
     let key = ObjectKey::new(&kinds::POD, "default", "p");
     let merged = apply_patch(&key, PatchKind::Strategic, &pod(30_000), pod(30_000)).unwrap();
     assert_eq!(merged["spec"]["containers"].as_array().unwrap().len(), 30_000);
-    // Item by item it takes minutes.
+    // A quadratic merge takes minutes.
     assert!(start.elapsed() < Duration::from_secs(20), "{:?}", start.elapsed());
 }
 
 #[tokio::test]
-async fn a_limit_in_a_template_can_be_lowered() {
+async fn patch_can_lower_template_cpu_limit() {
     let f = fixture().await;
     let options = WriteOptions::default();
     f.registry.create(deployment(), &options).await.unwrap();
@@ -312,9 +312,9 @@ async fn a_limit_in_a_template_can_be_lowered() {
     }
 }
 
-/// A patch may say which object it is of, and at which revision, as every kind of patch can.
+/// Every patch format can carry uid and resourceVersion preconditions.
 #[tokio::test]
-async fn patches_are_of_the_object_that_is_meant() {
+async fn patch_checks_identity_and_preconditions() {
     let f = fixture().await;
     let options = WriteOptions::default();
     let map = |value: &str| {

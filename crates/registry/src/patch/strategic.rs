@@ -7,8 +7,9 @@ use std::collections::{HashMap, HashSet};
 use quorate_objects::merge_keys;
 use serde_json::{Map, Value};
 
-/// Items of one patch that repeat a merge key and have nested fields. Each is merged into the same
-/// item again, at a cost that depends on the size of that item and not on its own.
+/// Limit on the items in one patch that repeat a merge key and have nested fields. Each is merged
+/// into the same target item again, at a cost that depends on the target's size and not on the
+/// patch's.
 const MAX_REPEATS: usize = 100;
 
 /// How a list is merged.
@@ -33,7 +34,7 @@ fn rule(parent: &str, field: &str) -> ListRule {
 /// Merges `patch` into `target`.
 ///
 /// # Errors
-/// What is wrong with the patch.
+/// If the patch is malformed.
 pub(crate) fn merge(target: &mut Value, patch: &Value) -> Result<(), String> {
     let patch = patch.as_object().ok_or("a strategic merge patch must be an object")?;
     merge_object(target, patch, "", &mut 0)
@@ -203,8 +204,7 @@ fn merge_items(
     Ok(())
 }
 
-/// Items in the order given; those that are not in it keep their place behind what was before
-/// them.
+/// Sorts items by `order`. An item that is not in `order` stays after its current predecessor.
 fn reorder(items: &mut Vec<Value>, order: &[Value], rule: ListRule) {
     let id = |item: &Value| match rule {
         ListRule::ByKey(key) => item.get(key).map(Value::to_string),

@@ -26,7 +26,7 @@ fn containers_are_merged_by_name() {
 }
 
 #[test]
-fn ports_have_the_key_of_their_place() {
+fn ports_merge_key_depends_on_parent() {
     let service = json!({"spec": {"ports": [{"port": 80, "nodePort": 30080}]}});
     let patch = json!({"spec": {"ports": [{"port": 80, "targetPort": 8080}]}});
     let want = json!({"spec": {"ports": [{"port": 80, "nodePort": 30080, "targetPort": 8080}]}});
@@ -35,9 +35,9 @@ fn ports_have_the_key_of_their_place() {
     assert_eq!(merged(slice, json!({"ports": [{"port": 81}]})), json!({"ports": [{"port": 81}]}));
 }
 
-/// `kubectl taint node n1 a-` sends what is left.
+/// `kubectl taint node n1 a-` sends the remaining taints.
 #[test]
-fn lists_without_a_key_are_replaced() {
+fn lists_without_merge_key_are_replaced() {
     let taint = |key: &str| json!({"key": key, "effect": "NoSchedule"});
     let node = json!({"spec": {"taints": [taint("a"), taint("b")]}});
     let patch = json!({"spec": {"taints": [taint("b")]}});
@@ -50,7 +50,7 @@ fn lists_without_a_key_are_replaced() {
 }
 
 #[test]
-fn directives() {
+fn applies_replace_retain_and_delete_directives() {
     let target = json!({"a": {"x": 1, "y": 2}, "strategy": {"type": "R", "rollingUpdate": {}},
                         "metadata": {"finalizers": ["a/b", "c/d"]}, "gone": 1});
     let patch = json!({
@@ -66,7 +66,7 @@ fn directives() {
 }
 
 #[test]
-fn order_of_lists() {
+fn set_element_order_reorders_list() {
     let target = json!({"containers": [{"name": "a"}, {"name": "b"}, {"name": "s"}]});
     let patch = json!({"$setElementOrder/containers": [{"name": "c"}, {"name": "b"}, {"name": "a"}],
                        "containers": [{"name": "c"}]});
@@ -80,7 +80,7 @@ fn order_of_lists() {
 }
 
 #[test]
-fn merging_into_one_item_again_and_again_is_limited() {
+fn repeated_merge_keys_are_limited() {
     let patch = |item: Value, count| json!({"containers": vec![item; count]});
     let nested = json!({"name": "a", "env": []});
     assert!(merge(&mut json!({}), &patch(nested.clone(), MAX_REPEATS + 1)).is_ok());

@@ -22,9 +22,10 @@ use crate::write::request_id::Record;
 
 /// Space reserved in a command for everything but the object.
 const COMMAND_OVERHEAD_BYTES: usize = 16 * 1024;
-/// The part of it that an object may use while it is being deleted, for its marks and finalizers.
+/// Extra space that a terminating object may take from that reserve, for its deletion timestamp and
+/// finalizers.
 const DELETION_BYTES: usize = 4 * 1024;
-/// The deepest nesting that `serde_json` reads back.
+/// The deepest nesting that `serde_json` can parse.
 const MAX_LEVELS: usize = 127;
 
 /// Builder of a compare-and-swap transaction.
@@ -33,15 +34,16 @@ pub(crate) struct TxnBuilder {
     compare: Vec<Compare>,
     success: Vec<Op>,
     failure: Vec<Op>,
-    /// Is it accepted at the storage quota?
+    /// Whether the store accepts the transaction even when it has reached its storage quota.
     pub essential: bool,
-    /// If it exists already, the transaction fails with [`Record::repeated`].
+    /// The idempotency record to create. If it already exists, the transaction fails with
+    /// [`Record::repeated`].
     pub record: Option<Record>,
 }
 
 impl TxnBuilder {
-    /// The key must be at this revision (0: must not exist). When it is not, what is there is
-    /// returned: see [`Outcome::Failed`].
+    /// Requires the key to be at this revision (0: not to exist). On a mismatch,
+    /// [`Outcome::Failed`] has the current value.
     pub fn expect(&mut self, key: Bytes, revision: u64) {
         self.compare.push(Compare::mod_revision(key.clone(), revision));
         self.failure.push(Op::Range(RangeRequest::key(key)));
@@ -90,15 +92,15 @@ impl TxnBuilder {
     }
 }
 
-/// What came of a [`TxnBuilder`].
+/// The result of committing a [`TxnBuilder`].
 pub(crate) enum Outcome {
-    /// Done, at this revision.
+    /// Committed at this revision.
     Done(u64),
     /// A key was not at its expected revision.
     Failed(Found),
 }
 
-/// What a failed transaction found under the keys that it had expectations of.
+/// The current values of the keys that a failed transaction compared.
 pub(crate) struct Found(Vec<KeyValue>);
 
 impl Found {
@@ -129,7 +131,7 @@ pub(crate) async fn read_object(
 /// An object that a decision will be based on.
 pub(crate) struct Loaded {
     pub object: Arc<Object>,
-    /// Was it read from the store in this request? The cache may lag.
+    /// Whether this request read the object from the store, as opposed to the possibly stale cache.
     pub verified: bool,
 }
 
@@ -155,7 +157,7 @@ fn is_deeper_than(value: &Value, levels: usize) -> bool {
     }
 }
 
-/// Refuses text that is too large to be stored.
+/// Rejects JSON that exceeds the object size limit.
 pub(crate) fn check_length(
     kind: &str,
     stored: &[u8],
@@ -170,8 +172,7 @@ pub(crate) fn check_length(
     Ok(())
 }
 
-/// Refuses what is too large before anything is done with it. What is slightly too large may
-/// pass: [`encode`] is exact.
+/// A cheap early size check. A slightly oversized object may pass; [`encode`] checks exactly.
 pub(crate) fn check_size(value: &mut Value) -> Result<(), RegistryError> {
     if at_least(value) > MAX_COMMAND_BYTES - COMMAND_OVERHEAD_BYTES {
         encode(value).map(|_| ())
@@ -200,7 +201,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_can_be_read_back_is_stored() {
+    fn encode_rejects_nesting_too_deep_to_parse() {
         let mut object = json!({"metadata": {}});
         for _ in 0..2 * MAX_LEVELS {
             object = json!({"metadata": {}, "a": object});
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_at_the_limit_can_be_marked_for_deletion() {
+    fn max_size_object_can_be_marked_deleted() {
         let mut object = json!({"metadata": {"name": "a"}, "data": ""});
         let room = MAX_COMMAND_BYTES - COMMAND_OVERHEAD_BYTES - object.to_string().len();
         object["data"] = "x".repeat(room).into();

@@ -20,14 +20,14 @@ use crate::error::RegistryError;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
-/// Commands in flight at a time.
+/// Maximum number of commands in flight.
 const MAX_IN_FLIGHT: usize = 2;
 /// Approximate size limit of a command with several transactions.
 const MAX_BATCH_BYTES: usize = 512 * 1024;
 
 type TxnResult = Result<TxnResponse, RegistryError>;
 
-/// Under which conditions the store accepts a transaction.
+/// The conditions under which the store accepts a transaction.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Conditions {
     /// See [`Command::fence`].
@@ -48,7 +48,7 @@ type ProposeResult = Result<CommandResult, StoreError>;
 /// Proposes a command to the store; replaceable in tests.
 type ProposeFn = Arc<dyn Fn(Command) -> BoxFuture<'static, ProposeResult> + Send + Sync>;
 
-/// Proposes what the registry writes. Cheap to clone.
+/// Proposes the registry's transactions to the store. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Proposer {
     propose_fn: ProposeFn,
@@ -73,8 +73,8 @@ impl Proposer {
         }
     }
 
-    /// Carries out a transaction, once, whatever happens to leaders meanwhile, and independently
-    /// of those that travel with it.
+    /// Executes a transaction at most once, even across leader changes. Its outcome is independent
+    /// of the other transactions in its batch.
     pub async fn propose(&self, txn: TxnRequest, conditions: Conditions) -> TxnResult {
         let deadline = Instant::now() + self.timeout;
         let (done, mut answer) = oneshot::channel();
@@ -82,8 +82,8 @@ impl Proposer {
         let lost = |text: &str| Err(RegistryError::OutcomeUnknown(text.to_owned()));
         loop {
             if start {
-                // Task "proposals": ends when nothing waits any more, and by the deadlines of what
-                // it has taken at the latest.
+                // Task "proposals": exits when the queue is empty, or at the latest at the
+                // deadlines of the transactions that it has taken.
                 tokio::spawn(self.clone().run());
             }
             let look_again = deadline.min(Instant::now() + BATCH_STALL_TIMEOUT);
@@ -116,12 +116,13 @@ impl Proposer {
         }
     }
 
-    /// The next ones, those with a fence all with the same; `None` when nothing waits.
+    /// Takes the next batch, in which all fenced transactions have the same fence; `None` if the
+    /// queue is empty.
     fn take(&self) -> Option<Vec<PendingTxn>> {
         let mut bytes = 0;
         let mut fence = None;
         self.waiting.lock().take(
-            // Nobody waits for the others any longer, and nothing was written.
+            // Drop transactions whose callers have given up; they have not been proposed.
             |waiting| !waiting.done.is_closed(),
             |group, next| {
                 let size = next.txn.encoded_len();
@@ -149,12 +150,13 @@ impl Proposer {
             .unzip();
         let answers = self.answers(txns, deadline).await;
         for (done, answer) in waiting.into_iter().zip(answers) {
-            // Whoever has waited may have given up.
+            // The caller may have given up.
             let _ = done.send(answer);
         }
     }
 
-    /// Carries out transactions, each with its fence, in one command if they allow it.
+    /// Executes transactions as one command. If the store refuses the batch, retries each on its
+    /// own.
     async fn answers(
         &self,
         txns: Vec<(TxnRequest, Conditions)>,
@@ -168,8 +170,8 @@ impl Proposer {
         if count == 1 {
             return join_all(txns.into_iter().map(alone)).await;
         }
-        // One that has none waits for no other because of it: should the term be over, it is sent
-        // alone.
+        // Unfenced transactions share the batch's fence. If that term has ended, they are retried
+        // individually.
         let conditions = Conditions {
             fence: txns.iter().find_map(|(_, conditions)| conditions.fence),
             essential: txns.iter().all(|(_, conditions)| conditions.essential),
@@ -186,14 +188,14 @@ impl Proposer {
                 };
                 (0..count).map(answer).collect()
             }
-            // Perhaps only one of them is: that must be no harm to the others.
+            // Only one transaction may be at fault, so retry each individually.
             Err(ProposeError::Refused(_)) => join_all(txns.into_iter().map(alone)).await,
             Err(ProposeError::Other(error)) => vec![Err(error); count],
         }
     }
 
-    /// Proposes until the deadline. The request id makes that safe even when it is not known
-    /// what came of the attempt before.
+    /// Proposes a command, retrying until the deadline. The request ID makes retries safe even if
+    /// an earlier attempt's outcome is unknown.
     async fn command(
         &self,
         mut command: Command,
@@ -223,15 +225,15 @@ impl Proposer {
             };
             let lost = matches!(error, StoreError::OutcomeUnknown(_));
             if !lost && !error.retryable() {
-                // Who refuses now (a master whose disk is full, say) knows nothing of the attempt
-                // before, which may have taken effect: no caller may believe that nothing was
-                // written, and ask elsewhere. Only an old fence is refused where the attempt would
-                // have been found, and nothing with that fence is ever applied after it.
+                // A refusal (a full disk, for example) says nothing about an earlier attempt, which
+                // may have been applied. Report an unknown outcome, so that the caller does not
+                // retry elsewhere. A stale fence is the exception: it is checked where the earlier
+                // attempt would have been found, and nothing with that fence is applied afterwards.
                 let unknown = unknown.filter(|_| !matches!(error, StoreError::Fenced(_)));
                 return Err(unknown.map_or_else(|| ProposeError::of(error), ProposeError::Other));
             }
-            // The store has sought a leader for as long as it may, and nothing was written: to go
-            // on would turn a definite answer into an open one.
+            // The store has already waited its full timeout for a leader, and nothing was written.
+            // Retrying could turn this definite failure into an unknown outcome.
             let definite = matches!(error, StoreError::Unavailable { .. }) && unknown.is_none();
             let error = RegistryError::from(error);
             if definite {
@@ -252,9 +254,9 @@ impl Proposer {
 
 /// Why a command failed.
 enum ProposeError {
-    /// Because of what is in it.
+    /// The store refused this command's content or conditions.
     Refused(RegistryError),
-    /// Because of how things are: any other would have fared alike.
+    /// The failure would have affected any command.
     Other(RegistryError),
 }
 

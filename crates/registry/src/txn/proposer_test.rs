@@ -21,7 +21,7 @@ fn proposer() -> (Arc<MemoryStore>, Proposer) {
 }
 
 #[tokio::test]
-async fn what_waits_together_is_one_command_and_each_has_its_own_revision_and_outcome() {
+async fn batched_transactions_keep_separate_outcomes() {
     let (store, proposer) = proposer();
     let before = store.status().last_index;
     let txns = [put("a", 0), put("b", 0), put("a", 0), put("c", 0), put("a", 2)];
@@ -36,7 +36,7 @@ async fn what_waits_together_is_one_command_and_each_has_its_own_revision_and_ou
 }
 
 #[tokio::test]
-async fn one_that_is_refused_is_no_harm_to_the_others() {
+async fn refused_transaction_does_not_fail_batch() {
     let (store, proposer) = proposer();
     proposer.propose(put("old", 0), Conditions::default()).await.unwrap();
     let alarm = Alarm { member: 1, kind: AlarmKind::NoSpace.into() };
@@ -49,11 +49,10 @@ async fn one_that_is_refused_is_no_harm_to_the_others() {
     assert!(answers[1].as_ref().unwrap().succeeded);
 }
 
-/// Found by chaos: the answer of the leader was lost, and the master that had asked it had no
-/// space left when it asked again. Its refusal sent the client to the next master, which found
-/// the client's own object.
+/// The leader's response is lost, and the retry fails because the local disk is full. Returning
+/// that error would make the client retry on the next master and collide with its own object.
 #[tokio::test]
-async fn a_refusal_after_a_lost_answer_is_an_unknown_outcome() {
+async fn refusal_after_lost_response_is_outcome_unknown() {
     for together in [1, 2] {
         let store = MemoryStore::new();
         let asked = Arc::new(Mutex::new(0));
@@ -83,7 +82,7 @@ async fn a_refusal_after_a_lost_answer_is_an_unknown_outcome() {
 }
 
 #[tokio::test]
-async fn fences_count_for_those_that_have_them() {
+async fn stale_fence_fails_only_its_transaction() {
     let (store, proposer) = proposer();
     store.set_term(5);
     let of = |key, fence| proposer.propose(put(key, 0), Conditions { fence, essential: false });
@@ -100,7 +99,7 @@ async fn fences_count_for_those_that_have_them() {
 }
 
 #[tokio::test]
-async fn more_than_one_command_holds_are_several() {
+async fn oversized_batch_is_split() {
     let (store, proposer) = proposer();
     let before = store.status().last_index;
     let all = (0..2 * MAX_BATCH).map(|_| proposer.propose(put("a", 0), Conditions::default()));
@@ -110,11 +109,11 @@ async fn more_than_one_command_holds_are_several() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_waits_for_a_leader_that_has_gone_holds_nobody_up() {
+async fn stalled_proposals_do_not_block_new_ones() {
     let store = MemoryStore::new();
     let asked = Arc::new(Mutex::new(0));
     let count = Arc::clone(&asked);
-    // The first ones are never answered.
+    // The first `MAX_IN_FLIGHT` commands hang forever.
     let propose_fn = move |command| {
         let store = Arc::clone(&store);
         *count.lock() += 1;

@@ -14,7 +14,7 @@ use crate::error::RegistryError;
 use crate::object::ObjectKey;
 use crate::sealer::{ActiveKey, Sealer};
 
-/// Attempts of a transaction while the active key keeps changing.
+/// Maximum attempts of a transaction while the active key keeps changing.
 const MAX_ATTEMPTS: usize = 4;
 
 /// A [`Proposer`] whose callers see only plaintext. Transactions must not be nested.
@@ -24,7 +24,7 @@ pub(crate) struct SealingProposer {
 }
 
 impl SealingProposer {
-    /// As [`Proposer::propose`].
+    /// Like [`Proposer::propose`], but encrypts and decrypts protected values.
     pub async fn propose(
         &self,
         txn: TxnRequest,
@@ -50,7 +50,7 @@ impl SealingProposer {
         txn: TxnRequest,
         conditions: Conditions,
     ) -> Result<TxnResponse, RegistryError> {
-        // A stale reading fails the comparison, which returns the current record.
+        // A stale read is safe: the comparison fails and returns the current record.
         let mut active = self.sealer.active(Consistency::Serializable).await?;
         if active.id.is_none() && !self.sealer.keys.ids().is_empty() {
             self.encrypt_new_cluster(conditions.fence).await?;

@@ -1,5 +1,5 @@
-//! Admission on the write path: the steps that creations and updates share, the order of those of an
-//! update, and the subresources whose requests are not stored objects.
+//! Admission on the write path: the steps shared by creates and updates, the update sequence, and
+//! subresources whose requests are not stored objects.
 
 use quorate_objects::{FieldValidation, Invalid, Kind, decode_with, size};
 use serde_json::Value;
@@ -36,7 +36,8 @@ impl Registry {
         options: &WriteOptions,
     ) -> Result<(), RegistryError> {
         let Candidate { kind, name, subresource, old, new } = candidate;
-        // A controller only copies what a client has written, perhaps with an earlier release.
+        // Check only client writes: a controller copies what a client wrote, possibly under an
+        // earlier release.
         if options.user.is_some() {
             size::check(kind, new, old)?;
         }
@@ -94,7 +95,7 @@ impl Registry {
     /// lifetime.
     ///
     /// # Errors
-    /// [`RegistryError::Denied`]
+    /// [`RegistryError::Denied`] if a plugin rejects the request.
     pub async fn admit_token(
         &self,
         key: &ObjectKey,
@@ -116,7 +117,7 @@ impl Registry {
     /// `connection` is its options object, such as a PodExecOptions.
     ///
     /// # Errors
-    /// [`RegistryError::Denied`]
+    /// [`RegistryError::Denied`] if a plugin rejects the request.
     pub async fn admit_connect(
         &self,
         key: &ObjectKey,
@@ -134,7 +135,7 @@ impl Registry {
     /// applies; the caller's write must then be conditional on the revision of `old`.
     ///
     /// # Errors
-    /// [`RegistryError::Denied`]
+    /// [`RegistryError::Denied`] if a plugin rejects the request.
     pub async fn admit_scale(
         &self,
         key: &ObjectKey,
@@ -181,8 +182,8 @@ impl Registry {
         self.active_chain(Operation::Update, key, subresource, options.into()).await
     }
 
-    /// Loads the object that a request changes. A request that fails on a cached object is repeated
-    /// on the stored one, so one that calls webhooks starts there.
+    /// Loads the object that a request changes. A request that fails on a cached object is retried
+    /// on the stored one, so bypass the cache if webhooks would otherwise be called twice.
     pub(super) async fn load_for(
         &self,
         key: &ObjectKey,
@@ -196,7 +197,7 @@ impl Registry {
     }
 }
 
-/// The mutating webhooks of a creation or an update. Returns the object if they have changed it.
+/// Calls the mutating webhooks for a create or update. Returns the object if they changed it.
 pub(super) async fn mutate(
     chain: &Chain<'_>,
     name: &str,

@@ -22,12 +22,12 @@ const HEALTH_PORT: &str = "healthCheckNodePort";
 
 struct Allocation {
     key: Bytes,
-    /// Where the user asked for exactly this one.
+    /// The field path and value, if the user requested this specific IP or port.
     asked_at: Option<(String, Value)>,
     what: &'static str,
 }
 
-/// What a write takes and gives back.
+/// The IPs and ports that a write allocates and releases.
 #[derive(Default)]
 pub(crate) struct Allocations {
     take: Vec<Allocation>,
@@ -35,7 +35,8 @@ pub(crate) struct Allocations {
 }
 
 impl Allocations {
-    /// Fills in what the Service `new` needs beyond what `old` holds, which is null for a new one.
+    /// Allocates the IP and ports that `new` needs beyond those that `old` holds. `old` is null for
+    /// a new Service.
     pub fn choose(
         registry: &Registry,
         new: &mut Value,
@@ -61,8 +62,8 @@ impl Allocations {
         }
     }
 
-    /// An allocation that the user asked for and that is taken is an error; one that was chosen
-    /// is chosen anew.
+    /// Fails if an IP or port that the user requested is taken. An automatically chosen one is
+    /// picked again on retry.
     pub fn check_conflicts(&self, key: &ObjectKey, found: &Found) -> Result<(), RegistryError> {
         let mut errors = Vec::new();
         for taken in &self.take {
@@ -103,7 +104,7 @@ impl Allocations {
             return Ok(());
         }
         let network = registry.known_service_cidr();
-        // Text that is no address is refused by the validation that follows.
+        // The validation that follows rejects a string that is not an IP address.
         if asked.parse::<Ipv4Addr>().is_ok_and(|address| !network.contains(address)) {
             let message = format!("the provided IP is not in the valid range {network}");
             let name = new["metadata"]["name"].as_str().unwrap_or_default();
@@ -184,7 +185,7 @@ impl Allocations {
             }
             return Ok(());
         };
-        // A stored Service stays writable, also one whose port was never validated.
+        // An existing Service stays writable, even if its port was never validated.
         let unchanged =
             old["spec"][HEALTH_PORT] == asked && needs_health_port(old) == needs_health_port(new);
         if unchanged && node_ports(old) == node_ports(new) {
@@ -210,8 +211,7 @@ impl Allocations {
     }
 }
 
-/// An update that leaves out what was allotted keeps it, as far as its type of Service has such a
-/// thing.
+/// Carries over the allocated IP and ports that an update omits, if the new Service type uses them.
 pub(super) fn keep(new: &mut Value, old: &Value) {
     drop_useless(new, old);
     let empty = new["spec"]["clusterIP"].as_str().unwrap_or_default().is_empty();
@@ -231,8 +231,8 @@ pub(super) fn keep(new: &mut Value, old: &Value) {
     }
 }
 
-/// What was allotted to, or filled in for, another type of Service goes with that type. What is
-/// given anew stays, for the validation to refuse.
+/// Clears allocated or defaulted fields that the new Service type does not use. Values that the
+/// update changes are left for validation to reject.
 fn drop_useless(new: &mut Value, old: &Value) {
     let mut fields = Vec::new();
     if is_external(new) {
@@ -266,7 +266,8 @@ fn drop_useless(new: &mut Value, old: &Value) {
     }
 }
 
-/// A port is known by its name, as in Kubernetes, and one that is renamed by its number.
+/// Carries over NodePorts. Ports are matched by name, as in Kubernetes, and renamed ports by number
+/// and protocol.
 fn keep_node_ports(new: &mut Value, old: &Value) {
     fn same_name(a: &Value, b: &Value) -> bool {
         a["name"].as_str().unwrap_or_default() == b["name"].as_str().unwrap_or_default()
@@ -367,7 +368,7 @@ fn free_address(registry: &Registry) -> Option<Ipv4Addr> {
         services.filter_map(|s| s.field("spec.clusterIP")).map(str::to_owned).collect()
     });
     let network = registry.known_service_cidr();
-    // Neither the network's own address, nor the first (the API's own), nor the broadcast.
+    // Skip the network address, the first host (reserved for the API) and the broadcast address.
     let last = network.size().saturating_sub(2);
     if last < 2 {
         return None;

@@ -12,7 +12,7 @@ fn service(name: &str, spec: Value) -> Value {
         "metadata": {"name": name, "namespace": "default"}, "spec": spec})
 }
 
-/// What the Service `web` is then.
+/// Patches the Service `web`, and returns its new spec.
 async fn patch(registry: &Registry, spec: Value) -> Result<Value, RegistryError> {
     let body = json!({"spec": spec}).to_string();
     let (kind, how, main) = (&kinds::SERVICE, PatchKind::Strategic, Subresource::Main);
@@ -22,7 +22,7 @@ async fn patch(registry: &Registry, spec: Value) -> Result<Value, RegistryError>
 }
 
 #[tokio::test]
-async fn what_only_another_type_of_service_has_goes_with_the_type() {
+async fn type_change_releases_unused_allocations() {
     let f = fixture().await;
     let create = async |name: &str, spec: Value| {
         let made = f.registry.create(service(name, spec), &WriteOptions::default()).await;
@@ -38,7 +38,7 @@ async fn what_only_another_type_of_service_has_goes_with_the_type() {
     let external = patch(&f.registry, elsewhere).await.unwrap();
     assert_eq!((external.get("clusterIP"), external.get("clusterIPs")), (None, None));
     create("heir", json!({"clusterIP": address, "ports": [{"port": 80}]})).await;
-    // What is given anew is a mistake, and told.
+    // Explicitly setting a field that the type does not use is an error.
     let error = patch(&f.registry, json!({"clusterIP": address})).await.unwrap_err();
     assert_eq!(error.fields()[0].path, "spec.clusterIPs", "{error}");
     let wrong = json!({"type": "ClusterIP", "ports": [{"port": 80, "nodePort": 30081}]});
@@ -47,7 +47,7 @@ async fn what_only_another_type_of_service_has_goes_with_the_type() {
 }
 
 #[tokio::test]
-async fn a_node_port_stays_with_its_port() {
+async fn updates_preserve_node_ports() {
     let f = fixture().await;
     let options = WriteOptions::default();
     let with = |ports: Value| service("web", json!({"type": "NodePort", "ports": ports}));
@@ -74,7 +74,7 @@ async fn a_node_port_stays_with_its_port() {
 }
 
 #[tokio::test]
-async fn a_local_load_balancer_holds_a_health_check_port() {
+async fn local_load_balancer_allocates_health_check_port() {
     let f = fixture().await;
     let options = WriteOptions::default();
     let local =
@@ -102,7 +102,7 @@ async fn a_local_load_balancer_holds_a_health_check_port() {
 }
 
 #[tokio::test]
-async fn load_balancer_settings_are_honoured_and_go_with_the_type() {
+async fn type_change_clears_load_balancer_settings() {
     let f = fixture().await;
     let spec = json!({
         "type": "LoadBalancer", "loadBalancerClass": "a", "allocateLoadBalancerNodePorts": false,

@@ -21,12 +21,12 @@ use crate::options::{DeleteOptions, Subresource, Write, WriteOptions};
 use crate::placement::scheduled;
 use crate::registry::Registry;
 
-/// Writes in flight at once. The store groups concurrent commands into one append.
+/// Maximum number of writes in flight. The store groups concurrent commands into one append.
 const CONCURRENCY: usize = 128;
 
 impl Registry {
-    /// Carries out independent writes; the results are in the order of the writes. Each is a
-    /// command of its own, so that one that fails does not fail the others.
+    /// Runs independent writes concurrently, and returns the results in order. Each is a separate
+    /// transaction, so one failure does not affect the others.
     pub async fn write_batch(
         &self,
         writes: Vec<Write>,
@@ -79,11 +79,11 @@ impl Registry {
         .await
     }
 
-    /// Binds a pod to a node; `uid`: of the pod that is meant, or "".
+    /// Binds a pod to a node. `uid` is a precondition unless it is empty.
     ///
     /// # Errors
-    /// [`RegistryError::Conflict`] when it is another pod, is bound to another node, or is being
-    /// deleted; and what every write may meet.
+    /// [`RegistryError::Conflict`] if the uid differs, or the pod is bound to another node or is
+    /// terminating; and the usual write errors.
     pub async fn bind(
         &self,
         key: &ObjectKey,

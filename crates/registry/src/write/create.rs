@@ -29,11 +29,11 @@ fn is_derived(kind: &Kind, options: &WriteOptions) -> bool {
     options.origin.copies_templates() && derived.contains(&kind)
 }
 
-/// A new object that has passed all of admission but quota.
+/// A new object that has passed every admission step except quota.
 struct Admitted {
     key: ObjectKey,
     value: Value,
-    /// `value` as its type, if that is at hand.
+    /// The typed form of `value`, if it is available.
     decoded: Option<Decoded>,
     /// The cached revision of the namespace (0: not cached), if its labels select plugins.
     namespace_revision: Option<u64>,
@@ -42,7 +42,7 @@ struct Admitted {
 /// The result of one transaction.
 enum Attempt {
     Created(Arc<Object>),
-    /// The namespace, a quota or an allocation changed meanwhile.
+    /// The namespace, a quota or an allocation changed concurrently.
     Conflict,
     /// Admission saw an earlier revision of the namespace than this one.
     NamespaceChanged(u64),
@@ -52,8 +52,9 @@ impl Registry {
     /// Creates an object. Sets name (from generateName), uid, creationTimestamp, generation.
     ///
     /// # Errors
-    /// [`RegistryError::AlreadyExists`], [`RegistryError::Invalid`], [`RegistryError::NotFound`]
-    /// or [`RegistryError::Forbidden`] for its namespace, and those of every write.
+    /// [`RegistryError::AlreadyExists`]; [`RegistryError::Invalid`]; [`RegistryError::NotFound`] or
+    /// [`RegistryError::Forbidden`] if the namespace is missing or terminating; and the usual write
+    /// errors.
     pub async fn create(
         &self,
         value: Value,
@@ -73,7 +74,7 @@ impl Registry {
         let kind = kind_of(&value)?;
         check_size(&mut value)?;
         if !value["metadata"].is_object() || (kind.has_status && !value["status"].is_null()) {
-            // What is to be set or left out is looked at before.
+            // Check the metadata and status before `prepare_create` overwrites or drops them.
             value = decode_with(value, kind, options.field_validation)?;
         }
         let prefix = prepare_create(kind, &mut value);
@@ -99,10 +100,10 @@ impl Registry {
         Err(RegistryError::contended())
     }
 
-    /// Creates an object from its type.
+    /// Creates an object from its typed form.
     ///
     /// # Errors
-    /// As [`Self::create`].
+    /// The same as [`Self::create`].
     pub async fn create_typed<T: Typed>(
         &self,
         object: &T,
@@ -168,7 +169,7 @@ impl Registry {
         Ok(Admitted { key, value, decoded, namespace_revision })
     }
 
-    /// Calls the mutating webhooks, and completes what they return like a client's object.
+    /// Calls the mutating webhooks, and defaults their result like a client's object.
     async fn mutate_create(
         &self,
         chain: &Chain<'_>,
@@ -245,8 +246,8 @@ impl Registry {
         }
         let mut pod = as_pod(kind, value, new.decoded.take());
         let unbound_status = pod.as_ref().and_then(|_| value.get("status").cloned());
-        // Last, when nobody else has anything to say against the pod. Who tries again leaves it to
-        // the scheduler's own queue.
+        // Schedule last, after all other checks have passed. A retry leaves the pod to the
+        // scheduler's regular queue.
         let placement = match &mut pod {
             Some(pod) if !bypass_cache => self.inner.placements.place(value, pod, options).await,
             _ => None,
@@ -270,7 +271,7 @@ impl Registry {
             placement.report_outcome(&written);
         }
         let (outcome, seen) = match written {
-            // The only fence was the placement's, and the pod can do without it.
+            // The placement's term has ended; retry with the pod unbound.
             Err(RegistryError::Fenced(_)) if options.origin == Origin::AnyMaster => {
                 return Ok(Attempt::Conflict);
             }
@@ -286,7 +287,7 @@ impl Registry {
         }
     }
 
-    /// The namespace that the object will be in must exist and stay.
+    /// The key and revision of the object's namespace, which must exist and not be terminating.
     async fn namespace_revision(
         &self,
         key: &ObjectKey,
@@ -304,7 +305,7 @@ impl Registry {
         Ok((ns_key, namespace.revision))
     }
 
-    /// The definition of the object's kind, when it has one, must stay as well.
+    /// For a custom resource, the key and revision of its CRD, which must not be terminating.
     async fn definition_revision(
         &self,
         key: &ObjectKey,
@@ -336,7 +337,7 @@ fn random_suffix() -> String {
         .collect()
 }
 
-/// The error of a failed creation, unless another attempt can succeed.
+/// Returns the error for a failed create transaction, or `Ok` if a retry can succeed.
 fn check_found(
     key: &ObjectKey,
     allocations: &Allocations,

@@ -22,12 +22,12 @@ const MAX_ATTEMPTS: usize = 32;
 /// The finalizer that keeps a namespace until its contents are deleted.
 const NAMESPACE_FINALIZER: &str = "kubernetes";
 
-/// What came of a deletion.
+/// The result of a deletion.
 #[derive(Clone, Debug)]
 pub struct Deleted {
-    /// The object as it was, or, when it goes on for a while, as it is now.
+    /// The object's last state if it was removed; otherwise its current, terminating state.
     pub object: Arc<Object>,
-    /// Is it gone already?
+    /// Whether the object was removed from the store.
     pub gone: bool,
 }
 
@@ -38,12 +38,12 @@ impl Deleted {
 }
 
 impl Registry {
-    /// Deletes an object, or marks it for deletion: a pod that runs gets its grace period and
-    /// goes when its agent says so (a deletion with grace 0); finalizers keep an object until
-    /// they are removed; a namespace goes after its content.
+    /// Deletes an object, or marks it for deletion. A running pod gets its grace period, and is
+    /// removed when its agent deletes it with a grace period of 0. Finalizers block removal, and a
+    /// namespace is removed after its contents.
     ///
     /// # Errors
-    /// [`RegistryError::NotFound`]; [`RegistryError::Conflict`] for the preconditions;
+    /// [`RegistryError::NotFound`]; [`RegistryError::Conflict`] if a precondition fails;
     /// [`RegistryError::Forbidden`] for system namespaces; [`RegistryError::Denied`].
     pub async fn delete(
         &self,
@@ -133,11 +133,11 @@ impl Registry {
         }
     }
 
-    /// Deletes the content of a namespace that is being deleted, and then the namespace. Returns
-    /// whether it is gone; when not (pods need their grace), call again later.
+    /// Deletes the contents of a terminating namespace, and then the namespace. Returns whether it
+    /// is gone. If not, for example while pods terminate, call again later.
     ///
     /// # Errors
-    /// Those of [`Self::delete`].
+    /// The same as [`Self::delete`].
     pub async fn purge_namespace(
         &self,
         name: &str,
@@ -152,7 +152,8 @@ impl Registry {
         if !namespace.is_deleting() {
             return Ok(false);
         }
-        // Nothing is created in it any more; the cache must have seen everything until then.
+        // Nothing is created in a terminating namespace, so a cache at its revision has all its
+        // objects.
         let timeout: Duration = self.inner.options.request_timeout;
         self.inner.cache.wait(namespace.revision, timeout).await?;
         let mut left = false;
@@ -169,7 +170,7 @@ impl Registry {
         if left {
             return Ok(false);
         }
-        // Others may have reasons of their own to keep it.
+        // Remove only the `kubernetes` finalizer; others may still hold the namespace.
         let options = WriteOptions { origin: fence.into(), ..WriteOptions::default() };
         let mut finalize = |old: &Object| {
             let mut new = old.value();
@@ -203,7 +204,7 @@ pub(crate) fn check_preconditions(
     Ok(())
 }
 
-/// The object with the marks of its deletion.
+/// The object with its deletion timestamp, grace period and propagation finalizer set.
 fn marked(kind: &Kind, old: &Value, options: &DeleteOptions) -> Value {
     let mut new = old.clone();
     let strategy = strategy::of(kind);

@@ -8,7 +8,7 @@ use super::*;
 use crate::RegistryOptions;
 
 #[tokio::test]
-async fn a_full_store_still_takes_deletions_scaling_down_and_the_leaders_writes() {
+async fn full_store_accepts_essential_writes() {
     let store = MemoryStore::new();
     let registry =
         Registry::start(store.clone(), RegistryOptions::default(), CancellationToken::new());

@@ -20,7 +20,7 @@ use crate::object::Object;
 use crate::options::{DeleteOptions, Write, WriteOptions};
 use crate::registry::Registry;
 
-/// Events that are remembered to detect repetitions.
+/// Maximum number of events tracked for deduplication.
 const MAX_TRACKED_EVENTS: usize = 4096;
 /// Events taken from the queue at a time.
 const BATCH_SIZE: usize = 128;
@@ -34,12 +34,12 @@ const AGGREGATE_THRESHOLD: usize = 10;
 const AGGREGATE_WINDOW: Duration = Duration::from_secs(600);
 /// Message prefix of an aggregated Event, as in Kubernetes.
 const AGGREGATE_PREFIX: &str = "(combined from similar events): ";
-/// Normal events written in a second, when there are many for long: a thousand pods that start at
-/// once would cost as many writes as the pods themselves. Warnings are always written.
+/// Sustained rate limit for Normal events. Without it, starting a thousand pods would cost as many
+/// Event writes as pod writes. Warnings are not limited.
 const NORMAL_PER_SECOND: u32 = 100;
-/// Normal events written at once, after less busy times.
+/// Burst size of the rate limit for Normal events.
 const NORMAL_BURST: u32 = 1_000;
-/// Longer messages are cut.
+/// Longer messages are truncated to this many bytes.
 const MESSAGE_MAX: usize = 1024;
 
 /// The fields that identify repetitions of one event.
@@ -76,7 +76,7 @@ struct EventAggregator {
 }
 
 impl EventAggregator {
-    /// The event as it is to be written, and what makes it the same as others.
+    /// Returns the event's deduplication key and the event to write, which may be an aggregate.
     fn combine(&mut self, mut record: EventRecord, now: Instant) -> (EventKey, EventRecord) {
         let same = event_key(&record);
         let mut group = same.clone();
@@ -125,12 +125,12 @@ impl TokenBucket {
     }
 }
 
-/// Events about objects without a namespace are in `default`.
+/// Events about cluster-scoped objects are stored in `default`.
 fn namespace_of(record: &EventRecord) -> &str {
     record.object.namespace.as_deref().filter(|ns| !ns.is_empty()).unwrap_or("default")
 }
 
-/// Writes what the queue holds until cancelled.
+/// Writes queued events until cancelled.
 pub(crate) async fn run(
     registry: Registry,
     mut queue: mpsc::Receiver<EventRecord>,
@@ -149,7 +149,7 @@ pub(crate) async fn run(
             return;
         }
         let now = Instant::now();
-        // Repetitions within the batch cost one write together.
+        // Duplicates within the batch are merged into one write.
         let mut counts: HashMap<EventKey, (EventRecord, i32)> = HashMap::new();
         for record in batch.drain(..) {
             if record.event_type == EventType::Normal && !budget.take(now) {
@@ -186,7 +186,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Counts up the event that is there, or creates one; returns its name.
+/// Increments the count of the existing Event, or creates a new one. Returns its name.
 async fn write(
     registry: &Registry,
     known: Option<String>,
@@ -205,7 +205,7 @@ async fn write(
             })
             .await;
         match counted {
-            // It has expired: begin a new one.
+            // The Event has expired; create a new one.
             Err(error) if error.is_not_found() => {}
             other => return other.map(|object| object.name().to_owned()),
         }
@@ -244,7 +244,8 @@ fn new_event(namespace: &str, record: &EventRecord, count: i32) -> Event {
 }
 
 impl Registry {
-    /// Removes events that have not happened for an hour. Returns how many.
+    /// Deletes Events whose last occurrence was at least an hour ago. Returns how many were
+    /// deleted.
     pub async fn expire_events(&self, now: Timestamp, fence: Option<Term>) -> usize {
         let events = self.inner.cache.list(&kinds::EVENT, None);
         let mut expired = 0;
@@ -256,10 +257,10 @@ impl Registry {
             let removed = results.iter().filter(|result| result.is_ok()).count();
             expired += removed;
             if any && removed == 0 {
-                // The store takes nothing now: the next call tries again.
+                // Every deletion failed; the next call retries.
                 break;
             }
-            // There may be very many, and others want to work too.
+            // The backlog can be large, so let other tasks run.
             tokio::task::yield_now().await;
         }
         expired
@@ -289,7 +290,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn normal_events_have_a_budget_that_grows_again() {
+    fn token_bucket_refills_up_to_burst() {
         let start = Instant::now();
         let mut budget = TokenBucket::new(start);
         let taken = |budget: &mut TokenBucket, at| (0..5_000).filter(|_| budget.take(at)).count();
@@ -312,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flood_becomes_a_few_events() {
+    fn aggregates_flood_of_similar_events() {
         let (mut aggregator, start) = (EventAggregator::default(), Instant::now());
         let mut different = HashSet::new();
         for pod in 0..1000 {

@@ -23,30 +23,31 @@ const MAX_ATTEMPTS: usize = 32;
 /// Reason and message of an evicted pod's `DisruptionTarget` condition.
 const EVICTION_CONDITION: (&str, &str) = ("EvictionByEvictionAPI", "Eviction API: evicting");
 
-/// What a budget says to an eviction.
+/// How a PodDisruptionBudget permits an eviction.
 enum Verdict {
-    /// It is none of its business: the pod is not one of those it keeps.
+    /// The pod is unready and does not count against the budget.
     Exempt,
-    /// It allows one, and is so written.
+    /// The budget allows a disruption. Holds the budget with this eviction charged to it.
     Counted(Box<PodDisruptionBudget>),
 }
 
 impl Registry {
-    /// Deletes a pod when its disruption budget allows it now.
+    /// Deletes a pod if its PodDisruptionBudget allows it.
     ///
     /// Invariant: an eviction is first counted in the budget, in a write that compares the
     /// budget's revision, so that two evictions never use the same allowance.
     ///
     /// # Errors
-    /// [`RegistryError::TooManyRequests`] when the budget forbids it: try again later. Else
-    /// those of [`Self::delete`].
+    /// [`RegistryError::TooManyRequests`] if the budget forbids it, in which case retry later; and
+    /// the errors of [`Self::delete`].
     pub async fn evict(
         &self,
         namespace: &str,
         name: &str,
         options: &DeleteOptions,
     ) -> Result<Deleted, RegistryError> {
-        // Looked up first: a repeat must not charge the budget for a later pod of the same name.
+        // Check for a replay first, so that a retry does not charge the budget for a later pod of
+        // the same name.
         if let Some(id) = &options.request_id
             && let Some((object, effect)) = Box::pin(self.recall(id, &kinds::POD)).await?
         {
@@ -61,7 +62,7 @@ impl Registry {
         // As in Kubernetes, plugins see an eviction and not also a deletion.
         let options = &DeleteOptions { skip_plugins: true, ..options.clone() };
         for _ in 0..MAX_ATTEMPTS {
-            // What another master wrote a moment ago counts: that the pod is ready, or a budget.
+            // Catch up with other masters' writes, such as a new budget or the pod becoming ready.
             self.sync_cache(Consistency::Linearizable).await?;
             let object = self.load(&key).await?.object;
             check_preconditions(&key, &object, options)?;
@@ -72,7 +73,7 @@ impl Registry {
                 exact.revision = Some(object.revision);
             }
             match self.delete_evicted(&key, &typed, granted, exact).await {
-                // It is not as it was, and may need leave by now.
+                // The pod has changed and may no longer be exempt from the budget.
                 Err(error) if error.is_conflict() && !granted => {}
                 done => return done,
             }
@@ -80,7 +81,8 @@ impl Registry {
         Err(RegistryError::contended())
     }
 
-    /// Deletes the pod that the options name; `granted`: whatever has become of it meanwhile.
+    /// Marks the pod as a disruption target and deletes it. Unless `granted`, the pod must not have
+    /// changed since the check.
     async fn delete_evicted(
         &self,
         key: &ObjectKey,
@@ -92,7 +94,7 @@ impl Registry {
             let DeleteOptions { fence, revision, .. } = options;
             let write = WriteOptions { origin: fence.into(), revision, ..WriteOptions::default() };
             let marked = self.mark_disrupted(object, EVICTION_CONDITION, &write).await?;
-            // The mark is a change, too.
+            // Setting the condition changed the pod's revision.
             options.revision = (!granted).then_some(marked.revision);
         }
         self.delete(key.kind, &key.namespace, &key.name, &options).await
@@ -138,7 +140,7 @@ impl Registry {
             };
             match self.update_status(value, &write).await {
                 Ok(_) => return Ok(true),
-                // Gone meanwhile: nobody forbids it.
+                // The budget was deleted concurrently, so nothing forbids the eviction.
                 Err(error) if error.is_not_found() => return Ok(true),
                 Err(error) if error.is_conflict() => budget = self.reload(&key).await?.object,
                 Err(error) => return Err(error),
@@ -147,11 +149,12 @@ impl Registry {
         Err(RegistryError::contended())
     }
 
-    /// Says on a pod why it is about to be deleted: rules of Jobs tell disruptions from failures by
-    /// that. The reason is one of Kubernetes', and the first one stays.
+    /// Sets the pod's `DisruptionTarget` condition, by which Jobs' pod failure policies tell
+    /// disruptions from failures. `reason` is one of Kubernetes' values. An existing condition is
+    /// kept.
     ///
     /// # Errors
-    /// As [`Self::modify_status`].
+    /// The same as [`Self::modify_status`].
     pub async fn mark_disrupted(
         &self,
         object: &Pod,
@@ -206,7 +209,7 @@ fn selects(budget: &Object, object: &Pod) -> bool {
     })
 }
 
-/// `ready`: the pod says so, and its node answers.
+/// `ready` is true if the pod is Ready and its node is reachable.
 fn check_budget(
     budget: &PodDisruptionBudget,
     object: &Pod,
@@ -219,7 +222,7 @@ fn check_budget(
     let spec = budget.spec.as_ref();
     let always =
         spec.and_then(|spec| spec.unhealthy_pod_eviction_policy.as_deref()) == Some("AlwaysAllow");
-    // A pod that is not ready is no loss, as long as the others are enough.
+    // An unready pod may be evicted if enough other pods are healthy, or under `AlwaysAllow`.
     if !ready && (always || (healthy >= desired && desired > 0)) {
         return Ok(Verdict::Exempt);
     }

@@ -36,13 +36,13 @@ use crate::txn::{Loaded, Outcome, TxnBuilder, check_length, check_size, encode};
 /// Attempts of one request when it conflicts with concurrent writers.
 const MAX_ATTEMPTS: usize = 32;
 
-/// What a change makes of an object; `None` means "leave it".
+/// Computes an object's new content; `None` leaves it unchanged.
 pub(crate) type Edit<'a> = dyn FnMut(&Object) -> Result<Option<Edited>, RegistryError> + Send + 'a;
 
 /// The new content of an updated object.
 enum Replacement {
     Object(Value),
-    /// As it will be stored.
+    /// JSON that is ready to store.
     Text(Bytes),
 }
 
@@ -55,8 +55,8 @@ impl Registry {
         QuotaCheck { cache: &self.inner.cache, sealer: &self.inner.proposer.sealer }
     }
 
-    /// Replaces an object, but for its status. A resourceVersion in the metadata is the
-    /// precondition; without one it is replaced whatever it is.
+    /// Replaces an object, except for its status. A resourceVersion in the metadata is a
+    /// precondition; without one, the update is unconditional.
     ///
     /// # Errors
     /// [`RegistryError::NotFound`], [`RegistryError::Conflict`], [`RegistryError::Invalid`].
@@ -68,10 +68,10 @@ impl Registry {
         self.replace(value, Subresource::Main, options).await
     }
 
-    /// Replaces an object's status; the rest of `value` is not looked at.
+    /// Replaces an object's status, ignoring the rest of `value`.
     ///
     /// # Errors
-    /// As [`Self::update`].
+    /// The same as [`Self::update`].
     pub async fn update_status(
         &self,
         value: Value,
@@ -80,10 +80,10 @@ impl Registry {
         self.replace(value, Subresource::Status, options).await
     }
 
-    /// Replaces one part of an object; the rest of `value` is not looked at.
+    /// Replaces one subresource of an object, ignoring the rest of `value`.
     ///
     /// # Errors
-    /// As [`Self::update`].
+    /// The same as [`Self::update`].
     pub async fn replace(
         &self,
         mut value: Value,
@@ -109,11 +109,11 @@ impl Registry {
         .await
     }
 
-    /// Reads, changes and writes an object (not its status) until no other writer interferes.
-    /// The closure may run several times; it returns false to leave the object as it is.
+    /// Read-modify-write of an object, excluding its status, retried on conflicts. The closure may
+    /// run several times, and returns false to leave the object unchanged.
     ///
     /// # Errors
-    /// As [`Self::update`]; [`RegistryError::BadRequest`] when `kind` is not the type's.
+    /// The same as [`Self::update`]; [`RegistryError::BadRequest`] if `kind` does not match `T`.
     pub async fn modify<T: Typed>(
         &self,
         kind: &'static Kind,
@@ -129,7 +129,7 @@ impl Registry {
     /// [`Self::modify`] for the status: other changes are dropped.
     ///
     /// # Errors
-    /// As [`Self::modify`].
+    /// The same as [`Self::modify`].
     pub async fn modify_status<T: Typed>(
         &self,
         kind: &'static Kind,
@@ -143,7 +143,7 @@ impl Registry {
             .await
     }
 
-    /// The core of every change.
+    /// The common path of all updates. Idempotent if the options have a request ID.
     pub(crate) async fn edit(
         &self,
         key: &ObjectKey,
@@ -192,7 +192,7 @@ impl Registry {
             let edited = match edit(&base.object) {
                 Ok(Some(edited)) => edited,
                 Ok(None) => return Ok(done(base.object)),
-                // It may be the cache's lag that is wrong, not the request.
+                // The error may be due to a stale cache; retry on the stored object.
                 Err(_) if !base.verified => {
                     base = self.reload(key).await?;
                     continue;
@@ -203,7 +203,7 @@ impl Registry {
                 self.admit_update(chain.as_ref(), &base.object, edited, subresource, options).await;
             let new = match new {
                 Ok(Some(new)) => new,
-                // Storage migration relies on a write without changes to store the new version.
+                // Storage migration relies on a no-op write storing the new version.
                 Ok(None) if migrates => Replacement::Object(base.object.value()),
                 Ok(None) if base.verified => return Ok(done(base.object)),
                 Err(error) if base.verified => return Err(error),
@@ -221,7 +221,8 @@ impl Registry {
         Err(key.conflict(MODIFIED_MESSAGE))
     }
 
-    /// One transaction that replaces `old` by `new`. The inner error is what is there instead.
+    /// Replaces `old` by `new` in one transaction. On a conflict, the inner error holds the current
+    /// object, if any.
     async fn write(
         &self,
         key: &ObjectKey,
@@ -293,8 +294,8 @@ impl Registry {
     }
 }
 
-/// Is this update accepted at the storage quota? Those are that the leader makes to keep workloads
-/// running, and those that it takes to delete, drain or scale down.
+/// Whether the update is accepted at the storage quota: the leader's writes, which keep workloads
+/// running, and those needed to delete, drain or scale down.
 fn is_essential(old: &Object, new: &Value, options: &WriteOptions) -> bool {
     let replicas = |object: &Value| object["spec"]["replicas"].as_u64();
     options.origin.is_essential()

@@ -9,7 +9,8 @@ use crate::error::RegistryError;
 use crate::object::{metadata_mut, now_text};
 use crate::options::Subresource;
 
-/// Sets what the system sets; returns the prefix when a name is to be generated.
+/// Sets the server-managed fields of a new object. Returns the name prefix if a name must be
+/// generated.
 pub(crate) fn prepare_create(kind: &Kind, value: &mut Value) -> Option<String> {
     if kind.has_status
         && let Some(object) = value.as_object_mut()
@@ -18,7 +19,7 @@ pub(crate) fn prepare_create(kind: &Kind, value: &mut Value) -> Option<String> {
     }
     let meta = metadata_mut(value);
     if !kind.namespaced {
-        // Charts give one to all of their objects.
+        // Helm charts set a namespace even on cluster-scoped objects.
         meta.remove("namespace");
     }
     for field in ["resourceVersion", "deletionTimestamp", "deletionGracePeriodSeconds", "selfLink"]
@@ -30,12 +31,12 @@ pub(crate) fn prepare_create(kind: &Kind, value: &mut Value) -> Option<String> {
     meta.insert("generation".into(), 1.into());
     let named = meta.get("name").and_then(Value::as_str).is_some_and(|name| !name.is_empty());
     let prefix = meta.get("generateName").and_then(Value::as_str).map(str::to_owned);
-    // So that the rest fits into a label.
+    // With the 5-character suffix, the name fits in a label value.
     prefix.filter(|_| !named).map(|prefix| prefix.chars().take(58).collect())
 }
 
-/// Whether an update is one of the control plane's status writes or bindings. They are so many that
-/// [`take_part`] is all that is done for them: the rest is neither copied nor compared.
+/// Whether an update is one of the control plane's status writes or bindings. These are so frequent
+/// that they use only [`take_part`], without copying or comparing the rest of the object.
 pub(super) fn is_plain_part(
     kind: &Kind,
     new: &Value,
@@ -48,7 +49,8 @@ pub(super) fn is_plain_part(
         && new["metadata"]["managedFields"].is_null()
 }
 
-/// `new` with its defaults and field owners, and with what may not change taken from `old`.
+/// Applies defaults and field ownership to `new`, and restores from `old` the fields that this
+/// update may not change.
 pub(super) fn merge_update(
     kind: &'static Kind,
     mut new: Value,
@@ -110,7 +112,7 @@ pub(super) fn merge_update(
     Ok(new)
 }
 
-/// Sets the generation of a merged update and validates it; `None` when nothing is different.
+/// Sets the generation of a merged update and validates it; `None` if nothing changed.
 pub(super) fn finish_update(
     kind: &'static Kind,
     mut new: Value,
@@ -134,15 +136,15 @@ pub(super) fn finish_update(
             resize::validate(&new, old)?;
             validate_spec_change(kind, &new, old)?;
         }
-        // Typed ones were checked when they were decoded, custom ones only their schema can check.
+        // Built-in kinds were checked during decoding; a custom resource needs its schema.
         Subresource::Status if kind.is_custom() => kind.validate_update(&new, old)?,
         Subresource::Status | Subresource::Finalize | Subresource::Bind => {}
     }
     Ok(Some(new))
 }
 
-/// Moves what a write of the status or of the node is about from `new` to `old`. Says whether
-/// that changes anything.
+/// Moves the status and, for a binding, the node name from `new` to `old`. Returns whether `old`
+/// changed.
 pub(super) fn take_part(old: &mut Value, new: &mut Value, subresource: Subresource) -> bool {
     let mut changed = take_over(old, "status", new);
     if subresource == Subresource::Bind {
@@ -151,7 +153,7 @@ pub(super) fn take_part(old: &mut Value, new: &mut Value, subresource: Subresour
     changed
 }
 
-/// Moves a field of `from` to the place of that of `to`. Says whether that changes anything.
+/// Moves `field` from `from` to `to`. Returns whether `to` changed.
 fn take_over(to: &mut Value, field: &str, from: &mut Value) -> bool {
     let content = from.as_object_mut().and_then(|from| from.remove(field));
     if to.get(field) == content.as_ref() {
@@ -168,12 +170,12 @@ fn validate_spec_change(kind: &Kind, new: &Value, old: &Value) -> Result<(), Inv
     if invalid.errors.is_empty() { Ok(()) } else { Err(invalid) }
 }
 
-/// `old` with the containers for debugging of `new`: those that are there stay as they are.
+/// `old` with the ephemeral containers of `new`. Existing ones may not be changed or removed.
 fn add_ephemeral(kind: &Kind, new: &Value, old: &Value) -> Result<Value, RegistryError> {
     const FIELD: &str = "ephemeralContainers";
     let list = |value: &Value| value["spec"][FIELD].as_array().cloned().unwrap_or_default();
     let wanted = list(new);
-    // Names are unique, and to compare all with all could take long.
+    // Names are unique, so match by name to avoid a deep comparison of every pair.
     let stays = |one: &Value| {
         let named = wanted.iter().find(|other| other["name"] == one["name"]);
         named.is_some_and(|other| semantic::same(one, other))
@@ -189,8 +191,8 @@ fn add_ephemeral(kind: &Kind, new: &Value, old: &Value) -> Result<Value, Registr
     Ok(value)
 }
 
-/// What counts for the generation: the spec, or of custom kinds everything but the metadata and
-/// a status that is a subresource.
+/// The fields that affect the generation: the spec or, for custom kinds, everything except the
+/// metadata and a status subresource.
 fn content<'a>(kind: &Kind, value: &'a Value) -> Vec<(&'a String, &'a Value)> {
     let counts = |field: &str| match field {
         "apiVersion" | "kind" | "metadata" => false,
@@ -201,8 +203,8 @@ fn content<'a>(kind: &Kind, value: &'a Value) -> Vec<(&'a String, &'a Value)> {
     value.as_object().into_iter().flatten().filter(|(field, _)| counts(field)).collect()
 }
 
-/// Who owns what after a write: what the writer says of it (clients that move from one way of
-/// applying to another do), or what it was. One empty entry means that all is to be forgotten.
+/// The `managedFields` that an update starts from: those in the request, which clients set when
+/// migrating between apply modes, or else the stored ones. A single empty entry clears them.
 fn managed_fields(new: &Value, old: &Value) -> Option<Value> {
     let given = &new["metadata"]["managedFields"];
     match given.as_array().map(Vec::as_slice) {
@@ -212,7 +214,7 @@ fn managed_fields(new: &Value, old: &Value) -> Option<Value> {
     }
 }
 
-/// The system's fields of the metadata cannot be written by users.
+/// Restores the server-managed metadata fields, which users cannot write.
 pub(super) fn keep_metadata(new: &mut Value, old: &Value) {
     let meta = metadata_mut(new);
     for field in [

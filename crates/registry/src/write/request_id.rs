@@ -31,7 +31,7 @@ const NO_EFFECT: &[u8] = b"n";
 const SWEEP_INTERVAL: Duration = Duration::from_secs(30);
 /// Records are kept for this many intervals: five minutes, which is half of the default history.
 const INTERVALS_KEPT: usize = 10;
-/// With more records than this, they are kept for one interval.
+/// Above this many records, retention drops to one interval.
 const MAX_RECORDS: u64 = 100_000;
 /// Records that a sweep reads at a time.
 const PAGE: u64 = 4096;
@@ -40,21 +40,20 @@ const PAGE: u64 = 4096;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum WriteEffect {
-    /// The object is new.
     Created = b'c',
-    /// It has changed, or was marked for deletion.
+    /// The object was changed or marked for deletion.
     Updated = b'u',
-    /// It is gone.
+    /// The object was removed from the store.
     Deleted = b'd',
 }
 
-/// The identity of one client request. Clones share what became of it.
+/// The identity of one client request. Clones share its outcome.
 #[derive(Clone, Debug)]
 pub struct RequestId {
     record: Bytes,
     effect: Arc<OnceLock<WriteEffect>>,
     is_retry: bool,
-    /// This attempt has looked for a record, found none, and tried no write since.
+    /// Whether this attempt has looked for a record, found none, and not tried to write since.
     found_no_record: Arc<AtomicBool>,
 }
 
@@ -131,8 +130,8 @@ impl Registry {
         Some(Record { id, effect, object: object.store_key() })
     }
 
-    /// Runs `write`. Unless that has written, an earlier attempt may be why it failed or changed
-    /// nothing, and then `replay` makes the result from what that attempt wrote.
+    /// Runs `write`. If it fails or changes nothing, an earlier attempt may be the reason; `replay`
+    /// then builds the result from what that attempt wrote.
     pub(crate) async fn once<T>(
         &self,
         id: &RequestId,
@@ -154,12 +153,13 @@ impl Registry {
         }
     }
 
-    /// Call this before a write's response is sent. If a retry has changed nothing, this records that.
-    /// Otherwise an earlier attempt that waits in a frozen master could still take effect, and undo what
-    /// the client writes next.
+    /// Records that a retry had no effect. Call it before sending a write's response. Otherwise an
+    /// earlier attempt stuck in a frozen master could still apply, and undo the client's next
+    /// write.
     ///
     /// # Errors
-    /// [`RegistryError::Unavailable`] if an earlier attempt has just completed. The next gets its result.
+    /// [`RegistryError::Unavailable`] if an earlier attempt has just completed. The next retry gets
+    /// its result.
     pub async fn conclude(&self, id: Option<&RequestId>) -> Result<(), RegistryError> {
         let is_open = |id: &&RequestId| id.effect().is_none() && id.found_no_record.load(Relaxed);
         let Some(id) = id.filter(|id| id.is_retry).filter(is_open) else { return Ok(()) };
@@ -176,10 +176,10 @@ impl Registry {
         }
     }
 
-    /// The object as an earlier attempt of the request left it, if one has written.
+    /// The object as an earlier attempt of this request wrote it, if any attempt has written.
     ///
     /// # Errors
-    /// [`RegistryError::Conflict`] if one has, and the history no longer holds its result.
+    /// [`RegistryError::Conflict`] if an attempt has written but its result has been compacted.
     pub async fn recall(
         &self,
         id: &RequestId,
@@ -208,7 +208,8 @@ impl Registry {
         Ok(Some((object, effect)))
     }
 
-    /// A key as of a revision that this master has applied; `None` if that is no longer known.
+    /// Reads a key at a revision that this master has applied; `None` if that value has been
+    /// compacted.
     async fn read_at(
         &self,
         key: Bytes,
@@ -227,8 +228,8 @@ impl Registry {
 
     /// While this master leads, deletes old records. Runs until `cancel`.
     ///
-    /// Every master notes its revision once per interval, so ages need no wall clock and outlast a
-    /// change of the leader.
+    /// Every master samples its revision once per interval, so ages need no wall clock and survive
+    /// leader changes.
     pub async fn expire_request_ids(self, cancel: CancellationToken) {
         let store = &self.inner.store;
         let mut revisions = VecDeque::new();
@@ -244,7 +245,7 @@ impl Registry {
         }
     }
 
-    /// `revisions` are those of the last intervals, the newest first.
+    /// Deletes expired records. `revisions` has one sample per interval, newest first.
     async fn sweep(&self, revisions: &VecDeque<Revision>, term: Term) -> Result<(), RegistryError> {
         let store = &self.inner.store;
         let mut range = KeyRange::prefix(PREFIX);

@@ -33,7 +33,7 @@ async fn records(store: &SharedStore) -> Vec<KeyValue> {
 }
 
 #[tokio::test]
-async fn a_repeated_create_generates_one_name() {
+async fn repeated_create_generates_one_name() {
     let (store, [one, other]) = masters().await;
     let new = || secret(json!({"generateName": "s-"}), "b25l");
     let (first, second) = (keyed(1), keyed(1));
@@ -46,7 +46,7 @@ async fn a_repeated_create_generates_one_name() {
 }
 
 #[tokio::test]
-async fn repeats_get_the_first_result_after_later_writes() {
+async fn retry_replays_first_result_after_later_writes() {
     let (_store, [one, other]) = masters().await;
     let named = |password| secret(json!({"name": "s"}), password);
     let created = one.create(named("b25l"), &keyed(1)).await.unwrap();
@@ -64,7 +64,7 @@ async fn repeats_get_the_first_result_after_later_writes() {
 }
 
 #[tokio::test]
-async fn a_failed_request_can_be_repeated() {
+async fn failed_request_can_be_retried() {
     let (_store, [one, _]) = masters().await;
     let named = |password| secret(json!({"name": "s"}), password);
     assert!(one.update(named("dHdv"), &keyed(1)).await.unwrap_err().is_not_found());
@@ -73,7 +73,7 @@ async fn a_failed_request_can_be_repeated() {
 }
 
 #[tokio::test]
-async fn a_compacted_result_is_not_applied_again() {
+async fn retry_after_compaction_is_not_reapplied() {
     let (store, [one, _]) = masters().await;
     let named = |name, password| secret(json!({"name": name}), password);
     let kept = one.create(named("kept", "b25l"), &keyed(1)).await.unwrap();
@@ -102,7 +102,7 @@ async fn only_old_records_expire() {
 }
 
 #[tokio::test]
-async fn a_retry_without_effect_excludes_a_delayed_attempt() {
+async fn no_op_retry_blocks_delayed_attempt() {
     let (_store, [frozen, other]) = masters().await;
     let named = |password| secret(json!({"name": "s"}), password);
     let retry = |key| WriteOptions { request_id: Some(RequestId::new(&[key], true)), ..keyed(key) };

@@ -10,7 +10,7 @@ use crate::cache::Cache;
 use crate::error::RegistryError;
 
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
-/// How the version of an agent that cannot resize containers starts.
+/// The version prefix of agents that cannot resize containers.
 const OLD_AGENT_VERSION: &str = "quorate-0.1.";
 
 fn invalid(pod: &Value, errors: Vec<FieldError>) -> RegistryError {
@@ -38,7 +38,8 @@ pub(super) fn merge(new: &Value, old: &Value) -> Result<Value, RegistryError> {
             }
         }
     }
-    // Taken over so that `validate` refuses it, instead of dropping it silently.
+    // Copy pod-level resources, so that `validate` rejects them instead of their being silently
+    // dropped.
     if let Some(resources) = new["spec"].get("resources") {
         merged["spec"]["resources"] = resources.clone();
     }

@@ -8,8 +8,8 @@ use crate::error::RegistryError;
 use crate::registry::Registry;
 use crate::txn::TxnBuilder;
 
-/// What has been issued to a common name, and revoked. Both are creation times of credential IDs,
-/// in Unix milliseconds; 0 means none.
+/// The issuance and revocation state of a common name. Both fields are creation times of credential
+/// IDs, in Unix milliseconds; 0 means none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Issuance {
     /// The newest ID that is known to exist. It makes revocation independent of clock skew.
@@ -19,7 +19,7 @@ pub struct Issuance {
 }
 
 impl Issuance {
-    /// Prefix of the store keys, which the common name follows.
+    /// The store key prefix, followed by the common name.
     pub const PREFIX: &str = "\0quorate/credentials/names/";
 
     /// The store key of a common name.

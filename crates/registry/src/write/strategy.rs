@@ -21,7 +21,7 @@ const DEFAULT_GRACE_SECONDS: u64 = 30;
 /// The steps of a write that depend on the kind. By default each does nothing.
 #[async_trait]
 pub(super) trait Strategy: Sync {
-    /// Copies into an update of the main resource what it must not lose or change.
+    /// Carries over the fields that an update of the main resource must not drop or change.
     fn keep(&self, _new: &mut Value, _old: &Value) {}
 
     /// Checks a creation or an update against the state of the cluster.
@@ -40,7 +40,7 @@ pub(super) trait Strategy: Sync {
         Ok(None)
     }
 
-    /// Refuses the deletion of an object that must stay.
+    /// Rejects the deletion of a protected object.
     fn check_delete(&self, _name: &str) -> Result<(), RegistryError> {
         Ok(())
     }
@@ -50,7 +50,7 @@ pub(super) trait Strategy: Sync {
         0
     }
 
-    /// Shows in the object that it is being deleted, other than in its metadata.
+    /// Marks the object as terminating in fields outside its metadata.
     fn mark_deleted(&self, _new: &mut Value) {}
 
     /// Whether anything other than its metadata keeps a deleted object in the store.
@@ -58,7 +58,7 @@ pub(super) trait Strategy: Sync {
         false
     }
 
-    /// Adds to the transaction that removes the object what has to go with it.
+    /// Adds the kind's cleanup to the transaction that removes the object.
     async fn release(
         &self,
         _registry: &Registry,
@@ -69,7 +69,6 @@ pub(super) trait Strategy: Sync {
     }
 }
 
-/// The strategy of a kind.
 pub(super) fn of(kind: &Kind) -> &'static dyn Strategy {
     if *kind == kinds::POD {
         &Pods
@@ -100,7 +99,7 @@ impl Strategy for Pods {
         }
     }
 
-    /// Only a pod that runs on a node gets any.
+    /// Only a pod that is bound and has not finished gets a grace period.
     fn grace_seconds(&self, old: &Value, options: &DeleteOptions) -> u64 {
         let bound = old["spec"]["nodeName"].as_str().is_some_and(|node| !node.is_empty());
         let ended = matches!(old["status"]["phase"].as_str(), Some("Succeeded" | "Failed"));

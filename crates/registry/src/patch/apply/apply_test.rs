@@ -22,7 +22,7 @@ fn writer(manager: &str, apply: bool) -> Writer<'_> {
     }
 }
 
-/// As the registry does it, without decoding and defaults.
+/// Applies `config` as the registry does, but without decoding or defaulting.
 fn apply(live: &Value, config: &Value, manager: &str, force: bool) -> Result<Value, ApplyError> {
     let by = writer(manager, true);
     let applying = begin(live, config, &by)?;
@@ -71,7 +71,7 @@ fn web(image: &str) -> Value {
 }
 
 #[test]
-fn sets_are_written_as_kubernetes_writes_them() {
+fn managed_fields_use_kubernetes_format() {
     let config = deployment(Some(2), json!([web("web:1")]));
     let object = apply(&live(), &config, "kubectl", false).unwrap();
     let entry = &object["metadata"]["managedFields"][0];
@@ -96,10 +96,10 @@ fn sets_are_written_as_kubernetes_writes_them() {
 }
 
 #[test]
-fn what_others_own_is_a_conflict_unless_it_is_the_same() {
+fn changing_another_managers_field_conflicts() {
     let config = deployment(Some(2), json!([web("web:1")]));
     let object = apply(&live(), &config, "one", false).unwrap();
-    // The same values are shared.
+    // Applying the same values shares ownership.
     let object = apply(&object, &config, "two", false).unwrap();
     assert_eq!(owned(&object, "one"), owned(&object, "two"));
     let other = deployment(Some(3), json!([web("web:2")]));
@@ -118,12 +118,12 @@ fn what_others_own_is_a_conflict_unless_it_is_the_same() {
     let forced = apply(&object, &other, "two", true).unwrap();
     assert_eq!(forced["spec"]["replicas"], 3);
     assert!(!owned(&forced, "one").contains(&".spec.replicas".to_owned()));
-    // And now the first is the one who would take it over.
+    // After the forced apply, the first manager gets the conflict.
     assert!(apply(&forced, &config, "one", false).is_err());
 }
 
 #[test]
-fn conflicts_with_updates_name_the_version() {
+fn conflict_with_update_names_api_version() {
     let object = apply(&live(), &deployment(Some(2), json!([])), "one", false).unwrap();
     let scaled = update(&object, deployment(Some(5), json!([])), "kubectl-scale");
     assert!(!owned(&scaled, "one").contains(&".spec.replicas".to_owned()));
@@ -135,19 +135,19 @@ fn conflicts_with_updates_name_the_version() {
     let text = "Apply failed with 1 conflict: conflict with \"kubectl-scale\" using apps/v1 at \
                 2026-01-01T00:00:00Z: .spec.replicas";
     assert_eq!(conflict_text(&causes), text);
-    // Leaving it out gives it up.
+    // Omitting the field gives up ownership of it.
     let object = apply(&scaled, &deployment(None, json!([])), "one", false).unwrap();
     assert_eq!(object["spec"]["replicas"], 5);
 }
 
 #[test]
-fn what_is_applied_no_longer_goes() {
+fn prunes_fields_dropped_from_configuration() {
     let sidecar = json!({"name": "log", "image": "log:1"});
     let both = deployment(Some(2), json!([web("web:1"), sidecar]));
     let object = apply(&live(), &both, "one", false).unwrap();
     let object = apply(&object, &deployment(None, json!([web("web:1")])), "one", false).unwrap();
     assert_eq!(object["spec"], deployment(None, json!([web("web:1")]))["spec"]);
-    // Somebody else's field keeps an item, with its name.
+    // A field owned by another manager keeps the list item and its key.
     let mut theirs = deployment(None, json!([{"name": "web", "tty": true}]));
     let object = apply(&object, &theirs, "two", false).unwrap();
     theirs["spec"]["replicas"] = json!(1);
@@ -159,7 +159,7 @@ fn what_is_applied_no_longer_goes() {
 }
 
 #[test]
-fn order_of_lists_is_the_configurations() {
+fn merged_list_follows_applied_order() {
     let named =
         |names: &[&str]| -> Value { names.iter().map(|name| json!({"name": name})).collect() };
     let containers = |names: &[&str]| deployment(None, named(names));
@@ -175,7 +175,7 @@ fn order_of_lists_is_the_configurations() {
 }
 
 #[test]
-fn items_need_their_keys_once() {
+fn rejects_missing_or_duplicate_list_keys() {
     for (containers, problem) in [
         (
             json!([{"image": "a"}]),
@@ -193,7 +193,7 @@ fn items_need_their_keys_once() {
 }
 
 #[test]
-fn selectors_are_one_whole() {
+fn selectors_are_merged_atomically() {
     let with = |labels: Value| json!({"spec": {"selector": {"matchLabels": labels}}});
     let merged = merge(&with(json!({"a": "1"})), &with(json!({"b": "2"})), SchemaCursor::TOP);
     assert_eq!(merged, with(json!({"b": "2"})));
@@ -202,7 +202,7 @@ fn selectors_are_one_whole() {
 }
 
 #[test]
-fn custom_schemas_say_how_lists_merge() {
+fn crd_list_types_control_merging() {
     let schema = json!({"properties": {"spec": {"properties": {
         "rules": {
             "x-kubernetes-list-type": "map", "x-kubernetes-list-map-keys": ["id"],
@@ -236,7 +236,7 @@ fn custom_schemas_say_how_lists_merge() {
 }
 
 #[test]
-fn nobody_owns_status_or_identity_by_writing_the_object() {
+fn status_and_system_metadata_are_unowned() {
     let mut object = deployment(Some(1), json!([]));
     object["metadata"]["uid"] = json!("u");
     object["metadata"]["labels"] = json!({"a": "b"});
@@ -248,7 +248,7 @@ fn nobody_owns_status_or_identity_by_writing_the_object() {
 }
 
 #[test]
-fn many_updates_are_joined() {
+fn old_update_entries_merge_into_ancient_changes() {
     let mut object = deployment(Some(0), json!([]));
     for number in 0..15 {
         let mut new = content(&object);
@@ -296,10 +296,10 @@ proptest! {
         failure_persistence: None, ..ProptestConfig::with_cases(500)
     })]
 
-    /// Whoever has done what before: what is applied by force is there afterwards, belongs to
-    /// its manager, and applying it again changes nothing.
+    /// After any history of writes, a forced apply sets and owns its fields, and repeating it
+    /// changes nothing.
     #[test]
-    fn applied_is_there_and_again_is_nothing(
+    fn forced_apply_is_complete_and_idempotent(
         history in prop::collection::vec((config(), 0_u8..3, any::<bool>()), 0..5),
         last in config(),
     ) {
@@ -323,15 +323,15 @@ proptest! {
         }
         let again = apply(&applied, &last, "last", false).unwrap();
         prop_assert_eq!(&again, &applied);
-        // Nobody else's fields are gone.
+        // No other manager's fields were removed.
         let gone = compare(&content(&object), &content(&applied), SchemaCursor::TOP).removed;
         prop_assert_eq!(gone.paths(), Vec::<String>::new());
     }
 
-    /// Applying and then applying nothing leaves what was there before, when nobody else had
-    /// anything of it.
+    /// Applying an empty configuration undoes the previous apply, if no other manager shares its
+    /// fields.
     #[test]
-    fn applying_nothing_undoes(config in config()) {
+    fn empty_apply_removes_owned_fields(config in config()) {
         let applied = apply(&live(), &config, "one", false).unwrap();
         let nothing = apply(&applied, &live(), "one", false).unwrap();
         prop_assert_eq!(&nothing["metadata"]["name"], "web");
@@ -341,14 +341,14 @@ proptest! {
     }
 
     #[test]
-    fn sets_survive_their_text(config in config()) {
+    fn field_set_encoding_round_trips(config in config()) {
         let set = fields_of(&config, SchemaCursor::TOP).unwrap();
         prop_assert_eq!(&FieldSet::decode(&set.encode()), &set);
     }
 }
 
 #[test]
-fn one_cause_for_each_field() {
+fn conflict_message_groups_fields_by_manager() {
     let cause =
         |message: &str, field: &str| ConflictCause { message: message.into(), field: field.into() };
     let causes = [
@@ -379,7 +379,7 @@ mod on_a_registry {
     }
 
     #[tokio::test]
-    async fn creates_changes_and_conflicts() {
+    async fn apply_creates_updates_and_reports_conflicts() {
         let f = fixture().await;
         let apply = async |data: Value, options: ApplyOptions| {
             let (kind, part) = (&kinds::CONFIG_MAP, Subresource::Main);
@@ -409,7 +409,7 @@ mod on_a_registry {
     }
 
     #[tokio::test]
-    async fn plain_writes_are_recorded_and_others_keep_what_is_theirs() {
+    async fn plain_writes_record_field_ownership() {
         let f = fixture().await;
         let options = |manager: &str| WriteOptions {
             field_manager: Some(manager.into()),
@@ -423,7 +423,7 @@ mod on_a_registry {
         assert_eq!(entry["manager"], "kubectl-create");
         assert_eq!(entry["operation"], "Update");
         assert_eq!(entry["fieldsV1"], json!({"f:data": {"f:a": {}}}));
-        // The cluster's own work is not recorded, and forgets nothing.
+        // An internal write records no manager and keeps the existing entries.
         value["data"]["c"] = json!("3");
         value["metadata"].as_object_mut().unwrap().remove("managedFields");
         let updated = f.registry.update(value, &WriteOptions::default()).await.unwrap();
@@ -437,7 +437,7 @@ mod on_a_registry {
     }
 
     #[tokio::test]
-    async fn a_configuration_is_of_the_object_that_is_meant() {
+    async fn apply_checks_uid_and_resource_version() {
         let f = fixture().await;
         let apply = async |field: &str, value: &str| {
             let (kind, part) = (&kinds::CONFIG_MAP, Subresource::Main);
@@ -466,7 +466,7 @@ mod on_a_registry {
     }
 
     #[tokio::test]
-    async fn a_namespace_in_an_object_without_one_is_dropped() {
+    async fn apply_drops_namespace_of_cluster_scoped_object() {
         let f = fixture().await;
         let class = json!({"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass",
             "metadata": {"name": "high", "namespace": "web"}, "value": 5});
@@ -479,7 +479,7 @@ mod on_a_registry {
     }
 
     #[tokio::test]
-    async fn a_dropped_probe_takes_its_defaults_with_it() {
+    async fn dropping_probe_prunes_its_defaults() {
         let f = fixture().await;
         let apply = async |probe: Option<Value>| {
             let mut container = json!({"name": "web", "image": "web:1"});
@@ -508,7 +508,7 @@ mod on_a_registry {
 
     /// Controllers and gRPC clients write without a field manager.
     #[tokio::test]
-    async fn dropping_a_map_keeps_entries_that_nobody_owns() {
+    async fn dropping_map_keeps_unowned_entries() {
         let f = fixture().await;
         let apply = async |value: Value| {
             let (kind, part, options) = (&kinds::CONFIG_MAP, Subresource::Main, by("one", false));
@@ -522,9 +522,9 @@ mod on_a_registry {
         assert_eq!(after["data"], json!({"unowned": "2"}));
     }
 
-    /// Partial configurations are typed and checked, and what the server fills in is nobody's.
+    /// A partial configuration is checked for unknown fields, and server defaults have no owner.
     #[tokio::test]
-    async fn partial_objects_are_merged_before_they_are_judged() {
+    async fn partial_configuration_is_validated_after_merge() {
         let f = fixture().await;
         let apply = async |value: Value, options: ApplyOptions| {
             let (kind, part) = (&kinds::DEPLOYMENT, Subresource::Main);

@@ -1,9 +1,9 @@
 //! Finds the defaults that must be pruned together with a manager's fields.
 //!
-//! Nobody owns defaults, so dropping a probe from a configuration would leave its `periodSeconds`
-//! behind, and an invalid probe. Kubernetes removes every unowned field below a dropped one. Here
-//! controllers and gRPC clients write unowned fields too, so a value goes as a whole only if
-//! defaulting the manager's own fields reproduces it.
+//! Defaults have no owner, so dropping a probe from a configuration would leave an invalid probe
+//! with only `periodSeconds` and the like. Kubernetes removes every unowned field below a dropped
+//! one. Here controllers and gRPC clients also write unowned fields, so a whole value is removed
+//! only if defaulting the manager's own fields reproduces it.
 
 use std::collections::BTreeMap;
 

@@ -11,13 +11,13 @@ use super::managed::Writer;
 use super::merge::{compare, fields_of};
 use super::set::FieldSet;
 
-/// As whom kubectl applies unless it is told another name, which opts out of all this.
+/// kubectl's default field manager. Any other manager name opts out of the migration.
 const KUBECTL: &str = "kubectl";
-/// What validation allows all annotations of an object together, in bytes.
+/// The validation limit on the total size of an object's annotations, in bytes.
 const ANNOTATIONS_MAX: usize = 256 * 1024;
 
-/// The fields that the writer may change though others own them: what the annotation says and is
-/// still so.
+/// The fields that the writer may take over without a conflict: those whose live value still
+/// matches the annotation.
 pub(super) fn inherited(live: &Value, writer: &Writer<'_>) -> FieldSet {
     let none = FieldSet::default();
     let text = live["metadata"]["annotations"][LAST_APPLIED].as_str();
@@ -31,7 +31,7 @@ pub(super) fn inherited(live: &Value, writer: &Writer<'_>) -> FieldSet {
     said.difference(&since.changed).difference(&since.removed)
 }
 
-/// Keeps the annotation up to date, if there is one, for those who go on with `kubectl apply`.
+/// Keeps an existing annotation up to date, so that client-side `kubectl apply` still works.
 pub(super) fn remember(object: &mut Value, applied: &Value, writer: &Writer<'_>) {
     let annotations = object.pointer_mut("/metadata/annotations").and_then(Value::as_object_mut);
     let Some(annotations) = annotations.filter(|_| writer.manager == KUBECTL) else { return };
@@ -47,7 +47,8 @@ pub(super) fn remember(object: &mut Value, applied: &Value, writer: &Writer<'_>)
     let text = applied.to_string() + "\n";
     let length = |value: &Value| value.as_str().map_or(0, str::len);
     let others: usize = annotations.iter().map(|(key, value)| key.len() + length(value)).sum();
-    // What is too large for it is a reason to apply on the server's side: it must not fail there.
+    // Drop an oversized annotation instead of failing: large objects are a reason to use
+    // server-side apply.
     if others + LAST_APPLIED.len() + text.len() <= ANNOTATIONS_MAX {
         annotations.insert(LAST_APPLIED.into(), text.into());
     }

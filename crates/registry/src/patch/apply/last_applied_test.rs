@@ -12,7 +12,7 @@ fn map(data: Value) -> Value {
            "metadata": {"name": "m", "namespace": "default"}, "data": data})
 }
 
-/// As `kubectl apply` creates it.
+/// Creates a ConfigMap as client-side `kubectl apply` does.
 async fn applied_by_client(f: &Fixture, data: Value) -> Value {
     let mut value = map(data);
     value["metadata"]["annotations"] = json!({ LAST_APPLIED: value.to_string() });
@@ -36,12 +36,12 @@ async fn apply(f: &Fixture, data: Value, manager: &str) -> Result<Applied, Regis
 }
 
 #[tokio::test]
-async fn kubectl_goes_on_where_it_applied_itself() {
+async fn kubectl_inherits_client_side_applied_fields() {
     let f = fixture().await;
     let mut object = applied_by_client(&f, json!({"a": "1", "b": "1"})).await;
     object["data"]["b"] = json!("2");
     write(&f, object, "kubectl-edit").await;
-    // What somebody else has changed since is theirs, and to other managers everything is.
+    // kubectl conflicts only on the field edited since; other managers conflict on all fields.
     for (manager, fields) in [("kubectl", &[".data.b"][..]), ("other", &[".data.a", ".data.b"][..])]
     {
         let error = apply(&f, json!({"a": "3", "b": "3"}), manager).await.unwrap_err();
@@ -57,7 +57,7 @@ async fn kubectl_goes_on_where_it_applied_itself() {
 }
 
 #[tokio::test]
-async fn the_annotation_is_neither_made_nor_too_large() {
+async fn oversized_annotation_is_dropped_and_not_recreated() {
     let f = fixture().await;
     let text = |object: &Value| object["metadata"]["annotations"][LAST_APPLIED].clone();
     let large = json!({"a": "x".repeat(300 * 1024)});

@@ -12,9 +12,9 @@ use crate::options::Subresource;
 
 /// The manager name under which the oldest update entries are merged.
 const ANCIENT_MANAGER: &str = "ancient-changes";
-/// Entries of plain updates that are kept apart.
+/// Maximum number of Update entries; beyond it, the oldest are merged.
 const MAX_UPDATE_ENTRIES: usize = 10;
-/// Fields of the metadata that nobody owns: the system sets them, or they are the identity.
+/// Metadata fields that have no owner, because the system sets them or they identify the object.
 const SYSTEM_METADATA: &[&str] = &[
     "name",
     "namespace",
@@ -33,12 +33,12 @@ const SYSTEM_METADATA: &[&str] = &[
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Manager {
     name: String,
-    /// By server-side apply, and not by a plain write.
+    /// Whether the operation is Apply rather than Update.
     apply: bool,
     api_version: String,
     /// `status`, `scale`, …; "" for the object itself.
     subresource: String,
-    /// RFC 3339.
+    /// An RFC 3339 timestamp.
     time: String,
     fields: FieldSet,
 }
@@ -76,11 +76,11 @@ impl Manager {
         self.name == writer.manager
             && self.apply == writer.apply
             && self.subresource == writer.subresource_name()
-            // An apply in another version replaces what was applied before.
+            // An apply in another API version replaces the manager's previous apply.
             && (writer.apply || self.api_version == writer.api_version)
     }
 
-    /// As Kubernetes' messages name it.
+    /// Describes the manager as Kubernetes' conflict messages do.
     fn shown(&self) -> String {
         let mut text = Value::from(self.name.as_str()).to_string();
         if self.apply {
@@ -99,7 +99,7 @@ impl Manager {
 
 fn decode(object: &Value) -> Vec<Manager> {
     let entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
-    // An empty entry is how clients ask for all to be forgotten.
+    // Clients send an empty entry to clear `managedFields`.
     entries.map(Manager::decode).filter(|manager| !manager.fields.is_empty()).collect()
 }
 
@@ -123,7 +123,7 @@ fn encode(object: &mut Value, mut managers: Vec<Manager>) {
     }
 }
 
-/// The oldest updates lose their names when there are too many.
+/// Merges the oldest Update entries under `ANCIENT_MANAGER` while there are too many.
 fn join_ancient(managers: &mut Vec<Manager>) {
     let mut updates: Vec<Manager> = Vec::new();
     managers.retain(|manager| {
@@ -138,7 +138,8 @@ fn join_ancient(managers: &mut Vec<Manager>) {
     while updates.len() > MAX_UPDATE_ENTRIES {
         let oldest = updates.remove(0);
         let version = oldest.api_version.clone();
-        // Without a partner of the same version they are joined all the same: the paths matter.
+        // Prefer an entry of the same API version, but merge in any case, so that no paths are
+        // lost.
         let partner = updates.iter().position(|other| other.api_version == version).unwrap_or(0);
         if let Some(partner) = updates.get_mut(partner) {
             partner.fields.add(&oldest.fields);
@@ -149,17 +150,17 @@ fn join_ancient(managers: &mut Vec<Manager>) {
     managers.append(&mut updates);
 }
 
-/// Who writes, and through what.
+/// The field manager and context of a write.
 #[derive(Clone, Copy)]
 pub(crate) struct Writer<'a> {
     pub manager: &'a str,
     pub apply: bool,
     pub api_version: &'a str,
     pub subresource: Subresource,
-    /// Does the kind keep its status apart?
+    /// Whether the kind has a status subresource.
     pub has_status: bool,
     pub place: SchemaCursor<'a>,
-    /// RFC 3339.
+    /// The time of the write, in RFC 3339 format.
     pub now: &'a str,
 }
 
@@ -172,7 +173,7 @@ impl Writer<'_> {
         }
     }
 
-    /// What of a set can be owned at all by a write like this.
+    /// The subset of `set` that this write can own.
     fn owned(&self, mut set: FieldSet) -> FieldSet {
         let status = Element::field("status");
         if self.subresource == Subresource::Status {
@@ -209,7 +210,8 @@ impl Writer<'_> {
     }
 }
 
-/// Records in `new` that the writer made it of `old` (`null` for a new object).
+/// Updates `managedFields` in `new` for the writer's changes from `old`, which is `null` for a new
+/// object.
 pub(crate) fn record_update(new: &mut Value, old: &Value, writer: &Writer<'_>) {
     let difference = compare(old, new, writer.place);
     let changed = writer.owned(difference.changed);
@@ -250,7 +252,7 @@ impl From<MergeError> for ApplyError {
     }
 }
 
-/// The text of conflicts, in Kubernetes' words.
+/// Formats conflicts as Kubernetes does.
 pub(crate) fn conflict_text(causes: &[ConflictCause]) -> String {
     let mut text = match causes {
         [_] => "Apply failed with 1 conflict: ".to_owned(),
@@ -277,14 +279,14 @@ pub(crate) fn conflict_text(causes: &[ConflictCause]) -> String {
 
 /// A configuration that is being applied to a live object.
 pub(crate) struct Applying {
-    /// The live object with the configuration in it.
+    /// The live object with the configuration merged in.
     pub merged: Value,
     fields: FieldSet,
     managers: Vec<Manager>,
 }
 
-/// Merges an applied configuration and removes what the manager has applied before and does not
-/// any more. `live` is `null` for a new object.
+/// Merges an applied configuration, and prunes the fields that the manager applied before but now
+/// omits. `live` is `null` for a new object.
 pub(crate) fn begin(
     live: &Value,
     applied: &Value,
@@ -307,8 +309,8 @@ pub(crate) fn begin(
 }
 
 impl Applying {
-    /// The object with the new owners, made of `decoded`, which is [`Self::merged`] as its kind
-    /// understands it.
+    /// Checks for conflicts and records the new owners in `decoded`, which is [`Self::merged`]
+    /// decoded by its kind.
     pub(crate) fn finish(
         mut self,
         live: &Value,
@@ -342,7 +344,7 @@ impl Applying {
     }
 }
 
-/// The part of an applied configuration that a write like this can change, without nulls.
+/// The part of an applied configuration that this write can change, without nulls.
 fn relevant(applied: &Value, writer: &Writer<'_>) -> Value {
     let mut applied = without_nulls(applied);
     let Some(map) = applied.as_object_mut() else { return applied };

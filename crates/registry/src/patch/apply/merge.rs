@@ -19,7 +19,7 @@ pub(crate) struct MergeError {
 /// The fields of a configuration: its leaves, empty objects and lists, and items of lists.
 ///
 /// # Errors
-/// When an item has no key, or two have the same.
+/// If a list item has no key, or two items have the same key.
 pub(crate) fn fields_of(value: &Value, place: SchemaCursor<'_>) -> Result<FieldSet, MergeError> {
     fields_at(value, place, "")
 }
@@ -60,7 +60,7 @@ fn fields_at(value: &Value, place: SchemaCursor<'_>, path: &str) -> Result<Field
     }
 }
 
-/// `applied` over `live`.
+/// Merges `applied` into `live`.
 pub(crate) fn merge(live: &Value, applied: &Value, place: SchemaCursor<'_>) -> Value {
     let shape = place.shape(applied);
     match (live, applied, &shape) {
@@ -82,11 +82,12 @@ pub(crate) fn merge(live: &Value, applied: &Value, place: SchemaCursor<'_>) -> V
     }
 }
 
-/// Items in the order of the applied list, as structured-merge-diff (`typed/merge.go`) orders them:
-/// what is only in the live list comes where the walk through it to the next applied item meets it,
-/// and items of both that are met too early wait for their turn in the applied list.
+/// Orders items as structured-merge-diff (`typed/merge.go`) does. Applied items keep the applied
+/// order. The live list is walked alongside, and a live-only item is emitted when the walk passes
+/// it.
 fn merge_lists(old: &[Value], new: &[Value], place: SchemaCursor<'_>, shape: &Shape) -> Vec<Value> {
-    // An item without a key is an error that `fields_of` has reported; here it is only itself.
+    // `fields_of` has already rejected items without a key, so the fallback identity is the item's
+    // value.
     let name = |item: &Value| element(shape, item).unwrap_or(Element::Item(item.to_string()));
     let applied: Vec<Element> = new.iter().map(name).collect();
     let live: BTreeMap<Element, &Value> = old.iter().map(|item| (name(item), item)).collect();
@@ -100,7 +101,7 @@ fn merge_lists(old: &[Value], new: &[Value], place: SchemaCursor<'_>, shape: &Sh
             if !wanted.contains(&other_id) {
                 out.push((*other).clone());
             } else if shared.peek() == Some(&&other_id) && other_id != *id {
-                // `item` is new, and comes before the one that is both here and there.
+                // `item` is new, and precedes the next item that is in both lists.
                 break;
             }
             rest.next();
@@ -118,16 +119,15 @@ fn merge_lists(old: &[Value], new: &[Value], place: SchemaCursor<'_>, shape: &Sh
     out
 }
 
-/// What differs between two states of an object.
+/// The difference between two versions of an object.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Difference {
-    /// Fields that are new or have another value.
+    /// Added or modified fields.
     pub changed: FieldSet,
-    /// Fields that are gone.
     pub removed: FieldSet,
 }
 
-/// Compares; both are states of one object.
+/// Compares two versions of an object.
 pub(crate) fn compare(old: &Value, new: &Value, place: SchemaCursor<'_>) -> Difference {
     let mut out = Difference::default();
     if old == new {
@@ -136,8 +136,8 @@ pub(crate) fn compare(old: &Value, new: &Value, place: SchemaCursor<'_>) -> Diff
     let all = |value: &Value| fields_of(value, place).unwrap_or_else(|_| FieldSet::leaf());
     let shape = place.shape(new);
     match (old, new, &shape) {
-        // Also when one of them is empty: whoever owns an empty list or object keeps it when others
-        // put something in (structured-merge-diff, `typed/compare.go`).
+        // Also if one side is empty: the owner of an empty list or object keeps it when others add
+        // to it (structured-merge-diff, `typed/compare.go`).
         (Value::Object(before), Value::Object(after), Shape::Granular) => {
             compare_maps(before, after, place, &mut out);
         }
@@ -178,7 +178,7 @@ fn compare_maps(
     }
 }
 
-/// False when items cannot be told apart.
+/// Returns false if items have missing or duplicate keys.
 fn compare_lists(
     before: &[Value],
     after: &[Value],
@@ -221,8 +221,8 @@ fn compare_lists(
     true
 }
 
-/// Removes the fields `gone`, but for those that are in `kept` or have something of it in them.
-/// Objects and lists that become empty by it go too.
+/// Removes the fields in `gone`, except those that are in `kept` or contain a field of `kept`. Also
+/// removes objects and lists that become empty.
 pub(crate) fn prune(value: &mut Value, gone: &FieldSet, kept: &FieldSet, place: SchemaCursor<'_>) {
     let none = FieldSet::default();
     let shape = place.shape(value);
@@ -251,7 +251,7 @@ pub(crate) fn prune(value: &mut Value, gone: &FieldSet, kept: &FieldSet, place: 
                     return false;
                 }
                 if let Shape::Keys(keys) = &shape {
-                    // An item that stays keeps what it is known by.
+                    // A retained item keeps its key fields.
                     let mut below = below.clone();
                     for key in keys {
                         below.children.remove(&Element::field(&key.name));

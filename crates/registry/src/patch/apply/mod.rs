@@ -32,32 +32,30 @@ use crate::registry::Registry;
 use managed::{ApplyError, Writer};
 use shape::SchemaCursor;
 
-/// Longest name of a field manager, in bytes.
+/// Maximum length of a field manager's name, in bytes.
 const MANAGER_MAX: usize = 128;
 
-/// How a configuration is applied.
+/// Options of a server-side apply.
 #[derive(Clone, Debug, Default)]
 pub struct ApplyOptions {
-    /// Who applies it; must not be empty.
+    /// The field manager; must not be empty.
     pub manager: String,
     /// Take over fields of other managers instead of failing.
     pub force: bool,
     /// If set, a missing object is not created, and the apply fails with this error.
     pub deny_create: Option<RegistryError>,
-    /// As for every write; its `field_manager` is not looked at.
+    /// The general write options. Their `field_manager` is ignored.
     pub write: WriteOptions,
 }
 
-/// What came of an apply.
+/// The result of an apply.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    /// The object as it is now.
     pub object: Arc<Object>,
-    /// Was it created?
     pub created: bool,
 }
 
-/// Where merging begins in objects of a kind: a custom one has a schema.
+/// The root schema cursor of a kind. Only custom kinds have a `structure`.
 fn top(structure: Option<&Value>) -> SchemaCursor<'_> {
     structure.map_or(SchemaCursor::TOP, SchemaCursor::CustomTop)
 }
@@ -65,7 +63,7 @@ fn top(structure: Option<&Value>) -> SchemaCursor<'_> {
 /// Checks the name of a field manager.
 ///
 /// # Errors
-/// [`RegistryError::BadRequest`]
+/// [`RegistryError::BadRequest`] if the name is too long or contains control characters.
 pub fn check_manager(name: &str) -> Result<(), RegistryError> {
     if name.len() > MANAGER_MAX {
         let text = format!("fieldManager may not be more than {MANAGER_MAX} bytes");
@@ -103,12 +101,12 @@ pub(crate) fn record(
 }
 
 impl Registry {
-    /// Applies a configuration; creates the object when there is none.
+    /// Applies a configuration, creating the object if it does not exist.
     ///
     /// # Errors
-    /// [`RegistryError::ApplyConflict`] when other managers own what would change;
-    /// [`RegistryError::BadRequest`] when there is no manager or the configuration is another
-    /// object's; and those of [`Registry::update`] and [`Registry::create`].
+    /// [`RegistryError::ApplyConflict`] if other managers own fields that would change;
+    /// [`RegistryError::BadRequest`] if the manager is empty or the configuration names another
+    /// object; and the errors of [`Registry::update`] and [`Registry::create`].
     pub async fn apply(
         &self,
         kind: &'static Kind,
@@ -120,7 +118,8 @@ impl Registry {
     ) -> Result<Applied, RegistryError> {
         let key = ObjectKey::new(kind, namespace, name);
         let applied = check(&key, applied, options)?;
-        // Names what is wrong in the user's own words; the merged object is checked again below.
+        // Decode the configuration alone, so that errors refer to what the user sent. The merged
+        // object is checked again below.
         decode_with(applied.clone(), kind, options.write.field_validation)?;
         let given = precondition::revision(&key, &applied)?;
         let write = WriteOptions {
@@ -153,7 +152,7 @@ impl Registry {
             }
             let new = merged(&key, &Value::Null, &applied, subresource, options)?;
             match self.create(new, &write).await {
-                // Somebody was faster: now there is something to apply to.
+                // The object was created concurrently; retry as an update.
                 Err(RegistryError::AlreadyExists { .. }) if !write.dry_run => {}
                 other => return Ok(Applied { object: other?, created: true }),
             }
@@ -161,7 +160,7 @@ impl Registry {
     }
 }
 
-/// The configuration with its identity filled in, or why it cannot be applied.
+/// Validates the configuration, and fills in its name and namespace.
 fn check(key: &ObjectKey, applied: &Value, options: &ApplyOptions) -> Result<Value, RegistryError> {
     let bad = |text: String| Err(RegistryError::BadRequest(text));
     if options.manager.is_empty() {

@@ -5,14 +5,14 @@ use std::fmt::Write as _;
 
 use serde_json::{Map, Value};
 
-/// One step of a path.
+/// One element of a field path.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Element {
     /// A field of an object, `f:name`.
     Field(String),
-    /// The item of a list with these keys, `k:{"name":"web"}`. JSON, sorted by key.
+    /// A list item identified by its keys, `k:{"name":"web"}`. Holds JSON sorted by key.
     Key(String),
-    /// The item of a set with this value, `v:"web"`. JSON.
+    /// A set item identified by its value, `v:"web"`. Holds JSON.
     Item(String),
 }
 
@@ -29,7 +29,7 @@ impl Element {
         }
     }
 
-    /// `None` for what is not understood, such as indexes (`i:0`), which nobody writes any more.
+    /// `None` for unsupported elements, such as the obsolete indexes (`i:0`).
     fn decode(text: &str) -> Option<Self> {
         let (sort, rest) = text.split_once(':')?;
         let json = || serde_json::from_str::<Value>(rest).ok().map(|value| canonical(&value));
@@ -42,7 +42,7 @@ impl Element {
     }
 }
 
-/// JSON text with sorted keys, whatever order the map has.
+/// Serializes to JSON with sorted keys.
 pub(crate) fn canonical(value: &Value) -> String {
     match value {
         Value::Object(map) => {
@@ -60,7 +60,7 @@ pub(crate) fn canonical(value: &Value) -> String {
 /// A set of fields: a tree in which each node may itself be in the set.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FieldSet {
-    /// Is this very place in the set?
+    /// Whether this node itself is in the set.
     pub own: bool,
     pub children: BTreeMap<Element, FieldSet>,
 }
@@ -74,19 +74,19 @@ impl FieldSet {
         !self.own && self.children.is_empty()
     }
 
-    /// The node for a step, made when it is missing.
+    /// The child node for `element`, created if it is missing.
     pub(crate) fn child(&mut self, element: Element) -> &mut Self {
         self.children.entry(element).or_default()
     }
 
-    /// Puts a subtree in its place; an empty one leaves no trace.
+    /// Adds a subtree under `element`, unless the subtree is empty.
     pub(crate) fn insert(&mut self, element: Element, subtree: Self) {
         if !subtree.is_empty() {
             self.child(element).add(&subtree);
         }
     }
 
-    /// Adds everything of `other`.
+    /// Adds all paths of `other`.
     pub(crate) fn add(&mut self, other: &Self) {
         self.own |= other.own;
         for (element, child) in &other.children {
@@ -94,7 +94,7 @@ impl FieldSet {
         }
     }
 
-    /// What is in this set and, exactly so, in `other`.
+    /// The paths that are in both sets. Only exact paths match, not prefixes.
     pub(crate) fn intersection(&self, other: &Self) -> Self {
         let mut out = Self { own: self.own && other.own, children: BTreeMap::new() };
         for (element, child) in &self.children {
@@ -105,7 +105,7 @@ impl FieldSet {
         out
     }
 
-    /// What is in this set and not, exactly so, in `other`.
+    /// The paths that are not in `other`. Only exact paths match, not prefixes.
     pub(crate) fn difference(&self, other: &Self) -> Self {
         let mut out = Self { own: self.own && !other.own, children: BTreeMap::new() };
         for (element, child) in &self.children {
@@ -117,7 +117,7 @@ impl FieldSet {
         out
     }
 
-    /// As [`Self::difference`], but what is below a place in `other` goes with it.
+    /// Like [`Self::difference`], but also removes the descendants of each path in `other`.
     pub(crate) fn without_below(&self, other: &Self) -> Self {
         if other.own {
             return Self::default();
@@ -132,7 +132,7 @@ impl FieldSet {
         out
     }
 
-    /// Every path in the set, as messages write it: `.spec.containers[name="web"].image`.
+    /// All paths in the set, formatted like `.spec.containers[name="web"].image`.
     pub(crate) fn paths(&self) -> Vec<String> {
         let mut out = Vec::new();
         self.collect("", &mut out);
@@ -164,7 +164,7 @@ impl FieldSet {
         }
     }
 
-    /// From `fieldsV1`. What is not understood is left out.
+    /// Parses `fieldsV1`, skipping unsupported elements.
     pub(crate) fn decode(fields: &Value) -> Self {
         let mut set = Self::default();
         let Some(map) = fields.as_object() else { return set };
@@ -180,7 +180,7 @@ impl FieldSet {
         set
     }
 
-    /// To `fieldsV1`.
+    /// Serializes to `fieldsV1`.
     pub(crate) fn encode(&self) -> Value {
         let mut map = Map::new();
         if self.own && !self.children.is_empty() {

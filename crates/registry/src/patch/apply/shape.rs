@@ -12,24 +12,24 @@ use super::set::{Element, canonical};
 /// How a value is merged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// Field by field (objects).
+    /// An object that is merged field by field.
     Granular,
-    /// As a whole.
+    /// A value that is replaced as a whole.
     Atomic,
     /// A list whose values are a set.
     Set,
-    /// A list whose items are known by these fields.
+    /// A list whose items are identified by these key fields.
     Keys(Vec<Key>),
 }
 
-/// A field that identifies an item, and what it is when it is left out.
+/// A key field of a list item, with its default value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Key {
     pub name: String,
     pub default: Option<Value>,
 }
 
-/// Objects that are one whole: references and selectors, of which a part makes no sense.
+/// Objects that are merged atomically: references and selectors, which are meaningless in part.
 const ATOMIC: &[&str] = &[
     "selector",
     "podSelector",
@@ -56,24 +56,24 @@ const ATOMIC: &[&str] = &[
 pub(crate) enum SchemaCursor<'a> {
     /// In a built-in kind: the field, and the field that contains it.
     Builtin { parent: &'a str, field: &'a str },
-    /// The top of a custom kind, with its schema.
+    /// The root of a custom kind, with its schema.
     CustomTop(&'a Value),
-    /// In a custom kind: the schema of the place, when it has one.
+    /// In a custom kind: the schema at this position, if any.
     Custom(Option<&'a Value>),
 }
 
 impl<'a> SchemaCursor<'a> {
-    /// The top of a built-in kind.
+    /// The root of a built-in kind.
     pub(crate) const TOP: SchemaCursor<'static> = SchemaCursor::Builtin { parent: "", field: "" };
 
-    /// A field of the object at this place.
+    /// Descends into a field of the current object.
     pub(crate) fn child<'b>(self, name: &'b str) -> SchemaCursor<'b>
     where
         'a: 'b,
     {
         match self {
             Self::Builtin { field, .. } => SchemaCursor::Builtin { parent: field, field: name },
-            // Metadata is the same in every kind, and schemas say nothing of it.
+            // Metadata is the same in every kind, and CRD schemas do not describe it.
             Self::CustomTop(_) if name == "metadata" => {
                 SchemaCursor::Builtin { parent: "", field: name }
             }
@@ -85,7 +85,7 @@ impl<'a> SchemaCursor<'a> {
         }
     }
 
-    /// An item of the list at this place.
+    /// Descends into an item of the current list.
     pub(crate) fn item(self) -> Self {
         match self {
             // Fields within items have the list as their parent.
@@ -95,7 +95,7 @@ impl<'a> SchemaCursor<'a> {
         }
     }
 
-    /// How the value at this place is merged.
+    /// How the value at this position is merged.
     pub(crate) fn shape(self, value: &Value) -> Shape {
         match (self, value) {
             (Self::Builtin { field, .. }, Value::Object(_)) => {
@@ -156,10 +156,10 @@ impl Key {
     }
 }
 
-/// The element that stands for an item.
+/// The path element that identifies a list item.
 ///
 /// # Errors
-/// What is missing in it.
+/// If the item lacks a key field that has no default.
 pub(crate) fn element(shape: &Shape, item: &Value) -> Result<Element, String> {
     let Shape::Keys(keys) = shape else { return Ok(Element::Item(canonical(item))) };
     let mut found = Map::new();
