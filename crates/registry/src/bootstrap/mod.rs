@@ -122,9 +122,9 @@ impl Registry {
         }
     }
 
-    /// Creates missing default roles and bindings, and reconciles modified ones unless they opt out
-    /// with `rbac.authorization.kubernetes.io/autoupdate: "false"`. Writes nothing if all are up to
-    /// date.
+    /// Creates missing default roles and bindings, and restores the rules of modified roles unless
+    /// they opt out with `rbac.authorization.kubernetes.io/autoupdate: "false"`. Writes nothing if
+    /// all are up to date.
     ///
     /// # Errors
     /// The same as [`Registry::create`] and [`Registry::update`].
@@ -150,8 +150,8 @@ impl Registry {
     }
 }
 
-/// Whether a default role or binding has been modified and allows auto-update. Subjects are not
-/// compared, so subjects that users add to a binding are kept.
+/// Whether a default role has been modified and allows auto-update. Always false for a binding, so
+/// subjects that users add to it are kept.
 fn differs(found: &Value, wanted: &Value) -> bool {
     let keep = "rbac.authorization.kubernetes.io/autoupdate";
     if found["metadata"]["annotations"][keep] == "false" {
