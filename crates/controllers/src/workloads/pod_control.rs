@@ -15,13 +15,13 @@ use crate::framework::context::{Context, controller_key, key_of};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// Creations or deletions in one reconciliation; the rest follows at once in the next.
+/// Maximum creations or deletions in one reconcile. An immediate requeue handles the rest.
 pub(crate) const BURST: usize = 256;
 /// Maximum number of creations in one plan, whatever count the user asks for. It is one more than
 /// [`BURST`], so that a full plan signals that work remains.
 pub(crate) const MAX_PLANNED_CREATES: usize = BURST + 1;
-/// Creations of the first round; each round that succeeds doubles it. A template that the
-/// registry refuses is so refused once, not a thousand times.
+/// Size of the first batch of creations, doubled after each successful batch. An invalid template
+/// then fails in one small batch instead of once per replica.
 const SLOW_START: usize = 4;
 
 /// An owner of pods, and the selector of its pods.
@@ -34,16 +34,17 @@ pub(crate) struct Workload<'a, T> {
 /// Pods classified by their relation to one owner.
 #[derive(Debug, Default)]
 pub(crate) struct PodOwnership {
-    /// Ours and matching, in whatever state; those to be adopted included.
+    /// Owned pods that match the selector, in any state, including those to adopt.
     pub owned: Vec<Arc<Pod>>,
-    /// Without a controller, and matching: to be made ours.
+    /// Matching pods without a controller.
     pub adopt: Vec<Arc<Pod>>,
-    /// Ours, but no longer matching: to be let go.
+    /// Owned pods that no longer match the selector.
     pub release: Vec<Arc<Pod>>,
 }
 
-/// Sorts out `pods`: all that match or are owned. Pods of other controllers are left alone, and
-/// an owner that is being deleted takes and gives nothing. `fits` says which orphans may be ours.
+/// Classifies `pods` as owned, to adopt or to release. Pods of other controllers are ignored, and a
+/// terminating owner adopts and releases nothing. `fits` further restricts which orphans are
+/// adopted.
 pub(crate) fn claim<T: Typed>(
     owner: &T,
     selector: &Selector,
@@ -70,7 +71,7 @@ pub(crate) fn claim<T: Typed>(
 }
 
 impl<T: Typed> Workload<'_, T> {
-    /// All pods that match or that the owner owns.
+    /// The owner's pods, and the orphans that match its selector.
     pub fn candidates(&self) -> Vec<Arc<Pod>> {
         let meta = self.owner.metadata();
         let mut pods = self.context.owned::<Pod>(meta);
@@ -81,11 +82,11 @@ impl<T: Typed> Workload<'_, T> {
         pods
     }
 
-    /// The owner's pods as far as anybody knows ([`Context::as_known`]), after those that fit were
-    /// adopted and those that match no longer were let go.
+    /// Adopts matching orphans and releases pods that no longer match. Returns the owner's pods,
+    /// adjusted by [`Context::as_known`].
     ///
     /// # Errors
-    /// As the registry.
+    /// If a write fails.
     pub async fn claim(
         &self,
         fits: impl Fn(&Pod) -> bool,
@@ -120,20 +121,20 @@ impl<T: Typed> Workload<'_, T> {
         Ok(())
     }
 
-    /// To be asked before pods are created for an owner that wants `wanted` of them.
+    /// Checks `wanted` against the replica limit. Call it before creating pods.
     ///
     /// # Errors
-    /// When that exceeds the limit, which only objects stored by an earlier version can.
+    /// If the limit is exceeded, which is possible only for objects stored by an earlier version.
     pub fn check_size(&self, wanted: i32) -> Result<(), ControllerError> {
         check_replica_limit(wanted).inspect_err(|error| {
             self.event(EventType::Warning, "FailedCreate", &format!("Error creating: {error}"));
         })
     }
 
-    /// Creates pods, at first a few and then more and more at once.
+    /// Creates pods in batches that double in size (slow start).
     ///
     /// # Errors
-    /// The first that occurs; what comes after it is not tried.
+    /// If a create fails. Later batches are not attempted.
     pub async fn create(&self, pods: &[Pod]) -> Result<(), ControllerError> {
         let (mut left, mut round) = (pods, SLOW_START);
         while !left.is_empty() {
@@ -162,10 +163,10 @@ impl<T: Typed> Workload<'_, T> {
         Ok(())
     }
 
-    /// Deletes pods.
+    /// Deletes pods concurrently.
     ///
     /// # Errors
-    /// The first that occurs, after all were tried.
+    /// The first error, after all deletions were attempted.
     pub async fn delete(&self, pods: &[Arc<Pod>]) -> Result<(), ControllerError> {
         let results = join_all(pods.iter().map(|object| async {
             let meta = &object.metadata;
@@ -183,7 +184,8 @@ impl<T: Typed> Workload<'_, T> {
     }
 }
 
-/// The API exempts controllers' objects from the limit, as from every ratcheted rule.
+/// Enforces the replica limit here, because the API exempts objects written by controllers from it,
+/// as from every ratcheted validation rule.
 pub(crate) fn check_replica_limit(wanted: i32) -> Result<(), ControllerError> {
     if wanted <= MAX_REPLICAS {
         return Ok(());
@@ -192,9 +194,9 @@ pub(crate) fn check_replica_limit(wanted: i32) -> Result<(), ControllerError> {
     Err(ControllerError::Other(message))
 }
 
-/// The keys of a kind of owners that an event concerns: the owner itself, the controller of a
-/// pod, every owner that may adopt an orphan, or the controllers of a node's pods, which are
-/// available only while it answers.
+/// The keys of the owners of type `T` that an event affects: the owner itself, a pod's controller,
+/// every owner that could adopt an orphan, or the controllers of a node's pods, whose availability
+/// depends on that node.
 pub(crate) fn keys_for_event<T: Typed>(
     context: &Context,
     event: &ObjectEvent,
@@ -221,7 +223,6 @@ pub(crate) fn keys_for_event<T: Typed>(
     matching.map(|owner| key::<T>(owner)).collect()
 }
 
-/// The key of an object of this type.
 pub(crate) fn key<T: Typed>(object: &T) -> Key {
     let meta = object.metadata();
     Key {
@@ -231,7 +232,7 @@ pub(crate) fn key<T: Typed>(object: &T) -> Key {
     }
 }
 
-/// How long until the pod counts as available; `None`: it is not ready.
+/// Time until the pod passes `minReadySeconds`, or `None` if it is not ready.
 pub(crate) fn until_available(
     object: &Pod,
     min_ready_seconds: Option<i32>,
@@ -244,7 +245,7 @@ pub(crate) fn until_available(
     Some(Duration::from_secs(u64::try_from(left).unwrap_or_default()))
 }
 
-/// A number, or a percentage of `of`, rounded up or down.
+/// Resolves an integer or a percentage of `of`, rounding up or down.
 pub(crate) fn share(value: &IntOrString, of: i32, up: bool) -> i32 {
     let percent = match value {
         IntOrString::Int(number) => return (*number).max(0),
@@ -255,7 +256,7 @@ pub(crate) fn share(value: &IntOrString, of: i32, up: bool) -> i32 {
     i32::try_from(product.saturating_add(rest) / 100).unwrap_or(i32::MAX)
 }
 
-/// A count as statuses carry it.
+/// Converts a count to the API's `i32`, saturating.
 pub(crate) fn count(number: usize) -> i32 {
     i32::try_from(number).unwrap_or(i32::MAX)
 }

@@ -23,7 +23,7 @@ use crate::framework::queue::Key;
 use crate::workloads::pod_control::{self, BURST, Workload, count, until_available};
 use crate::workloads::replicated::Replicated;
 
-/// The condition of a set whose pods cannot be made or deleted.
+/// The condition of a set that fails to create or delete pods.
 pub(crate) const REPLICA_FAILURE: &str = "ReplicaFailure";
 const FAILED_CREATE: &str = "FailedCreate";
 
@@ -34,25 +34,23 @@ pub struct Replicas<T> {
 }
 
 impl<T> Replicas<T> {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context, kind: PhantomData }
     }
 }
 
-/// What has to be done for a set.
 #[derive(Debug, Default)]
 pub struct Plan {
-    /// How many pods are missing.
+    /// The number of pods to create.
     pub create: usize,
-    /// Which pods are too many, worst first.
+    /// Excess pods, in deletion order.
     pub delete: Vec<Arc<Pod>>,
-    /// Pods that count: ours, matching, and not ended, being deleted or being replaced.
+    /// The owned pods that count as replicas: not terminated, terminating or being replaced.
     pub active: Vec<Arc<Pod>>,
 }
 
-/// Works out what has to be done with the set's pods.
+/// Computes the pods to create and delete.
 #[must_use]
 pub fn plan<T: Replicated>(set: &T, owned: Vec<Arc<Pod>>) -> Plan {
     let alive = owned.into_iter().filter(|object| pod::is_active(object));
@@ -74,8 +72,8 @@ pub fn plan<T: Replicated>(set: &T, owned: Vec<Arc<Pod>>) -> Plan {
     plan
 }
 
-/// The pods, those first that are missed least: without a node, not running, not ready, on a
-/// node with more of its kind, younger.
+/// Sorts pods into deletion order: unbound, not running, not ready, lower deletion cost, on a node
+/// with more replicas, younger.
 fn rank(active: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
     let mut per_node = HashMap::<&str, usize>::new();
     for object in active {
@@ -103,8 +101,7 @@ fn rank(active: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
     ranked
 }
 
-/// The status that the pods give, and when to look again for pods that become available by
-/// mere passing of time.
+/// Computes the status, and the time until the next pod passes `minReadySeconds`.
 #[must_use]
 pub fn status<T: Replicated>(
     set: &T,
@@ -135,8 +132,8 @@ pub fn status<T: Replicated>(
     (status, next)
 }
 
-/// The condition ReplicaFailure is there from the first failure on until nothing fails any more;
-/// further failures do not change it, so that a full quota costs one write and not one a try.
+/// Sets ReplicaFailure on the first failure and clears it on success. Later failures leave it
+/// unchanged, so that an exhausted quota does not cause a write per retry.
 fn set_failure(
     status: &mut ReplicaSetStatus,
     scaled: &Result<(), ControllerError>,
@@ -160,14 +157,13 @@ fn set_failure(
     status.conditions = Some(conditions).filter(|all| !all.is_empty());
 }
 
-/// Whether the set reports that its pods are refused, for instance by a quota.
+/// Whether the set reports that pod creation is rejected, for instance by a quota.
 pub(crate) fn cannot_create<T: Replicated>(set: &T) -> bool {
     set.status().is_some_and(|status| {
         status.conditions.iter().flatten().any(|one| one.reason.as_deref() == Some(FAILED_CREATE))
     })
 }
 
-/// A new pod of a set.
 fn new_pod<T: Replicated>(set: &T) -> Option<Pod> {
     let template = set.template()?;
     let mut object = pod::from_template(template);

@@ -13,7 +13,7 @@ fn set(replicas: i32) -> ReplicaSet {
     .unwrap()
 }
 
-/// A pod of the set; `owner` "" means none.
+/// A pod that matches the set. An empty `owner` makes it an orphan.
 fn pod(name: &str, owner: &str, change: impl FnOnce(&mut Value)) -> Arc<Pod> {
     let mut value = json!({
         "metadata": {"name": name, "labels": {"app": "web"}, "creationTimestamp": "2026-01-01T00:00:00Z"},
@@ -38,7 +38,7 @@ fn names(pods: &[Arc<Pod>]) -> Vec<&str> {
 }
 
 #[test]
-fn what_counts() {
+fn counts_only_active_owned_pods() {
     let deleting =
         |v: &mut Value| v["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
     let claim = pod_control::claim(
@@ -63,7 +63,7 @@ fn what_counts() {
 }
 
 #[test]
-fn the_least_missed_go_first() {
+fn scale_down_deletes_least_useful_pods_first() {
     let pods = vec![
         pod("old", "mine", |_| {}),
         pod("young", "mine", |v| {
@@ -80,7 +80,7 @@ fn the_least_missed_go_first() {
 }
 
 #[test]
-fn a_set_that_is_being_deleted_does_nothing() {
+fn terminating_set_does_nothing() {
     let mut set = set(3);
     set.metadata.deletion_timestamp = Some(quorate_objects::time::now());
     let selector = set.selector().unwrap();
@@ -91,7 +91,7 @@ fn a_set_that_is_being_deleted_does_nothing() {
 }
 
 #[test]
-fn a_failure_is_told_once_and_taken_back() {
+fn replica_failure_is_set_once_and_cleared() {
     let now: Timestamp = "2026-01-01T00:00:00Z".parse().unwrap();
     let later: Timestamp = "2026-01-01T00:01:00Z".parse().unwrap();
     let quota = Err(ControllerError::Other("exceeded quota: few".into()));
@@ -116,7 +116,7 @@ fn a_failure_is_told_once_and_taken_back() {
 }
 
 #[test]
-fn a_replaced_pod_goes_only_when_its_replacement_is_ready() {
+fn old_pod_stays_until_replacement_is_ready() {
     let old = || {
         pod("old", "mine", |value| {
             let mark =

@@ -1,5 +1,5 @@
-//! What the ReplicaSet controller reads and writes of the two kinds that it serves: ReplicaSet and
-//! its predecessor, ReplicationController.
+//! The trait through which the ReplicaSet controller handles both ReplicaSets and their
+//! predecessor, ReplicationControllers.
 
 use std::borrow::Cow;
 
@@ -18,10 +18,8 @@ pub trait Replicated: Typed {
     /// `spec.replicas`, 1 when missing.
     fn replicas(&self) -> i32;
 
-    /// `spec.minReadySeconds`.
     fn min_ready_seconds(&self) -> Option<i32>;
 
-    /// `spec.template`.
     fn template(&self) -> Option<&PodTemplateSpec>;
 
     /// `spec.selector`; `None` if it is invalid.
@@ -30,7 +28,6 @@ pub trait Replicated: Typed {
     /// The status, in the form of a ReplicaSet's.
     fn status(&self) -> Option<Cow<'_, ReplicaSetStatus>>;
 
-    /// Replaces the status.
     fn set_status(&mut self, status: ReplicaSetStatus);
 }
 

@@ -23,7 +23,7 @@ fn object(api_version: &str, kind: &str, name: &str, spec: &Value) -> Value {
     json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec})
 }
 
-/// Its selector is defaulted from the template.
+/// A ReplicationController whose selector is defaulted from its template.
 fn controller(replicas: i32) -> Value {
     let spec = json!({"replicas": replicas, "template": template("web", "a")});
     object("v1", "ReplicationController", "web", &spec)
@@ -51,7 +51,7 @@ fn start(cluster: &Cluster, options: LeaderOptions) -> ControllerManager {
 }
 
 #[test]
-fn the_status_of_a_replication_controller_survives_conversion() {
+fn rc_status_survives_conversion() {
     let mut value = controller(5);
     value["status"] = json!({
         "replicas": 5, "fullyLabeledReplicas": 4, "readyReplicas": 3, "availableReplicas": 2,
@@ -76,7 +76,7 @@ fn an_empty_selector_is_invalid() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replication_controller_adopts_releases_scales_and_is_collected() {
+async fn rc_adopts_releases_scales_and_cascades() {
     let cluster = Cluster::new(1).await;
     let leader = start(&cluster, options());
     let mut orphan = object("v1", "Pod", "orphan", &template("web", "a")["spec"]);
@@ -105,7 +105,7 @@ async fn a_replication_controller_adopts_releases_scales_and_is_collected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn autoscalers_and_disruption_budgets_use_the_scale_of_a_replication_controller() {
+async fn hpa_and_pdb_use_rc_scale() {
     let cluster = Cluster::new(1).await;
     let leader = start(&cluster, options());
     cluster.create(controller(1)).await;
@@ -168,7 +168,7 @@ fn webhook_configuration() -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unavailable_webhook_fails_only_its_replica_set_until_it_recovers() {
+async fn webhook_outage_affects_only_matching_replica_set() {
     let cluster = Cluster::new(1).await;
     let health = watch::Sender::new(Health::Hanging);
     let webhook = Arc::new(Webhook { health, called: AtomicBool::new(false) });

@@ -25,9 +25,9 @@ const MAX_HASH_COLLISIONS: i32 = 100;
 
 /// The revisions of one owner.
 pub(crate) struct History {
-    /// Oldest number first; the present one is the last.
+    /// Sorted by revision number. The current template's revision is last.
     pub all: Vec<Arc<ControllerRevision>>,
-    /// That of the present template.
+    /// The revision of the current template.
     pub update: Arc<ControllerRevision>,
 }
 
@@ -37,18 +37,17 @@ impl History {
     }
 }
 
-/// The name of a revision.
 pub(crate) fn name(revision: &ControllerRevision) -> &str {
     revision.metadata.name.as_deref().unwrap_or_default()
 }
 
-/// What the label of a pod says of the template that it was made from.
+/// The pod's `controller-revision-hash` label, or an empty string.
 pub(crate) fn hash_of(object: &Pod) -> &str {
     let labels = object.metadata.labels.as_ref();
     labels.and_then(|labels| labels.get(HASH_LABEL)).map(String::as_str).unwrap_or_default()
 }
 
-/// The template that a revision keeps.
+/// The pod template stored in a revision.
 pub(crate) fn template_of(revision: &ControllerRevision) -> Option<PodTemplateSpec> {
     let template = revision.data.0.pointer("/spec/template")?;
     let mut template = template.clone();
@@ -63,11 +62,11 @@ fn data_of(template: &PodTemplateSpec) -> Result<Value, ControllerError> {
     Ok(json!({"spec": {"template": value}}))
 }
 
-/// Makes sure that the present template has a revision with the highest number. `labels` are
-/// the labels of the revisions.
+/// Ensures that the current template has a ControllerRevision with the highest number. A new
+/// revision gets `labels`.
 ///
 /// # Errors
-/// As the registry.
+/// If a write fails.
 pub(crate) async fn sync<T: Typed>(
     context: &Context,
     owner: &T,
@@ -82,12 +81,12 @@ pub(crate) async fn sync<T: Typed>(
     let same = |one: &Arc<ControllerRevision>| {
         one.data.0 == data || template_of(one).is_some_and(|other| is_same(&other, template))
     };
-    // Of several the latest: the pods are of that one.
+    // If several revisions match, use the latest, which the pods were created from.
     let found = all.iter().rposition(same);
     let update = match found {
         Some(place) if place + 1 == all.len() => Arc::clone(&all[place]),
         Some(place) => {
-            // A template that comes back (a rollback) gets a new number.
+            // A rollback to an earlier template gets a new revision number.
             let mut renewed = ControllerRevision::clone(&all.remove(place));
             renewed.revision = Some(next);
             let renewed = context.update(&renewed).await?.typed::<ControllerRevision>()?;
@@ -122,7 +121,7 @@ async fn create<T: Typed>(
                 name: Some(format!("{}-{hash}", meta.name.as_deref().unwrap_or_default())),
                 namespace: meta.namespace.clone(),
                 labels: Some(labels),
-                // `rollout history` reads the change cause from them.
+                // `rollout history` reads the change cause from the annotations.
                 annotations: meta.annotations.clone(),
                 owner_references: Some(vec![pod::controller_reference(owner)]),
                 ..ObjectMeta::default()
@@ -131,7 +130,7 @@ async fn create<T: Typed>(
         };
         match context.create(&new).await {
             Ok(created) => return Ok(created.typed::<ControllerRevision>()?),
-            // Another template with the same hash, or somebody else's: take another name.
+            // The name is taken by another template or owner, so try the next hash.
             Err(ControllerError::AlreadyExists(_)) => {}
             Err(error) => return Err(error),
         }
@@ -139,10 +138,10 @@ async fn create<T: Typed>(
     Err(ControllerError::Other("failed to name ControllerRevision: too many collisions".into()))
 }
 
-/// Removes the oldest revisions beyond `limit`, but none of those whose names are `live`.
+/// Deletes the oldest revisions beyond `limit`, except those named in `live`.
 ///
 /// # Errors
-/// As the registry.
+/// If a deletion fails.
 pub(crate) async fn clean_up(
     context: &Context,
     history: &History,

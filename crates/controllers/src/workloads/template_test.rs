@@ -8,7 +8,7 @@ use super::*;
 
 /// ReplicaSets and ControllerRevisions are matched with [`is_same`]; the hash only names new ones.
 #[test]
-fn a_stored_template_stays_the_same_when_its_quantities_become_canonical() {
+fn canonicalized_quantities_keep_template_equal() {
     let mut defaulted = Deployment::from_value(&crate::fake::deployment("web", 1, "a")).unwrap();
     defaulted.set_defaults();
     let mut value = defaulted.to_value().unwrap();

@@ -33,7 +33,7 @@ fn image(object: &Pod) -> &str {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stateful_set_is_made_updated_and_rolled_back() {
+async fn stateful_set_creates_updates_and_rolls_back() {
     let cluster = Cluster::new(2).await;
     let leader = start(&cluster).await;
     cluster.create(stateful_set("db", 3, "a")).await;
@@ -66,9 +66,9 @@ async fn a_stateful_set_is_made_updated_and_rolled_back() {
     leader.stop().await.unwrap();
 }
 
-/// Clients in Go write back what they have read in words of their own.
+/// Go clients reformat quantities when they write an object back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_same_amount_in_other_words_rolls_out_nothing() {
+async fn equivalent_quantity_triggers_no_rollout() {
     let cluster = Cluster::new(2).await;
     let leader = start(&cluster).await;
     let resize = |owner: &mut Value, size: &str| {
@@ -90,9 +90,9 @@ async fn the_same_amount_in_other_words_rolls_out_nothing() {
     leader.stop().await.unwrap();
 }
 
-/// whenScaled is about pods that are scaled away, not about claims that lie around.
+/// `whenScaled` applies to the PVCs of scaled-down pods, not to unused PVCs with a matching name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn claims_go_with_the_very_pod_that_is_scaled_away() {
+async fn scale_down_deletes_only_removed_pods_pvcs() {
     let cluster = Cluster::new(2).await;
     let leader = start(&cluster).await;
     let mut db = stateful_set("db", 2, "a");
@@ -116,7 +116,7 @@ async fn claims_go_with_the_very_pod_that_is_scaled_away() {
     cluster.until("two", |c| ready_names(c) == ["db-0", "db-1"]).await;
     assert_eq!(claims(&cluster), ["data-db-0", "data-db-1", "data-db-3"]);
 
-    // Wanted again while the pod still stops: the claim stays, and the next pod gets it.
+    // Scaled up again while the pod is terminating: the PVC stays, and the next pod uses it.
     let claim = || find(&cluster, &kinds::PERSISTENT_VOLUME_CLAIM, "data-db-1").unwrap();
     let (pod, before) = (find(&cluster, &kinds::POD, "db-1").unwrap(), claim());
     let hold = |list: Value| {
@@ -149,17 +149,17 @@ fn owners(object: &Object) -> Vec<&str> {
     object.meta.owner_references.iter().flatten().map(|owner| owner.uid.as_str()).collect()
 }
 
-/// A pod on a node that does not answer may still run: it holds its name until the node is back.
+/// A pod on an unreachable node may still run, so it holds its name until the node recovers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn never_two_pods_of_one_identity() {
+async fn stateful_set_never_duplicates_pod_identity() {
     let cluster = Cluster::new(2).await;
     let mut quick = options();
     quick.force_delete_after = std::time::Duration::ZERO;
     let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), quick);
-    // Without claims: those would keep its pods on their nodes.
+    // No PVCs, because they would pin the pods to their nodes.
     let mut db = stateful_set("db", 2, "a");
     db["spec"]["volumeClaimTemplates"].take();
-    // Without this they would stay on a silent node for minutes.
+    // Without this toleration, the pods would stay on an unreachable node for minutes.
     db["spec"]["template"]["spec"]["tolerations"] = json!([{
         "key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute",
         "tolerationSeconds": 0}]);
@@ -170,7 +170,7 @@ async fn never_two_pods_of_one_identity() {
     let node = before.field("spec.nodeName").unwrap().to_owned();
     cluster.dead.lock().insert(node.clone());
     cluster.until("it is being deleted", |c| find(c).unwrap().is_deleting()).await;
-    // What is not held by a name is replaced at once.
+    // Meanwhile, a Deployment's pods, which have no fixed names, start on the other node.
     cluster.create(crate::fake::deployment("web", 2, "a")).await;
     let web = |c: &Cluster| ready_names(c).iter().filter(|name| name.starts_with("web")).count();
     cluster.until("others run", |c| web(c) == 2).await;
@@ -178,7 +178,7 @@ async fn never_two_pods_of_one_identity() {
     cluster.dead.lock().clear();
     let new = |c: &Cluster| find(c).is_some_and(|object| object.uid() != before.uid());
     cluster.until("a new one", |c| new(c) && ready_names(c).contains(&"db-0".into())).await;
-    // An administrator who removes the node says that nothing runs there any more.
+    // The out-of-service taint confirms that nothing runs on the node, which frees the name.
     let object = find(&cluster).unwrap();
     let node = object.field("spec.nodeName").unwrap().to_owned();
     cluster.dead.lock().insert(node.clone());
@@ -208,7 +208,7 @@ async fn never_two_pods_of_one_identity() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_daemon_set_runs_on_every_node_also_on_new_ones() {
+async fn daemon_set_covers_existing_and_new_nodes() {
     let cluster = Cluster::new(3).await;
     let leader = start(&cluster).await;
     cluster.create(daemon_set("log", "a")).await;
@@ -230,7 +230,7 @@ async fn a_daemon_set_runs_on_every_node_also_on_new_ones() {
             nodes(c).len() == 4 && c.active().iter().all(|object| image(object) == "b")
         })
         .await;
-    // It does not go away when the node is silent, and counts as there.
+    // A DaemonSet pod is neither evicted nor replaced when its node is unreachable.
     let before: HashSet<_> = cluster.active().iter().map(|p| p.metadata.uid.clone()).collect();
     cluster.dead.lock().insert("n4".into());
     let lost = |c: &Cluster| {
@@ -245,7 +245,7 @@ async fn a_daemon_set_runs_on_every_node_also_on_new_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn jobs_end() {
+async fn jobs_complete_fail_and_expire() {
     let cluster = Cluster::new(2).await;
     let leader = start(&cluster).await;
     let ended = |c: &Cluster, name: &str, condition: &str| {
@@ -268,7 +268,7 @@ async fn jobs_end() {
     cluster.until("it has failed", |c| ended(c, "bad", "Failed")).await;
     let counted = |c: &Cluster| c.get(&kinds::JOB, "bad").unwrap()["status"]["failed"] == json!(3);
     cluster.until("three failures are counted", counted).await;
-    // Background deletion takes the pods along, although they were held for counting.
+    // Background deletion removes the pods despite the tracking finalizer.
     for name in ["sum", "bad"] {
         cluster.delete(&kinds::JOB, name, DeleteOptions::default()).await;
     }
@@ -287,9 +287,9 @@ fn evicted_at_once(mut job: Value) -> Value {
     job
 }
 
-/// Its rules can tell that the pod has done nothing wrong.
+/// The pod failure policy can ignore the eviction through the DisruptionTarget condition.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_death_of_a_node_is_no_failure_of_the_job() {
+async fn failure_policy_ignores_node_loss() {
     let cluster = Cluster::new(2).await;
     let mut quick = options();
     quick.force_delete_after = std::time::Duration::ZERO;
@@ -309,9 +309,9 @@ async fn the_death_of_a_node_is_no_failure_of_the_job() {
     leader.stop().await.unwrap();
 }
 
-/// Whoever took its owner away: a pod that waits for being counted by nobody is let go.
+/// The tracking finalizer is removed from a pod without a Job, however it lost its owner.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_that_no_job_counts_is_let_go() {
+async fn removes_tracking_finalizer_without_job() {
     let cluster = Cluster::new(1).await;
     let mut left = json!({"apiVersion": "v1", "kind": "Pod",
         "metadata": {"name": "left", "namespace": "default",
@@ -323,7 +323,7 @@ async fn a_pod_that_no_job_counts_is_let_go() {
     assert!(cluster.get(&kinds::POD, "left").is_some(), "its finalizer holds it");
     let leader = start(&cluster).await;
     cluster.until("it is gone", |c| c.get(&kinds::POD, "left").is_none()).await;
-    // One of a Job that is another one by now, and that comes while the leader is at work.
+    // A pod of an earlier Job with the same name, created while the controllers are running.
     left["metadata"]["ownerReferences"] = json!([{"apiVersion": "batch/v1", "kind": "Job",
         "name": "sum", "uid": "another", "controller": true}]);
     cluster.create(job("sum", "runs", &json!({}))).await;
@@ -336,9 +336,9 @@ async fn a_pod_that_no_job_counts_is_let_go() {
     leader.stop().await.unwrap();
 }
 
-/// A node dies with a pod of a Job: another pod takes over, and the Job is complete.
+/// When the node of a Job's pod dies, the pod counts as failed and is replaced on another node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_survives_its_node() {
+async fn job_survives_node_failure() {
     let cluster = Cluster::new(2).await;
     let leader = start(&cluster).await;
     cluster.create(evicted_at_once(job("long", "runs", &json!({})))).await;
@@ -358,9 +358,9 @@ async fn a_job_survives_its_node() {
     leader.stop().await.unwrap();
 }
 
-/// What a quota refuses is said by the Deployment, until it is made.
+/// The Deployment has the ReplicaFailure condition until the quota allows its pods.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_deployment_says_that_its_pods_are_refused() {
+async fn deployment_reports_quota_rejection() {
     let cluster = Cluster::new(2).await;
     let leader = start(&cluster).await;
     let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota",
@@ -381,9 +381,9 @@ async fn a_deployment_says_that_its_pods_are_refused() {
     leader.stop().await.unwrap();
 }
 
-/// With a success policy the pods that are not needed any more are stopped, then the Job ends.
+/// Once the success policy is met, the remaining pods are stopped and the Job completes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_job_succeeds_by_its_policy() {
+async fn success_policy_completes_job() {
     let cluster = Cluster::new(2).await;
     let leader = start(&cluster).await;
     let spec = json!({"completions": 3, "parallelism": 3, "completionMode": "Indexed",
@@ -410,9 +410,9 @@ async fn a_job_succeeds_by_its_policy() {
     leader.stop().await.unwrap();
 }
 
-/// Version 0.1 accepted any number.
+/// Version 0.1 accepted any replica count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn stored_workloads_above_the_replica_limit_get_no_pods_until_scaled_down() {
+async fn oversized_stored_workloads_get_no_pods() {
     use quorate_store::{Store as _, TxnRequest};
     let cluster = Cluster::new(1).await;
     let mut set = crate::fake::deployment("set", 1, "a");

@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_master_keeps_the_address() {
+    fn slow_master_keeps_address_within_grace() {
         let probes = [(0, Unready), (1900, Unready), (2100, Serving), (9000, Unready)];
         assert_eq!(holders(&probes.map(|(ms, health)| (ms, health, Serving))), "aaaa");
     }
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn a_master_whose_agent_has_failed_drains() {
+    fn master_with_failed_agent_drains_connections() {
         let all =
             [Candidate { node_ready: false, ..candidate("a", Serving) }, candidate("b", Serving)];
         let holder = Placement::new(GRACE).choose(&all, Some("a"), Instant::now());

@@ -17,7 +17,7 @@ use crate::workloads::revisions::{HASH_LABEL, hash_of};
 
 /// Delay before a failed pod is replaced, so that a node that rejects it causes no hot loop.
 const FAILED_POD_BACKOFF: Duration = Duration::from_secs(5);
-/// The field by which a pod says which node it belongs to.
+/// The node affinity field that pins a pod to its node.
 const NAME_FIELD: &str = "metadata.name";
 
 /// A DaemonSet with its pods and all nodes.
@@ -25,34 +25,32 @@ pub(super) struct State<'a> {
     pub set: &'a DaemonSet,
     pub nodes: &'a [Arc<Node>],
     pub pods: Vec<Arc<Pod>>,
-    /// The hash of the present template.
+    /// The hash of the current template.
     pub update: &'a str,
     pub now: Timestamp,
 }
 
-/// What has to be done.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// Nodes that get a pod.
+    /// Names of the nodes to create a pod for.
     pub create: Vec<String>,
-    /// Pods that have to go.
     pub delete: Vec<Arc<Pod>>,
-    /// When to look again although nothing happens.
+    /// Requeue delay, while a failed pod is in backoff.
     pub wait: Option<Duration>,
 }
 
 /// Whether a node should run a pod of the DaemonSet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Eligibility {
-    /// It gets a pod.
+    /// The node should run a pod.
     Wanted,
-    /// It gets none, but a pod that is there stays (a taint NoSchedule came later).
+    /// No pod is created, but an existing pod stays: the node has an untolerated NoSchedule taint.
     Tolerated,
-    /// No pod may be there.
+    /// The node must not run a pod.
     Forbidden,
 }
 
-/// Taints that pods of every DaemonSet tolerate: they are to run where others may not.
+/// Tolerations added to every DaemonSet pod, so that it also runs on unhealthy and cordoned nodes.
 pub(super) fn tolerations(spec: &PodSpec) -> Vec<Toleration> {
     let mut keys = vec![
         ("not-ready", "NoExecute"),
@@ -65,7 +63,7 @@ pub(super) fn tolerations(spec: &PodSpec) -> Vec<Toleration> {
     if spec.host_network == Some(true) {
         keys.push(("network-unavailable", "NoSchedule"));
     }
-    // A node that is silent has NoSchedule too; its pod shall be there when it returns.
+    // An unreachable node is also tainted NoSchedule, but its pod should be there when it recovers.
     keys.extend([("not-ready", "NoSchedule"), ("unreachable", "NoSchedule")]);
     let one = |(key, effect): (&str, &str)| Toleration {
         key: Some(format!("node.kubernetes.io/{key}")),
@@ -76,7 +74,7 @@ pub(super) fn tolerations(spec: &PodSpec) -> Vec<Toleration> {
     keys.into_iter().map(one).collect()
 }
 
-/// The template's spec with what every pod of a DaemonSet tolerates.
+/// The template's pod spec with the DaemonSet tolerations added.
 fn effective(set: &DaemonSet) -> PodSpec {
     let mut spec = set.spec.template.spec.clone().unwrap_or_default();
     let added = tolerations(&spec);
@@ -112,8 +110,8 @@ fn eligibility(spec: &PodSpec, node: &Node) -> Eligibility {
     }
 }
 
-/// The pod of a node. The scheduler binds it, so that it is refused with a reason that users
-/// see when the node has no room.
+/// Builds the pod for a node. The scheduler binds it, so that users see a reason if it does not
+/// fit.
 pub(super) fn new_pod(set: &DaemonSet, hash: &str, node: &str) -> Pod {
     let mut object = pod::from_template(&set.spec.template);
     let name = set.metadata.name.as_deref().unwrap_or_default();
@@ -131,14 +129,15 @@ pub(super) fn new_pod(set: &DaemonSet, hash: &str, node: &str) -> Pod {
     let affinity: &mut NodeAffinity = affinity.node_affinity.get_or_insert_default();
     let required: &mut NodeSelector =
         affinity.required_during_scheduling_ignored_during_execution.get_or_insert_default();
-    // Whatever it asks for besides, the node is this one. The node satisfies the other terms.
+    // Replace the template's required terms, which the node already satisfies, with the node's
+    // name.
     required.node_selector_terms =
         vec![NodeSelectorTerm { match_expressions: None, match_fields: Some(vec![term()]) }];
     object.spec = Some(spec);
     object
 }
 
-/// The node that a pod is on or belongs to.
+/// The node that a pod is bound to, or pinned to by its affinity.
 pub(super) fn node_of(object: &Pod) -> Option<&str> {
     if let Some(name) = pod::node_name(object) {
         return Some(name);
@@ -190,8 +189,8 @@ impl State<'_> {
         per_node
     }
 
-    /// Pods that nobody will ever bind: the node that each belongs to is gone. (Those that were
-    /// bound to it are the pod collector's.)
+    /// Unbound pods whose target node was deleted. The pod garbage collector handles the bound
+    /// ones.
     fn stranded(&self) -> impl Iterator<Item = &Arc<Pod>> {
         let names = self.nodes.iter().filter_map(|node| node.metadata.name.as_deref());
         let names: HashSet<&str> = names.collect();
@@ -217,7 +216,6 @@ impl State<'_> {
     }
 }
 
-/// Works out what has to be done.
 pub(super) fn plan(state: &State<'_>) -> Plan {
     let mut plan = Plan::default();
     let per_node = state.per_node();
@@ -231,7 +229,7 @@ pub(super) fn plan(state: &State<'_>) -> Plan {
     plan
 }
 
-/// One pod where one is wanted, none where none may be.
+/// Plans exactly one pod on an eligible node, and none on a forbidden node.
 fn settle(state: &State<'_>, node_pods: &NodePods<'_>, plan: &mut Plan) {
     if node_pods.eligibility == Eligibility::Forbidden {
         plan.delete.extend(node_pods.active().map(|object| Arc::clone(object)));
@@ -249,10 +247,11 @@ fn settle(state: &State<'_>, node_pods: &NodePods<'_>, plan: &mut Plan) {
         }
     }
     if node_pods.eligibility == Eligibility::Wanted && node_pods.pods.is_empty() {
-        // A pod that ends or goes holds the place (its ports, its files) until it is gone.
+        // A terminated or terminating pod blocks its replacement until it is gone, because it may
+        // still hold ports and files.
         plan.create.push(node_pods.name.to_owned());
     }
-    // Two of one template: the elder stays.
+    // Delete duplicates among the updated pods and among the old pods, keeping the oldest of each.
     for revision in [true, false] {
         let same =
             node_pods.active().filter(|object| (hash_of(object) == state.update) == revision);
@@ -272,7 +271,7 @@ fn since_end(object: &Pod, now: Timestamp) -> Duration {
     Duration::from_secs(u64::try_from(since).unwrap_or_default())
 }
 
-/// From the old template to the new one, within maxUnavailable or maxSurge.
+/// Plans a rolling update, within maxUnavailable or maxSurge.
 fn roll(state: &State<'_>, per_node: &[NodePods<'_>], plan: &mut Plan) {
     let wanted: Vec<_> =
         per_node.iter().filter(|node_pods| node_pods.eligibility == Eligibility::Wanted).collect();
@@ -287,14 +286,15 @@ fn roll(state: &State<'_>, per_node: &[NodePods<'_>], plan: &mut Plan) {
         let Some(old) = node_pods.active().find(|object| !is_new(object)) else { continue };
         let new = node_pods.active().find(|object| is_new(object));
         if pod::condition(old, "Ready").is_some_and(|ready| ready.status == "Unknown") {
-            // Its node does not answer, and it may be well: its turn comes when that is back.
+            // The node is unreachable and the pod may be healthy, so update it once the node
+            // recovers.
             continue;
         }
         if new.is_some_and(|new| state.is_available(new)) || !state.is_available(old) {
-            // Nothing is lost with it.
+            // Deleting the old pod does not reduce availability.
             plan.delete.push(Arc::clone(old));
         } else if node_pods.eligibility == Eligibility::Tolerated {
-            // A pod taken away here would not come back.
+            // Keep the old pod, because no replacement could be scheduled on this node.
         } else if surge > 0 {
             if new.is_none() && doubled < surge {
                 doubled += 1;
@@ -307,7 +307,7 @@ fn roll(state: &State<'_>, per_node: &[NodePods<'_>], plan: &mut Plan) {
     }
 }
 
-/// The status, and when to look again for pods that become available by mere passing of time.
+/// Computes the status, and the time until the next pod passes `minReadySeconds`.
 pub(super) fn status(state: &State<'_>) -> (DaemonSetStatus, Option<Duration>) {
     let old = state.set.status.clone().unwrap_or_default();
     let per_node = state.per_node();

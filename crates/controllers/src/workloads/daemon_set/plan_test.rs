@@ -72,7 +72,7 @@ fn one_pod_on_every_node() {
 }
 
 #[test]
-fn only_where_the_template_allows() {
+fn respects_taints_and_node_selector() {
     let everywhere = set(|_| {});
     let taint =
         |key: &str, effect: &str| node("n1", json!({"taints": [{"key": key, "effect": effect}]}));
@@ -91,7 +91,7 @@ fn only_where_the_template_allows() {
     };
     assert_eq!(count(&selective("ssd"), node("n1", json!({}))), 1);
     assert_eq!(count(&selective("hdd"), node("n1", json!({}))), 0);
-    // A pod that is there: NoSchedule lets it stay, NoExecute does not.
+    // An existing pod survives a NoSchedule taint, but not a NoExecute taint.
     let ready = [("n1", "new", "ready")];
     assert!(planned(&everywhere, &[taint("gpu", "NoSchedule")], &ready).delete.is_empty());
     assert_eq!(planned(&everywhere, &[taint("gpu", "NoExecute")], &ready).delete.len(), 1);
@@ -99,7 +99,7 @@ fn only_where_the_template_allows() {
 }
 
 #[test]
-fn a_rolling_update_takes_away_no_more_than_allowed() {
+fn rolling_update_respects_max_unavailable() {
     let old = [("n1", "old", "ready"), ("n2", "old", "ready"), ("n3", "old", "ready")];
     assert_eq!(deleted(&planned(&set(|_| {}), &nodes(3), &old)), ["n1-old-0"]);
     let one_down = [("n1", "new", "unready"), ("n2", "old", "ready"), ("n3", "old", "ready")];
@@ -113,9 +113,9 @@ fn a_rolling_update_takes_away_no_more_than_allowed() {
     assert!(planned(&manual, &nodes(3), &old).delete.is_empty());
 }
 
-/// It delays a rollout, and that its node was silent for a moment is no reason to replace it.
+/// The pod counts against maxUnavailable, but is not replaced just because its node is unreachable.
 #[test]
-fn a_pod_whose_node_does_not_answer_is_unavailable_and_stays() {
+fn pod_on_unreachable_node_stays_but_is_unavailable() {
     let list = [("n1", "old", "lost"), ("n2", "old", "ready"), ("n3", "old", "ready")];
     let set_of = |count: i32| {
         set(|spec| spec["updateStrategy"]["rollingUpdate"] = json!({"maxUnavailable": count}))
@@ -125,7 +125,7 @@ fn a_pod_whose_node_does_not_answer_is_unavailable_and_stays() {
 }
 
 #[test]
-fn a_surge_puts_the_new_one_beside_the_old_one_first() {
+fn surge_creates_new_pod_before_deleting_old() {
     let surging = set(|spec| {
         spec["updateStrategy"]["rollingUpdate"] = json!({"maxSurge": 1, "maxUnavailable": 0});
     });
@@ -140,7 +140,7 @@ fn a_surge_puts_the_new_one_beside_the_old_one_first() {
 }
 
 #[test]
-fn the_status_counts_nodes() {
+fn status_counts_scheduled_and_ready_nodes() {
     let set = set(|_| {});
     let nodes =
         [nodes(2), vec![node("n3", json!({"taints": [{"key": "x", "effect": "NoSchedule"}]}))]]
@@ -155,7 +155,7 @@ fn the_status_counts_nodes() {
 }
 
 #[test]
-fn a_pod_whose_node_went_before_it_was_bound_goes_too() {
+fn deletes_unbound_pod_of_deleted_node() {
     let set = set(|_| {});
     let unbound = |node: &str| {
         let mut object = new_pod(&set, "new", node);
@@ -163,7 +163,7 @@ fn a_pod_whose_node_went_before_it_was_bound_goes_too() {
         Arc::new(object)
     };
     let mut list = vec![unbound("n1"), unbound("n9")];
-    // What runs there, or what any node may get, is not decided here.
+    // Pods bound to the deleted node, and pods without a target node, are left alone.
     list.extend(pods(&[("n9", "new", "ready"), ("", "new", "unready")]));
     let now = "2026-01-01T01:00:00Z".parse().unwrap();
     let plan = plan(&State { set: &set, nodes: &nodes(1), pods: list, update: "new", now });
@@ -171,7 +171,7 @@ fn a_pod_whose_node_went_before_it_was_bound_goes_too() {
 }
 
 #[test]
-fn a_new_pod_says_which_node_it_belongs_to() {
+fn new_pod_is_pinned_by_node_affinity() {
     let set = set(|_| {});
     let pod = new_pod(&set, "h", "n2");
     assert_eq!((node_of(&pod), pod::node_name(&pod)), (Some("n2"), None), "the scheduler binds it");

@@ -22,19 +22,17 @@ use crate::workloads::replicated::Replicated as _;
 pub(crate) use plan::REVISION as TEST_REVISION;
 use plan::{Plan, REVISION, Rollout};
 
-/// The controller of Deployments.
 pub struct Deployments {
     context: Arc<Context>,
 }
 
 impl Deployments {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
     }
 
-    /// Its ReplicaSets; orphans that match are adopted first.
+    /// The Deployment's ReplicaSets, oldest first. Adopts matching orphans.
     async fn sets(
         &self,
         deployment: &Deployment,
@@ -63,7 +61,7 @@ impl Deployments {
         Ok(sets)
     }
 
-    /// Do pods of these sets still run (those that are being deleted included)?
+    /// Whether any pods of these ReplicaSets still run, including terminating pods.
     fn any_pods(&self, sets: &[Arc<ReplicaSet>]) -> bool {
         sets.iter().any(|set| {
             self.context.owned::<Pod>(&set.metadata).iter().any(|object| !pod::is_terminal(object))
@@ -108,7 +106,8 @@ impl Deployments {
                 Ok(())
             }
             Err(ControllerError::AlreadyExists(_)) => {
-                // Another template with the same hash, or a foreign set: take another hash.
+                // The name is taken by another template or owner. Raise `collisionCount` to get a
+                // new hash.
                 let mut collided = deployment.clone();
                 let status = collided.status.get_or_insert_default();
                 let collisions = status.collision_count.get_or_insert_default();
@@ -175,7 +174,7 @@ impl Controller for Deployments {
         if *object.kind == kinds::REPLICA_SET {
             return controller_key(&kinds::DEPLOYMENT, &object.meta).into_iter().collect();
         }
-        // The strategy Recreate waits until the last old pod is gone.
+        // The Recreate strategy waits until the last old pod is deleted.
         let gone = event.kind == quorate_registry::EventKind::Deleted && *object.kind == kinds::POD;
         let set = controller_key(&kinds::REPLICA_SET, &object.meta).filter(|_| gone);
         let set = set.and_then(|key| self.context.get::<ReplicaSet>(&key.namespace, &key.name));
@@ -202,7 +201,7 @@ impl Controller for Deployments {
                 self.annotate(&deployment, revision).await?;
             }
             if self.apply(&deployment, plan).await? {
-                // The status is worked out from what the cache shows then.
+                // Compute the status in the next reconcile, when the cache reflects these writes.
                 return Ok(Requeue::After(Duration::ZERO));
             }
         }

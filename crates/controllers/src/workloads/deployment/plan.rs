@@ -19,60 +19,60 @@ use crate::workloads::pod_control::share;
 use crate::workloads::replicated::Replicated;
 use crate::workloads::template::{TEMPLATE_HASH, is_same, template_hash};
 
-/// The annotation that numbers the templates of a Deployment.
+/// The annotation with the revision number of a Deployment's template.
 pub(crate) const REVISION: &str = "deployment.kubernetes.io/revision";
-/// The annotation of a ReplicaSet with the Deployment's replicas when it was last scaled. A set
-/// with pods that says another number has not been told of a change yet.
+/// The ReplicaSet annotation with the Deployment's replicas when the set was last scaled. A
+/// different value on a set with pods means that a scaling change has not been applied to it yet.
 const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
-/// Annotations that say something of the very object that has them.
+/// Annotations that are not copied from a Deployment to its ReplicaSet.
 const OWN_ANNOTATIONS: [&str; 3] =
     [REVISION, DESIRED, "kubectl.kubernetes.io/last-applied-configuration"];
 
-/// A Deployment with its ReplicaSets, told apart.
+/// A Deployment with its new and old ReplicaSets.
 #[derive(Debug)]
 pub(super) struct Rollout<'a> {
     pub deployment: &'a Deployment,
-    /// The set of the present template.
+    /// The ReplicaSet of the current template.
     pub new: Option<Arc<ReplicaSet>>,
-    /// All others, oldest first.
+    /// All other ReplicaSets, oldest first.
     pub old: Vec<Arc<ReplicaSet>>,
-    /// Pods wanted.
+    /// `spec.replicas`.
     pub desired: i64,
-    /// Pods allowed above that.
+    /// maxSurge, as a number of pods.
     pub surge: i64,
-    /// Pods allowed to be missing.
+    /// maxUnavailable, as a number of pods.
     pub unavailable: i64,
 }
 
-/// A set as it shall be.
+/// An updated ReplicaSet to write, with the Event message to record.
 #[derive(Debug)]
 pub(super) struct Change {
     pub set: ReplicaSet,
     pub event: Option<String>,
 }
 
-/// What has to be done, in this order.
+/// The writes to make, in field order.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub changes: Vec<Change>,
-    /// Old sets beyond the history limit.
+    /// Old ReplicaSets beyond the history limit.
     pub remove: Vec<Arc<ReplicaSet>>,
-    /// The set of a template that is new.
+    /// The ReplicaSet to create for a new template.
     pub create: Option<ReplicaSet>,
-    /// What the Deployment's revision annotation shall say.
+    /// The value for the Deployment's revision annotation.
     pub revision: Option<i64>,
 }
 
 impl<'a> Rollout<'a> {
-    /// Finds the set with the present template; `sets` are sorted by age.
+    /// Finds the ReplicaSet of the current template. `sets` must be sorted oldest first.
     pub fn new(deployment: &'a Deployment, sets: &[Arc<ReplicaSet>]) -> Self {
         let same = |set: &Arc<ReplicaSet>| {
             let template = set.spec.template.as_ref();
             template.is_some_and(|template| is_same(template, &deployment.spec.template))
                 && set.metadata.deletion_timestamp.is_none()
         };
-        // Of several the one that was the present one last: it has the pods. Else the oldest one, so
-        // that every look chooses the same.
+        // If several match, choose the highest revision, which has the pods. Ties go to the oldest,
+        // so that the choice is stable.
         let mut latest: Vec<_> = sets.iter().collect();
         latest.sort_by_key(|set| Reverse(revision_of(set)));
         let new = latest.into_iter().find(|set| same(set)).cloned();
@@ -98,13 +98,14 @@ impl<'a> Rollout<'a> {
         self.old.iter().chain(&self.new)
     }
 
-    /// Pods that exist or may be created at any moment: what a set says, or what it still has.
+    /// Upper bound on the pod count: for each ReplicaSet, the larger of its spec and status
+    /// replicas.
     fn at_most(&self) -> i64 {
         self.all().map(|set| replicas(set).max(present(set))).sum()
     }
 
-    /// How many pods may be added now. None, as long as a set has not said what it has since it
-    /// was scaled: one that was scaled up and down again may have more than it says.
+    /// How many pods may be added within maxSurge. Zero while any ReplicaSet's status is stale,
+    /// because a set that was scaled up and down again may have more pods than it reports.
     fn room(&self) -> i64 {
         if !self.all().all(|set| is_observed(set)) {
             return 0;
@@ -112,8 +113,9 @@ impl<'a> Rollout<'a> {
         (self.desired + self.surge - self.at_most()).max(0)
     }
 
-    /// Pods that are available and will stay so: a set that was scaled down since it counted
-    /// has fewer than it says, and one that was scaled up again since then fewer than it shall.
+    /// Lower bound on the pods that are and will stay available. Zero while any ReplicaSet's status
+    /// is stale, because a set that was scaled down, even if scaled up again, has fewer than it
+    /// reports.
     fn at_least(&self) -> i64 {
         if !self.all().all(|set| is_observed(set)) {
             return 0;
@@ -121,12 +123,12 @@ impl<'a> Rollout<'a> {
         self.all().map(|set| available(set).min(replicas(set))).sum()
     }
 
-    /// The sets that have pods or shall have some, oldest first.
+    /// The ReplicaSets with nonzero `spec.replicas`, oldest first.
     fn active(&self) -> Vec<&Arc<ReplicaSet>> {
         self.all().filter(|set| replicas(set) > 0).collect()
     }
 
-    /// Has spec.replicas changed while pods of several templates run?
+    /// Whether `spec.replicas` changed while several ReplicaSets are active.
     fn is_scaled_during_rollout(&self) -> bool {
         let active = self.active();
         let told = |set: &&Arc<ReplicaSet>| desired_of(set).is_none_or(|n| n == self.desired);
@@ -138,8 +140,8 @@ impl<'a> Rollout<'a> {
     }
 }
 
-/// maxSurge (rounded up) and maxUnavailable (rounded down), 25 % each unless said otherwise; the
-/// strategy Recreate has neither.
+/// maxSurge (rounded up) and maxUnavailable (rounded down), each 25% by default. Both are 0 for the
+/// Recreate strategy.
 fn bounds(deployment: &Deployment, desired: i32) -> (i32, i32) {
     let strategy = deployment.spec.strategy.as_ref();
     if strategy.and_then(|s| s.type_.as_deref()) == Some("Recreate") {
@@ -152,33 +154,33 @@ fn bounds(deployment: &Deployment, desired: i32) -> (i32, i32) {
     let unavailable = rolling.and_then(|r| r.max_unavailable.as_ref()).unwrap_or(&quarter);
     let mut unavailable = share(unavailable, desired, false);
     if surge == 0 && unavailable == 0 {
-        // Rounding must not stop a rollout for ever.
+        // Rounding both to zero would stall the rollout forever.
         unavailable = 1;
     }
     (surge, unavailable.min(desired))
 }
 
-/// A number of pods as the API writes it.
+/// Converts a pod count to the API's `i32`, saturating.
 pub(super) fn written(pods: i64) -> i32 {
     i32::try_from(pods).unwrap_or(i32::MAX)
 }
 
-/// Pods that a set shall have.
+/// A ReplicaSet's `spec.replicas`.
 fn replicas(set: &ReplicaSet) -> i64 {
     set.replicas().into()
 }
 
-/// Pods that a set has by its own count.
+/// A ReplicaSet's `status.replicas`.
 pub(super) fn present(set: &ReplicaSet) -> i64 {
     set.status.as_ref().map_or(0, |status| status.replicas.into())
 }
 
-/// Pods of a set that are available by its own count.
+/// A ReplicaSet's `status.availableReplicas`.
 pub(super) fn available(set: &ReplicaSet) -> i64 {
     set.status.as_ref().and_then(|status| status.available_replicas).unwrap_or_default().into()
 }
 
-/// Is its status about its present spec?
+/// Whether the ReplicaSet's status reflects its current generation.
 fn is_observed(set: &ReplicaSet) -> bool {
     let observed = set.status.as_ref().and_then(|status| status.observed_generation);
     observed >= set.metadata.generation
@@ -193,7 +195,7 @@ fn desired_of(set: &ReplicaSet) -> Option<i64> {
     set.metadata.annotations.as_ref()?.get(DESIRED)?.parse().ok()
 }
 
-/// Works out the next step.
+/// Plans the next step of the rollout.
 pub(super) fn plan(rollout: &Rollout<'_>, old_pods_remain: bool) -> Plan {
     let mut plan = Plan::default();
     if rollout.is_paused() {
@@ -202,7 +204,7 @@ pub(super) fn plan(rollout: &Rollout<'_>, old_pods_remain: bool) -> Plan {
     }
     let newest = rollout.newest_revision();
     let own = rollout.new.as_ref().map_or(0, |set| revision_of(set));
-    // A template that comes back (a rollback) gets a new number.
+    // A rollback to an earlier template gets a new revision number.
     let revision = if own > newest { own } else { newest.saturating_add(1) };
     plan.revision = Some(revision);
     if rollout.is_recreate() {
@@ -221,14 +223,15 @@ pub(super) fn plan(rollout: &Rollout<'_>, old_pods_remain: bool) -> Plan {
             scale_old(rollout, &mut plan);
         }
     }
-    // An old set that goes takes along what is known of its pods.
+    // Recreate finds old pods through their ReplicaSet, so keep the old sets until those pods are
+    // gone.
     if !rollout.is_recreate() || !old_pods_remain {
         clean_up(rollout, &mut plan);
     }
     plan
 }
 
-/// How many pods the new set may have now.
+/// The replica count to which the new ReplicaSet may be scaled now.
 fn new_target(rollout: &Rollout<'_>) -> i64 {
     let present = rollout.new.as_ref().map_or(0, |set| replicas(set));
     if present >= rollout.desired {
@@ -244,8 +247,8 @@ fn scale_new(rollout: &Rollout<'_>, plan: &mut Plan, target: i64, revision: i64)
     }
 }
 
-/// Takes away from the old sets: first pods that are of no use anyway, then as many others as
-/// may be missing.
+/// Scales down the old ReplicaSets: unavailable pods first, then available pods within
+/// maxUnavailable.
 fn scale_old(rollout: &Rollout<'_>, plan: &mut Plan) {
     let minimum = rollout.desired - rollout.unavailable;
     let new_missing = rollout.new.as_ref().map_or(0, |set| (replicas(set) - available(set)).max(0));
@@ -262,7 +265,7 @@ fn scale_old(rollout: &Rollout<'_>, plan: &mut Plan) {
     }
 }
 
-/// A paused Deployment starts no rollout, but is scaled.
+/// Scales a paused Deployment without starting a rollout.
 fn scale_paused(rollout: &Rollout<'_>, plan: &mut Plan) {
     match rollout.active()[..] {
         [] => {
@@ -276,19 +279,20 @@ fn scale_paused(rollout: &Rollout<'_>, plan: &mut Plan) {
     }
 }
 
-/// Spreads a change of spec.replicas over all sets with pods by their sizes, so that a new
-/// template that turns out to be bad does not get all that is added, nor a good one lose all
-/// that is taken away. What rounding leaves over is the largest set's.
+/// Proportional scaling: spreads a change of `spec.replicas` over the active ReplicaSets by size,
+/// so that a bad new template does not get all added pods, nor a good one lose all removed pods.
+/// The rounding remainder goes to the largest set.
 fn scale_in_proportion(rollout: &Rollout<'_>, plan: &mut Plan) {
     let mut active = rollout.active();
     let total: i64 = active.iter().map(|set| replicas(set)).sum();
-    // Unlike a rollout, this uses up all of maxSurge, which may be any number.
+    // Cap the surge: unlike a rollout, proportional scaling uses all of maxSurge, which may be
+    // huge.
     let surge = rollout.surge.min(rollout.desired.max(total));
     let most = if rollout.desired > 0 { rollout.desired + surge } else { 0 };
     let mut change = most - total;
     if change > 0 {
         change = change.min(rollout.room());
-        // Of sets of one size the newest gains first, and the oldest loses first.
+        // Among sets of equal size, the newest scales up first and the oldest scales down first.
         active.reverse();
     }
     active.sort_by_key(|set| Reverse(replicas(set)));
@@ -330,7 +334,8 @@ fn clean_up(rollout: &Rollout<'_>, plan: &mut Plan) {
     plan.remove = unused;
 }
 
-/// `revision`: of the present template; `None` for a set of another one.
+/// Plans an update of `set` to `target` replicas, unless nothing would change. `revision` is given
+/// only for the ReplicaSet of the current template.
 fn scale(
     rollout: &Rollout<'_>,
     plan: &mut Plan,
@@ -340,15 +345,16 @@ fn scale(
 ) {
     let (from, target) = (set.replicas(), written(target));
     let annotated = revision.is_none_or(|revision| revision_of(set) == revision);
-    // An empty set is told when it gets pods.
+    // An empty set's desired-replicas annotation is updated when it is next scaled up.
     let told = target == 0 || desired_of(set).is_none_or(|desired| desired == rollout.desired);
-    // No part of the template, and yet the present set has to know it.
+    // `minReadySeconds` is not part of the template, but must propagate to the new ReplicaSet.
     let min_ready = match revision {
         Some(_) => rollout.deployment.spec.min_ready_seconds,
         None => set.spec.min_ready_seconds,
     };
     let same = min_ready.unwrap_or_default() == set.spec.min_ready_seconds.unwrap_or_default();
-    // What users say of the present template (its change-cause) they may say at any time.
+    // Users may change annotations such as change-cause at any time, so keep copying them to the
+    // new ReplicaSet.
     let said = revision.map(|_| inherited(rollout.deployment)).unwrap_or_default();
     let present = set.metadata.annotations.as_ref();
     let heard = said.iter().all(|(key, value)| present.and_then(|a| a.get(key)) == Some(value));
@@ -371,14 +377,14 @@ fn scale(
     plan.changes.push(Change { set: changed, event });
 }
 
-/// The annotations of the Deployment that the set of its present template has too.
+/// The Deployment's annotations that are copied to its new ReplicaSet.
 fn inherited(deployment: &Deployment) -> BTreeMap<String, String> {
     let mut annotations = deployment.metadata.annotations.clone().unwrap_or_default();
     annotations.retain(|key, _| !OWN_ANNOTATIONS.contains(&key.as_str()));
     annotations
 }
 
-/// The ReplicaSet of the present template.
+/// Builds the ReplicaSet for the current template.
 fn new_set(deployment: &Deployment, replicas: i32, revision: i64) -> ReplicaSet {
     let spec = &deployment.spec;
     let collisions = deployment.status.as_ref().and_then(|s| s.collision_count).unwrap_or_default();

@@ -43,7 +43,7 @@ fn rolling(surge: Value, unavailable: Value) -> Value {
 }
 
 #[test]
-fn percentages_round_up_for_surge_and_down_for_unavailable() {
+fn surge_rounds_up_and_unavailable_rounds_down() {
     for (replicas, surge, unavailable, expected) in [
         (10, json!("25%"), json!("25%"), (3, 2)),
         (1, json!("25%"), json!("25%"), (1, 0)),
@@ -57,7 +57,7 @@ fn percentages_round_up_for_surge_and_down_for_unavailable() {
 }
 
 #[test]
-fn the_first_set_and_a_rollback() {
+fn rollback_reuses_replica_set_with_new_revision() {
     let old = deployment(3, "a", json!(null));
     let new = deployment(3, "b", json!(null));
     let first = plan(&Rollout::new(&old, &[]), false);
@@ -71,9 +71,10 @@ fn the_first_set_and_a_rollback() {
     assert_eq!(plan.revision, Some(3));
 }
 
-/// Earlier versions told templates apart by their words: what is there now stays.
+/// Earlier versions compared templates textually, so equivalent ReplicaSets may exist. The active
+/// one must stay.
 #[test]
-fn of_sets_that_mean_the_same_the_present_one_is_kept() {
+fn equivalent_templates_keep_latest_replica_set() {
     let sized = |size: &str| {
         let mut one = deployment(3, "a", json!(null));
         let volume = json!({"name": "tmp", "emptyDir": {"sizeLimit": size}});
@@ -92,7 +93,7 @@ fn of_sets_that_mean_the_same_the_present_one_is_kept() {
 }
 
 #[test]
-fn the_present_set_hears_of_another_min_ready_seconds() {
+fn min_ready_seconds_propagates_to_new_set() {
     let old = deployment(3, "a", json!(null));
     let mut new = deployment(3, "b", json!(null));
     let sets = [set(&old, 0, 0, 0, 1), set(&new, 3, 3, 3, 2)];
@@ -117,9 +118,9 @@ fn recreate_waits_until_the_old_pods_are_gone() {
     assert!(plan(&Rollout::new(&new, &sets), false).create.is_some());
 }
 
-/// The set knows of its pods until they are gone; after it nobody would.
+/// Old pods are found through their ReplicaSet, so it must not be deleted before them.
 #[test]
-fn recreate_waits_also_when_no_history_is_kept() {
+fn recreate_waits_with_zero_history_limit() {
     let old = deployment(3, "a", json!({"type": "Recreate"}));
     let mut new = deployment(3, "b", json!({"type": "Recreate"}));
     new.spec.revision_history_limit = Some(0);
@@ -130,9 +131,9 @@ fn recreate_waits_also_when_no_history_is_kept() {
     assert!(goes_on.remove.len() == 1 && goes_on.create.is_some());
 }
 
-/// What users write fits into an `i32`; sums of it do not.
+/// User-supplied counts fit in an `i32`, but their sums may not.
 #[test]
-fn the_largest_numbers_can_be_planned_with() {
+fn huge_replica_counts_do_not_overflow() {
     const MAX: i32 = i32::MAX;
     for strategy in [json!(null), rolling(json!(MAX), json!(MAX)), rolling(json!("100%"), json!(0))]
     {
@@ -141,7 +142,7 @@ fn the_largest_numbers_can_be_planned_with() {
         assert_eq!(first.create.unwrap().spec.replicas, Some(MAX));
         let sets = [set(&old, MAX, MAX, MAX, i64::MAX), set(&new, MAX, MAX, 0, 1)];
         assert_eq!(plan(&Rollout::new(&new, &sets), false).revision, Some(i64::MAX));
-        // All the way down, and all the way up.
+        // Scale down from the maximum, then up to it.
         let few = deployment(5, "b", strategy.clone());
         let fewer = targets(&plan(&Rollout::new(&few, &sets), false));
         assert!(fewer.iter().all(|target| *target < MAX), "{fewer:?}");
@@ -154,9 +155,9 @@ fn the_largest_numbers_can_be_planned_with() {
     assert_eq!(plan.create.unwrap().spec.replicas, Some(1));
 }
 
-/// `kubectl annotate` comes after the change that it explains.
+/// `kubectl annotate` usually runs after the change that it describes.
 #[test]
-fn the_present_set_hears_of_its_change_cause() {
+fn change_cause_propagates_to_new_set() {
     const CAUSE: &str = "kubernetes.io/change-cause";
     let old = deployment(3, "a", json!(null));
     let mut new = deployment(3, "b", json!(null));
@@ -174,7 +175,7 @@ fn the_present_set_hears_of_its_change_cause() {
 }
 
 #[test]
-fn paused_is_scaled_but_not_rolled_out() {
+fn paused_deployment_scales_without_rollout() {
     let old = deployment(3, "a", json!(null));
     let mut new = deployment(5, "b", json!(null));
     new.spec.paused = Some(true);
@@ -187,9 +188,9 @@ fn targets(plan: &Plan) -> Vec<i32> {
     plan.changes.iter().map(|change| replicas_of(&change.set)).collect()
 }
 
-/// The example of Kubernetes' documentation: 10 replicas, 3 more allowed, 2 fewer.
+/// The example from the Kubernetes documentation: 10 replicas, maxSurge 3, maxUnavailable 2.
 #[test]
-fn a_change_of_replicas_during_a_rollout_is_spread() {
+fn scales_proportionally_during_rollout() {
     let rolled = |replicas: i32| deployment(replicas, "b", rolling(json!(3), json!(2)));
     let before = deployment(10, "a", rolling(json!(3), json!(2)));
     let sets = [set(&before, 8, 8, 8, 1), set(&rolled(10), 5, 5, 0, 2)];
@@ -197,11 +198,11 @@ fn a_change_of_replicas_during_a_rollout_is_spread() {
     let grown = plan(&Rollout::new(&more, &sets), false);
     assert_eq!(targets(&grown), [11, 7], "old and new");
     assert!(grown.create.is_none());
-    // Both know now, and the rollout goes on as before.
+    // Both sets now record the new desired replicas, so the rollout continues as before.
     let told: Vec<_> = grown.changes.into_iter().map(|change| Arc::new(change.set)).collect();
     assert!(!Rollout::new(&more, &told).is_scaled_during_rollout());
     assert_eq!(targets(&plan(&Rollout::new(&more, &told), false)), Vec::<i32>::new());
-    // Pods that are still being taken away hold their places.
+    // Pods that are not deleted yet still count against maxSurge.
     let late = [set(&before, 8, 11, 8, 1), set(&rolled(10), 5, 5, 0, 2)];
     let room = targets(&plan(&Rollout::new(&more, &late), false));
     assert_eq!(room.iter().sum::<i32>(), 15, "{room:?}: 3 of 18 places are not free yet");
@@ -211,10 +212,10 @@ fn a_change_of_replicas_during_a_rollout_is_spread() {
     assert_eq!(targets(&plan(&Rollout::new(&rolled(0), &sets), false)), [0, 0]);
 }
 
-/// A set that was scaled up and down again may have pods that it has not counted yet, and one that
-/// was scaled down and up again counts some that are gone.
+/// A set that was scaled up and down again may have pods that its status omits. A set that was
+/// scaled down and up again may count pods that are gone.
 #[test]
-fn nothing_is_added_or_taken_while_a_set_has_not_counted_since_it_was_scaled() {
+fn rollout_waits_for_stale_replica_set_status() {
     let old = deployment(4, "a", rolling(json!(1), json!(1)));
     let new = deployment(4, "b", rolling(json!(1), json!(1)));
     let counted = |generation: i64, observed: i64| {
@@ -235,9 +236,9 @@ fn nothing_is_added_or_taken_while_a_set_has_not_counted_since_it_was_scaled() {
     assert_eq!(target(&counted(3, 2), old), None);
 }
 
-/// Taking away by size alone would leave too few pods that work.
+/// Purely proportional scaling would leave too few available pods.
 #[test]
-fn scaling_down_during_a_rollout_keeps_what_must_be_available() {
+fn scale_down_during_rollout_respects_max_unavailable() {
     let before = deployment(10, "a", rolling(json!(0), json!(6)));
     let rolled = |replicas: i32| deployment(replicas, "b", rolling(json!(0), json!(1)));
     let sets = [set(&before, 4, 4, 4, 1), set(&rolled(10), 6, 6, 0, 2)];
@@ -276,9 +277,9 @@ fn history_is_limited() {
 }
 
 proptest! {
-    /// Whatever order things happen in, the bounds hold and the rollout ends.
+    /// In any interleaving, maxSurge and maxUnavailable hold and the rollout completes.
     #[test]
-    fn bounds_hold_at_every_step(
+    fn rollout_bounds_hold_in_any_interleaving(
         replicas in 1..12_i32,
         scaled in 1..12_i32,
         scaled_after in 0..300_usize,
@@ -290,7 +291,7 @@ proptest! {
         let old = deployment(replicas, "a", strategy.clone());
         let mut new = deployment(replicas, "b", strategy);
         let mut sets = vec![set(&old, replicas, replicas, replicas, 1)];
-        // The pods as they are; the sets' statuses follow them late.
+        // The actual (total, available) pods of each set. The sets' statuses lag behind.
         let mut pods = vec![(replicas, replicas)];
         let mut least = replicas - written(Rollout::new(&new, &sets).unavailable);
         let mut most = replicas + written(Rollout::new(&new, &sets).surge);
@@ -298,7 +299,7 @@ proptest! {
         let done = loop {
             let Some((time, roll)) = luck.next() else { break false };
             if time == scaled_after {
-                // Between the old and the new size the looser of their bounds holds.
+                // After a resize, the looser of the old and new bounds applies.
                 new.spec.replicas = Some(scaled);
                 let rollout = Rollout::new(&new, &sets);
                 least = least.min(scaled - written(rollout.unavailable));
@@ -322,7 +323,7 @@ proptest! {
                         pods.push((0, 0));
                     }
                 }
-                // The set's controller creates or deletes pods, those that are not ready first.
+                // The ReplicaSet controller creates or deletes pods, deleting unready pods first.
                 1 if pods[at].0 < wanted => pods[at].0 += 1,
                 1 if pods[at].0 > wanted => pods[at] = (wanted, pods[at].1.min(wanted)),
                 // A pod becomes available.
@@ -359,7 +360,7 @@ fn replicas_of(set: &ReplicaSet) -> i32 {
 }
 
 #[test]
-fn scaling_during_a_rollout_does_not_use_up_a_huge_surge() {
+fn proportional_scaling_caps_huge_surge() {
     let of = |replicas, image| deployment(replicas, image, rolling(json!(i32::MAX), json!(0)));
     let scaled = |from: i32, to: i32| {
         let sets =

@@ -14,12 +14,12 @@ use crate::workloads::replica_set::REPLICA_FAILURE;
 
 /// Kubernetes' default of progressDeadlineSeconds.
 const DEADLINE_DEFAULT: i32 = 600;
-/// Reason and event: the registry refuses the ReplicaSet of a new template.
+/// Condition and Event reason when the registry rejects a new ReplicaSet.
 pub(super) const CREATE_ERROR: &str = "ReplicaSetCreateError";
-/// Reason: the rollout is done.
+/// Condition reason of a completed rollout.
 const COMPLETE: &str = "NewReplicaSetAvailable";
 
-/// The status, and when to look again because a deadline passes.
+/// Computes the status, and the time until the progress deadline.
 pub(super) fn status(
     rollout: &Rollout<'_>,
     now: Timestamp,
@@ -62,7 +62,7 @@ fn set_available(
     set(conditions, "Available", status, reason, message.to_owned(), now, false);
 }
 
-/// What keeps a ReplicaSet from making or deleting its pods; the newest set's comes first.
+/// Copies the ReplicaFailure condition from a ReplicaSet, preferring the new one.
 fn set_failure(rollout: &Rollout<'_>, conditions: &mut Vec<DeploymentCondition>) {
     let of = |set: &ReplicaSet| -> Option<ReplicaSetCondition> {
         let mut all = set.status.as_ref()?.conditions.iter().flatten();
@@ -85,7 +85,7 @@ fn set_failure(rollout: &Rollout<'_>, conditions: &mut Vec<DeploymentCondition>)
     conditions.sort_by(|a, b| a.type_.cmp(&b.type_));
 }
 
-/// The status of a Deployment whose new ReplicaSet was refused.
+/// The status of a Deployment whose new ReplicaSet was rejected.
 pub(super) fn refused(
     deployment: &Deployment,
     set_name: &str,
@@ -125,7 +125,7 @@ fn set_progressing(
         set(conditions, "Progressing", "True", COMPLETE, done, now, false);
         return None;
     }
-    // To be scaled, or to lose pods and get them back, is no rollout, and cannot hang.
+    // Scaling or replacing lost pods is not a rollout, so the progress deadline does not apply.
     let of_this_set = present.as_ref().and_then(|c| c.message.as_ref()) == Some(&done);
     if reason == COMPLETE && of_this_set && new.replicas == new.updated_replicas {
         return None;
@@ -158,7 +158,7 @@ fn seconds(seconds: i32) -> Duration {
     Duration::from_secs(u64::try_from(seconds).unwrap_or_default())
 }
 
-/// Sets a condition; `touch` renews its time of update although nothing else changes.
+/// Sets a condition. `touch` refreshes `lastUpdateTime` even if nothing else changes.
 fn set(
     conditions: &mut Vec<DeploymentCondition>,
     condition: &str,

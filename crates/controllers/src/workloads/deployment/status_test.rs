@@ -24,7 +24,8 @@ fn deployment(change: impl FnOnce(&mut Value)) -> Deployment {
     serde_json::from_value(value).unwrap()
 }
 
-/// A set of the Deployment, `failure`: the message of its condition ReplicaFailure.
+/// A ReplicaSet of the Deployment. `failure` is the message of its ReplicaFailure condition, or
+/// empty for none.
 fn set(deployment: &Deployment, image: &str, available: i32, failure: &str) -> Arc<ReplicaSet> {
     let mut template = serde_json::to_value(&deployment.spec.template).unwrap();
     template["spec"]["containers"][0]["image"] = json!(image);
@@ -51,7 +52,7 @@ fn condition(status: &DeploymentStatus, which: &str) -> Option<DeploymentConditi
 }
 
 #[test]
-fn a_failure_of_a_set_is_the_deployments_and_goes_with_it() {
+fn mirrors_replica_failure_condition() {
     let mut d = deployment(|_| {});
     let sets = [set(&d, "old", 4, "of the old"), set(&d, "new", 0, "of the new")];
     let (told, _) = status(&Rollout::new(&d, &sets), now());
@@ -71,7 +72,7 @@ fn a_failure_of_a_set_is_the_deployments_and_goes_with_it() {
 }
 
 #[test]
-fn a_refused_set_is_told_and_forgotten_when_it_is_made() {
+fn create_error_is_reported_then_cleared() {
     let mut d = deployment(|_| {});
     let status_of = refused(&d, "web-1", "exceeded quota", now());
     let told = condition(&status_of, "Progressing").unwrap();
@@ -89,9 +90,9 @@ fn a_refused_set_is_told_and_forgotten_when_it_is_made() {
     assert_eq!(shown, (Some("True"), Some("ReplicaSetUpdated")));
 }
 
-/// None of it is a rollout, so none of it is one that has failed ten minutes later.
+/// Neither is a rollout, so neither may end in ProgressDeadlineExceeded.
 #[test]
-fn a_complete_deployment_is_scaled_and_loses_pods_without_a_deadline() {
+fn scaling_and_pod_loss_skip_progress_deadline() {
     let mut d = deployment(|_| {});
     let mut look = |replicas: i32, image: &str, available: i32| {
         d.spec.replicas = Some(replicas);
@@ -114,7 +115,7 @@ fn a_complete_deployment_is_scaled_and_loses_pods_without_a_deadline() {
 }
 
 #[test]
-fn with_recreate_every_pod_counts_for_availability() {
+fn recreate_requires_all_pods_available() {
     let d = deployment(|value| value["spec"]["strategy"] = json!({"type": "Recreate"}));
     let available = |count| {
         let (status, _) = status(&Rollout::new(&d, &[set(&d, "new", count, "")]), now());

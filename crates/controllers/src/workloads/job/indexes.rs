@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-/// Some indexes.
+/// A set of completion indexes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Indexes(pub BTreeSet<i32>);
 
 impl Indexes {
-    /// Reads them; what is at or above `limit`, or is no number, is left out.
+    /// Parses an index set, skipping malformed entries and indexes at or above `limit`.
     pub fn parse(text: Option<&str>, limit: i32) -> Self {
         let mut found = BTreeSet::new();
         for part in text.unwrap_or_default().split(',') {
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn they_are_read_as_they_are_written() {
+    fn indexes_round_trip_through_text() {
         for text in ["", "0", "0,1", "0-2", "1,3-5,7", "2,3,9-12"] {
             assert_eq!(Indexes::parse(Some(text), 100).to_string(), text);
         }

@@ -23,24 +23,23 @@ use crate::framework::queue::Key;
 use crate::workloads::pod_control::{self, BURST, Workload};
 use plan::{NewPod, Plan, State};
 
-/// The variable in which containers find their index.
+/// The environment variable that holds a pod's completion index.
 const INDEX_VARIABLE: &str = "JOB_COMPLETION_INDEX";
 
-/// The controller of Jobs.
 pub struct Jobs {
     context: Arc<Context>,
     back_off: Duration,
 }
 
 impl Jobs {
-    /// The controller; `back_off`: the pause after the first failure of a pod.
+    /// `back_off` is the delay after the first pod failure.
     #[must_use]
     pub fn new(context: Arc<Context>, back_off: Duration) -> Self {
         Self { context, back_off }
     }
 
-    /// Does a pod wait for being counted although no Job does that: its own is gone, or it has
-    /// none any more?
+    /// Whether a pod has the tracking finalizer but no Job to remove it, because its Job was
+    /// deleted or it was orphaned.
     fn is_left_behind(&self, meta: &ObjectMeta) -> bool {
         if !plan::is_tracked(meta) {
             return false;
@@ -52,13 +51,13 @@ impl Jobs {
         job.is_none_or(|job| owner != Some(job.uid()))
     }
 
-    /// The keys of those of these objects that are pods and left behind.
+    /// The keys of the pods among `objects` that have the tracking finalizer but no Job.
     fn left_behind(&self, objects: &[Arc<Object>]) -> Vec<Key> {
         let pods = objects.iter().filter(|object| *object.kind == kinds::POD);
         pods.filter(|object| self.is_left_behind(&object.meta)).map(|o| key_of(o)).collect()
     }
 
-    /// Lets a pod go that was left behind.
+    /// Removes the tracking finalizer from a pod that has no Job.
     async fn release_pod(&self, key: &Key) -> Result<Requeue, ControllerError> {
         let found = self.context.get::<Pod>(&key.namespace, &key.name);
         if let Some(object) = found.filter(|object| self.is_left_behind(&object.metadata)) {
@@ -99,7 +98,8 @@ impl Jobs {
         }
         let untrack = &plan.untrack[..plan.untrack.len().min(BURST)];
         self.untrack(untrack).await?;
-        // What is taken away here counts as nothing, so it is not held for counting.
+        // Pods that the controller deletes are not counted as failed, so remove their finalizer
+        // first.
         let delete = &plan.delete[..plan.delete.len().min(BURST)];
         self.untrack(delete).await?;
         workload.delete(delete).await?;
@@ -109,7 +109,7 @@ impl Jobs {
         let new: Vec<Pod> =
             plan.create.iter().take(BURST).map(|new| new_pod(job, spec, *new)).collect();
         workload.create(&new).await?;
-        // Pods that were let go become numbers in the next look.
+        // The next reconcile moves the untracked pods' UIDs into the counters.
         let more = !untrack.is_empty() || plan.delete.len() > BURST || plan.create.len() > BURST;
         Ok(match plan.wait {
             _ if more => Requeue::After(Duration::ZERO),
@@ -119,7 +119,6 @@ impl Jobs {
     }
 }
 
-/// A new pod of a Job.
 fn new_pod(owner: &Job, spec: &JobSpec, new: NewPod) -> Pod {
     let mut object = pod::from_template(&spec.template);
     let name = owner.metadata.name.as_deref().unwrap_or_default();
@@ -168,7 +167,7 @@ impl Controller for Jobs {
         if *object.kind == kinds::POD && !gone && self.is_left_behind(&object.meta) {
             return vec![key_of(object)];
         }
-        // Orphans are never adopted: nobody could say how often they have been counted.
+        // Orphans are never adopted, because they may already have been counted.
         let mut keys = pod_control::keys_for_event::<Job>(&self.context, event, |_| None);
         if *object.kind == kinds::JOB && gone {
             let theirs = self.context.registry().cache().by_owner(object.namespace(), object.uid());
@@ -201,7 +200,7 @@ impl Controller for Jobs {
         let mut pods = self.context.owned::<Pod>(&job.metadata);
         pods.retain(|p| pod::controller_of(&p.metadata).is_some_and(|owner| owner.uid == uid));
         if job.metadata.deletion_timestamp.is_some() {
-            // Nobody will ask for the figures.
+            // The Job is being deleted, so its counts no longer matter.
             self.untrack(&pods).await?;
             return Ok(Requeue::Done);
         }

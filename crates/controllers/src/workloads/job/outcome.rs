@@ -31,7 +31,7 @@ impl Outcome {
         Self { condition: COMPLETE, reason: reason.to_owned(), message }
     }
 
-    /// The end that was decided on, whatever has happened to its last pods since.
+    /// The outcome already recorded in the status. It is final, whatever the remaining pods do.
     pub fn decided(job: &Job) -> Option<Self> {
         let conditions = job.status.as_ref()?.conditions.as_ref()?;
         [(SUCCESS_CRITERIA_MET, COMPLETE), (FAILURE_TARGET, FAILED)].into_iter().find_map(
@@ -44,13 +44,13 @@ impl Outcome {
         )
     }
 
-    /// The condition that comes first, while pods are being stopped.
+    /// The interim condition, set while the remaining pods are stopped.
     fn early(&self) -> &'static str {
         if self.condition == COMPLETE { SUCCESS_CRITERIA_MET } else { FAILURE_TARGET }
     }
 }
 
-/// Has it ended, and how?
+/// Decides the Job's outcome, or returns `None` if the Job continues.
 pub(super) fn end(state: &State<'_>, tally: &Tally, plan: &mut Plan) -> Option<Outcome> {
     let failed = |reason, message: String| Some(Outcome::failed(reason, message));
     let (succeeded, failures) = tally.all();
@@ -83,7 +83,7 @@ pub(super) fn end(state: &State<'_>, tally: &Tally, plan: &mut Plan) -> Option<O
         return Some(Outcome::complete("SuccessPolicy", message));
     }
     let complete = match state.spec.completions {
-        // A queue of work: one success and nobody at work any more.
+        // A work queue Job completes when one pod has succeeded and none is active.
         None => succeeded > 0 && state.active().is_empty(),
         Some(completions) => succeeded.saturating_add(failed_indexes) >= completions,
     };
@@ -97,7 +97,8 @@ pub(super) fn end(state: &State<'_>, tally: &Tally, plan: &mut Plan) -> Option<O
     Some(Outcome::complete("CompletionsReached", message))
 }
 
-/// With restartPolicy OnFailure it is the containers that fail again and again, not the pods.
+/// Whether container restarts exceed the backoff limit. With restartPolicy OnFailure, containers
+/// restart and the pod does not fail.
 fn restarts_exceed(state: &State<'_>, limit: i32) -> bool {
     let policy = state.spec.template.spec.as_ref().and_then(|pod| pod.restart_policy.as_deref());
     if policy != Some("OnFailure") {
@@ -109,12 +110,12 @@ fn restarts_exceed(state: &State<'_>, limit: i32) -> bool {
     if limit == 0 { restarts > 0 } else { restarts >= limit }
 }
 
-/// Says how it ends; that it has ended only when nothing of it runs any more.
+/// Sets the interim condition, and the terminal condition once all pods have terminated.
 pub(super) fn finish(state: &State<'_>, tally: &Tally, plan: &mut Plan, end: &Outcome) {
     if !job::has_condition(state.job, end.early()) {
         set(&mut plan.status, end.early(), "True", &end.reason, &end.message, state.now);
     }
-    // Whoever sees it complete must find all its completions in the figures.
+    // A client that sees Complete must also see all completions in `status.succeeded`.
     let uncounted = end.condition == COMPLETE && tally.has_uncounted_successes();
     if uncounted || !state.pods.iter().all(|pod| pod::is_terminal(pod)) {
         return;

@@ -21,13 +21,13 @@ use super::outcome::{Outcome, end, finish};
 use super::policy::{self, Action};
 use crate::workloads::pod_control::{MAX_PLANNED_CREATES, count};
 
-/// Keeps a pod until it is counted.
+/// The finalizer that keeps a pod until it is counted.
 pub(super) const TRACKING: &str = "batch.kubernetes.io/job-tracking";
-/// How often pods of an index had failed when a pod was made.
+/// The pod annotation with the number of earlier failures of its index.
 pub(super) const FAILURES: &str = "batch.kubernetes.io/job-index-failure-count";
-/// Uids in one status; the others wait for their turn.
+/// Maximum UIDs in `uncountedTerminatedPods`. Further pods wait for a later reconcile.
 const UNCOUNTED_MAX: usize = 500;
-/// The longest pause after failures.
+/// Maximum backoff after pod failures.
 const BACK_OFF_MAX: Duration = Duration::from_secs(360);
 
 /// A Job with its pods.
@@ -36,7 +36,7 @@ pub(super) struct State<'a> {
     pub spec: &'a JobSpec,
     pub pods: &'a [Arc<Pod>],
     pub now: Timestamp,
-    /// The pause after the first failure; it doubles with each further one.
+    /// The backoff after the first failure. It doubles with each further failure.
     pub back_off: Duration,
 }
 
@@ -44,17 +44,17 @@ pub(super) struct State<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NewPod {
     pub index: Option<i32>,
-    /// Failures of the index before.
+    /// The number of earlier failures of this index.
     pub failures: i32,
 }
 
-/// What has to be done, in this order.
+/// The writes to make, in field order.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
     pub status: JobStatus,
-    /// Pods that are counted: their finalizer can go.
+    /// Pods that are recorded in the status, so their finalizer can be removed.
     pub untrack: Vec<Arc<Pod>>,
-    /// Pods that have to go and count as nothing.
+    /// Pods to delete without counting them as failed.
     pub delete: Vec<Arc<Pod>>,
     /// No more than [`MAX_PLANNED_CREATES`].
     pub create: Vec<NewPod>,
@@ -79,7 +79,7 @@ fn uid(object: &Pod) -> &str {
     object.metadata.uid.as_deref().unwrap_or_default()
 }
 
-/// When a pod that has ended did so.
+/// When a terminated pod finished, falling back to its creation time.
 fn ended_at(object: &Pod) -> Option<Timestamp> {
     let ended = pod::container_statuses(object)
         .filter_map(|c| c.state.as_ref()?.terminated.as_ref()?.finished_at.as_ref())
@@ -100,8 +100,8 @@ impl State<'_> {
         self.spec.pod_replacement_policy.as_deref() == Some("Failed")
     }
 
-    /// Has it failed? A pod that is being deleted counts as failed at once, because its node may
-    /// never say so, unless the Job wants to wait for that.
+    /// Whether the pod counts as failed. A terminating pod does so immediately, because its node
+    /// may never report, unless `podReplacementPolicy` is `Failed`.
     fn has_failed(&self, object: &Pod) -> bool {
         match pod::phase(object) {
             "Failed" => true,
@@ -122,7 +122,7 @@ impl State<'_> {
         self.back_off.saturating_mul(factor).min(BACK_OFF_MAX)
     }
 
-    /// How long no pod is made because of those of `pods` that have failed since one succeeded.
+    /// The remaining backoff, based on how many of `pods` have failed since the last success.
     fn pause<'p>(&self, pods: impl Iterator<Item = &'p Arc<Pod>>) -> Duration {
         let mut ends: Vec<(Timestamp, bool)> = pods
             .filter(|pod| pod::is_terminal(pod))
@@ -137,20 +137,20 @@ impl State<'_> {
     }
 }
 
-/// The figures of a Job while they are worked out.
+/// A Job's counters while the status is being computed.
 pub(super) struct Tally {
     succeeded: i32,
     failed: i32,
     uncounted: UncountedTerminatedPods,
     pub completed: Indexes,
     pub failed_indexes: Indexes,
-    /// What a rule of the failure policy says about the Job.
+    /// The message of a matching `FailJob` rule of the pod failure policy.
     pub verdict: Option<String>,
     untrack: Vec<Arc<Pod>>,
 }
 
 impl Tally {
-    /// Reads the status and turns uids of pods that are let go into numbers.
+    /// Loads the counters from the status, and counts the uncounted pods whose finalizer is gone.
     fn settled(state: &State<'_>) -> Self {
         let old = state.job.status.clone().unwrap_or_default();
         let held: HashSet<&str> =
@@ -182,7 +182,7 @@ impl Tally {
         tally
     }
 
-    /// Have pods succeeded that are no number yet?
+    /// Whether any succeeded pods are still in `uncountedTerminatedPods`.
     pub(super) fn has_uncounted_successes(&self) -> bool {
         self.uncounted().0 > 0
     }
@@ -192,7 +192,7 @@ impl Tally {
         (len(&self.uncounted.succeeded), len(&self.uncounted.failed))
     }
 
-    /// Takes up the pods that have ended and are still held.
+    /// Records the terminated pods that still have the tracking finalizer.
     fn take_up(&mut self, state: &State<'_>) {
         let lists = [self.uncounted.succeeded.clone(), self.uncounted.failed.clone()];
         let known: HashSet<String> = lists.into_iter().flatten().flatten().collect();
@@ -256,7 +256,7 @@ impl Tally {
     }
 }
 
-/// Works out what has to be done for a Job that has not ended.
+/// Plans the next step of an unfinished Job.
 pub(super) fn plan(state: &State<'_>) -> Plan {
     let mut tally = Tally::settled(state);
     tally.take_up(state);
@@ -277,7 +277,7 @@ pub(super) fn plan(state: &State<'_>) -> Plan {
     plan
 }
 
-/// Start time and the condition Suspended.
+/// Updates `startTime` and the Suspended condition.
 fn start(state: &State<'_>, plan: &mut Plan) {
     let was = job::has_condition(state.job, SUSPENDED);
     match (state.spec.suspend == Some(true), was) {
@@ -300,7 +300,7 @@ fn start(state: &State<'_>, plan: &mut Plan) {
     }
 }
 
-/// Decides which pods are made and which are too many.
+/// Plans the pods to create, or the excess pods to delete.
 fn run(state: &State<'_>, tally: &Tally, plan: &mut Plan) {
     let (succeeded, _) = tally.all();
     let parallelism = state.spec.parallelism.unwrap_or(1).max(0);
@@ -311,7 +311,7 @@ fn run(state: &State<'_>, tally: &Tally, plan: &mut Plan) {
     let working = count(active.len());
     let wanted = match state.spec.completions {
         Some(completions) => parallelism.min(completions.saturating_sub(succeeded).max(0)),
-        // Once one has succeeded, nobody new begins.
+        // In a work queue Job, no new pod starts once one has succeeded.
         None if succeeded > 0 => working.min(parallelism),
         None => parallelism,
     };
@@ -335,7 +335,8 @@ fn run(state: &State<'_>, tally: &Tally, plan: &mut Plan) {
     }
 }
 
-/// Pods that are being deleted and still hold their place.
+/// The number of terminating pods that may not be replaced yet, under `podReplacementPolicy:
+/// Failed`.
 fn going(state: &State<'_>) -> i32 {
     if !state.waits_for_the_end() {
         return 0;
@@ -353,7 +354,7 @@ fn run_indexed(state: &State<'_>, tally: &Tally, active: Vec<Arc<Pod>>, plan: &m
             Some(index) if !at_work.contains_key(&index) => {
                 at_work.insert(index, object);
             }
-            // A second one, or one of no use (any more).
+            // A duplicate, or a pod whose index is finished or invalid.
             _ => plan.delete.push(object),
         }
     }
@@ -398,7 +399,7 @@ fn run_indexed(state: &State<'_>, tally: &Tally, active: Vec<Arc<Pod>>, plan: &m
     }
 }
 
-/// Puts the figures into the status.
+/// Writes the counters to the status.
 fn fill(state: &State<'_>, tally: Tally, plan: &mut Plan) {
     let active: Vec<_> = state.pods.iter().filter(|pod| pod::is_active(pod)).collect();
     let leaving = plan.delete.len();
@@ -425,7 +426,7 @@ fn fill(state: &State<'_>, tally: Tally, plan: &mut Plan) {
     }
 }
 
-/// What is still to be done for a Job that has ended: counting, and taking away what runs.
+/// Plans the cleanup of a finished Job: counts the remaining pods and deletes the active ones.
 pub(super) fn after_end(state: &State<'_>) -> Plan {
     let mut tally = Tally::settled(state);
     tally.take_up(state);
@@ -436,7 +437,7 @@ pub(super) fn after_end(state: &State<'_>) -> Plan {
     plan
 }
 
-/// How long until the Job is to be removed; `None`: never.
+/// Time until `ttlSecondsAfterFinished` expires. `None` if the Job has no TTL or is not finished.
 pub(super) fn until_removal(job: &Job, now: Timestamp) -> Option<Duration> {
     let ttl = job.spec.as_ref()?.ttl_seconds_after_finished?;
     let conditions = job.status.as_ref()?.conditions.as_ref()?;

@@ -18,7 +18,7 @@ fn job(spec: &Value, status: &Value) -> Job {
     serde_json::from_value(value).unwrap()
 }
 
-/// A tracked pod: `uid`, phase, and more.
+/// A pod with the tracking finalizer. `change` edits its JSON.
 fn pod(uid: &str, phase: &str, change: impl FnOnce(&mut Value)) -> Arc<Pod> {
     let mut value = json!({
         "metadata": {"name": uid, "uid": uid, "finalizers": [TRACKING], "annotations": {},
@@ -56,19 +56,19 @@ fn reason(plan: &Plan, condition: &str) -> Option<String> {
 }
 
 #[test]
-fn every_pod_counts_once_wherever_it_is_interrupted() {
+fn counts_pod_once_despite_interruptions() {
     let spec = json!({"completions": 2});
-    // 1. It has ended: its uid is written down, and the finalizer may go.
+    // 1. The pod has terminated: its UID is recorded, and its finalizer can be removed.
     let plan = planned(&job(&spec, &json!({})), &[pod("a", "Succeeded", |_| {})]);
     let status = serde_json::to_value(&plan.status).unwrap();
     assert_eq!(status["uncountedTerminatedPods"]["succeeded"], json!(["a"]));
     assert_eq!((status["succeeded"].clone(), plan.untrack.len()), (json!(0), 1));
     assert_eq!(created(&plan), [None], "one success is one less to go");
-    // 2. Interrupted before the finalizer went: the same again.
+    // 2. Interrupted before the finalizer was removed: the plan is the same.
     let again = planned(&job(&spec, &status), &[pod("a", "Succeeded", |_| {})]);
     assert_eq!(again.status.uncounted_terminated_pods, plan.status.uncounted_terminated_pods);
     assert_eq!(again.untrack.len(), 1);
-    // 3. The finalizer is gone, or the pod is: it is a number now.
+    // 3. The finalizer or the pod is gone: the UID becomes a counter increment.
     let free = pod("a", "Succeeded", |value| value["metadata"]["finalizers"] = json!([]));
     for pods in [vec![free], vec![]] {
         let done = planned(&job(&spec, &status), &pods);
@@ -79,14 +79,14 @@ fn every_pod_counts_once_wherever_it_is_interrupted() {
 }
 
 #[test]
-fn completions_and_parallelism() {
+fn respects_completions_and_parallelism() {
     let running = |uid: &str| pod(uid, "Running", |_| {});
     let many = job(&json!({"completions": 5, "parallelism": 3}), &json!({"succeeded": 3}));
     assert_eq!(planned(&many, &[]).create.len(), 2, "no more than are missing");
     assert_eq!(planned(&many, &[running("a")]).create.len(), 1);
     let fewer = job(&json!({"completions": 5, "parallelism": 1}), &json!({}));
     assert_eq!(planned(&fewer, &[running("a"), running("b")]).delete.len(), 1);
-    // A queue of work ends when one has succeeded and nobody works any more.
+    // A work queue Job completes when one pod has succeeded and none is active.
     let queue = |status| job(&json!({"parallelism": 2}), &status);
     assert_eq!(planned(&queue(json!({})), &[]).create.len(), 2);
     let one = planned(&queue(json!({"succeeded": 1})), &[running("a")]);
@@ -97,7 +97,7 @@ fn completions_and_parallelism() {
 }
 
 #[test]
-fn a_plan_is_not_as_long_as_the_number_of_a_user() {
+fn planned_creates_are_capped() {
     const MAX: i32 = i32::MAX;
     for spec in [
         json!({"parallelism": MAX}),
@@ -112,9 +112,9 @@ fn a_plan_is_not_as_long_as_the_number_of_a_user() {
     }
 }
 
-/// Users may write into the status and into the template's annotations.
+/// Users can write arbitrary values to the status and to the template's annotations.
 #[test]
-fn the_largest_numbers_can_be_counted_with() {
+fn huge_counts_do_not_overflow() {
     const MAX: i32 = i32::MAX;
     let figures = json!({"succeeded": MAX, "failed": MAX, "startTime": "2026-01-01T02:00:00Z",
         "uncountedTerminatedPods": {"succeeded": ["a"], "failed": ["b"]}});
@@ -140,7 +140,7 @@ fn each_index_succeeds_once() {
     assert_eq!(created(&plan), [Some(2)]);
     assert_eq!(plan.status.completed_indexes.as_deref(), Some("0"));
     assert_eq!(plan.status.succeeded, Some(1));
-    // A second pod of one index, or one of an index that is done, has to go.
+    // A duplicate pod of an index, or a pod of a completed index, is deleted.
     let pods = [pod("b", "Running", index(1)), pod("c", "Running", index(1))];
     assert_eq!(planned(&empty, &pods).delete[0].metadata.name.as_deref(), Some("c"));
     let late = job(&spec, &json!({"completedIndexes": "0-2"}));
@@ -150,7 +150,7 @@ fn each_index_succeeds_once() {
 }
 
 #[test]
-fn failures_pause_and_end_the_job() {
+fn failures_back_off_until_backoff_limit() {
     let failed = |uid: &str| pod(uid, "Failed", |_| {});
     let limited = job(&json!({"completions": 1, "backoffLimit": 1}), &json!({}));
     let once = planned(&limited, &[failed("a")]);
@@ -159,7 +159,7 @@ fn failures_pause_and_end_the_job() {
     let twice = planned(&limited, &[failed("a"), failed("b"), pod("c", "Running", |_| {})]);
     assert_eq!(reason(&twice, FAILURE_TARGET).as_deref(), Some("BackoffLimitExceeded"));
     assert_eq!(twice.delete.len(), 1, "what runs is stopped");
-    // 20 s after the second failure in a row; the third pod has to wait.
+    // After two consecutive failures, the third pod waits 20 s.
     let state = |seconds: i64| {
         let pods = [failed("a"), failed("b")];
         let job = job(&json!({"completions": 1}), &json!({}));
@@ -189,7 +189,7 @@ fn pods_that_are_deleted_count_as_failed() {
 }
 
 #[test]
-fn the_failure_policy() {
+fn applies_pod_failure_policy() {
     let rule = |action: &str, condition: Value| {
         let mut rule = json!({"action": action});
         rule.as_object_mut().unwrap().extend(condition.as_object().unwrap().clone());
@@ -214,7 +214,7 @@ fn the_failure_policy() {
 }
 
 #[test]
-fn the_success_policy() {
+fn applies_success_policy() {
     let with = |rules: Value| {
         json!({"completions": 4, "parallelism": 4, "completionMode": "Indexed",
             "successPolicy": {"rules": rules}})
@@ -241,7 +241,7 @@ fn the_success_policy() {
 }
 
 #[test]
-fn the_end_waits_until_nothing_runs() {
+fn terminal_condition_waits_for_running_pods() {
     let going = |value: &mut Value| {
         index(1)(value);
         value["metadata"]["finalizers"] = json!([]);
@@ -254,7 +254,7 @@ fn the_end_waits_until_nothing_runs() {
     assert_eq!((met.delete.len(), reason(&met, COMPLETE)), (1, None));
     assert!(met.status.completion_time.is_none());
     let status = serde_json::to_value(&met.status).unwrap();
-    // It is stopping, and whatever becomes of it, the decision stands.
+    // The outcome stands, whatever happens to the terminating pod.
     let stopping = planned(&job(&spec, &status), &[pods[0].clone(), pod("b", "Running", going)]);
     assert_eq!((stopping.create.len(), reason(&stopping, COMPLETE)), (0, None));
     assert_eq!(stopping.status.conditions, met.status.conditions, "nothing new is written");
@@ -265,7 +265,7 @@ fn the_end_waits_until_nothing_runs() {
         assert_eq!(reason(&end, FAILED), None);
         assert!(end.status.completion_time.is_some() && end.create.is_empty());
     }
-    // A failure that was decided on is not undone by a success that comes late.
+    // A late success does not undo FailureTarget.
     let target = json!({"conditions": [{"type": FAILURE_TARGET, "status": "True",
         "reason": "DeadlineExceeded", "message": "m"}]});
     let late = planned(&job(&spec, &target), &[pod("a", "Succeeded", index(0))]);
@@ -274,7 +274,7 @@ fn the_end_waits_until_nothing_runs() {
 }
 
 #[test]
-fn a_job_is_complete_when_its_completions_are_counted() {
+fn complete_waits_for_counted_successes() {
     let spec = json!({"completions": 2, "parallelism": 2});
     let pods = [pod("b", "Succeeded", |_| {})];
     let last = planned(&job(&spec, &json!({"succeeded": 1})), &pods);
@@ -288,7 +288,7 @@ fn a_job_is_complete_when_its_completions_are_counted() {
 }
 
 #[test]
-fn indexes_fail_on_their_own() {
+fn applies_backoff_limit_per_index() {
     let spec = json!({"completions": 3, "parallelism": 3, "completionMode": "Indexed",
         "backoffLimitPerIndex": 1, "backoffLimit": 100, "maxFailedIndexes": 1});
     let failed = |uid: &str, number: i32, failures: i32| {
@@ -310,7 +310,7 @@ fn indexes_fail_on_their_own() {
 }
 
 #[test]
-fn suspended_resumed_and_too_late() {
+fn handles_suspend_resume_and_deadline() {
     let spec = json!({"completions": 1, "suspend": true});
     let plan = planned(&job(&spec, &json!({})), &[pod("a", "Running", |_| {})]);
     assert_eq!((plan.delete.len(), plan.create.len()), (1, 0));
@@ -330,7 +330,7 @@ fn suspended_resumed_and_too_late() {
 }
 
 #[test]
-fn removal_after_the_end() {
+fn ttl_counts_from_job_finish() {
     let ended = json!({"conditions": [{"type": "Complete", "status": "True",
         "lastTransitionTime": "2026-01-01T00:00:00Z"}]});
     let left = |spec: Value, status: &Value| {

@@ -9,9 +9,9 @@ use crate::workloads::pod_control::count;
 /// The consequence of a pod's failure.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// It counts towards the back-off limit.
+    /// The failure counts towards the backoff limit.
     Count,
-    /// As if it had not been.
+    /// The failure is not counted.
     Ignore,
     /// The pod's index has failed.
     FailIndex,
@@ -19,7 +19,7 @@ pub(super) enum Action {
     FailJob(String),
 }
 
-/// What the first rule that matches says.
+/// The action of the first matching `podFailurePolicy` rule, or `Count` if none matches.
 pub(super) fn action(spec: &JobSpec, object: &Pod) -> Action {
     let rules = spec.pod_failure_policy.iter().flat_map(|policy| &policy.rules);
     for (index, rule) in rules.enumerate() {
@@ -41,7 +41,7 @@ pub(super) fn action(spec: &JobSpec, object: &Pod) -> Action {
     Action::Count
 }
 
-/// What of the pod matches the rule, in words.
+/// If the pod matches the rule, a description of the match.
 fn matches(rule: &PodFailurePolicyRule, object: &Pod) -> Option<String> {
     let status = object.status.as_ref()?;
     if let Some(codes) = &rule.on_exit_codes {
@@ -71,7 +71,7 @@ fn matches(rule: &PodFailurePolicyRule, object: &Pod) -> Option<String> {
     None
 }
 
-/// Are the indexes that have succeeded enough? Says, in words, by which rule.
+/// If the completed indexes satisfy the `successPolicy`, a message that names the matching rule.
 pub(super) fn succeeded(spec: &JobSpec, completed: &Indexes) -> Option<String> {
     let rules = spec.success_policy.iter().flat_map(|policy| &policy.rules);
     let met = rules.enumerate().find(|(_, rule)| match &rule.succeeded_indexes {

@@ -13,15 +13,15 @@ use crate::workloads::revisions::HASH_LABEL;
 const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 const POD_INDEX: &str = "apps.kubernetes.io/pod-index";
 
-/// The number in the name of a pod of the set; `None` for names that are none of the set's.
+/// The ordinal in a pod's name, or `None` if the name does not belong to the set.
 pub(super) fn ordinal(set: &StatefulSet, name: &str) -> Option<i32> {
     let rest = name.strip_prefix(set.metadata.name.as_deref()?)?.strip_prefix('-')?;
     let number: i32 = rest.parse().ok()?;
-    // "web-01" and "web-+1" are other names than "web-1".
+    // Reject non-canonical ordinals such as "web-01" and "web-+1".
     (number.to_string() == rest).then_some(number)
 }
 
-/// The ordinals that the set shall have.
+/// The ordinals that the set should have.
 pub(super) fn ordinals(set: &StatefulSet) -> std::ops::Range<i32> {
     let start = set.spec.ordinals.as_ref().and_then(|ordinals| ordinals.start).unwrap_or_default();
     start..start.saturating_add(set.spec.replicas.unwrap_or(1).max(0))
@@ -31,12 +31,12 @@ fn set_name(set: &StatefulSet) -> &str {
     set.metadata.name.as_deref().unwrap_or_default()
 }
 
-/// The name of a claim of a pod.
+/// The name of a pod's PVC for a claim template.
 pub(super) fn claim_name(template: &PersistentVolumeClaim, pod: &str) -> String {
     format!("{}-{pod}", template.metadata.name.as_deref().unwrap_or_default())
 }
 
-/// The pod of an ordinal, of the template of `revision`.
+/// Builds the pod for an ordinal from `template`, labelled with `revision`.
 pub(super) fn new_pod(
     set: &StatefulSet,
     template: &PodTemplateSpec,
@@ -57,7 +57,7 @@ pub(super) fn new_pod(
     spec.subdomain.clone_from(&set.spec.service_name);
     let claims = set.spec.volume_claim_templates.as_deref().unwrap_or_default();
     let volumes = spec.volumes.get_or_insert_default();
-    // A claim takes the place of a volume of the same name.
+    // A claim template overrides a volume of the same name.
     volumes.retain(|volume| claims.iter().all(|c| c.metadata.name.as_ref() != Some(&volume.name)));
     volumes.extend(claims.iter().map(|claim| Volume {
         name: claim.metadata.name.clone().unwrap_or_default(),
@@ -70,20 +70,20 @@ pub(super) fn new_pod(
     object
 }
 
-/// Do claims go with the set?
+/// Whether PVCs are deleted with the StatefulSet.
 fn claims_go_with_set(set: &StatefulSet) -> bool {
     let policy = set.spec.persistent_volume_claim_retention_policy.as_ref();
     policy.and_then(|policy| policy.when_deleted.as_deref()) == Some("Delete")
 }
 
-/// Do claims go with a pod that is one too many?
+/// Whether PVCs are deleted with their pod on scale-down.
 fn claims_go_with_pod(set: &StatefulSet) -> bool {
     let policy = set.spec.persistent_volume_claim_retention_policy.as_ref();
     policy.and_then(|policy| policy.when_scaled.as_deref()) == Some("Delete")
 }
 
-/// The reference by which a claim goes with its set or pod. That is no controller: it does not
-/// wait for the claim, and the claim may be let go again.
+/// The owner reference that ties a PVC to its StatefulSet or pod. It is not a controller reference
+/// and does not block the owner's deletion, and it may be removed again.
 fn claim_owner<T: Typed>(owner: &T) -> OwnerReference {
     OwnerReference {
         controller: None,
@@ -92,7 +92,7 @@ fn claim_owner<T: Typed>(owner: &T) -> OwnerReference {
     }
 }
 
-/// The ordinal of the pod that a claim belongs to; `None`: it is none of the set's.
+/// The ordinal of the pod that a PVC belongs to, or `None` if the PVC does not belong to the set.
 pub(super) fn ordinal_of_claim(set: &StatefulSet, claim: &PersistentVolumeClaim) -> Option<i32> {
     let name = claim.metadata.name.as_deref()?;
     set.spec.volume_claim_templates.iter().flatten().find_map(|template| {
@@ -101,9 +101,9 @@ pub(super) fn ordinal_of_claim(set: &StatefulSet, claim: &PersistentVolumeClaim)
     })
 }
 
-/// Whom a claim of an ordinal has to refer to, when that is not what it does; `pod`: of the
-/// ordinal, if there is one. References to a pod that is gone are left to the garbage collector,
-/// and so are those to others.
+/// The owner references that the retention policy requires on a PVC, or `None` if they are already
+/// correct. `pod` is the pod of that ordinal, if it exists. References to deleted pods and to other
+/// owners are left to the garbage collector.
 pub(super) fn claim_owners(
     set: &StatefulSet,
     ordinal: i32,
@@ -129,8 +129,8 @@ pub(super) fn claim_owners(
     Some(others.chain(owner).collect())
 }
 
-/// Is a claim on its way out, or will it be as soon as the garbage collector has seen that its
-/// pod is gone? A new pod must not find it.
+/// Whether a PVC is terminating, or will be garbage-collected because its owning pod is gone. A new
+/// pod must not use it.
 pub(super) fn is_going(set: &StatefulSet, claim: &PersistentVolumeClaim) -> bool {
     let own = ordinal_of_claim(set, claim);
     let mut owners = claim.metadata.owner_references.iter().flatten();
@@ -140,7 +140,7 @@ pub(super) fn is_going(set: &StatefulSet, claim: &PersistentVolumeClaim) -> bool
         })
 }
 
-/// The claims of the pod of an ordinal.
+/// Builds the PVCs for the pod of an ordinal.
 pub(super) fn claims(set: &StatefulSet, ordinal: i32) -> Vec<PersistentVolumeClaim> {
     let name = format!("{}-{ordinal}", set_name(set));
     let one = |template: &PersistentVolumeClaim| {

@@ -25,13 +25,11 @@ use crate::workloads::pod_control::{self, BURST, Workload};
 use crate::workloads::revisions::{self, HASH_LABEL, History};
 use plan::{Plan, State};
 
-/// The controller of StatefulSets.
 pub struct StatefulSets {
     context: Arc<Context>,
 }
 
 impl StatefulSets {
-    /// The controller, over its context.
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
@@ -61,7 +59,7 @@ impl Controller for StatefulSets {
             return Ok(Requeue::Done);
         };
         if set.metadata.deletion_timestamp.is_some() {
-            // Pods and revisions go with their owner.
+            // The garbage collector deletes the pods and revisions.
             return Ok(Requeue::Done);
         }
         let Some(selector) = selector_of(&set) else {
@@ -79,7 +77,7 @@ impl Controller for StatefulSets {
         let now = quorate_objects::time::timestamp();
         let state = State { set: &set, pods, current: &current, update: &update, now };
         let plan = plan::plan(&state);
-        // Before a pod goes, its claims must say whether they go with it.
+        // Update the PVCs' owner references before deleting any pod.
         let acted = match self.keep_claims(&set, &state.pods).await {
             Ok(()) => self.apply(&workload, &history, &current, &plan).await,
             Err(error) => Err(error),
@@ -100,14 +98,14 @@ impl Controller for StatefulSets {
     }
 }
 
-/// The revision that pods below the partition have, as long as it is known.
+/// The revision of the pods below the partition, if it is still in the history.
 fn current<'a>(set: &'a StatefulSet, history: &History) -> Option<&'a str> {
     let current = set.status.as_ref()?.current_revision.as_deref()?;
     history.find(current).map(|_| current)
 }
 
 impl StatefulSets {
-    /// Says whether more is left to do at once.
+    /// Creates and deletes the planned pods. Returns whether more remain than fit in one burst.
     async fn apply(
         &self,
         workload: &Workload<'_, StatefulSet>,
@@ -168,9 +166,9 @@ impl StatefulSets {
         }
     }
 
-    /// Carries out the retention policy: claims refer to what they go with, the set or a pod that
-    /// is one too many, and the garbage collector does the rest. A claim whose pod is not there
-    /// gets no new owner: its data may be that of an earlier set of this name.
+    /// Applies the PVC retention policy: makes the StatefulSet or a scaled-down pod the owner of
+    /// each PVC, and leaves deletion to the garbage collector. A PVC without a pod gets no new
+    /// owner, because its data may belong to an earlier StatefulSet of the same name.
     async fn keep_claims(
         &self,
         set: &StatefulSet,

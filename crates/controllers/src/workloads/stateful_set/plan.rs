@@ -24,17 +24,16 @@ pub(super) struct State<'a> {
     pub pods: BTreeMap<i32, Arc<Pod>>,
     /// The revision that pods below the partition have.
     pub current: &'a str,
-    /// The revision of the present template.
+    /// The revision of the latest template.
     pub update: &'a str,
     pub now: Timestamp,
 }
 
-/// What has to be done.
 #[derive(Debug, Default)]
 pub(super) struct Plan {
-    /// Ordinals of pods to be made, and whether of the current revision; no more than [`MAX_PLANNED_CREATES`].
+    /// Ordinals of the pods to create, each with whether it uses the `current` revision instead of
+    /// `update`. At most [`MAX_PLANNED_CREATES`].
     pub create: Vec<(i32, bool)>,
-    /// Pods that have to go.
     pub delete: Vec<Arc<Pod>>,
 }
 
@@ -43,7 +42,7 @@ impl State<'_> {
         self.set.spec.pod_management_policy.as_deref() != Some("Parallel")
     }
 
-    /// Time until it is available; `None`: not ready.
+    /// Time until the pod is available, or `None` if it is not ready.
     fn wait(&self, object: &Pod) -> Option<Duration> {
         until_available(object, self.set.spec.min_ready_seconds, self.now)
     }
@@ -63,7 +62,7 @@ impl State<'_> {
         strategy.and_then(|s| s.type_.as_deref()) == Some("OnDelete")
     }
 
-    /// Has a pod that is made now the current revision, not the new one?
+    /// Whether the ordinal is below the partition, so that a new pod uses the `current` revision.
     fn stays_behind(&self, ordinal: i32) -> bool {
         !self.is_on_delete() && ordinal < ordinals(self.set).start.saturating_add(self.partition())
     }
@@ -78,7 +77,6 @@ impl State<'_> {
     }
 }
 
-/// Works out the next step.
 pub(super) fn plan(state: &State<'_>) -> Plan {
     let mut plan = Plan::default();
     if fill(state, &mut plan) && shrink(state, &mut plan) {
@@ -87,8 +85,8 @@ pub(super) fn plan(state: &State<'_>) -> Plan {
     plan
 }
 
-/// Makes what is missing. Says whether to go on: in order, everything waits for the first pod
-/// that is not available. A pod that is being deleted holds its name until it is gone for good.
+/// Plans the missing pods, and returns whether planning may continue. With `OrderedReady`, it stops
+/// at the first unavailable pod. A terminating pod holds its name until it is gone.
 fn fill(state: &State<'_>, plan: &mut Plan) -> bool {
     let ordered = state.is_ordered();
     for ordinal in ordinals(state.set) {
@@ -97,7 +95,8 @@ fn fill(state: &State<'_>, plan: &mut Plan) -> bool {
         }
         match state.pods.get(&ordinal) {
             None => plan.create.push((ordinal, state.stays_behind(ordinal))),
-            // It has ended, and a set's pods run for ever: the next one takes its name.
+            // StatefulSet pods must keep running, so delete a terminated pod to free its name for a
+            // replacement.
             Some(object) if pod::is_terminal(object) && !pod::is_deleting(object) => {
                 plan.delete.push(Arc::clone(object));
             }
@@ -111,7 +110,7 @@ fn fill(state: &State<'_>, plan: &mut Plan) -> bool {
     true
 }
 
-/// Takes away what is too much, the highest ordinals first.
+/// Plans the deletion of excess pods, highest ordinal first. Returns whether planning may continue.
 fn shrink(state: &State<'_>, plan: &mut Plan) -> bool {
     let wanted = ordinals(state.set);
     for (ordinal, object) in state.pods.iter().rev() {
@@ -128,9 +127,10 @@ fn shrink(state: &State<'_>, plan: &mut Plan) -> bool {
     true
 }
 
-/// Takes away pods of earlier revisions, the highest ordinals first. One that is not available goes
-/// however many are missing, for nothing but the new template repairs it; but no more than
-/// maxUnavailable are replaced at a time, and one that is available stays while so many are missing.
+/// Plans the deletion of outdated pods, highest ordinal first. An available pod is deleted only
+/// while fewer than maxUnavailable pods are unavailable. An unavailable pod is deleted regardless,
+/// because only the new template can fix it, but at most maxUnavailable pods are replaced at a
+/// time.
 fn update(state: &State<'_>, plan: &mut Plan) {
     if state.is_on_delete() {
         return;
@@ -157,7 +157,7 @@ fn update(state: &State<'_>, plan: &mut Plan) {
     }
 }
 
-/// The status, and when to look again for pods that become available by mere passing of time.
+/// Computes the status, and the time until the next pod passes `minReadySeconds`.
 pub(super) fn status(state: &State<'_>) -> (StatefulSetStatus, Option<Duration>) {
     let old = state.set.status.clone().unwrap_or_default();
     let living: Vec<_> = state.pods.values().filter(|pod| !pod::is_terminal(pod)).collect();

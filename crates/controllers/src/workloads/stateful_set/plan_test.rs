@@ -34,7 +34,7 @@ fn pods(list: &[(i32, &str, &str)]) -> BTreeMap<i32, Arc<Pod>> {
     list.iter().map(one).collect()
 }
 
-/// What is made and what is taken away.
+/// The ordinals to create and the names of the pods to delete.
 fn planned(set: &StatefulSet, list: &[(i32, &str, &str)]) -> (Vec<i32>, Vec<String>) {
     let now = quorate_objects::time::timestamp();
     let state = State { set, pods: pods(list), current: "old", update: "new", now };
@@ -44,14 +44,14 @@ fn planned(set: &StatefulSet, list: &[(i32, &str, &str)]) -> (Vec<i32>, Vec<Stri
 }
 
 #[test]
-fn in_order_one_after_the_other() {
+fn ordered_ready_scales_one_at_a_time() {
     let set = set(|_| {});
     let ready = |n| (n, "new", "ready");
     assert_eq!(planned(&set, &[]), (vec![0], vec![]));
     assert_eq!(planned(&set, &[(0, "new", "unready")]), (vec![], vec![]), "it waits");
     assert_eq!(planned(&set, &[ready(0)]), (vec![1], vec![]));
     assert_eq!(planned(&set, &[ready(0), ready(2)]), (vec![1], vec![]), "a gap is filled");
-    // The last goes first, and alone.
+    // Scale-down deletes one pod at a time, highest ordinal first.
     let five = [ready(0), ready(1), ready(2), ready(3), ready(4)];
     assert_eq!(planned(&set, &five), (vec![], vec!["db-4".to_owned()]));
     let four = [ready(0), ready(1), ready(2), ready(3), (4, "new", "going")];
@@ -59,7 +59,7 @@ fn in_order_one_after_the_other() {
 }
 
 #[test]
-fn a_pod_that_goes_or_has_ended_holds_its_name() {
+fn terminating_or_failed_pod_holds_its_name() {
     let set = set(|_| {});
     assert_eq!(planned(&set, &[(0, "new", "going")]), (vec![], vec![]), "never two db-0");
     assert_eq!(planned(&set, &[(0, "new", "failed")]), (vec![], vec!["db-0".to_owned()]));
@@ -68,7 +68,7 @@ fn a_pod_that_goes_or_has_ended_holds_its_name() {
 }
 
 #[test]
-fn in_parallel_all_at_once() {
+fn parallel_policy_scales_all_at_once() {
     let set = set(|spec| spec["podManagementPolicy"] = json!("Parallel"));
     assert_eq!(planned(&set, &[]), (vec![0, 1, 2], vec![]));
     let five = [(3, "new", "ready"), (4, "new", "unready")];
@@ -76,7 +76,7 @@ fn in_parallel_all_at_once() {
 }
 
 #[test]
-fn a_plan_is_not_as_long_as_the_number_of_a_user() {
+fn planned_creates_are_capped() {
     let set = set(|spec| {
         spec["podManagementPolicy"] = json!("Parallel");
         spec["replicas"] = json!(i32::MAX);
@@ -88,9 +88,9 @@ fn a_plan_is_not_as_long_as_the_number_of_a_user() {
     );
 }
 
-/// A broken pod is repaired by a new template, and no other one is missing meanwhile.
+/// The new template may fix the broken pod, and replacing it first keeps all other pods available.
 #[test]
-fn a_parallel_update_begins_with_what_is_broken() {
+fn parallel_update_replaces_unavailable_pods_first() {
     let set = set(|spec| spec["podManagementPolicy"] = json!("Parallel"));
     let deleted = |states: [(&str, &str); 3]| {
         let pods = (0..).zip(states).map(|(n, (revision, state))| (n, revision, state));
@@ -105,7 +105,7 @@ fn a_parallel_update_begins_with_what_is_broken() {
 }
 
 #[test]
-fn ordinals_may_start_anywhere() {
+fn respects_start_ordinal() {
     let set = set(|spec| spec["ordinals"] = json!({"start": 5}));
     assert_eq!(planned(&set, &[]), (vec![5], vec![]));
     let state =
@@ -114,7 +114,7 @@ fn ordinals_may_start_anywhere() {
 }
 
 #[test]
-fn updates_go_from_the_highest_down_to_the_partition() {
+fn rolling_update_descends_to_partition() {
     let old = |n| (n, "old", "ready");
     let all = set(|_| {});
     assert_eq!(planned(&all, &[old(0), old(1), old(2)]).1, ["db-2"]);
@@ -139,7 +139,7 @@ fn updates_go_from_the_highest_down_to_the_partition() {
 }
 
 #[test]
-fn the_status_moves_on_when_the_update_is_complete() {
+fn current_revision_advances_after_update() {
     let set = set(|_| {});
     let status = |list: &[(i32, &str, &str)]| {
         let now = quorate_objects::time::timestamp();
@@ -155,7 +155,7 @@ fn the_status_moves_on_when_the_update_is_complete() {
 }
 
 #[test]
-fn names_and_claims() {
+fn derives_names_and_pvcs_from_ordinal() {
     let set = set(|spec| {
         spec["serviceName"] = json!("db");
         spec["volumeClaimTemplates"] = json!([{"metadata": {"name": "data"}, "spec": {}}]);
@@ -178,7 +178,7 @@ fn names_and_claims() {
     assert_eq!(claim.metadata.owner_references.unwrap()[0].uid, "u");
 }
 
-/// A set of one pod, `db-0`, with these policies for claims.
+/// A StatefulSet with one pod, `db-0`, and these PVC retention policies.
 fn keeping(deleted: &str, scaled: &str) -> StatefulSet {
     set(|spec| {
         spec["replicas"] = json!(1);
@@ -189,8 +189,9 @@ fn keeping(deleted: &str, scaled: &str) -> StatefulSet {
 }
 
 #[test]
-fn claims_refer_to_what_they_go_with() {
-    // The uids of the owners of the claim of an ordinal, before and after; `pod`: it exists.
+fn pvc_owners_follow_retention_policy() {
+    // The owner UIDs of an ordinal's PVC after the update, given those `before`. `pod` is whether
+    // the pod exists.
     let owners = |set: &StatefulSet, ordinal: i32, pod: bool, before: &[&str]| {
         let reference =
             |uid: &&str| json!({"apiVersion": "v1", "kind": "Pod", "name": uid, "uid": uid});
