@@ -14,17 +14,16 @@ use quorate_scheduler::queue::Queue;
 use quorate_scheduler::{ClusterSnapshot, Outcome};
 use serde_json::{Value, json};
 
-/// Nodes that all figures are for, smallest first.
+/// Cluster sizes in nodes, smallest first.
 const SIZES: [usize; 3] = [500, 1_000, 5_000];
-/// Pods of one owner.
+/// Pods per owner.
 const REPLICAS: usize = 100;
 const ZONES: usize = 3;
-/// Runs of each, of which the median counts: some last a few milliseconds only.
+/// Runs per measurement. The median is reported, because some runs take only a few milliseconds.
 const RUNS: usize = 5;
-/// Cost per pod may grow this much from the smallest to the largest cluster.
+/// Maximum growth factor of the cost per pod, from the smallest to the largest cluster.
 const GROWTH: f64 = 2.0;
 
-/// What the pods of a run are like.
 #[derive(Clone, Copy, PartialEq)]
 enum Workload {
     Plain,
@@ -56,7 +55,7 @@ impl Workload {
         }
     }
 
-    /// Pods a second to be reached.
+    /// Minimum acceptable throughput in pods per second.
     fn floor(self) -> f64 {
         match self {
             Self::Plain => 10_000.0,
@@ -65,7 +64,7 @@ impl Workload {
         }
     }
 
-    /// Pods to be decided about in a cluster of so many nodes.
+    /// Number of pods to schedule on a cluster of this size.
     fn pods(self, nodes: usize) -> usize {
         match self {
             Self::Preemption => nodes.min(2_000),
@@ -129,7 +128,7 @@ fn node(number: usize) -> Node {
     .unwrap()
 }
 
-/// A pod that is there already.
+/// A pod that is already bound to `node`.
 fn resident(number: usize, node: usize, cpu: &str) -> Pod {
     let mut value: Value = serde_json::to_value(Workload::Plain.pod(number)).unwrap();
     value["metadata"]["name"] = json!(format!("resident-{number}"));
@@ -146,7 +145,7 @@ fn cluster(workload: Workload, nodes: usize) -> ClusterSnapshot {
         snapshot.set_node(&node(number));
     }
     let (per_node, cpu, share) = match workload {
-        // All processors are taken.
+        // All CPU is allocated.
         Workload::Preemption => (16, "1", 1),
         Workload::NodesNearlyFull => (16, "1", 10),
         _ => (10, "100m", 1),

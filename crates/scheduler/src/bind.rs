@@ -17,7 +17,7 @@ use crate::snapshot::{ClaimBinding, PodKey};
 use crate::volume_binding;
 
 const COMPONENT: &str = "default-scheduler";
-/// Why a pod is marked as disrupted when another one gets its place.
+/// Reason of the `DisruptionTarget` condition on a preemption victim.
 pub(crate) const PREEMPTED: &str = "PreemptionByScheduler";
 
 /// A decision to be committed.
@@ -28,24 +28,23 @@ pub(crate) struct Attempt {
     pub outcome: Outcome,
     pub refused_by: FilterSet,
     pub preemption: Option<Preemption>,
-    /// Claims that are to be told the node first.
+    /// PVCs to annotate with the selected node before the pod is bound.
     pub claims: Vec<ClaimBinding>,
 }
 
 /// The result of committing one decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommitResult {
-    /// It is bound.
     Bound,
     /// The pod was rejected by these filters, and its status says so.
     Unschedulable(FilterSet),
-    /// Somebody changed it meanwhile, or the store refused for a while.
+    /// The pod was modified concurrently, or the write failed; retry later.
     Conflict,
-    /// It does not exist any more.
+    /// The pod was deleted.
     Gone,
-    /// Nobody knows what came of it.
+    /// The write may or may not have been applied.
     Unknown,
-    /// The store is in a newer term.
+    /// Rejected by fencing: this master has lost leadership.
     Fenced,
 }
 
@@ -53,11 +52,11 @@ pub(crate) enum CommitResult {
 #[derive(Default)]
 pub(crate) struct BatchResult {
     pub verdicts: Vec<(PodKey, CommitResult)>,
-    /// Pods that could not be asked to leave.
+    /// Preemption victims that were not deleted.
     pub staying: Vec<PodKey>,
 }
 
-/// Commits a batch. One verdict per attempt, in no particular order.
+/// Commits a batch. Returns one result per attempt, in no particular order.
 pub(crate) async fn commit(registry: Registry, term: Term, attempts: Vec<Attempt>) -> BatchResult {
     let mut settled = BatchResult::default();
     let mut writes = Vec::new();
@@ -96,7 +95,7 @@ pub(crate) async fn commit(registry: Registry, term: Term, attempts: Vec<Attempt
     settled
 }
 
-/// The write of a decision; `None` when the pod says already what is to be said.
+/// The registry write for a decision, or `None` if the pod's status is already up to date.
 fn write(attempt: &Attempt) -> Option<Write> {
     let PodKey { namespace, name, uid } = attempt.key.clone();
     match &attempt.outcome {
@@ -143,8 +142,8 @@ fn verdict(attempt: &Attempt, error: Option<&RegistryError>) -> CommitResult {
     }
 }
 
-/// Asks the victims of a preemption to leave, once it is written where their room will go.
-/// Returns those that stay.
+/// Deletes the preemption victims, provided that the preemptor's nomination was written. Returns
+/// the victims that were not deleted.
 async fn evict_victims(
     registry: &Registry,
     term: Term,
@@ -175,7 +174,7 @@ async fn evict_victims(
             options: DeleteOptions { uid: Some(victim.uid.clone()), ..DeleteOptions::default() },
         });
     }
-    // The mark is for people; a victim that changes just now goes without.
+    // The condition is only informational, so conflicts are ignored.
     registry.write_batch(marks, Some(term)).await;
     let results = registry.write_batch(deletions, Some(term)).await;
     let mut staying = Vec::new();
@@ -203,7 +202,7 @@ fn event(attempt: &Attempt, verdict: CommitResult, term: Term) -> Option<EventRe
     }
 }
 
-/// The event of a pod that has a node now.
+/// The `Scheduled` event for a bound pod.
 pub(crate) fn assigned(key: &PodKey, node: &str, term: Term) -> EventRecord {
     let message = format!("Successfully assigned {}/{} to {node}", key.namespace, key.name);
     record(key, "Scheduled", message, false, term)

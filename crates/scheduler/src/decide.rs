@@ -19,12 +19,11 @@ const MAX_EXAMPLE_NODES: usize = 5;
 /// Maximum number of node scores that a trace keeps, best first.
 const MAX_TRACED_SCORES: usize = 10;
 
-/// By what is decided; the same on all masters.
+/// Parameters of the scheduling algorithm. They must be the same on all masters.
 #[derive(Clone, Debug)]
 pub struct Policy {
-    /// Decides ties, and where the search begins.
+    /// Seeds tie-breaking and the node at which the search starts.
     pub seed: u64,
-    /// How much each part of a score counts.
     pub weights: Weights,
     /// The search stops at this many feasible nodes. It starts at a different node for each pod, so
     /// that a decision does not cost O(nodes).
@@ -32,7 +31,7 @@ pub struct Policy {
     /// The search also stops when feasible nodes times examined nodes reaches this, so that it
     /// settles for fewer candidates when most nodes are full.
     pub search_budget: usize,
-    /// Nodes that are thought through for a preemption.
+    /// Maximum number of candidate nodes compared for a preemption.
     pub preemption_candidates: usize,
 }
 
@@ -51,35 +50,35 @@ impl Default for Policy {
 /// The nodes that one filter rejected.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RejectedNodes {
-    /// How many nodes.
+    /// Number of rejected nodes.
     pub nodes: usize,
-    /// Names of a few of them.
+    /// A few of their names.
     pub examples: Vec<Arc<str>>,
 }
 
-/// How the decision came about; bounded.
+/// A size-bounded record of how a decision was reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trace {
     /// Nodes in the cluster.
     pub nodes: usize,
-    /// Nodes that were looked at.
+    /// Nodes that were examined.
     pub examined: usize,
-    /// Nodes that would do.
+    /// Examined nodes that passed all filters.
     pub feasible: usize,
-    /// What each filter removed.
+    /// The nodes that each filter rejected.
     pub removed: BTreeMap<Filter, RejectedNodes>,
-    /// Number of removed nodes by reason, in words.
+    /// Number of rejected nodes by reason message.
     pub reasons: BTreeMap<String, usize>,
-    /// Points of the best nodes, best first.
+    /// Scores of the top nodes, best first.
     pub scores: Vec<NodeScore>,
 }
 
-/// The pod was rejected by these filters, and its status says so.
+/// Why no node fits a pod. Displays as kube-scheduler's `0/N nodes are available` message.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Unschedulable {
     /// Nodes in the cluster.
     pub nodes: usize,
-    /// Number of nodes by reason.
+    /// Number of rejected nodes by reason message.
     pub reasons: BTreeMap<String, usize>,
 }
 
@@ -95,28 +94,25 @@ impl fmt::Display for Unschedulable {
     }
 }
 
-/// What was decided.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Run it there.
+    /// Bind the pod to this node.
     Node(String),
-    /// Nowhere for now.
+    /// No node currently fits.
     Unschedulable(Unschedulable),
 }
 
-/// What was decided, and how.
+/// The outcome of scheduling one pod, with its trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
-    /// The decision.
     pub outcome: Outcome,
-    /// Pods that are to leave so that the pod fits later.
+    /// The pods to evict so that an unschedulable pod fits.
     pub preemption: Option<Preemption>,
-    /// How it came about.
     pub trace: Trace,
 }
 
 impl Decision {
-    /// The node, when there is one.
+    /// The chosen node, if any.
     #[must_use]
     pub fn node(&self) -> Option<&str> {
         match &self.outcome {
@@ -125,7 +121,7 @@ impl Decision {
         }
     }
 
-    /// The filters that refused nodes.
+    /// The filters that rejected at least one node.
     #[must_use]
     pub fn refused_by(&self) -> FilterSet {
         let filters = self.trace.removed.keys();
@@ -133,14 +129,14 @@ impl Decision {
     }
 }
 
-/// Decides where a pod shall run. The same snapshot, policy and pod give the same decision. (The
-/// snapshot is changed only in what it remembers of earlier decisions.)
+/// Picks a node for a pod. Deterministic for a given snapshot, policy and pod. Modifies only the
+/// snapshot's caches.
 pub fn decide(snapshot: &mut ClusterSnapshot, policy: &Policy, pod: &Pod) -> Decision {
     let class = snapshot.class_of(pod);
     decide_class(snapshot, policy, &PodKey::of(pod), &class)
 }
 
-/// [`decide`] with what the pod needs already worked out.
+/// Like [`decide`], for a pod whose class is already known.
 pub fn decide_class(
     snapshot: &mut ClusterSnapshot,
     policy: &Policy,
@@ -160,7 +156,7 @@ enum Rejection {
     Other(Reason),
 }
 
-/// A decision in the making.
+/// The working state of one scheduling decision.
 struct Search<'a> {
     snapshot: &'a ClusterSnapshot,
     policy: &'a Policy,
@@ -170,11 +166,11 @@ struct Search<'a> {
     rules: PodRules<'a>,
     volumes: Result<Vec<VolumeRule>, Reason>,
     ticket: u64,
-    /// Nodes by the number of the reason that is remembered.
+    /// Rejected nodes, indexed by the reason's index in the filter cache.
     known: Vec<RejectedNodes>,
-    /// Nodes by reasons that are not: those that depend on other nodes.
+    /// Nodes rejected for reasons that are not cached, such as those that depend on other nodes.
     refused: Vec<(Reason, RejectedNodes)>,
-    /// By slot: the nodes that could do if pods left them.
+    /// By slot, whether preemption could make the node feasible. `None` if the pod cannot preempt.
     preemptible: Option<Vec<bool>>,
     trace: Trace,
 }
@@ -209,7 +205,7 @@ impl<'a> Search<'a> {
 
     fn run(mut self) -> Decision {
         let feasible = match self.snapshot.nomination(self.key) {
-            // Others have left this node for the pod.
+            // Try the nominated node first: preemption made room there for this pod.
             Some(slot) if self.check_node(slot).is_ok() => vec![slot],
             _ => self.search(),
         };
@@ -242,7 +238,7 @@ impl<'a> Search<'a> {
         Decision { outcome, preemption, trace: self.trace }
     }
 
-    /// Looks for nodes that would do.
+    /// Searches for feasible nodes.
     fn search(&mut self) -> Vec<usize> {
         let snapshot = self.snapshot;
         let mut feasible = Vec::new();
@@ -273,8 +269,8 @@ impl<'a> Search<'a> {
     fn check_node(&mut self, slot: usize) -> Result<(), Rejection> {
         let view = NodeView::of(self.snapshot, slot);
         if let Err(reason) = filter::check(self.class.needs(), view, Some(self.key)) {
-            // What holds for this pod holds for all of its class: only its own nomination is
-            // left out, and that node is tried without regard to what is remembered.
+            // The rejection holds for the whole class. Only the pod's own nomination is specific to
+            // it, and the nominated node is checked without the cache.
             let remembered = self.memory.refuse(slot, self.snapshot.changed(slot), reason);
             return Err(remembered.map_or_else(Rejection::Other, Rejection::Cached));
         }
@@ -285,7 +281,7 @@ impl<'a> Search<'a> {
         self.rules.check(view).map_err(Rejection::Other)
     }
 
-    /// Counts a refusal.
+    /// Records a rejection.
     fn refuse(&mut self, slot: usize, refused: Rejection) {
         let asked = self.preemptible.is_some();
         let (removed, preemptible) = match refused {
@@ -343,8 +339,8 @@ impl<'a> Search<'a> {
         self.trace.scores.first().map(|best| best.node.to_string())
     }
 
-    /// Pods of one owner look at the nodes in one order, from a start that they share: in a large
-    /// cluster what the one has looked at is still near the processor when the next one comes.
+    /// Searches for preemption victims. Pods of one owner scan the nodes in the same order, so that
+    /// in a large cluster those nodes are still in the CPU cache for the next pod.
     fn preempt(&self) -> Option<Preemption> {
         let volumes = self.volumes.as_ref().ok()?;
         let preemptible = self.preemptible.as_ref()?;
@@ -363,10 +359,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// The slots of nodes in the order in which they are tried: from a start that differs from pod to
-/// pod, in steps so wide that neighbours (which are often alike: one zone, one size) do not follow
-/// each other. A pod that names nodes is tried on those only (and the filters tell why, if it does
-/// not fit).
+/// Node slots in search order: from a per-pod start, in wide strides, because neighbouring nodes
+/// often share a zone or a size. A pod that names its nodes is checked only against those.
 fn candidates(
     snapshot: &ClusterSnapshot,
     needs: &PodRequirements,
@@ -378,7 +372,7 @@ fn candidates(
     };
     let named: Option<Vec<usize>> =
         named.map(|names| names.into_iter().filter_map(|name| snapshot.slot_of(name)).collect());
-    // When none of them is there, all nodes tell so.
+    // If none of the named nodes exists, check all nodes so that the filters report why.
     let named = named.filter(|slots| !slots.is_empty());
     let count = if named.is_none() { snapshot.nodes().len() } else { 0 };
     let start = usize::try_from(ticket % (count.max(1) as u64)).unwrap_or_default();
@@ -391,8 +385,8 @@ fn candidates(
     named.into_iter().flatten().chain(all)
 }
 
-/// A step that visits every one of `count` places, and that is far from every simple fraction
-/// of it (the golden section).
+/// A stride coprime to `count`, so that it visits every slot. It is near the golden section of
+/// `count`, and thus far from any simple fraction.
 fn stride(count: usize) -> usize {
     let mut step = (count * 618 / 1_000).max(1);
     while greatest_common_divisor(step, count) > 1 {

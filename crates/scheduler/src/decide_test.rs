@@ -6,7 +6,7 @@ use super::*;
 use crate::fixtures::{as_node, as_pod, node, pod};
 
 #[test]
-fn without_nodes() {
+fn empty_cluster_reports_no_nodes() {
     let decision =
         decide(&mut ClusterSnapshot::new(), &Policy::default(), &as_pod(&pod("p", "1", "1Gi")));
     let Outcome::Unschedulable(why) = decision.outcome else { panic!("there is no node") };
@@ -14,7 +14,7 @@ fn without_nodes() {
 }
 
 #[test]
-fn reasons_are_counted_per_node_in_the_words_of_kubernetes() {
+fn unschedulable_message_matches_kubernetes() {
     let policy = Policy::default();
     let mut snapshot = ClusterSnapshot::new();
     snapshot.set_node(&as_node(&node("n1", "1", "1Gi")));
@@ -53,7 +53,7 @@ fn replicas_are_spread_evenly() {
 }
 
 #[test]
-fn a_large_cluster_is_not_searched_to_the_end() {
+fn search_stops_at_max_feasible_nodes() {
     let policy = Policy { seed: 7, ..Policy::default() };
     let mut snapshot = ClusterSnapshot::new();
     for n in 0..1_000 {
@@ -62,9 +62,9 @@ fn a_large_cluster_is_not_searched_to_the_end() {
     let decision = decide(&mut snapshot, &policy, &as_pod(&pod("p", "100m", "64Mi")));
     assert_eq!(decision.trace.examined, policy.max_feasible_nodes);
     assert_eq!(decision.trace.scores.len(), MAX_TRACED_SCORES);
-    // Traces are kept: without the room that all nodes took.
+    // Traces are retained, so they must not keep the capacity for all scored nodes.
     assert_eq!(decision.trace.scores.capacity(), MAX_TRACED_SCORES);
-    // But a pod that only one node can take finds it.
+    // A pod that fits only one node still finds it.
     snapshot.set_node(&as_node(&node("big", "64", "8Gi")));
     assert_eq!(
         decide(&mut snapshot, &policy, &as_pod(&pod("p", "32", "64Mi"))).node(),
@@ -73,7 +73,7 @@ fn a_large_cluster_is_not_searched_to_the_end() {
 }
 
 #[test]
-fn where_most_nodes_are_full_the_best_of_fewer_will_do() {
+fn search_budget_limits_examined_nodes() {
     let mut snapshot = ClusterSnapshot::new();
     for n in 0..400 {
         let cpu = if n % 10 == 0 { "4" } else { "0" };
@@ -86,14 +86,14 @@ fn where_most_nodes_are_full_the_best_of_fewer_will_do() {
     let few = decided(&mut snapshot, 1_000);
     assert!(few.examined < 200 && few.feasible > 1, "{few:?}");
     assert!(few.feasible * few.examined >= 1_000, "{few:?}");
-    // And as many as there are when looks cost nothing.
+    // With an unlimited budget, all feasible nodes are found.
     let all = decided(&mut snapshot, usize::MAX);
     assert_eq!((all.examined, all.feasible), (400, 40));
 }
 
-/// What is remembered of a node holds until it changes, whether few or many changes followed.
+/// A cached rejection expires when its node changes, however many other changes follow.
 #[test]
-fn a_node_that_has_room_again_is_found_whatever_changed_after_it() {
+fn node_change_invalidates_cached_rejection() {
     let policy = Policy::default();
     for later in [0, 10, 5_000] {
         let mut snapshot = ClusterSnapshot::new();

@@ -4,7 +4,7 @@
 use k8s_openapi::api::core::v1::{Node, Pod};
 use serde_json::{Value, json};
 
-/// A ready node with this much processor and memory.
+/// A ready node with this allocatable CPU and memory.
 pub fn node(name: &str, cpu: &str, memory: &str) -> Value {
     json!({
         "metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}},
@@ -16,7 +16,7 @@ pub fn node(name: &str, cpu: &str, memory: &str) -> Value {
     })
 }
 
-/// A pod with these requests and no node.
+/// An unbound pod with these requests.
 pub fn pod(name: &str, cpu: &str, memory: &str) -> Value {
     json!({
         "metadata": {"namespace": "default", "name": name, "uid": format!("uid-{name}")},
@@ -28,12 +28,10 @@ pub fn pod(name: &str, cpu: &str, memory: &str) -> Value {
     })
 }
 
-/// Decodes a node.
 pub fn as_node(value: &Value) -> Node {
     serde_json::from_value(value.clone()).unwrap()
 }
 
-/// Decodes a pod.
 pub fn as_pod(value: &Value) -> Pod {
     serde_json::from_value(value.clone()).unwrap()
 }

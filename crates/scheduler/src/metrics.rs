@@ -6,7 +6,7 @@ use quorate_metrics::{Collect, Counter, Gauge, Histogram, Scrape};
 
 use crate::queue::PendingPods;
 
-/// The label `profile`; there is only one.
+/// The `profile` label, which has only one value.
 const PROFILE: (&str, &str) = ("profile", "default-scheduler");
 /// Upper bounds of the latency buckets, in seconds.
 const LATENCY_BOUNDS: &[f64] = &[
@@ -24,7 +24,7 @@ pub(crate) enum AttemptResult {
     Error,
 }
 
-/// The attempts with one result.
+/// Metrics of the attempts with one `result` label.
 #[derive(Clone, Debug)]
 struct Attempts {
     result: &'static str,
@@ -32,7 +32,7 @@ struct Attempts {
     duration: Histogram,
 }
 
-/// The scheduler's metrics. Clones share their values, which outlast a leadership term.
+/// The scheduler's metrics. Clones share their values, which persist across leadership terms.
 #[derive(Clone, Debug)]
 pub struct SchedulerMetrics {
     scheduled: Attempts,
@@ -73,7 +73,7 @@ impl SchedulerMetrics {
         self.algorithm.observe(took);
     }
 
-    /// Records an attempt whose write has ended.
+    /// Records an attempt whose write has finished.
     pub(crate) fn attempted(&self, result: AttemptResult, took: Duration) {
         let attempts = match result {
             AttemptResult::Scheduled => &self.scheduled,
@@ -84,7 +84,8 @@ impl SchedulerMetrics {
         attempts.duration.observe(took);
     }
 
-    /// Records a decision to preempt. One without victims only waits for an earlier one's.
+    /// Records a preemption. One without victims only waits for terminating pods, and is not
+    /// counted.
     pub(crate) fn preempted(&self, victims: usize) {
         if victims > 0 {
             self.preemptions.inc();

@@ -9,19 +9,18 @@ use crate::filter::{self, NodeView, PodRules};
 use crate::score;
 use crate::snapshot::{AssignedPod, Class, ClusterSnapshot, PodId, PodKey, VolumeRule};
 
-/// Who is to leave where.
+/// A node, and the pods to evict from it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Preemption {
-    /// The node on which there will be room.
     pub node: String,
-    /// Pods to be deleted, none of which could stay. Empty when what leaves already is enough.
+    /// A minimal set of pods to delete. Empty if already terminating pods free enough capacity.
     pub victims: Vec<PodKey>,
-    /// How many of them go although a disruption budget forbids it.
+    /// Number of victims whose eviction violates a PDB.
     pub violations: usize,
 }
 
-/// What is better is smaller: budgets that are not kept, the priority of the most important
-/// victim, the sum of priorities, the number of victims, then who started last.
+/// The cost of a candidate; lowest wins. Compares PDB violations, the highest victim priority, the
+/// sum of priorities, the number of victims, their start time (latest wins), and a tie-break.
 type Cost = (usize, i64, i64, usize, Reverse<i64>, Reverse<u64>);
 
 /// A search for victims whose eviction lets a pod fit.
@@ -41,7 +40,8 @@ struct Candidate {
 }
 
 impl PreemptionSearch<'_> {
-    /// The node where it costs least, among the first `most` of `slots` where it is possible.
+    /// Picks the cheapest of the first `most` nodes in `slots` on which preemption makes the pod
+    /// fit.
     pub fn run(&self, slots: impl Iterator<Item = usize>, most: usize) -> Option<Preemption> {
         let priority = self.class.needs().priority;
         let lower = |slot: &usize| {
@@ -58,7 +58,7 @@ impl PreemptionSearch<'_> {
         })
     }
 
-    /// The fewest and least important pods of the node that have to leave, if that helps.
+    /// Selects a minimal set of victims on a node, or `None` if preemption cannot make the pod fit.
     fn on(&self, slot: usize) -> Option<Candidate> {
         let priority = self.class.needs().priority;
         let pods = self.snapshot.nodes()[slot].pods.iter();
@@ -72,8 +72,8 @@ impl PreemptionSearch<'_> {
         if without.is_empty() || !self.fits(slot, &without, freed) {
             return None;
         }
-        // Who leaves already costs nothing. Of the others the most important may stay first, and
-        // before them those whose budget is used up.
+        // Terminating pods are free to remove. Try to spare the others: first those whose eviction
+        // would violate a PDB, then by descending priority.
         let mut may_stay: Vec<(bool, PodId, &AssignedPod)> =
             lower.into_iter().filter(|(_, p)| !p.deleting).map(|(id, p)| (true, id, p)).collect();
         let order = |pod: &AssignedPod| (Reverse(pod.class.needs().priority), pod.since, pod.hash);
@@ -101,7 +101,7 @@ impl PreemptionSearch<'_> {
         Some(Candidate { slot, victims, violations })
     }
 
-    /// Would the pod fit without these others, which have asked for so much?
+    /// Whether the pod fits once the pods in `without` are gone. `freed` is their total requests.
     fn fits(&self, slot: usize, without: &[PodId], freed: Resources) -> bool {
         let view = NodeView { snapshot: self.snapshot, slot, without, freed };
         filter::check(self.class.needs(), view, Some(self.key)).is_ok()
@@ -118,7 +118,7 @@ impl PreemptionSearch<'_> {
         (
             candidate.violations,
             highest,
-            // From the lowest possible priority, so that more victims always cost more.
+            // Offset priorities to be non-negative, so that an extra victim never lowers the cost.
             pods().map(|pod| priority(pod) - i64::from(i32::MIN)).sum(),
             candidate.victims.len(),
             Reverse(oldest.unwrap_or(i64::MAX)),

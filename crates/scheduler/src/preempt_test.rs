@@ -35,7 +35,7 @@ fn decided(snapshot: &mut ClusterSnapshot, pod: &Value) -> Decision {
     decide(snapshot, &Policy::default(), &as_pod(pod))
 }
 
-/// The node and the victims' names, in order.
+/// The chosen node and the sorted names of the victims.
 fn victims(snapshot: &mut ClusterSnapshot, pod: &Value) -> Option<(String, Vec<String>)> {
     let preemption = decided(snapshot, pod).preemption?;
     let mut names: Vec<_> = preemption.victims.into_iter().map(|victim| victim.name).collect();
@@ -44,7 +44,7 @@ fn victims(snapshot: &mut ClusterSnapshot, pod: &Value) -> Option<(String, Vec<S
 }
 
 #[test]
-fn as_few_and_as_unimportant_pods_as_possible_leave() {
+fn evicts_minimal_lowest_priority_victims() {
     let mut snapshot = cluster(
         &["n1"],
         &[on("low", "1", 1, "n1"), on("mid", "1", 5, "n1"), on("big", "2", 3, "n1")],
@@ -56,7 +56,7 @@ fn as_few_and_as_unimportant_pods_as_possible_leave() {
 }
 
 #[test]
-fn the_node_with_the_least_important_victims_is_chosen() {
+fn prefers_node_with_lowest_priority_victims() {
     let mut snapshot = cluster(
         &["n1", "n2", "n3"],
         &[on("a", "4", 5, "n1"), on("b", "4", 2, "n2"), on("c", "4", 200, "n3")],
@@ -65,7 +65,7 @@ fn the_node_with_the_least_important_victims_is_chosen() {
 }
 
 #[test]
-fn nobody_leaves_for_what_would_not_fit_or_must_not_preempt() {
+fn skips_futile_or_forbidden_preemption() {
     let mut snapshot = cluster(&["n1"], &[on("equal", "3", 100, "n1"), on("low", "1", 0, "n1")]);
     assert_eq!(victims(&mut snapshot, &urgent("2")), None);
     assert!(victims(&mut snapshot, &urgent("1")).is_some());
@@ -78,7 +78,7 @@ fn nobody_leaves_for_what_would_not_fit_or_must_not_preempt() {
 }
 
 #[test]
-fn disruption_budgets_are_respected_where_that_is_possible() {
+fn preemption_respects_pdbs_when_possible() {
     let budget = |allowed: i32| -> PodDisruptionBudget {
         serde_json::from_value(json!({
             "metadata": {"namespace": "default", "name": "b"},
@@ -94,7 +94,7 @@ fn disruption_budgets_are_respected_where_that_is_possible() {
     assert_eq!(victims(&mut snapshot, &urgent("1")), Some(("n2".into(), vec!["other".into()])));
     snapshot.budgets.set(&budget(1));
     assert_eq!(victims(&mut snapshot, &urgent("1")), Some(("n1".into(), vec!["guarded".into()])));
-    // When it cannot be respected, that is said.
+    // An unavoidable violation is reported.
     let mut snapshot = cluster(&["n1"], &pods[..1]);
     snapshot.budgets.set(&budget(0));
     let preemption = decided(&mut snapshot, &urgent("1")).preemption.expect("possible");
@@ -102,24 +102,24 @@ fn disruption_budgets_are_respected_where_that_is_possible() {
 }
 
 #[test]
-fn room_that_is_being_made_is_kept_and_made_once() {
+fn nomination_reserves_freed_capacity() {
     let mut snapshot = cluster(&["n1"], &[on("a", "2", 1, "n1"), on("b", "2", 1, "n1")]);
     let first = as_pod(&urgent("2"));
     let preemption = decided(&mut snapshot, &urgent("2")).preemption.expect("possible");
     let class = snapshot.class_of(&first);
     let key = crate::snapshot::PodKey::of(&first);
     snapshot.preempt(&key, &class, &preemption.node, &preemption.victims);
-    // Asked again, the pod waits for who leaves already.
+    // On a retry, the pod waits for the terminating victim and picks no new one.
     let again = decided(&mut snapshot, &urgent("2")).preemption.expect("it still waits");
     assert_eq!((again.node.as_str(), again.victims.len()), ("n1", 0));
-    // Another one does not count on that room …
+    // A second preemptor cannot use the reserved capacity.
     let mut second = urgent("2");
     second["metadata"]["name"] = json!("second");
     second["metadata"]["uid"] = json!("uid-second");
     let other = decided(&mut snapshot, &second).preemption.expect("possible");
     assert_eq!(other.victims.len(), 1);
     assert_ne!(other.victims, preemption.victims);
-    // … nor does a pod of lower priority, when it is free.
+    // A lower-priority pod cannot take the capacity once it is free.
     snapshot.remove_pod(&preemption.victims[0]);
     let lower = pod("lower", "2", "0");
     assert_eq!(decided(&mut snapshot, &lower).node(), None);
@@ -127,7 +127,7 @@ fn room_that_is_being_made_is_kept_and_made_once() {
 }
 
 #[test]
-fn who_must_not_be_near_leaves() {
+fn preempts_to_satisfy_anti_affinity() {
     let mut shy = on("shy", "1", 1, "n1");
     shy["spec"]["affinity"]["podAntiAffinity"] = json!({
         "requiredDuringSchedulingIgnoredDuringExecution": [{
@@ -139,7 +139,7 @@ fn who_must_not_be_near_leaves() {
     let mut p = urgent("1");
     p["metadata"]["labels"] = json!({"app": "urgent"});
     assert_eq!(victims(&mut snapshot, &p), Some(("n1".into(), vec!["shy".into()])));
-    // And whom the pod itself must not be near.
+    // The preemptor's own anti-affinity selects victims too.
     let mut p = urgent("1");
     p["spec"]["affinity"]["podAntiAffinity"] = json!({
         "requiredDuringSchedulingIgnoredDuringExecution": [{
@@ -153,10 +153,10 @@ fn who_must_not_be_near_leaves() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
-    /// On one node of four processors: with the victims gone the pod fits, with any one of them it
-    /// would not; and nobody is asked to leave in vain.
+    /// On one 4-CPU node, the pod fits once the victims are gone, and would not if any one of them
+    /// stayed.
     #[test]
-    fn victims_make_room_and_none_of_them_could_stay(
+    fn victim_set_is_sufficient_and_minimal(
         pods in prop::collection::vec((1_i64..20, 0_i32..4, prop::bool::weighted(0.2)), 1..12),
         wanted in 1_i64..45,
     ) {

@@ -14,44 +14,43 @@ use crate::snapshot::{Class, PodKey};
 /// A pending pod and its scheduling state.
 #[derive(Clone, Debug)]
 pub struct QueuedPod {
-    /// As the cache showed it last.
+    /// The latest version from the watch cache.
     pub pod: Arc<Pod>,
-    /// The store's revision of that.
+    /// The store revision of `pod`.
     pub revision: u64,
-    /// What it needs.
     pub class: Class,
-    /// Attempts that failed since its needs changed.
+    /// Failed attempts since the pod's requirements last changed.
     pub attempts: u32,
-    /// The filters that refused nodes at the last attempt.
+    /// The filters that rejected nodes in the last attempt.
     pub refused_by: FilterSet,
 }
 
 /// The part of the queue that a pending pod is in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum QueueState {
-    /// To be tried now; with its rank in the order.
+    /// Ready for an attempt, ordered by this rank.
     Active(Rank),
-    /// To be tried at this time.
+    /// Backing off until this time.
     BackOff(Instant, u64),
-    /// The pod was rejected by these filters, and its status says so.
+    /// Waiting for a cluster change. Holds the end of its backoff.
     Unschedulable(Instant),
-    /// Being decided about and committed, since this many calls of [`Queue::wake`].
+    /// Being scheduled or committed. Holds the value of `wakes` when the attempt began.
     InFlight(u64),
 }
 
 impl QueueState {
-    /// Has the pod been tried in vain?
+    /// Whether the pod's last attempt failed.
     fn is_refused(self) -> bool {
         matches!(self, Self::BackOff(..) | Self::Unschedulable(_))
     }
 }
 
-/// The number of pods in each part of the queue; those in flight are in none.
+/// The number of pods in each part of the queue, excluding those in flight.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PendingPods {
-    /// To be tried now.
+    /// Ready for an attempt.
     pub active: usize,
-    /// To be tried after a delay.
+    /// Waiting for their backoff to expire.
     pub back_off: usize,
     /// Waiting for the cluster to change.
     pub unschedulable: usize,
@@ -59,22 +58,22 @@ pub struct PendingPods {
 
 type Rank = (Reverse<i32>, u64);
 
-/// The queue. Every pod in it is in exactly one place: active, backing off, unschedulable, or
-/// in flight.
+/// The scheduling queue. Each pod is in exactly one state: active, backing off, unschedulable or in
+/// flight.
 #[derive(Debug)]
 pub struct Queue {
     entries: HashMap<PodKey, (QueuedPod, QueueState)>,
     active: BTreeMap<Rank, PodKey>,
     back_off: BTreeMap<(Instant, u64), PodKey>,
-    /// By the filters that refused nodes.
+    /// Grouped by the filters that rejected the pods.
     unschedulable: HashMap<FilterSet, BTreeSet<PodKey>>,
-    /// How many pods of each class (by its number) back off or fitted nowhere.
+    /// Number of backing-off or unschedulable pods, by class ID.
     refused: HashMap<u32, usize>,
-    /// In flight, and the pod has changed since: try again at once if refused.
+    /// Pods whose requirements changed while in flight. They skip the backoff if the attempt fails.
     stirred: HashSet<PodKey>,
-    /// Calls of [`Queue::wake`].
+    /// Number of calls to [`Queue::wake`].
     wakes: u64,
-    /// The last of them that helped with a filter, for each of the filters.
+    /// For each filter, the value of `wakes` at the last wake that concerned it.
     last_help: HashMap<FilterSet, u64>,
     sequence: u64,
     first: Duration,
@@ -82,7 +81,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// An empty queue; `first` and `longest` bound the exponential back-off.
+    /// Creates a queue whose exponential backoff starts at `first` and is capped at `longest`.
     #[must_use]
     pub fn new(first: Duration, longest: Duration) -> Self {
         Self {
@@ -100,7 +99,7 @@ impl Queue {
         }
     }
 
-    /// Number of pods that wait.
+    /// Number of pending pods, including those in flight.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
@@ -116,20 +115,19 @@ impl Queue {
         }
     }
 
-    /// Does no pod wait?
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
     }
 
-    /// Is a pod to be tried now?
+    /// Whether a pod is ready for an attempt.
     #[must_use]
     pub fn has_active(&self) -> bool {
         !self.active.is_empty()
     }
 
-    /// Does a pod wait for what a new one of this class would take? One that is to be tried now and
-    /// is more important, or one of the same class that was tried in vain.
+    /// Whether a queued pod takes precedence over a new pod of this class: an active pod of higher
+    /// priority, or a pod of the same class whose last attempt failed.
     #[must_use]
     pub fn comes_before(&self, class: &Class) -> bool {
         let next = self.active.first_key_value().map(|((Reverse(priority), _), _)| *priority);
@@ -137,8 +135,8 @@ impl Queue {
             || self.refused.contains_key(&class.id())
     }
 
-    /// A pod without a node is new or changed. It is tried at once when it is new or needs
-    /// something else than before; a mere change of status does not wake it.
+    /// Adds or updates a pending pod. It becomes active if it is new or its requirements changed; a
+    /// status change alone does not requeue it.
     pub fn upsert(&mut self, pod: Arc<Pod>, revision: u64, class: Class) {
         let key = PodKey::of(&pod);
         let Some((waiting, place)) = self.entries.get_mut(&key) else {
@@ -154,7 +152,7 @@ impl Queue {
             return;
         }
         let in_flight = matches!(place, QueueState::InFlight(_));
-        // While it is still of the class that it is counted in.
+        // Must precede the class change, because `refused` counts the pod under its old class.
         self.leave_state(&key);
         if let Some((waiting, _)) = self.entries.get_mut(&key) {
             waiting.class = class;
@@ -167,7 +165,7 @@ impl Queue {
         }
     }
 
-    /// Has an attempt failed already, since its needs changed?
+    /// Whether the pod is in flight, or has failed an attempt since its requirements last changed.
     #[must_use]
     pub fn was_tried(&self, key: &PodKey) -> bool {
         self.entries.get(key).is_some_and(|(waiting, place)| {
@@ -175,15 +173,15 @@ impl Queue {
         })
     }
 
-    /// A pod is gone or has its node.
+    /// Removes a pod that was deleted or bound.
     pub fn remove(&mut self, key: &PodKey) {
         self.leave_state(key);
         self.entries.remove(key);
         self.stirred.remove(key);
     }
 
-    /// Takes the next pod to be tried: the highest priority first, then the longest waiting.
-    /// It is in flight until [`Queue::failed`], [`Queue::unschedulable`] or [`Queue::remove`].
+    /// Dequeues the next active pod, by priority and then FIFO. It stays in flight until
+    /// [`Queue::failed`], [`Queue::unschedulable`] or [`Queue::remove`].
     pub fn pop(&mut self) -> Option<(PodKey, QueuedPod)> {
         let (_, key) = self.active.pop_first()?;
         let (waiting, place) = self.entries.get_mut(&key)?;
@@ -191,8 +189,7 @@ impl Queue {
         Some((key, waiting.clone()))
     }
 
-    /// The attempt went wrong for reasons of no concern to the pod (a conflict, a store that
-    /// did not answer): try again after a while.
+    /// Requeues a pod with backoff after a transient error, such as a conflict or a store timeout.
     pub fn failed(&mut self, key: &PodKey, now: Instant) {
         let sequence = self.next_sequence();
         let stirred = self.stirred.remove(key);
@@ -206,20 +203,20 @@ impl Queue {
         self.enter(key, QueueState::BackOff(until, sequence));
     }
 
-    /// No node would do, because of these filters: wait until the cluster changes in a way that
-    /// may help.
+    /// Parks a pod that these filters rejected, until a relevant cluster change.
     pub fn unschedulable(&mut self, key: &PodKey, refused_by: FilterSet, now: Instant) {
         if self.stirred.contains(key) {
             self.failed(key, now);
             return;
         }
-        // Without nodes nothing was refused, and every node helps.
+        // No filter rejected anything because there are no nodes, so any change should wake the
+        // pod.
         let refused_by = if refused_by.is_empty() { FilterSet::all() } else { refused_by };
         let Some((waiting, place)) = self.entries.get_mut(key) else { return };
         let QueueState::InFlight(since) = *place else { return };
         let mut helps = self.last_help.iter();
         if helps.any(|(helped, wake)| *wake > since && helped.meets(refused_by)) {
-            // The cluster has changed since the decision: nobody would wake the pod for that.
+            // A relevant change happened during the attempt, so the pod has missed its wake-up.
             self.failed(key, now);
             return;
         }
@@ -229,9 +226,8 @@ impl Queue {
         self.enter(key, QueueState::Unschedulable(until));
     }
 
-    /// The cluster has changed in a way that may help against these filters. Pods that they
-    /// refused, and for which it is `worth` it, are tried again, each after its back-off at the
-    /// earliest.
+    /// Requeues the unschedulable pods that were rejected by a filter in `helped` and for which
+    /// `worth` returns true. Each pod still waits out its backoff.
     pub fn wake(
         &mut self,
         helped: FilterSet,
@@ -248,7 +244,7 @@ impl Queue {
         let sets = self.unschedulable.iter().filter(|(set, _)| set.meets(helped));
         let keys = sets.flat_map(|(_, keys)| keys);
         let worth = |key: &&PodKey| self.entries.get(*key).is_some_and(|(w, _)| worth(key, w));
-        // In their order, so that who has waited longest does not depend on chance.
+        // Sort by key, so that the queue order does not depend on hash map order.
         let woken: BTreeSet<PodKey> = keys.filter(worth).cloned().collect();
         for key in woken {
             match self.entries.get(&key).map(|(_, place)| *place) {
@@ -262,12 +258,12 @@ impl Queue {
         }
     }
 
-    /// Tries all pods again that fitted nowhere.
+    /// Requeues all unschedulable pods.
     pub fn wake_all(&mut self, now: Instant) {
         self.wake(FilterSet::all(), |_, _| true, now);
     }
 
-    /// Moves what has waited long enough to the active ones.
+    /// Activates the pods whose backoff has expired.
     pub fn tick(&mut self, now: Instant) {
         while let Some((due, key)) = self.back_off.first_key_value() {
             if due.0 > now {
@@ -278,7 +274,7 @@ impl Queue {
         }
     }
 
-    /// When [`Queue::tick`] has something to do next.
+    /// When the next backoff expires.
     #[must_use]
     pub fn next_due(&self) -> Option<Instant> {
         self.back_off.first_key_value().map(|((until, _), _)| *until)
@@ -292,7 +288,7 @@ impl Queue {
         self.enter(key, QueueState::Active(rank));
     }
 
-    /// Puts a pod in flight into another place: the reverse of [`Self::leave_state`].
+    /// Moves an in-flight pod to state `to`; the inverse of [`Self::leave_state`].
     fn enter(&mut self, key: &PodKey, to: QueueState) {
         let Some((waiting, place)) = self.entries.get_mut(key) else { return };
         *place = to;
@@ -313,7 +309,7 @@ impl Queue {
         }
     }
 
-    /// The pod is in flight afterwards, if it was anywhere else.
+    /// Takes the pod out of its current state and marks it in flight.
     fn leave_state(&mut self, key: &PodKey) {
         let Some((waiting, place)) = self.entries.get_mut(key) else { return };
         let left = *place;

@@ -8,7 +8,7 @@ use crate::snapshot::ClusterSnapshot;
 const FIRST: Duration = Duration::from_secs(1);
 const LONGEST: Duration = Duration::from_secs(10);
 
-/// A queue, with the snapshot that knows the classes of its pods.
+/// A queue, and the snapshot that assigns classes to its pods.
 struct Tested {
     queue: Queue,
     snapshot: ClusterSnapshot,
@@ -56,7 +56,7 @@ fn popped(queue: &mut Queue) -> Option<String> {
 }
 
 #[test]
-fn priority_goes_first_then_age() {
+fn orders_by_priority_then_fifo() {
     let mut queue = queue();
     queue.upsert(named("a"), 1);
     queue.upsert(named("b"), 2);
@@ -68,7 +68,7 @@ fn priority_goes_first_then_age() {
 }
 
 #[test]
-fn back_off_doubles_up_to_its_limit() {
+fn backoff_doubles_up_to_limit() {
     let mut queue = queue();
     let start = Instant::now();
     queue.upsert(named("a"), 1);
@@ -81,7 +81,7 @@ fn back_off_doubles_up_to_its_limit() {
 }
 
 #[test]
-fn an_unschedulable_pod_waits_for_a_change_of_the_cluster() {
+fn unschedulable_pod_waits_for_cluster_change() {
     let mut queue = queue();
     let now = Instant::now();
     queue.upsert(named("a"), 1);
@@ -89,10 +89,10 @@ fn an_unschedulable_pod_waits_for_a_change_of_the_cluster() {
     queue.unschedulable(&key, now);
     queue.tick(now + LONGEST * 10);
     assert!(!queue.has_active());
-    // Its own change of status does not wake it.
+    // A change to the pod's own status does not requeue it.
     queue.upsert(named("a"), 2);
     assert!(!queue.has_active());
-    // Woken within its back-off it waits for the rest of that.
+    // A pod that is woken during its backoff waits out the remainder.
     queue.wake(now);
     assert!(!queue.has_active());
     queue.tick(now + FIRST);
@@ -104,7 +104,7 @@ fn an_unschedulable_pod_waits_for_a_change_of_the_cluster() {
 }
 
 #[test]
-fn other_needs_are_tried_at_once() {
+fn changed_requirements_requeue_immediately() {
     let mut queue = queue();
     let now = Instant::now();
     queue.upsert(named("a"), 1);
@@ -117,7 +117,7 @@ fn other_needs_are_tried_at_once() {
 }
 
 #[test]
-fn a_change_during_the_attempt_is_not_lost() {
+fn pod_change_during_attempt_triggers_retry() {
     let mut queue = queue();
     let now = Instant::now();
     queue.upsert(named("a"), 1);
@@ -131,7 +131,7 @@ fn a_change_during_the_attempt_is_not_lost() {
 }
 
 #[test]
-fn what_is_removed_comes_back_never() {
+fn removed_pod_is_never_requeued() {
     let mut queue = queue();
     let now = Instant::now();
     for name in ["active", "waiting", "stuck", "flying"] {
@@ -153,7 +153,7 @@ fn what_is_removed_comes_back_never() {
 }
 
 #[test]
-fn a_change_of_the_cluster_during_the_attempt_is_not_lost() {
+fn cluster_change_during_attempt_triggers_retry() {
     let mut queue = queue();
     let now = Instant::now();
     queue.upsert(named("a"), 1);
@@ -165,7 +165,7 @@ fn a_change_of_the_cluster_during_the_attempt_is_not_lost() {
 }
 
 #[test]
-fn only_what_can_help_wakes_a_pod() {
+fn only_relevant_changes_requeue_pod() {
     let mut queue = queue();
     let now = Instant::now();
     queue.upsert(named("a"), 1);
@@ -175,7 +175,7 @@ fn only_what_can_help_wakes_a_pod() {
     queue.queue.wake(FilterSet::from([Filter::TaintToleration]), |_, _| true, later);
     queue.queue.wake(FilterSet::from([Filter::NodeResourcesFit]), |_, _| false, later);
     assert!(!queue.has_active());
-    // Without nodes nothing was refused: everything helps.
+    // With no nodes, no filter rejected the pod, so any change requeues it.
     queue.queue.wake(FilterSet::from([Filter::NodeResourcesFit]), |_, _| true, later);
     let (key, _) = queue.pop().expect("it is active");
     queue.queue.unschedulable(&key, FilterSet::default(), later);
@@ -184,7 +184,7 @@ fn only_what_can_help_wakes_a_pod() {
 }
 
 #[test]
-fn a_change_that_cannot_help_does_not_disturb_an_attempt() {
+fn irrelevant_change_during_attempt_is_ignored() {
     let mut queue = queue();
     let now = Instant::now();
     queue.upsert(named("a"), 1);
@@ -195,7 +195,7 @@ fn a_change_that_cannot_help_does_not_disturb_an_attempt() {
 }
 
 #[test]
-fn who_was_tried_in_vain_or_is_more_important_comes_before_a_new_pod() {
+fn failed_and_higher_priority_pods_take_precedence() {
     let mut queue = queue();
     let now = Instant::now();
     let class =
@@ -206,7 +206,7 @@ fn who_was_tried_in_vain_or_is_more_important_comes_before_a_new_pod() {
     assert!(!queue.comes_before(&same), "it will have its node when the new one has");
     queue.unschedulable(&key, now);
     assert!(queue.comes_before(&same) && !queue.comes_before(&other));
-    // It backs off, and is tried again.
+    // The pod backs off and is retried.
     queue.wake(now);
     assert!(queue.comes_before(&same));
     queue.tick(now + FIRST);
@@ -214,7 +214,7 @@ fn who_was_tried_in_vain_or_is_more_important_comes_before_a_new_pod() {
     let (key, _) = queue.pop().expect("it is active");
     queue.failed(&key, now);
     assert!(queue.comes_before(&same));
-    // It needs something else now.
+    // The pod's requirements change.
     queue.upsert(Arc::new(as_pod(&pod("a", "2", "1Gi"))), 2);
     assert!(!queue.comes_before(&same) && !queue.comes_before(&other));
     queue.remove(&key);

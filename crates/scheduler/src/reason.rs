@@ -16,15 +16,15 @@ pub enum Filter {
     NodeReady,
     /// `nodeSelector` and required node affinity.
     NodeAffinity,
-    /// Ports on the node.
+    /// Host port conflicts.
     NodePorts,
-    /// Processor, memory, disk, extended resources, number of pods.
+    /// CPU, memory, ephemeral storage, extended resources and pod count.
     NodeResourcesFit,
-    /// Where the volumes of its claims can be.
+    /// Node constraints from the pod's PVCs.
     VolumeBinding,
     /// `topologySpreadConstraints` with DoNotSchedule.
     PodTopologySpread,
-    /// Required affinity and anti-affinity to pods, its own and that of others.
+    /// Required pod affinity and anti-affinity, including that of existing pods.
     InterPodAffinity,
 }
 
@@ -49,35 +49,33 @@ impl fmt::Display for Filter {
     }
 }
 
-/// Some filters.
+/// A bit set of filters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct FilterSet(u16);
 
 impl FilterSet {
-    /// All of them.
     #[must_use]
     pub fn all() -> Self {
         Self::from(Filter::ALL)
     }
 
-    /// None?
     #[must_use]
     pub fn is_empty(self) -> bool {
         self.0 == 0
     }
 
-    /// One by one.
+    /// Iterates over the members, each as a single-filter set.
     pub(crate) fn each(self) -> impl Iterator<Item = Self> {
         Filter::ALL.into_iter().map(|filter| Self::from([filter])).filter(move |f| f.meets(self))
     }
 
-    /// Is one of them among the others?
+    /// Whether the two sets intersect.
     #[must_use]
     pub fn meets(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 
-    /// Can it be judged by looking at one node, whatever is elsewhere?
+    /// Whether every filter in the set depends only on the node being checked.
     #[must_use]
     pub(crate) fn is_local(self) -> bool {
         const ELSEWHERE: [Filter; 3] =
@@ -106,65 +104,59 @@ impl BitOrAssign for FilterSet {
     }
 }
 
-/// The resources of which a node has too little for a pod.
+/// The resources that a node lacks for a pod.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct InsufficientResource {
-    /// It may have no more pods.
+    /// The node has reached its pod limit.
     pub pods: bool,
-    /// Processor.
     pub cpu: bool,
-    /// Memory.
     pub memory: bool,
-    /// Disk.
+    /// Ephemeral storage.
     pub ephemeral: bool,
     /// Extended resources, by name.
     pub extended: Vec<String>,
 }
 
-/// Why a node will not do.
+/// Why a filter rejected a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The pod names another.
+    /// The pod's `spec.nodeName` names another node.
     NodeName,
-    /// The pod was rejected by these filters, and its status says so.
+    /// The node is cordoned.
     Unschedulable,
-    /// It has a taint.
+    /// The node has a taint that the pod does not tolerate.
     Taint {
-        /// The taint's key.
         key: String,
-        /// The taint's value.
         value: String,
     },
-    /// It is not ready.
     NotReady,
-    /// It is none of those that the pod selects.
+    /// The node does not match the pod's node selector or required node affinity.
     NodeAffinity,
-    /// A port is taken.
+    /// A requested host port is in use.
     Ports,
-    /// It is too full.
     Resources(InsufficientResource),
-    /// A claim will not do, in words.
+    /// A PVC is unusable on any node. Holds the message.
     Claim(String),
-    /// A claim is for one pod only, and another uses it.
+    /// Another pod uses a ReadWriteOncePod PVC.
     ClaimInUse,
-    /// No volume that is free for a claim can be there.
+    /// No available PV for a PVC can be used on the node.
     NoVolume,
-    /// A volume cannot be there.
+    /// The node conflicts with a PV's node affinity or a PVC's selected node.
     VolumeAffinity,
-    /// Its domain has too many such pods.
+    /// Placing the pod in the node's domain would exceed `maxSkew`.
     Spread,
-    /// It has not the label over which pods are spread.
+    /// The node lacks a spread constraint's topology label.
     SpreadLabel,
-    /// No pod is there that the pod wants to be with.
+    /// No pod in the node's domain matches the pod's required affinity.
     Affinity,
-    /// A pod is there that the pod must not be with.
+    /// A pod in the node's domain matches the pod's required anti-affinity.
     AntiAffinity,
-    /// A pod is there that must not be with the pod.
+    /// An existing pod's required anti-affinity matches the pod.
     ExistingAntiAffinity,
 }
 
 impl Reason {
-    /// The filter that refused.
+    /// The filter that reports this reason.
     #[must_use]
     pub fn filter(&self) -> Filter {
         match self {
@@ -185,7 +177,7 @@ impl Reason {
         }
     }
 
-    /// Could the node do if pods left it?
+    /// Whether evicting pods from the node could resolve the rejection.
     #[must_use]
     pub fn may_be_preempted(&self) -> bool {
         matches!(
@@ -198,8 +190,8 @@ impl Reason {
         )
     }
 
-    /// In words, each as Kubernetes says it behind the number of nodes (several when several
-    /// resources lack).
+    /// kube-scheduler's messages for this reason, which follow the node count. There is one per
+    /// insufficient resource.
     #[must_use]
     pub fn messages(&self) -> Vec<String> {
         let one = |text: &str| vec![text.to_owned()];

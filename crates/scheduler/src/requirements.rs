@@ -13,10 +13,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelecto
 use quorate_objects::pod::{self, Resources};
 use quorate_objects::{Selector, storage};
 
-/// A port that a pod takes on its node's own addresses.
+/// A host port that a pod binds on its node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HostPort {
-    /// The port.
     pub port: i32,
     /// `TCP`, `UDP` or `SCTP`.
     pub protocol: String,
@@ -25,7 +24,7 @@ pub struct HostPort {
 }
 
 impl HostPort {
-    /// Can both be on one node?
+    /// Whether the two ports conflict, so that they cannot be on the same node.
     #[must_use]
     pub fn clashes(&self, other: &Self) -> bool {
         const ANY: &str = "0.0.0.0";
@@ -35,25 +34,25 @@ impl HostPort {
     }
 }
 
-/// Pods that are to be spread over nodes share a group: those of one controller, or, for pods
-/// without one, those with the same labels in the same namespace.
+/// Identifies the replicas to spread across nodes: pods with the same controller or, if they have
+/// none, with the same namespace and labels.
 pub type Group = u64;
 
-/// Some pods, counted per value of a label of their nodes.
+/// A pod selector with a topology key, as used by pod affinity and topology spread.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct PodTerm {
-    /// Pods of these namespaces …
+    /// Namespaces selected by name.
     pub namespaces: BTreeSet<String>,
-    /// … and of namespaces with these labels …
+    /// Selects additional namespaces by label.
     pub namespace_selector: Option<Selector>,
-    /// … that have these labels.
+    /// Selects pods within those namespaces.
     pub selector: Selector,
-    /// The label of nodes.
+    /// The node label whose values define the topology domains.
     pub topology_key: String,
 }
 
 impl PodTerm {
-    /// Does it mean pods with these labels, in this namespace with its labels?
+    /// Whether the term selects a pod with this namespace and these labels.
     #[must_use]
     pub fn matches(
         &self,
@@ -72,42 +71,39 @@ impl PodTerm {
 /// One of `topologySpreadConstraints`.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Spread {
-    /// The pods to be spread, and the label of nodes over whose values.
+    /// The pods to spread, and the topology key.
     pub term: Arc<PodTerm>,
-    /// The number of pods in a domain may be this much above the smallest.
+    /// Maximum difference between a domain's pod count and the global minimum.
     pub max_skew: i64,
-    /// `DoNotSchedule`; else it is a wish.
+    /// True for `DoNotSchedule`, false for `ScheduleAnyway`.
     pub required: bool,
-    /// With fewer domains than this the smallest number counts as 0.
+    /// With fewer domains than this, the global minimum counts as 0.
     pub min_domains: Option<usize>,
-    /// Only domains of nodes that the pod's node affinity allows count.
+    /// Count only the domains of nodes that match the pod's node affinity.
     pub honor_affinity: bool,
-    /// Only domains of nodes whose taints the pod tolerates count.
+    /// Count only the domains of nodes whose taints the pod tolerates.
     pub honor_taints: bool,
 }
 
 /// The scheduling requirements of a pod. Pods of one owner have equal requirements.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PodRequirements {
-    /// The pod's namespace, for the terms of others.
+    /// Matched against other pods' terms.
     pub namespace: String,
-    /// The pod's labels, for the terms of others.
+    /// Matched against other pods' terms.
     pub labels: BTreeMap<String, String>,
-    /// Processor, memory, disk, one pod.
+    /// CPU, memory and ephemeral storage, plus a pod count of 1.
     pub requests: Resources,
-    /// Extended resources.
+    /// Extended resource requests, by name.
     pub extended: BTreeMap<String, i64>,
-    /// Ports on the node.
     pub host_ports: Vec<HostPort>,
-    /// `spec.nodeName`, when the user has chosen.
+    /// `spec.nodeName`, if the user set it.
     pub node_name: Option<String>,
-    /// `spec.nodeSelector`.
     pub node_selector: BTreeMap<String, String>,
     /// Required node affinity.
     pub required: Option<NodeSelector>,
     /// Preferred node affinity.
     pub preferred: Vec<PreferredSchedulingTerm>,
-    /// Tolerations.
     pub tolerations: Vec<Toleration>,
     /// Required pod affinity.
     pub affinity: Vec<Arc<PodTerm>>,
@@ -115,17 +111,15 @@ pub struct PodRequirements {
     pub anti_affinity: Vec<Arc<PodTerm>>,
     /// Preferred pod affinity with its weight; anti-affinity has negative weights.
     pub preferred_pods: Vec<(i64, Arc<PodTerm>)>,
-    /// Topology spread.
     pub spread: Vec<Spread>,
-    /// Names of claims that it mounts.
+    /// Names of the PVCs that the pod mounts.
     pub claims: Vec<String>,
-    /// Its images, with their tags.
+    /// Container images, always with a tag or digest.
     pub images: Vec<String>,
-    /// Whom to be spread with.
+    /// The replica group for default spreading.
     pub group: Option<Group>,
-    /// Higher goes first.
     pub priority: i32,
-    /// `preemptionPolicy: Never`
+    /// Whether `preemptionPolicy` is `Never`.
     pub never_preempts: bool,
 }
 
@@ -134,7 +128,8 @@ impl Eq for PodRequirements {}
 
 impl Hash for PodRequirements {
     fn hash<H: Hasher>(&self, state: &mut H) {
-        // Not all fields: Kubernetes' types cannot be hashed, and these tell nearly all apart.
+        // Hash only some fields: the Kubernetes types are not `Hash`, and these distinguish nearly
+        // all pods.
         self.namespace.hash(state);
         self.labels.hash(state);
         self.requests.hash(state);
@@ -146,8 +141,8 @@ impl Hash for PodRequirements {
     }
 }
 
-/// What a pod asks for counts as this much at most (2 PiB, where it is bytes). No node has more,
-/// and the sums of thousands of such pods are exact, so that nothing is left of them when they go.
+/// Cap on a resource request (2 PiB, for bytes). No node has more, and sums over thousands of pods
+/// cannot saturate, so removing a pod restores a node's total exactly.
 const AMOUNT_MAX: i64 = i64::MAX >> 12;
 
 fn bounded(amount: i64) -> i64 {
@@ -165,7 +160,6 @@ fn requests(object: &Pod) -> Resources {
 }
 
 impl PodRequirements {
-    /// Reads them from a pod.
     #[must_use]
     pub fn of(object: &Pod) -> Self {
         let extended = pod::extended_requests(object).into_iter();
@@ -195,8 +189,8 @@ impl PodRequirements {
         needs
     }
 
-    /// The names of the nodes of which the required affinity wants one, when that is all it can
-    /// be: so the pods of a DaemonSet name their nodes.
+    /// The nodes to which the required node affinity pins the pod by name, as for DaemonSet pods.
+    /// `None` unless every term names nodes.
     #[must_use]
     pub fn named_nodes(&self) -> Option<Vec<&str>> {
         let terms = &self.required.as_ref()?.node_selector_terms;
@@ -274,8 +268,8 @@ impl PodRequirements {
         }
     }
 
-    /// A selector, with the pod's own values of `keys` required and those of `others` excluded.
-    /// Without a selector no pod is meant.
+    /// Builds a selector from `base`, requiring the pod's own values for `keys` (`matchLabelKeys`)
+    /// and excluding them for `others` (`mismatchLabelKeys`). A missing `base` matches nothing.
     fn selector(
         &self,
         base: Option<&LabelSelector>,
@@ -299,12 +293,12 @@ impl PodRequirements {
     }
 }
 
-/// Validation has refused what is no selector.
+/// Converts a label selector. API validation has already rejected invalid ones.
 fn selector(object: &LabelSelector) -> Selector {
     Selector::from_label_selector(object).unwrap_or_else(|_| Selector::nothing())
 }
 
-/// The pod's tolerations. As in Kubernetes, memory pressure keeps only BestEffort pods away.
+/// The pod's tolerations. As in Kubernetes, all but BestEffort pods tolerate memory pressure.
 fn tolerations(spec: &PodSpec) -> Vec<Toleration> {
     let mut all = spec.tolerations.clone().unwrap_or_default();
     if pod::qos_class(spec) != "BestEffort" {
@@ -338,7 +332,7 @@ fn host_ports(spec: &PodSpec) -> Vec<HostPort> {
         .collect()
 }
 
-/// The image's name with its tag: `latest` when there is none.
+/// Appends `:latest` to an image name that has no tag or digest.
 #[must_use]
 pub fn tagged(image: &str) -> String {
     let last = image.rsplit('/').next().unwrap_or(image);
@@ -346,7 +340,7 @@ pub fn tagged(image: &str) -> String {
 }
 
 fn group_of(object: &Pod) -> Option<Group> {
-    // DefaultHasher::new() has fixed keys: the same pods make the same groups everywhere.
+    // DefaultHasher::new() has fixed keys, so all masters compute the same groups.
     let mut hasher = DefaultHasher::new();
     object.metadata.namespace.hash(&mut hasher);
     if let Some(owner) = pod::controller_of(&object.metadata) {

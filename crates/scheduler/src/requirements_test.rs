@@ -10,7 +10,7 @@ fn labels(list: &[(&str, &str)]) -> BTreeMap<String, String> {
 }
 
 #[test]
-fn a_term_means_its_own_namespace_unless_it_says_others() {
+fn affinity_term_defaults_to_own_namespace() {
     let needs = |extra: serde_json::Value| {
         let mut p = pod("p", "0", "0");
         p["metadata"]["labels"] = json!({"app": "web", "version": "2"});
@@ -44,7 +44,7 @@ fn a_term_means_its_own_namespace_unless_it_says_others() {
 }
 
 #[test]
-fn pods_of_one_owner_have_the_same_needs_and_others_do_not() {
+fn replicas_of_one_owner_share_requirements() {
     let owned = |name: &str, owner: &str| {
         let mut p = pod(name, "1", "1Gi");
         p["metadata"]["ownerReferences"] = json!([{
@@ -58,7 +58,7 @@ fn pods_of_one_owner_have_the_same_needs_and_others_do_not() {
 }
 
 #[test]
-fn claims_and_images() {
+fn extracts_pvcs_and_tagged_images() {
     let mut p = pod("db-0", "0", "0");
     p["spec"]["volumes"] = json!([
         {"name": "data", "persistentVolumeClaim": {"claimName": "data-db-0"}},
@@ -74,7 +74,7 @@ fn claims_and_images() {
 }
 
 #[test]
-fn nodes_named_by_every_term() {
+fn named_nodes_requires_name_in_every_term() {
     let named = |terms: serde_json::Value| {
         let mut p = pod("p", "0", "0");
         p["spec"]["affinity"]["nodeAffinity"] = json!({

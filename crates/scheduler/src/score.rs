@@ -16,27 +16,27 @@ use crate::snapshot::{
     Class, ClassState, ClusterSnapshot, NO_DOMAIN, NodeInfo, Term, matches_term,
 };
 
-/// How much each part of the score counts. The defaults put wishes of users (taints, then
-/// affinity and topology) before the even spread of replicas, and that before resources.
+/// Weights of the score components. The defaults rank user preferences (taints, then affinity and
+/// topology) above replica spreading, and that above resource usage.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Weights {
-    /// Few `PreferNoSchedule` taints that the pod does not tolerate.
+    /// Prefers nodes with few untolerated `PreferNoSchedule` taints.
     pub taints: i64,
     /// Preferred node affinity.
     pub node_affinity: i64,
-    /// Preferred affinity and anti-affinity to pods, its own and that of others.
+    /// Preferred pod affinity and anti-affinity, including that of existing pods.
     pub pod_affinity: i64,
     /// Topology spread constraints with ScheduleAnyway.
     pub topology_spread: i64,
-    /// Few pods of the same owner.
+    /// Prefers nodes with few pods of the same owner.
     pub spread: i64,
-    /// Much of the node is left.
+    /// Prefers nodes with the most free resources.
     pub least_allocated: i64,
-    /// Little of the node is left: fills nodes one after the other.
+    /// Prefers nodes with the least free resources (bin packing).
     pub most_allocated: i64,
-    /// Processor and memory are used in equal shares.
+    /// Prefers nodes with similar CPU and memory utilisation.
     pub balance: i64,
-    /// The images are there already.
+    /// Prefers nodes that already have the pod's images.
     pub image_locality: i64,
 }
 
@@ -56,13 +56,13 @@ impl Default for Weights {
     }
 }
 
-/// The text says no weights.
+/// An error from parsing [`Weights`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum WeightsError {
-    /// Not `NAME=NUMBER`.
+    /// An entry is not `NAME=NUMBER`, or the number is out of range.
     #[error("{0:?} is not a valid weight; use NAME=NUMBER, from 0 to 1000")]
     Pair(String),
-    /// No such part.
+    /// The score name is unknown.
     #[error("unknown score {0:?}; valid scores are {known}", known = SCORE_NAMES.join(", "))]
     Name(String),
 }
@@ -83,7 +83,7 @@ const SCORE_NAMES: [&str; 9] = [
 impl FromStr for Weights {
     type Err = WeightsError;
 
-    /// `LeastAllocated=0,MostAllocated=5`; what is not named keeps its default.
+    /// Parses a list like `LeastAllocated=0,MostAllocated=5`. Omitted scores keep their defaults.
     fn from_str(text: &str) -> Result<Self, WeightsError> {
         const MAX_WEIGHT: i64 = 1_000;
         let mut weights = Self::default();
@@ -103,7 +103,7 @@ impl FromStr for Weights {
 }
 
 impl fmt::Display for Weights {
-    /// What differs from the defaults, as [`Weights::from_str`] reads it.
+    /// Writes the non-default weights, in the format of [`Weights::from_str`].
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (mut own, mut usual) = (*self, Self::default());
         let parts = SCORE_NAMES.iter().zip(own.parts_mut()).zip(usual.parts_mut());
@@ -130,40 +130,28 @@ impl Weights {
     }
 }
 
-/// A node and its points.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeScore {
-    /// The node.
     pub node: Arc<str>,
-    /// What it got.
     pub points: Points,
 }
 
-/// A node's points, part by part: each from 0 to 100 times its weight.
+/// A node's score components, each from 0 to 100 multiplied by its entry in [`Weights`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Points {
-    /// See [`Weights::taints`].
     pub taints: i64,
-    /// See [`Weights::node_affinity`].
     pub node_affinity: i64,
-    /// See [`Weights::pod_affinity`].
     pub pod_affinity: i64,
-    /// See [`Weights::topology_spread`].
     pub topology_spread: i64,
-    /// See [`Weights::spread`].
     pub spread: i64,
-    /// See [`Weights::least_allocated`].
     pub least_allocated: i64,
-    /// See [`Weights::most_allocated`].
     pub most_allocated: i64,
-    /// See [`Weights::balance`].
     pub balance: i64,
-    /// See [`Weights::image_locality`].
     pub image_locality: i64,
 }
 
 impl Points {
-    /// The parts, by their names.
+    /// The components with their names.
     #[must_use]
     pub fn parts(&self) -> [(&'static str, i64); SCORE_NAMES.len()] {
         let points = [
@@ -180,14 +168,13 @@ impl Points {
         std::array::from_fn(|part| (SCORE_NAMES[part], points[part]))
     }
 
-    /// The sum.
     #[must_use]
     pub fn total(&self) -> i64 {
         self.parts().iter().map(|(_, points)| points).sum()
     }
 }
 
-/// The points of each of the nodes, in their order.
+/// Scores the nodes in `slots`, in that order.
 pub(crate) fn score(
     snapshot: &ClusterSnapshot,
     class: &Class,
@@ -215,7 +202,7 @@ pub(crate) fn score(
             *set(score) = points * weight;
         }
     };
-    // Parts that have nothing to say say nothing.
+    // Components that do not apply stay 0.
     if nodes().any(|node| !node.taints.is_empty()) {
         let raw = nodes().map(|node| -repelled(needs, &node.taints)).collect();
         add(raw, weights.taints, |score| &mut score.taints);
@@ -242,9 +229,8 @@ pub(crate) fn score(
     scores
 }
 
-/// Brings numbers to 0 (the worst) to 100 (the best); all to 100 when they are equal. When all
-/// are counted from 0 in one direction, 0 stays an end of the scale: 10 and 11 replicas are
-/// nearly the same, 0 and 1 are not.
+/// Scales raw scores to the range 0 (worst) to 100 (best). If they all have the same sign, 0 stays
+/// one end of the scale, so that 10 and 11 replicas score nearly the same but 0 and 1 do not.
 fn normalised(raw: &[i64]) -> Vec<i64> {
     let worst = raw.iter().copied().min().unwrap_or_default();
     let best = raw.iter().copied().max().unwrap_or_default();
@@ -269,9 +255,8 @@ fn attracted(needs: &PodRequirements, node: &NodeInfo) -> i64 {
     terms.map(|term| i64::from(term.weight)).sum()
 }
 
-/// Shares in hundredths of what would be used with the pod: what is left, and how even. Pods
-/// without requests count a little (as in Kubernetes: 100m and 200 MiB), or they would all go to
-/// one node.
+/// The least-allocated and balance scores of the node with the pod on it, in percent. As in
+/// Kubernetes, pods without requests count as 100m and 200 MiB, or they would all go to one node.
 fn resources(needs: &PodRequirements, node: &NodeInfo) -> (i64, i64) {
     const CPU_DEFAULT: i64 = 100;
     const MEMORY_DEFAULT: i64 = 200 * 1024 * 1024;
@@ -290,8 +275,9 @@ fn resources(needs: &PodRequirements, node: &NodeInfo) -> (i64, i64) {
     (100 - i64::midpoint(cpu, memory), 100 - (cpu - memory).abs())
 }
 
-/// Kubernetes' rule: bytes that are there already, less when few nodes have them (so that not
-/// all pods of an image go to one node), between 23 MB and 1 GB for each container.
+/// Kubernetes' image locality score: the bytes of the pod's images on the node, scaled by the
+/// fraction of nodes that have them so that pods do not pile up on one node. Clamped between 23 MiB
+/// and 1000 MiB per container.
 fn images(snapshot: &ClusterSnapshot, needs: &PodRequirements, node: &NodeInfo) -> i64 {
     const MIN_IMAGE_BYTES: i64 = 23 * 1024 * 1024;
     const MAX_IMAGE_BYTES: i64 = 1000 * 1024 * 1024;
@@ -314,10 +300,10 @@ fn images(snapshot: &ClusterSnapshot, needs: &PodRequirements, node: &NodeInfo) 
 /// The preferred pod affinity and topology spread terms that apply to a pod.
 struct PreferredAffinity<'a> {
     own: Vec<(i64, &'a Term)>,
-    /// Terms of others that mean the pod.
+    /// Other pods' terms that match this pod.
     others: Vec<&'a Term>,
-    /// Terms with a weight that grows with the number of domains (as in Kubernetes: with its
-    /// logarithm), in thousandths, and the skew that is allowed.
+    /// Weight, `maxSkew` and term of each soft spread constraint. The weight is in thousandths and,
+    /// as in Kubernetes, grows with the logarithm of the number of domains.
     spread: Vec<(i64, i64, &'a Term)>,
 }
 
@@ -359,7 +345,7 @@ impl<'a> PreferredAffinity<'a> {
         for term in &self.others {
             let domain = topology.domain(term, slot);
             if domain != NO_DOMAIN {
-                // Who requires to be with such pods is glad of another one (weight 1).
+                // An existing pod's required affinity counts as a preference of weight 1.
                 points += term.wished.get(domain) + term.attracted.get(domain);
             }
         }
@@ -370,7 +356,7 @@ impl<'a> PreferredAffinity<'a> {
         let topology = snapshot.topology();
         let cost = |(weight, skew, term): &(i64, i64, &Term)| {
             match topology.domain(term, slot) {
-                // Worse than any domain with pods.
+                // A node without the topology label ranks below all others.
                 NO_DOMAIN => i64::from(u32::MAX),
                 domain => crate::filter::staying(term, domain) * weight + skew - 1,
             }
@@ -379,8 +365,8 @@ impl<'a> PreferredAffinity<'a> {
     }
 }
 
-/// 1000 · ln(n), in whole numbers so that it is the same everywhere: from the binary logarithm,
-/// with a straight line between its whole values.
+/// Approximates 1000 · ln(n) by interpolating log2 linearly. Integer arithmetic gives the same
+/// result on every platform.
 fn thousandths_of_log(n: usize) -> i64 {
     const LN_2: i64 = 693;
     let bits = n.max(1).ilog2();
@@ -389,18 +375,18 @@ fn thousandths_of_log(n: usize) -> i64 {
     LN_2 * i64::from(bits) + LN_2 * fraction / 1_000
 }
 
-/// A number for a pod: the same in a replay, different for other pods and seeds.
+/// A reproducible pseudo-random number for a seed and a pod.
 pub(crate) fn ticket(seed: u64, pod_uid: &str) -> u64 {
-    // DefaultHasher::new() has fixed keys.
+    // DefaultHasher::new() has fixed keys, so the result is deterministic.
     let mut hasher = DefaultHasher::new();
     (seed, pod_uid).hash(&mut hasher);
     hasher.finish()
 }
 
-/// Decides between nodes with the same points: differently for each pod, alike in a replay.
+/// A reproducible tie-breaker between equally scored nodes, different for each pod.
 #[must_use]
 pub(crate) fn tie_break(ticket: u64, node: u64) -> u64 {
-    // The finaliser of SplitMix64: every bit of the input changes every bit of the output.
+    // SplitMix64's finaliser: every input bit affects every output bit.
     let mut mixed = ticket ^ node;
     mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);

@@ -5,7 +5,7 @@ use super::*;
 use crate::fixtures::{as_node, as_pod, node, pod};
 use crate::snapshot::ClusterSnapshot;
 
-/// The points of the nodes, among each other.
+/// Scores the named nodes against each other.
 fn scored<const N: usize>(
     snapshot: &mut ClusterSnapshot,
     pod: &Pod,
@@ -18,7 +18,7 @@ fn scored<const N: usize>(
 }
 
 #[test]
-fn replicas_on_a_node_cost_more_than_any_load() {
+fn replica_spread_outweighs_resource_usage() {
     let mut snapshot = ClusterSnapshot::new();
     snapshot.set_node(&as_node(&node("busy", "4", "4Gi")));
     snapshot.set_node(&as_node(&node("used", "4", "4Gi")));
@@ -38,7 +38,7 @@ fn replicas_on_a_node_cost_more_than_any_load() {
 }
 
 #[test]
-fn the_emptier_node_is_better() {
+fn least_allocated_prefers_emptier_node() {
     let mut snapshot = ClusterSnapshot::new();
     snapshot.set_node(&as_node(&node("small", "2", "2Gi")));
     snapshot.set_node(&as_node(&node("large", "8", "8Gi")));
@@ -49,7 +49,7 @@ fn the_emptier_node_is_better() {
 }
 
 #[test]
-fn equal_shares_of_processor_and_memory_are_better() {
+fn balance_prefers_even_cpu_and_memory() {
     let mut snapshot = ClusterSnapshot::new();
     snapshot.set_node(&as_node(&node("even", "4", "4Gi")));
     snapshot.set_node(&as_node(&node("skewed", "4", "64Gi")));
@@ -60,7 +60,7 @@ fn equal_shares_of_processor_and_memory_are_better() {
 }
 
 #[test]
-fn preferences() {
+fn scores_soft_taints_and_node_affinity() {
     let mut tainted = node("tainted", "4", "4Gi");
     tainted["spec"]["taints"] = json!([{"key": "slow", "effect": "PreferNoSchedule"}]);
     tainted["metadata"]["labels"] = json!({"disk": "ssd"});
@@ -79,7 +79,7 @@ fn preferences() {
 }
 
 #[test]
-fn pods_are_liked_and_disliked_both_ways() {
+fn pod_affinity_score_is_symmetric() {
     let mut snapshot = ClusterSnapshot::new();
     for name in ["near", "far", "none"] {
         snapshot.set_node(&as_node(&node(name, "4", "4Gi")));
@@ -108,7 +108,7 @@ fn pods_are_liked_and_disliked_both_ways() {
 }
 
 #[test]
-fn images_that_are_there_and_domains_with_few_pods() {
+fn scores_image_locality_and_topology_spread() {
     let mut snapshot = ClusterSnapshot::new();
     for (name, zone) in [("a1", "a"), ("a2", "a"), ("b1", "b")] {
         let mut object = node(name, "4", "4Gi");
@@ -135,7 +135,7 @@ fn images_that_are_there_and_domains_with_few_pods() {
 }
 
 #[test]
-fn ties_fall_by_seed_and_pod() {
+fn tie_break_depends_on_seed_and_pod() {
     assert_eq!(tie_break(ticket(1, "a"), 7), tie_break(ticket(1, "a"), 7));
     assert_ne!(tie_break(ticket(1, "a"), 7), tie_break(ticket(2, "a"), 7));
     assert_ne!(tie_break(ticket(1, "a"), 7), tie_break(ticket(1, "b"), 7));
@@ -144,7 +144,7 @@ fn ties_fall_by_seed_and_pod() {
 }
 
 #[test]
-fn weights_are_read_by_the_names_of_the_scores() {
+fn parses_weights_by_score_name() {
     let weights: Weights = "leastallocated=0, MostAllocated=5".parse().expect("weights");
     assert_eq!(weights, Weights { least_allocated: 0, most_allocated: 5, ..Weights::default() });
     assert_eq!("".parse(), Ok(Weights::default()));
@@ -164,7 +164,7 @@ fn weights_are_read_by_the_names_of_the_scores() {
 }
 
 #[test]
-fn with_other_weights_nodes_are_filled_one_after_the_other() {
+fn most_allocated_weight_packs_nodes() {
     let mut snapshot = ClusterSnapshot::new();
     for name in ["n1", "n2"] {
         snapshot.set_node(&as_node(&node(name, "4", "4Gi")));

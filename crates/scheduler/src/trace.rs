@@ -22,46 +22,41 @@ const REQUEST_QUEUE_SIZE: usize = 64;
 /// One entry in a pod's scheduling history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceEvent {
-    /// When, for the first time …
+    /// Time of the first occurrence.
     pub first: Timestamp,
-    /// … and for the last time.
+    /// Time of the last occurrence.
     pub last: Timestamp,
-    /// How often in a row.
+    /// Number of consecutive occurrences.
     pub count: u32,
-    /// What, in words.
+    /// A human-readable description.
     pub what: String,
 }
 
-/// Why a pod is where it is, or nowhere.
+/// Why a pod was bound to its node, or is still pending.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Explanation {
-    /// The pod.
     pub key: PodKey,
-    /// The decision.
     pub decision: Decision,
-    /// When the decision was made; `None`: just now, because the record of it is gone.
+    /// When the decision was made. `None` if there was no record and the pod was just re-evaluated.
     pub decided_at: Option<Timestamp>,
-    /// The term of the leader that explains.
+    /// The Raft term of the leader that answered.
     pub term: Term,
-    /// What has happened to the pod, the oldest first.
+    /// The pod's scheduling history, oldest first.
     pub history: Vec<TraceEvent>,
 }
 
 /// Why there is no explanation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ExplainError {
-    /// The scheduler runs on another master.
+    /// The scheduler is not running on this master.
     #[error("the scheduler is not running on this master; retry on the leader")]
     NotRunning,
-    /// The pod is not known.
     #[error("pods \"{0}\" not found")]
     NotFound(String),
-    /// Another scheduler takes care of the pod.
+    /// The pod belongs to another scheduler.
     #[error("pod \"{pod}\" is handled by another scheduler ({scheduler})")]
     NotOurs {
-        /// The pod.
         pod: String,
-        /// What does.
         scheduler: String,
     },
 }
@@ -78,7 +73,7 @@ struct Record {
     key: PodKey,
     decision: Option<(Timestamp, Decision)>,
     history: VecDeque<TraceEvent>,
-    /// Where it is in `Inner::order`.
+    /// The record's key in `Inner::order`.
     order: u64,
 }
 
@@ -86,12 +81,13 @@ struct Record {
 struct Inner {
     running: Option<(Term, mpsc::Sender<ExplainRequest>)>,
     records: HashMap<(String, String), Record>,
-    /// The pods that were written about, the longest ago first.
+    /// Record keys, least recently updated first.
     order: BTreeMap<u64, (String, String)>,
     sequence: u64,
 }
 
-/// Shared by the scheduler of each term, which writes, and the API, which reads. Cheap to clone.
+/// Recent scheduling decisions, written by each term's scheduler and read by the API. Cheap to
+/// clone.
 #[derive(Clone, Default)]
 pub struct Explainer {
     inner: Arc<Mutex<Inner>>,
@@ -104,10 +100,11 @@ impl std::fmt::Debug for Explainer {
 }
 
 impl Explainer {
-    /// Explains a pod.
+    /// Returns the recorded decision for a pod, or has the scheduler re-evaluate it.
     ///
     /// # Errors
-    /// [`ExplainError`]
+    /// If the scheduler is not running here, or the pod does not exist or belongs to another
+    /// scheduler.
     pub async fn explain(&self, namespace: &str, name: &str) -> Result<Explanation, ExplainError> {
         let (term, ask, history) = {
             let inner = self.inner.lock();
@@ -134,14 +131,14 @@ impl Explainer {
         Ok(Explanation { key, decision, decided_at: None, term, history })
     }
 
-    /// A scheduler begins in `term`: what an earlier one has decided is forgotten.
+    /// Registers the scheduler of `term`, and discards all earlier records.
     pub(crate) fn begin(&self, term: Term) -> mpsc::Receiver<ExplainRequest> {
         let (ask, questions) = mpsc::channel(REQUEST_QUEUE_SIZE);
         *self.inner.lock() = Inner { running: Some((term, ask)), ..Inner::default() };
         questions
     }
 
-    /// The scheduler of `term` has ended.
+    /// Unregisters the scheduler of `term`, and discards its records.
     pub(crate) fn end(&self, term: Term) {
         let mut inner = self.inner.lock();
         if inner.running.as_ref().is_some_and(|(running, _)| *running == term) {
@@ -149,7 +146,7 @@ impl Explainer {
         }
     }
 
-    /// Keeps decisions.
+    /// Records decisions and adds them to the pods' histories.
     pub(crate) fn decided(&self, decisions: Vec<(PodKey, Decision)>) {
         let now = quorate_objects::time::timestamp();
         let mut inner = self.inner.lock();
@@ -161,7 +158,7 @@ impl Explainer {
         }
     }
 
-    /// Something has happened to a pod.
+    /// Appends an event to a pod's history.
     pub(crate) fn happened(&self, key: &PodKey, what: String) {
         let mut inner = self.inner.lock();
         note(&mut inner.record(key).history, quorate_objects::time::timestamp(), what);
@@ -183,7 +180,8 @@ impl Inner {
         let record = self.records.entry(at).or_default();
         self.order.remove(&std::mem::replace(&mut record.order, order));
         if record.key != *key {
-            // A later pod of the same name; what happened to the earlier one may be the reason.
+            // A new pod with the same name. Keep the history, which may explain why it was
+            // recreated.
             record.key = key.clone();
             record.decision = None;
         }

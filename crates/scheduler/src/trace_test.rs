@@ -16,7 +16,7 @@ fn nowhere() -> Decision {
 }
 
 #[tokio::test]
-async fn the_last_decision_and_what_happened_before() {
+async fn explains_last_decision_with_history() {
     let explainer = Explainer::default();
     assert_eq!(explainer.explain("default", "p").await, Err(ExplainError::NotRunning));
     let _questions = explainer.begin(3);
@@ -44,7 +44,7 @@ async fn the_last_decision_and_what_happened_before() {
 }
 
 #[tokio::test]
-async fn what_is_not_recorded_is_asked() {
+async fn unrecorded_pod_is_reevaluated() {
     let explainer = Explainer::default();
     let mut questions = explainer.begin(1);
     let answering = tokio::spawn(async move {
@@ -64,7 +64,7 @@ async fn what_is_not_recorded_is_asked() {
 }
 
 #[test]
-fn memory_is_bounded() {
+fn records_and_history_are_bounded() {
     let explainer = Explainer::default();
     let _questions = explainer.begin(1);
     for n in 0..MAX_RECORDS + 10 {

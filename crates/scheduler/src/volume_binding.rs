@@ -12,7 +12,7 @@ use crate::snapshot::ClaimBinding;
 /// Maximum number of attempts to update a PVC that is modified concurrently.
 const MAX_UPDATE_ATTEMPTS: usize = 4;
 
-/// Writes what was chosen for the claims of the pod.
+/// Writes the selected node and any chosen PVs for a pod's PVCs.
 pub(crate) async fn select(
     registry: &Registry,
     term: Term,
@@ -29,7 +29,8 @@ pub(crate) async fn select(
     Ok(())
 }
 
-/// Not "not found", whatever is missing: that would be the pod's.
+/// A missing PVC or PV is reported as a conflict too, because NotFound would mean that the pod is
+/// gone.
 fn conflict(kind: &Kind, name: &str, message: String) -> RegistryError {
     RegistryError::Conflict { resource: kind.resource(), name: name.to_owned(), message }
 }
@@ -39,8 +40,8 @@ fn gone(claim: &str) -> RegistryError {
     conflict(&kinds::PERSISTENT_VOLUME_CLAIM, claim, text)
 }
 
-/// Writes into a volume whose it is: once its pod is bound to the node, a claim that did not get
-/// this volume would wait for one for good.
+/// Reserves a PV by setting its `claimRef`. Otherwise another PVC could take it after the pod is
+/// bound, and the pod would wait forever.
 async fn keep(
     registry: &Registry,
     term: Term,
@@ -84,7 +85,8 @@ async fn select_one(
         let mut value = claim.value();
         let selected = value["metadata"]["annotations"][SELECTED_NODE].as_str();
         let exists = |other: &&str| registry.cache().get(&kinds::NODE, "", other).is_some();
-        // A client chose it after the decision, and the PV may already be there.
+        // A client selected another node after the decision, and the PV may already be provisioned
+        // there.
         if let Some(other) = selected.filter(|other| *other != node).filter(exists) {
             return Err(conflict(kind, name, format!("PVC has been assigned to node {other}")));
         }

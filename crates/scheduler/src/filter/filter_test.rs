@@ -4,7 +4,7 @@ use super::*;
 use crate::fixtures::{as_node, as_pod, node, pod};
 use crate::snapshot::ClusterSnapshot;
 
-/// The reasons for which a pod may not run on a node; empty when it may.
+/// The rejection messages for a pod on a node; empty if the pod fits.
 fn reasons(on: &Value, of: &Value) -> Vec<String> {
     let mut snapshot = ClusterSnapshot::new();
     snapshot.set_node(&as_node(on));
@@ -19,12 +19,12 @@ fn reason(on: &Value, of: &Value) -> String {
 }
 
 #[test]
-fn a_plain_pod_runs_on_a_plain_node() {
+fn plain_pod_fits_plain_node() {
     assert_eq!(reason(&node("n1", "2", "4Gi"), &pod("p", "1", "1Gi")), "");
 }
 
 #[test]
-fn resources() {
+fn rejects_insufficient_resources() {
     let n1 = node("n1", "1", "1Gi");
     assert_eq!(reason(&n1, &pod("p", "1", "1Gi")), "");
     assert_eq!(reason(&n1, &pod("p", "1001m", "1Gi")), "Insufficient cpu");
@@ -49,7 +49,7 @@ fn resources() {
 }
 
 #[test]
-fn a_cordoned_node_takes_only_pods_that_tolerate_it() {
+fn cordoned_node_requires_toleration() {
     let mut n1 = node("n1", "1", "1Gi");
     n1["spec"]["unschedulable"] = json!(true);
     let mut p = pod("p", "0", "0");
@@ -60,7 +60,7 @@ fn a_cordoned_node_takes_only_pods_that_tolerate_it() {
 }
 
 #[test]
-fn a_node_that_is_not_ready_takes_only_pods_that_tolerate_it() {
+fn not_ready_node_requires_toleration() {
     let mut n1 = node("n1", "1", "1Gi");
     n1["status"]["conditions"][0]["status"] = json!("Unknown");
     let mut p = pod("p", "0", "0");
@@ -70,7 +70,7 @@ fn a_node_that_is_not_ready_takes_only_pods_that_tolerate_it() {
 }
 
 #[test]
-fn taints_and_tolerations() {
+fn no_schedule_taint_requires_matching_toleration() {
     let mut n1 = node("n1", "1", "1Gi");
     n1["spec"]["taints"] = json!([{"key": "gpu", "value": "yes", "effect": "NoSchedule"}]);
     let mut p = pod("p", "0", "0");
@@ -92,7 +92,7 @@ fn taints_and_tolerations() {
 }
 
 #[test]
-fn node_name_and_selector() {
+fn enforces_node_name_and_selector() {
     let n1 = node("n1", "1", "1Gi");
     let mut p = pod("p", "0", "0");
     p["spec"]["nodeSelector"] = json!({"kubernetes.io/hostname": "n1"});
@@ -105,7 +105,7 @@ fn node_name_and_selector() {
 }
 
 #[test]
-fn required_affinity_with_every_operator() {
+fn node_affinity_supports_every_operator() {
     let mut n1 = node("n1", "1", "1Gi");
     n1["metadata"]["labels"] = json!({"zone": "a", "cores": "8"});
     for (key, operator, values, matched) in [
@@ -133,7 +133,7 @@ fn required_affinity_with_every_operator() {
 }
 
 #[test]
-fn terms_are_alternatives_and_an_empty_one_matches_nothing() {
+fn node_affinity_needs_one_nonempty_matching_term() {
     let n1 = node("n1", "1", "1Gi");
     let mut p = pod("p", "0", "0");
     let name = |name: &str| json!({"matchFields": [{"key": "metadata.name", "operator": "In", "values": [name]}]});
@@ -145,7 +145,7 @@ fn terms_are_alternatives_and_an_empty_one_matches_nothing() {
 }
 
 #[test]
-fn host_ports() {
+fn rejects_conflicting_host_ports() {
     let mut snapshot = ClusterSnapshot::new();
     snapshot.set_node(&as_node(&node("n1", "1", "1Gi")));
     let with_port = |name: &str, protocol: &str, ip: &str| {
@@ -170,7 +170,7 @@ fn host_ports() {
 }
 
 #[test]
-fn memory_pressure_keeps_only_best_effort_pods_away() {
+fn memory_pressure_rejects_only_best_effort_pods() {
     let mut n1 = node("n1", "1", "1Gi");
     for (pressure, admits_burstable) in [("memory", true), ("disk", false), ("pid", false)] {
         let key = format!("node.kubernetes.io/{pressure}-pressure");
@@ -181,7 +181,7 @@ fn memory_pressure_keeps_only_best_effort_pods_away() {
 }
 
 #[test]
-fn pod_level_requests_replace_those_of_the_containers() {
+fn pod_level_requests_override_container_requests() {
     let mut p = pod("p", "100m", "64Mi");
     p["spec"]["resources"] = json!({"requests": {"memory": "2Gi"}});
     assert_eq!(reason(&node("n1", "1", "1Gi"), &p), "Insufficient memory");

@@ -15,23 +15,23 @@ use crate::snapshot::{
     ClusterSnapshot, NodeInfo, PodId, PodKey, VolumeRule, assign, matches_selector,
 };
 
-/// The taint of a node that does not answer, and of one that says it is not ready.
+/// The taint that a pod must tolerate to run on a node that is unreachable or not ready.
 static NOT_READY: LazyLock<Taint> = LazyLock::new(|| no_schedule("node.kubernetes.io/not-ready"));
 static CORDONED: LazyLock<Taint> =
     LazyLock::new(|| no_schedule("node.kubernetes.io/unschedulable"));
 
-/// A node, as it would be without some of its pods.
+/// A node with the pods in `without` hypothetically removed, for simulating preemption.
 #[derive(Clone, Copy)]
 pub(crate) struct NodeView<'a> {
     pub snapshot: &'a ClusterSnapshot,
     pub slot: usize,
     pub without: &'a [PodId],
-    /// The sum of what those pods have asked for.
+    /// Total requests of the removed pods.
     pub freed: Resources,
 }
 
 impl<'a> NodeView<'a> {
-    /// The node as it is.
+    /// A view with no pods removed.
     pub fn of(snapshot: &'a ClusterSnapshot, slot: usize) -> Self {
         Self { snapshot, slot, without: &[], freed: Resources::default() }
     }
@@ -40,13 +40,13 @@ impl<'a> NodeView<'a> {
         &self.snapshot.nodes()[self.slot]
     }
 
-    /// The needs of the pods that are not there.
+    /// Requirements of the removed pods.
     fn gone(&self) -> impl Iterator<Item = &'a PodRequirements> + use<'a> {
         let snapshot = self.snapshot;
         self.without.iter().filter_map(|id| snapshot.pod(*id)).map(|pod| pod.class.needs())
     }
 
-    /// The needs of pods for which others leave the node, and that go before a pod like this.
+    /// Requirements of the pods nominated to this node with equal or higher priority, except `own`.
     fn nominated<'b>(
         &self,
         needs: &'b PodRequirements,
@@ -76,11 +76,11 @@ impl<'a> NodeView<'a> {
     }
 }
 
-/// Applies all filters that look at this node only, cheapest first; stops at the first that
-/// refuses. `own` is the pod whose own nomination does not count.
+/// Runs the node-local filters, cheapest first. The capacity reserved for the nominated pod `own`
+/// counts as free.
 ///
 /// # Errors
-/// The first refusal.
+/// The first rejection.
 pub(crate) fn check(
     needs: &PodRequirements,
     view: NodeView<'_>,
@@ -109,7 +109,7 @@ pub(crate) fn check(
     fits(needs, view, own)
 }
 
-/// May the pod's volumes be on the node?
+/// Checks that the pod's volumes can be used on the node.
 pub(crate) fn check_volumes(rules: &[VolumeRule], node: &NodeInfo) -> Result<(), Reason> {
     let possible = |rule: &VolumeRule| match rule {
         VolumeRule::Node(name) => **name == *node.name,
@@ -133,7 +133,7 @@ fn ports_free(needs: &PodRequirements, view: NodeView<'_>, own: Option<&PodKey>)
 fn fits(needs: &PodRequirements, view: NodeView<'_>, own: Option<&PodKey>) -> Result<(), Reason> {
     let free = view.free(needs, own);
     let wanted = needs.requests;
-    // A pod that asks for nothing fits even on a node that is full.
+    // A zero request fits even if the node has none of the resource left.
     let lacks = |wanted: i64, free: i64| wanted > 0 && wanted > free;
     let extended = needs.extended.iter();
     let lack = InsufficientResource {
@@ -157,7 +157,7 @@ fn tolerated(tolerations: &[Toleration], taint: &Taint) -> bool {
     tolerations.iter().any(|toleration| tolerates(toleration, taint))
 }
 
-/// The first taint that keeps such pods away.
+/// The first `NoSchedule` or `NoExecute` taint that is not tolerated.
 pub(crate) fn untolerated<'a>(
     tolerations: &[Toleration],
     taints: &'a [Taint],
@@ -168,7 +168,7 @@ pub(crate) fn untolerated<'a>(
         .find(|taint| !tolerated(tolerations, taint))
 }
 
-/// Does the node satisfy node selector and required node affinity?
+/// Whether the node satisfies the pod's node selector and required node affinity.
 pub(crate) fn matches_affinity(needs: &PodRequirements, node: &NodeInfo) -> bool {
     let selected =
         needs.node_selector.iter().all(|(key, value)| node.labels.get(key) == Some(value));

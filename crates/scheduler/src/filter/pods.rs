@@ -10,23 +10,23 @@ use crate::snapshot::{
     Class, ClassState, ClusterSnapshot, Counts, Domain, FilterCache, NO_DOMAIN, Term,
 };
 
-/// What a pod asks of the places of other pods, worked out once per decision.
+/// A pod's inter-pod constraints, resolved once per decision.
 pub(crate) struct PodRules<'a> {
     spread: Vec<SpreadRule<'a>>,
     affinity: Vec<&'a Term>,
-    /// No such pod is anywhere, and the pod is one of them itself: then it is the first.
+    /// No pod matches the affinity terms yet, but this pod does, so it may be placed as the first.
     first: bool,
     anti_affinity: Vec<&'a Term>,
-    /// Terms of others that must not be with pods like this one.
+    /// Other pods' anti-affinity terms that match this pod.
     repelling: Vec<&'a Term>,
 }
 
 struct SpreadRule<'a> {
     rule: &'a Spread,
     term: &'a Term,
-    /// Pods in the domain with the fewest, where that matters.
+    /// The global minimum: matching pods in the eligible domain that has the fewest.
     fewest: i64,
-    /// Is the pod one of those that are to be spread?
+    /// 1 if the pod matches the constraint's own selector, otherwise 0.
     own: i64,
 }
 
@@ -49,10 +49,10 @@ impl<'a> PodRules<'a> {
         }
     }
 
-    /// Will the node do?
+    /// Checks a node against the inter-pod constraints.
     ///
     /// # Errors
-    /// The first refusal.
+    /// The first rejection.
     pub fn check(&self, view: NodeView<'_>) -> Result<(), Reason> {
         let topology = view.snapshot.topology();
         for rule in &self.spread {
@@ -89,7 +89,8 @@ impl<'a> PodRules<'a> {
         Ok(())
     }
 
-    /// How many of the pods that the node is thought without are meant by the term.
+    /// Counts the view's removed pods that match `term`. With `staying`, terminating pods are
+    /// excluded.
     fn gone(&self, view: NodeView<'_>, term: &Term, staying: bool) -> i64 {
         let pods = view.without.iter().filter_map(|id| view.snapshot.pod(*id));
         let meant =
@@ -110,7 +111,7 @@ fn repelling_gone(view: NodeView<'_>, term: &Term) -> i64 {
     i64::try_from(repelling.count()).unwrap_or(i64::MAX)
 }
 
-/// Pods that the term means in the domain, but for those being deleted.
+/// Counts the non-terminating pods in `domain` that match `term`.
 pub(crate) fn staying(term: &Term, domain: Domain) -> i64 {
     term.matching.get(domain) - term.leaving.get(domain)
 }
@@ -150,8 +151,8 @@ fn fewest(term: &Term, domains: &[Domain]) -> i64 {
     if fewest == i64::MAX { 0 } else { fewest }
 }
 
-/// For each spread constraint, the domains over which it counts: those of nodes that have the
-/// labels of all required constraints, and that the policies of the constraint do not exclude.
+/// The eligible domains of each spread constraint: those of nodes that have the topology keys of
+/// all required constraints, and that the constraint's node policies do not exclude.
 fn domains(
     snapshot: &ClusterSnapshot,
     needs: &PodRequirements,

@@ -26,7 +26,7 @@ const STANDBY_SYNC_INTERVAL: Duration = Duration::from_millis(500);
 /// The cluster as the watch cache shows it, plus the scheduler's own unconfirmed decisions.
 pub(super) struct ClusterCache {
     registry: Registry,
-    /// Of the scheduler whose pods are ours.
+    /// This scheduler's `schedulerName`.
     name: String,
     pub(super) snapshot: ClusterSnapshot,
     pub(super) queue: Queue,
@@ -34,16 +34,16 @@ pub(super) struct ClusterCache {
 }
 
 impl ClusterCache {
-    /// Reads everything.
+    /// Lists and starts watching all kinds that the scheduler needs.
     ///
     /// # Errors
-    /// When the cache is not ready, or has dropped what was not read in time.
+    /// If the watch cache is not synced, or a watcher has fallen too far behind.
     pub async fn start(
         registry: &Registry,
         options: &SchedulerOptions,
     ) -> Result<Self, RegistryError> {
-        // Pods last: what they refer to is known then, and everything placed must be known
-        // before anything is placed.
+        // List pods last, so that the objects they refer to are known. All bound pods must be
+        // loaded before scheduling starts.
         let kinds = watched_kinds().into_iter().chain([&kinds::POD]);
         let watch =
             |kind: &'static Kind| registry.watch(Some(kind), None, Selector::everything(), 0);
@@ -76,17 +76,17 @@ impl ClusterCache {
         Ok(())
     }
 
-    /// What comes next. Safe to cancel.
+    /// Waits for the next watch event. Cancel-safe.
     ///
     /// # Errors
-    /// As [`ClusterCache::start`]; then nothing here can be trusted any more.
+    /// As [`ClusterCache::start`]. The cache is then stale and must be rebuilt.
     pub async fn next(&mut self) -> Result<ObjectEvent, RegistryError> {
         let events = self.watchers.iter_mut().map(|watcher| watcher.next().boxed());
         select_all(events).await.0
     }
 
-    /// Takes in what is there already, as far as it is not too much at once; says how many events
-    /// that were.
+    /// Applies the pending events without blocking, up to a batch per kind. Returns how many it
+    /// read.
     ///
     /// # Errors
     /// As [`ClusterCache::next`].
@@ -107,7 +107,7 @@ impl ClusterCache {
         Ok(taken)
     }
 
-    /// Takes in all that is there already. Safe to cancel.
+    /// Applies all pending events. Cancel-safe.
     ///
     /// # Errors
     /// As [`ClusterCache::next`].
@@ -118,7 +118,7 @@ impl ClusterCache {
         Ok(())
     }
 
-    /// Does an event follow that shows the object as it is by now?
+    /// Whether a later event for the same object supersedes this one.
     fn is_overtaken(&self, event: &ObjectEvent) -> bool {
         let Some(object) = event.object.as_ref().filter(|_| event.kind != EventKind::Deleted)
         else {
@@ -128,7 +128,7 @@ impl ClusterCache {
         now.is_none_or(|now| now.revision > object.revision)
     }
 
-    /// Is it a pod for which a node is to be found here?
+    /// Whether this scheduler should place the pod: it is assigned to it, active and not gated.
     pub(super) fn is_ours(&self, object: &Pod) -> bool {
         let gates = object.spec.as_ref().and_then(|s| s.scheduling_gates.as_deref());
         self.scheduler_of(object) == self.name
@@ -142,8 +142,8 @@ impl ClusterCache {
     }
 }
 
-/// A scheduler that decides nothing yet: it knows the cluster before its master leads, so that
-/// the first pod does not wait until all others have been looked at.
+/// A warm standby scheduler. It tracks the cluster before its master becomes the leader, so that
+/// scheduling can start without first listing all pods.
 pub struct Standby {
     pub(super) registry: Registry,
     pub(super) options: SchedulerOptions,
@@ -151,20 +151,20 @@ pub struct Standby {
 }
 
 impl Standby {
-    /// One that knows nothing yet.
+    /// Creates a standby with an empty cache.
     #[must_use]
     pub fn new(registry: Registry, options: SchedulerOptions) -> Self {
         Self { registry, options, cluster_cache: None }
     }
 
-    /// Keeps what it knows up to date, a moment behind the cache, as long as it is polled. Safe
-    /// to cancel.
+    /// Syncs periodically with the watch cache for as long as it is polled. Cancel-safe.
     pub async fn follow(&mut self) -> Infallible {
         loop {
-            // A master that has just started, or no longer leads, has more urgent things to do.
+            // Sleep first: a master that has just started or lost leadership has more urgent work.
             tokio::time::sleep(STANDBY_SYNC_INTERVAL).await;
             if let Err(error) = self.step().await {
-                // Nobody waits for it: a cache that is not ready yet is nothing to speak of.
+                // Debug level only: nothing waits for the standby, and the cache may not be synced
+                // yet.
                 tracing::debug!(%error, "failed to sync standby scheduler; relisting");
                 self.cluster_cache = None;
             }

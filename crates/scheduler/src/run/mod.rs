@@ -31,26 +31,23 @@ use crate::trace::{ExplainError, ExplainRequest, Explainer};
 /// Delay before relisting after the watch was interrupted.
 const RELIST_DELAY: Duration = Duration::from_millis(100);
 
-/// Settings of the scheduler.
 #[derive(Clone, Debug)]
 pub struct SchedulerOptions {
-    /// Pods with another `spec.schedulerName` are left alone.
+    /// Pods with a different `spec.schedulerName` are ignored.
     pub name: String,
-    /// By what is decided.
     pub policy: Policy,
-    /// Pods decided about and committed together.
+    /// Maximum number of pods that are scheduled and committed together.
     pub batch: usize,
-    /// Batches being committed at the same time.
+    /// Maximum number of batches that are committed concurrently.
     pub batches_in_flight: usize,
-    /// First wait of a pod that fitted nowhere or whose binding failed; doubles.
+    /// Initial backoff after a failed attempt. It doubles with each further failure.
     pub back_off_first: Duration,
-    /// Longest wait.
+    /// Maximum backoff.
     pub back_off_longest: Duration,
     /// Unschedulable pods are retried this often, regardless of events.
     pub resync_interval: Duration,
-    /// Where decisions are explained.
+    /// Records decisions for `quorate why`.
     pub explainer: Explainer,
-    /// Where attempts and pending pods are counted.
     pub metrics: SchedulerMetrics,
 }
 
@@ -70,7 +67,7 @@ impl Default for SchedulerOptions {
     }
 }
 
-/// Schedules until cancelled, or until the term is over, beginning with what `standby` knows.
+/// Runs the scheduler from `standby`'s cache, until it is cancelled or loses leadership.
 pub async fn run(standby: Standby, term: Term, cancel: CancellationToken) {
     let Standby { registry, options, mut cluster_cache } = standby;
     let explainer = options.explainer.clone();
@@ -98,7 +95,7 @@ pub async fn run(standby: Standby, term: Term, cancel: CancellationToken) {
                 tracing::info!(term, "leadership lost; scheduler stopped");
                 break;
             }
-            // A new snapshot after an interruption: nothing of the old one can be trusted then.
+            // The snapshot may have missed events, so rebuild it.
             Err(error) => {
                 tracing::warn!(%error, "scheduler watch was interrupted; relisting");
             }
@@ -135,10 +132,10 @@ impl Scheduler {
         Self { registry, term, options, cluster, settled, report, in_flight: 0, assumed_pods }
     }
 
-    /// Schedules until the term is over.
+    /// Schedules pods until leadership is lost.
     ///
     /// # Errors
-    /// When the cache cannot be followed any more.
+    /// If a watch is interrupted.
     async fn schedule_all(
         &mut self,
         requests: &mut mpsc::Receiver<ExplainRequest>,
@@ -187,14 +184,14 @@ impl Scheduler {
         }
     }
 
-    /// Wakes the pods that what was seen may help.
+    /// Requeues the unschedulable pods that these changes may unblock.
     fn wake(&mut self, seen: &ClusterChanges) {
         let snapshot = &self.cluster.snapshot;
         let nodes: Option<Vec<usize>> = seen
             .nodes
             .as_ref()
             .map(|nodes| nodes.iter().filter_map(|name| snapshot.slot_of(name)).collect());
-        // All pods of a class fare alike.
+        // Pods of one class get the same result, so check each class once.
         let mut fitting: HashMap<u32, bool> = HashMap::new();
         let worth = |key: &PodKey, waiting: &QueuedPod| {
             let Some(nodes) = nodes.as_ref().filter(|_| waiting.refused_by.is_local()) else {
@@ -211,7 +208,7 @@ impl Scheduler {
         self.cluster.queue.wake(seen.helped, worth, Instant::now());
     }
 
-    /// Decides about waiting pods, and hands the decisions to tasks that commit them.
+    /// Schedules active pods in batches, and spawns a task to commit each batch.
     fn schedule(&mut self) {
         while self.in_flight < self.options.batches_in_flight && self.cluster.queue.has_active() {
             let started = Instant::now();
@@ -228,16 +225,16 @@ impl Scheduler {
             self.in_flight += 1;
             let commit = bind::commit(self.registry.clone(), self.term, attempts);
             let report = self.report.clone();
-            // Task "scheduler batch": ends by the registry's time limit at the latest. Should it
-            // panic, its pods stay in flight until the scheduler begins anew, so say so loudly.
+            // The registry's timeout bounds this task. If it panics, its pods stay in flight until
+            // the scheduler restarts, so the panic is logged as an error.
             let task = tokio::spawn(commit);
-            // Task "scheduler batch report": hands the result, or the loss of it, back.
+            // Report the result to the main loop, even if the commit panicked.
             tokio::spawn(async move {
                 let settled = task.await.unwrap_or_else(|error| {
                     tracing::error!(%error, "failed to commit scheduling batch");
                     BatchResult::default()
                 });
-                // Nobody listens any more when the scheduler has ended.
+                // The receiver is gone if the scheduler has stopped.
                 let _ = report.send((settled, started.elapsed())).await;
             });
         }
@@ -251,10 +248,10 @@ impl Scheduler {
         decision
     }
 
-    /// Decides about a pod, and takes the decision for done.
+    /// Decides on a pod, and optimistically applies the decision to the snapshot.
     fn attempt(&mut self, key: PodKey, waiting: QueuedPod) -> (Attempt, Decision) {
         let QueuedPod { pod, revision, class, .. } = waiting;
-        // What an earlier attempt assumed, and whose fate was not known, counts no more.
+        // Drop the assumption left by an earlier attempt with an unknown outcome.
         self.cluster.snapshot.forget(&key);
         let decision = self.decide(&key, &class);
         let mut open = Vec::new();
@@ -290,7 +287,7 @@ impl Scheduler {
         }
     }
 
-    /// Takes in what came of a batch. Says whether the term goes on.
+    /// Processes the results of a batch. Returns false if leadership was lost.
     fn settle(&mut self, settled: BatchResult, took: Duration) -> bool {
         self.in_flight -= 1;
         let now = Instant::now();
@@ -305,7 +302,7 @@ impl Scheduler {
                 self.options.metrics.attempted(result, took);
             }
             match verdict {
-                // The cache will show it, and takes it out of the queue.
+                // The watch event for the binding removes the pod from the queue.
                 CommitResult::Bound => {}
                 CommitResult::Unschedulable(refused_by) => {
                     self.cluster.queue.unschedulable(&key, refused_by, now)
@@ -318,7 +315,7 @@ impl Scheduler {
                     self.forget(&key);
                     self.cluster.queue.failed(&key, now);
                 }
-                // It may be bound after all: it stays assumed until it is tried again.
+                // The binding may have been applied, so the pod stays assumed until its retry.
                 CommitResult::Unknown => self.cluster.queue.failed(&key, now),
                 CommitResult::Fenced => return false,
             }
@@ -329,7 +326,7 @@ impl Scheduler {
     fn forget(&mut self, key: &PodKey) {
         self.cluster.snapshot.claims.forget(key);
         if let Some(node) = self.cluster.snapshot.forget(key) {
-            // No event will tell of it.
+            // No watch event reports the freed capacity, so wake pods here.
             let nodes = Some(vec![node.to_string()]);
             self.wake(&ClusterChanges {
                 helped: UNBLOCKED_BY_POD_REMOVAL.into(),
@@ -339,7 +336,7 @@ impl Scheduler {
         }
     }
 
-    /// Answers why a pod is where it is, as of now.
+    /// Answers an explain request by re-evaluating the pod on the current snapshot.
     fn answer(&mut self, request: ExplainRequest) {
         let ExplainRequest { namespace, name, answer } = request;
         let object = self.registry.cache().get(&kinds::POD, &namespace, &name);
@@ -351,7 +348,7 @@ impl Scheduler {
             }
             Some(object) => Ok(self.explain(&object)),
         };
-        // Whoever asked may have gone.
+        // The requester may have disconnected.
         let _ = answer.send(result);
     }
 
@@ -359,7 +356,7 @@ impl Scheduler {
         let key = PodKey::of(object);
         let mut asking = object.clone();
         if let Some(spec) = asking.spec.as_mut() {
-            // Where it is bound is the question, not a wish.
+            // Evaluate the pod as unbound, or its current node would act as a constraint.
             spec.node_name = None;
         }
         let class = self.cluster.snapshot.class_of(&asking);

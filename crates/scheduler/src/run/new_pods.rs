@@ -16,7 +16,7 @@ use crate::decide::Decision;
 use crate::metrics::AttemptResult;
 use crate::snapshot::PodKey;
 
-/// A pod, its scheduling decision, when that began, and whether it was stored (`None`: unknown).
+/// A pod, its decision, the attempt's start time, and whether the pod was stored (`None`: unknown).
 type WriteOutcome = (PodKey, Decision, Instant, Option<bool>);
 
 /// New pods that were given a node and whose creation is in flight.
@@ -28,14 +28,14 @@ pub(super) struct AssumedPods {
 }
 
 impl AssumedPods {
-    /// What came of one of them; waits for it. Safe to cancel.
+    /// Waits for the outcome of any one write. Cancel-safe.
     pub async fn next(&mut self) -> Option<WriteOutcome> {
         self.being_written.next().await
     }
 }
 
 impl Scheduler {
-    /// Finds nodes for pods that are about to be written: this one, and those that wait with it.
+    /// Picks nodes for `first` and for other waiting new pods, up to one batch.
     pub(super) fn place_new(&mut self, first: NewPod, others: &mut mpsc::Receiver<NewPod>) {
         let others = std::iter::from_fn(|| others.try_recv().ok());
         for new in std::iter::once(first).chain(others).take(self.options.batch.max(1)) {
@@ -48,7 +48,8 @@ impl Scheduler {
             return;
         }
         let class = self.cluster.snapshot.class_of(&pod);
-        // Claims are told the node first, and then the pod has to be there.
+        // Pods with PVCs take the queue: they must exist before their PVCs are annotated with a
+        // node.
         if self.cluster.queue.comes_before(&class) || !class.needs().claims.is_empty() {
             return;
         }
@@ -58,7 +59,7 @@ impl Scheduler {
         let Some(node) = decision.node().map(str::to_owned) else { return };
         let (written, outcome) = oneshot::channel();
         let placement = Placement { node: node.clone(), fence: self.term, written };
-        // Who has asked goes on with it, and need not make a copy.
+        // Release our reference first, so that the requester can modify the pod without cloning it.
         drop(pod);
         if answer.send(placement).is_ok() {
             self.cluster.snapshot.assume(key.clone(), &class, &node);
@@ -67,13 +68,13 @@ impl Scheduler {
         }
     }
 
-    /// Takes in what came of a write, and of others as far as that is known.
+    /// Processes the outcome `first`, and any others that are ready.
     pub(super) fn take_written(&mut self, first: WriteOutcome) {
         let mut decisions = Vec::new();
         let mut next = Some(first);
         while let Some((key, decision, started, written)) = next {
             match (written, decision.node()) {
-                // The cache will show it.
+                // The pod stays assumed until its watch event arrives.
                 (Some(true), Some(node)) => {
                     self.registry.events().record(bind::assigned(&key, node, self.term));
                     self.options.metrics.attempted(AttemptResult::Scheduled, started.elapsed());
@@ -90,8 +91,8 @@ impl Scheduler {
         self.options.explainer.decided(decisions);
     }
 
-    /// What has not come in all that time never will. (The cache has shown the others, and those
-    /// are not forgotten.)
+    /// Releases assumed pods whose write is still unconfirmed after a resync interval. `forget`
+    /// ignores those that the watch cache has shown in the meantime.
     pub(super) fn expire_unconfirmed(&mut self) {
         let timeout = self.options.resync_interval;
         let late = |(since, _): &mut (Instant, PodKey)| since.elapsed() >= timeout;

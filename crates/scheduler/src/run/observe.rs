@@ -21,11 +21,11 @@ const MAX_TRACKED_NODES: usize = 16;
 
 /// A summary of a batch of events: which unschedulable pods they may unblock.
 pub(super) struct ClusterChanges {
-    /// For pods that these filters refused.
+    /// The filters that may now pass.
     pub helped: FilterSet,
-    /// On these nodes; `None`: too many to tell.
+    /// The nodes that changed, or `None` if any node may be affected.
     pub nodes: Option<Vec<String>>,
-    /// Pods that others than the scheduler have made go, and why.
+    /// Pods evicted by something other than the scheduler, with the reason.
     pub evicted: Vec<(PodKey, String)>,
 }
 
@@ -60,7 +60,7 @@ impl ClusterChanges {
 }
 
 impl ClusterCache {
-    /// Takes an event in.
+    /// Applies one watch event.
     pub(super) fn observe(&mut self, event: &ObjectEvent, seen: &mut ClusterChanges) {
         let Some(object) = &event.object else { return };
         let deleted = event.kind == EventKind::Deleted;
@@ -155,7 +155,8 @@ impl ClusterCache {
         seen.add(self.snapshot.set_pod(&object), node);
     }
 
-    /// An earlier leader has made room for the pod, or gives it to others again.
+    /// Adopts a nomination that an earlier leader set or cleared, unless this leader has tried the
+    /// pod.
     fn take_over_nomination(&mut self, key: &PodKey, object: &Pod) {
         if self.queue.was_tried(key) {
             return;
@@ -167,7 +168,7 @@ impl ClusterCache {
     }
 }
 
-/// Why a pod had to leave its node, unless for another pod: the scheduler knows that itself.
+/// Why a pod was evicted. `None` for preemption, which the scheduler records itself.
 fn eviction(object: &Pod) -> Option<String> {
     let mark =
         pod::condition(object, pod::DISRUPTION_TARGET).filter(|mark| mark.status == "True")?;
@@ -176,7 +177,7 @@ fn eviction(object: &Pod) -> Option<String> {
     Some(format!("evicted from {}: {why}", pod::node_name(object).unwrap_or_default()))
 }
 
-/// For kinds of which there are few: each time anew.
+/// Decodes an object without caching the result, for kinds with few objects.
 fn decoded<T: DeserializeOwned>(object: &Object) -> Result<T, serde_json::Error> {
     serde_json::from_slice(&object.json)
 }

@@ -19,7 +19,7 @@ async fn registry(store: &Arc<MemoryStore>, cancel: &CancellationToken) -> Regis
     let registry = Registry::start(shared, RegistryOptions::default(), cancel.clone());
     registry.wait_synced(WAIT_TIMEOUT).await.unwrap();
     registry.ensure_system_objects(None).await.unwrap();
-    // A claim gets its class from the cache, when it is created.
+    // A new PVC gets its default StorageClass from the cache, so wait for the class to appear.
     let classes = || registry.cache().list(&kinds::STORAGE_CLASS, None);
     until(&registry, "there is a storage class", || !classes().is_empty()).await;
     registry
@@ -57,7 +57,7 @@ async fn until(registry: &Registry, what: &str, condition: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn binds_what_fits_says_why_the_rest_does_not_and_tries_again_when_room_comes() {
+async fn binds_pods_as_capacity_becomes_available() {
     let cancel = CancellationToken::new();
     let store = MemoryStore::new();
     let registry = registry(&store, &cancel).await;
@@ -83,7 +83,7 @@ async fn binds_what_fits_says_why_the_rest_does_not_and_tries_again_when_room_co
         })
     };
     until(&registry, "two are bound, one says why not", || bound() == 2 && says_why()).await;
-    // Room comes: another node, then a deletion.
+    // Free up capacity by adding a node, then by deleting a pod.
     create_pod(&registry, "p3", "1").await;
     create_node(&registry, "n2", "1").await;
     until(&registry, "one more is bound", || waiting().len() == 1).await;
@@ -92,7 +92,7 @@ async fn binds_what_fits_says_why_the_rest_does_not_and_tries_again_when_room_co
     registry.delete(&kinds::POD, "default", &name, &now).await.unwrap();
     until(&registry, "all are bound", || waiting().is_empty()).await;
     assert_eq!(bound(), 2);
-    // When the term is over, the scheduler ends by itself and binds nothing more.
+    // After a term change, the scheduler exits and binds nothing more.
     store.set_term(2);
     let names: Vec<_> =
         registry.cache().list(&kinds::POD, None).iter().map(|p| p.name().to_owned()).collect();
@@ -121,7 +121,7 @@ async fn create(registry: &Registry, mut value: serde_json::Value) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_important_pod_gets_the_room_of_another_and_both_are_told_why() {
+async fn preemption_evicts_victim_and_is_explained() {
     let cancel = CancellationToken::new();
     let store = MemoryStore::new();
     let registry = registry(&store, &cancel).await;
@@ -148,14 +148,14 @@ async fn an_important_pod_gets_the_room_of_another_and_both_are_told_why() {
     create(&registry, high).await;
     let leaving = || pod_of(&registry, "low").is_none_or(|pod| pod::is_deleting(&pod));
     until(&registry, "it is asked to leave", leaving).await;
-    // With its grace period, marked, and for the sake of a pod whose node is kept for it.
+    // The victim gets its grace period and a condition, and the preemptor is nominated to the node.
     let low = pod_of(&registry, "low").expect("it has a grace period");
     let mark = pod::condition(&low, "DisruptionTarget").expect("it is marked");
     assert_eq!(mark.reason.as_deref(), Some("PreemptionByScheduler"));
     let waiting = pod_of(&registry, "high").unwrap();
     let nominated = waiting.status.as_ref().and_then(|s| s.nominated_node_name.as_deref());
     assert_eq!(nominated, Some("n1"));
-    // A third one does not get in between.
+    // A third pod cannot take the freed capacity.
     let now = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
     create_pod(&registry, "third", "1").await;
     registry.delete(&kinds::POD, "default", "low", &now).await.unwrap();
@@ -170,7 +170,7 @@ async fn an_important_pod_gets_the_room_of_another_and_both_are_told_why() {
     let missing = explainer.explain("default", "nobody").await;
     assert_eq!(missing, Err(ExplainError::NotFound("nobody".into())));
 
-    // Another leader has no record, and decides again.
+    // A new leader has no record, so it re-evaluates the pod.
     first.cancel();
     task.await.unwrap();
     assert_eq!(explainer.explain("default", "high").await, Err(ExplainError::NotRunning));
@@ -190,7 +190,7 @@ async fn an_important_pod_gets_the_room_of_another_and_both_are_told_why() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn why_a_pod_was_evicted_is_known_when_it_has_gone() {
+async fn eviction_reason_outlives_deleted_pod() {
     let cancel = CancellationToken::new();
     let registry = registry(&MemoryStore::new(), &cancel).await;
     create_node(&registry, "n1", "4").await;
@@ -219,7 +219,7 @@ async fn why_a_pod_was_evicted_is_known_when_it_has_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_claim_is_told_the_node_before_its_pod_is_bound() {
+async fn pvc_gets_selected_node_before_binding() {
     let cancel = CancellationToken::new();
     let registry = registry(&MemoryStore::new(), &cancel).await;
     create_node(&registry, "n1", "4").await;
@@ -246,7 +246,7 @@ async fn a_claim_is_told_the_node_before_its_pod_is_bound() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_volume_that_exists_says_whose_it_is_before_the_pod_is_bound() {
+async fn static_pv_is_reserved_before_binding() {
     let cancel = CancellationToken::new();
     let registry = registry(&MemoryStore::new(), &cancel).await;
     let options = WriteOptions::default();
@@ -286,7 +286,7 @@ async fn a_volume_that_exists_says_whose_it_is_before_the_pod_is_bound() {
     for name in ["a", "b"] {
         until(&registry, "the pod is bound", || is_bound(&registry, name)).await;
         let object = pod_of(&registry, name).unwrap();
-        // Each node has a volume of its name.
+        // Each node has one PV, named after it.
         let node = pod::node_name(&object).unwrap();
         let volume = registry.cache().get(&kinds::PERSISTENT_VOLUME, "", node).unwrap();
         assert_eq!(volume.value()["spec"]["claimRef"]["name"], json!(name));
@@ -295,7 +295,7 @@ async fn a_volume_that_exists_says_whose_it_is_before_the_pod_is_bound() {
     task.await.unwrap();
 }
 
-/// What a standby knows of the cluster, in words.
+/// A standby's bound pod count, pending pod count, and allocated CPU per node.
 fn known(standby: &Standby) -> (usize, usize, Vec<(String, i64)>) {
     let cluster = standby.cluster_cache.as_ref().expect("it has read everything");
     let nodes = cluster.snapshot.nodes().iter().filter(|node| node.exists);
@@ -306,7 +306,7 @@ fn known(standby: &Standby) -> (usize, usize, Vec<(String, i64)>) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_standby_that_was_there_all_the_time_knows_what_one_that_begins_now_reads() {
+async fn incremental_standby_matches_fresh_list() {
     let cancel = CancellationToken::new();
     let store = MemoryStore::new();
     let registry = registry(&store, &cancel).await;
@@ -326,7 +326,7 @@ async fn a_standby_that_was_there_all_the_time_knows_what_one_that_begins_now_re
     until(&registry, "three are bound", || bound() == 3).await;
     leader.cancel();
     task.await.unwrap();
-    // One goes, and comes again under its name.
+    // Delete a pod and recreate it under the same name.
     let name = registry.cache().pods_on("n1")[0].name().to_owned();
     let now = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
     registry.delete(&kinds::POD, "default", &name, &now).await.unwrap();
@@ -341,7 +341,7 @@ async fn a_standby_that_was_there_all_the_time_knows_what_one_that_begins_now_re
     let nodes = vec![("n1".into(), 1_000), ("n2".into(), 1_000)];
     assert_eq!(known(&early), (2, 2, nodes));
 
-    // It goes on where the earlier leader was, at once.
+    // The standby takes over where the previous leader stopped.
     store.set_term(2);
     let second = CancellationToken::new();
     let task = tokio::spawn(run(early, 2, second.clone()));
@@ -352,7 +352,7 @@ async fn a_standby_that_was_there_all_the_time_knows_what_one_that_begins_now_re
 }
 
 #[tokio::test]
-async fn room_that_was_kept_for_a_pod_and_is_given_free_is_free_for_the_next_leader() {
+async fn standby_tracks_set_and_cleared_nominations() {
     let cancel = CancellationToken::new();
     let registry = registry(&MemoryStore::new(), &cancel).await;
     create_node(&registry, "n1", "1").await;
@@ -377,7 +377,7 @@ async fn room_that_was_kept_for_a_pod_and_is_given_free_is_free_for_the_next_lea
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pod_gets_its_node_with_its_creation_and_gives_its_room_back_when_that_fails() {
+async fn failed_create_releases_assumed_capacity() {
     let cancel = CancellationToken::new();
     let registry = registry(&MemoryStore::new(), &cancel).await;
     create_node(&registry, "n1", "3").await;
@@ -390,14 +390,14 @@ async fn a_pod_gets_its_node_with_its_creation_and_gives_its_room_back_when_that
         value
     };
     let options = WriteOptions::default();
-    // It has begun when it answers.
+    // The scheduler is running once it answers explain requests.
     while explainer.explain("default", "a").await == Err(ExplainError::NotRunning) {
         tokio::task::yield_now().await;
     }
     let created = registry.create(with_name("a"), &options).await.unwrap();
     assert_eq!(created.field("spec.nodeName"), Some("n1"));
     for _ in 0..3 {
-        // Each would take the room of "b" if that were not given back.
+        // If a failed create kept its capacity, "b" would not fit.
         assert!(registry.create(with_name("a"), &options).await.is_err(), "there is one");
     }
     registry.create(with_name("b"), &options).await.unwrap();
@@ -409,7 +409,7 @@ async fn a_pod_gets_its_node_with_its_creation_and_gives_its_room_back_when_that
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn attempts_are_counted_and_pending_pods_end_with_the_term() {
+async fn metrics_track_attempts_and_pending_pods() {
     let cancel = CancellationToken::new();
     let _stop = cancel.clone().drop_guard();
     let registry = registry(&MemoryStore::new(), &cancel).await;

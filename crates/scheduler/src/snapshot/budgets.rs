@@ -21,7 +21,7 @@ pub(crate) struct Budgets {
 }
 
 impl Budgets {
-    /// A budget is new or changed.
+    /// Adds or updates a PDB.
     pub fn set(&mut self, object: &PodDisruptionBudget) {
         let namespace = object.metadata.namespace.clone().unwrap_or_default();
         let name = object.metadata.name.clone().unwrap_or_default();
@@ -36,19 +36,18 @@ impl Budgets {
         self.all.entry(namespace).or_default().insert(name, budget);
     }
 
-    /// A budget is gone.
     pub fn remove(&mut self, namespace: &str, name: &str) {
         if let Some(budgets) = self.all.get_mut(namespace) {
             budgets.remove(name);
         }
     }
 
-    /// What is left of every budget: an account for [`BudgetLedger::take`].
+    /// Starts a simulation of evictions; see [`BudgetLedger::take`].
     pub fn account(&self) -> BudgetLedger<'_> {
         BudgetLedger { budgets: self, taken: HashMap::new() }
     }
 
-    /// A pod has been asked to leave. Its budgets shrink until the cache shows their new state.
+    /// Charges an eviction to the pod's PDBs, until the watch cache shows their new status.
     pub fn spend(&mut self, needs: &PodRequirements) {
         for budget in self.all.get_mut(&needs.namespace).into_iter().flat_map(BTreeMap::values_mut)
         {
@@ -66,7 +65,7 @@ pub(crate) struct BudgetLedger<'a> {
 }
 
 impl<'a> BudgetLedger<'a> {
-    /// Takes one from every budget of the pod. Says whether all had one left.
+    /// Charges an eviction to each of the pod's PDBs. Returns whether all of them allowed it.
     pub fn take(&mut self, needs: &PodRequirements) -> bool {
         let Some((namespace, budgets)) = self.budgets.all.get_key_value(&needs.namespace) else {
             return true;

@@ -6,23 +6,23 @@ use std::sync::Arc;
 use super::topology::Domain;
 use crate::reason::Reason;
 
-/// More reasons than this are not kept apart.
+/// Maximum number of distinct reasons that are cached.
 const REASONS_MAX: usize = 1 << REASON_BITS;
-/// Of what is remembered of a node: the rest is the change.
+/// Low bits of an entry that hold the reason's index. The rest hold the node's change number.
 const REASON_BITS: u32 = 10;
 
-/// The nodes that rejected a class of pods in filters that depend on that node alone. An entry is
-/// valid until the node changes, so that a mostly full cluster is not re-checked for every pod.
+/// Caches a pod class's rejections by node-local filters, so that a mostly full cluster is not
+/// re-checked for every pod. An entry is valid until its node changes.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct FilterCache {
-    /// By the node's slot: the change of the node after which this was found, and the reason. In
-    /// one number: a search reads those of most of the cluster.
+    /// By node slot: the node's change number at the rejection, and the reason's index. They are
+    /// packed into one word because a search reads most entries.
     refused: Vec<u64>,
     reasons: Vec<Reason>,
-    /// The domains over which each of the class's spread constraints counts, since this change
-    /// of nodes.
+    /// The eligible domains of each spread constraint, and the `nodes_changed` value that they are
+    /// valid for.
     pub domains: Option<(u64, Arc<Vec<Vec<Domain>>>)>,
-    /// Is it one of those that are remembered now?
+    /// Whether the class is in the topology's list of cached classes.
     pub kept: bool,
 }
 
@@ -31,7 +31,7 @@ impl FilterCache {
         self.refused.is_empty() && self.domains.is_none()
     }
 
-    /// Before a decision: forgets all when there is no room for new reasons.
+    /// Clears the cache if its reason table is full. Call it before each decision.
     pub fn make_room(&mut self) {
         if self.reasons.len() >= REASONS_MAX {
             self.reasons.clear();
@@ -39,21 +39,20 @@ impl FilterCache {
         }
     }
 
-    /// The number of the reason for which the node refused, if it did so and has not changed
-    /// since. (`changed` is never 0.)
+    /// The index of the node's cached rejection reason, unless the node has changed since.
+    /// `changed` is never 0.
     pub fn refusal(&self, slot: usize, changed: u64) -> Option<usize> {
         let found = *self.refused.get(slot)?;
         let reason = usize::try_from(found % REASONS_MAX as u64).ok()?;
         (found >> REASON_BITS == changed).then_some(reason)
     }
 
-    /// A reason by its number.
     pub fn reason(&self, number: usize) -> Option<&Reason> {
         self.reasons.get(number)
     }
 
-    /// Remembers a refusal; returns the number of the reason, or the reason itself when there is
-    /// no room for it.
+    /// Caches a rejection and returns the reason's index. Returns the reason itself if the table is
+    /// full.
     pub fn refuse(&mut self, slot: usize, changed: u64, reason: Reason) -> Result<usize, Reason> {
         let known = self.reasons.iter().position(|known| *known == reason);
         let number = match known {
@@ -67,7 +66,7 @@ impl FilterCache {
         if self.refused.len() <= slot {
             self.refused.resize(slot + 1, 0);
         }
-        // Changes are counted one by one: 54 bits are never used up.
+        // Change numbers grow by one, so 54 bits never overflow.
         self.refused[slot] = changed << REASON_BITS | number as u64;
         Ok(number)
     }

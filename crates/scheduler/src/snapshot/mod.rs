@@ -28,18 +28,17 @@ pub(crate) use self::volumes::{ClaimBinding, VolumeIndex, VolumeRule, assign};
 use crate::reason::{Filter, FilterSet};
 use crate::requirements::PodRequirements;
 
-/// Nodes and placed pods, as the cache shows them, plus the scheduler's own decisions that the
-/// cache does not show yet ("assumed" pods).
+/// The nodes and bound pods from the watch cache, plus *assumed* pods: the scheduler's own
+/// decisions that the cache does not show yet.
 ///
-/// Invariant: a node's sums and the counts of every term are those over the pods placed, each
-/// pod counted once.
+/// Invariant: node totals and term counts include each bound or assumed pod exactly once.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterSnapshot {
     nodes: Vec<NodeInfo>,
-    /// By slot: the number of the last change of the node or of what it carries.
+    /// By slot: the change number of the last update to the node, its pods or its nominations.
     changed: Vec<u64>,
     changes: u64,
-    /// The number of the last change of a Node object.
+    /// The change number of the last relevant update to any Node object.
     nodes_changed: u64,
     index: HashMap<Arc<str>, usize>,
     unused_slots: Vec<usize>,
@@ -47,9 +46,9 @@ pub struct ClusterSnapshot {
     pods: Vec<Option<AssignedPod>>,
     unused_pods: Vec<PodId>,
     by_key: HashMap<PodKey, PodId>,
-    /// How many placed pods have each priority.
+    /// Number of assigned pods by priority.
     priorities: BTreeMap<i32, u32>,
-    /// How many existing nodes have each image.
+    /// Number of nodes that have each image.
     images: HashMap<String, u32>,
     nominations: HashMap<PodKey, usize>,
     priority_classes: HashMap<String, i32>,
@@ -59,19 +58,17 @@ pub struct ClusterSnapshot {
 }
 
 impl ClusterSnapshot {
-    /// An empty one.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// All nodes in no particular, but stable, order. Check [`NodeInfo::exists`].
+    /// All node slots, in a stable order. Some are vacant: check [`NodeInfo::exists`].
     #[must_use]
     pub fn nodes(&self) -> &[NodeInfo] {
         &self.nodes
     }
 
-    /// One node.
     #[must_use]
     pub fn node(&self, name: &str) -> Option<&NodeInfo> {
         self.slot_of(name).map(|slot| &self.nodes[slot])
@@ -81,12 +78,12 @@ impl ClusterSnapshot {
         self.index.get(name).copied()
     }
 
-    /// The number of the last change of the node or of what it carries; never 0.
+    /// The change number of the last update to the node, its pods or its nominations. Never 0.
     pub(crate) fn changed(&self, slot: usize) -> u64 {
         self.changed[slot]
     }
 
-    /// The number of the last change of a Node object.
+    /// The change number of the last relevant update to any Node object.
     pub(crate) fn nodes_changed(&self) -> u64 {
         self.nodes_changed
     }
@@ -97,13 +94,13 @@ impl ClusterSnapshot {
         self.existing
     }
 
-    /// Number of placed pods.
+    /// Number of bound and assumed pods.
     #[must_use]
     pub fn pod_count(&self) -> usize {
         self.by_key.len()
     }
 
-    /// The lowest priority of a placed pod.
+    /// The lowest priority among bound and assumed pods.
     pub(crate) fn lowest_priority(&self) -> Option<i32> {
         self.priorities.first_key_value().map(|(priority, _)| *priority)
     }
@@ -124,19 +121,18 @@ impl ClusterSnapshot {
         self.by_key.get(key).and_then(|id| self.pod(*id))
     }
 
-    /// How many nodes have the image.
     pub(crate) fn nodes_with_image(&self, image: &str) -> u32 {
         self.images.get(image).copied().unwrap_or_default()
     }
 
-    /// The class of a pod.
+    /// The equivalence class of a pod, created if needed.
     pub fn class_of(&mut self, object: &Pod) -> Class {
         self.class(self.needs_of(object))
     }
 
     fn needs_of(&self, object: &Pod) -> PodRequirements {
         let mut needs = PodRequirements::of(object);
-        // Admission writes the priority into the pod; this is for pods that came without it.
+        // Admission normally sets the priority; resolve it here for pods that lack it.
         if let Some(spec) = object.spec.as_ref().filter(|spec| spec.priority.is_none())
             && let Some(name) = &spec.priority_class_name
         {
@@ -145,7 +141,7 @@ impl ClusterSnapshot {
         needs
     }
 
-    /// A PriorityClass and its value (`None`: it is gone).
+    /// Sets a PriorityClass's value, or removes the class if `value` is `None`.
     pub fn set_priority_class(&mut self, name: &str, value: Option<i32>) {
         match value {
             Some(value) => self.priority_classes.insert(name.to_owned(), value),
@@ -153,7 +149,7 @@ impl ClusterSnapshot {
         };
     }
 
-    /// The class of these needs.
+    /// The equivalence class for these requirements, created if needed.
     pub fn class(&mut self, needs: PodRequirements) -> Class {
         let nodes = &self.nodes;
         let present = ClusterView {
@@ -164,7 +160,7 @@ impl ClusterSnapshot {
         self.topology.intern(needs, &present)
     }
 
-    /// A Node object is new or changed. Returns what may be possible now that was not before.
+    /// Adds or updates a node. Returns the filters that may now pass.
     pub fn set_node(&mut self, node: &Node) -> FilterSet {
         let name = node.metadata.name.as_deref().unwrap_or_default();
         let slot = self.slot(name);
@@ -191,7 +187,7 @@ impl ClusterSnapshot {
         helped
     }
 
-    /// A Node object is gone. Returns what may be possible now that was not before.
+    /// Removes a node. Returns the filters that may now pass.
     pub fn remove_node(&mut self, name: &str) -> FilterSet {
         let Some(slot) = self.slot_of(name) else { return FilterSet::default() };
         self.count_node(slot, -1);
@@ -205,19 +201,19 @@ impl ClusterSnapshot {
         self.touch(slot);
         self.nodes_changed = self.changes;
         self.drop_if_unused(slot);
-        // Fewer domains: the smallest number of pods in one may be larger now.
+        // Removing a domain may raise a spread constraint's global minimum.
         FilterSet::from([Filter::PodTopologySpread])
     }
 
-    /// A pod is new or changed. Returns what may be possible now that was not before.
+    /// Adds or updates a pod. Returns the filters that may now pass.
     pub fn set_pod(&mut self, object: &Pod) -> FilterSet {
         let key = PodKey::of(object);
         match pod::node_name(object) {
-            // What has ended takes nothing any more.
+            // A succeeded or failed pod holds no resources.
             Some(_) if pod::is_terminal(object) => self.remove_pod(&key),
             Some(node) => {
                 self.nominate(&key, None);
-                // The same class as when it was decided about.
+                // Ignore `nodeName`, so that the pod keeps the class it had while pending.
                 let needs = PodRequirements { node_name: None, ..self.needs_of(object) };
                 let class = self.class(needs);
                 let slot = self.slot(node);
@@ -231,12 +227,13 @@ impl ClusterSnapshot {
                     since: since(object),
                 })
             }
-            // Not bound as far as the cache knows; our own decision stands until it is refused.
+            // The cache shows the pod unbound. If it is assumed, it stays so until its binding
+            // fails.
             None => FilterSet::default(),
         }
     }
 
-    /// A pod is gone. Returns what may be possible now that was not before.
+    /// Removes a pod. Returns the filters that may now pass.
     pub fn remove_pod(&mut self, key: &PodKey) -> FilterSet {
         self.nominate(key, None);
         match self.take(key) {
@@ -244,14 +241,14 @@ impl ClusterSnapshot {
                 self.drop_if_unused(placed.slot);
                 let claims = !placed.class.needs.claims.is_empty();
                 let freed = FilterSet::from(UNBLOCKED_BY_POD_REMOVAL);
-                // Perhaps one that only one pod may use.
+                // The pod may have released a ReadWriteOncePod PVC.
                 if claims { freed | FilterSet::from([Filter::VolumeBinding]) } else { freed }
             }
             None => FilterSet::default(),
         }
     }
 
-    /// The scheduler has decided; the cache will show it later.
+    /// Assigns a pod to a node before the watch cache shows the binding.
     pub fn assume(&mut self, key: PodKey, class: &Class, node: &str) {
         self.nominate(&key, None);
         let slot = self.slot(node);
@@ -266,14 +263,14 @@ impl ClusterSnapshot {
         });
     }
 
-    /// Where the pod goes, its claims do. Returns those that are to be told.
+    /// Assumes `node` for the pod's unbound PVCs. Returns the PVCs to annotate.
     pub(crate) fn choose(&mut self, key: &PodKey, class: &Class, node: &str) -> Vec<ClaimBinding> {
         let Some(slot) = self.slot_of(node) else { return Vec::new() };
         self.claims.choose(key, class.needs(), &self.nodes[slot])
     }
 
-    /// The decision was refused. Returns the node that has room again; does nothing when the cache
-    /// has shown the pod bound.
+    /// Undoes an assumed binding and returns the node that it freed. Does nothing if the watch
+    /// cache has confirmed the binding.
     pub fn forget(&mut self, key: &PodKey) -> Option<Arc<str>> {
         self.placed(key).filter(|placed| placed.assumed)?;
         let slot = self.take(key)?.slot;
@@ -282,7 +279,7 @@ impl ClusterSnapshot {
         Some(node)
     }
 
-    /// Works with the pod not being placed, if it is; then it is placed again.
+    /// Runs `work` with the pod temporarily removed from its node.
     pub(crate) fn without<T>(&mut self, key: &PodKey, work: impl FnOnce(&mut Self) -> T) -> T {
         let placed = self.take(key);
         let result = work(self);
@@ -292,8 +289,8 @@ impl ClusterSnapshot {
         result
     }
 
-    /// Keeps room for a pod on the node, where others have been asked to leave for it. (`None`:
-    /// no more.)
+    /// Reserves capacity on a node for a preempting pod, or clears its reservation if `at` is
+    /// `None`.
     pub fn nominate(&mut self, key: &PodKey, at: Option<(&str, &Class)>) {
         if let Some(slot) = self.nominations.remove(key) {
             self.nodes[slot].nominated.retain(|nominated| nominated.key != *key);
@@ -307,13 +304,13 @@ impl ClusterSnapshot {
         self.touch(slot);
     }
 
-    /// Where room is kept for the pod.
+    /// The slot of the pod's nominated node.
     pub(crate) fn nomination(&self, key: &PodKey) -> Option<usize> {
         self.nominations.get(key).copied()
     }
 
-    /// Pods have been asked to leave for the pod; the cache will show it later. The room is kept
-    /// for it, and no more for less important pods that were to have it.
+    /// Records a preemption before the watch cache shows it: marks the victims as terminating, and
+    /// nominates the pod in place of any lower-priority nominees on the node.
     pub fn preempt(&mut self, key: &PodKey, class: &Class, node: &str, victims: &[PodKey]) {
         for victim in victims {
             if let Some(needs) = self.placed(victim).map(|pod| Arc::clone(&pod.class.needs)) {
@@ -330,14 +327,14 @@ impl ClusterSnapshot {
         self.nominate(key, Some((node, class)));
     }
 
-    /// The pod has been asked to leave; the cache will show it later.
+    /// Marks a pod as terminating before the watch cache shows it.
     pub(crate) fn mark_deleting(&mut self, key: &PodKey) {
         if let Some(placed) = self.take(key) {
             self.place(AssignedPod { deleting: true, ..placed });
         }
     }
 
-    /// A namespace's labels (`None`: it is gone). Returns what may be possible now.
+    /// Sets a namespace's labels (`None` if it was deleted). Returns the filters that may now pass.
     pub fn set_namespace(
         &mut self,
         name: &str,
@@ -350,7 +347,7 @@ impl ClusterSnapshot {
         FilterSet::from([Filter::InterPodAffinity])
     }
 
-    /// Says what the placing may make possible for others.
+    /// Adds or updates an assigned pod. Returns the filters that may now pass for other pods.
     fn place(&mut self, mut placed: AssignedPod) -> FilterSet {
         let mut helped = FilterSet::default();
         if let Some(id) = self.by_key.get(&placed.key).copied()
@@ -410,7 +407,7 @@ impl ClusterSnapshot {
         Some(placed)
     }
 
-    /// Counts the pods of a node in (1) or out (-1).
+    /// Adds a node's pods to the topology counts (`by` = 1) or subtracts them (`by` = -1).
     fn count_node(&mut self, slot: usize, by: i64) {
         for id in &self.nodes[slot].pods {
             if let Some(Some(placed)) = self.pods.get(*id as usize) {
@@ -466,9 +463,9 @@ impl ClusterSnapshot {
     }
 }
 
-/// The same on all masters.
+/// A hash that is the same on all masters.
 fn hash(text: &str) -> u64 {
-    // DefaultHasher::new() has fixed keys.
+    // DefaultHasher::new() has fixed keys, so the result is deterministic.
     let mut hasher = DefaultHasher::new();
     text.hash(&mut hasher);
     hasher.finish()

@@ -13,59 +13,54 @@ use super::{Class, PodId, PodKey};
 use crate::reason::{Filter, FilterSet};
 use crate::requirements::{Group, HostPort, PodRequirements, tagged};
 
-/// A pod for which others have been asked to leave the node. Its room is kept.
+/// A preempting pod for which capacity is reserved on the node.
 #[derive(Clone, Debug)]
 pub(crate) struct Nominated {
     pub key: PodKey,
     pub class: Class,
 }
 
-/// A node, and the sum of what is placed on it.
+/// A node and the totals of its assigned pods.
 #[derive(Clone, Debug, Default)]
 pub struct NodeInfo {
-    /// Its name.
     pub name: Arc<str>,
-    /// `false` while only pods name it: then nothing more may be placed on it.
+    /// False if there is no Node object, even if pods still refer to it. Such a node takes no new
+    /// pods.
     pub exists: bool,
-    /// Labels of the Node object.
     pub labels: BTreeMap<String, String>,
-    /// Taints of the Node object.
     pub taints: Vec<Taint>,
-    /// Cordoned?
+    /// Whether the node is cordoned.
     pub unschedulable: bool,
-    /// Is the condition Ready true?
+    /// Whether the Ready condition is true.
     pub ready: bool,
-    /// What pods may use.
     pub allocatable: Resources,
-    /// What pods may use of extended resources.
     pub allocatable_extended: BTreeMap<String, i64>,
-    /// What its pods have asked for.
+    /// Total requests of the node's pods.
     pub allocated: Resources,
-    /// What its pods have asked for of extended resources.
+    /// Total extended resource requests of the node's pods.
     pub allocated_extended: BTreeMap<String, i64>,
-    /// Ports taken on the node, and by whom.
+    /// Host ports in use, with the pod that uses each.
     pub(crate) host_ports: Vec<(PodId, HostPort)>,
-    /// How many pods of each group it has.
+    /// Number of pods by replica group.
     pub groups: FxHashMap<Group, u32>,
-    /// Images that are there already, with their size in bytes.
+    /// Images present on the node, with their sizes in bytes.
     pub images: BTreeMap<String, i64>,
-    /// Its pods.
     pub(crate) pods: Vec<PodId>,
-    /// How many of its pods have each priority.
+    /// Number of pods by priority.
     pub(crate) priorities: BTreeMap<i32, u32>,
     pub(crate) nominated: Vec<Nominated>,
-    /// Of the name, for deciding between equals.
+    /// Hash of the name, for tie-breaking.
     pub(crate) hash: u64,
 }
 
 impl NodeInfo {
-    /// What is left.
+    /// Allocatable minus allocated resources.
     #[must_use]
     pub fn free(&self) -> Resources {
         self.allocatable.minus(self.allocated)
     }
 
-    /// Takes over the Node object. Returns what may be possible now that was not before.
+    /// Updates from the Node object. Returns the filters that may now pass.
     pub(super) fn update(&mut self, node: &Node) -> FilterSet {
         let spec = node.spec.as_ref();
         let ready = node::is_ready(node);
@@ -108,7 +103,7 @@ impl NodeInfo {
         helped
     }
 
-    /// The Node object is gone; its pods are still there.
+    /// Clears the state from a deleted Node object, but keeps the node's pods.
     pub(super) fn vanish(&mut self) {
         let old = std::mem::take(self);
         *self = Self {
@@ -169,8 +164,8 @@ impl NodeInfo {
     }
 }
 
-/// `status.allocatable`, or `status.capacity` where an entry is missing; 110 pods when neither
-/// says anything (Kubernetes' default), and no limit of the disk.
+/// Reads `status.allocatable`, falling back to `status.capacity` per resource. The defaults are 110
+/// pods, as in Kubernetes, and unlimited ephemeral storage.
 fn allocatable(node: &Node) -> (Resources, BTreeMap<String, i64>) {
     const PODS_DEFAULT: i64 = 110;
     let status = node.status.as_ref();
@@ -198,12 +193,11 @@ fn images(node: &Node) -> BTreeMap<String, i64> {
     images.flat_map(named).collect()
 }
 
-/// Does the node match one of the selector's terms?
+/// Whether the node matches any of the selector's terms.
 pub(crate) fn matches_selector(selector: &NodeSelector, node: &NodeInfo) -> bool {
     selector.node_selector_terms.iter().any(|term| matches_term(term, node))
 }
 
-/// Does the node match the term?
 pub(crate) fn matches_term(term: &NodeSelectorTerm, node: &NodeInfo) -> bool {
     affinity::matches_term(term, &node.name, &node.labels)
 }

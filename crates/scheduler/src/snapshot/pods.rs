@@ -7,19 +7,15 @@ use k8s_openapi::api::core::v1::Pod;
 use super::topology::ClassId;
 use crate::requirements::PodRequirements;
 
-/// `namespace/name` of a pod, with its uid: a later pod of the same name is another one.
+/// Identifies a pod. The UID distinguishes it from a later pod with the same name.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct PodKey {
-    /// Its namespace.
     pub namespace: String,
-    /// Its name.
     pub name: String,
-    /// Its uid.
     pub uid: String,
 }
 
 impl PodKey {
-    /// The key of a pod.
     #[must_use]
     pub fn of(object: &Pod) -> Self {
         let text = |value: &Option<String>| value.clone().unwrap_or_default();
@@ -33,7 +29,8 @@ impl PodKey {
 
 pub(crate) type PodId = u32;
 
-/// Needs that the snapshot knows: all pods with equal needs share one. Keeps its entry alive.
+/// An equivalence class, shared by all pods with identical requirements. Holding it keeps its entry
+/// in the snapshot alive.
 #[derive(Clone, Debug)]
 pub struct Class {
     pub(super) id: ClassId,
@@ -41,13 +38,13 @@ pub struct Class {
 }
 
 impl Class {
-    /// What each of its pods needs.
+    /// The requirements that the class's pods share.
     #[must_use]
     pub fn needs(&self) -> &PodRequirements {
         &self.needs
     }
 
-    /// Its number among those alive.
+    /// Unique among live classes; reused afterwards.
     pub(crate) fn id(&self) -> ClassId {
         self.id
     }
@@ -65,16 +62,16 @@ pub(crate) struct AssignedPod {
     pub key: PodKey,
     pub slot: usize,
     pub class: Class,
-    /// Decided by us, not shown by the cache yet.
+    /// The watch cache has not confirmed the binding yet.
     pub assumed: bool,
     pub deleting: bool,
-    /// When it started, or was created; seconds since 1970.
+    /// Start time, or else creation time, in Unix seconds.
     pub since: i64,
-    /// Of its uid: decides between equals without a look at their names.
+    /// Hash of the UID, for tie-breaking without comparing names.
     pub hash: u64,
 }
 
-/// When a pod started, or was created, as [`AssignedPod::since`].
+/// Computes [`AssignedPod::since`].
 pub(super) fn since(object: &Pod) -> i64 {
     let started = object.status.as_ref().and_then(|status| status.start_time.as_ref());
     let time = started.or(object.metadata.creation_timestamp.as_ref());

@@ -9,16 +9,16 @@ use crate::fixtures::{as_node, as_pod, node, pod};
 
 const HOST: &str = "kubernetes.io/hostname";
 
-/// What a pod of the tests asks for, besides room.
+/// A test pod's scheduling constraint, in addition to its resource requests.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Ask {
     Nothing,
     Port,
-    /// Not with pods of this app, on a host or in a zone.
+    /// Anti-affinity to an app, by zone (true) or by host (false).
     Apart(usize, bool),
-    /// With pods of this app, in a zone.
+    /// Affinity to an app, by zone.
     With(usize),
-    /// Spread over zones or hosts.
+    /// Topology spread, by zone (true) or by host (false).
     Spread(bool),
     Zone(usize),
 }
@@ -88,10 +88,10 @@ fn make_pod(number: usize, app: usize, cpu: i64, ask: Ask) -> Value {
     p
 }
 
-/// The cluster as plain lists, in which every rule is checked from scratch.
+/// A reference model of the cluster that evaluates every rule from scratch.
 #[derive(Default)]
 struct Model {
-    /// Zone by node; an existing node without one has an empty text.
+    /// Each node's zone; empty if it has none.
     nodes: BTreeMap<String, String>,
     pods: Vec<(Value, usize, Ask, String, bool)>,
 }
@@ -105,7 +105,7 @@ impl Model {
         Some(of_node.clone()).filter(|zone| !zone.is_empty())
     }
 
-    /// Pods of the app by domain.
+    /// Counts an app's pods per domain.
     fn count(&self, app: usize, zone: bool, staying: bool) -> BTreeMap<String, i64> {
         let mut counts = BTreeMap::new();
         for (_, other, _, node, leaving) in &self.pods {
@@ -157,7 +157,7 @@ impl Model {
 fn make_node(number: usize, zone: usize) -> (Node, String, String) {
     let name = format!("n{number}");
     let mut value = node(&name, "4", "64Gi");
-    // The last zone is none.
+    // Zone 3 means no zone label.
     let zone = if zone == 3 { String::new() } else { format!("z{zone}") };
     if !zone.is_empty() {
         value["metadata"]["labels"]["zone"] = json!(zone);
@@ -167,7 +167,7 @@ fn make_node(number: usize, zone: usize) -> (Node, String, String) {
 
 type Told = BTreeMap<String, String>;
 
-/// Everything a snapshot knows, in an order that does not depend on how it came to know it.
+/// A canonical dump of a snapshot, independent of the order of updates.
 fn told(snapshot: &ClusterSnapshot) -> Told {
     let mut told = BTreeMap::new();
     for node in snapshot.nodes().iter().filter(|node| !node.name.is_empty()) {
@@ -199,11 +199,11 @@ fn told(snapshot: &ClusterSnapshot) -> Told {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 200, ..ProptestConfig::default() })]
 
-    /// Whatever happens: no node is overcommitted, every placement satisfies every rule, a pod is
-    /// refused only if no node would do, the same question gets the same answer, and the snapshot
-    /// equals one that is built from scratch.
+    /// For any sequence of steps: no node is overcommitted, every placement satisfies all
+    /// constraints, a pod is unschedulable only if no node fits, decisions are deterministic, and
+    /// the snapshot equals one built from scratch.
     #[test]
-    fn every_placement_is_right_and_the_snapshot_equals_a_new_one(seed: u64, steps in steps()) {
+    fn scheduling_matches_reference_model(seed: u64, steps in steps()) {
         let policy = Policy { seed, ..Policy::default() };
         let mut snapshot = ClusterSnapshot::new();
         let mut model = Model::default();
@@ -236,7 +236,7 @@ proptest! {
                     prop_assert_eq!(model.allows(app, ask, chosen), Ok(()));
                     let class = snapshot.class_of(&object);
                     snapshot.assume(key.clone(), &class, chosen);
-                    // The cache shows it later; it must not count twice.
+                    // The watch event for an assumed pod must not count it twice.
                     value["spec"]["nodeName"] = json!(chosen);
                     snapshot.set_pod(&as_pod(&value));
                     snapshot.forget(&key);
@@ -283,7 +283,7 @@ proptest! {
 }
 
 #[test]
-fn classes_and_terms_that_nobody_uses_go() {
+fn unused_classes_and_terms_are_collected() {
     let mut snapshot = ClusterSnapshot::new();
     snapshot.set_node(&as_node(&node("n1", "4", "64Gi")));
     for number in 0..2_000 {
@@ -299,7 +299,7 @@ fn classes_and_terms_that_nobody_uses_go() {
 }
 
 #[test]
-fn labels_of_namespaces_decide_who_is_meant() {
+fn namespace_selector_tracks_label_changes() {
     let mut snapshot = ClusterSnapshot::new();
     snapshot.set_node(&as_node(&node("n1", "4", "64Gi")));
     let mut there = make_pod(0, 0, 1, Ask::Nothing);
@@ -319,9 +319,9 @@ fn labels_of_namespaces_decide_who_is_meant() {
     assert_eq!(decide(&mut snapshot, &policy, &apart).node(), Some("n1"));
 }
 
-/// What a pod asks for is any number, and its node's name is whatever its user says.
+/// Users control both the requests and `nodeName`, so a bound pod can request any amount.
 #[test]
-fn huge_requests_break_no_sum_and_nothing_is_left_of_them() {
+fn huge_requests_do_not_corrupt_node_totals() {
     let mut snapshot = ClusterSnapshot::new();
     let mut host = node("n1", "4", "64Gi");
     host["status"]["allocatable"]["example.com/x"] = json!("2");

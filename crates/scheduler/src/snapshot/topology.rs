@@ -17,15 +17,16 @@ use crate::requirements::{PodRequirements, PodTerm};
 pub(crate) type TermId = u32;
 pub(crate) type ClassId = u32;
 pub(crate) type Domain = u32;
-/// A node without the label.
+/// The domain of a node that lacks the topology label.
 pub(crate) const NO_DOMAIN: Domain = u32::MAX;
 
 /// Maximum number of classes that have a [`FilterCache`].
 const MAX_CACHED_CLASSES: usize = 128;
-/// Unused classes are swept at this many classes, or twice as many as the last sweep left.
+/// Unused classes are collected when there are this many classes, or twice as many as the last
+/// collection left if that is more.
 const MIN_CLASSES_FOR_SWEEP: usize = 256;
 
-/// Numbers by domain, without zeros.
+/// Counts by domain. Zero counts are not stored.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts(FxHashMap<Domain, i64>);
 
@@ -52,15 +53,15 @@ impl Counts {
     }
 }
 
-/// A label of nodes, and which node has which value.
+/// A topology label, and the domain of each node under it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct TopologyKey {
     name: String,
     domains: HashMap<String, Domain>,
     unused: Vec<Domain>,
-    /// Existing nodes of each domain.
+    /// Number of nodes in each domain.
     nodes: Vec<u32>,
-    /// By the node's slot.
+    /// Each node's domain, by slot.
     of_slot: Vec<Domain>,
 }
 
@@ -69,14 +70,14 @@ impl TopologyKey {
         self.of_slot.get(slot).copied().unwrap_or(NO_DOMAIN)
     }
 
-    /// The domain's value of the label.
+    /// The label value of a domain.
     #[cfg(test)]
     pub fn value(&self, domain: Domain) -> Option<&str> {
         let mut all = self.domains.iter();
         all.find(|(_, other)| **other == domain).map(|(value, _)| value.as_str())
     }
 
-    /// How many domains there are.
+    /// Number of domains.
     pub fn count(&self) -> usize {
         self.domains.len()
     }
@@ -106,7 +107,7 @@ impl TopologyKey {
         }
         let domain = self.unused.pop().unwrap_or_else(|| {
             self.nodes.push(0);
-            // As many domains as nodes at most, and those are counted by u32 slots.
+            // There are no more domains than nodes, so the index fits in a u32.
             Domain::try_from(self.nodes.len() - 1).unwrap_or(NO_DOMAIN)
         });
         self.domains.insert(value.clone(), domain);
@@ -114,27 +115,27 @@ impl TopologyKey {
     }
 }
 
-/// A term that some class uses.
+/// A term that is in use, with its pod counts per domain.
 #[derive(Clone, Debug)]
 pub(crate) struct Term {
     pub what: Arc<PodTerm>,
-    /// Index of its topology key.
+    /// Index into [`Topology::keys`].
     pub key: usize,
-    /// Pods that it means.
+    /// Pods that match the term.
     pub matching: Counts,
-    /// Of these, pods that are being deleted.
+    /// Matching pods that are terminating.
     pub leaving: Counts,
-    /// Pods that require not to be with such pods.
+    /// Pods that have the term as required anti-affinity.
     pub repelled: Counts,
-    /// Pods that require to be with such pods.
+    /// Pods that have the term as required affinity.
     pub attracted: Counts,
-    /// Weights of the pods that wish (not) to be with such pods.
+    /// Sum of the weights with which pods prefer the term; negative for anti-affinity.
     pub wished: Counts,
     /// Number of classes that use it.
     users: u32,
 }
 
-/// Pods with equal needs, and the terms that concern them.
+/// A class's requirements, its own terms, and the terms that match it.
 #[derive(Clone, Debug)]
 pub(crate) struct ClassState {
     pub needs: Arc<PodRequirements>,
@@ -142,7 +143,7 @@ pub(crate) struct ClassState {
     pub anti_affinity: Vec<TermId>,
     pub preferred: Vec<(i64, TermId)>,
     pub spread: Vec<TermId>,
-    /// Terms that mean pods of this class.
+    /// Terms that match pods of this class.
     pub matched: Vec<TermId>,
     pub memory: FilterCache,
 }
@@ -165,7 +166,7 @@ pub(crate) struct Topology {
     terms: Vec<Option<Term>>,
     unused_terms: Vec<TermId>,
     by_term: HashMap<Arc<PodTerm>, TermId>,
-    /// Terms by a label that they require; those that require none are under `None`.
+    /// Terms indexed by a pod label that they require, or by `None` if they require none.
     by_label: HashMap<Option<(String, String)>, Vec<TermId>>,
     classes: Vec<Option<ClassState>>,
     unused_classes: Vec<ClassId>,
@@ -183,23 +184,20 @@ pub(crate) struct ClusterView<'a> {
 }
 
 impl Topology {
-    /// A term in use.
     pub fn term(&self, id: TermId) -> Option<&Term> {
         self.terms.get(id as usize)?.as_ref()
     }
 
-    /// The terms, without their numbers.
     #[cfg(test)]
     pub fn terms(&self) -> impl Iterator<Item = &Term> {
         self.terms.iter().flatten()
     }
 
-    /// The domain of a node, as a term sees it.
+    /// A node's domain under the term's topology key.
     pub fn domain(&self, term: &Term, slot: usize) -> Domain {
         self.keys[term.key].domain(slot)
     }
 
-    /// A class in use.
     pub fn class(&self, class: &Class) -> &ClassState {
         self.state(class.id)
     }
@@ -207,12 +205,12 @@ impl Topology {
     fn state(&self, id: ClassId) -> &ClassState {
         match self.classes.get(id as usize) {
             Some(Some(state)) => state,
-            // A `Class` keeps its entry alive: `sweep` removes only what nobody holds.
+            // `sweep` never removes an entry while a `Class` refers to it.
             _ => unreachable!("a class that is held is in the table"),
         }
     }
 
-    /// The class's memory, to be given back by [`Self::put_filter_cache`].
+    /// Takes the class's filter cache. Return it with [`Self::put_filter_cache`].
     pub fn take_filter_cache(&mut self, class: &Class) -> FilterCache {
         match self.classes.get_mut(class.id as usize) {
             Some(Some(state)) => std::mem::take(&mut state.memory),
@@ -220,7 +218,7 @@ impl Topology {
         }
     }
 
-    /// Keeps the memory; that of the class which got its own first is dropped for it.
+    /// Stores the class's filter cache, and evicts the oldest cache if there are too many.
     pub fn put_filter_cache(&mut self, class: &Class, mut memory: FilterCache) {
         if memory.is_empty() {
             return;
@@ -239,7 +237,7 @@ impl Topology {
         }
     }
 
-    /// The class of these needs.
+    /// Finds or creates the class for these requirements.
     pub fn intern(&mut self, needs: PodRequirements, present: &ClusterView<'_>) -> Class {
         if let Some((needs, id)) = self.by_needs.get_key_value(&needs) {
             return Class { id: *id, needs: Arc::clone(needs) };
@@ -281,7 +279,7 @@ impl Topology {
         term.matches(&needs.namespace, self.namespaces.get(&needs.namespace), &needs.labels)
     }
 
-    /// The terms that mean pods with these needs.
+    /// The terms that match pods with these requirements.
     fn terms_for(&self, needs: &PodRequirements) -> Vec<TermId> {
         let keys = needs.labels.iter().map(|(key, value)| Some((key.clone(), value.clone())));
         let lists = keys.chain([None]).filter_map(|key| self.by_label.get(&key));
@@ -290,7 +288,7 @@ impl Topology {
         candidates.filter(means).collect()
     }
 
-    /// The number of a term; a new one is counted over all that is present.
+    /// Interns a term and returns its ID. A new term is counted over all existing pods.
     fn number(&mut self, what: &Arc<PodTerm>, present: &ClusterView<'_>) -> TermId {
         if let Some(id) = self.by_term.get(what) {
             if let Some(Some(term)) = self.terms.get_mut(*id as usize) {
@@ -351,7 +349,7 @@ impl Topology {
         self.keys.len() - 1
     }
 
-    /// Counts a pod in (`by` 1) or out (-1).
+    /// Adds a pod to the counts (`by` = 1) or subtracts it (`by` = -1).
     pub fn count(&mut self, pod: &AssignedPod, by: i64) {
         let Some(Some(class)) = self.classes.get(pod.class.id as usize) else { return };
         let (keys, terms) = (&self.keys, &mut self.terms);
@@ -376,7 +374,7 @@ impl Topology {
         }
     }
 
-    /// Would the node be in other domains with these labels?
+    /// Whether these labels would change any of the node's domains.
     pub fn moves(&self, slot: usize, labels: Option<&BTreeMap<String, String>>) -> bool {
         self.keys.iter().any(|key| {
             let new = labels.and_then(|labels| labels.get(&key.name));
@@ -385,7 +383,7 @@ impl Topology {
         })
     }
 
-    /// Puts a node into its domains. Its pods must not be counted at this moment.
+    /// Sets a node's domains. Its pods must first be subtracted from the counts.
     pub fn set_domains(&mut self, slot: usize, labels: Option<&BTreeMap<String, String>>) {
         for key in &mut self.keys {
             let value = labels.and_then(|labels| labels.get(&key.name));
@@ -393,7 +391,7 @@ impl Topology {
         }
     }
 
-    /// A namespace's labels (`None`: it is gone). Says whether pods have to be counted anew, by
+    /// Sets a namespace's labels (`None` if it was deleted). Returns whether the caller must call
     /// [`Self::recount`].
     pub fn set_namespace(&mut self, name: &str, labels: Option<BTreeMap<String, String>>) -> bool {
         let same = self.namespaces.get(name) == labels.as_ref();
@@ -406,7 +404,7 @@ impl Topology {
         !same && self.terms.iter().flatten().any(by_labels)
     }
 
-    /// Matches every class again, and counts every pod again.
+    /// Rematches every class and recounts every pod.
     pub fn recount(&mut self, pods: &[Option<AssignedPod>]) {
         for term in self.terms.iter_mut().flatten() {
             let counts = [
@@ -431,11 +429,11 @@ impl Topology {
         pods.iter().flatten().for_each(|pod| self.count(pod, 1));
     }
 
-    /// Removes classes that nobody holds, and terms that no class uses any more.
+    /// Removes unreferenced classes, and the terms that only they used.
     fn sweep(&mut self) {
         let mut dead: HashSet<TermId> = HashSet::new();
         for (id, entry) in (0..).zip(&mut self.classes) {
-            // Held by the entry and by the key of `by_needs` only.
+            // A count of 2 means that only the entry and the `by_needs` key refer to the class.
             let Some(state) = entry.take_if(|state| Arc::strong_count(&state.needs) <= 2) else {
                 continue;
             };

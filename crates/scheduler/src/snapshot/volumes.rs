@@ -14,11 +14,11 @@ use crate::requirements::PodRequirements;
 /// A constraint that a pod's PVCs put on its node.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum VolumeRule {
-    /// It is this one.
+    /// The pod must run on this node.
     Node(String),
-    /// It satisfies the volume's node affinity.
+    /// The node must satisfy a PV's node affinity.
     Affinity(NodeSelector),
-    /// Each of these claims gets a volume there that exists, and no two the same.
+    /// Each of these PVCs needs a distinct existing PV that is usable on the node.
     Volumes(Vec<UnprovisionedClaim>),
 }
 
@@ -26,18 +26,19 @@ pub(crate) enum VolumeRule {
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct UnprovisionedClaim {
     claim: String,
-    /// The volumes that are free for it, the best first.
+    /// Candidate PVs, smallest first.
     volumes: Vec<AvailableVolume>,
 }
 
 #[derive(Clone, Debug, PartialEq)]
 struct AvailableVolume {
     name: String,
-    /// Where it can be used; `None`: everywhere.
+    /// The PV's node affinity; `None` allows any node.
     place: Option<NodeSelector>,
 }
 
-/// Which volume each of the claims gets on the node, by their names; `None`: there are too few.
+/// Matches each PVC to a distinct PV on the node. Returns (PVC, PV) name pairs, or `None` if a PVC
+/// is left without one.
 pub(crate) fn assign<'a>(
     claims: &'a [UnprovisionedClaim],
     node: &NodeInfo,
@@ -56,16 +57,15 @@ pub(crate) fn assign<'a>(
 /// A PVC that must be annotated with the node of its first pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct ClaimBinding {
-    /// Its name.
     pub claim: String,
-    /// The volume that it shall have, when none is made for it.
+    /// The existing PV to reserve, if the PVC is not dynamically provisioned.
     pub volume: Option<String>,
 }
 
 /// The node and PV chosen for a PVC, until the watch cache shows them.
 #[derive(Clone, Debug)]
 struct AssumedBinding {
-    /// For this pod.
+    /// The pod for which the choice was made.
     pod: PodKey,
     node: String,
     volume: Option<String>,
@@ -79,20 +79,20 @@ pub(crate) struct VolumeIndex {
     claims: HashMap<ClaimKey, PersistentVolumeClaim>,
     volumes: HashMap<String, PersistentVolume>,
     classes: HashMap<String, StorageClass>,
-    /// What the cache does not show yet.
+    /// Assumed bindings that the watch cache does not show yet.
     chosen: HashMap<ClaimKey, AssumedBinding>,
-    /// The placed pods that use each claim.
+    /// The assigned pods that use each PVC.
     users: HashMap<ClaimKey, HashSet<PodKey>>,
 }
 
-/// The node that was chosen for a claim's volume.
+/// The PVC's `selected-node` annotation.
 fn node_of(claim: &PersistentVolumeClaim) -> Option<&String> {
     let annotations = claim.metadata.annotations.as_ref()?;
     annotations.get(SELECTED_NODE).filter(|node| !node.is_empty())
 }
 
 impl VolumeIndex {
-    /// A claim is new or changed.
+    /// Adds or updates a PVC.
     pub fn set_claim(&mut self, object: &PersistentVolumeClaim) {
         let meta = &object.metadata;
         let key =
@@ -103,25 +103,23 @@ impl VolumeIndex {
         self.claims.insert(key, object.clone());
     }
 
-    /// A claim is gone.
     pub fn remove_claim(&mut self, namespace: &str, name: &str) {
         let key = (namespace.to_owned(), name.to_owned());
         self.claims.remove(&key);
         self.chosen.remove(&key);
     }
 
-    /// A volume is new or changed.
+    /// Adds or updates a PV.
     pub fn set_volume(&mut self, object: &PersistentVolume) {
         let name = object.metadata.name.clone().unwrap_or_default();
         self.volumes.insert(name, object.clone());
     }
 
-    /// A volume is gone.
     pub fn remove_volume(&mut self, name: &str) {
         self.volumes.remove(name);
     }
 
-    /// A class of volumes (`None`: it is gone).
+    /// Adds or updates a StorageClass, or removes it if `class` is `None`.
     pub fn set_class(&mut self, name: &str, class: Option<StorageClass>) {
         match class {
             Some(class) => self.classes.insert(name.to_owned(), class),
@@ -129,7 +127,7 @@ impl VolumeIndex {
         };
     }
 
-    /// A pod with such needs is placed, or no longer.
+    /// Adds (`placed`) or removes a pod as a user of its PVCs.
     pub fn note_user(&mut self, pod: &PodKey, needs: &PodRequirements, placed: bool) {
         for name in &needs.claims {
             let key = (needs.namespace.clone(), name.clone());
@@ -145,11 +143,11 @@ impl VolumeIndex {
         }
     }
 
-    /// What the pod's claims ask of its node.
+    /// The constraints that the pod's PVCs put on its node.
     ///
     /// # Errors
-    /// Why no node will do: a claim does not exist, cannot be provided for, is not bound although
-    /// it should be by now, or is another pod's alone.
+    /// If no node can work: a PVC is missing, cannot be provisioned, is unbound despite Immediate
+    /// binding, or is ReadWriteOncePod and in use.
     pub fn rules(&self, pod: &PodKey, needs: &PodRequirements) -> Result<Vec<VolumeRule>, Reason> {
         let mut rules = Vec::new();
         let mut wanting = Vec::new();
@@ -169,7 +167,7 @@ impl VolumeIndex {
                 let chosen = self.chosen.get(&key).map(|chosen| &chosen.node);
                 rules.extend(node_of(claim).or(chosen).cloned().map(VolumeRule::Node));
             } else {
-                // A node that was chosen before binds nobody: it may have no volume left.
+                // Ignore any node selected earlier: it may have no PV left.
                 wanting.push(UnprovisionedClaim {
                     claim: name.clone(),
                     volumes: self.free(&key, claim)?,
@@ -177,14 +175,15 @@ impl VolumeIndex {
             }
         }
         if !wanting.is_empty() {
-            // Who can have the fewest chooses first.
+            // The PVC with the fewest candidates picks first.
             wanting.sort_by_key(|one| one.volumes.len());
             rules.push(VolumeRule::Volumes(wanting));
         }
         Ok(rules)
     }
 
-    /// Is a volume made for the claim when its node is known? Else it gets one that exists.
+    /// Whether the PVC is dynamically provisioned once its node is known. If not, it needs an
+    /// existing PV.
     fn is_made(&self, claim: &PersistentVolumeClaim) -> Result<bool, Reason> {
         let immediate =
             || Reason::Claim("pod has unbound immediate PersistentVolumeClaims".to_owned());
@@ -203,8 +202,8 @@ impl VolumeIndex {
         Ok(class.provisioner != storage::NO_PROVISIONER)
     }
 
-    /// The volumes that the claim may have, the smallest first; only that which is its already,
-    /// when there is one.
+    /// The PVs available to a PVC, smallest first. If one is already reserved for it, only that
+    /// one.
     fn free(
         &self,
         key: &ClaimKey,
@@ -236,14 +235,14 @@ impl VolumeIndex {
         Ok(free.collect())
     }
 
-    /// The pod goes to this node, so its claims do. Returns those that are to be told.
+    /// Assumes `node` for the pod's unbound PVCs. Returns the PVCs to annotate.
     pub fn choose(
         &mut self,
         pod: &PodKey,
         needs: &PodRequirements,
         node: &NodeInfo,
     ) -> Vec<ClaimBinding> {
-        // The node was found by these rules, so they can be satisfied there.
+        // The node passed these rules during filtering, so they are satisfiable.
         let rules = self.rules(pod, needs).unwrap_or_default();
         let wanting = rules.iter().find_map(|rule| match rule {
             VolumeRule::Volumes(claims) => assign(claims, node),
@@ -266,13 +265,13 @@ impl VolumeIndex {
         choices
     }
 
-    /// What was chosen for the pod could not be written.
+    /// Drops the pod's assumed bindings after a failed write.
     pub fn forget(&mut self, pod: &PodKey) {
         self.chosen.retain(|_, chosen| chosen.pod != *pod);
     }
 }
 
-/// The names of the pod's claims, each once, though a pod may mount one several times.
+/// The pod's PVCs, deduplicated, because a pod may mount one several times.
 fn keys(needs: &PodRequirements) -> impl Iterator<Item = (&String, ClaimKey)> {
     let names: BTreeSet<&String> = needs.claims.iter().collect();
     names.into_iter().map(move |name| (name, (needs.namespace.clone(), name.clone())))

@@ -20,7 +20,7 @@ fn choose(snapshot: &mut ClusterSnapshot, object: &Pod, node: &str) -> Vec<Claim
 }
 
 #[test]
-fn a_claim_stays_where_its_volume_is() {
+fn pvc_pins_pod_to_volume_node() {
     let mut snapshot = ClusterSnapshot::new();
     for name in ["n1", "n2"] {
         snapshot.set_node(&as_node(&node(name, "4", "64Gi")));
@@ -51,7 +51,7 @@ fn a_claim_stays_where_its_volume_is() {
         .expect("a claim")
     };
     snapshot.claims.set_claim(&claim(None, None));
-    // Chosen by us, then shown by the cache.
+    // The assumed node applies first, then the annotation from the watch cache.
     let told = choose(&mut snapshot, &object, "n2");
     assert_eq!(told, [ClaimBinding { claim: "data".to_owned(), volume: None }]);
     assert_eq!(words(ask(&mut snapshot)), "n2");
@@ -74,7 +74,8 @@ fn a_claim_stays_where_its_volume_is() {
     );
 }
 
-/// A cluster with one node and a pod `p` with a claim; what is decided about it, in words.
+/// Schedules a pod with one PVC on a one-node cluster. Returns the node name or the failure
+/// message.
 fn about_claims(objects: &[Value]) -> (ClusterSnapshot, String) {
     let mut snapshot = ClusterSnapshot::new();
     snapshot.set_node(&as_node(&node("n1", "4", "64Gi")));
@@ -118,7 +119,7 @@ fn storage_class(provisioner: &str, mode: &str) -> Value {
         "volumeBindingMode": mode})
 }
 
-/// One that exists, on a node.
+/// A static PV that is pinned to `host`.
 fn volume(name: &str, host: &str) -> Value {
     json!({"kind": "PersistentVolume", "metadata": {"name": name},
         "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": "c",
@@ -127,7 +128,7 @@ fn volume(name: &str, host: &str) -> Value {
 }
 
 #[test]
-fn a_pod_waits_for_claims_that_nothing_can_be_made_for() {
+fn unprovisionable_pvc_keeps_pod_pending() {
     let ours = storage_class(storage::PROVISIONER, "WaitForFirstConsumer");
     let once = "ReadWriteOnce";
     let cases = [
@@ -147,7 +148,7 @@ fn a_pod_waits_for_claims_that_nothing_can_be_made_for() {
 }
 
 #[test]
-fn a_claim_without_a_provisioner_goes_where_a_free_volume_is() {
+fn static_pvc_needs_free_pv_on_node() {
     let class = storage_class(storage::NO_PROVISIONER, "WaitForFirstConsumer");
     let claim = claim_of_class(&json!("c"), "ReadWriteOnce");
     let none = "didn't find available persistent volumes to bind";
@@ -156,7 +157,7 @@ fn a_claim_without_a_provisioner_goes_where_a_free_volume_is() {
     assert_eq!(about_claims(&[class, claim, volume("v", "n1")]).1, "n1");
 }
 
-/// Two nodes with one volume each, `v1` and `v2`, and claims for which none is made.
+/// Two nodes with one static PV each (`v1` and `v2`), and PVCs without a provisioner.
 fn with_volumes(claims: &[&str]) -> ClusterSnapshot {
     let mut snapshot = ClusterSnapshot::new();
     let class = storage_class(storage::NO_PROVISIONER, "WaitForFirstConsumer");
@@ -182,7 +183,7 @@ fn node_for(snapshot: &mut ClusterSnapshot, object: &Pod) -> Option<String> {
 }
 
 #[test]
-fn no_two_claims_are_promised_one_volume() {
+fn pv_is_reserved_for_one_pvc() {
     let mut snapshot = with_volumes(&["a", "b", "c"]);
     let [a, b, c] = ["a", "b", "c"].map(|name| with_claims(name, &[name]));
     let mut volumes = Vec::new();
@@ -195,13 +196,13 @@ fn no_two_claims_are_promised_one_volume() {
     volumes.sort();
     assert_eq!(volumes, ["v1", "v2"]);
     assert_eq!(node_for(&mut snapshot, &c), None);
-    // What could not be written is free again.
+    // A failed write releases the reserved PV.
     snapshot.claims.forget(&PodKey::of(&a));
     assert!(node_for(&mut snapshot, &c).is_some());
 }
 
 #[test]
-fn a_pod_with_two_claims_goes_where_two_volumes_are() {
+fn two_pvcs_need_two_distinct_pvs() {
     let mut snapshot = with_volumes(&["a", "b"]);
     let both = with_claims("p", &["a", "b", "a"]);
     assert_eq!(node_for(&mut snapshot, &both), None);
@@ -213,9 +214,9 @@ fn a_pod_with_two_claims_goes_where_two_volumes_are() {
     assert_eq!(volumes, ["v2", "v3"]);
 }
 
-/// It was told a node on which there is no volume for it any more.
+/// The PVC's selected node no longer has a PV for it.
 #[test]
-fn a_claim_that_waits_in_vain_is_told_another_node() {
+fn stale_selected_node_is_replaced() {
     let mut snapshot = with_volumes(&[]);
     let mut claim = claim_called("a");
     claim["metadata"]["annotations"] = json!({(SELECTED_NODE): "n1"});
@@ -225,7 +226,7 @@ fn a_claim_that_waits_in_vain_is_told_another_node() {
     assert_eq!(node_for(&mut snapshot, &object).as_deref(), Some("n2"));
     let told = choose(&mut snapshot, &object, "n2");
     assert_eq!(told, [ClaimBinding { claim: "a".to_owned(), volume: Some("v2".to_owned()) }]);
-    // The volume says so itself, and others that are free do not matter then.
+    // Once a PV's `claimRef` names the PVC, other free PVs are ignored.
     snapshot.claims.forget(&PodKey::of(&object));
     let mut own = volume("v2", "n2");
     own["spec"]["claimRef"] = json!({"namespace": "default", "name": "a"});
@@ -235,7 +236,7 @@ fn a_claim_that_waits_in_vain_is_told_another_node() {
 }
 
 #[test]
-fn a_claim_for_one_pod_is_for_one_pod() {
+fn read_write_once_pod_is_exclusive() {
     let class = storage_class(storage::PROVISIONER, "WaitForFirstConsumer");
     let claim = claim_of_class(&json!("c"), "ReadWriteOncePod");
     let (mut snapshot, words) = about_claims(&[class, claim]);
