@@ -4,32 +4,32 @@
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-/// From so many on, one of those on another runtime is woken to wake the others.
+/// With at least this many waiters on another runtime, one task spawned there wakes them all.
 const MIN_WAITERS_TO_DELEGATE: usize = 16;
 
-/// Somebody who waits on a runtime of tokio.
+/// The reply channel of a waiting caller, and the caller's tokio runtime.
 pub(crate) struct Waiter<T> {
     answer: oneshot::Sender<T>,
     runtime: Handle,
 }
 
 impl<T: Send + 'static> Waiter<T> {
-    /// The caller, and where its answer comes. Not to be called outside a runtime.
+    /// Creates a waiter and the receiver for its reply. Must be called within a tokio runtime.
     pub fn new() -> (Self, oneshot::Receiver<T>) {
         let (answer, answered) = oneshot::channel();
         (Self { answer, runtime: Handle::current() }, answered)
     }
 
-    /// Has it given up?
+    /// Whether the caller has stopped waiting.
     pub fn is_gone(&self) -> bool {
         self.answer.is_closed()
     }
 }
 
-/// Gives each its answer; those that have given up are no concern.
+/// Sends each waiter its reply, ignoring callers that have stopped waiting.
 ///
-/// To wake many tasks of another runtime from here, one by one, costs more than to wake one there
-/// that wakes the others.
+/// Waking many tasks on another runtime one by one costs more than spawning a task there to wake
+/// them.
 pub(crate) fn answer_all<T: Send + 'static>(answers: impl IntoIterator<Item = (Waiter<T>, T)>) {
     let here = Handle::try_current().ok().map(|runtime| runtime.id());
     let answers = answers.into_iter();
@@ -39,7 +39,6 @@ pub(crate) fn answer_all<T: Send + 'static>(answers: impl IntoIterator<Item = (W
     match far.first() {
         Some((first, _)) if far.len() >= MIN_WAITERS_TO_DELEGATE => {
             let runtime = first.runtime.clone();
-            // The task "answers": it cannot fail.
             runtime.spawn(async move { answer_each(far) });
         }
         _ => answer_each(far),

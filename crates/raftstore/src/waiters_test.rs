@@ -2,9 +2,9 @@ use std::time::Duration;
 
 use super::*;
 
-/// Whatever their number and wherever they wait, each gets its own.
+/// Covers waiters on the same and on another runtime, below and above the delegation threshold.
 #[test]
-fn everybody_gets_the_answer_that_is_theirs() {
+fn each_waiter_receives_its_own_reply() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let (here, there) = (runtime(), runtime());
     for (near, far) in [
@@ -18,7 +18,7 @@ fn everybody_gets_the_answer_that_is_theirs() {
         };
         let all = waiters(&here, near).into_iter().chain(waiters(&there, far));
         let (waiting, mut answers): (Vec<_>, Vec<_>) = all.unzip();
-        // One has given up.
+        // One caller has stopped waiting.
         drop(answers.pop());
         here.block_on(async { answer_all(waiting.into_iter().zip(0..)) });
         there.block_on(async {

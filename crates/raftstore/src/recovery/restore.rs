@@ -23,26 +23,25 @@ use crate::raft::codec::decode_log_id;
 use crate::raft::types::{LogId, Membership, StoredMembership, Vote, log_id};
 use crate::state::{APPLIED, RocksBackend, Sink, StateMeta};
 
-/// The databases here are written once and read once.
+/// A small block cache suffices: these databases are written once and read once.
 pub(super) const CACHE_BYTES: usize = 1 << 20;
 
 /// The revision and Raft position of a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotInfo {
-    /// Its revision.
     pub revision: Revision,
-    /// The index of the last entry in it.
+    /// The index of the last log entry that the snapshot includes.
     pub index: u64,
-    /// The term of that entry.
+    /// The term of the last log entry that the snapshot includes.
     pub term: u64,
 }
 
-/// Makes the directory of a master of a *new* cluster from a snapshot file. All its masters are
-/// restored from the same file, with the same list of members and a cluster id of their own;
-/// then they are started as usual. `tls` says whether they will speak TLS with each other.
+/// Creates the data directory for a master of a *new* cluster from a snapshot file. Restore all
+/// masters from the same file, with the same member list and a new cluster ID, and then start them
+/// as usual. `tls` is whether their peer connections will use TLS.
 ///
 /// # Errors
-/// When the file is damaged, or the directory holds anything already.
+/// If the file is corrupt, or the directory already holds a master's data.
 pub async fn restore(
     image: &Path,
     options: &Options,
@@ -67,7 +66,7 @@ pub async fn restore(
         initial_nodes(&options.initial_members),
     )
     .map_err(|error| RaftStoreError::Options(error.to_string()))?;
-    // Under another name, so that a damaged file leaves the directory free for the next try.
+    // Restore under a temporary name, so that a failure does not block the next attempt.
     let new = data_dir.join("state.new");
     remove(&new)?;
     let filled = fill(image, &new, Some(StoredMembership::new(Some(applied), membership)));
@@ -79,15 +78,15 @@ pub async fn restore(
         RaftStoreError::io("cannot rename the restored state in", data_dir, error)
     })?;
     with_log(data_dir, async |log| begin_log_after(log, id, applied).await).await?;
-    // Last: without it nothing of this counts.
+    // Write the identity last: it marks the restore as complete.
     Identity::new(options, id).write_to(data_dir)?;
     Ok(restored)
 }
 
-/// Reads a snapshot file to its end, and writes nothing.
+/// Verifies a snapshot file by reading all of it. Writes nothing.
 ///
 /// # Errors
-/// When it is damaged.
+/// If the file is unreadable, corrupt or from a newer release.
 pub fn verify(image: &Path) -> Result<SnapshotInfo, RaftStoreError> {
     let (path, mut applied) = (image.to_owned(), None);
     let revision = verify_snapshot_file(open(image)?, |key, value| {
@@ -119,8 +118,8 @@ pub(crate) fn remove(path: &Path) -> Result<(), RaftStoreError> {
     files::remove(path).map_err(|error| RaftStoreError::io("cannot remove", path, error))
 }
 
-/// Fills a new database with an image that is verified. With a membership the state becomes that of
-/// a new cluster: what it knew of the old one's members is forgotten.
+/// Loads an already verified snapshot file into a new database. If `membership` is given, the state
+/// becomes that of a new cluster, and all records of the old members are dropped.
 pub(crate) fn fill(
     image: &Path,
     database: &Path,
@@ -144,7 +143,8 @@ pub(crate) fn fill(
     write().map_err(|error| RaftStoreError::io("cannot write", database, error))
 }
 
-/// A log that begins after the state, with a vote that makes newer terms begin after it, too.
+/// Makes the log start after the entry `state`, and saves a vote in that term so that later terms
+/// are higher.
 pub(crate) async fn begin_log_after(
     log: &mut LogStore,
     id: MemberId,
@@ -155,7 +155,7 @@ pub(crate) async fn begin_log_after(
     log.purge(state).await
 }
 
-/// Opens the log of a master that does not run, and closes it again after `work`.
+/// Opens a stopped master's log, runs `work` on it, and closes it.
 pub(crate) async fn with_log<T>(
     data_dir: &Path,
     work: impl AsyncFnOnce(&mut LogStore) -> io::Result<T>,

@@ -19,7 +19,7 @@ use crate::state::RocksBackend;
 /// `scratch` afterwards.
 ///
 /// # Errors
-/// When the file is damaged, the database cannot be written or read, or `check` fails.
+/// If the file is corrupt, the database cannot be written or read, or `check` fails.
 pub fn trial_restore(
     image: &Path,
     scratch: &Path,

@@ -4,7 +4,7 @@ use super::*;
 use crate::tests::cluster_test::Cluster;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_trial_restore_has_the_live_hash_and_checks_current_values() {
+async fn trial_restore_verifies_hash_and_values() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     for (key, value) in [("secret", "old"), ("other", "x"), ("secret", "new")] {

@@ -48,41 +48,41 @@ type Vote = openraft::type_config::alias::VoteOf<Simulated>;
 type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Simulated>;
 type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Simulated>;
 
-/// What is broken on purpose, to see that the simulation notices.
+/// A deliberate bug, to verify that the simulation detects it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Defect {
     None,
-    /// Writes of the log are reported before they are on disk.
+    /// Log writes are acknowledged before they are on disk.
     EarlyAcknowledgement,
-    /// A vote is not synced.
+    /// Votes are not fsynced.
     ForgottenVote,
-    /// Reads ask nobody whether the leader still leads.
+    /// The leader serves reads without confirming its leadership.
     LocalReads,
-    /// A follower confirms whatever term the leader is in.
+    /// A follower confirms the leader's term regardless of its own.
     FalseConfirmation,
 }
 
 /// One run of a master's process, from start to crash.
 #[derive(Clone)]
 struct Process {
-    /// A process that has crashed is heard no more, whatever it still does.
+    /// Unique per start. Messages to or from a crashed process are dropped, even if its tasks still
+    /// run.
     number: u64,
     raft: Raft,
     replica: Replica,
 }
 
-/// Everything that is shared: masters, wires, and dice.
+/// Shared simulation state: masters, network faults and the seeded RNG.
 struct World {
     defect: Defect,
     random: Mutex<StdRng>,
-    /// Masters that run.
     alive: Mutex<BTreeMap<MemberId, Process>>,
     disks: BTreeMap<MemberId, Arc<Disk>>,
-    /// Wires that carry nothing, from and to.
+    /// Partitioned links, as (from, to).
     cut: Mutex<BTreeSet<(MemberId, MemberId)>>,
-    /// Share of the messages that are lost.
+    /// Probability that a message is lost.
     loss: Mutex<f64>,
-    /// What must not happen, and has.
+    /// Invariant violations found so far.
     violations: Mutex<Vec<String>>,
     lives: Mutex<u64>,
 }
@@ -121,13 +121,13 @@ impl World {
         self.alive.lock().get(&id).is_some_and(|running| running.number == process)
     }
 
-    /// The time that a message, or a sync, takes: mostly little.
+    /// A random latency for a message or an fsync, with occasional 20-fold outliers.
     fn delay(&self, micros: std::ops::Range<u64>) -> Duration {
         let slow = if self.chance(0.02) { 20 } else { 1 };
         Duration::from_micros(self.random_in(micros) * slow)
     }
 
-    /// Starts a master on what its disk holds.
+    /// Starts a master from the contents of its disk.
     async fn start(self: &Arc<Self>, id: MemberId, config: &Arc<openraft::Config>) {
         let number = {
             let mut lives = self.lives.lock();
@@ -145,12 +145,12 @@ impl World {
         }
     }
 
-    /// The master's machine dies: what was not synced is gone.
+    /// Simulates a power loss: the process dies and unsynced writes are lost.
     async fn crash(&self, id: MemberId) {
         let process = self.alive.lock().remove(&id);
         self.disks[&id].crash();
         if let Some(process) = process {
-            // Nobody hears it any more; its tasks need not live on.
+            // The process is already disconnected; this only cleans up its tasks.
             let _ = process.raft.shutdown().await;
         }
     }

@@ -22,13 +22,13 @@ use crate::raft::types::MemberNode;
 type RpcError = RPCError<Simulated>;
 type Snapshot = openraft::type_config::alias::SnapshotOf<Simulated, SnapshotRecords>;
 
-/// Microseconds that a message takes.
+/// One-way message latency, in microseconds.
 const LATENCY: std::ops::Range<u64> = 50..1_500;
 
 /// How long a snapshot transfer may take.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The wires of one life of one master.
+/// The network as seen by one process of one master.
 #[derive(Clone)]
 pub(super) struct SimulatedNetwork {
     pub world: Arc<World>,
@@ -51,7 +51,7 @@ impl RaftNetworkFactory<Simulated> for SimulatedNetwork {
 }
 
 impl Link {
-    /// Carries a message one way. Does it arrive?
+    /// Simulates one-way delivery, and returns whether the message arrives.
     async fn carry(&self, from: MemberId, to: MemberId) -> bool {
         let world = &self.network.world;
         tokio::time::sleep(world.delay(LATENCY)).await;
@@ -64,7 +64,7 @@ impl Link {
         RPCError::Timeout(Timeout { action, id, target, timeout })
     }
 
-    /// Asks, and waits for the answer as long as a real call would.
+    /// Simulates an RPC, with the same timeout as a real one.
     async fn call<T, E: std::error::Error + 'static>(
         &self,
         action: RPCTypes,
@@ -78,7 +78,7 @@ impl Link {
                 return std::future::pending().await;
             }
             let Some(Process { number, raft, .. }) = world.alive(to) else {
-                // Its port refuses.
+                // The target is down, so the connection is refused.
                 let refused = std::io::Error::from(std::io::ErrorKind::ConnectionRefused);
                 return Err(RPCError::Unreachable(Unreachable::new(&refused)));
             };
@@ -141,7 +141,7 @@ impl RaftNetworkV2<Simulated> for Link {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<Simulated>, StreamingError<Simulated>> {
-        // A real connection that carries nothing breaks long before openraft gives up.
+        // A real stalled connection fails long before openraft's timeout.
         let timeout = option.soft_ttl().min(SNAPSHOT_TIMEOUT);
         let sent = self.call(RPCTypes::InstallSnapshot, timeout, async move |raft: Raft| {
             raft.install_full_snapshot(vote, snapshot).await

@@ -13,15 +13,14 @@ use openraft::{OptionalSend, OptionalSync};
 use parking_lot::{RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 
-/// On tokio's virtual clock: the running clock of a master follows real time.
+/// Uses tokio's virtual clock, because the masters' running clock follows real time.
 type Seeded = DeterministicRng<openraft::impls::TokioRuntime>;
 
-/// See the module.
 #[derive(Debug)]
 pub(crate) struct Runtime(Seeded);
 
 impl Runtime {
-    /// Runs `future`, and everything that it spawns, with dice that `seed` decides.
+    /// Runs `future` and all tasks that it spawns with an RNG seeded from `seed`.
     pub(super) fn scope<F: Future>(seed: u64, future: F) -> impl Future<Output = F::Output> {
         Seeded::scope(seed, future)
     }
@@ -90,7 +89,7 @@ impl AsyncRuntime for Runtime {
     }
 }
 
-/// A watch channel whose waiters are woken in the order in which they began to wait.
+/// A watch channel that wakes its waiters in FIFO order.
 pub(crate) struct Watch;
 
 struct Shared<T> {
@@ -191,7 +190,7 @@ impl<T: OptionalSend + OptionalSync> rt::WatchReceiver<Watch, T> for Receiver<T>
     async fn changed(&mut self) -> Result<(), RecvError> {
         loop {
             let mut changed = std::pin::pin!(self.shared.changed.notified());
-            // From here on no change is missed.
+            // Register before checking the version, so that no change is missed.
             changed.as_mut().enable();
             let version = self.shared.version.load(Relaxed);
             if version != self.seen {

@@ -22,21 +22,20 @@ use crate::raft::types::{MemberNode, Proposal};
 use crate::reads::quorum;
 use crate::{InitialMember, Options};
 
-/// How long clients work and faults strike.
+/// Duration of the client workload and fault injection.
 const RUN_DURATION: Duration = Duration::from_secs(20);
-/// How long the cluster may take, without faults, to serve again and to agree.
+/// How long the cluster may take to serve again and converge after all faults are healed.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Clients, each the only writer of its key.
+/// Number of clients. Each is the only writer of its key.
 const CLIENTS: u64 = 4;
-/// How long a client waits for an answer.
 const CLIENT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What is known of one client's key. Its n-th value is n.
+/// Bounds on the value of one client's key. The n-th write stores the value n.
 #[derive(Clone, Copy, Debug, Default)]
 struct Known {
-    /// No reader that begins now may see less.
+    /// A read that starts now must return at least this value.
     least: u64,
-    /// Nobody may see more.
+    /// No read may return more than this value.
     most: u64,
 }
 
@@ -55,7 +54,7 @@ fn proposal(command: &Command) -> Proposal {
     Proposal::new(vec![command.encode_to_vec().into()])
 }
 
-/// Whom to ask after an answer.
+/// Which master to try after a failed request.
 enum Next {
     Leader(Option<MemberId>),
     Anybody,
@@ -78,7 +77,7 @@ impl Clients {
         }
     }
 
-    /// Repeats one command, under one request id, until it is acknowledged.
+    /// Retries one write, with the same request ID, until it is acknowledged.
     async fn write(&self, client: u64, until: Instant) {
         let value = {
             let mut keys = self.keys.lock();
@@ -110,7 +109,7 @@ impl Clients {
         }
     }
 
-    /// Reads a key of somebody else.
+    /// Reads the key of `client` linearizably and checks the value.
     async fn read(&self, client: u64) {
         let before = self.keys.lock().get(&client).copied().unwrap_or_default();
         let mut to = self.anybody();
@@ -134,7 +133,8 @@ impl Clients {
         }
     }
 
-    /// The same on the word of any two members, however late it arrives and whatever is cut.
+    /// Like `read`, but uses the two-member ReadIndex fast path between random members, with a
+    /// random delay and ignoring partitions.
     async fn read_by_two(&self, client: u64) -> Option<()> {
         let before = self.keys.lock().get(&client).copied().unwrap_or_default();
         let follower = self.world.alive(self.anybody())?;
@@ -186,7 +186,8 @@ impl Clients {
         }
     }
 
-    /// What leaders decide, which arrives late: maybe in somebody else's term.
+    /// Simulates controllers: submits fenced writes after a delay, so that some arrive in a later
+    /// term.
     async fn leader_work(self: Arc<Self>, until: Instant) {
         while Instant::now() < until {
             sleep(Duration::from_millis(self.world.random_in(50..400))).await;
@@ -215,7 +216,7 @@ impl Clients {
     }
 }
 
-/// Looks who leads.
+/// Checks that no term has two leaders.
 async fn observe(world: Arc<World>, until: Instant) {
     let mut leaders: BTreeMap<u64, MemberId> = BTreeMap::new();
     while Instant::now() < until {
@@ -244,7 +245,7 @@ fn leader(world: &World) -> Option<MemberId> {
     leaders.max().map(|(_, id)| id)
 }
 
-/// Breaks and mends, until it is over.
+/// Injects and heals random faults until the deadline.
 async fn faults(world: Arc<World>, config: Arc<openraft::Config>, until: Instant) {
     let all: Vec<MemberId> = world.disks.keys().copied().collect();
     let any = |world: &World| all[world.random_in(0..all.len() as u64) as usize];
@@ -277,13 +278,13 @@ async fn faults(world: Arc<World>, config: Arc<openraft::Config>, until: Instant
             6 => *world.loss.lock() = world.random_in(0..30) as f64 / 100.0,
             7 => {
                 if let Some(process) = leader(&world).and_then(|id| world.alive(id)) {
-                    // Refused when the other is not ready; that is no matter here.
+                    // The transfer may be refused if the target is not ready, which is fine here.
                     let _ = process.raft.trigger().transfer_leader(any(&world)).await;
                 }
             }
             8 => {
                 if let Some(process) = leader(&world).and_then(|id| world.alive(id)) {
-                    // Nobody, or one; who has no vote stays as a learner.
+                    // Demote at most one voter, which stays on as a learner.
                     let gone = any(&world);
                     let voters = all.iter().copied().filter(|id| *id != gone || gone == one);
                     let voters: BTreeSet<MemberId> = voters.collect();
@@ -305,7 +306,7 @@ async fn faults(world: Arc<World>, config: Arc<openraft::Config>, until: Instant
     }
 }
 
-/// Everything is mended: it must serve again, and all must agree.
+/// Heals all faults, then checks that the cluster accepts writes and that all replicas converge.
 async fn settle(clients: &Arc<Clients>, config: &Arc<openraft::Config>) {
     let world = &clients.world;
     world.cut.lock().clear();
@@ -343,12 +344,12 @@ async fn settle(clients: &Arc<Clients>, config: &Arc<openraft::Config>) {
     }
 }
 
-/// What came of a life.
+/// The result of one simulation run.
 #[derive(Debug, PartialEq, Eq)]
 struct Outcome {
     violations: Vec<String>,
     acknowledged: u64,
-    /// Of every acknowledgement with its time: equal when the lives were.
+    /// Hash of all acknowledgements and their times; equal for identical runs.
     digest: u64,
 }
 
@@ -368,7 +369,8 @@ async fn live(seed: u64, defect: Defect) -> Outcome {
         log_keep: 20,
         ..Options::new("simulated", "simulated", "m1", address, members)
     };
-    // The tasks of a master that send heartbeats and purge the log do not run here.
+    // Use openraft's own heartbeats and log purging, since the master's tasks for them do not run
+    // here.
     let config = Arc::new(openraft::Config {
         heartbeat_interval: u64::try_from(options.heartbeat.as_millis()).expect("milliseconds"),
         enable_heartbeat: true,
@@ -424,7 +426,7 @@ fn seeds() -> std::ops::Range<u64> {
 }
 
 #[test]
-fn promises_hold_whatever_the_seed() {
+fn invariants_hold_for_all_seeds() {
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
     let next = Mutex::new(seeds());
     let broken = Mutex::new(Vec::new());
@@ -449,7 +451,7 @@ fn promises_hold_whatever_the_seed() {
 }
 
 #[test]
-fn a_seed_lives_the_same_life_again() {
+fn same_seed_reproduces_run() {
     for seed in [1, 3] {
         let (one, other) = (run(seed, Defect::None), run(seed, Defect::None));
         assert_eq!(one, other);
@@ -458,28 +460,28 @@ fn a_seed_lives_the_same_life_again() {
     assert_ne!(run(1, Defect::None).digest, run(2, Defect::None).digest);
 }
 
-/// The first seeds of which one shows the defect.
+/// Asserts that at least one of the first `among` seeds detects the defect.
 fn is_caught(defect: Defect, among: u64) {
     let caught = (0..among).find(|seed| !run(*seed, defect).violations.is_empty());
     assert!(caught.is_some(), "{defect:?} is not noticed by {among} seeds");
 }
 
 #[test]
-fn writes_that_are_acknowledged_too_early_are_caught() {
+fn detects_early_acknowledgement() {
     is_caught(Defect::EarlyAcknowledgement, 30);
 }
 
 #[test]
-fn votes_that_are_not_synced_are_caught() {
+fn detects_unsynced_votes() {
     is_caught(Defect::ForgottenVote, 60);
 }
 
 #[test]
-fn reads_that_ask_nobody_are_caught() {
+fn detects_unconfirmed_leader_reads() {
     is_caught(Defect::LocalReads, 30);
 }
 
 #[test]
-fn a_false_confirmation_is_caught() {
+fn detects_false_term_confirmation() {
     is_caught(Defect::FalseConfirmation, 30);
 }

@@ -28,18 +28,16 @@ use super::{
 };
 use crate::raft::types::Payload;
 
-/// Microseconds that a sync takes.
+/// Fsync latency, in microseconds.
 const SYNC_LATENCY: std::ops::Range<u64> = 100..4_000;
-/// The same for one that was reported before.
+/// Fsync latency under the early-acknowledgement defect, in microseconds.
 const LATE_SYNC_LATENCY: std::ops::Range<u64> = 20_000..200_000;
-/// Events for watchers, of which there are none.
+/// Size of the watch event buffer; small, since the simulation has no watchers.
 const RING_EVENTS: usize = 16;
 
-/// Everything that a snapshot holds.
 pub(super) type SnapshotRecords = Arc<Vec<(Keyspace, Bytes, Bytes)>>;
 type Snapshot = openraft::type_config::alias::SnapshotOf<Simulated, SnapshotRecords>;
 
-/// What the log holds.
 #[derive(Clone, Debug, Default)]
 struct Log {
     vote: Option<Vote>,
@@ -47,30 +45,30 @@ struct Log {
     purged: Option<LogId>,
 }
 
-/// A disk: what is on it, and what a running process believes is on it.
+/// A simulated disk. `synced` survives a crash; `seen` also includes unsynced writes.
 #[derive(Default)]
 pub(super) struct Disk {
     seen: Mutex<Log>,
     synced: Mutex<Log>,
     snapshot: Mutex<Option<(SnapshotMeta, SnapshotRecords)>>,
-    /// The process that may write.
+    /// The number of the only process that is allowed to write.
     process: AtomicU64,
 }
 
 impl Disk {
-    /// What was not synced is gone, and whoever writes still writes nothing.
+    /// Discards unsynced writes, and any further writes from the crashed process.
     pub(super) fn crash(&self) {
         self.process.store(0, Relaxed);
         let synced = self.synced.lock().clone();
         *self.seen.lock() = synced;
     }
 
-    /// For the process `process`; starts its writer.
+    /// Opens the log for `process` and starts its writer task.
     pub(super) fn open(self: &Arc<Self>, world: &Arc<World>, process: u64) -> SimulatedLog {
         self.process.store(process, Relaxed);
         let (queue, jobs) = mpsc::unbounded_channel();
         let writer = write(Arc::clone(self), Arc::clone(world), process, jobs);
-        // Task "writer": it ends with its queue.
+        // The task exits when its queue closes.
         drop(Runtime::spawn(writer));
         SimulatedLog { disk: Arc::clone(self), queue, defect: world.defect }
     }
@@ -84,7 +82,7 @@ enum Done {
     Nobody,
 }
 
-/// One change after the other, each synced before it is reported; as the real writer does.
+/// Writes changes in order and syncs each before reporting it, like the real writer.
 async fn write(
     disk: Arc<Disk>,
     world: Arc<World>,
@@ -105,7 +103,7 @@ async fn write(
 fn report(done: Done) {
     match done {
         Done::Append(callback) => callback.io_completed(Ok(())),
-        // Who does not wait any more needs no answer.
+        // The waiter may have been cancelled.
         Done::Wait(waiting) => drop(waiting.send(())),
         Done::Nobody => {}
     }
@@ -137,7 +135,7 @@ impl SimulatedLog {
     }
 }
 
-/// Reads what a process believes is there.
+/// Reads the log as the running process sees it, including unsynced writes.
 #[derive(Clone)]
 pub(super) struct Reader(Arc<Disk>);
 
@@ -228,7 +226,7 @@ struct State {
     membership: StoredMembership,
 }
 
-/// One master's state machine. It is in memory: after a crash it begins with the last snapshot.
+/// One master's in-memory state machine. After a crash it restarts from the last snapshot.
 #[derive(Clone)]
 pub(super) struct Replica {
     id: MemberId,
@@ -250,7 +248,7 @@ impl Replica {
         Self { id, disk: Arc::clone(disk), world: Arc::clone(world), state }
     }
 
-    /// The value of a key, and how often it was written.
+    /// The key's value and version (its number of writes).
     pub(super) fn get(&self, key: &str) -> (u64, u64) {
         let request = quorate_store::RangeRequest::key(key.to_owned());
         let found = self.state.lock().machine.range(&request).expect("a read");
@@ -263,7 +261,7 @@ impl Replica {
         self.state.lock().applied
     }
 
-    /// Everything, for comparisons.
+    /// All records, for comparing replicas.
     pub(super) fn dump(&self) -> Vec<(Keyspace, Bytes, Bytes)> {
         self.state.lock().machine.backend().dump()
     }

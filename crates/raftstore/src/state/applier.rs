@@ -10,13 +10,13 @@ use tokio::sync::{mpsc, oneshot};
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// Its thread ends when this is dropped.
+/// Handle to the apply thread, which exits when this is dropped.
 pub(super) struct Applier(mpsc::Sender<Work>);
 
 impl Applier {
     pub fn start() -> io::Result<Self> {
         let (sender, mut queue) = mpsc::channel::<Work>(1);
-        // When it panics, `run` fails, and that ends the process.
+        // If the thread panics, `run` returns an error, which is fatal for the process.
         std::thread::Builder::new().name("raft-apply".into()).spawn(move || {
             while let Some(work) = queue.blocking_recv() {
                 work();
@@ -25,13 +25,13 @@ impl Applier {
         Ok(Self(sender))
     }
 
-    /// Does `work` there, after all that came before.
+    /// Runs `work` on the apply thread, after all work submitted earlier.
     pub async fn run(
         &self,
         work: impl FnOnce() -> io::Result<()> + Send + 'static,
     ) -> io::Result<()> {
         let (done, outcome) = oneshot::channel();
-        // Without a thread `done` is dropped.
+        // If the thread has exited, `done` is dropped and the await below fails.
         let _ = self.0.send(Box::new(move || drop(done.send(work())))).await;
         outcome.await.map_err(|_| io::Error::other("the apply thread has exited"))?
     }

@@ -9,16 +9,15 @@ use quorate_store::{Command, drop_reads, single_operations};
 use crate::raft::codec::{Malformed, decode_whole};
 use crate::raft::types::{Entry, Payload, TypeConfig};
 
-/// So many operations take much longer to apply than to pass on to another thread; and until
-/// Raft's own is free, followers do not hear that they may apply them, too.
+/// This many operations take much longer to apply than to hand off to another thread. While the
+/// Raft thread is busy, it also cannot send followers the new commit index.
 const MIN_OPERATIONS_TO_OFFLOAD: usize = 16;
 
-/// What is applied in one batch.
 pub(super) struct ApplyBatch {
     pub items: Vec<EntryResponder<TypeConfig>>,
-    /// What they are to the store: each command on its own.
+    /// The decoded store entries, one per command.
     pub entries: Vec<quorate_store::Entry>,
-    /// How many of `entries` each item is.
+    /// For each item, the number of `entries` decoded from it.
     pub counts: Vec<usize>,
 }
 
@@ -36,8 +35,8 @@ impl ApplyBatch {
         Ok(Self { items, entries, counts })
     }
 
-    /// Would followers notice when the thread that talks to them applied it? One command may delete
-    /// a million keys.
+    /// Whether applying the batch on the Raft thread could noticeably delay followers. A single
+    /// command may delete a million keys.
     pub fn may_take_long(&self) -> bool {
         let commands = self.entries.iter().filter_map(|entry| entry.command.as_ref());
         let operations: Option<usize> = commands.map(single_operations).sum();

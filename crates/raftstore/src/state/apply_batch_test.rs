@@ -13,7 +13,7 @@ fn may_take_long(commands: Vec<Command>) -> bool {
 }
 
 #[test]
-fn what_may_touch_any_number_of_keys_does_not_keep_heartbeats_waiting() {
+fn large_or_unbounded_batches_are_offloaded() {
     let put = Command::from(TxnRequest::put("key", "value"));
     let delete = |range| Command::from(TxnRequest::delete(range));
     assert!(!may_take_long(vec![]));
@@ -22,7 +22,7 @@ fn what_may_touch_any_number_of_keys_does_not_keep_heartbeats_waiting() {
     assert!(!may_take_long(vec![CommandKind::Compact(CompactRequest { revision: 1 }).into()]));
     assert!(may_take_long(vec![CommandKind::LeaseRevoke(LeaseRevokeRequest { id: 1 }).into()]));
     assert!(may_take_long(vec![put; MIN_OPERATIONS_TO_OFFLOAD]));
-    // One transaction may be as much work as many.
+    // A single transaction with many operations is offloaded too.
     let one = TxnRequest::put("key", "value");
     let success = vec![one.success[0].clone(); MIN_OPERATIONS_TO_OFFLOAD];
     assert!(may_take_long(vec![TxnRequest { success, ..one }.into()]));

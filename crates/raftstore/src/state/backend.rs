@@ -33,13 +33,14 @@ const SPACES: [Keyspace; Keyspace::COUNT] = Keyspace::ALL;
 const LIVE_GENERATION_KEY: &[u8] = b"live-generation";
 
 const SIZES: Sizes = Sizes { write_buffer: 8 << 20, write_buffers: 3, wal: 64 << 20 };
-/// Seconds. Most of the history is compacted away before.
+/// Delay in seconds before RocksDB rewrites bottommost history files. Most history is compacted
+/// away sooner.
 const REWRITE_DELAY: &str = "3600";
-/// So many deleted keys side by side are not left to wait for the next compaction of the files. Every
-/// range passes over them, as those of locks and queues do again and again, and within `apply`.
+/// A run of this many tombstones triggers a RocksDB compaction. Every range scan has to skip them,
+/// and locks and queues scan the same range repeatedly, even inside `apply`.
 const TOMBSTONE_COMPACTION_TRIGGER: usize = 2048;
 
-/// Takes the records of a snapshot in the order of [`SPACES`] and keys: space, key, value.
+/// Receives a snapshot's records as (keyspace, key, value), ordered by [`SPACES`] and then by key.
 pub(crate) type Sink<'a> = &'a mut dyn FnMut(Keyspace, &[u8], &[u8]) -> io::Result<()>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,14 +72,14 @@ impl Generation {
     }
 }
 
-/// Position of a space in every array of families.
+/// A keyspace's index in arrays of column families.
 fn slot(space: Keyspace) -> usize {
     space as usize
 }
 
-/// The number that stands for a space in a snapshot's stream.
+/// A keyspace's wire encoding in a snapshot stream.
 pub(crate) fn space_number(space: Keyspace) -> u8 {
-    // At most 5.
+    // Cannot fail: the slot is at most 5.
     u8::try_from(slot(space)).unwrap_or(u8::MAX)
 }
 
@@ -90,9 +91,9 @@ pub(crate) fn space_from_number(number: u8) -> Option<Keyspace> {
 pub(crate) struct RocksBackend {
     db: Db,
     cache: Cache,
-    /// Of reads without a snapshot.
+    /// Options for reading the latest data, without a RocksDB snapshot.
     present: ReadOptions,
-    /// Read-locked while a view collects its families, write-locked for the flip.
+    /// Read-locked while a view collects its column families; write-locked to switch generations.
     live: RwLock<Generation>,
 }
 
@@ -100,7 +101,7 @@ pub(super) fn failed(error: rocksdb::Error) -> BackendError {
     BackendError::new(error.into_string())
 }
 
-/// Where a snapshot is turned into tables.
+/// The staging directory for SST files during snapshot installation.
 fn installing(database: &Path) -> PathBuf {
     database.join("installing")
 }
@@ -143,20 +144,21 @@ impl RocksBackend {
         self.drop_generation(live.other())
     }
 
-    /// Creates the families that are missing.
+    /// Creates any missing column families of `generation`, and sets their runtime options.
     fn ready_generation(&self, generation: Generation) -> Result<(), BackendError> {
         for name in generation.families() {
             if self.db.cf_handle(name).is_none() {
                 self.db.create_cf(name, &family_options(name, &self.cache)).map_err(failed)?;
             }
         }
-        // History comes in order, so its files reach the last level as they are; RocksDB would write
-        // each once more at once, only to drop its sequence numbers. (The crate has no functions for
-        // these options.)
+        // History is written in key order, so its files move to the last level unchanged. By
+        // default RocksDB would rewrite each right away, only to drop its sequence numbers. (The
+        // `rocksdb` crate has no setters for these options.)
         let families = self.families(generation)?;
         let delay = [("bottommost_file_compaction_delay", REWRITE_DELAY)];
         self.db.set_options_cf(&families[slot(Keyspace::History)], &delay).map_err(failed)?;
-        // In memory a deleted key counts twice, with its put; and the table has to have enough of them.
+        // In a memtable a deleted key counts twice (its put and its tombstone), and the flushed
+        // file must hold enough tombstones to trigger a compaction.
         let passed = (4 * TOMBSTONE_COMPACTION_TRIGGER).to_string();
         let flush = [("memtable_op_scan_flush_trigger", passed.as_str())];
         self.db.set_options_cf(&families[slot(Keyspace::Latest)], &flush).map_err(failed)
@@ -178,8 +180,8 @@ impl RocksBackend {
         families(&self.db, generation)
     }
 
-    /// Replaces the whole content by what `source` hands over. `check` sees the new content before
-    /// it becomes visible and may refuse it; then the old content stays.
+    /// Replaces all content with the records from `source`. `check` sees the new content before it
+    /// becomes visible; if it fails, the old content stays.
     pub(crate) fn install(
         &self,
         source: impl FnOnce(Sink<'_>) -> io::Result<()>,
@@ -219,7 +221,7 @@ impl RocksBackend {
         tables.ingest(&self.db, &families)
     }
 
-    /// All at once: what is on disk is always one state.
+    /// Flushes all column families atomically, so that the state on disk is always consistent.
     fn flush_families(&self, families: &[Family<'_>; Keyspace::COUNT]) -> Result<(), BackendError> {
         let mut options = FlushOptions::default();
         options.set_wait(true);
@@ -237,17 +239,17 @@ impl RocksBackend {
         Ok(RocksView { families: self.families(generation)?, snapshot: self.db.snapshot() })
     }
 
-    /// Bytes of the files, and of what will be in them soon.
+    /// Size of the SST files and memtables, in bytes.
     pub(crate) fn disk_bytes(&self) -> u64 {
         self.sum("rocksdb.total-sst-files-size") + self.sum("rocksdb.cur-size-all-mem-tables")
     }
 
-    /// An estimate of the bytes that hold living data.
+    /// Estimated size of the live data, in bytes.
     pub(crate) fn live_bytes(&self) -> u64 {
         self.sum("rocksdb.estimate-live-data-size") + self.sum("rocksdb.cur-size-all-mem-tables")
     }
 
-    /// The sum of a property over the live families; 0 for what RocksDB does not know.
+    /// Sums a RocksDB property over the live column families. Unavailable values count as 0.
     fn sum(&self, property: &str) -> u64 {
         let live = self.live.read();
         let Ok(families) = self.families(*live) else { return 0 };
@@ -255,7 +257,7 @@ impl RocksBackend {
         values.filter_map(|value| value.ok().flatten()).sum()
     }
 
-    /// Rewrites all files without what is deleted.
+    /// Rewrites all files to drop deleted data.
     pub(crate) fn compact_files(&self) -> Result<(), BackendError> {
         let families = self.families(*self.live.read())?;
         self.flush_families(&families)?;
@@ -274,19 +276,19 @@ impl RocksBackend {
     /// Whether a view is open that does not see the write with this sequence number.
     pub(crate) fn has_view_before(&self, sequence: u64) -> bool {
         let oldest = self.db.property_int_value("rocksdb.oldest-snapshot-sequence");
-        // 0: no view is open.
+        // RocksDB reports 0 if no view is open.
         oldest.ok().flatten().is_some_and(|oldest| (1..sequence).contains(&oldest))
     }
 
-    /// Hard-links the present content into `target`, which must not exist. Flushes first, so
-    /// that the content is durable here as well.
+    /// Hard-links the current content into `target`, which must not exist. Flushes first, which
+    /// also makes the content durable in this database.
     pub(crate) fn checkpoint(&self, target: &Path) -> Result<(), BackendError> {
         let checkpoint = rocksdb::checkpoint::Checkpoint::new(&self.db).map_err(failed)?;
         checkpoint.create_checkpoint(target).map_err(failed)
     }
 }
 
-/// A checkpoint, opened for reading.
+/// A RocksDB checkpoint, opened read-only.
 pub(crate) struct Checkpoint {
     db: Db,
     live: Generation,
@@ -307,7 +309,7 @@ impl Checkpoint {
         Ok(RocksView { families: families(&self.db, self.live)?, snapshot: self.db.snapshot() })
     }
 
-    /// Hands every record to `sink` until it breaks.
+    /// Passes every record to `sink`, until it returns `Break`.
     pub(crate) fn read(
         &self,
         mut sink: impl FnMut(Keyspace, &[u8], &[u8]) -> ControlFlow<()>,
@@ -331,17 +333,18 @@ impl Checkpoint {
 fn database_options() -> rocksdb::Options {
     let mut options = rocks::database_options(&SIZES, rocksdb::Options::default());
     options.set_db_write_buffer_size(12 << 20);
-    // Nothing else keeps the families together, as `commit` writes no log.
+    // `commit` bypasses the WAL, so only an atomic flush keeps the column families consistent.
     options.set_atomic_flush(true);
     options
 }
 
 fn family_options(name: &str, cache: &Cache) -> rocksdb::Options {
-    // A filter helps who asks for a key that is not there; the index is only scanned.
+    // Bloom filters only help point lookups of missing keys, and the index is only scanned.
     let bloom = !name.ends_with("history") && !name.ends_with("index");
     let mut options = rocks::family_options(&SIZES, cache, bloom);
     if name.ends_with("latest") {
-        // Most keys that are asked for are not among the last ones written.
+        // Use a memtable bloom filter, since most lookups are for keys that were not written
+        // recently.
         options.set_memtable_whole_key_filtering(true);
         options.set_memtable_prefix_bloom_ratio(0.005);
         options.add_compact_on_deletion_collector_factory(
@@ -351,8 +354,8 @@ fn family_options(name: &str, cache: &Cache) -> rocksdb::Options {
         );
     }
     options.set_arena_block_size(256 << 10);
-    // As all families are flushed at once, most new tables are small: of more of them at a time less
-    // has to be written anew.
+    // Atomic flushes make most new SST files small. Compacting more of them at a time reduces write
+    // amplification.
     options.set_level_zero_file_num_compaction_trigger(8);
     options.set_compression_type(rocksdb::DBCompressionType::Lz4);
     options
@@ -380,7 +383,7 @@ fn families(
     Ok([latest?, history?, index?, meta?, requests?, leases?])
 }
 
-/// A consistent view; it survives the installation of a snapshot.
+/// A consistent read view, which stays valid across a snapshot installation.
 pub(crate) struct RocksView<'a> {
     families: [Family<'a>; Keyspace::COUNT],
     snapshot: SnapshotWithThreadMode<'a, Db>,
@@ -443,8 +446,8 @@ impl Backend for RocksBackend {
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
-    /// In memory only, until the tables are full or a snapshot is made: what the end of this process
-    /// loses is applied again from Raft's log, which has all of it on disk.
+    /// Writes only to memtables, which are flushed when full or for a snapshot. Writes lost in a
+    /// crash are replayed from the Raft log.
     fn commit(&self, batch: Batch) -> Result<(), BackendError> {
         let live = self.live.read();
         let families = self.families(*live)?;

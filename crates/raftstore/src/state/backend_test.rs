@@ -34,14 +34,14 @@ fn keys(view: &RocksView<'_>, start: &str, end: Option<&str>, direction: Directi
     keys.join("")
 }
 
-/// A small new content.
+/// A small snapshot to install.
 fn records(sink: Sink<'_>) -> io::Result<()> {
     sink(Keyspace::Latest, b"n", b"new")?;
     sink(Keyspace::Meta, b"m", b"new")
 }
 
 #[test]
-fn scans_keep_bounds_and_direction() {
+fn scan_respects_bounds_and_direction() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(dir.path());
     for key in ["a", "b", "c", "d"] {
@@ -56,7 +56,7 @@ fn scans_keep_bounds_and_direction() {
 }
 
 #[test]
-fn a_view_stays_what_it_was_even_over_an_installation() {
+fn view_is_stable_across_snapshot_install() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(dir.path());
     put(&backend, Keyspace::Latest, "a", "1");
@@ -72,7 +72,7 @@ fn a_view_stays_what_it_was_even_over_an_installation() {
 }
 
 #[test]
-fn a_crash_during_installation_leaves_the_old_or_the_new_content() {
+fn snapshot_install_is_crash_atomic() {
     for (failpoint, expected) in
         [("state-install-before-flip", "old"), ("state-install-after-flip", "new")]
     {
@@ -86,14 +86,14 @@ fn a_crash_during_installation_leaves_the_old_or_the_new_content() {
         drop(backend);
         let backend = open(dir.path());
         assert_eq!(get(&backend, "n").unwrap(), expected, "{failpoint}");
-        // And the leftovers are in nobody's way.
+        // Leftovers from the failed attempt do not block the next installation.
         backend.install(records, |_| Ok(())).unwrap();
         assert_eq!(get(&backend, "n").unwrap(), "new", "{failpoint}");
     }
 }
 
 #[test]
-fn a_cut_or_refused_snapshot_changes_nothing() {
+fn truncated_or_rejected_snapshot_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(dir.path());
     put(&backend, Keyspace::Latest, "n", "old");
@@ -109,7 +109,7 @@ fn a_cut_or_refused_snapshot_changes_nothing() {
 }
 
 #[test]
-fn a_checkpoint_is_the_content_of_one_moment() {
+fn checkpoint_excludes_later_writes() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(&dir.path().join("db"));
     put(&backend, Keyspace::Latest, "a", "1");
@@ -119,7 +119,7 @@ fn a_checkpoint_is_the_content_of_one_moment() {
     assert_eq!(keys(&checkpoint.view().unwrap(), "", None, Direction::Forward), "a");
 }
 
-/// How many deleted keys RocksDB passes over for `read`.
+/// The number of tombstones that RocksDB skips during `read`.
 fn passed_over(read: impl FnOnce()) -> u64 {
     set_perf_stats(PerfStatsLevel::EnableCount);
     let mut counters = PerfContext::default();
@@ -129,10 +129,10 @@ fn passed_over(read: impl FnOnce()) -> u64 {
 }
 
 #[tokio::test]
-async fn a_range_does_not_pass_over_the_same_deleted_keys_for_ever() {
+async fn repeated_scans_trigger_tombstone_compaction() {
     let dir = tempfile::tempdir().unwrap();
     let backend = open(dir.path());
-    // Older data, beside which new tables wait for more of their kind.
+    // With older data present, new SST files are not compacted until more of them accumulate.
     put(&backend, Keyspace::Latest, "a", "v");
     put(&backend, Keyspace::Latest, "z", "v");
     backend.compact_files().unwrap();
@@ -146,7 +146,7 @@ async fn a_range_does_not_pass_over_the_same_deleted_keys_for_ever() {
         || passed_over(|| assert_eq!(keys(&backend.view(), "", None, Direction::Forward), "az"));
     assert_eq!(read(), 3 * TOMBSTONE_COMPACTION_TRIGGER as u64);
     until("the deleted keys are gone", async || {
-        // What is in memory becomes a table with the next write.
+        // The memtable is flushed on the next write.
         put(&backend, Keyspace::Latest, "a", "v");
         (read() == 0).then_some(())
     })
@@ -154,7 +154,7 @@ async fn a_range_does_not_pass_over_the_same_deleted_keys_for_ever() {
 }
 
 #[test]
-fn the_keys_of_a_lease_are_found_without_passing_over_those_of_others() {
+fn lease_key_lookup_scans_no_unrelated_tombstones() {
     let dir = tempfile::tempdir().unwrap();
     let machine = StateMachine::open(Arc::new(open(dir.path())), 0).unwrap();
     let apply = |command: Command| {

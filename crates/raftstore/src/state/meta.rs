@@ -15,14 +15,14 @@ use crate::raft::types::{LogId, SnapshotMeta, StoredMembership};
 pub(crate) const APPLIED: &[u8] = b"raft/applied";
 const MEMBERSHIP: &[u8] = b"raft/membership";
 
-/// One change of the backend, as `StateMachine::apply` takes it.
+/// One backend write, in the form that `StateMachine::apply` takes.
 type Change = (Keyspace, Bytes, Option<Bytes>);
 
-/// The last entry applied and the last membership among them.
+/// The last applied log ID and the last applied membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StateMeta {
     pub applied: Option<LogId>,
-    /// Copied for each group of entries, and hardly ever another one.
+    /// An `Arc`, because it is cloned for every batch but rarely changes.
     pub membership: Arc<StoredMembership>,
 }
 
@@ -41,7 +41,7 @@ impl StateMeta {
         Ok(Self { applied, membership })
     }
 
-    /// What to write along with the data of a group of entries.
+    /// The metadata writes to commit atomically with a batch of entries.
     pub(crate) fn changes(&self, membership_changed: bool) -> Vec<Change> {
         let mut changes = Vec::with_capacity(2);
         if let Some(applied) = self.applied {

@@ -32,24 +32,24 @@ pub(crate) use backend::{RocksBackend, Sink};
 pub(crate) use meta::{APPLIED, StateMeta};
 pub(crate) use snapshot::{Digest, ReceivedFile, SnapshotData, Snapshots, snapshot_meta};
 
-/// Most entries applied in one batch.
+/// Maximum number of entries applied in one batch.
 const GROUP_ENTRIES: usize = 512;
-/// Most bytes of commands applied in one batch.
+/// Command bytes at which an apply batch is full.
 const GROUP_BYTES: usize = 4 << 20;
-/// From so many bytes on, a group is not even decoded on Raft's thread.
+/// A batch of at least this many bytes is both decoded and applied off the Raft thread.
 const MIN_BYTES_TO_OFFLOAD: usize = 8 << 10;
 /// Events kept in memory for watchers.
 const RING_EVENTS: usize = 16_384;
-/// Chunks of an image that wait for their reader.
+/// Maximum number of snapshot file chunks buffered for the reader.
 const SNAPSHOT_QUEUE_CHUNKS: usize = 4;
 
 type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotData>;
 
-/// The last entry applied; its data is readable when this is seen.
+/// The last applied entry. Published only once its data is readable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Applied {
     pub term: u64,
-    /// Index of the entry + 1, so that 0 means "nothing".
+    /// The entry's index plus one; 0 if nothing has been applied.
     pub next_index: u64,
 }
 
@@ -62,7 +62,7 @@ impl From<Option<LogId>> for Applied {
     }
 }
 
-/// What openraft's half and the readers share.
+/// The applied state, shared by openraft's state machine and by readers.
 pub(crate) struct State {
     pub machine: StateMachine<RocksBackend>,
     pub backend: Arc<RocksBackend>,
@@ -71,7 +71,8 @@ pub(crate) struct State {
     meta: Mutex<StateMeta>,
     applier: Applier,
     pub metrics: Arc<Metrics>,
-    /// Is this member's CORRUPT alarm on? Then it serves nobody and does not lead.
+    /// Whether this member's CORRUPT alarm is active. If so, it refuses requests and avoids
+    /// leadership.
     pub corrupt: Arc<AtomicBool>,
     fatal: Fatal,
 }
@@ -105,22 +106,22 @@ impl State {
         }))
     }
 
-    /// The membership applied.
+    /// The last applied membership.
     pub(crate) fn membership(&self) -> Membership {
         self.meta.lock().membership.membership().clone()
     }
 
-    /// The index of the entry of that membership.
+    /// The log index of the last applied membership.
     pub(crate) fn membership_index(&self) -> u64 {
         self.meta.lock().membership.log_id().map_or(0, |id| id.index)
     }
 
-    /// A complete image of what is applied.
+    /// Streams the entire applied state as a snapshot file.
     pub(crate) async fn image(self: &Arc<Self>) -> Result<quorate_store::Snapshot, StoreError> {
         let (sender, chunks) = mpsc::channel(SNAPSHOT_QUEUE_CHUNKS);
         let (begin, begun) = oneshot::channel();
         let state = Arc::clone(self);
-        // The task "image": whoever does not read to the end only ends it.
+        // The task exits early if the reader drops the stream.
         tokio::task::spawn_blocking(move || {
             let send = |chunk| sender.blocking_send(Ok(chunk)).is_ok();
             let begin = |revision| {
@@ -139,7 +140,7 @@ impl State {
         self.applied.subscribe()
     }
 
-    /// Index of the first entry that is not applied.
+    /// The index of the first unapplied entry.
     pub(crate) fn next_index(&self) -> u64 {
         self.applied.borrow().next_index
     }
@@ -147,11 +148,11 @@ impl State {
     /// Waits until the entry at `index` is applied.
     pub(crate) async fn wait_applied(&self, index: u64) {
         let mut applied = self.applied.subscribe();
-        // The sender lives in `self`.
+        // Cannot fail: `self` owns the sender.
         let _ = applied.wait_for(|applied| applied.next_index > index).await;
     }
 
-    /// Here when it is little, else beside this thread.
+    /// Applies a small batch on this thread, and a large or slow one on the apply thread.
     async fn apply(
         self: &Arc<Self>,
         items: Vec<EntryResponder<TypeConfig>>,
@@ -168,9 +169,10 @@ impl State {
         self.apply_group(group)
     }
 
-    /// Waits for the group that is being applied, though Raft may wait for it no longer.
+    /// Waits for any batch still running on the apply thread, even if Raft has stopped waiting for
+    /// it.
     pub(crate) async fn settle(&self) {
-        // A thread that has ended applies nothing.
+        // An error means that the thread has exited, so no batch is running.
         let _ = self.applier.run(|| Ok(())).await;
     }
 
@@ -212,8 +214,8 @@ impl State {
         Ok(())
     }
 
-    /// Rewrites all files without what is deleted, and the snapshot, which would keep the old ones.
-    /// Blocking.
+    /// Rewrites all files to drop deleted data, and rebuilds the snapshot, whose hard links would
+    /// retain the old files. Blocks the calling thread.
     pub(crate) fn defragment(&self) -> Result<(), StoreError> {
         self.backend.compact_files()?;
         self.snapshots.renew(&self.backend).map_err(|error| StoreError::Internal(error.to_string()))
@@ -230,12 +232,13 @@ impl State {
         let loaded = StateMeta::load(&self.backend.view())?;
         self.applied.send_replace(loaded.applied.into());
         *self.meta.lock() = loaded;
-        // The content came as records; from now on it can be passed on from here.
+        // The snapshot arrived as records, so build a local checkpoint that can be sent to other
+        // members.
         self.snapshots.build(&self.backend)?;
         Ok(())
     }
 
-    /// Reports a failure that must stop the process; `apply` may not go on after it.
+    /// Signals a fatal error, after which `apply` must not continue.
     fn fatal(&self, what: &str, error: io::Error) -> io::Error {
         self.fatal.signal(format!("{what}: {error}"));
         error
@@ -246,8 +249,8 @@ fn fence(entry: &quorate_store::Entry) -> u64 {
     entry.command.as_ref().map_or(0, |command| command.fence)
 }
 
-/// Says which decisions of leader work had an effect: the chaos harness reads it to see that
-/// those of deposed leaders have none.
+/// Logs whether each fenced command took effect. The chaos harness uses this to check that writes
+/// from deposed leaders never do.
 fn trace_fences(
     entries: &[quorate_store::Entry],
     fences: &[u64],
@@ -255,7 +258,7 @@ fn trace_fences(
     mut revision: u64,
 ) {
     for ((entry, fence), result) in entries.iter().zip(fences).zip(results) {
-        // A repeated request is answered with its first result, which is older.
+        // A retried request returns its original result, which has an older revision.
         let effective = result.rejection.is_none() && result.revision > revision;
         revision = revision.max(result.revision);
         if *fence != 0 {
@@ -271,11 +274,11 @@ fn trace_fences(
     }
 }
 
-/// openraft's half of the state.
+/// The state machine handle that openraft owns.
 #[derive(Clone)]
 pub(crate) struct ReplicatedState(pub Arc<State>);
 
-/// Runs blocking work away from the async threads.
+/// Runs `work` on tokio's blocking pool.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
@@ -291,7 +294,7 @@ impl RaftStateMachine<TypeConfig> for ReplicatedState {
         Ok((meta.applied, StoredMembership::clone(&meta.membership)))
     }
 
-    /// Everything that is ready goes into one batch, up to the limits.
+    /// Applies all ready entries as one batch, up to the batch limits.
     async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
@@ -353,5 +356,6 @@ impl RaftSnapshotBuilder<TypeConfig> for ReplicatedState {
     }
 }
 
-// Results travel between masters; the type must stay the store's own.
+// Compile-time check that Raft's result type is the store's own, since results are sent between
+// masters.
 const _: fn(Vec<CommandResult>) -> <TypeConfig as openraft::RaftTypeConfig>::R = |result| result;

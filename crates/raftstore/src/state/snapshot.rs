@@ -22,21 +22,21 @@ use crate::failpoint;
 use crate::raft::codec;
 use crate::raft::types::{LogId, SnapshotMeta};
 
-/// Bytes of one chunk on the wire.
+/// Target size of a transferred chunk, in bytes.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
-/// File in a checkpoint's directory that describes it; written last.
+/// The metadata file in a checkpoint directory. Written last, so it marks the checkpoint as
+/// complete.
 const META_FILE: &str = "QUORATE-SNAPSHOT";
 
-/// The content of a snapshot.
 #[derive(Debug)]
 pub(crate) enum SnapshotData {
-    /// Made here.
+    /// A locally built checkpoint.
     Checkpoint(Arc<CheckpointDir>),
     /// Received from a leader: a file of records.
     Received(ReceivedFile),
 }
 
-/// A checkpoint on disk; removed with its last user once it is superseded.
+/// A checkpoint on disk. Once superseded, it is deleted when the last reference is dropped.
 #[derive(Debug)]
 pub(crate) struct CheckpointDir {
     path: PathBuf,
@@ -52,7 +52,7 @@ impl Drop for CheckpointDir {
     }
 }
 
-/// A file of records; removed when it is dropped.
+/// A received file of records, deleted on drop.
 #[derive(Debug)]
 pub(crate) struct ReceivedFile {
     pub path: PathBuf,
@@ -64,14 +64,14 @@ impl Drop for ReceivedFile {
     }
 }
 
-/// Best effort: what stays is removed at the next start.
+/// Best effort: leftovers are removed at the next start.
 fn remove(path: &Path) {
     if let Err(error) = files::remove(path) {
         tracing::warn!(path = %path.display(), %error, "failed to remove an old snapshot");
     }
 }
 
-/// The directory of snapshots; holds at most one that counts.
+/// The snapshot directory. At most one snapshot in it is current.
 pub(crate) struct Snapshots {
     directory: PathBuf,
     current: Mutex<Option<Arc<CheckpointDir>>>,
@@ -79,7 +79,7 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Opens the directory; removes everything unfinished or superseded.
+    /// Opens the directory, and removes incomplete and superseded snapshots.
     pub(crate) fn open(directory: &Path) -> Result<Self, RaftStoreError> {
         let failed = |error| RaftStoreError::io("cannot read", directory, error);
         private_directory(directory).map_err(failed)?;
@@ -105,7 +105,8 @@ impl Snapshots {
         })
     }
 
-    /// A name that nothing has; what gets it is removed at the next start, unless it is a snapshot.
+    /// Returns an unused path. Anything created there is removed at the next start, unless it is
+    /// the current snapshot.
     pub(crate) fn name(&self, purpose: &str) -> PathBuf {
         loop {
             let number = self.next_file.fetch_add(1, Ordering::Relaxed);
@@ -120,7 +121,8 @@ impl Snapshots {
         self.current.lock().as_ref().map(|dir| (dir.meta.clone(), Arc::clone(dir)))
     }
 
-    /// Makes a snapshot of what is applied now, unless there is one. Blocking.
+    /// Snapshots the applied state, unless the current snapshot is up to date. Blocks the calling
+    /// thread.
     pub(crate) fn build(
         &self,
         backend: &RocksBackend,
@@ -128,7 +130,8 @@ impl Snapshots {
         self.replace(backend, |present, new| new > present)
     }
 
-    /// Makes the snapshot anew, if there is one, of the files that there are now. Blocking.
+    /// Rebuilds the current snapshot, if any, from the current database files. Blocks the calling
+    /// thread.
     pub(crate) fn renew(&self, backend: &RocksBackend) -> io::Result<()> {
         if self.current().is_some() {
             self.replace(backend, |present, new| new >= present)?;
@@ -136,7 +139,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Makes a snapshot, and keeps it if `better` says so of the present one's last entry and its own.
+    /// Builds a snapshot, and keeps it if `better(current, new)` holds for their last log IDs.
     fn replace(
         &self,
         backend: &RocksBackend,
@@ -144,7 +147,8 @@ impl Snapshots {
     ) -> io::Result<(SnapshotMeta, Arc<CheckpointDir>)> {
         let building = self.name("building");
         backend.checkpoint(&building).map_err(io::Error::other)?;
-        // Read from the checkpoint itself: it is what it says, however much was applied since.
+        // Read the metadata from the checkpoint itself, since more entries may have been applied
+        // meanwhile.
         let state = {
             let checkpoint = Checkpoint::open(&building).map_err(io::Error::other)?;
             StateMeta::load(&checkpoint.view().map_err(io::Error::other)?)?
@@ -199,7 +203,7 @@ fn read_meta(path: &Path) -> Option<SnapshotMeta> {
     snapshot_meta(pb::SnapshotHeader::decode(bytes.as_slice()).ok()?).ok()
 }
 
-/// The openraft description in a header.
+/// Converts a snapshot header to openraft's metadata.
 pub(crate) fn snapshot_meta(header: pb::SnapshotHeader) -> Result<SnapshotMeta, codec::Malformed> {
     Ok(SnapshotMeta {
         last_log_id: header.last.map(codec::log_id_from),
@@ -228,7 +232,8 @@ impl Digest {
 }
 
 impl SnapshotData {
-    /// Cuts the content into chunks and hands them to `send` until it returns false. Blocking.
+    /// Splits the snapshot into chunks and passes them to `send` until it returns false. Blocks the
+    /// calling thread.
     pub(crate) fn send(&self, mut send: impl FnMut(Vec<u8>) -> bool) -> io::Result<Option<Digest>> {
         let Self::Checkpoint(dir) = self else {
             return Err(io::Error::other("only a locally built snapshot can be sent"));
@@ -255,7 +260,7 @@ impl SnapshotData {
         Ok(open.then_some(digest))
     }
 
-    /// Replaces the backend's content by this snapshot. Blocking.
+    /// Replaces the backend's content with this snapshot. Blocks the calling thread.
     pub(crate) fn install(&self, backend: &RocksBackend, meta: &SnapshotMeta) -> io::Result<()> {
         let check = |view: &super::backend::RocksView<'_>| {
             let found = StateMeta::load(view)
@@ -301,7 +306,8 @@ impl SnapshotData {
     }
 }
 
-/// `space` (1 byte), lengths of key and value (4 bytes each, little endian), key, value.
+/// Record format: keyspace (1 byte), key and value lengths (4 bytes each, little-endian), key,
+/// value.
 fn encode_record(chunk: &mut Vec<u8>, space: u8, key: &[u8], value: &[u8]) {
     let length = |bytes: &[u8]| u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_le_bytes();
     chunk.push(space);
@@ -311,7 +317,7 @@ fn encode_record(chunk: &mut Vec<u8>, space: u8, key: &[u8], value: &[u8]) {
     chunk.extend_from_slice(value);
 }
 
-/// Space, key and value.
+/// Keyspace, key and value.
 type Record = (Keyspace, Vec<u8>, Vec<u8>);
 
 struct RecordReader<R>(R);
@@ -334,7 +340,8 @@ impl<R: io::Read> RecordReader<R> {
 
     fn bytes(&mut self, length: u32) -> io::Result<Vec<u8>> {
         let mut bytes = Vec::new();
-        // `take` bounds the allocation by what is really there.
+        // `take` limits the allocation to the bytes actually present, even if the length is
+        // corrupt.
         let read = self.0.by_ref().take(u64::from(length)).read_to_end(&mut bytes)?;
         if read < length as usize {
             return Err(io::ErrorKind::UnexpectedEof.into());

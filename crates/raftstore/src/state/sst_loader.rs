@@ -11,21 +11,21 @@ use rocksdb::{IngestExternalFileOptions, Options, SstFileWriter};
 use super::backend::{Db, Family, failed};
 use crate::disk::files::remove;
 
-/// Bytes of a table; that of the tables that compaction makes.
+/// Target SST file size in bytes, the same as for RocksDB's compactions.
 const TABLE_BYTES: u64 = 16 << 20;
 
-/// Records on their way into the families of one generation.
+/// Loads records into the column families of one generation.
 pub(super) struct SstLoader<'a> {
-    /// Of the families, in the order of their spaces.
+    /// Column family options, indexed by keyspace.
     options: &'a [Options; Keyspace::COUNT],
-    /// Where tables are written before they become the database's; on the same file system.
+    /// Staging directory for the SST files. Must be on the database's file system.
     directory: PathBuf,
     written: [Vec<PathBuf>; Keyspace::COUNT],
     open: Option<(Keyspace, SstFileWriter<'a>)>,
 }
 
 impl<'a> SstLoader<'a> {
-    /// In an empty directory, which is made.
+    /// Creates `directory`, removing any previous contents.
     pub(super) fn new(
         options: &'a [Options; Keyspace::COUNT],
         directory: PathBuf,
@@ -35,8 +35,8 @@ impl<'a> SstLoader<'a> {
         Ok(Self { options, directory, written: Default::default(), open: None })
     }
 
-    /// Adds a record. Spaces come one after the other, keys within one in ascending order; RocksDB
-    /// refuses any other.
+    /// Adds a record. Records must be grouped by keyspace, with ascending keys; RocksDB rejects any
+    /// other order.
     pub(super) fn put(&mut self, space: Keyspace, key: &[u8], value: &[u8]) -> io::Result<()> {
         let full = |(of, table): &(Keyspace, SstFileWriter<'_>)| {
             *of != space || table.file_size() >= TABLE_BYTES
@@ -59,7 +59,7 @@ impl<'a> SstLoader<'a> {
         table.put(key, value).map_err(io::Error::other)
     }
 
-    /// Ends the table that is being written, which syncs it.
+    /// Finishes and fsyncs the current SST file.
     fn finish(&mut self) -> io::Result<()> {
         match self.open.take() {
             Some((_, mut table)) => table.finish().map_err(io::Error::other),
@@ -67,7 +67,7 @@ impl<'a> SstLoader<'a> {
         }
     }
 
-    /// Makes the tables the content of the families, durably.
+    /// Durably ingests the SST files into the column families.
     pub(super) fn ingest(
         mut self,
         db: &Db,

@@ -113,7 +113,7 @@ impl Store for RaftStore {
             id: self.id,
             name: self.name.clone(),
             role: match metrics.state {
-                // The metrics as a whole may still tell of an earlier term.
+                // Prefer the published leadership: the full metrics may still show an earlier term.
                 _ if leads => Role::Leader,
                 ServerState::Candidate => Role::Candidate,
                 ServerState::Learner => Role::Learner,
@@ -219,7 +219,7 @@ impl Store for RaftStore {
         let updated = self.admin(Change::Update(new)).await?.ok_or_else(|| {
             StoreError::Internal("the update-member response contains no member".into())
         })?;
-        // A forwarded reply does not say whether the member votes.
+        // A forwarded reply does not include whether the member is a learner.
         let learner = self.raft.voter_ids().all(|voter| voter != id);
         Ok(Member { learner, ..updated })
     }
@@ -242,7 +242,7 @@ impl Store for RaftStore {
     }
 
     async fn defragment(&self) -> Result<(), StoreError> {
-        // What is compacted and not removed yet would be rewritten with the rest.
+        // Wait for garbage collection first, or compacted history would be rewritten too.
         self.swept(self.state.machine.compact_revision()).await?;
         let free = free_bytes(&self.data_dir);
         self.blocking(move |state| {
@@ -250,7 +250,7 @@ impl Store for RaftStore {
             rewritten.and_then(|()| state.defragment())
         })
         .await?;
-        // So that the next write finds the space.
+        // Update the storage pressure now, so that the next write sees the freed space.
         measure(self).await;
         Ok(())
     }

@@ -65,30 +65,30 @@ pub struct RaftStore {
     pub(crate) proposer: Arc<LocalProposer>,
     pub(crate) forwarder: LeaderForwarder,
     pub(crate) reads: ReadIndex,
-    /// One for each range that is being read; as many as there are processors.
+    /// Limits concurrent range scans to one per CPU.
     pub(crate) scans: Arc<Semaphore>,
     pub(crate) leases: Leases,
     pub(crate) members: Members,
     pub(crate) answers: QueryHandler,
-    /// Chosen when the directory was new.
+    /// The data directory's random instance ID.
     pub(crate) instance: u64,
-    /// Does this member take part? See [`crate::membership::bootstrap`].
+    /// Whether this member may participate in Raft; see [`crate::membership::bootstrap`].
     pub(crate) admitted: watch::Sender<bool>,
-    /// Has it been told to end?
+    /// Whether this member is shutting down.
     pub(crate) ends: watch::Sender<bool>,
-    /// Does it know that the cluster exists, even without data?
+    /// Whether this member knows that the cluster exists, even if it has no data.
     pub(crate) joins: bool,
-    /// Set when this process has taken part in founding the cluster: the newest version that all
-    /// initial members support.
+    /// The newest cluster version that all initial members support. Set only if this process took
+    /// part in bootstrapping the cluster.
     pub(crate) founding_version: OnceLock<ClusterVersion>,
     pub(crate) space: Arc<SpacePressure>,
     pub(crate) suspicion: Arc<SuspicionTimeout>,
     pub(crate) disk_stalled: AtomicBool,
     pub(crate) budget: u64,
     pub(crate) disk_reserve: u64,
-    /// Cancelled when this member is to step aside.
+    /// Cancelled when this member should go offline because its disk is nearly full.
     pub(crate) step_aside: CancellationToken,
-    /// Shorter leases could run out while a leader is elected.
+    /// Minimum lease TTL, in seconds. A shorter lease could expire during a leader election.
     pub(crate) min_lease_ttl: i64,
     pub(crate) leadership: Arc<watch::Sender<Leadership>>,
     pub(crate) revision: watch::Receiver<Revision>,
@@ -108,13 +108,12 @@ impl std::fmt::Debug for RaftStore {
 }
 
 impl RaftStore {
-    /// This member's id.
     pub fn id(&self) -> MemberId {
         self.id
     }
 
-    /// Resolves, with the reason, when Raft or the writer of the log has died: the process must
-    /// exit then. Never resolves otherwise.
+    /// Resolves with the reason after a fatal error, such as a failure of Raft or of the log
+    /// writer. The process must then exit.
     pub fn fatal(&self) -> impl Future<Output = String> + Send + 'static {
         let fatal = self.fatal.clone();
         async move { fatal.wait().await }
@@ -129,22 +128,21 @@ impl RaftStore {
     /// A hash over the applied state, equal on all masters that have applied the same entries.
     ///
     /// # Errors
-    /// When the state cannot be read.
+    /// If the state cannot be read.
     pub fn hash(&self) -> Result<u64, StoreError> {
         self.state.machine.hash().map_err(|error| StoreError::Internal(error.to_string()))
     }
 
-    /// Reads the whole state and compares it with the hash that was kept while it was applied;
-    /// false when it is not what was written.
+    /// Reads the whole state and checks it against the hash maintained during apply. Returns false
+    /// on a mismatch.
     ///
     /// # Errors
-    /// When the state cannot be read.
+    /// If the state cannot be read.
     pub async fn scrub(&self) -> Result<bool, StoreError> {
         self.blocking(|state| Ok(state.machine.scrub()?)).await
     }
 
-    /// This master will end soon: whoever wants to know whether there is a majority without
-    /// another one does not count it any more.
+    /// Marks this master as shutting down, so that peers stop counting it in quorum safety checks.
     pub fn announce_shutdown(&self) {
         self.ends.send_replace(true);
     }
@@ -152,7 +150,7 @@ impl RaftStore {
     /// Transfers leadership to the most up-to-date voter, if this master is the leader.
     ///
     /// # Errors
-    /// [`StoreError::Unavailable`] when the transfer times out.
+    /// [`StoreError::Unavailable`] if the transfer times out.
     pub async fn transfer_if_leader(&self) -> Result<(), StoreError> {
         if !self.raft.is_leader() {
             return Ok(());
@@ -160,7 +158,8 @@ impl RaftStore {
         self.members.transfer(None).await.map_err(|error| error.into_store(self.leader_url()))
     }
 
-    /// Stops: a leader hands over first (bounded), then everything is flushed. Idempotent.
+    /// Shuts down gracefully: transfers leadership (with a timeout), then flushes everything.
+    /// Idempotent.
     pub async fn shutdown(&self) {
         let mut stopped = self.stopped.lock().await;
         if *stopped {
@@ -208,7 +207,7 @@ impl RaftStore {
         self.raft.metrics().borrow_watched().clone()
     }
 
-    /// Who leads, as this master knows.
+    /// The current leader, as known to this master.
     fn leader(&self) -> Option<(MemberId, MemberNode)> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -217,7 +216,7 @@ impl RaftStore {
         Some((leader, info))
     }
 
-    /// All other members, as this master knows them.
+    /// All other members, as known to this master.
     pub(crate) fn others(&self) -> Vec<(MemberId, MemberNode)> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -225,7 +224,7 @@ impl RaftStore {
         nodes.filter(|(id, _)| **id != self.id).map(|(id, info)| (*id, info.clone())).collect()
     }
 
-    /// The connections to the leader; `None` when this master leads itself.
+    /// The connections to the leader; `None` if this master is the leader.
     fn leading_peer(&self) -> Result<Option<Arc<Peer>>, String> {
         match self.leader() {
             None => Err("no leader is known".into()),
@@ -237,7 +236,7 @@ impl RaftStore {
         }
     }
 
-    /// Asks the leader about a lease, again and again until one answers or time is up.
+    /// Sends a lease request to the leader, retrying until the request timeout.
     async fn lease(&self, id: LeaseId, renew: bool) -> Result<pb::LeaseReply, StoreError> {
         let mut search = self.search();
         loop {
@@ -269,7 +268,7 @@ impl RaftStore {
         }
     }
 
-    /// Changes the members, or the leader: here or at the leader.
+    /// Executes a membership change or leadership transfer, forwarding it to the leader if needed.
     async fn admin(&self, change: Change) -> Result<Option<Member>, StoreError> {
         let mut search = self.search();
         let known = matches!(change, Change::Remove(id) if self.knows(id));
@@ -293,7 +292,7 @@ impl RaftStore {
             match tokio::time::timeout_at(search.deadline, ask).await {
                 Ok(Ok(member)) => return Ok(member),
                 Ok(Err(AdminError::NotLeader)) => {}
-                // The attempt before has removed it, though nobody could say so.
+                // An earlier attempt removed the member, though it did not report success.
                 Ok(Err(AdminError::NotFound(_))) if known && again => return Ok(None),
                 Ok(Err(error)) => return Err(error.into_store(self.leader_url())),
                 Err(_) => {
@@ -308,14 +307,15 @@ impl RaftStore {
         }
     }
 
-    /// Is it a member, as far as this master has heard?
+    /// Whether `id` is in this master's view of the membership.
     fn knows(&self, id: MemberId) -> bool {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.membership().get_node(&id).is_some()
     }
 
-    /// Do the members know this one by a name? `None` while it has not heard that it is one.
+    /// Whether this member has a name in the membership. `None` until it sees itself in the
+    /// membership.
     pub(crate) fn is_named(&self) -> Option<bool> {
         let metrics = self.raft.server_metrics();
         let metrics = metrics.borrow_watched();
@@ -323,7 +323,7 @@ impl RaftStore {
         own.map(|own| !own.name.is_empty())
     }
 
-    /// Fails while this member's data is known to be wrong.
+    /// Fails while this member's CORRUPT alarm is active.
     fn check_not_corrupt(&self) -> Result<(), StoreError> {
         if self.state.corrupt.load(Relaxed) {
             let reason = "it differs from the other members' data or was changed on disk";
@@ -347,27 +347,27 @@ impl RaftStore {
         StoreError::Unavailable { reason, leader: self.leader_url() }
     }
 
-    /// Checks a command and encodes it. The request that it is made of is freed here, while it is in the
-    /// processor's cache, and not after the write.
+    /// Validates and encodes a command. Takes ownership so that the request is freed while it is
+    /// still in the CPU cache, rather than after the write.
     fn encode(&self, mut command: Command) -> Result<Bytes, StoreError> {
-        // The leader appends its own.
+        // The leader appends its own timestamp.
         command.time_ms = 0;
         if command.essential {
             let version = self.state.machine.cluster().version;
             command.essential = Feature::EssentialWrites.is_enabled(version);
         }
-        // A member without sound data still has something to say of itself.
+        // A corrupt member must still be able to raise and clear alarms.
         if !matches!(command.kind, Some(CommandKind::Alarm(_))) {
             self.check_not_corrupt()?;
         }
         self.space.check(&command)?;
-        // What would only be refused later, and more expensively.
+        // Reject invalid commands early, before paying for replication.
         check_command(&command)?;
         Ok(command.encode_to_vec().into())
     }
 
-    /// Gives a transaction a request ID where that is cheap, so that a change of the leader does not
-    /// leave its outcome unknown. The state keeps its result for 30 s.
+    /// Gives a transaction a request ID when that is cheap, so that it can be retried safely after
+    /// a leader change. The state machine caches its result for 30 s.
     fn with_request_id(&self, mut command: Command) -> Command {
         if self.proposer.in_flight() < MAX_IN_FLIGHT_WITH_ID
             && command.txns().iter().all(has_small_result)
@@ -378,12 +378,13 @@ impl RaftStore {
         command
     }
 
-    /// Proposes until the deadline. After an unknown outcome, only a command with a request ID is
-    /// proposed again.
+    /// Proposes a command, retrying until the deadline. After an unknown outcome, it is retried
+    /// only if it has a request ID.
     async fn submit(&self, command: Command) -> Result<CommandResult, StoreError> {
         let is_repeatable = !command.request_id.is_empty();
         let command = self.encode(command)?;
-        // Before the first attempt: a leader that is elected meanwhile is not waited for.
+        // Subscribe before the first attempt, so that a leader elected during it triggers an
+        // immediate retry.
         let mut search = self.search();
         let mut unknown = None;
         loop {
@@ -432,7 +433,7 @@ impl RaftStore {
         }
     }
 
-    /// Waits until everything acknowledged before the call is applied here.
+    /// Waits until every write acknowledged before this call is applied locally.
     async fn catch_up(&self) -> Result<(), StoreError> {
         let mut search = self.search();
         loop {
@@ -448,16 +449,16 @@ impl RaftStore {
         }
     }
 
-    /// Waits until the history that is compacted up to `revision` is removed here.
+    /// Waits until history compacted up to `revision` has been garbage-collected locally.
     pub(crate) async fn swept(&self, revision: Revision) -> Result<(), StoreError> {
         let mut compaction = self.state.machine.compaction();
         let swept = compaction.wait_for(|now| now.swept >= revision);
         let stopped = || self.unavailable(Some("this master is shutting down".into()));
-        // The sender lives in the state.
+        // `wait_for` cannot fail: the state owns the sender.
         self.cancel.run_until_cancelled(swept).await.map(drop).ok_or_else(stopped)
     }
 
-    /// Runs what reads a lot away from the async threads.
+    /// Runs I/O-heavy work on tokio's blocking pool.
     pub(crate) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&State) -> Result<T, StoreError> + Send + 'static,
@@ -467,14 +468,15 @@ impl RaftStore {
         done.map_err(|error| StoreError::Internal(error.to_string()))?
     }
 
-    /// The same for what any client may ask for: a few at a time, or their threads would crowd out Raft's.
+    /// Like [`Self::blocking`], with a concurrency limit so that client scans cannot starve the
+    /// Raft thread of CPU.
     async fn scan<T: Send + 'static>(
         &self,
         work: impl FnOnce(&State) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        // Nobody closes it.
+        // Cannot fail: the semaphore is never closed.
         let permit = Arc::clone(&self.scans).acquire_owned().await;
-        // It goes with the work, which is not over when its caller gives up.
+        // Move the permit into the closure, which keeps running if the caller is cancelled.
         let work = move |state: &State| {
             let _permit = permit;
             work(state)
@@ -504,7 +506,7 @@ fn has_small_result(txn: &TxnRequest) -> bool {
     })
 }
 
-/// Bytes of the files in a directory; those that vanish meanwhile count nothing.
+/// Total size of the files in a directory, ignoring files deleted concurrently.
 fn size(directory: &Path) -> u64 {
     let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
     entries.flatten().filter_map(|entry| entry.metadata().ok()).map(|file| file.len()).sum()

@@ -44,12 +44,12 @@ use crate::store::storage::{Storage, open_storage};
 use crate::write::forward::{LeaderForwarder, LocalProposer};
 
 impl RaftStore {
-    /// Opens the data directory, joins the other masters, and serves them. Returns before a
-    /// leader is elected. When `cancel` is cancelled the store shuts down as by
-    /// [`RaftStore::shutdown`].
+    /// Opens the data directory, starts Raft and serves the other masters. Returns before a leader
+    /// is elected. Cancelling `cancel` triggers [`RaftStore::shutdown`].
     ///
     /// # Errors
-    /// [`RaftStoreError`] says what is wrong with the options, the directory, or the port.
+    /// If the options are invalid, the data directory is unusable, or the peer port cannot be
+    /// bound.
     pub async fn start(
         options: Options,
         cancel: CancellationToken,
@@ -57,8 +57,8 @@ impl RaftStore {
         options.validate()?;
         let config = options.raft_config()?;
         let data_dir = &options.data_dir;
-        // With nobody else to ask, there is nothing to wait for. Nothing is written where a disk may
-        // be missing.
+        // A sole master has no peers to wait for, so fail immediately. Write nothing, since the
+        // disk may just not be mounted.
         let alone = options.initial_members.len() == 1;
         if alone && options.cluster_exists() && !data_dir.join("log").exists() {
             return Err(RaftStoreError::AlreadyBootstrapped {
@@ -75,7 +75,7 @@ impl RaftStore {
         if data_dir.join(RECOVERING).exists() {
             return Err(RaftStoreError::Recovering { path: options.data_dir });
         }
-        // Before anything is written: a taken port must leave no trace.
+        // Bind first, so that a port conflict leaves no identity or databases behind.
         let listener = listen(&options.peer_listen)?;
         let opened = Opened::open(&options, config, lock).await?;
         let (reader, pristine) = (opened.reader.clone(), opened.pristine);
@@ -95,7 +95,8 @@ impl RaftStore {
     fn on(opened: Opened, options: &Options) -> Self {
         let Opened { identity, peers, raft, state, .. } = opened;
         let id = identity.member_id;
-        // Not the caller's token: an orderly end needs the tasks a little longer.
+        // Use a separate token: a graceful shutdown needs the tasks to outlive the caller's
+        // cancellation.
         let cancel = CancellationToken::new();
         let reads = ReadIndex::start(raft.clone(), Arc::clone(&peers), Arc::clone(&state), &cancel);
         let leases = Leases { lessor: Arc::clone(state.machine.lessor()), reads: reads.clone() };
@@ -172,7 +173,7 @@ impl RaftStore {
             space: Arc::clone(&self.space),
             cancel: self.cancel.clone(),
         };
-        // The task "peer service": without it this master is cut off, so its failure is fatal.
+        // A failure of the peer server is fatal, since it cuts this master off.
         let fatal = self.fatal.clone();
         self.tasks.spawn(async move {
             if let Err(error) = PeerServer::run(handlers, listener).await {
@@ -183,7 +184,7 @@ impl RaftStore {
 
     fn spawn_tasks(self: &Arc<Self>, options: &Options, log: LogReader) {
         let election = options.election_timeout;
-        // The task "leader watch": without it a dead leader is noticed by its silence.
+        // If this task dies, a failed leader is still detected by the election timeout.
         let watch = FailureDetector {
             raft: self.raft.clone(),
             peers: Arc::clone(&self.peers),
@@ -192,7 +193,7 @@ impl RaftStore {
             timeout: Arc::clone(&self.suspicion),
         };
         self.tasks.spawn(watch.run(self.cancel.clone()));
-        // The task "leadership": ends only with Raft, whose end is fatal.
+        // This task exits early only if Raft stops, which is fatal.
         let leadership = LeadershipTask {
             raft: self.raft.clone(),
             state: Arc::clone(&self.state),
@@ -258,12 +259,13 @@ impl RaftStore {
         });
     }
 
-    /// The task "raft watch": turns the end of RaftCore into a fatal failure.
+    /// Spawns a task that signals a fatal error if RaftCore exits unexpectedly.
     fn spawn_raft_watch(&self) {
         let (mut server, metrics) = (self.raft.server_metrics(), self.raft.metrics());
         let (fatal, cancel) = (self.fatal.clone(), self.cancel.clone());
         self.tasks.spawn(async move {
-            // They change rarely, the others with each entry, and their sender ends with RaftCore.
+            // Watch the server metrics: their sender is dropped with RaftCore, and unlike the full
+            // metrics they rarely change.
             let ended = async { while server.changed().await.is_ok() {} };
             tokio::select! {
                 () = cancel.cancelled() => return,
@@ -271,7 +273,7 @@ impl RaftStore {
             }
             let state = metrics.borrow_watched().running_state.clone();
             match state {
-                // Ours: `shutdown` cancels right after Raft has ended.
+                // A normal stop by `shutdown`, which cancels the token right afterwards.
                 Err(openraft::errors::Fatal::Stopped) => {}
                 Err(_) if cancel.is_cancelled() => {}
                 Err(error) => fatal.signal(format!("raft: {error}")),
@@ -280,8 +282,8 @@ impl RaftStore {
         });
     }
 
-    /// The task "shutdown": carries the caller's cancellation out. Not tracked, for it waits
-    /// for the tracked tasks.
+    /// Spawns a task that shuts the store down when the caller's token is cancelled. It is not
+    /// tracked, because it waits for the tracked tasks.
     fn spawn_shutdown(self: &Arc<Self>, cancel: CancellationToken) {
         let store = Arc::downgrade(self);
         let ended = self.cancel.clone();
@@ -297,7 +299,7 @@ impl RaftStore {
     }
 }
 
-/// What a store works on: its directory, and Raft.
+/// The opened data directory and the Raft node running on it.
 struct Opened {
     identity: Identity,
     peers: Arc<Peers>,
@@ -305,16 +307,16 @@ struct Opened {
     state: Arc<State>,
     reader: LogReader,
     writer: WriterThread,
-    /// The newest that the directory knows of.
+    /// The term of the persisted vote.
     term: Term,
-    /// Was there no log?
+    /// Whether the log was empty, with no vote or entries.
     pristine: bool,
     fatal: Fatal,
     lock: DirectoryLock,
 }
 
 impl Opened {
-    /// Makes the directory this member's, opens its databases, and starts Raft on them.
+    /// Claims the data directory, opens its databases, and starts Raft on them.
     async fn open(
         options: &Options,
         config: openraft::Config,
@@ -339,20 +341,20 @@ impl Opened {
     }
 }
 
-/// Waits until Raft tells of this term: before it runs it tells of a member that has never voted, and
-/// whoever asks this master for its term would see it go back.
+/// Waits until Raft's metrics show the persisted term. They start at term 0, so clients would
+/// otherwise see this master's term go backwards.
 async fn knows(raft: &Raft, term: Term, limit: Duration) -> Result<(), RaftStoreError> {
     let told =
         raft.wait(Some(limit)).metrics(|now| now.current_term >= term, "the stored vote").await;
     told.map(drop).map_err(|error| RaftStoreError::Raft(error.to_string()))
 }
 
-/// Half again as long as the longest election, in whole seconds, as in etcd.
+/// 1.5 times the election timeout, rounded up to whole seconds, as in etcd.
 fn min_lease_ttl(election: Duration) -> i64 {
     i64::try_from((election * 3 / 2).as_secs_f64().ceil() as u64).unwrap_or(i64::MAX).max(1)
 }
 
-/// Whose directory it is; a new one becomes this master's.
+/// Loads the data directory's identity, or creates one if the directory is new.
 async fn identify(options: &Options, peers: &Peers) -> Result<Identity, RaftStoreError> {
     let member_id = match Identity::read(&options.data_dir)? {
         Some(found) => found.member_id,
@@ -364,8 +366,8 @@ async fn identify(options: &Options, peers: &Peers) -> Result<Identity, RaftStor
     Ok(Identity::new(options, member_id).claim(&options.data_dir)?.0)
 }
 
-/// This master under its id, and the others: their positions may be wrong in a cluster that has
-/// changed, but they are only asked questions.
+/// The initial members, with this master under its real ID. The others' position-based IDs may be
+/// wrong after membership changes, but they are used only for state queries.
 fn nodes_around(id: MemberId, options: &Options) -> BTreeMap<MemberId, MemberNode> {
     let nodes = initial_nodes(&options.initial_members);
     let (own, mut others): (BTreeMap<_, _>, BTreeMap<_, _>) =

@@ -16,7 +16,7 @@ use crate::metrics::Metrics;
 use crate::raft::types::log_id;
 use crate::state::State;
 
-/// Block cache of both databases together.
+/// Size of the block cache shared by both databases.
 const CACHE_BYTES: usize = 16 << 20;
 
 /// The databases of a data directory.
@@ -32,7 +32,7 @@ pub(crate) async fn open_storage(
     fatal: Fatal,
 ) -> Result<Storage, RaftStoreError> {
     let data_dir = directory.to_owned();
-    // Recovery may read a lot.
+    // Use the blocking pool, since WAL recovery may read a lot.
     let open = move || {
         let cache = Cache::new_lru_cache(CACHE_BYTES);
         let metrics = Arc::new(Metrics::default());
@@ -41,9 +41,9 @@ pub(crate) async fn open_storage(
         let (state, snapshots) = (data_dir.join("state"), data_dir.join("snapshots"));
         let state = State::open(&state, &snapshots, &cache, metrics, fatal)?;
         if state.next_index() > log.next_index() {
-            // What is committed may be applied before it is in the log here, and be lost there. The
-            // log then begins anew after the state, and a new member could not go on from a snapshot
-            // that is older.
+            // Committed entries can be applied before they are in the local log, and then be lost
+            // from it in a crash. The log then restarts after the state, so a new member could not
+            // catch up from an older snapshot.
             let built = state.snapshots.build(&state.backend);
             built.map_err(|error| {
                 RaftStoreError::io("cannot build a snapshot in", &snapshots, error)
@@ -61,8 +61,9 @@ pub(crate) async fn open_storage(
     Ok(storage)
 }
 
-/// A state that came from another member may be ahead of a part of the log that was never committed.
-/// If the log has another entry at the state's index, all that follows is of a deposed leader.
+/// Drops log entries that conflict with a state copied from another member. If the log has a
+/// different entry at the applied index, it and all later entries came from a deposed leader and
+/// were never committed.
 async fn drop_contradicted_entries(storage: &mut Storage) -> io::Result<()> {
     let applied = *storage.state.applied().borrow();
     let Some(index) = applied.next_index.checked_sub(1) else { return Ok(()) };
@@ -79,8 +80,8 @@ async fn drop_contradicted_entries(storage: &mut Storage) -> io::Result<()> {
     storage.log.purge(applied).await
 }
 
-/// The databases sync what is inside their directories. The names of those, and of the data
-/// directory, may be new as well: without them a power cut would leave a member without its log.
+/// Fsyncs the data directory and its parent. RocksDB syncs only inside its own directories, so a
+/// power loss could otherwise drop their new directory entries, and with them the log.
 fn sync_names(data_dir: &Path) -> Result<(), RaftStoreError> {
     let parent = data_dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     for directory in [Some(data_dir), parent].into_iter().flatten() {

@@ -34,7 +34,7 @@ async fn write(cluster: &Cluster, i: usize, key: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_cluster_has_the_newest_version_and_an_incarnation_that_all_record() {
+async fn bootstrap_records_version_and_incarnation() {
     let cluster = Cluster::start(|_| {}).await;
     let leader = cluster.store(cluster.leader().await.0);
     assert_eq!(leader.status().cluster_version, NEWEST_VERSION);
@@ -52,7 +52,7 @@ async fn a_new_cluster_has_the_newest_version_and_an_incarnation_that_all_record
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn two_empty_disks_of_three_found_no_second_cluster() {
+async fn two_wiped_disks_do_not_rebootstrap() {
     let mut cluster = Cluster::start(|_| {}).await;
     until("all have registered", async || {
         (cluster.store(2).state.machine.instances().unwrap().len() == 3).then_some(())
@@ -65,7 +65,7 @@ async fn two_empty_disks_of_three_found_no_second_cluster() {
         std::fs::remove_dir_all(cluster.data_dir(i)).unwrap();
         cluster.restart(i).await;
     }
-    // However long the third stays down.
+    // The empty members must keep waiting while the third is down.
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!((0..2).all(|i| !*cluster.store(i).admitted.borrow()));
     cluster.restart(2).await;
@@ -77,7 +77,7 @@ async fn two_empty_disks_of_three_found_no_second_cluster() {
 }
 
 #[tokio::test]
-async fn a_lone_initial_member_that_has_run_before_refuses_an_empty_directory() {
+async fn bootstrapped_sole_master_refuses_empty_directory() {
     let cluster = Cluster::empty("http", |options| {
         options.initial_members.truncate(1);
         options.may_found = false;
@@ -88,7 +88,7 @@ async fn a_lone_initial_member_that_has_run_before_refuses_an_empty_directory() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_with_an_older_copy_of_its_directory_catches_up() {
+async fn follower_catches_up_after_disk_rollback() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let follower = cluster.other_than(leader);
@@ -109,7 +109,7 @@ async fn a_follower_with_an_older_copy_of_its_directory_catches_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transfer_to_a_dead_voter_is_refused_and_one_that_hangs_is_undone() {
+async fn transfer_to_dead_voter_is_refused_or_aborted() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, term) = cluster.leader().await;
     let dead = cluster.other_than(leader);
@@ -122,7 +122,7 @@ async fn a_transfer_to_a_dead_voter_is_refused_and_one_that_hangs_is_undone() {
     cluster.put(leader, "k", "v").await.unwrap();
     assert_eq!(cluster.leader().await, (leader, term));
 
-    // It dies just after the check, and the third master does not step in.
+    // Simulate the target dying just after the health check, with the third master not campaigning.
     cluster.store(cluster.other_than(leader)).raft.runtime_config().elect(false);
     cluster
         .on(leader, move |store| async move { store.members.transfer_to(id).await })
@@ -133,7 +133,7 @@ async fn a_transfer_to_a_dead_voter_is_refused_and_one_that_hangs_is_undone() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_corrupt_member_with_the_longest_log_passes_it_on() {
+async fn corrupt_member_with_longest_log_replicates_it() {
     let mut cluster =
         Cluster::start(|options| options.election_timeout = Duration::from_secs(1)).await;
     let (leader, _) = cluster.leader().await;
@@ -157,12 +157,12 @@ async fn a_corrupt_member_with_the_longest_log_passes_it_on() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_rebuild_follows_the_members_and_drops_a_stale_log_tail() {
+async fn rebuild_uses_recorded_peers_and_drops_stale_tail() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (first, term) = cluster.leader().await;
     write(&cluster, first, "before").await;
     cluster.kill(first);
-    // Entries that the deposed leader could not replicate, beyond all that the others will write.
+    // Append unreplicated entries of the deposed leader, more than the others will write.
     let dir = cluster.data_dir(first);
     let append = async |log: &mut crate::log::LogStore| {
         let next = log.next_index();
@@ -189,7 +189,7 @@ async fn a_rebuild_follows_the_members_and_drops_a_stale_log_tail() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_log_is_kept_while_a_snapshot_is_in_flight() {
+async fn snapshot_transfer_defers_log_purge() {
     let cluster =
         Cluster::start(|options| (options.snapshot_every, options.log_keep) = (20, 4)).await;
     let (leader, _) = cluster.leader().await;
@@ -199,7 +199,7 @@ async fn the_log_is_kept_while_a_snapshot_is_in_flight() {
     }
     let purged = |i| cluster.store(i).raft_metrics().purged;
     until("a follower purges", async || purged(cluster.other_than(leader))).await;
-    // The leader has had a turn as well by then.
+    // Wait long enough for the leader's purge check to run too.
     tokio::time::sleep(Duration::from_millis(1_100)).await;
     assert_eq!(purged(leader), None);
     cluster.store(leader).peers.transfers.fetch_sub(1, Relaxed);
@@ -208,7 +208,7 @@ async fn the_log_is_kept_while_a_snapshot_is_in_flight() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_with_a_full_disk_steps_aside_until_the_quorum_needs_it() {
+async fn full_disk_member_stays_offline_unless_needed() {
     let mut cluster = Cluster::start(|options| {
         // No disk has this much free.
         options.disk_reserve = if options.name == "m3" { 1 << 60 } else { 0 };
@@ -226,7 +226,7 @@ async fn a_member_with_a_full_disk_steps_aside_until_the_quorum_needs_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_member_with_a_smaller_quota_or_a_dead_ones_alarm_stops_no_write() {
+async fn one_full_member_does_not_block_writes() {
     let mut cluster = Cluster::start(|options| {
         if options.name == "m3" {
             options.size_budget = 1;

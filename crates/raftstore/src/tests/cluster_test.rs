@@ -52,8 +52,8 @@ pub(crate) async fn until<T>(what: &str, mut check: impl AsyncFnMut() -> Option<
     }
 }
 
-/// An address where nobody listens, and that nobody else is given: it is held, without listening,
-/// until the process ends.
+/// Reserves an address that refuses connections. The socket stays bound, without listening, until
+/// the process exits, so that no other test gets the port.
 pub(crate) fn free_address() -> SocketAddr {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
@@ -76,7 +76,8 @@ impl Cluster {
         for i in 0..3 {
             cluster.restart(i).await;
         }
-        // Before that a member has no vote, and when another one is killed it may never get it.
+        // A member cannot vote until it is admitted, and may never be admitted once another is
+        // killed.
         until("all take part", async || {
             (0..3).all(|i| *cluster.store(i).admitted.borrow()).then_some(())
         })
@@ -84,7 +85,7 @@ impl Cluster {
         cluster
     }
 
-    /// Three members that do not run and have no data.
+    /// Creates three members without starting them or creating any data.
     pub fn empty(scheme: &str, tune: impl Fn(&mut Options) + Send + Sync + 'static) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let mut cluster =
@@ -95,7 +96,7 @@ impl Cluster {
         cluster
     }
 
-    /// A place for another member, which does not run yet; and the request that adds it.
+    /// Allocates another member without starting it, and returns the request that adds it.
     pub fn one_more(&mut self, scheme: &str) -> NewMember {
         let id = self.members.len() + 1;
         let member = InitialMember {
@@ -119,7 +120,7 @@ impl Cluster {
         let name = &self.members[i].name;
         let mut options =
             Options::new(self.data_dir(i), "test", name, address, self.members.clone());
-        // A busy machine alone shall neither change the leader nor fail a request.
+        // Use long timeouts, so that a busy machine causes no elections or failed requests.
         options.election_timeout = Duration::from_secs(3);
         options.request_timeout = TIMEOUT;
         (self.tune)(&mut options);
@@ -130,7 +131,7 @@ impl Cluster {
         use RaftStoreError as E;
         assert!(self.nodes[i].store.is_none());
         let runtime = runtime();
-        // What a killed member held is released when its last thread has ended.
+        // Retry until the killed member's threads have exited and released its port and locks.
         let store = until("the member starts", async || {
             let start = RaftStore::start(self.options(i), CancellationToken::new());
             match runtime.spawn(start).await.unwrap() {
@@ -146,7 +147,7 @@ impl Cluster {
         self.nodes[i] = Node { runtime: Some(runtime), store: Some(store) };
     }
 
-    /// As SIGKILL does: nothing gets a chance to say goodbye.
+    /// Stops the member abruptly, like SIGKILL.
     pub fn kill(&mut self, i: usize) {
         let node = &mut self.nodes[i];
         node.store = None;
@@ -161,7 +162,7 @@ impl Cluster {
         (0..self.nodes.len()).filter(|i| self.nodes[*i].store.is_some()).collect()
     }
 
-    /// Runs `work` where a master would: on the member's own runtime.
+    /// Runs `work` on the member's own runtime, as a master would.
     pub async fn on<T: Send + 'static, F>(
         &self,
         i: usize,
@@ -188,7 +189,7 @@ impl Cluster {
         response.kvs.first().map(|kv| String::from_utf8(kv.value.to_vec()).unwrap())
     }
 
-    /// The member that is ready to lead, with its term.
+    /// Waits for a ready leader, and returns its index and term.
     pub async fn leader(&self) -> (usize, u64) {
         until("a leader", async || {
             self.alive().into_iter().find_map(|i| {
@@ -199,7 +200,7 @@ impl Cluster {
         .await
     }
 
-    /// Another member that lives.
+    /// A running member other than `leader`.
     pub fn other_than(&self, leader: usize) -> usize {
         self.alive().into_iter().find(|i| *i != leader).unwrap()
     }
@@ -222,7 +223,7 @@ impl Cluster {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_member_writes_reads_and_watches() {
+async fn every_member_serves_writes_reads_and_watches() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let watching = cluster.other_than(leader);
@@ -254,7 +255,7 @@ async fn every_member_writes_reads_and_watches() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_acknowledged_write_is_lost_when_the_leader_dies() {
+async fn acknowledged_writes_survive_leader_crash() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, term) = cluster.leader().await;
     let writer = cluster.other_than(leader);
@@ -284,7 +285,7 @@ async fn no_acknowledged_write_is_lost_when_the_leader_dies() {
     until("writes", async || (acknowledged.load(Ordering::Relaxed) > 50).then_some(())).await;
     let killed = Instant::now();
     cluster.kill(leader);
-    // What was on its way may still be answered: one write more than that is new.
+    // One in-flight write may still be acknowledged, so wait for a second.
     let before = acknowledged.load(Ordering::Relaxed);
     until("the next write", async || {
         (acknowledged.load(Ordering::Relaxed) > before + 1).then_some(())
@@ -313,7 +314,7 @@ async fn no_acknowledged_write_is_lost_when_the_leader_dies() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_minority_neither_writes_nor_reads_linearizably() {
+async fn minority_rejects_writes_and_linearizable_reads() {
     let mut cluster =
         Cluster::start(|options| options.request_timeout = Duration::from_secs(2)).await;
     cluster.leader().await;
@@ -321,7 +322,7 @@ async fn a_minority_neither_writes_nor_reads_linearizably() {
     cluster.equal_hashes().await;
     let (leader, _) = cluster.leader().await;
     let followers: Vec<_> = cluster.alive().into_iter().filter(|i| *i != leader).collect();
-    // First a leader without followers, later a follower without a leader.
+    // Test a leader without followers first, then a follower without a leader.
     for i in &followers {
         cluster.kill(*i);
     }
@@ -348,7 +349,7 @@ async fn a_minority_neither_writes_nor_reads_linearizably() {
         .await
         .unwrap();
     assert_eq!(stale.kvs[0].value, "v");
-    // With a majority it goes on.
+    // The cluster recovers once it has a quorum again.
     cluster.restart(followers[1]).await;
     cluster.leader().await;
     cluster.put(followers[0], "k", "again").await.unwrap();
@@ -356,9 +357,9 @@ async fn a_minority_neither_writes_nor_reads_linearizably() {
     cluster.stop().await;
 }
 
-/// Its questions go over one stream, which ends with the leader's first life.
+/// The follower's cached ReadIndex stream breaks when the leader restarts.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_reads_when_the_leader_that_it_asked_leads_again() {
+async fn follower_reads_after_leader_restarts_and_returns() {
     let mut cluster = Cluster::start(|_| ()).await;
     let (leader, _) = cluster.leader().await;
     let follower = cluster.other_than(leader);
@@ -373,7 +374,7 @@ async fn a_follower_reads_when_the_leader_that_it_asked_leads_again() {
         if now == leader {
             return Some(());
         }
-        // It may not have caught up yet.
+        // The transfer fails until the target has caught up.
         let moved =
             |store: Arc<RaftStore>| async move { store.transfer_leadership(Some(id)).await };
         let _ = cluster.on(now, moved).await;
@@ -386,7 +387,7 @@ async fn a_follower_reads_when_the_leader_that_it_asked_leads_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_members_restart_with_everything() {
+async fn data_survives_full_cluster_restart() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (_, term) = cluster.leader().await;
     for i in 0..100 {
@@ -410,7 +411,7 @@ async fn all_members_restart_with_everything() {
     cluster.stop().await;
 }
 
-/// Kills a follower that has something; returns who leads, and the follower.
+/// Kills a follower that has some data. Returns the leader and that follower.
 async fn lose_a_follower(cluster: &mut Cluster) -> (usize, usize) {
     let (leader, _) = cluster.leader().await;
     let lagging = cluster.other_than(leader);
@@ -420,14 +421,14 @@ async fn lose_a_follower(cluster: &mut Cluster) -> (usize, usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_far_behind_gets_a_snapshot() {
+async fn lagging_member_catches_up_from_snapshot() {
     let mut cluster = Cluster::start(|options| {
         options.snapshot_every = 200;
         options.log_keep = 20;
     })
     .await;
     let (leader, lagging) = lose_a_follower(&mut cluster).await;
-    // One after the other: each is an entry.
+    // Write sequentially, so that each put is its own log entry.
     for i in 0..1_000 {
         cluster.put(leader, &format!("k{i}"), "v").await.unwrap();
     }
@@ -443,7 +444,7 @@ async fn a_member_far_behind_gets_a_snapshot() {
         snapshot.is_some_and(|id| id.index > 500).then_some(())
     })
     .await;
-    // It takes part again, and what it got is still there after a restart.
+    // The member serves again, and the installed snapshot survives a restart.
     cluster.put(lagging, "last", "v").await.unwrap();
     cluster.kill(lagging);
     cluster.restart(lagging).await;
@@ -453,9 +454,9 @@ async fn a_member_far_behind_gets_a_snapshot() {
     cluster.stop().await;
 }
 
-/// Of large entries there are too few for the limits that count them.
+/// A few large entries never reach the limits that are based on entry count.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_of_large_entries_is_kept_short_too() {
+async fn log_is_purged_by_size() {
     let mut cluster = Cluster::start(|options| {
         options.snapshot_bytes = 8 << 20;
         options.log_keep_bytes = 2 << 20;
@@ -486,7 +487,7 @@ fn info(cluster: &Cluster, i: usize) -> MemberNode {
     })
 }
 
-/// What a member answers. A connection that was not made in time is tried again.
+/// Queries a member's state, retrying while it is unavailable.
 async fn state(peers: &Peers, info: &MemberNode) -> Result<StateReply, tonic::Status> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
@@ -501,7 +502,7 @@ async fn state(peers: &Peers, info: &MemberNode) -> Result<StateReply, tonic::St
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn wrong_starts_say_what_is_wrong() {
+async fn invalid_start_reports_the_cause() {
     let cluster = Cluster::start(|_| {}).await;
     cluster.leader().await;
     let start = |options: Options| RaftStore::start(options, CancellationToken::new());
@@ -518,7 +519,7 @@ async fn wrong_starts_say_what_is_wrong() {
     let error = start(options).await.unwrap_err();
     assert!(error.to_string().contains("m1, m2, m3"), "{error}");
 
-    // Another cluster's master is refused by ours and its directory by us.
+    // Both a peer call and a data directory with another cluster ID are rejected.
     let dir = cluster.data_dir(0);
     let peers = Peers::new("other", None, Default::default()).unwrap();
     let status = state(&peers, &info(&cluster, 0)).await.unwrap_err();
@@ -526,10 +527,10 @@ async fn wrong_starts_say_what_is_wrong() {
     let mut foreign = cluster.options(0);
     cluster.stop().await;
     foreign.cluster_id = "other".into();
-    // The old port may be in use a moment longer.
+    // The old port may still be in use.
     foreign.peer_listen = TcpListener::bind("127.0.0.1:0").unwrap().into();
     assert_eq!(foreign.data_dir, dir);
-    // The temporary directory is gone with the cluster: an identity is enough here.
+    // Stopping the cluster deleted its directory; recreating the identity file is enough.
     std::fs::create_dir_all(&dir).unwrap();
     let identity = r#"{"cluster_id":"test","member_id":1,"name":"m1","instance":1}"#;
     std::fs::write(dir.join("identity.json"), identity).unwrap();
@@ -539,7 +540,7 @@ async fn wrong_starts_say_what_is_wrong() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_other_user_of_the_machine_reads_what_a_master_keeps() {
+async fn data_directories_are_owner_only() {
     let cluster = Cluster::start(|_| {}).await;
     for kept in ["log", "state", "snapshots"] {
         let mode = cluster.data_dir(0).join(kept).metadata().unwrap().permissions().mode();
@@ -548,7 +549,7 @@ async fn no_other_user_of_the_machine_reads_what_a_master_keeps() {
     cluster.stop().await;
 }
 
-/// Certificates of one authority, for each of these organisations.
+/// Issues one certificate per organisation, all from the same new CA.
 fn certificates<const N: usize>(organisations: [&str; N]) -> [Tls; N] {
     let authority = CertificateAuthority::new().unwrap();
     organisations.map(|organisation| {
@@ -559,7 +560,7 @@ fn certificates<const N: usize>(organisations: [&str; N]) -> [Tls; N] {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn masters_speak_tls_and_refuse_strangers() {
+async fn peer_tls_accepts_only_master_certificates() {
     let [tls, node] = certificates(["system:masters", "system:nodes"]);
     let [foreign] = certificates(["system:masters"]);
     let mut cluster = Cluster::start_with("https", move |options| {
@@ -573,21 +574,21 @@ async fn masters_speak_tls_and_refuse_strangers() {
     let info = info(&cluster, leader);
     let peers =
         |tls: Tls| Peers::new("test", Some(Gate::new(tls.into())), Default::default()).unwrap();
-    // A certificate of another authority opens nothing, and nor does one of a node.
+    // A certificate from another CA is rejected, and so is a node's certificate.
     let mut client = peers(foreign).get(1, &info).unwrap().urgent();
     client.state(StateRequest {}).await.unwrap_err();
     let refused = state(&peers(node), &info).await.unwrap_err();
     assert_eq!(refused.code(), tonic::Code::PermissionDenied, "{refused}");
     assert!(refused.message().contains("is not a master"), "{refused}");
-    // And a dead leader is noticed as without TLS.
+    // Leader failover also works over TLS.
     cluster.kill(leader);
     until("a write", async || cluster.put(follower, "k", "w").await.ok()).await;
     cluster.stop().await;
 }
 
-/// Also those that a caller with other threads was the first to use.
+/// A connection must survive the runtime of the caller that first used it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn connections_live_on_the_threads_of_the_store() {
+async fn connections_outlive_caller_runtime() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let info = info(&cluster, leader);
@@ -599,15 +600,15 @@ async fn connections_live_on_the_threads_of_the_store() {
         info
     });
     let info = asked.await.unwrap();
-    // At once: a connection that has to be made anew did not live on.
+    // Do not retry here, since that would hide a reconnect.
     let mut client = peers.get(1, &info).unwrap().urgent();
     client.state(StateRequest {}).await.unwrap();
     cluster.stop().await;
 }
 
-/// Else the master would live on, and never take part again.
+/// Otherwise the master would keep running without ever participating in Raft again.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_end_of_raft_is_fatal() {
+async fn raft_core_panic_is_fatal() {
     let cluster = Cluster::start(|_| {}).await;
     let store = cluster.store(0);
     let broken = store.raft.external_request(|_| panic!("this test ends RaftCore")).await;

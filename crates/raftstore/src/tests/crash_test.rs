@@ -28,11 +28,11 @@ use crate::tests::cluster_test::until;
 use crate::{InitialMember, Options, RaftStore};
 
 const DIRECTORY: &str = "QUORATE_TEST_DIRECTORY";
-/// The child gives up after this time: then the place was never reached. Not after a number of
-/// writes: a snapshot, and what follows from it, may take as long as thousands of them.
+/// The child exits after this time if it never hits the failpoint. A write count would not work as
+/// the limit, since a snapshot and the purge after it may take as long as thousands of writes.
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Places, and at which visit the child dies there.
+/// Failpoints, each with the hit count at which the child is killed.
 const PLACES: &[(&str, u64)] = &[
     ("vote-before-sync", 0),
     ("vote-after-sync", 0),
@@ -65,7 +65,7 @@ async fn open(directory: &Path) -> Arc<RaftStore> {
     RaftStore::start(options, CancellationToken::new()).await.unwrap()
 }
 
-/// Runs `test` of this file in a process of its own; returns what it printed and its signal.
+/// Runs `test` from this file in a child process. Returns its stdout and the signal that killed it.
 fn child(test: &str, directory: &Path, place: &str, visit: u64) -> (String, Option<i32>) {
     let child = Command::new(std::env::current_exe().unwrap())
         .args(["--exact", &format!("tests::crash_test::{test}"), "--ignored", "--nocapture"])
@@ -80,7 +80,7 @@ fn child(test: &str, directory: &Path, place: &str, visit: u64) -> (String, Opti
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_survives_a_death_at_any_place() {
+async fn acknowledged_writes_survive_crash_at_any_failpoint() {
     for (place, visit) in PLACES {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_owned();
@@ -96,7 +96,7 @@ async fn what_was_acknowledged_survives_a_death_at_any_place() {
         let there: HashSet<&[u8]> = found.kvs.iter().map(|kv| &kv.key[..]).collect();
         let lost: Vec<_> = acknowledged.iter().filter(|k| !there.contains(k.as_bytes())).collect();
         assert!(lost.is_empty(), "{place}:{visit}: {lost:?} of {} are lost", acknowledged.len());
-        // At most the one that was on its way.
+        // At most one unacknowledged write, which was in flight, may have been stored.
         assert!(found.kvs.len() <= acknowledged.len() + 1, "{place}:{visit}");
         assert_eq!(found.revision, found.kvs.len() as u64 + 1, "{place}:{visit}: a write twice");
         assert!(store.scrub().await.unwrap(), "{place}:{visit}");
@@ -105,7 +105,7 @@ async fn what_was_acknowledged_survives_a_death_at_any_place() {
     }
 }
 
-/// No test: what the one above starts.
+/// Not a test: the child process of the test above.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a child process of another test"]
 async fn writing_child() {
@@ -118,7 +118,7 @@ async fn writing_child() {
     }
 }
 
-/// Old and new content of a state into which a snapshot is installed.
+/// A snapshot source in which every value is `generation`.
 fn content(generation: &'static [u8]) -> impl Fn(Sink<'_>) -> std::io::Result<()> {
     move |sink| {
         for n in 0..1000_u32 {
@@ -129,14 +129,14 @@ fn content(generation: &'static [u8]) -> impl Fn(Sink<'_>) -> std::io::Result<()
 }
 
 #[test]
-fn an_installation_that_dies_leaves_the_old_state_or_the_new_one() {
+fn snapshot_install_is_atomic_under_sigkill() {
     for (place, expected) in [
         ("install-after-fill", b"old"),
         ("state-install-before-flip", b"old"),
         ("state-install-after-flip", b"new"),
     ] {
         let dir = tempfile::tempdir().unwrap();
-        // The first installation is the one of the old content.
+        // Crash in the second installation; the first one installs the old content.
         let (printed, signal) = child("installing_child", dir.path(), place, 1);
         assert_eq!(signal, Some(9), "{place} was not reached: {printed}");
         let backend = RocksBackend::open(dir.path(), &Cache::new_lru_cache(1 << 20)).unwrap();
@@ -149,7 +149,7 @@ fn an_installation_that_dies_leaves_the_old_state_or_the_new_one() {
     }
 }
 
-/// No test: what the one above starts.
+/// Not a test: the child process of the test above.
 #[test]
 #[ignore = "a child process of another test"]
 fn installing_child() {
@@ -161,10 +161,10 @@ fn installing_child() {
     std::thread::sleep(Duration::from_secs(5));
 }
 
-/// What is committed is applied before it is in this member's log when the others are faster; a new
-/// member that gets its entries from here begins with a snapshot, and needs those that follow it.
+/// If the other members are faster, a committed entry is applied here before it is in the local
+/// log. A new member that catches up from this one needs a snapshot and every entry after it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_log_that_was_lost_behind_the_state_leaves_no_gap_after_the_snapshot() {
+async fn startup_snapshots_state_ahead_of_log() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).await;
     store.txn(TxnRequest::put("k", "v")).await.unwrap();
@@ -194,9 +194,9 @@ async fn a_log_that_was_lost_behind_the_state_leaves_no_gap_after_the_snapshot()
     store.shutdown().await;
 }
 
-/// etcd #18055: two snapshots in quick succession made it panic.
+/// etcd panicked on two snapshots in quick succession.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn snapshots_in_quick_succession_are_one() {
+async fn concurrent_snapshot_builds_keep_only_one() {
     let dir = tempfile::tempdir().unwrap();
     let store = open(dir.path()).await;
     store.txn(TxnRequest::put("k", "v")).await.unwrap();
@@ -215,12 +215,13 @@ async fn snapshots_in_quick_succession_are_one() {
     assert_eq!(kept, 1);
 }
 
-/// Keys that `compacting_child` writes at each revision, which is their value.
+/// Number of keys that `compacting_child` writes at each revision, with the revision as their
+/// value.
 const KEYS: u64 = 100;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_sweep_that_dies_takes_nothing_that_can_be_read_and_is_finished_later() {
-    // The later ones come after snapshots, which bring a part of a sweep to the disk.
+async fn mvcc_gc_resumes_safely_after_crash() {
+    // The later crashes follow snapshots, which flush a partly finished garbage collection to disk.
     for visit in [0, 7, 30, 45] {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().to_owned();
@@ -254,7 +255,7 @@ async fn a_sweep_that_dies_takes_nothing_that_can_be_read_and_is_finished_later(
     }
 }
 
-/// No test: what the one above starts.
+/// Not a test: the child process of the test above.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a child process of another test"]
 async fn compacting_child() {

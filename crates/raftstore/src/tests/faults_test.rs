@@ -14,7 +14,7 @@ use rocksdb::Cache;
 use crate::state::RocksBackend;
 use crate::tests::cluster_test::{Cluster, until};
 
-/// Changes a value behind the back of a member that does not run.
+/// Corrupts a value directly in a stopped member's database.
 async fn tamper(cluster: &Cluster, i: usize, key: &str) {
     let path = cluster.data_dir(i).join("state");
     let backend = until("the database is free", async || {
@@ -51,7 +51,7 @@ async fn is_corrupt(cluster: &Cluster, i: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_whose_data_was_changed_finds_out_and_is_rebuilt() {
+async fn scrub_detects_corruption_and_rebuild_repairs_it() {
     let mut cluster =
         Cluster::start(|options| options.scrub_every = Duration::from_millis(200)).await;
     let (leader, _) = cluster.leader().await;
@@ -62,11 +62,11 @@ async fn a_member_whose_data_was_changed_finds_out_and_is_rebuilt() {
     tamper(&cluster, victim, "k").await;
     cluster.restart(victim).await;
     is_corrupt(&cluster, victim).await;
-    // The others go on.
+    // The other members keep serving.
     let (leader, _) = cluster.leader().await;
     assert_ne!(leader, victim);
     cluster.put(leader, "k2", "v").await.unwrap();
-    // A restart alone does not make it sound.
+    // A restart alone does not clear the alarm.
     cluster.kill(victim);
     cluster.restart(victim).await;
     is_corrupt(&cluster, victim).await;
@@ -81,7 +81,7 @@ async fn a_member_whose_data_was_changed_finds_out_and_is_rebuilt() {
         })
         .await;
     assert!(restored.index > 0);
-    // One that died on its way can be repeated.
+    // An interrupted rebuild can be rerun.
     let dir = cluster.data_dir(victim);
     std::fs::rename(dir.join("state"), dir.join("state.old")).unwrap();
     crate::rebuild(&cluster.options(victim)).await.unwrap();
@@ -99,7 +99,7 @@ async fn a_member_whose_data_was_changed_finds_out_and_is_rebuilt() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_differs_from_the_others_is_found_by_the_leader() {
+async fn leader_detects_diverged_member() {
     let mut cluster =
         Cluster::start(|options| options.check_every = Duration::from_millis(200)).await;
     let (leader, _) = cluster.leader().await;
@@ -109,18 +109,18 @@ async fn a_member_that_differs_from_the_others_is_found_by_the_leader() {
     cluster.kill(victim);
     tamper(&cluster, victim, "k").await;
     cluster.restart(victim).await;
-    // The next change of the key tells.
+    // The next write to the key makes the state hashes diverge.
     cluster.put(leader, "k", "w").await.unwrap();
     is_corrupt(&cluster, victim).await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_is_not_handed_to_a_member_with_wrong_data() {
+async fn leadership_transfer_skips_corrupt_member() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let others = (0..3).filter(|i| *i != leader);
-    // Of two that are equally far ahead the one with the greater id is taken.
+    // Corrupt the default target: of two equally up-to-date members, the higher ID is chosen.
     let corrupt = others.max_by_key(|i| cluster.store(*i).id()).unwrap();
     let id = cluster.store(corrupt).id();
     let alarm = quorate_store::Alarm { member: id, kind: AlarmKind::Corrupt.into() };

@@ -21,7 +21,8 @@ async fn put_leased(cluster: &Cluster, i: usize, key: &'static str, lease: Lease
     cluster.on(i, |store| async move { store.txn(txn).await }).await.unwrap();
 }
 
-/// On all members: any of them may be asked by one that has lost its disk.
+/// Waits until every member has applied all registrations, since a wiped master may query any of
+/// them.
 async fn all_have_registered(cluster: &Cluster) {
     until("all have registered", async || {
         let known = |i| cluster.store(i).state.machine.instances().unwrap().len();
@@ -31,7 +32,7 @@ async fn all_have_registered(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leases_end_by_the_leader_and_get_their_time_again_after_it() {
+async fn leases_expire_and_reset_on_failover() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let asked = cluster.other_than(leader);
@@ -63,7 +64,7 @@ async fn leases_end_by_the_leader_and_get_their_time_again_after_it() {
         (store.lease_keep_alive(id).await, store.lease_time_to_live(id, false).await)
     };
     assert_eq!(cluster.on(asked, gone).await, (Ok(0), Ok(None)));
-    // A new leader does not know what was left, so it gives everything.
+    // A new leader does not know the remaining time, so it resets leases to their full TTL.
     cluster.kill(leader);
     let (new, _) = cluster.leader().await;
     let info =
@@ -78,11 +79,11 @@ async fn leases_end_by_the_leader_and_get_their_time_again_after_it() {
     cluster.stop().await;
 }
 
-/// The bytes of all files below; links to one file count once.
+/// Total size of the files under `directory`, counting hard links once.
 fn bytes_in(directory: &std::path::Path, seen: &mut HashSet<u64>) -> u64 {
     let entries = std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap());
     let size = |entry: std::fs::DirEntry| match entry.metadata() {
-        // It has gone meanwhile.
+        // The file was deleted concurrently.
         Err(_) => 0,
         Ok(found) if found.is_dir() => bytes_in(&entry.path(), seen),
         Ok(found) if seen.insert(found.ino()) => found.len(),
@@ -92,7 +93,7 @@ fn bytes_in(directory: &std::path::Path, seen: &mut HashSet<u64>) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_deleted_takes_no_room_after_a_defragmentation() {
+async fn defragment_reclaims_deleted_data() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let used = || {
@@ -125,9 +126,9 @@ async fn what_is_deleted_takes_no_room_after_a_defragmentation() {
     cluster.stop().await;
 }
 
-/// As `etcdctl member add` does it, which knows a peer address only.
+/// `etcdctl member add` supplies only a peer URL.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_added_without_a_name_names_itself() {
+async fn unnamed_member_publishes_its_name() {
     let mut cluster = Cluster::start(|options| options.join = options.name == "m4").await;
     let (leader, _) = cluster.leader().await;
     let request = NewMember { peer_url: cluster.one_more("http").peer_url, ..NewMember::default() };
@@ -147,7 +148,7 @@ async fn a_member_that_was_added_without_a_name_names_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_is_replaced_by_a_new_one() {
+async fn new_member_replaces_removed_leader() {
     let mut cluster = Cluster::start(|options| options.join = options.name == "m4").await;
     let (leader, _) = cluster.leader().await;
     cluster.put(0, "k", "v").await.unwrap();
@@ -159,7 +160,7 @@ async fn a_member_is_replaced_by_a_new_one() {
     assert!(added.learner && added.id > 1000, "{added:?}");
     let refused = cluster.on(asked, |store| async move { store.member_add(again).await }).await;
     assert!(matches!(refused, Err(StoreError::MemberExists(_))), "{refused:?}");
-    // A member that has not started costs no quorum: it has no vote.
+    // The new member is a learner, so it does not affect quorum before it starts.
     cluster.put(asked, "k", "w").await.unwrap();
     cluster.restart(3).await;
     assert_eq!(cluster.store(3).id(), added.id);
@@ -169,7 +170,7 @@ async fn a_member_is_replaced_by_a_new_one() {
     })
     .await;
     assert_eq!(cluster.get(3, "k").await.as_deref(), Some("w"));
-    // The leader itself goes: it hands over first.
+    // Remove the leader, which transfers leadership first.
     let gone = cluster.store(leader).id();
     let other = cluster.alive().into_iter().find(|i| *i != leader).unwrap();
     cluster.on(other, move |store| async move { store.member_remove(gone).await }).await.unwrap();
@@ -190,19 +191,19 @@ async fn a_member_is_replaced_by_a_new_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_voter_that_is_needed_is_not_removed() {
+async fn member_removal_refused_if_quorum_lost() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let dead = cluster.other_than(leader);
     let alive = cluster.alive().into_iter().find(|i| *i != leader && *i != dead).unwrap();
     let id = cluster.store(alive).id();
-    // One that is about to end counts no more.
+    // A member that is shutting down does not count towards quorum.
     cluster.store(dead).announce_shutdown();
     let refused =
         cluster.on(leader, move |store| async move { store.member_remove(id).await }).await;
     assert!(matches!(refused, Err(StoreError::Membership(_))), "{refused:?}");
     cluster.kill(dead);
-    // At once: the leader has heard the dead one a moment ago.
+    // Try immediately, while the dead member's last heartbeat is still recent.
     let refused =
         cluster.on(leader, move |store| async move { store.member_remove(id).await }).await;
     assert!(matches!(refused, Err(StoreError::Membership(_))), "{refused:?}");
@@ -211,12 +212,12 @@ async fn a_voter_that_is_needed_is_not_removed() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_lost_its_disk_is_refused() {
+async fn member_with_wiped_disk_is_refused() {
     let mut cluster = Cluster::start(|_| {}).await;
     cluster.leader().await;
     all_have_registered(&cluster).await;
     cluster.equal_hashes().await;
-    // The first one would form the cluster anew, the last one would vote.
+    // Without the check, the first member would bootstrap again and the last one would vote.
     for i in [0, 2] {
         cluster.kill(i);
         until("the directory is gone", async || {
@@ -229,8 +230,8 @@ async fn a_member_that_lost_its_disk_is_refused() {
         assert!(reason.contains("its data was lost"), "{reason}");
         assert_eq!(cluster.store(i).raft_metrics().last_log_index, None, "it took no part");
         cluster.kill(i);
-        // The others are not disturbed; the next one needs all that are left. (The first may have
-        // led: then they still have to notice.)
+        // The other two keep serving, after an election if the first member was the leader. Check
+        // only once, since wiping a second member loses the quorum.
         if i == 0 {
             until("a write of the others", async || cluster.put(1, "k", "v").await.ok()).await;
         }
@@ -239,7 +240,7 @@ async fn a_member_that_lost_its_disk_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_first_member_does_not_begin_anew_when_nobody_can_tell_it_of_the_cluster() {
+async fn isolated_wiped_first_member_does_not_rebootstrap() {
     let mut cluster = Cluster::start(|_| {}).await;
     cluster.leader().await;
     cluster.put(0, "k", "v").await.unwrap();
@@ -252,7 +253,7 @@ async fn the_first_member_does_not_begin_anew_when_nobody_can_tell_it_of_the_clu
     })
     .await;
     cluster.restart(0).await;
-    // However long it hears nobody.
+    // The member must keep waiting, even past the bootstrap wait.
     tokio::time::sleep(BOOTSTRAP_WAIT + Duration::from_secs(1)).await;
     assert!(!*cluster.store(0).admitted.borrow(), "it votes");
     assert_eq!(cluster.store(0).raft_metrics().current_term, 0);
@@ -266,7 +267,7 @@ async fn the_first_member_does_not_begin_anew_when_nobody_can_tell_it_of_the_clu
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_file_makes_a_new_cluster() {
+async fn snapshot_restore_creates_new_cluster() {
     let cluster = Cluster::start(|_| {}).await;
     cluster.leader().await;
     for n in 0..200 {
@@ -294,7 +295,7 @@ async fn a_snapshot_file_makes_a_new_cluster() {
     let mut bytes = image.clone();
     bytes[image.len() / 2] ^= 1;
     std::fs::write(&damaged, &bytes).unwrap();
-    // A damaged file leaves the directory free for the next try.
+    // A failed restore from a corrupt file does not block the next attempt.
     crate::restore(&damaged, &new.options(0), false).await.unwrap_err();
     let error = crate::verify(&damaged).unwrap_err();
     assert!(matches!(error, RaftStoreError::Snapshot { .. }), "{error}");
@@ -320,7 +321,7 @@ async fn a_snapshot_file_makes_a_new_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn history_is_compacted_by_itself() {
+async fn history_is_compacted_automatically() {
     let cluster =
         Cluster::start(|options| options.auto_compaction = AutoCompaction::Revisions(50)).await;
     cluster.leader().await;
@@ -328,12 +329,12 @@ async fn history_is_compacted_by_itself() {
     for _ in 0..100 {
         last = cluster.put(1, "k", "v").await.unwrap();
     }
-    // Without another write it is done, too: so far that no more is due, and the same everywhere.
+    // Without further writes, all members compact until no compaction is due.
     until("the old records are gone", async || {
         let done = |i| {
             let store = cluster.store(i);
             let status = store.status();
-            // More than the 50, but for up to five nothing is done.
+            // 50 revisions are retained, plus up to 5 that do not trigger a compaction yet.
             let far = status.compact_revision + 50 + 5 >= last;
             status.revision == last && far && store.state.machine.compaction().borrow().is_swept()
         };
@@ -352,7 +353,7 @@ async fn history_is_compacted_by_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_used_up_budget_refuses_puts_and_recovers() {
+async fn exceeded_quota_rejects_puts_until_compaction() {
     let cluster = Cluster::start(|options| {
         options.size_budget = 4 << 20;
         options.auto_compaction = AutoCompaction::Off;
@@ -398,13 +399,14 @@ async fn no_alarm(cluster: &Cluster, on: usize) {
     cluster.put(on, "k", "v").await.unwrap();
 }
 
-/// Who fills a disk often dies of it before there is space again.
+/// A full disk often crashes the process, so the alarm must be cleared by a process that did not
+/// raise it.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_alarm_that_an_earlier_life_has_raised_is_lifted() {
+async fn member_clears_stale_nospace_alarm() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let member = cluster.store(cluster.other_than(leader)).id();
-    // The member may lift it before anybody has looked.
+    // Retry, since the member may clear the alarm before the test sees it.
     until("the alarm is on", async || {
         raise(&cluster, leader, full(member)).await;
         cluster.store(leader).status().alarms.contains(&full(member)).then_some(())
@@ -415,14 +417,14 @@ async fn an_alarm_that_an_earlier_life_has_raised_is_lifted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_alarm_of_a_removed_member_is_lifted() {
+async fn leader_clears_alarm_of_removed_member() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let gone = cluster.other_than(leader);
     let member = cluster.store(gone).id();
     cluster.kill(gone);
     let (leader, _) = cluster.leader().await;
-    // As long as it is not quite dead it lifts it.
+    // Retry, since the killed member may still clear the alarm while its tasks stop.
     until("nothing is taken", async || {
         raise(&cluster, leader, full(member)).await;
         cluster.put(leader, "k", "v").await.err()
@@ -436,9 +438,9 @@ async fn the_alarm_of_a_removed_member_is_lifted() {
     cluster.stop().await;
 }
 
-/// The caller gives up, or the leader dies, when the first of its two steps is done.
+/// Simulates a cancelled caller or a leader crash while the cluster is in joint consensus.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_that_was_abandoned_half_way_is_finished() {
+async fn leader_completes_abandoned_joint_consensus() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let removed = cluster.store(cluster.other_than(leader)).id();
@@ -466,7 +468,8 @@ async fn a_change_that_was_abandoned_half_way_is_finished() {
         }
     });
     assert!(change.await, "the change was not caught half way");
-    // These figures are told later than those above: a moment long there may be the old set alone.
+    // The full metrics lag behind the server metrics above, so they may briefly still show only the
+    // old voter set.
     until("one set of voters without the removed one", async || {
         match configurations(leader).as_slice() {
             [voters] => (!voters.contains(&removed)).then_some(()),
@@ -479,7 +482,7 @@ async fn a_change_that_was_abandoned_half_way_is_finished() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_was_told_to_end_is_not_counted_on() {
+async fn removal_check_ignores_leader_shutting_down() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let other = cluster.store(cluster.other_than(leader)).id();

@@ -9,7 +9,7 @@ use quorate_store::{MemberId, Store as _};
 
 use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
 
-/// What `i` hears when it asks.
+/// Sends a peer query from member `i`, and returns the answers sorted by member ID.
 async fn asked(cluster: &Cluster, i: usize, patience: Duration) -> Vec<(MemberId, Bytes)> {
     let ask = async move |store: Arc<crate::RaftStore>| {
         store.ask_members(Bytes::from_static(b"who"), patience).await
@@ -20,7 +20,7 @@ async fn asked(cluster: &Cluster, i: usize, patience: Duration) -> Vec<(MemberId
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn other_members_answer_from_memory_and_without_a_quorum() {
+async fn peer_queries_work_without_quorum() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     assert!(asked(&cluster, leader, TIMEOUT).await.is_empty(), "nobody has said how to answer");
@@ -32,11 +32,11 @@ async fn other_members_answer_from_memory_and_without_a_quorum() {
     let others = (0..3).filter(|i| *i != leader);
     let expected = others.map(|i| (cluster.store(i).id(), Bytes::from(say(i))));
     let expected: Vec<_> = expected.collect();
-    // Whoever could not be reached in time is left out.
+    // Retry, since members that time out are omitted.
     let both = async || Some(asked(&cluster, leader, TIMEOUT).await).filter(|all| all.len() == 2);
     assert_eq!(until("both have answered", both).await, expected);
 
-    // Without a quorum, and with one that is gone: its silence costs no more than the patience.
+    // Queries need no quorum, and a dead member delays them by at most the timeout.
     let left = (0..3).find(|i| *i != leader).unwrap();
     let dead = (0..3).find(|i| *i != leader && *i != left).unwrap();
     let left_id = cluster.store(left).id();

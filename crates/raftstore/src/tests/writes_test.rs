@@ -17,7 +17,7 @@ use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
 use crate::write::outcome::ProposeError;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leadership_moves_on_request_and_fences_the_old_leader() {
+async fn leadership_transfer_fences_old_leader() {
     let cluster = Cluster::start(|_| {}).await;
     let (old, old_term) = cluster.leader().await;
     let fenced = |term| {
@@ -51,13 +51,13 @@ async fn leadership_moves_on_request_and_fences_the_old_leader() {
     cluster.stop().await;
 }
 
-/// Role, term and leader of a status are of one look, at any moment of a change.
+/// A status's role, term and leader must agree at every moment of a leader change.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_calls_itself_the_leader_is_the_leader_of_its_term() {
+async fn status_is_consistent_during_leader_change() {
     let cluster = Cluster::start(|_| {}).await;
     let (old, old_term) = cluster.leader().await;
     let to = cluster.store(cluster.other_than(old)).id();
-    // Without a pause: the moments in question are short.
+    // Poll without sleeping, since any inconsistency would be brief.
     let looks = cluster.alive().into_iter().map(|member| {
         let store = cluster.store(member);
         let deadline = Instant::now() + TIMEOUT;
@@ -83,7 +83,7 @@ async fn who_calls_itself_the_leader_is_the_leader_of_its_term() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_orderly_shutdown_hands_over_first() {
+async fn graceful_shutdown_transfers_leadership() {
     let mut cluster = Cluster::start(|_| {}).await;
     let (leader, term) = cluster.leader().await;
     cluster.put(leader, "k", "v").await.unwrap();
@@ -101,7 +101,7 @@ async fn an_orderly_shutdown_hands_over_first() {
 
 /// A follower that does not know the new leader yet still sends its writes to the old one.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_comes_after_the_end_is_known_not_to_be_done() {
+async fn write_after_shutdown_gets_not_leader() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let late = |store: Arc<RaftStore>| async move {
@@ -114,14 +114,14 @@ async fn a_write_that_comes_after_the_end_is_known_not_to_be_done() {
     cluster.stop().await;
 }
 
-/// Commands, passed on together as by a follower.
+/// Builds a batch of commands as a follower would forward it.
 fn together(commands: impl IntoIterator<Item = Command>) -> pb::ForwardRequest {
     let commands = commands.into_iter().map(|command| command.encode_to_vec().into());
     pb::ForwardRequest { commands: commands.collect(), timeout_ms: 10_000, number: 0 }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_waits_together_is_one_entry_and_each_has_its_own_outcome() {
+async fn batched_commands_share_entry_but_not_results() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let put = |key: &'static str, lease: i64| {
@@ -129,7 +129,7 @@ async fn what_waits_together_is_one_entry_and_each_has_its_own_outcome() {
         let success = vec![Op::Put(put).into()];
         Command::from(TxnRequest { success, ..TxnRequest::default() })
     };
-    // There is no such lease.
+    // Lease 4711 does not exist.
     let commands = [put("a", 0), put("b", 4711), put("c", 0), put("a", 0)];
     let handle = |store: Arc<RaftStore>| async move {
         let reply = store.proposer.handle(together(commands)).await;
@@ -153,13 +153,13 @@ async fn what_waits_together_is_one_entry_and_each_has_its_own_outcome() {
     cluster.stop().await;
 }
 
-/// Two entries are on their way, and raft does nothing: what waits behind them has never been
-/// proposed, and that can be said.
+/// With Raft stalled and two entries in flight, a third write stays queued. It was never proposed,
+/// so it fails definitely rather than with an unknown outcome.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_write_that_was_never_proposed_is_known_not_to_be_done() {
+async fn queued_write_timeout_is_definite_failure() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
-    // The members register by writes, which could be those on their way.
+    // Wait for the registration writes, which could otherwise occupy the in-flight slots.
     until("all have registered", async || {
         let registered = cluster.store(leader).state.machine.instances().unwrap();
         (registered.len() == 3).then_some(())
@@ -168,7 +168,7 @@ async fn a_write_that_was_never_proposed_is_known_not_to_be_done() {
     cluster.put(leader, "k", "before").await.unwrap();
     let stalled = stall(&cluster, leader);
     let propose = |store: Arc<RaftStore>| async move {
-        // Before the queue delay ends, when the third would be proposed too.
+        // Time out before the queue delay ends, after which the third write would be proposed too.
         let deadline = tokio::time::Instant::now() + Duration::from_millis(2);
         let write = |key: &str| {
             let command = Command::from(TxnRequest::put(key.to_owned(), "v"));
@@ -188,8 +188,8 @@ async fn a_write_that_was_never_proposed_is_known_not_to_be_done() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_planned_change_of_the_leader_fails_no_write() {
-    // However slow the disk is, what is in flight is waited for.
+async fn leadership_transfer_fails_no_writes() {
+    // Use long timeouts, so that in-flight writes drain even on a slow disk.
     let cluster = Cluster::start(|options| {
         (options.drain, options.old_leader_grace) =
             (Duration::from_secs(5), Duration::from_secs(5));
@@ -228,8 +228,8 @@ async fn a_planned_change_of_the_leader_fails_no_write() {
     cluster.stop().await;
 }
 
-/// Raft does nothing on this member until the sender is dropped. Its connections live, so that nobody
-/// learns from them that its answers will not come.
+/// Blocks Raft on this member until the returned sender is dropped. Its connections stay open, so
+/// peers cannot tell that it will not respond.
 fn stall(cluster: &Cluster, i: usize) -> std::sync::mpsc::Sender<()> {
     let (stalled, until_then) = std::sync::mpsc::channel::<()>();
     let raft = cluster.store(i).raft.clone();
@@ -240,14 +240,14 @@ fn stall(cluster: &Cluster, i: usize) -> std::sync::mpsc::Sender<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_waits_for_a_leader_that_is_silent_when_another_leads() {
-    // Longer than this test waits: nothing may need it.
+async fn requests_abandon_stalled_leader_after_failover() {
+    // Longer than the test's own timeout, so that no request can finish by timing out.
     let cluster = Cluster::start(|options| options.request_timeout = TIMEOUT * 3).await;
     let (silent, _) = cluster.leader().await;
     cluster.put(silent, "k", "before").await.unwrap();
     let others: Vec<_> = (0..3).filter(|i| *i != silent).collect();
     let stalled = stall(&cluster, silent);
-    // More than are passed on at once.
+    // More requests than are forwarded at once.
     let calls: Vec<_> = others
         .iter()
         .flat_map(|i| std::iter::repeat_n(*i, 40))
@@ -277,10 +277,10 @@ async fn nobody_waits_for_a_leader_that_is_silent_when_another_leads() {
     cluster.stop().await;
 }
 
-/// What a command may be is bounded, but not what it answers: the leader would have carried it out, and
-/// could not say so.
+/// Commands are bounded in size, but their responses are not. With a limit, the leader could apply
+/// a command and be unable to report the result.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_follower_passes_an_answer_on_however_large_it_is() {
+async fn follower_relays_very_large_response() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let deleted = cluster.on(cluster.other_than(leader), |store| async move {
@@ -301,11 +301,11 @@ async fn a_follower_passes_an_answer_on_however_large_it_is() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_is_too_much_is_refused_and_later_it_works_again() {
+async fn overload_rejects_writes_then_recovers() {
     let cluster = Cluster::start(|options| options.max_in_flight = 4).await;
     let (leader, _) = cluster.leader().await;
     let (mut done, mut refused) = (0, 0);
-    // At the leader and at a follower, each of which has a limit of its own.
+    // The leader and a follower each have their own limit.
     for at in [leader, cluster.other_than(leader)] {
         let writes: Vec<_> = (0..64)
             .map(|n| {
@@ -329,15 +329,15 @@ async fn what_is_too_much_is_refused_and_later_it_works_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_that_only_reads_is_fresh_and_enters_no_log() {
+async fn read_only_txn_is_linearizable_and_unlogged() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
-    // What the members themselves write at their start is one registration each.
+    // Wait for the startup writes: one registration per member.
     until("all members have registered", async || {
         (cluster.store(leader).state.machine.instances().unwrap().len() == 3).then_some(())
     })
     .await;
-    // A new leader writes an entry of its own.
+    // Retry if the term changes, since a new leader appends an entry of its own.
     until("rounds within one term", async || {
         let (leader, term) = cluster.leader().await;
         cluster.put(leader, "k", "before").await.unwrap();
@@ -357,7 +357,7 @@ async fn a_transaction_that_only_reads_is_fresh_and_enters_no_log() {
     cluster.stop().await;
 }
 
-/// Reads `k` on `i` in a transaction whose condition is that it has this value.
+/// Checks that a read-only transaction on member `i` sees `value` for key `k`.
 async fn reads_fresh(cluster: &Cluster, i: usize, value: String) {
     let compare = Compare {
         range: KeyRange::single("k"),
@@ -375,9 +375,9 @@ async fn reads_fresh(cluster: &Cluster, i: usize, value: String) {
     assert_eq!(range.kvs[0].value, value);
 }
 
-/// It would stop every member, and at every start again.
+/// An undecodable entry would crash every member, again on each restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_transaction_that_nobody_could_decode_never_enters_the_log() {
+async fn rejects_deeply_nested_transaction() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let deep = (0..50).fold(TxnRequest::put("k", "v"), |inner, _| TxnRequest {
@@ -392,9 +392,9 @@ async fn a_transaction_that_nobody_could_decode_never_enters_the_log() {
     cluster.stop().await;
 }
 
-/// A pause holds everything that could be acquired until it ends.
+/// A pause holds all write permits until it ends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_pause_that_ends_is_not_taken_for_overload() {
+async fn write_pause_is_not_reported_as_overload() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     let store = cluster.store(leader);

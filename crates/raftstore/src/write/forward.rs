@@ -27,31 +27,32 @@ use crate::waiters::{Waiter, answer_all};
 use crate::write::group_commit::GroupCommit;
 use crate::write::outcome::{Applied, ProposeError};
 
-/// Calls to the leader at the same time.
+/// Maximum number of concurrent forwarding calls to the leader.
 const FORWARD_CALLS: usize = 64;
-/// Writes of one call.
+/// Maximum number of writes per call.
 const FORWARD_COMMANDS: usize = 256;
-/// Bytes of one call, if not one write alone has more.
+/// Maximum bytes per call, unless a single write is larger.
 const FORWARD_BYTES: usize = 1 << 20;
-/// How much longer than the leader its caller waits.
+/// How much longer a follower waits than the deadline that it gives the leader.
 const FORWARD_GRACE: Duration = Duration::from_millis(100);
 
-/// Proposes on this master, for its own clients and for followers.
+/// Proposes writes on this master, both for its own clients and for followers.
 pub(crate) struct LocalProposer {
     groups: GroupCommit,
-    /// One for each write that is under way on this master, proposed here or passed on.
+    /// One permit per in-flight write on this master, whether proposed locally or forwarded.
     permits: Semaphore,
     limit: usize,
-    /// Longest wait of a pause.
+    /// How long a pause waits for in-flight writes to drain.
     drain: Duration,
-    /// Reasons not to propose anything new: leadership is being handed over, or this master ends.
+    /// Number of active pauses, for leadership transfer or shutdown. New writes are rejected while
+    /// it is nonzero.
     pauses: AtomicU32,
-    /// How many pauses there have been.
+    /// Total number of pauses started; lets `admit` detect a concurrent pause.
     begun: AtomicU32,
     state: Arc<State>,
 }
 
-/// While it lives, nothing is proposed on this master.
+/// Guard that blocks new proposals on this master until dropped.
 pub(crate) struct Pause<'a> {
     pauses: &'a AtomicU32,
     all: Option<SemaphorePermit<'a>>,
@@ -59,7 +60,8 @@ pub(crate) struct Pause<'a> {
 
 impl Drop for Pause<'_> {
     fn drop(&mut self) {
-        // Once no pause is seen any more, nothing is missing because of one.
+        // Release the permits first, so that a write that sees no pause never finds them held by
+        // one.
         drop(self.all.take());
         self.pauses.fetch_sub(1, SeqCst);
     }
@@ -73,40 +75,42 @@ impl LocalProposer {
         Self { groups, permits: Semaphore::new(limit), limit, drain, pauses, begun, state }
     }
 
-    /// Writes that are under way.
+    /// The number of in-flight writes.
     pub(crate) fn in_flight(&self) -> usize {
         self.limit - self.permits.available_permits()
     }
 
-    /// Stops proposing, and waits (a moment at most) until what is in flight has its answer: the
-    /// outcome of a write that a change of the leader cuts off would be unknown.
+    /// Stops new proposals, and waits up to the drain timeout for in-flight writes. A write
+    /// interrupted by a leader change would have an unknown outcome.
     pub(crate) async fn pause(&self) -> Pause<'_> {
         self.pauses.fetch_add(1, SeqCst);
         self.begun.fetch_add(1, SeqCst);
         let mut pause = Pause { pauses: &self.pauses, all: None };
         let all = u32::try_from(self.limit).unwrap_or(u32::MAX);
-        // Permits that come back go to this request, not to new writes.
+        // The semaphore is fair, so released permits go to this request rather than to new writes.
         let all = tokio::time::timeout(self.drain, self.permits.acquire_many(all)).await;
         pause.all = all.ok().and_then(Result::ok);
         pause
     }
 
-    /// The same for good, before raft ends: a raft that has ended cannot say whether it took a
-    /// write, though it led no longer. Who comes late tries elsewhere.
+    /// Pauses permanently. Call before stopping Raft, which once stopped cannot report whether it
+    /// accepted a write, even as a follower. Later writes are retried elsewhere.
     pub(crate) async fn end(&self) {
         self.pauses.fetch_add(1, SeqCst);
         drop(self.pause().await);
     }
 
-    /// Room for some writes. Those that are refused because of a pause try again elsewhere.
+    /// Acquires permits for `writes` writes. During a pause it fails with `NotLeader`, so that
+    /// callers retry elsewhere.
     pub(crate) fn admit(&self, writes: usize) -> Result<SemaphorePermit<'_>, ProposeError> {
         let begun = self.begun.load(SeqCst);
         if self.pauses.load(SeqCst) > 0 {
             return Err(ProposeError::NotLeader);
         }
         let permit = self.permits.try_acquire_many(u32::try_from(writes).unwrap_or(u32::MAX));
-        // After the permit: whoever pauses waits for these writes, or they see the pause. And what
-        // a pause has taken, however short it was, is no overload.
+        // Recheck after acquiring: either a concurrent pause waits for these writes, or they see
+        // the pause. This also keeps permits briefly held by a pause from being reported as
+        // overload.
         if self.begun.load(SeqCst) != begun {
             return Err(ProposeError::NotLeader);
         }
@@ -114,7 +118,7 @@ impl LocalProposer {
         permit.map_err(many)
     }
 
-    /// Proposes an encoded command here.
+    /// Proposes an encoded command on this master.
     pub(crate) async fn propose(
         &self,
         command: Bytes,
@@ -128,15 +132,15 @@ impl LocalProposer {
         outcome
     }
 
-    /// Proposes many commands in one step. They enter the log together, so the first is hardly
-    /// done before the last.
+    /// Proposes several commands at once. They enter the log together, so they complete at about
+    /// the same time.
     async fn propose_all(
         &self,
         commands: Vec<Bytes>,
         deadline: Instant,
     ) -> Vec<Result<Applied, ProposeError>> {
         let count = commands.len();
-        // A corrupt member leads only to pass its log on; its results would be wrong.
+        // A corrupt member is leader only to replicate its log; its results would be wrong.
         if self.state.corrupt.load(Relaxed) {
             return vec![Err(ProposeError::NotLeader); count];
         }
@@ -149,7 +153,7 @@ impl LocalProposer {
         outcomes
     }
 
-    /// A follower's writes; the answers come when the last of them is done.
+    /// Handles a batch of forwarded writes, and replies once all of them have completed.
     pub(crate) async fn handle(&self, request: pb::ForwardRequest) -> pb::ForwardReply {
         let deadline = Instant::now() + Duration::from_millis(request.timeout_ms);
         let checked: Vec<_> = request.commands.iter().map(check).collect();
@@ -157,7 +161,7 @@ impl LocalProposer {
         let good = good.map(|(command, _)| command.clone()).collect();
         let mut outcomes = self.propose_all(good, deadline).await.into_iter();
         let results = checked.into_iter().map(|checked| {
-            // As many outcomes as good commands.
+            // Not expected: there is one outcome per valid command.
             let none = || Err(ProposeError::Unknown("the proposal returned no result".into()));
             encode_outcome(checked.and_then(|()| outcomes.next().unwrap_or_else(none)))
         });
@@ -198,7 +202,8 @@ fn decode_outcome(result: pb::ForwardResult) -> Result<Applied, ProposeError> {
     }
 }
 
-/// A newer master may know operations that this one would lose: those must not enter the log.
+/// Rejects commands from a newer master that this release cannot fully decode, so that they never
+/// enter the log.
 fn check(bytes: &Bytes) -> Result<(), ProposeError> {
     match Command::decode(bytes.clone()) {
         Ok(command) if command.encoded_len() == bytes.len() => {
@@ -209,7 +214,7 @@ fn check(bytes: &Bytes) -> Result<(), ProposeError> {
     }
 }
 
-/// A write that waits to be forwarded.
+/// A write queued for forwarding.
 struct PendingForward {
     leader: Arc<Peer>,
     command: Bytes,
@@ -224,15 +229,15 @@ pub(crate) struct LeaderForwarder {
     raft: Raft,
     state: Arc<State>,
     old_leader_grace: Duration,
-    /// [`FORWARD_GRACE`], scaled.
+    /// [`FORWARD_GRACE`], scaled by the heartbeat interval.
     grace: Duration,
-    /// The store's.
+    /// The store's runtime.
     runtime: Handle,
     cancel: CancellationToken,
 }
 
 impl LeaderForwarder {
-    /// On this runtime; until `cancel`.
+    /// Forwarding runs on the current runtime until `cancel` fires.
     pub(crate) fn new(
         raft: &Raft,
         state: &Arc<State>,
@@ -250,7 +255,7 @@ impl LeaderForwarder {
         }
     }
 
-    /// Passes one encoded command on.
+    /// Forwards one encoded command to the leader and waits for its result.
     pub(crate) async fn forward(
         &self,
         leader: Arc<Peer>,
@@ -259,11 +264,11 @@ impl LeaderForwarder {
     ) -> Result<Applied, ProposeError> {
         let (done, answer) = Waiter::new();
         if self.waiting.lock().push(PendingForward { leader, command, deadline, done }, 1) {
-            // The task "forward": ends when nothing waits any more. Its callers have time-outs of
-            // their own, and get an error when it is dropped.
+            // The task exits when the queue is empty. Callers have their own timeouts, and get an
+            // error if it is dropped.
             self.runtime.spawn(self.clone().run());
         }
-        // The leader gives up first and then says what it knows.
+        // Add a grace period, so that the leader times out first and reports the outcome if known.
         match tokio::time::timeout_at(deadline + self.grace, answer).await {
             Ok(Ok(outcome)) => outcome,
             Ok(Err(_)) => Err(ProposeError::Unknown("this master is shutting down".into())),
@@ -280,7 +285,8 @@ impl LeaderForwarder {
         }
     }
 
-    /// The next ones for one leader; there is more than one only while it changes.
+    /// Takes the next batch of writes for a single leader. The queue mixes leaders only during a
+    /// leader change.
     fn take(&self) -> Option<Vec<PendingForward>> {
         let mut bytes = 0;
         self.waiting.lock().take(
@@ -303,12 +309,12 @@ impl LeaderForwarder {
         let applied = answered.iter().filter_map(|(_, outcome)| Some(outcome.as_ref().ok()?.1));
         let applied = applied.max().filter(|applied| self.state.next_index() <= *applied);
         let Some(applied) = applied else { return answer(answered) };
-        // Applied on the leader; here it follows with the next message, and who has written may
-        // read it here. Not to have it yet is no failure.
+        // The leader has applied the writes. Wait until they are applied locally too, so that
+        // clients can read their own writes here. A timeout does not fail the writes.
         let state = Arc::clone(&self.state);
         let deadline = answered.iter().map(|(waiting, _)| waiting.deadline).max();
-        // The task "forwarded": the next call need not wait for it. When it fails, its callers get
-        // an error.
+        // Wait in a separate task, so that the next call can start. If the task panics, its callers
+        // get an error.
         self.runtime.spawn(async move {
             if let Some(deadline) = deadline {
                 let _ = tokio::time::timeout_at(deadline, state.wait_applied(applied)).await;
@@ -348,7 +354,8 @@ async fn forward_to(
     let in_vain = async {
         let replaced = async {
             replaced(raft, leader.id).await;
-            // One that transferred leadership still responds; one that failed does not.
+            // A leader that transferred leadership still responds, so give it time. A failed one
+            // does not.
             if !leader.is_suspected() {
                 tokio::time::sleep(*old_leader_grace).await;
             }

@@ -7,7 +7,7 @@ use super::*;
 use crate::raft::types::Proposal;
 
 #[test]
-fn the_leaders_time_wins() {
+fn leader_timestamp_overrides_command_time() {
     let mut command = Command::from(TxnRequest::put("k", "v"));
     command.time_ms = 1;
     let stamped =
@@ -19,7 +19,7 @@ fn the_leaders_time_wins() {
 }
 
 #[test]
-fn unknown_operations_are_refused_before_the_log() {
+fn rejects_unknown_operations_before_proposing() {
     let command = Command::from(TxnRequest::put("k", "v"));
     assert!(check(&command.encode_to_vec().into()).is_ok());
 
@@ -27,7 +27,7 @@ fn unknown_operations_are_refused_before_the_log() {
     prost::encoding::uint64::encode(900, &1, &mut newer);
     assert!(matches!(check(&newer.freeze()), Err(ProposeError::Invalid(_))));
     assert!(matches!(check(&Bytes::new()), Err(ProposeError::Invalid(_))));
-    // Of a newer enum only the number is there.
+    // An enum variant from a newer release decodes as an unknown number.
     let mut read = quorate_store::RangeRequest { sort_order: 900, ..Default::default() };
     read.range.key = "k".into();
     let newer = TxnRequest {

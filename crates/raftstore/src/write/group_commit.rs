@@ -21,20 +21,20 @@ use crate::raft::types::{CallbackResponder, Proposal, TypeConfig};
 use crate::waiters::{Waiter, answer_all};
 use crate::write::outcome::{Applied, ProposeError};
 
-/// Most log entries in flight at once, unless they are slow.
+/// Maximum number of log entries in flight; exceeded only when they are slow to commit.
 const MAX_ENTRIES_IN_FLIGHT: usize = 2;
-/// Longest wait of a batch behind the entries in flight. Where members stall or are far apart, a round
-/// trip costs much more than another entry.
+/// Maximum time that a batch queues behind in-flight entries. With stalled or distant members,
+/// waiting a round trip costs much more than an extra entry.
 const MAX_QUEUE_DELAY: Duration = Duration::from_millis(5);
-/// Commands of one entry, at most.
+/// Maximum number of commands per entry.
 const MAX_ENTRY_COMMANDS: usize = 256;
-/// Bytes of one entry, if not one command alone has more.
+/// Maximum bytes per entry, unless a single command is larger.
 const MAX_ENTRY_BYTES: usize = 256 << 10;
 
 /// The results of commands that were applied together, and the index of their entry.
 type Outcome = Result<(Vec<CommandResult>, u64), ProposeError>;
 
-/// The commands of one caller; never more than fit into one entry.
+/// One caller's commands, which always fit into a single entry.
 struct PendingProposal {
     number: u64,
     commands: Vec<Bytes>,
@@ -52,15 +52,15 @@ pub(crate) struct GroupCommit {
 }
 
 impl GroupCommit {
-    /// On the runtime of `raft`.
+    /// Must be called on the runtime that runs `raft`.
     pub fn new(raft: Raft) -> Self {
         let waiting =
             Arc::new(Mutex::new(Batcher::with_linger(MAX_ENTRIES_IN_FLIGHT, MAX_ENTRY_COMMANDS)));
         Self { raft, waiting, proposals: Arc::default(), runtime: Handle::current() }
     }
 
-    /// Proposes encoded commands, and waits until they are applied. The outcomes are in their
-    /// order; each is independent of the others.
+    /// Proposes encoded commands and waits until they are applied. Returns an independent outcome
+    /// for each, in order.
     pub async fn propose(
         &self,
         commands: Vec<Bytes>,
@@ -69,7 +69,7 @@ impl GroupCommit {
         let proposals = split(commands).into_iter().map(|commands| async move {
             let count = commands.len();
             match self.submit(commands, deadline).await {
-                // As many results as commands, or `zip` would leave some without an outcome.
+                // Check the count, so that every command gets an outcome.
                 Ok((results, index)) if results.len() == count => {
                     results.into_iter().map(|result| Ok((result, index))).collect()
                 }
@@ -80,7 +80,7 @@ impl GroupCommit {
         join_all(proposals).await.into_iter().flatten().collect()
     }
 
-    /// The same for one command.
+    /// Like [`Self::propose`], for a single command.
     pub async fn propose_one(
         &self,
         command: Bytes,
@@ -98,7 +98,7 @@ impl GroupCommit {
             let mut waiting = self.waiting.lock();
             (waiting.is_empty(), waiting.push(PendingProposal { number, commands, done }, size))
         };
-        // The first caller in the queue keeps the short timer for all behind it.
+        // Only the first caller in the queue runs the short timer, on behalf of the whole batch.
         let mut delay = if is_first && !start { MAX_QUEUE_DELAY } else { BATCH_STALL_TIMEOUT };
         loop {
             if start {
@@ -115,7 +115,7 @@ impl GroupCommit {
                 Err(_) => break,
             }
         }
-        // What is still here was never proposed.
+        // A write that is still queued was never proposed, so it has definitely failed.
         let here = self.waiting.lock().withdraw(|pending| pending.number == number).is_some();
         let late =
             || ProposeError::Unknown("timed out waiting for a quorum to commit the write".into());
@@ -144,22 +144,23 @@ impl GroupCommit {
         }
         let groups = self.clone();
         let done = CallbackResponder::new(move |result| groups.done(waiting, result));
-        // When raft has ended it drops `done`, and that is the answer.
+        // If Raft has stopped it drops `done`, which notifies the callers.
         let _ = self.raft.client_write_ff(Proposal::stamped(&commands), Some(done)).await;
     }
 
-    /// Sends what has gathered.
+    /// Proposes the next batch of queued commands as one entry.
     fn send_next(&self) {
         let Some(next) = self.take() else { return };
         let groups = self.clone();
         let mut send = Box::pin(async move { groups.send(next).await });
         if (&mut send).now_or_never().is_none() {
-            // The task "proposal": raft's queue is full. It ends when there is room, or with raft.
+            // Raft's queue is full, so finish sending in a task. It exits once there is capacity or
+            // Raft stops.
             self.runtime.spawn(send);
         }
     }
 
-    /// An entry is applied, or comes to nothing; `None`: raft has ended.
+    /// Called when an entry was applied or has failed. `result` is `None` if Raft has stopped.
     fn done(&self, waiting: Vec<Waiting>, result: Option<ClientWriteResult<TypeConfig>>) {
         let answered = waiting.iter().map(|(count, _)| count).sum();
         let next = self.waiting.lock().next(answered);
@@ -168,7 +169,7 @@ impl GroupCommit {
             Next::Nothing => {}
             Next::Linger(pause) => {
                 let groups = self.clone();
-                // The task "pause": ends with the pause.
+                // The task exits after the linger delay.
                 self.runtime.spawn(async move {
                     tokio::time::sleep(pause.time).await;
                     if groups.waiting.lock().resume(pause) {
@@ -198,7 +199,7 @@ impl GroupCommit {
     }
 }
 
-/// How many results somebody waits for.
+/// A caller's number of commands, and its reply channel.
 type Waiting = (usize, Waiter<Outcome>);
 
 fn too_few() -> ProposeError {
@@ -209,7 +210,7 @@ fn size(commands: &[Bytes]) -> usize {
     commands.iter().map(Bytes::len).sum()
 }
 
-/// Into parts that an entry may hold.
+/// Splits commands into groups that each fit into one entry.
 fn split(commands: Vec<Bytes>) -> Vec<Vec<Bytes>> {
     let mut parts: Vec<Vec<Bytes>> = Vec::new();
     let mut bytes = 0;

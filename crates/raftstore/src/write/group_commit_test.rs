@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn a_parcel_is_no_larger_than_an_entry() {
+fn split_respects_entry_limits() {
     let sizes = |commands: Vec<Bytes>| {
         let parts = split(commands);
         parts.iter().map(|part| (part.len(), size(part))).collect::<Vec<_>>()
@@ -14,7 +14,7 @@ fn a_parcel_is_no_larger_than_an_entry() {
     );
     let half = MAX_ENTRY_BYTES / 2;
     assert_eq!(sizes(vec![of(half); 3]), [(2, 2 * half), (1, half)]);
-    // A command alone may have more.
+    // A single command may exceed the byte limit.
     assert_eq!(
         sizes(vec![of(1), of(2 * MAX_ENTRY_BYTES), of(1)]),
         [(1, 1), (1, 2 * MAX_ENTRY_BYTES), (1, 1)]

@@ -5,13 +5,13 @@ use quorate_store::CommandResult;
 /// Why a proposal did not return an applied result.
 #[derive(Clone, Debug)]
 pub(crate) enum ProposeError {
-    /// Another master leads, or none; nothing was written.
+    /// This master is not the leader; nothing was written.
     NotLeader,
-    /// Too much is in flight; nothing was written.
+    /// Too many writes are in flight; nothing was written.
     Overloaded(String),
-    /// Nothing was written.
+    /// The command was rejected as invalid; nothing was written.
     Invalid(String),
-    /// It may or may not be written.
+    /// The write may or may not have been committed.
     Unknown(String),
 }
 
