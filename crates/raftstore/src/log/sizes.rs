@@ -38,7 +38,7 @@ impl Sizes {
         }
     }
 
-    /// Bytes after `index`, overestimated by at most one mark interval.
+    /// Bytes after `index`, overestimated by up to one mark interval plus any truncated entries.
     pub fn after(&self, index: u64) -> u64 {
         let at = self.marks.partition_point(|(first, _)| *first <= index + 1);
         let before = at.checked_sub(1).and_then(|at| self.marks.get(at)).or(self.marks.front());
