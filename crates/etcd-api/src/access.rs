@@ -18,13 +18,14 @@ use crate::error::{no_leader, permission_denied, user_empty};
 /// Key prefixes of Kubernetes objects and Service allocations. Only cluster administrators may
 /// write them directly; everyone else must use the Kubernetes API.
 const CLUSTER_PREFIXES: [&[u8]; 2] = [b"/registry/", b"/registry-alloc/"];
-/// Keys from here on can be reached; before it lie those that the API keeps for itself. etcd has
-/// no such limit, but keys that begin with a zero byte are not in use anywhere that we know of.
+/// The lowest key that clients can access. Keys below it start with a zero byte and are reserved
+/// for internal use. etcd has no such limit, but no known client uses such keys.
 const FIRST_KEY: &[u8] = &[1];
-/// Timeout for the initial sync of etcd users. It equals the store's leader search, and leaves the
-/// client time to try another master.
+/// Timeout for the initial sync of etcd users. It equals the store's timeout for finding a leader,
+/// and leaves the client time to try another master.
 const AUTH_SYNC_TIMEOUT: Duration = Duration::from_secs(3);
-/// Where clients put tokens: etcd's own, and those that speak to its gateway.
+/// Metadata keys that carry the auth token: `token` for gRPC clients, `authorization` for JSON
+/// gateway clients.
 const TOKEN_KEYS: [&str; 2] = ["token", "authorization"];
 
 /// A caller's permissions. Both its cluster privilege and the etcd API's users and roles must allow
@@ -37,21 +38,21 @@ pub(crate) struct AccessGuard {
 /// The caller's privilege level in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Privilege {
-    /// May change the cluster's objects and its members: in `system:masters`, or plain HTTP and
-    /// the master's option says so.
+    /// May modify Kubernetes objects and cluster membership. Granted to `system:masters`, and to
+    /// plain HTTP callers if `all_admins` is set.
     Admin,
-    /// Plain HTTP on loopback: manages the etcd API, and reads the cluster's objects.
+    /// A plain HTTP caller on loopback. May administer the etcd API and read Kubernetes objects.
     Local,
-    /// Reaches keys of its own. Does not see the cluster's, Secrets among them.
+    /// May access only non-Kubernetes keys, so it cannot read Secrets or other objects.
     Tenant,
 }
 
 /// The credentials of a request. Streams keep them and check again, because permissions can change
 /// while they are open.
 pub(crate) struct EtcdCaller {
-    /// Names a user of the etcd API.
+    /// The etcd auth token, which identifies an etcd user.
     token: Option<String>,
-    /// Whom the cluster knows; without TLS nobody looks.
+    /// The authenticated Kubernetes user. `None` without TLS, where callers are not authenticated.
     user: Option<Arc<User>>,
 }
 
@@ -65,11 +66,11 @@ impl EtcdCaller {
 }
 
 impl Etcd {
-    /// What the caller may do. Waits, once after the start of this master, until it knows what has
-    /// become of users while it was down.
+    /// Returns the caller's permissions. After a restart, first waits for the initial sync of etcd
+    /// users, which may have changed while this master was down.
     ///
     /// # Errors
-    /// As [`Self::guard_for`], and when that cannot be known for want of a leader.
+    /// As [`Self::guard_for`], and "no leader" if the sync times out.
     pub(crate) async fn guard<T>(&self, request: &Request<T>) -> Result<AccessGuard, Status> {
         if !self.auth.has_caught_up() {
             let known = tokio::time::timeout(AUTH_SYNC_TIMEOUT, self.auth.caught_up());
@@ -79,8 +80,8 @@ impl Etcd {
         self.guard_stale(request)
     }
 
-    /// The same by what this master knows already: for what it answers from its own data, also
-    /// without a majority.
+    /// Like [`Self::guard`], but uses the cached users without waiting for the sync. For requests
+    /// that are served from local data and need no quorum.
     ///
     /// # Errors
     /// As [`Self::guard_for`].
@@ -88,12 +89,12 @@ impl Etcd {
         self.guard_for(&EtcdCaller::of(request))
     }
 
-    /// The one place where the etcd API decides who a caller is.
+    /// Resolves credentials to permissions. Every access check of the etcd API goes through here.
     ///
     /// # Errors
-    /// When the caller shows a token that is no good, or is nobody who may use the store: while
-    /// the etcd API's own authentication is off, that takes the verb `use` on the resource
-    /// `stores` of the group `quorate.dev`.
+    /// If the token is invalid or the caller may not use the store. While etcd authentication is
+    /// disabled, TLS callers need the RBAC verb `use` on the resource `stores` in the API group
+    /// `quorate.dev`.
     pub(crate) fn guard_for(&self, caller: &EtcdCaller) -> Result<AccessGuard, Status> {
         let rights = self.rights(caller.token.as_deref())?;
         let privilege = match &self.options.auth {
@@ -117,24 +118,24 @@ impl Etcd {
 
 fn token(metadata: &MetadataMap) -> Option<&str> {
     let all = TOKEN_KEYS.iter().filter_map(|key| metadata.get(*key)?.to_str().ok());
-    // Bearer tokens say who calls the cluster; etcd's stand alone.
+    // Skip bearer tokens, which are Kubernetes credentials. etcd tokens have no scheme prefix.
     all.into_iter().find(|text| !text.starts_with("Bearer "))
 }
 
 impl AccessGuard {
-    /// May the caller change the cluster itself?
+    /// Checks that the caller may change the cluster itself, such as its membership.
     pub(crate) fn admin(&self) -> Result<(), Status> {
         self.manage()?;
         if self.privilege == Privilege::Admin { Ok(()) } else { Err(permission_denied()) }
     }
 
-    /// May the caller do what concerns the store as a whole, such as taking a snapshot?
+    /// Checks that the caller may run store-wide operations, such as taking a snapshot.
     pub(crate) fn operate(&self) -> Result<(), Status> {
         self.manage()?;
         if self.privilege == Privilege::Tenant { Err(permission_denied()) } else { Ok(()) }
     }
 
-    /// May the caller manage users and alarms?
+    /// Checks that the caller may manage users and alarms.
     pub(crate) fn manage(&self) -> Result<(), Status> {
         match &self.rights {
             Rights::All if self.privilege != Privilege::Tenant => Ok(()),
@@ -144,27 +145,25 @@ impl AccessGuard {
         }
     }
 
-    /// Has the caller said a name, if that is needed at all?
+    /// Checks that the caller is logged in, if etcd authentication is enabled.
     pub(crate) fn authenticated(&self) -> Result<(), Status> {
         if matches!(self.rights, Rights::Nobody) { Err(user_empty()) } else { Ok(()) }
     }
 
-    /// Are there keys that the caller may not write though other users may?
+    /// Whether the caller is a non-root etcd user, whose roles restrict the keys it may write.
     pub(crate) fn is_limited(&self) -> bool {
         matches!(&self.rights, Rights::User(permissions) if !permissions.root)
     }
 
-    /// Is the caller this user?
     pub(crate) fn is_user(&self, name: &str) -> bool {
         matches!(&self.rights, Rights::User(permissions) if permissions.user == name)
     }
 
-    /// Has the caller this role?
     pub(crate) fn has_role(&self, role: &str) -> bool {
         matches!(&self.rights, Rights::User(permissions) if permissions.roles.iter().any(|r| r == role))
     }
 
-    /// The part of a range that the caller may read.
+    /// Checks read permission on `range`, and returns the range without the reserved keys.
     pub(crate) fn read(&self, range: KeyRange) -> Result<KeyRange, Status> {
         let range = reachable(range);
         if self.privilege == Privilege::Tenant && overlaps_clusters(&range) {
@@ -178,7 +177,7 @@ impl AccessGuard {
         }
     }
 
-    /// May the caller read this key?
+    /// Checks read permission on `key`.
     pub(crate) fn read_key(&self, key: &Bytes) -> Result<(), Status> {
         if key.as_ref() < FIRST_KEY {
             return Err(permission_denied());
@@ -186,7 +185,7 @@ impl AccessGuard {
         self.read(KeyRange::single(key.clone())).map(drop)
     }
 
-    /// The part of a range that the caller may delete.
+    /// Checks delete permission on `range`, and returns the range without the reserved keys.
     pub(crate) fn delete(&self, range: KeyRange) -> Result<KeyRange, Status> {
         let range = reachable(range);
         if self.privilege != Privilege::Admin && overlaps_clusters(&range) {
@@ -200,7 +199,7 @@ impl AccessGuard {
         }
     }
 
-    /// May the caller write this key?
+    /// Checks write permission on `key`.
     pub(crate) fn write(&self, key: &[u8]) -> Result<(), Status> {
         let clusters = CLUSTER_PREFIXES.iter().any(|prefix| key.starts_with(prefix));
         if key < FIRST_KEY || (clusters && self.privilege != Privilege::Admin) {
@@ -217,7 +216,7 @@ impl AccessGuard {
     }
 }
 
-/// Takes away what is reserved; what then is left may be nothing.
+/// Clips the reserved keys off `range`. The result may be empty.
 fn reachable(mut range: KeyRange) -> KeyRange {
     let first = || Bytes::from_static(FIRST_KEY);
     if range.key.as_ref() >= FIRST_KEY {
@@ -231,12 +230,12 @@ fn reachable(mut range: KeyRange) -> KeyRange {
     range
 }
 
-/// Does a range hold keys of the cluster?
+/// Whether `range` overlaps any of [`CLUSTER_PREFIXES`].
 fn overlaps_clusters(range: &KeyRange) -> bool {
     CLUSTER_PREFIXES.iter().any(|prefix| overlaps(range, prefix))
 }
 
-/// Does a range hold keys that start with `prefix`?
+/// Whether `range` includes keys that start with `prefix`.
 fn overlaps(range: &KeyRange, prefix: &[u8]) -> bool {
     if range.is_single() {
         return range.key.starts_with(prefix);

@@ -13,7 +13,7 @@ fn range(key: &'static [u8], end: &'static [u8]) -> KeyRange {
 }
 
 #[test]
-fn objects_are_written_by_admins_only() {
+fn only_admins_write_registry_keys() {
     let (user, admin) = (guard(Privilege::Local), guard(Privilege::Admin));
     for key in [&b"/registry/pods/a"[..], b"/registry/", b"/registry-alloc/a"] {
         assert!(user.write(key).is_err());
@@ -45,7 +45,7 @@ fn objects_are_written_by_admins_only() {
 }
 
 #[test]
-fn tenants_do_not_see_the_clusters_objects() {
+fn tenants_cannot_access_registry_keys() {
     let tenant = guard(Privilege::Tenant);
     for range in [
         KeyRange::single(&b"/registry/secrets/default/a"[..]),
@@ -64,7 +64,7 @@ fn tenants_do_not_see_the_clusters_objects() {
 }
 
 #[test]
-fn reserved_keys_are_out_of_reach_of_everybody() {
+fn even_admins_cannot_access_reserved_keys() {
     let admin = guard(Privilege::Admin);
     assert!(admin.write(b"\0").is_err());
     assert!(admin.write(b"\0quorate/auth/users/root").is_err());

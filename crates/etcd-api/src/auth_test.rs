@@ -29,7 +29,7 @@ use crate::access::EtcdCaller;
 use crate::require_leader::LeaderLossSignal;
 use crate::testing::{etcd, on, put_of, said, soon};
 
-/// A request with a token.
+/// Builds a request with an auth token, or without one if `token` is empty.
 fn by<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     if !token.is_empty() {
@@ -62,7 +62,8 @@ async fn log_in(etcd: &Etcd, name: &str, password: &str) -> Result<String, Statu
     Ok(etcd.authenticate(Request::new(request)).await?.into_inner().token)
 }
 
-/// Root, and alice, who may read a… and write ab; both with their names as passwords.
+/// Enables authentication with two users, root and alice, and returns their tokens. Alice may read
+/// the prefix "a" and write the key "ab". Each password equals the user name.
 async fn enabled(etcd: &Etcd) -> (String, String) {
     for name in ["root", "alice"] {
         etcd.user_add(by("", user(name, name))).await.unwrap();
@@ -94,7 +95,7 @@ fn refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, text: &str
 }
 
 #[tokio::test]
-async fn users_and_roles_change_by_etcds_rules() {
+async fn user_and_role_validation_matches_etcd() {
     let etcd = etcd().await;
     let wrong = Code::FailedPrecondition;
     let enable = async || etcd.auth_enable(by("", pb::AuthEnableRequest {})).await;
@@ -125,7 +126,7 @@ async fn users_and_roles_change_by_etcds_rules() {
 }
 
 #[tokio::test]
-async fn permissions_hold_for_every_kind_of_access() {
+async fn permissions_apply_to_every_request_type() {
     let etcd = etcd().await;
     let (root, alice) = enabled(&etcd).await;
     let denied = Code::PermissionDenied;
@@ -167,7 +168,7 @@ async fn permissions_hold_for_every_kind_of_access() {
 }
 
 #[tokio::test]
-async fn who_says_no_name_changes_and_sees_nothing() {
+async fn unauthenticated_requests_are_rejected() {
     let etcd = etcd().await;
     let (root, alice) = enabled(&etcd).await;
     etcd.lease_grant(by(&root, pb::LeaseGrantRequest { ttl: 60, id: 7 })).await.unwrap();
@@ -180,9 +181,9 @@ async fn who_says_no_name_changes_and_sees_nothing() {
     refused(etcd.member_list(by("", pb::MemberListRequest::default())).await, wrong, nameless);
 }
 
-/// `etcdctl endpoint health` looks for alarms.
+/// `etcdctl endpoint health` lists alarms, so it must work for non-root users.
 #[tokio::test]
-async fn every_user_sees_alarms_and_root_changes_them() {
+async fn any_user_lists_alarms_only_root_modifies() {
     let etcd = etcd().await;
     let (root, alice) = enabled(&etcd).await;
     let alarm = |action: AlarmAction| pb::AlarmRequest {
@@ -199,9 +200,9 @@ async fn every_user_sees_alarms_and_root_changes_them() {
     etcd.alarm(by(&root, alarm(AlarmAction::Deactivate))).await.unwrap();
 }
 
-/// Otherwise who attaches a key to somebody's lease keeps them from revoking it.
+/// Otherwise a user could block the owner from revoking a lease by attaching a key to it.
 #[tokio::test]
-async fn keys_are_attached_to_leases_by_those_who_may_revoke_them() {
+async fn attaching_to_lease_requires_revoke_permission() {
     let etcd = etcd().await;
     let (root, alice) = enabled(&etcd).await;
     let attached = |key: &str| pb::PutRequest { lease: 7, ..put_of(key, "") };
@@ -219,9 +220,9 @@ async fn keys_are_attached_to_leases_by_those_who_may_revoke_them() {
     put(&etcd, &alice, "ab").await.unwrap();
 }
 
-/// A stream may be older than what its user may do.
+/// A user's permissions can change while a stream is open.
 #[tokio::test]
-async fn each_watch_on_a_stream_is_judged_anew() {
+async fn each_new_watch_rechecks_permissions() {
     let etcd = etcd().await;
     let (root, alice) = enabled(&etcd).await;
     let (requests, inbound) = mpsc::channel(1);
@@ -248,9 +249,9 @@ async fn each_watch_on_a_stream_is_judged_anew() {
     assert_eq!(refusal().await, invalid);
 }
 
-/// Users are below a name that an election could have.
+/// An election's name could be a prefix of the reserved key that stores the users.
 #[tokio::test]
-async fn elections_show_nothing_that_is_reserved() {
+async fn elections_do_not_expose_reserved_keys() {
     let etcd = etcd().await;
     let (root, _) = enabled(&etcd).await;
     let of = |name: &'static str| by(&root, LeaderRequest { name: name.into() });
@@ -273,7 +274,7 @@ async fn elections_show_nothing_that_is_reserved() {
 }
 
 #[tokio::test]
-async fn tokens_end_with_passwords_and_users() {
+async fn password_change_or_user_deletion_invalidates_tokens() {
     let etcd = etcd().await;
     let (root, alice) = enabled(&etcd).await;
     let failed = "authentication failed, invalid user ID or password";
@@ -288,7 +289,7 @@ async fn tokens_end_with_passwords_and_users() {
     refused(put(&etcd, &alice, "ab").await, Code::Unauthenticated, "invalid auth token");
     let alice = log_in(&etcd, "alice", "new").await.unwrap();
     put(&etcd, &alice, "ab").await.unwrap();
-    // Names are in hex.
+    // Replace the hex-encoded name "alice" with "root".
     let forged = alice.replace("616c696365", "726f6f74");
     assert_ne!(forged, alice);
     refused(put(&etcd, &forged, "x").await, Code::Unauthenticated, "invalid auth token");
@@ -310,7 +311,7 @@ async fn tokens_end_with_passwords_and_users() {
 }
 
 #[tokio::test]
-async fn every_master_knows_and_a_new_one_too() {
+async fn auth_state_propagates_to_all_masters() {
     let store = MemoryStore::new();
     let first = on(store.clone(), |_| {}).await;
     let second = on(store.clone(), |_| {}).await;
@@ -327,9 +328,10 @@ async fn every_master_knows_and_a_new_one_too() {
     put(&third, &root, "x").await.unwrap();
 }
 
-/// Its own data is from before; only reads that are content with that are answered by it.
+/// The restarted master's local data is stale, so it may serve only serializable reads until it has
+/// synced.
 #[tokio::test]
-async fn a_master_that_was_down_learns_first_what_became_of_users() {
+async fn restarted_master_syncs_users_before_serving() {
     let store = MemoryStore::new();
     let (root, _) = enabled(&on(store.clone(), |_| {}).await).await;
     let returned = FaultyStore::new(store);
@@ -345,7 +347,7 @@ async fn a_master_that_was_down_learns_first_what_became_of_users() {
 }
 
 #[tokio::test]
-async fn names_need_not_be_ascii() {
+async fn non_ascii_user_can_log_in() {
     let etcd = etcd().await;
     let (root, _) = enabled(&etcd).await;
     etcd.user_add(by(&root, user("zoë", "x"))).await.unwrap();
@@ -354,7 +356,7 @@ async fn names_need_not_be_ascii() {
     put(&etcd, &zoe, "ab").await.unwrap();
 }
 
-/// A request over TLS of somebody in this group.
+/// Builds a request as if sent over TLS by a member of the Kubernetes group `group`.
 fn from<T>(group: &str, token: &str, message: T) -> Request<T> {
     let mut request = by(token, message);
     let groups = vec![group.to_owned()];
@@ -362,9 +364,9 @@ fn from<T>(group: &str, token: &str, message: T) -> Request<T> {
     request
 }
 
-/// Over TLS the cluster decides first, and then the users of the etcd API.
+/// Over TLS, Kubernetes authorization applies first, then etcd's users and roles.
 #[tokio::test]
-async fn nodes_and_strangers_reach_nothing_over_tls() {
+async fn unprivileged_tls_callers_are_denied() {
     let store = MemoryStore::new();
     let cancel = CancellationToken::new();
     let registry = Registry::start(store.clone(), RegistryOptions::default(), cancel.clone());
@@ -392,7 +394,8 @@ async fn nodes_and_strangers_reach_nothing_over_tls() {
     let grant = pb::AuthUserGrantRoleRequest { user: "root".into(), role: "root".into() };
     etcd.user_grant_role(from(masters, "", grant)).await.unwrap();
     etcd.auth_enable(from(masters, "", pb::AuthEnableRequest {})).await.unwrap();
-    // Now whoever knows a name of the etcd API uses it, but for what is the cluster's.
+    // With etcd authentication enabled, any logged-in etcd user has access, except to Kubernetes
+    // objects and snapshots.
     let root = log_in(&etcd, "root", "x").await.unwrap();
     let of_node = "system:nodes";
     refused(

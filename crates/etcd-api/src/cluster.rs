@@ -106,7 +106,7 @@ impl Cluster for Etcd {
 }
 
 impl Etcd {
-    /// The members, unless this one has not been admitted yet and knows of none.
+    /// Lists the members. Fails if this master has not been admitted to the cluster yet.
     fn known_members(&self) -> Result<Vec<pb::Member>, Status> {
         let status = self.store.status();
         if !status.knows_itself() {
@@ -124,7 +124,7 @@ fn members(status: StoreStatus) -> Vec<pb::Member> {
     status.members.into_iter().map(|status| member(status.member)).collect()
 }
 
-/// etcd's members may have several addresses, ours have one.
+/// Requires exactly one HTTP(S) peer URL, although etcd allows several per member.
 fn peer_url(urls: Vec<String>) -> Result<String, Status> {
     match <[String; 1]>::try_from(urls) {
         Ok([url]) if url.starts_with("http://") || url.starts_with("https://") => Ok(url),
@@ -132,7 +132,8 @@ fn peer_url(urls: Vec<String>) -> Result<String, Status> {
     }
 }
 
-/// Clients know one message for changes that cannot be made; the reason goes to the log.
+/// Maps every refused membership change to the one error that etcd clients recognize, and logs the
+/// actual reason.
 fn change_status(error: StoreError) -> Status {
     if let StoreError::Membership(reason) = &error {
         tracing::info!(%reason, "refused membership change");

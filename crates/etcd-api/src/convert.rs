@@ -18,12 +18,13 @@ use crate::Etcd;
 use crate::access::AccessGuard;
 use crate::error;
 
-/// Counters travel as signed numbers. Ours do not come near the limit.
+/// etcd's wire format uses signed counters. Saturates at `i64::MAX`, which real values never
+/// approach.
 pub(crate) fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-/// etcd treats a negative revision or limit like none.
+/// etcd treats a negative revision or limit as unset (0).
 pub(crate) fn unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }
@@ -49,7 +50,7 @@ pub(crate) fn range_request(
     if !known {
         return Err(error::invalid_sort_option());
     }
-    // Nothing is older than a negative revision, so nothing may pass; 0 would mean "no bound".
+    // A negative maximum must match no key. It cannot be clamped to 0, which means "unbounded".
     let bounds = |min: i64, max: i64| {
         if max < 0 { (u64::MAX, 0) } else { (unsigned(min), unsigned(max)) }
     };
@@ -110,7 +111,8 @@ pub(crate) fn txn_request(r: pb::TxnRequest, guard: &AccessGuard) -> Result<TxnR
     nested_txn(r, guard, MAX_TXN_OPS)
 }
 
-/// `room`: how many operations are still allowed; each level takes its longest list.
+/// `room` is the remaining operation budget. Each nesting level subtracts the length of its longest
+/// list (compare, success or failure).
 fn nested_txn(r: pb::TxnRequest, guard: &AccessGuard, room: usize) -> Result<TxnRequest, Status> {
     let longest = r.compare.len().max(r.success.len()).max(r.failure.len());
     let room = room.checked_sub(longest).ok_or_else(error::too_many_operations)?;
@@ -130,7 +132,7 @@ fn operation(op: pb::RequestOp, guard: &AccessGuard, room: usize) -> Result<Requ
         Some(PbRequest::RequestPut(r)) => Op::Put(put_request(r, guard)?),
         Some(PbRequest::RequestDeleteRange(r)) => Op::DeleteRange(delete_request(r, guard)?),
         Some(PbRequest::RequestTxn(r)) => Op::Txn(nested_txn(r, guard, room)?),
-        // What etcd says to an operation that is none.
+        // etcd returns this error for an empty operation.
         None => return Err(error::key_not_found()),
     }
     .into())
@@ -142,7 +144,7 @@ fn compare(c: pb::Compare, guard: &AccessGuard) -> Result<Compare, Status> {
     let unknown = |_| Status::invalid_argument("etcdserver: unknown comparison in txn request");
     let target = Target::try_from(c.target).map_err(unknown)?;
     let result = pb::compare::CompareResult::try_from(c.result).map_err(unknown)?;
-    // A missing operand, or one of another kind than the target, counts as zero.
+    // A missing operand, or one whose type does not match the target, counts as zero.
     let (result, target) = match (target, c.target_union) {
         (Target::Version, Some(Operand::Version(n))) => count(result, n, CompareTarget::Version),
         (Target::Version, _) => count(result, 0, CompareTarget::Version),
@@ -164,8 +166,9 @@ fn compare(c: pb::Compare, guard: &AccessGuard) -> Result<Compare, Status> {
     Ok(Compare { range, result, target: Some(target) })
 }
 
-/// A comparison with a count. Counts are never negative; one with a negative number is always
-/// or never true, which is said with a number that nothing reaches.
+/// Converts a comparison on a version or revision. These are never negative, so a negative operand
+/// makes the result constant. That is encoded as `!= u64::MAX` (always true) or `== u64::MAX`
+/// (always false).
 fn count(
     result: pb::compare::CompareResult,
     operand: i64,
@@ -194,7 +197,7 @@ pub(crate) fn key_value(kv: KeyValue) -> mvccpb::KeyValue {
     }
 }
 
-/// Responses carry headers, so these need to know who answers.
+/// These conversions are methods because response headers need the cluster and member IDs.
 impl Etcd {
     pub(crate) fn range_response(&self, r: RangeResponse) -> pb::RangeResponse {
         pb::RangeResponse {
@@ -221,13 +224,14 @@ impl Etcd {
         }
     }
 
-    /// As in etcd, the headers inside have the new revision only from the first change on.
+    /// As in etcd, per-operation headers carry the old revision before the transaction's first
+    /// write, and the new revision from that write on.
     pub(crate) fn txn_response(&self, r: TxnResponse) -> pb::TxnResponse {
         let mut revision = r.revision - u64::from(r.responses.iter().any(changes));
         self.txn_from(r, &mut revision)
     }
 
-    /// `revision` is the one before `r`, and then the one after it.
+    /// `revision` holds the revision before `r` on entry, and the revision after `r` on return.
     fn txn_from(&self, r: TxnResponse, revision: &mut u64) -> pb::TxnResponse {
         let op = |op: ResponseOp| {
             let now = if changes(&op) { r.revision } else { *revision };
@@ -247,7 +251,7 @@ impl Etcd {
     }
 }
 
-/// Has the operation moved the revision, unless one before it had?
+/// Whether the operation modified the store, and so advances the transaction's revision.
 fn changes(op: &ResponseOp) -> bool {
     match &op.result {
         Some(OpResult::Put(_)) => true,

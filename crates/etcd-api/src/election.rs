@@ -90,7 +90,7 @@ impl Election for Etcd {
         let allowed = guard.read(KeyRange::prefix(prefix(&request.into_inner().name)))?;
         let (sender, receiver) = mpsc::channel(OBSERVE_BUFFER);
         let observer = Observer { etcd: self.clone(), allowed, out: sender };
-        // Task "etcd observe": ends with the stream; its failure is the stream's.
+        // Task "etcd observe": exits when the stream closes; a failure is returned on the stream.
         tokio::spawn(observer.run(leader_loss));
         Ok(Response::new(Box::pin(ReceiverStream::new(receiver))))
     }
@@ -148,15 +148,15 @@ fn no_leader_key() -> Status {
     Status::invalid_argument("\"leader\" field must be provided")
 }
 
-/// Tells each leader from the present one on, and each of its values.
+/// Streams the current leader, every later leader and each value that they proclaim.
 struct Observer {
     etcd: Etcd,
-    /// The part of the queue that the caller may read.
+    /// The election's key range, as clipped by the access check.
     allowed: KeyRange,
     out: mpsc::Sender<Result<pb::LeaderResponse, Status>>,
 }
 
-/// Nobody listens any more.
+/// Why an observer stopped: the client disconnected, or an error occurred.
 enum Stop {
     Gone,
     Failed(Status),
@@ -172,7 +172,7 @@ impl Observer {
             () = cancel.cancelled() => Stop::Failed(error::stopped()),
         };
         if let Stop::Failed(status) = stop {
-            // A full queue belongs to somebody who does not listen.
+            // Best effort: if the channel is full, the client is not reading.
             let _ = out.try_send(Err(status));
         }
     }
@@ -185,7 +185,8 @@ impl Observer {
         }
     }
 
-    /// One leader, until its key is deleted, or the news that there is one now.
+    /// Streams the current leader's values until its key is deleted. If there is no leader, waits
+    /// for the first candidate.
     async fn observe_one(&self) -> Result<(), Stop> {
         let found = self.etcd.head(self.allowed.clone()).await.map_err(Stop::Failed)?;
         let from = found.revision + 1;

@@ -63,10 +63,10 @@ statuses! {
     permission_not_granted = FailedPrecondition, "permission is not granted to the role";
 }
 
-/// The status that tells a client of etcd what the store says.
+/// Maps a store error to the gRPC status that etcd would return.
 pub fn store_status(error: StoreError) -> Status {
     match error {
-        // Clients take this for "may have happened", and so it is.
+        // Clients treat a timeout as "may have been applied", which is the intended meaning.
         StoreError::OutcomeUnknown(_) => timed_out(),
         StoreError::Unavailable { .. } => no_leader(),
         StoreError::Compacted(_) => compacted(),
@@ -81,7 +81,7 @@ pub fn store_status(error: StoreError) -> Status {
         StoreError::MemberExists(_) => member_exists(),
         StoreError::Membership(_) => not_enough_started(),
         StoreError::Overloaded(_) => too_many_requests(),
-        // The store words these as etcd does.
+        // The store's validation messages already match etcd's.
         StoreError::Invalid(text) => Status::invalid_argument(format!("etcdserver: {text}")),
         error @ StoreError::Unsupported(_) => Status::unimplemented(format!("etcdserver: {error}")),
         error @ (StoreError::Fenced(_) | StoreError::Internal(_)) => {

@@ -36,9 +36,9 @@ use crate::error::too_large;
 /// Size limit of a JSON body, allowing for the base64 encoding of bytes.
 const MAX_JSON_BYTES: usize = 2 * MAX_REQUEST_BYTES;
 const JSON: &str = "application/json";
-/// Where etcd has had its gateway.
+/// URL prefixes under which etcd versions serve the gateway.
 const PREFIXES: [&str; 2] = ["/v3/", "/v3beta/"];
-/// What of the caller's headers counts for a call.
+/// Request headers that are forwarded to the gRPC call.
 const HEADERS: [HeaderName; 5] = [
     HOST,
     ORIGIN,
@@ -105,20 +105,20 @@ const ROUTES: &[(&str, &str)] = &[
 static DESCRIPTORS: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(FILE_DESCRIPTOR_SET).expect("our own descriptors"));
 
-/// The call of a path, `None` when it is none of the gateway's.
+/// Maps a URL path to its gRPC method, or `None` if it is not a gateway path.
 fn call_of(path: &str) -> Option<&'static str> {
     let rest = PREFIXES.iter().find_map(|prefix| path.strip_prefix(prefix))?;
     ROUTES.iter().find(|(name, _)| *name == rest).map(|(_, call)| *call)
 }
 
-/// `/package.Service/Method` in the descriptors.
+/// Looks up the descriptor of `/package.Service/Method`.
 fn method(call: &str) -> Option<MethodDescriptor> {
     let (service, method) = call.strip_prefix('/')?.split_once('/')?;
     let service = DESCRIPTORS.get_service_by_name(service)?;
     service.methods().find(|found| found.name() == method)
 }
 
-/// Puts the gateway before a service that answers gRPC.
+/// Tower layer that adds the JSON gateway in front of a gRPC service.
 pub struct GatewayLayer;
 
 impl<S> Layer<S> for GatewayLayer {
@@ -171,7 +171,8 @@ where
     }
 }
 
-/// Asks the service, and answers in JSON: one object, or a line for each message of a stream.
+/// Makes the gRPC call and returns the response as JSON: one object, or one line per message for a
+/// stream.
 async fn translate(
     inner: BoxCloneService<Request<Body>, Response<Body>, Infallible>,
     call: &'static str,
@@ -186,7 +187,7 @@ async fn translate(
     });
     let mut client = tonic::client::Grpc::new(service).max_decoding_message_size(usize::MAX);
     let (codec, path) = (DynamicCodec(method.output()), PathAndQuery::from_static(call));
-    // What the caller has sent wrongly is the reason for whatever the service says of it.
+    // If the request body was invalid, report that error instead of the gRPC error that it caused.
     let explain = move |status| problem.get().cloned().unwrap_or(status);
     let messages = tonic::Request::new(messages);
     if !method.is_server_streaming() {
@@ -212,7 +213,7 @@ async fn translate(
 /// Copies the original request's credentials and connection data to the gRPC call.
 fn with_caller_identity(request: Request<tonic::body::Body>, original: &Parts) -> Request<Body> {
     let mut request = request.map(Body::new);
-    // By it the middleware knows what a browser may have sent.
+    // The middleware uses the HTTP version to detect requests that may come from a browser.
     *request.version_mut() = original.version;
     request.extensions_mut().extend(original.extensions.clone());
     for name in HEADERS {
@@ -223,8 +224,8 @@ fn with_caller_identity(request: Request<tonic::body::Body>, original: &Parts) -
     request
 }
 
-/// The messages in a body, which is read when the service asks for them: by then the caller is known.
-/// When there is something wrong with it there are none, and `problem` is set.
+/// Decodes the request messages from `body`. The body is read lazily, after the caller has been
+/// authenticated. If it is invalid, the stream is empty and `problem` is set.
 fn messages(
     body: Body,
     kind: MessageDescriptor,
@@ -243,7 +244,7 @@ fn messages(
     })
 }
 
-/// One message after the other; nothing stands for one without any field.
+/// Parses concatenated JSON messages. Empty input yields one default message.
 fn parse(text: &[u8], kind: &MessageDescriptor) -> serde_json::Result<Vec<DynamicMessage>> {
     let options = DeserializeOptions::new();
     let mut json = serde_json::Deserializer::from_slice(text);
@@ -278,7 +279,7 @@ fn refusal(status: &Status, code: StatusCode) -> Response<Body> {
     (code, [(CONTENT_TYPE, JSON)], body.to_string()).into_response()
 }
 
-/// As grpc-gateway maps them.
+/// Maps a gRPC code to an HTTP status, as grpc-gateway does.
 pub fn http_code(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,

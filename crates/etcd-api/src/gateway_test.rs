@@ -25,7 +25,7 @@ async fn post(gateway: &Gateway<axum::Router>, path: &str, body: &str) -> (Statu
 }
 
 #[tokio::test]
-async fn keys_are_written_and_read_as_by_etcds_gateway() {
+async fn kv_json_matches_etcd_gateway() {
     let gateway = gateway().await;
     let (code, put) = post(&gateway, "/v3/kv/put", r#"{"key": "Zm9v", "value": "YmFy"}"#).await;
     assert_eq!((code, &put["header"]["revision"]), (StatusCode::OK, &json!("2")), "{put}");
@@ -47,7 +47,7 @@ async fn keys_are_written_and_read_as_by_etcds_gateway() {
 }
 
 #[tokio::test]
-async fn what_is_wrong_is_said_with_a_code() {
+async fn errors_carry_http_and_grpc_codes() {
     let gateway = gateway().await;
     let (code, refused) = post(&gateway, "/v3/kv/put", "{}").await;
     let text = "etcdserver: key is not provided";
@@ -66,7 +66,7 @@ async fn what_is_wrong_is_said_with_a_code() {
 }
 
 #[tokio::test]
-async fn a_watch_is_a_line_for_each_answer() {
+async fn watch_streams_one_line_per_response() {
     let gateway = gateway().await;
     let watch = r#"{"create_request": {"key": "Zm9v"}}"#;
     let mut lines = send(&gateway, "/v3/watch", watch).await.into_body().into_data_stream();
@@ -83,7 +83,7 @@ async fn a_watch_is_a_line_for_each_answer() {
 }
 
 #[tokio::test]
-async fn a_lease_is_renewed_once_for_each_object() {
+async fn keepalive_request_renews_lease() {
     let gateway = gateway().await;
     post(&gateway, "/v3/lease/grant", r#"{"ID": "7", "TTL": "60"}"#).await;
     let (code, kept) = post(&gateway, "/v3/lease/keepalive", r#"{"ID": "7"}"#).await;
@@ -91,7 +91,7 @@ async fn a_lease_is_renewed_once_for_each_object() {
 }
 
 #[test]
-fn each_path_has_its_call_and_each_call_a_path() {
+fn routes_cover_all_grpc_methods() {
     for (path, call) in ROUTES {
         assert!(method(call).is_some(), "{path}");
     }
@@ -104,6 +104,6 @@ fn each_path_has_its_call_and_each_call_a_path() {
             .collect::<Vec<_>>()
     });
     let without = all.filter(|call| !ROUTES.iter().any(|(_, known)| known == call));
-    // etcd has none for it either.
+    // etcd's gateway has no route for `Hash` either.
     assert_eq!(without.collect::<Vec<_>>(), ["/etcdserverpb.Maintenance/Hash"]);
 }

@@ -88,8 +88,8 @@ impl Etcd {
         self.store.txn(txn).await.map_err(store_status)
     }
 
-    /// The same for a caller, who may attach keys only to leases that they may also revoke:
-    /// otherwise nobody else could do that any more (etcd: `checkLeasePuts`).
+    /// Like [`Self::transact`], but the caller may attach keys only to leases that it may revoke.
+    /// Otherwise it could block a lease's owner from revoking it (etcd: `checkLeasePuts`).
     pub(crate) async fn transact_for(
         &self,
         guard: &AccessGuard,
@@ -103,7 +103,8 @@ impl Etcd {
         self.transact(txn).await
     }
 
-    /// A transaction of one operation: the revision after it, and its result.
+    /// Runs one operation as a transaction. Returns the resulting revision and the operation's
+    /// result.
     async fn single(&self, guard: &AccessGuard, op: Op) -> Result<(u64, OpResult), Status> {
         let txn = TxnRequest { success: vec![op.into()], ..TxnRequest::default() };
         let mut done = self.transact_for(guard, txn).await?;
@@ -122,7 +123,7 @@ fn leases(txn: &TxnRequest) -> BTreeSet<LeaseId> {
     txn.success.iter().chain(&txn.failure).flat_map(of).collect()
 }
 
-/// A bug: every operation has a result of its kind.
+/// Indicates a bug: the store must return a result of the same type as the operation.
 fn mismatch() -> Status {
     quorate_serve::error::internal("the store's result does not match the requested operation")
 }

@@ -36,7 +36,7 @@ fn refused<T: std::fmt::Debug>(answer: Result<T, Status>, code: Code, text: &str
 }
 
 #[tokio::test]
-async fn revisions_versions_and_headers_are_etcds() {
+async fn revisions_versions_and_headers_match_etcd() {
     let etcd = etcd().await;
     let first = etcd.must_put("a", "1").await;
     let second = etcd.must_put("a", "2").await;
@@ -53,7 +53,7 @@ async fn revisions_versions_and_headers_are_etcds() {
 }
 
 #[tokio::test]
-async fn every_option_of_a_range() {
+async fn range_supports_sorting_filters_and_limits() {
     let etcd = etcd().await;
     for (key, value) in [("k1", "c"), ("k2", "a"), ("k3", "b"), ("k1", "d"), ("l", "x")] {
         etcd.must_put(key, value).await;
@@ -88,7 +88,7 @@ async fn every_option_of_a_range() {
 }
 
 #[tokio::test]
-async fn refusals_have_etcds_codes_and_words() {
+async fn error_codes_and_messages_match_etcd() {
     let etcd = etcd().await;
     etcd.must_put("a", "1").await;
     etcd.must_put("a", "2").await;
@@ -123,7 +123,7 @@ async fn refusals_have_etcds_codes_and_words() {
 }
 
 #[tokio::test]
-async fn transactions_are_limited_as_in_etcd() {
+async fn txn_limits_match_etcd() {
     let etcd = etcd().await;
     let invalid = Code::InvalidArgument;
     let many = |n: usize| (0..n).map(|i| put_op(&format!("k{i}"), "")).collect::<Vec<_>>();
@@ -146,7 +146,7 @@ async fn transactions_are_limited_as_in_etcd() {
 }
 
 #[tokio::test]
-async fn every_target_of_a_comparison() {
+async fn txn_supports_every_compare_target() {
     use compare::{CompareResult as Is, CompareTarget as Target, TargetUnion as Operand};
     let etcd = etcd().await;
     etcd.must_put("a", "b").await;
@@ -181,7 +181,7 @@ async fn every_target_of_a_comparison() {
 }
 
 #[tokio::test]
-async fn a_transaction_answers_each_operation() {
+async fn txn_returns_one_response_per_operation() {
     let etcd = etcd().await;
     etcd.must_put("a", "1").await;
     let read = op(request_op::Request::RequestRange(prefix("a")));
@@ -212,7 +212,7 @@ async fn a_transaction_answers_each_operation() {
 }
 
 #[tokio::test]
-async fn objects_are_read_only_unless_the_caller_is_an_admin() {
+async fn registry_is_read_only_for_non_admins() {
     let denied = "etcdserver: permission denied";
     let user = etcd().await;
     let put = user.put(Request::new(put_of("/registry/pods/default/a", "x"))).await;
@@ -232,7 +232,7 @@ async fn objects_are_read_only_unless_the_caller_is_an_admin() {
 }
 
 #[tokio::test]
-async fn an_operation_has_the_new_revision_only_from_the_first_change_on() {
+async fn txn_header_revision_advances_at_first_write() {
     let etcd = etcd().await;
     let nothing = pb::DeleteRangeRequest { key: "none".into(), ..Default::default() };
     let nothing = op(request_op::Request::RequestDeleteRange(nothing));

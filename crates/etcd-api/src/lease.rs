@@ -16,7 +16,7 @@ use crate::Etcd;
 use crate::access::AccessGuard;
 use crate::error::{lease_ttl_too_large, stopped, store_status};
 
-/// The longest time to live, in seconds (etcd's limit).
+/// Maximum lease TTL in seconds (etcd's limit).
 const MAX_TTL: i64 = 9_000_000_000;
 /// Renewals in flight per stream, and responses buffered for its client. Each needs a quorum round
 /// trip; done serially, a client with thousands of leases would lose them.
@@ -38,7 +38,8 @@ impl Lease for Etcd {
         if r.ttl > MAX_TTL {
             return Err(lease_ttl_too_large());
         }
-        // etcd raises what is shorter than makes sense, zero and negative numbers included.
+        // Like etcd, raise a TTL that is too short (including zero or negative) instead of
+        // rejecting it.
         let grant = self.store.lease_grant(r.id, r.ttl.max(1));
         let granted = self.within(&metadata, async { grant.await.map_err(store_status) }).await?;
         Ok(Response::new(pb::LeaseGrantResponse {
@@ -71,14 +72,15 @@ impl Lease for Etcd {
         self.guard(&request).await?.authenticated()?;
         let (out, receiver) = mpsc::channel(MAX_CONCURRENT_RENEWALS);
         let (etcd, inbound) = (self.clone(), request.into_inner());
-        // Task "etcd keep alive": ends with the stream; its failure is the stream's.
+        // Task "etcd keep alive": exits when the stream closes; a failure is returned on the
+        // stream.
         tokio::spawn(async move {
             let cancel = etcd.cancel.clone();
             tokio::select! {
                 () = etcd.keep_alive(inbound, &out) => {}
                 () = out.closed() => {}
                 () = cancel.cancelled() => {
-                    // A full queue belongs to somebody who does not listen.
+                    // Best effort: if the channel is full, the client is not reading.
                     let _ = out.try_send(Err(stopped()));
                 }
             }
@@ -97,7 +99,7 @@ impl Lease for Etcd {
         let found = self.within(&metadata, async { look.await.map_err(store_status) }).await?;
         let header = self.header_now();
         let Some(lease) = found else {
-            // Not an error in etcd.
+            // etcd reports a missing lease as TTL -1 instead of an error.
             return Ok(Response::new(pb::LeaseTimeToLiveResponse {
                 header,
                 id: r.id,
@@ -130,14 +132,15 @@ impl Lease for Etcd {
 }
 
 impl Etcd {
-    /// May the caller end this lease? Its keys are deleted with it.
+    /// Checks that the caller may write every key attached to the lease, because revoking deletes
+    /// them.
     pub(crate) async fn may_revoke(&self, guard: &AccessGuard, id: LeaseId) -> Result<(), Status> {
         let lease = self.store.lease_time_to_live(id, true).await.map_err(store_status)?;
         let mut keys = lease.into_iter().flat_map(|lease| lease.keys);
         keys.try_for_each(|key| guard.write(&key))
     }
 
-    /// Answers in the order of the requests.
+    /// Renews leases concurrently and responds in request order.
     async fn keep_alive(
         &self,
         inbound: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>>,

@@ -23,7 +23,7 @@ async fn look(etcd: &Etcd, id: i64) -> pb::LeaseTimeToLiveResponse {
 }
 
 #[tokio::test]
-async fn a_revoked_lease_takes_its_keys_along() {
+async fn revoking_lease_deletes_attached_keys() {
     let etcd = etcd().await;
     let lease = grant(&etcd, 0, 60).await;
     assert!(lease.id != 0 && lease.ttl == 60, "{lease:?}");
@@ -43,7 +43,7 @@ async fn a_revoked_lease_takes_its_keys_along() {
 }
 
 #[tokio::test]
-async fn leases_are_listed_and_refused_as_in_etcd() {
+async fn lease_list_and_errors_match_etcd() {
     let etcd = etcd().await;
     for id in [9, 5] {
         grant(&etcd, id, 60).await;
@@ -86,7 +86,7 @@ async fn keep_alives_are_answered_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn one_stream_keeps_more_leases_alive_than_it_could_one_after_the_other() {
+async fn one_stream_renews_leases_concurrently() {
     const LEASES: i64 = 1000;
     let etcd = on(FaultyStore::new(MemoryStore::new()), |_| {}).await;
     let ttl = (RENEWAL_LATENCY * LEASES as u32 / 2).as_secs().cast_signed();

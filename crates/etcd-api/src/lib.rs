@@ -47,11 +47,11 @@ use tonic::Status;
 use tonic::metadata::MetadataMap;
 use tonic::service::RoutesBuilder;
 
-/// Names of the services, for health checks.
+/// gRPC service names reported by health checks.
 pub const SERVICES: &[&str] =
     &["etcdserverpb.KV", "etcdserverpb.Watch", "etcdserverpb.Cluster", "etcdserverpb.Maintenance"];
 
-/// Calls that stay open as long as the client likes.
+/// Long-running gRPC methods, which may stay open indefinitely.
 pub const STREAMS: &[&str] = &[
     "/etcdserverpb.Watch/Watch",
     "/etcdserverpb.Lease/LeaseKeepAlive",
@@ -62,10 +62,10 @@ pub const STREAMS: &[&str] = &[
     "/v3lockpb.Lock/Lock",
 ];
 
-/// A watch that asked for progress hears of it this often, as in etcd.
+/// Default interval of watch progress notifications, as in etcd.
 const PROGRESS_NOTIFY: Duration = Duration::from_secs(10 * 60);
 
-/// Is this a path of etcd's API?
+/// Whether `path` is a gRPC method of the etcd API.
 pub fn is_etcd(path: &str) -> bool {
     ["/etcdserverpb.", "/v3electionpb.", "/v3lockpb."].iter().any(|p| path.starts_with(p))
 }
@@ -76,19 +76,18 @@ pub use gateway::{GatewayLayer, http_code};
 pub use maintenance::ETCD_VERSION;
 pub use require_leader::has_leader;
 
-/// Settings of the etcd API.
 #[derive(Clone)]
 pub struct EtcdOptions {
-    /// Identity of the cluster; clients see a number made of it.
+    /// Hashed to produce the numeric cluster ID that clients see.
     pub cluster_id: String,
-    /// Version of the binary.
+    /// Version of the Quorate binary.
     pub version: String,
-    /// What callers are to the cluster. `None`: plain HTTP on loopback, whoever reaches it may
-    /// manage the etcd API, as with etcd.
+    /// Kubernetes authorization for TLS callers. `None` means plain HTTP on loopback, where, as in
+    /// etcd, any caller may administer the etcd API.
     pub auth: Option<Arc<Auth>>,
-    /// Without `auth`, every caller is a cluster admin, too.
+    /// Treats every caller as a cluster administrator. Applies only if `auth` is `None`.
     pub all_admins: bool,
-    /// Interval of progress notifications.
+    /// Interval of watch progress notifications.
     pub progress_notify: Duration,
     /// The keys that encrypt users and roles at rest; the same as the registry's.
     pub keys: Keys,
@@ -107,7 +106,7 @@ impl EtcdOptions {
     }
 }
 
-/// etcd's services on a store.
+/// Implements the etcd gRPC services on top of a store.
 #[derive(Clone)]
 pub struct Etcd {
     store: SharedStore,
@@ -116,7 +115,7 @@ pub struct Etcd {
     cluster_id: u64,
     member_id: MemberId,
     leadership: channel::Receiver<Leadership>,
-    /// Tells streams whose clients want a leader that there is none any more.
+    /// Signals leader loss to the streams that require a leader.
     leader_lost: Arc<channel::Sender<()>>,
     auth: AuthCache,
     hasher: Hasher,
@@ -124,17 +123,19 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    /// Reads users and roles, and follows them and the leader until `cancel`.
+    /// Loads users and roles, and spawns the tasks that watch them and monitor the leader until
+    /// `cancel` fires.
     ///
     /// # Errors
-    /// When they cannot be read.
+    /// If users and roles cannot be read.
     pub async fn start(
         store: SharedStore,
         options: EtcdOptions,
         cancel: CancellationToken,
     ) -> Result<Self, Status> {
         let etcd = Self {
-            // etcd's clusters have numbers, ours have texts; all members say the same.
+            // etcd's cluster ID is numeric and ours is a string. The hash is the same on all
+            // members.
             cluster_id: fnv(options.cluster_id.as_bytes()),
             member_id: store.status().id,
             leadership: store.leadership(),
@@ -152,12 +153,12 @@ impl Etcd {
         Ok(etcd)
     }
 
-    /// The service KV.
+    /// Returns the KV service on its own.
     pub fn kv(&self) -> KvServer<Self> {
         KvServer::new(self.clone()).max_decoding_message_size(MAX_REQUEST_BYTES)
     }
 
-    /// Adds all services.
+    /// Adds all etcd services to `routes`.
     pub fn register(&self, routes: &mut RoutesBuilder) {
         macro_rules! add {
             ($($server:ident),+) => {$(
@@ -171,7 +172,7 @@ impl Etcd {
         add!(AuthServer, ElectionServer, LockServer);
     }
 
-    /// The header of every response.
+    /// Builds the response header for `revision`.
     fn header(&self, revision: Revision) -> Option<pb::ResponseHeader> {
         Some(pb::ResponseHeader {
             cluster_id: self.cluster_id,
@@ -181,12 +182,13 @@ impl Etcd {
         })
     }
 
-    /// The same for what does not depend on a revision.
+    /// Builds a header with the last applied revision, for responses that have no revision of their
+    /// own.
     fn header_now(&self) -> Option<pb::ResponseHeader> {
         self.header(*self.store.applied().borrow())
     }
 
-    /// Carries out `work` within the request's deadline.
+    /// Runs `work` with the request's deadline, and returns etcd's timeout error if it expires.
     fn within<T>(
         &self,
         metadata: &MetadataMap,

@@ -19,7 +19,7 @@ use crate::error;
 use crate::error::store_status;
 use crate::{Etcd, has_leader};
 
-/// The version of etcd whose API this is. Clients decide by it what they may ask for.
+/// The etcd version that this API emulates. Clients use it for feature detection.
 pub const ETCD_VERSION: &str = "3.5.21";
 /// Snapshot chunks buffered for a slow client.
 const SNAPSHOT_BUFFER: usize = 2;
@@ -35,7 +35,7 @@ impl Maintenance for Etcd {
     ) -> Result<Response<pb::AlarmResponse>, Status> {
         let guard = self.guard(&request).await?;
         match request.get_ref().action() {
-            // Whoever asks for the health of endpoints looks for alarms.
+            // Open to all users, because `etcdctl endpoint health` lists alarms.
             AlarmAction::Get => guard.authenticated()?,
             AlarmAction::Activate | AlarmAction::Deactivate => guard.manage()?,
         }
@@ -80,7 +80,7 @@ impl Maintenance for Etcd {
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
         self.guard_stale(&request)?.operate()?;
-        // No deadline: it takes as long as the disk needs, and the client may hang up.
+        // No deadline: the duration depends on the disk, and the client is free to disconnect.
         self.store.defragment().await.map_err(store_status)?;
         Ok(Response::new(pb::DefragmentResponse { header: self.header_now() }))
     }
@@ -119,14 +119,14 @@ impl Maintenance for Etcd {
         let snapshot = self.store.snapshot().await.map_err(store_status)?;
         let (out, receiver) = mpsc::channel(SNAPSHOT_BUFFER);
         let etcd = self.clone();
-        // Task "etcd snapshot": ends with the stream; its failure is the stream's.
+        // Task "etcd snapshot": exits when the stream closes; a failure is returned on the stream.
         tokio::spawn(async move {
             let cancel = etcd.cancel.clone();
             tokio::select! {
                 () = etcd.send_snapshot(snapshot, &out) => {}
                 () = out.closed() => {}
                 () = cancel.cancelled() => {
-                    // A full queue belongs to somebody who does not listen.
+                    // Best effort: if the channel is full, the client is not reading.
                     let _ = out.try_send(Err(error::stopped()));
                 }
             }
@@ -168,7 +168,7 @@ impl Maintenance for Etcd {
 }
 
 impl Etcd {
-    /// The alarms that the request is about, after it has been carried out.
+    /// Lists, activates or deactivates alarms, and returns the alarms that matched the request.
     async fn change_alarms(&self, r: pb::AlarmRequest) -> Result<Vec<Alarm>, Status> {
         let active = self.store.alarms().borrow().clone();
         let (member, kind) = (r.member_id, r.alarm);
@@ -196,7 +196,8 @@ impl Etcd {
         Ok(changed)
     }
 
-    /// The store's image as it is: it has the length and the checksum that etcdctl expects.
+    /// Streams the snapshot file unchanged: it already has the length and checksum that etcdctl
+    /// expects.
     async fn send_snapshot(&self, mut snapshot: Snapshot, out: &mpsc::Sender<Chunk>) {
         let header = self.header(snapshot.revision);
         let mut sent = 0_u64;
@@ -220,7 +221,7 @@ fn alarm_member(alarm: Alarm) -> pb::AlarmMember {
     pb::AlarmMember { member_id: alarm.member, alarm: alarm.kind }
 }
 
-/// As etcd prints it.
+/// Formats an alarm as etcd does.
 fn alarm_text(alarm: &Alarm) -> String {
     format!("memberID:{} alarm:{} ", alarm.member, alarm_name(alarm.kind()))
 }

@@ -22,7 +22,7 @@ async fn alarm(etcd: &Etcd, action: AlarmAction, kind: pb::AlarmType) -> Vec<pb:
 }
 
 #[tokio::test]
-async fn without_space_only_deletions_and_compactions_are_taken() {
+async fn nospace_alarm_allows_only_delete_and_compact() {
     let etcd = etcd().await;
     etcd.must_put("a", "1").await;
     let on = pb::AlarmMember { member_id: 1, alarm: pb::AlarmType::Nospace.into() };
@@ -41,7 +41,7 @@ async fn without_space_only_deletions_and_compactions_are_taken() {
 }
 
 #[tokio::test]
-async fn a_snapshot_has_the_length_and_checksum_that_etcdctl_expects() {
+async fn snapshot_passes_etcdctl_integrity_check() {
     let etcd = etcd().await;
     etcd.must_put("a", "1").await;
     let request = Request::new(pb::SnapshotRequest {});
@@ -56,7 +56,7 @@ async fn a_snapshot_has_the_length_and_checksum_that_etcdctl_expects() {
 }
 
 #[tokio::test]
-async fn status_hashes_and_members() {
+async fn serves_status_hash_and_member_list() {
     let etcd = etcd().await;
     etcd.must_put("a", "1").await;
     let status = etcd.status(Request::new(pb::StatusRequest {})).await.unwrap().into_inner();
@@ -77,9 +77,9 @@ async fn status_hashes_and_members() {
     assert_eq!(downgrade.unwrap_err().message(), "etcdserver: invalid downgrade target version");
 }
 
-/// It goes on naming the last leader to itself.
+/// The partitioned master's store still reports the last leader that it knew.
 #[tokio::test]
-async fn a_master_that_is_cut_off_says_that_it_has_no_leader() {
+async fn partitioned_master_reports_no_leader() {
     let store = FaultyStore::new(MemoryStore::new());
     let etcd = on(store.clone(), |_| {}).await;
     store.cut_off.store(true, Ordering::Relaxed);
@@ -88,7 +88,7 @@ async fn a_master_that_is_cut_off_says_that_it_has_no_leader() {
 }
 
 #[tokio::test]
-async fn members_and_leaders_change_for_good_reasons_only() {
+async fn rejects_invalid_member_add_and_move_leader() {
     let add = |urls: &[&str]| {
         let peer_ur_ls = urls.iter().map(|url| (*url).to_owned()).collect();
         Request::new(pb::MemberAddRequest { peer_ur_ls, is_learner: false })

@@ -84,7 +84,7 @@ impl Model {
         Ok(answer)
     }
 
-    /// What makes the whole transaction fail: looked for in the branches that would be taken.
+    /// Checks the branches that would run for errors that fail the whole transaction.
     fn refused(&self, before: &State, request: &pb::TxnRequest) -> Result<(), Refusal> {
         branch(before, request).1.iter().try_for_each(|op| match op.request.as_ref().unwrap() {
             Op::RequestRange(range) => self.at(range.revision).map(drop),
@@ -133,7 +133,8 @@ impl Model {
     }
 }
 
-/// The keys that a transaction may put, when it puts none twice and none that it deletes.
+/// The keys that a transaction may put, and the ranges it may delete. Building it fails if a key is
+/// put twice, or is both put and deleted.
 #[derive(Default)]
 struct Puts {
     keys: BTreeSet<Bytes>,
@@ -267,7 +268,7 @@ fn key() -> impl Strategy<Value = Bytes> {
     select(keys.map(Bytes::from_static).to_vec())
 }
 
-/// Key and end of a range.
+/// Generates a `(key, range_end)` pair.
 fn keys() -> impl Strategy<Value = (Bytes, Bytes)> {
     prop_oneof![
         4 => key().prop_map(|key| (key, Bytes::new())),
@@ -281,7 +282,7 @@ fn value() -> impl Strategy<Value = Bytes> {
     select(vec![Bytes::new(), Bytes::from_static(b"x"), Bytes::from_static(b"yy")])
 }
 
-/// Mostly "no bound".
+/// Generates a revision bound, usually 0 (unbounded).
 fn bound() -> impl Strategy<Value = i64> {
     prop_oneof![4 => Just(0), 1 => -2i64..12]
 }
@@ -364,7 +365,8 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// What the service answers, without the headers, and the revision in the outermost one.
+/// Runs `op` on the real service. Returns the response without headers, and the top-level header's
+/// revision.
 async fn served(etcd: &Etcd, op: &Op) -> Result<(Answer, i64), Refusal> {
     fn told<T>(answer: Result<Response<T>, Status>) -> Result<T, Refusal> {
         answer.map(Response::into_inner).map_err(|s| (s.code(), s.message().to_owned()))
@@ -406,7 +408,7 @@ fn strip(response: &mut pb::TxnResponse) {
     }
 }
 
-/// The model's answer: a single operation is a transaction of one.
+/// Runs `op` on the model, wrapping a single operation in a transaction.
 fn expected(model: &mut Model, op: &Op) -> Result<(Answer, i64), Refusal> {
     let answer = match op {
         Op::RequestTxn(txn) => Answer::ResponseTxn(model.txn(txn)?),
@@ -446,12 +448,12 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn the_service_does_what_the_model_does(steps in vec(step(), 1..40)) {
+    fn kv_service_matches_reference_model(steps in vec(step(), 1..40)) {
         runtime().block_on(compare_with_model(&steps));
     }
 }
 
-/// Paths of all methods of etcd's services, as the descriptors have them.
+/// Paths of all etcd gRPC methods, taken from the protobuf descriptors.
 fn methods() -> Vec<String> {
     let set = prost_types::FileDescriptorSet::decode(quorate_proto::FILE_DESCRIPTOR_SET).unwrap();
     let mut paths = Vec::new();
@@ -466,7 +468,8 @@ fn methods() -> Vec<String> {
     paths
 }
 
-/// Sends a body to a method; answers must come, whatever it is.
+/// Sends a raw body to a method and returns the HTTP and gRPC status. Panics if no response
+/// arrives.
 async fn send(path: &str, body: Vec<u8>) -> (u16, Option<String>) {
     let etcd = etcd().await;
     let mut routes = Routes::builder();
@@ -489,7 +492,7 @@ fn framed(message: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn every_method_is_there() {
+fn every_grpc_method_is_implemented() {
     let methods = methods();
     assert_eq!(methods.len(), 5 + 1 + 5 + 5 + 8 + 17 + 5 + 2, "{methods:?}");
     for path in methods {
@@ -504,7 +507,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 600, ..ProptestConfig::default() })]
 
     #[test]
-    fn any_bytes_get_an_answer(
+    fn arbitrary_request_bytes_get_a_response(
         path in select(methods()),
         bytes in vec(any::<u8>(), 0..120),
         frame in any::<bool>(),

@@ -1,5 +1,5 @@
-//! Check of Secrets that an administrator writes directly through the etcd API, which stores values
-//! as they come.
+//! Validation of Secrets that an administrator writes directly through the etcd API, which stores
+//! values verbatim.
 
 use quorate_encryption::{SECRETS_PREFIX, sealed_with};
 use quorate_store::{Consistency, Op, PutRequest, TxnRequest};
@@ -8,7 +8,7 @@ use tonic::Status;
 use crate::Etcd;
 use crate::error::store_status;
 
-/// The puts of `txn` that give a Secret a new value.
+/// The puts in `txn`, including nested ones, that set a Secret's value.
 pub(crate) fn secret_puts(txn: &TxnRequest) -> Vec<PutRequest> {
     let mut puts = Vec::new();
     for op in txn.success.iter().chain(&txn.failure) {
@@ -24,8 +24,8 @@ pub(crate) fn secret_puts(txn: &TxnRequest) -> Vec<PutRequest> {
 }
 
 impl Etcd {
-    /// Refuses plaintext in an encrypted cluster, and ciphertext of any but the active key or of
-    /// another Secret: a value that cannot be opened stops every master.
+    /// Rejects plaintext in an encrypted cluster, and ciphertext that uses an inactive key or
+    /// belongs to another Secret. A value that cannot be decrypted would stop every master.
     pub(crate) async fn check_secrets(&self, puts: Vec<PutRequest>) -> Result<(), Status> {
         let active = self.sealer.active(Consistency::Linearizable).await.map_err(store_status)?;
         for PutRequest { key, value, .. } in puts {

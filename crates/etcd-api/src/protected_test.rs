@@ -18,7 +18,7 @@ async fn encrypted() -> (Etcd, Keys, String) {
 }
 
 #[tokio::test]
-async fn a_secret_is_accepted_only_as_the_registry_would_store_it() {
+async fn direct_secret_write_requires_valid_ciphertext() {
     let (etcd, keys, id) = encrypted().await;
     let (key, other) = ("/registry/secrets/default/a", "/registry/secrets/default/b");
     let sealed = keys.seal(&id, key.as_bytes(), b"{}").unwrap();
@@ -29,7 +29,7 @@ async fn a_secret_is_accepted_only_as_the_registry_would_store_it() {
 }
 
 #[tokio::test]
-async fn users_and_roles_are_sealed() {
+async fn auth_state_is_encrypted_at_rest() {
     let (etcd, _, id) = encrypted().await;
     etcd.role_add(Request::new(pb::AuthRoleAddRequest { name: "reader".into() })).await.unwrap();
     let stored = etcd.store.range(RangeRequest::key(ETCD_AUTH_KEY), Consistency::Linearizable);

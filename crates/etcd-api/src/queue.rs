@@ -16,7 +16,7 @@ use crate::Etcd;
 use crate::access::AccessGuard;
 use crate::error::store_status;
 
-/// Time to live, in seconds, of leases granted to those who bring none: clientv3's default.
+/// TTL in seconds of the lease that is granted when a caller supplies none (clientv3's default).
 const SESSION_TTL: i64 = 60;
 /// How often a waiter's lease is renewed per TTL.
 const RENEWALS_PER_TTL: u32 = 3;
@@ -29,18 +29,20 @@ pub(crate) struct Waiter {
     /// Creation revision of the key.
     pub revision: Revision,
     pub lease: LeaseId,
-    /// How long the lease lives without a sign of life.
+    /// TTL of the lease.
     ttl: Duration,
-    /// It had the turn when it was taken or found, at this revision.
+    /// Set if the waiter was already at the head of the queue when it enqueued: the revision of
+    /// that check.
     turn: Option<Revision>,
 }
 
-/// All keys of the queue `name`.
+/// The key prefix of the queue `name`.
 pub(crate) fn prefix(name: &[u8]) -> Bytes {
     [name, b"/"].concat().into()
 }
 
-/// "The key was created at this revision", 0 for "it does not exist".
+/// A comparison that holds if `key` was created at `revision`. Revision 0 means that the key does
+/// not exist.
 pub(crate) fn created_at(key: &Bytes, revision: Revision) -> Compare {
     Compare {
         range: KeyRange::single(key.clone()),
@@ -49,7 +51,7 @@ pub(crate) fn created_at(key: &Bytes, revision: Revision) -> Compare {
     }
 }
 
-/// The one whose turn it is.
+/// A range request for the head of the queue: the key with the lowest create revision.
 fn first(queue: KeyRange) -> RangeRequest {
     RangeRequest {
         sort_order: SortOrder::Ascend.into(),
@@ -60,8 +62,8 @@ fn first(queue: KeyRange) -> RangeRequest {
 }
 
 impl Etcd {
-    /// Takes a place, or finds the one that the lease has already: then `value` may differ from
-    /// what its key holds, which is returned.
+    /// Adds a waiter to the queue. If the lease already has an entry, reuses it and also returns
+    /// its key-value, whose value may differ from `value`.
     pub(crate) async fn enqueue(
         &self,
         guard: &AccessGuard,
@@ -91,7 +93,7 @@ impl Etcd {
         Ok((Waiter { prefix, key, revision, lease, ttl, turn }, existing))
     }
 
-    /// The lease to wait on, and its time to live.
+    /// Renews `lease`, or grants a new lease if it is 0. Returns the lease ID and TTL.
     async fn session(&self, lease: LeaseId) -> Result<(LeaseId, Duration), Status> {
         let seconds = |ttl: i64| Duration::from_secs(u64::try_from(ttl).unwrap_or(0).max(1));
         if lease == 0 {
@@ -105,9 +107,9 @@ impl Etcd {
         Ok((lease, seconds(ttl)))
     }
 
-    /// Waits until nobody is before this place, keeping the lease alive meanwhile. When the wait
-    /// is given up (the future is dropped), so is the place; but not one that had the turn already,
-    /// for its holder may only have asked again.
+    /// Waits until `waiter` is at the head of the queue, renewing its lease meanwhile. Dropping the
+    /// future dequeues the waiter, unless it was already at the head when it enqueued: that may be
+    /// the current holder repeating its request.
     pub(crate) async fn wait_turn(&self, waiter: &Waiter) -> Result<Revision, Status> {
         if let Some(revision) = waiter.turn {
             return Ok(revision);
@@ -144,7 +146,7 @@ impl Etcd {
         let request = WatchRequest { range, start_revision: from, ..WatchRequest::default() };
         let mut watcher = match self.store.watch(request) {
             Ok(watcher) => watcher,
-            // The caller looks again.
+            // The caller re-reads the queue.
             Err(StoreError::Compacted(_)) => return Ok(()),
             Err(other) => return Err(store_status(other)),
         };
@@ -160,7 +162,8 @@ impl Etcd {
                     Err(other) => return Err(store_status(other)),
                 },
                 _ = alive.tick() => {
-                    // A failure is not the end of the lease; its end is noticed at the turn.
+                    // A failed renewal does not mean that the lease expired. `wait_turn` checks for
+                    // expiry when the waiter reaches the head.
                     if let Err(error) = self.store.lease_keep_alive(waiter.lease).await {
                         tracing::debug!(%error, "failed to renew the lease of a lock waiter");
                     }
@@ -169,7 +172,7 @@ impl Etcd {
         }
     }
 
-    /// The one whose turn it is, in the part of a queue that the caller may read.
+    /// Reads the head of the queue within `allowed`, the range that the caller may read.
     pub(crate) async fn head(&self, allowed: KeyRange) -> Result<RangeResponse, Status> {
         self.read(first(allowed)).await
     }
@@ -179,7 +182,7 @@ impl Etcd {
     }
 }
 
-/// The key that the operation at this place of a transaction has found.
+/// The first key returned by the range operation at index `operation` of a transaction.
 fn found(done: &TxnResponse, operation: usize) -> Option<KeyValue> {
     match done.responses.get(operation)?.result.as_ref()? {
         OpResult::Range(found) => found.kvs.first().cloned(),
@@ -197,7 +200,7 @@ impl Drop for DequeueGuard {
     fn drop(&mut self) {
         let Some(waiter) = self.waiter.take() else { return };
         let etcd = self.etcd.clone();
-        // Task "leave queue": when it fails, the key goes with its lease.
+        // Task "leave queue": if the delete fails, the key is removed when its lease expires.
         tokio::spawn(async move {
             let txn = TxnRequest {
                 compare: vec![created_at(&waiter.key, waiter.revision)],

@@ -43,7 +43,7 @@ async fn until_queued(etcd: &Etcd, key: &str) {
 }
 
 #[tokio::test]
-async fn a_lock_has_one_holder_and_passes_in_order() {
+async fn lock_is_exclusive_and_fifo() {
     let etcd = etcd().await;
     for id in [0xa, 0xb, 0xc] {
         lease(&etcd, id).await;
@@ -65,9 +65,9 @@ async fn a_lock_has_one_holder_and_passes_in_order() {
     assert_eq!(soon(third).await.unwrap().unwrap().key.as_ref(), b"l/c");
 }
 
-/// As when the time of the second call is up before it has an answer.
+/// A holder's repeated call must not release the lock, even if that call could time out.
 #[tokio::test]
-async fn who_asks_again_for_what_it_holds_does_not_lose_it() {
+async fn repeated_acquire_keeps_lock_and_leadership() {
     let store = FaultyStore::new(MemoryStore::new());
     let etcd = on(store.clone(), |_| {}).await;
     lease(&etcd, 1).await;
@@ -82,7 +82,7 @@ async fn who_asks_again_for_what_it_holds_does_not_lose_it() {
 }
 
 #[tokio::test]
-async fn who_stops_waiting_leaves_the_queue() {
+async fn cancelled_waiter_leaves_queue() {
     let etcd = etcd().await;
     for id in [1, 2] {
         lease(&etcd, id).await;
@@ -100,7 +100,7 @@ async fn who_stops_waiting_leaves_the_queue() {
 }
 
 #[tokio::test]
-async fn who_loses_the_lease_does_not_get_the_lock() {
+async fn waiter_with_revoked_lease_cannot_acquire() {
     let etcd = etcd().await;
     for id in [1, 2] {
         lease(&etcd, id).await;
@@ -128,7 +128,7 @@ fn campaign(
 }
 
 #[tokio::test]
-async fn an_election_has_one_leader_and_observers_see_each() {
+async fn observer_sees_every_leader_change() {
     let etcd = etcd().await;
     for id in [1, 2] {
         lease(&etcd, id).await;

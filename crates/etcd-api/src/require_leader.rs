@@ -20,7 +20,7 @@ const LEADER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// an election, because reopening all streams elsewhere costs more than a short stall.
 const MAX_FAILED_CHECKS: u32 = 3;
 
-/// Does the store reach a leader now? Takes [`LEADER_CHECK_TIMEOUT`] at most.
+/// Whether the store can currently reach a leader. Takes at most [`LEADER_CHECK_TIMEOUT`].
 pub async fn has_leader(store: &dyn Store) -> bool {
     let asked = timeout(LEADER_CHECK_TIMEOUT, store.read_revision()).await;
     !matches!(asked, Err(_) | Ok(Err(StoreError::Unavailable { .. })))
@@ -45,10 +45,10 @@ impl LeaderLossSignal {
 }
 
 impl Etcd {
-    /// For a stream that is to be opened.
+    /// Returns the leader-loss signal for a new stream.
     ///
     /// # Errors
-    /// When its client wants a leader, and there is none.
+    /// If the client requires a leader and there is none.
     pub(crate) async fn leader_loss(
         &self,
         metadata: &MetadataMap,
@@ -65,7 +65,8 @@ impl Etcd {
         Ok(LeaderLossSignal(Some(self.leader_lost.subscribe())))
     }
 
-    /// Task "etcd leader monitor": asks for a leader as long as streams want one, until the master ends.
+    /// Task "etcd leader monitor": checks for a leader periodically while any stream requires one.
+    /// Runs until shutdown.
     pub(crate) async fn monitor_leader(self) {
         let (mut failures, mut turns) = (0, interval(LEADER_CHECK_TIMEOUT));
         while self.cancel.run_until_cancelled(turns.tick()).await.is_some() {

@@ -12,7 +12,7 @@ use tonic::{Request, Status};
 use crate::auth::Hasher;
 use crate::{Etcd, EtcdOptions};
 
-/// Nothing here takes longer unless it is broken.
+/// Generous enough that only a hung test reaches it.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub(crate) async fn etcd() -> Etcd {
@@ -23,17 +23,17 @@ pub(crate) async fn etcd_with(change: impl FnOnce(&mut EtcdOptions)) -> Etcd {
     on(MemoryStore::new(), change).await
 }
 
-/// Another master's face of the same store.
+/// Starts the etcd services on `store`. Several calls with one store simulate several masters.
 pub(crate) async fn on(store: SharedStore, change: impl FnOnce(&mut EtcdOptions)) -> Etcd {
     let mut options = EtcdOptions::new("test-cluster", "0.0.0");
     change(&mut options);
     let mut etcd = Etcd::start(store, options, CancellationToken::new()).await.unwrap();
-    // What makes guessing slow makes tests slow.
+    // Use a single PBKDF2 round to keep tests fast.
     etcd.hasher = Hasher::new(1);
     etcd
 }
 
-/// Fails the test instead of hanging it.
+/// Awaits `work` with a timeout, so that the test fails instead of hanging.
 pub(crate) async fn soon<T>(work: impl Future<Output = T>) -> T {
     tokio::time::timeout(TEST_TIMEOUT, work).await.expect("a response within the test timeout")
 }
@@ -47,7 +47,7 @@ pub(crate) fn put_of(key: &str, value: &str) -> pb::PutRequest {
 }
 
 impl Etcd {
-    /// Puts a key; the revision after it.
+    /// Puts a key and returns the new revision.
     pub(crate) async fn must_put(&self, key: &str, value: &str) -> i64 {
         let response = self.put(Request::new(put_of(key, value))).await.unwrap();
         response.into_inner().header.unwrap().revision
@@ -71,7 +71,7 @@ impl Etcd {
     }
 }
 
-/// What a client compares: code and message.
+/// The code and message of a status, which are the parts that clients compare.
 pub(crate) fn said(status: &Status) -> (tonic::Code, String) {
     (status.code(), status.message().to_owned())
 }

@@ -28,13 +28,13 @@ use crate::{Etcd, error};
 
 /// Responses prepared ahead of the connection; slightly more if one batch yields several.
 const MAX_BUFFERED_RESPONSES: usize = 64;
-/// A response is cut after the revision that brings it to this size, and within a revision
-/// when the client takes fragments. Many clients take 4 MiB at most. Nothing is made ahead beyond
-/// this either.
+/// Size at which a response is split: at the next revision boundary, or within a revision if the
+/// client accepts fragments. Many clients accept at most 4 MiB. Also limits the bytes buffered
+/// ahead of the connection.
 const RESPONSE_BYTES: usize = 1 << 20;
-/// Watches on one stream.
+/// Maximum number of watches per stream.
 const MAX_WATCHES: usize = 10_000;
-/// The id of no single watch: in answers to requests for progress, and in refusals.
+/// The watch ID in responses that belong to no watch: progress responses and rejected creates.
 const NO_WATCH: i64 = -1;
 
 type Inbound = Result<pb::WatchRequest, Status>;
@@ -48,7 +48,8 @@ impl Watch for Etcd {
         &self,
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Responses>, Status> {
-        // A token that is no good is told in the answer to each watch: clients then get a new one.
+        // An invalid token is reported per watch instead of failing the stream, which makes clients
+        // re-authenticate.
         if let Err(refused) = self.guard(&request).await
             && refused.code() != Code::Unauthenticated
         {
@@ -61,7 +62,8 @@ impl Watch for Etcd {
 }
 
 impl Etcd {
-    /// What the caller may do is looked up for each watch that is created on the stream.
+    /// Builds the response stream. The caller's permissions are rechecked for each watch that it
+    /// creates.
     pub(crate) fn watch_stream(
         &self,
         caller: EtcdCaller,
@@ -96,37 +98,37 @@ impl Etcd {
     }
 }
 
-/// One stream.
+/// The state of one watch stream.
 struct Session<I> {
     etcd: Etcd,
     caller: EtcdCaller,
     leader_loss: LeaderLossSignal,
     inbound: I,
-    /// Until the client has closed its side. It still wants to hear of what it watches.
+    /// False once the client has half-closed the stream. Its existing watches keep delivering
+    /// events.
     asking: bool,
     applied: Receiver<Revision>,
     notify: Interval,
-    /// What the connection has not taken yet, and about how many bytes of events that is.
+    /// Responses waiting to be sent. `out_bytes` is the approximate size of their events.
     out: VecDeque<pb::WatchResponse>,
     out_bytes: usize,
-    /// After `out` comes nothing but this.
+    /// If set, the stream ends this way once `out` is drained.
     last: Option<StreamEnd>,
     watches: BTreeMap<i64, ActiveWatch>,
-    /// Rung, with its id, for each watch that may have something.
+    /// Collects the IDs of watches that may have new events.
     notifier: Arc<Notifier>,
-    /// The watches to be looked at; the one that was last.
+    /// Watches that need polling. `pumped` is the one polled last, the round-robin cursor.
     due: BTreeSet<i64>,
     pumped: i64,
     next_id: i64,
-    /// Requests for progress that are not answered yet.
+    /// Number of unanswered progress requests.
     progress_wanted: usize,
-    /// Is it time for notifications of progress?
+    /// Whether periodic progress notifications are due.
     round_is_over: bool,
 }
 
-/// How a stream ends.
 enum StreamEnd {
-    /// There is nobody to tell, or nothing more to be told.
+    /// Ends without a status: the client is gone, or there is nothing left to send.
     Done,
     Status(Status),
 }
@@ -135,7 +137,7 @@ struct ActiveWatch {
     watcher: Watcher,
     fragment: bool,
     progress_notify: bool,
-    /// Nothing was sent since the last round of notifications.
+    /// Whether no event was sent since the last round of progress notifications.
     quiet: bool,
 }
 
@@ -157,7 +159,8 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
         }
     }
 
-    /// Looks at everything once, and waits when there is nothing.
+    /// Runs one iteration of the event loop: polls the due watches, handles input, and waits if
+    /// idle.
     async fn step(&mut self) {
         self.out_bytes = 0;
         self.due.extend(self.notifier.take().into_iter().map(u64::cast_signed));
@@ -182,7 +185,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
             request = self.inbound.next(), if self.asking => match request {
                 Some(Ok(request)) => self.request(request),
                 None => self.asking = false,
-                // A broken stream has nobody to tell.
+                // The stream is broken, so no status can be delivered.
                 Some(Err(_)) => self.last = Some(StreamEnd::Done),
             },
             _ = self.notify.tick() => {
@@ -190,13 +193,14 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
                 self.look_at_all();
             }
             () = self.notifier.notified(), if idle => {}
-            // What there is goes out first; only who has had a long turn lets others go on.
+            // With work pending, continue at once. This yields only when the task's Tokio budget is
+            // used up.
             () = tokio::task::consume_budget(), if !idle => {}
         }
     }
 
-    /// Takes one batch of every watch that is due, as far as there is room. Those that have not come
-    /// up to `now` with it stay due.
+    /// Polls one batch from each due watch until the output buffer is full. Watches that are still
+    /// behind revision `now` stay due.
     fn pump(&mut self, now: Revision) {
         let mut again = Vec::new();
         let header = self.etcd.header(now);
@@ -222,7 +226,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
         self.due.extend(again);
     }
 
-    /// In turn, so that none waits for ever when there is always too much.
+    /// Picks the next due watch round-robin, so that none starves under sustained load.
     fn next_due(&mut self) -> Option<i64> {
         let later = (Bound::Excluded(self.pumped), Bound::Unbounded);
         let id = self.due.range(later).next().or_else(|| self.due.first()).copied()?;
@@ -231,7 +235,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
         Some(id)
     }
 
-    /// Whose progress is told must have seen what there is.
+    /// Marks every watch as due. A watch must be polled before its progress is reported.
     fn look_at_all(&mut self) {
         self.due.extend(self.watches.keys());
     }
@@ -267,7 +271,8 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
     }
 
     fn create(&mut self, r: pb::WatchCreateRequest) {
-        // Under any other id, clients would take it for the end of the watch that has it.
+        // Rejections use `NO_WATCH`. Clients would read any other ID as the cancellation of that
+        // watch.
         let refuse = |session: &Self, reason: &str| pb::WatchResponse {
             created: true,
             ..session.canceled(NO_WATCH, reason)
@@ -276,7 +281,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
         let range = match self.etcd.guard_for(&self.caller).and_then(|guard| guard.read(range)) {
             Ok(range) => range,
             Err(status) => {
-                // The text of a Go client's error, as etcd sends it: clients compare it.
+                // etcd sends the reason formatted as a Go gRPC error, and clients compare the text.
                 let (code, text) = (status.code(), status.message());
                 let text = format!("rpc error: code = {code:?} desc = {text}");
                 return self.send(refuse(self, &text));
@@ -335,7 +340,8 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
         self.next_id - 1
     }
 
-    /// Nothing that a watch still has to deliver is at or before the revision that is told.
+    /// Answers progress requests with the slowest watch's revision, so that no undelivered event is
+    /// at or before the reported revision.
     fn answer_progress(&mut self) {
         while self.progress_wanted > 0 {
             let slowest = self.watches.values().map(|watched| watched.watcher.progress()).min();
@@ -348,7 +354,8 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
         }
     }
 
-    /// Tells watches that have had nothing for a while how far they are.
+    /// Sends a progress notification to each watch that requested them and had no events in the
+    /// last interval.
     fn notify_progress(&mut self) {
         let mut responses = Vec::new();
         for (id, watched) in &mut self.watches {
@@ -377,20 +384,20 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
         self.out.push_back(response);
     }
 
-    /// The last word on the stream.
+    /// Ends the stream with `status` after the buffered responses.
     fn end(&mut self, status: Status) {
         self.last = Some(StreamEnd::Status(status));
     }
 }
 
-/// An empty key stands for the first one.
+/// An empty key means the start of the keyspace.
 fn range(key: Bytes, end: Bytes) -> KeyRange {
     KeyRange { key: if key.is_empty() { Bytes::from_static(&[0]) } else { key }, end }
 }
 
 impl ActiveWatch {
-    /// Adds a batch as responses of bearable size, and says about how many bytes that is. Only the
-    /// last fragment of a revision is not marked as one.
+    /// Appends a batch as responses split at [`RESPONSE_BYTES`], and returns their approximate size
+    /// in bytes. Every fragment of a revision except the last has `fragment` set.
     fn respond(
         &self,
         header: Option<pb::ResponseHeader>,

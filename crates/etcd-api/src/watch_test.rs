@@ -21,7 +21,7 @@ use crate::Etcd;
 use crate::testing;
 use crate::testing::{etcd, etcd_with, put_of, said, soon};
 
-/// A client's end of a watch stream.
+/// The client side of a watch stream.
 struct Client {
     requests: mpsc::Sender<Result<pb::WatchRequest, Status>>,
     responses: super::Responses,
@@ -44,7 +44,7 @@ impl Client {
         self.requests.send(Ok(request)).await.unwrap();
     }
 
-    /// Creates a watch and takes the confirmation.
+    /// Creates a watch and returns the `created` response.
     async fn create(&mut self, request: pb::WatchCreateRequest) -> pb::WatchResponse {
         self.ask(RequestUnion::CreateRequest(request)).await;
         let created = self.next().await;
@@ -56,7 +56,7 @@ impl Client {
         soon(self.responses.next()).await.unwrap().unwrap()
     }
 
-    /// Events until there are `count`, as "id:+key" and "id:-key".
+    /// Reads at least `count` events, formatted as "id:+key" for a put and "id:-key" for a delete.
     async fn events(&mut self, count: usize) -> Vec<String> {
         let mut events = Vec::new();
         while events.len() < count {
@@ -104,7 +104,7 @@ async fn many_watches_share_a_stream() {
 }
 
 #[tokio::test]
-async fn history_filters_and_previous_values() {
+async fn replays_history_with_filters_and_prev_kv() {
     let etcd = etcd().await;
     let first = etcd.must_put("a", "1").await;
     etcd.must_put("a", "2").await;
@@ -132,7 +132,7 @@ async fn history_filters_and_previous_values() {
 }
 
 #[tokio::test]
-async fn a_compacted_start_is_created_and_cancelled_with_the_revision() {
+async fn watch_from_compacted_revision_is_cancelled() {
     let etcd = etcd().await;
     for value in ["1", "2", "3"] {
         etcd.must_put("a", value).await;
@@ -148,7 +148,7 @@ async fn a_compacted_start_is_created_and_cancelled_with_the_revision() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_watched_is_refused_in_the_stream() {
+async fn invalid_watch_does_not_close_stream() {
     let etcd = etcd().await;
     let mut client = Client::of(&etcd);
     let empty = pb::WatchCreateRequest { range_end: "a".into(), ..on("b") };
@@ -164,7 +164,7 @@ async fn what_cannot_be_watched_is_refused_in_the_stream() {
 }
 
 #[tokio::test]
-async fn progress_is_told_when_all_has_been_delivered() {
+async fn progress_response_follows_pending_events() {
     let etcd = etcd().await;
     let mut client = Client::of(&etcd);
     client.create(on("a")).await;
@@ -179,7 +179,7 @@ async fn progress_is_told_when_all_has_been_delivered() {
 }
 
 #[tokio::test]
-async fn quiet_watches_are_told_of_progress_by_themselves() {
+async fn idle_watches_get_periodic_progress_notifications() {
     let etcd = etcd_with(|options| options.progress_notify = Duration::from_millis(50)).await;
     let mut client = Client::of(&etcd);
     client.create(pb::WatchCreateRequest { progress_notify: true, ..on("a") }).await;
@@ -195,7 +195,7 @@ async fn quiet_watches_are_told_of_progress_by_themselves() {
 }
 
 #[tokio::test]
-async fn large_revisions_travel_in_fragments_when_the_client_takes_them() {
+async fn large_revisions_are_fragmented_on_request() {
     let etcd = etcd().await;
     let value = "x".repeat(100 * 1024);
     let ops = (0..14).map(|i| pb::RequestOp {
@@ -217,11 +217,11 @@ async fn large_revisions_travel_in_fragments_when_the_client_takes_them() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_read_loses_nothing_and_holds_up_nobody() {
+async fn slow_client_loses_no_events() {
     let etcd = etcd().await;
     let mut slow = Client::of(&etcd);
     slow.create(prefix("k")).await;
-    // More than the queue and the store's ring of recent events hold.
+    // More events than the response buffer and the store's ring of recent events can hold.
     for i in 0..6_000 {
         etcd.must_put(&format!("k{i}"), "").await;
     }
@@ -230,7 +230,7 @@ async fn a_client_that_does_not_read_loses_nothing_and_holds_up_nobody() {
 }
 
 #[tokio::test]
-async fn streams_end_when_the_master_does() {
+async fn streams_close_on_shutdown() {
     let etcd = etcd().await;
     let mut client = Client::of(&etcd);
     client.create(on("a")).await;
@@ -241,7 +241,7 @@ async fn streams_end_when_the_master_does() {
 }
 
 #[tokio::test]
-async fn who_has_no_more_to_ask_still_hears() {
+async fn half_closed_stream_still_delivers_events() {
     let etcd = etcd().await;
     let mut client = Client::of(&etcd);
     client.create(on("a")).await;
@@ -257,9 +257,9 @@ async fn who_has_no_more_to_ask_still_hears() {
     assert!(soon(responses.next()).await.is_none(), "nothing can come without a watch");
 }
 
-/// The clock stands still unless somebody waits for it.
+/// Time is paused and auto-advances, so the leader checks take no real time.
 #[tokio::test(start_paused = true)]
-async fn who_wants_a_leader_hears_when_there_is_none_any_more() {
+async fn require_leader_stream_closes_on_leader_loss() {
     let store = FaultyStore::new(MemoryStore::new());
     let etcd = testing::on(store.clone(), |_| {}).await;
     let mut metadata = MetadataMap::new();

@@ -18,10 +18,11 @@ pub(crate) use view::{AuthCache, Rights};
 use crate::{Etcd, error};
 use state::State;
 
-/// The user that may do all, once authentication is on; and its role.
+/// Name of etcd's superuser and of its role.
 const ROOT: &str = "root";
 
-/// Changes the state, answers with a header.
+/// Handler body for auth mutations: checks permission, applies the change and returns a header-only
+/// response.
 macro_rules! change {
     ($self:ident, $request:ident, $response:ident, $change:expr) => {{
         $self.guard(&$request).await?.manage()?;

@@ -14,7 +14,7 @@ use tonic::Status;
 use super::state::{State, User};
 use crate::error;
 
-/// What OWASP recommends for PBKDF2 with SHA-256.
+/// The iteration count that OWASP recommends for PBKDF2 with SHA-256.
 const ROUNDS: u32 = 600_000;
 const ALGORITHM: pbkdf2::Algorithm = pbkdf2::PBKDF2_HMAC_SHA256;
 const SALT_BYTES: usize = 16;
@@ -24,7 +24,7 @@ const MAX_CONCURRENT_HASHES: usize = 1;
 /// Token lifetime. Many clients never refresh their token.
 const TOKEN_TTL: Duration = Duration::from_secs(24 * 3600);
 
-/// A password, as it is stored.
+/// A salted password hash in its stored form.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct PasswordHash {
     #[prost(uint32, tag = "1")]
@@ -49,7 +49,7 @@ impl PasswordHash {
     }
 }
 
-/// Hashes passwords off the threads that serve, few at a time.
+/// Hashes passwords on the blocking thread pool, with limited concurrency.
 #[derive(Clone)]
 pub(crate) struct Hasher {
     permits: Arc<Semaphore>,
@@ -73,7 +73,8 @@ impl Hasher {
         self.run(move || PasswordHash::new(&password, rounds)).await?
     }
 
-    /// Is it the password of `user`? Takes as long when there is no such user.
+    /// Checks `password` against the hash of `user`. Takes equally long for an unknown user, so
+    /// timing does not reveal which users exist.
     pub(crate) async fn verify(&self, user: Option<&User>, password: &str) -> Result<bool, Status> {
         let known = user.and_then(|user| user.password.clone());
         let (password, rounds) = (password.to_owned(), self.rounds);
@@ -90,8 +91,8 @@ impl Hasher {
     ) -> Result<T, Status> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let permit = permit.map_err(|_| error::stopped())?;
-        // Task "password hash": its failure is the request's. The permit is held until it is
-        // done, even when the caller has gone.
+        // Task "password hash": a failure fails the request. The permit is held until hashing
+        // finishes, even if the request is cancelled.
         tokio::task::spawn_blocking(move || {
             let done = work();
             drop(permit);
@@ -110,20 +111,21 @@ fn random(bytes: usize) -> Result<Bytes, Status> {
     Ok(filled.into())
 }
 
-/// The key that signs tokens.
+/// Generates the HMAC key that signs tokens.
 pub(crate) fn new_secret() -> Result<Bytes, Status> {
     random(HASH_BYTES)
 }
 
-/// A token that every master accepts: "EXPIRY.SIGNATURE.NAME", with the seconds since the epoch. The
-/// other parts are in hex: headers are ASCII, names need not be. It ends with its user's password.
+/// Issues a token that is valid on every master: "EXPIRY.SIGNATURE.NAME". EXPIRY is in Unix
+/// seconds. The other parts are hex-encoded, because headers must be ASCII and names need not be.
+/// Changing the user's password invalidates the token.
 pub(crate) fn token(state: &State, user: &User) -> String {
     let expiry = now() + TOKEN_TTL.as_secs();
     let signature = hmac::sign(&key(state), &signed_text(user, expiry));
     format!("{expiry}.{}.{}", hex(signature.as_ref()), hex(user.name.as_bytes()))
 }
 
-/// The user whom a token names, when the token is good.
+/// Returns the token's user, or `None` if the token is invalid or expired.
 pub(crate) fn token_user<'s>(state: &'s State, token: &str) -> Option<&'s User> {
     let (expiry, rest) = token.split_once('.')?;
     let (signature, name) = rest.split_once('.')?;

@@ -8,22 +8,22 @@ use super::ROOT;
 use super::password::PasswordHash;
 use crate::error;
 
-/// All that the etcd API knows of users. A protobuf message, for it is stored.
+/// All etcd users, roles and auth settings. Persisted as a protobuf message.
 #[derive(Clone, PartialEq, prost::Message)]
 pub(crate) struct State {
-    /// Must callers authenticate?
+    /// Whether callers must authenticate.
     #[prost(bool, tag = "1")]
     pub enabled: bool,
-    /// Counts the changes, as etcd's auth revision does.
+    /// Incremented on every change, like etcd's auth revision.
     #[prost(uint64, tag = "2")]
     pub revision: u64,
-    /// Signs tokens; made when authentication is switched on for the first time.
+    /// HMAC key for tokens, generated when authentication is first enabled.
     #[prost(bytes = "bytes", tag = "3")]
     pub secret: Bytes,
-    /// In order of names.
+    /// Sorted by name.
     #[prost(message, repeated, tag = "4")]
     pub users: Vec<User>,
-    /// In order of names.
+    /// Sorted by name.
     #[prost(message, repeated, tag = "5")]
     pub roles: Vec<Role>,
 }
@@ -32,10 +32,10 @@ pub(crate) struct State {
 pub(crate) struct User {
     #[prost(string, tag = "1")]
     pub name: String,
-    /// `None`: cannot log in with a password.
+    /// `None` if the user cannot log in with a password.
     #[prost(message, optional, tag = "2")]
     pub password: Option<PasswordHash>,
-    /// In order.
+    /// Sorted by name.
     #[prost(string, repeated, tag = "3")]
     pub roles: Vec<String>,
 }
@@ -65,7 +65,8 @@ impl State {
         self.roles.iter_mut().find(named).ok_or_else(error::role_not_found)
     }
 
-    /// Without its root user nobody could switch authentication off again.
+    /// Protects the root user and role from removal while authentication is enabled. Without them
+    /// nobody could disable it again.
     fn protects(&self, name: &str) -> ChangeResult {
         if self.enabled && name == ROOT { Err(error::invalid_auth_management()) } else { Ok(()) }
     }
@@ -119,7 +120,7 @@ impl State {
 
     pub(crate) fn grant_role(&mut self, name: &str, role: &str) -> ChangeResult {
         self.user(name)?;
-        // The role of the root user needs no entry.
+        // The root role is built in and need not have been created.
         if role != ROOT {
             self.role(role)?;
         }

@@ -22,18 +22,18 @@ use crate::Etcd;
 use crate::error;
 use crate::error::store_status;
 
-/// Attempts of an update that conflicts with concurrent ones.
+/// Maximum compare-and-swap attempts when an update conflicts with concurrent updates.
 const MAX_ATTEMPTS: usize = 16;
 /// Delay before the state is read again after a failure.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Where the state is; below what callers can reach (see `access.rs`).
+/// The key of the auth state, in the reserved range that clients cannot access (see `access.rs`).
 fn key() -> Bytes {
     Bytes::from_static(ETCD_AUTH_KEY)
 }
 
 impl Etcd {
-    /// The present state, of all masters.
+    /// Loads the auth state with a linearizable read.
     pub(super) async fn load_auth(&self) -> Result<AuthView, Status> {
         self.read_auth(Consistency::Linearizable).await
     }
@@ -49,7 +49,8 @@ impl Etcd {
         Ok(AuthView::new(kv.mod_revision, state))
     }
 
-    /// Changes the state; what was decided on is compared. Returns the store's revision.
+    /// Applies `change` to the auth state by compare-and-swap, retrying on conflict. Returns the
+    /// store's revision.
     pub(super) async fn change_auth(
         &self,
         change: impl Fn(&mut State) -> Result<(), Status>,
@@ -81,14 +82,14 @@ impl Etcd {
         Err(error::too_many_requests())
     }
 
-    /// Takes in what this master has.
+    /// Refreshes the auth cache from the local replica (a serializable read).
     pub(crate) async fn read_users(&self) -> Result<(), Status> {
         self.auth.offer(self.read_auth(Consistency::Serializable).await?);
         Ok(())
     }
 
-    /// Task "etcd users": keeps the cache up to date until the master ends. A failure is tried
-    /// again; meanwhile the last known users hold.
+    /// Task "etcd users": keeps the auth cache up to date until shutdown. Retries after a failure;
+    /// meanwhile the last known users stay in effect.
     pub(crate) async fn watch_users(self) {
         loop {
             tokio::select! {
@@ -106,7 +107,8 @@ impl Etcd {
     async fn watch_users_once(&self) -> Result<(), Status> {
         let request = WatchRequest { range: KeyRange::single(key()), ..WatchRequest::default() };
         let mut watcher = self.store.watch(request).map_err(store_status)?;
-        // What changed while this master was down may be on its way yet.
+        // Use a linearizable read: changes made while this master was down may not have replicated
+        // to it yet.
         self.auth.catch_up(self.load_auth().await?);
         loop {
             match watcher.next().await {
@@ -134,7 +136,7 @@ impl Etcd {
         self.hasher.hash(password).await.map(Some)
     }
 
-    /// A token, for the right password.
+    /// Verifies the password and issues a token.
     pub(super) async fn log_in(&self, r: pb::AuthenticateRequest) -> Result<String, Status> {
         let view = self.load_auth().await?;
         if !view.state.enabled {
@@ -148,7 +150,7 @@ impl Etcd {
         }
     }
 
-    /// What a token entitles to.
+    /// Resolves a token to its user's permissions.
     pub(crate) fn rights(&self, token: Option<&str>) -> Result<Rights, Status> {
         let view = self.auth.view();
         if !view.state.enabled {

@@ -11,10 +11,10 @@ use tokio::sync::watch;
 use super::ROOT;
 use super::state::{State, User};
 
-/// A state with the rights of its users worked out.
+/// The auth state, with each user's permissions precomputed.
 #[derive(Default)]
 pub(crate) struct AuthView {
-    /// Modification revision of the key; 0 when there is none.
+    /// Mod revision of the auth key; 0 if the key does not exist.
     pub revision: Revision,
     pub state: State,
     permissions: BTreeMap<String, Arc<Permissions>>,
@@ -39,7 +39,7 @@ pub(crate) struct AuthCache(Arc<watch::Sender<CacheState>>);
 #[derive(Default)]
 struct CacheState {
     view: Arc<AuthView>,
-    /// Has it been the newest of all masters at some moment since this one started?
+    /// Whether the cache has been synced by a linearizable read since this master started.
     caught_up: bool,
 }
 
@@ -48,7 +48,7 @@ impl AuthCache {
         Arc::clone(&self.0.borrow().view)
     }
 
-    /// Takes a view unless a newer one is there already.
+    /// Replaces the cached view if `view` is newer.
     pub(crate) fn offer(&self, view: AuthView) {
         self.0.send_if_modified(|known| {
             let newer = view.revision > known.view.revision;
@@ -59,37 +59,37 @@ impl AuthCache {
         });
     }
 
-    /// Takes the newest view of all masters.
+    /// Caches a view from a linearizable read and marks the cache as synced.
     pub(crate) fn catch_up(&self, view: AuthView) {
         self.offer(view);
         self.0.send_modify(|known| known.caught_up = true);
     }
 
-    /// Has there been a [`Self::catch_up`]?
+    /// Whether [`Self::catch_up`] has been called.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.0.borrow().caught_up
     }
 
-    /// Waits for the first one.
+    /// Waits for the first [`Self::catch_up`].
     pub(crate) async fn caught_up(&self) {
         let mut known = self.0.subscribe();
-        // The sender is our own.
+        // Cannot fail, because `self` holds the sender.
         let _ = known.wait_for(|known| known.caught_up).await;
     }
 }
 
-/// What a caller may do as far as users and roles decide it.
+/// A caller's permissions according to etcd users and roles.
 #[derive(Clone)]
 pub(crate) enum Rights {
-    /// Everything: authentication is off.
+    /// Full access: authentication is disabled.
     All,
-    /// What the user's roles say.
+    /// The permissions granted by the user's roles.
     User(Arc<Permissions>),
-    /// Nothing: authentication is on, and the caller has said no name.
+    /// No access: authentication is enabled and the caller is not logged in.
     Nobody,
 }
 
-/// The keys that a user may reach.
+/// A user's roles and the key ranges that they grant access to.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Permissions {
     pub user: String,
@@ -99,7 +99,7 @@ pub(crate) struct Permissions {
     write: Vec<Span>,
 }
 
-/// Keys from the first up to the second, exclusively; without the second, all that follow.
+/// A half-open key range `[start, end)`. An end of `None` means unbounded.
 type Span = (Bytes, Option<Bytes>);
 
 impl Permissions {
@@ -137,7 +137,8 @@ fn span(key: &Bytes, end: &Bytes) -> Span {
     (key.clone(), end)
 }
 
-/// Joins what overlaps or touches, so that a range covered by two permissions is covered.
+/// Merges overlapping and adjacent spans, so that a range that straddles two permissions is
+/// allowed.
 fn merge(mut spans: Vec<Span>) -> Vec<Span> {
     spans.sort();
     let mut merged: Vec<Span> = Vec::new();

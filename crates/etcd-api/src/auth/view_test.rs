@@ -15,7 +15,7 @@ fn permissions(granted: Vec<Permission>) -> Permissions {
 }
 
 #[test]
-fn permissions_that_touch_cover_what_spans_both() {
+fn adjacent_permission_ranges_are_merged() {
     let p = permissions(vec![
         permission(Type::Read, "a", "c"),
         permission(Type::Readwrite, "c", "f"),
@@ -31,7 +31,7 @@ fn permissions_that_touch_cover_what_spans_both() {
 }
 
 #[test]
-fn an_open_end_covers_all_that_follows() {
+fn open_ended_permission_covers_later_keys() {
     let p =
         permissions(vec![permission(Type::Readwrite, "m", "\0"), permission(Type::Read, "n", "o")]);
     assert!(p.may_write(&KeyRange { key: "n".into(), end: "\0".into() }));
