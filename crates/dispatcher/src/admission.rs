@@ -20,14 +20,15 @@ use crate::claim::NodeClaim;
 
 /// Versions of the node protocol that this master speaks.
 const PROTOCOLS: RangeInclusive<u32> = 1..=2;
-/// A name's holder is considered dead after missing this many heartbeats on all masters.
+/// The agent that holds a node name is considered dead once no master has received its heartbeat
+/// for this many intervals.
 const DEAD_AFTER_INTERVALS: u32 = 4;
-/// A holder is alive when it has sent heartbeats in this many separate intervals. One would not do:
-/// a stalled master still reads those of an agent that has exited.
+/// The holder is considered alive after heartbeats in this many separate intervals. One is not
+/// enough: a master that stalled may still read buffered heartbeats from an agent that has exited.
 const ALIVE_AFTER_INTERVALS: u32 = 3;
-/// Heartbeat intervals after which an undecided agent has to reconnect.
+/// If admission is still undecided after this many heartbeat intervals, the agent must reconnect.
 const MAX_ROUNDS: u32 = 8;
-/// How long a quorum may take to confirm that the cached claim is current.
+/// Timeout of the linearizable read that confirms that the cached claim is current.
 const CLAIM_READ_TIMEOUT: Duration = Duration::from_secs(1);
 /// Refused agents retry every second; each refusal is reported at most this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -48,7 +49,7 @@ impl RefusalThrottle {
     }
 }
 
-/// The newest protocol version that both sides speak.
+/// Returns the newest protocol version that both the agent and this master support.
 pub(crate) fn negotiate(shared: &Shared, register: &v1::Register) -> Result<u32, Status> {
     let (min, max) = (register.protocol_min.max(1), register.protocol_max.max(1));
     let version = max.min(*PROTOCOLS.end());
@@ -62,12 +63,12 @@ pub(crate) fn negotiate(shared: &Shared, register: &v1::Register) -> Result<u32,
         PROTOCOLS.start(),
         PROTOCOLS.end()
     );
-    // With this code agents of every version keep serving their pods, and retry.
+    // On `Unimplemented`, agents of every version keep their pods running and retry.
     Err(refuse(shared, &register.node_name, Code::Unimplemented, "UnsupportedProtocol", text))
 }
 
-/// Decides whether the agent with `claim` may act as its node. Returns the recorded claim that it
-/// replaces, if it is a later boot or another address of the machine that held the name.
+/// Decides whether the agent with `claim` may act as its node. If the machine that held the name
+/// has rebooted or changed its address, returns the recorded claim to replace.
 pub(crate) async fn admit(
     shared: &Shared,
     register: &v1::Register,
@@ -90,7 +91,8 @@ pub(crate) async fn admit(
         };
         let other_machine = was_refused || !holder.may_be_same_machine(claim);
         if liveness.intervals >= ALIVE_AFTER_INTERVALS || (other_machine && recorded.is_some()) {
-            // The refusal is final, so it needs a claim that is known to be current.
+            // The agent does not retry this refusal, so it requires a claim that is known to be
+            // current.
             if current && recorded.is_some() {
                 return Err(duplicate(shared, node, &holder, claim));
             }
@@ -103,34 +105,36 @@ pub(crate) async fn admit(
             shared.registry.heartbeats().remove(&key);
             return Ok(recorded);
         }
-        // Either agent is the node's: it must not count as unreachable while this is decided.
+        // One of the two agents owns the node, so the node must not be marked unreachable while
+        // admission is pending.
         shared.registry.heartbeats().record(node);
         tokio::time::sleep(shared.heartbeat_interval).await;
     }
     Err(unavailable(format!("another agent may be running as node {node:?}; retry")))
 }
 
-/// The claim on the cached Node.
+/// The ownership claim recorded on the cached Node.
 pub(crate) fn recorded(shared: &Shared, node: &str) -> Option<NodeClaim> {
     let node = shared.registry.cache().get(&kinds::NODE, "", node)?;
     NodeClaim::recorded(&node.meta, &shared.cluster_id)
 }
 
-/// Observations of a holder's heartbeats.
+/// Tracks the heartbeats of the agent that holds a node name.
 #[derive(Default)]
 struct Liveness {
     last: Option<Instant>,
-    /// Intervals in which a new one arrived.
+    /// Number of intervals in which a new heartbeat arrived.
     intervals: u32,
 }
 
 impl Liveness {
-    /// Asks all masters for the last heartbeat recorded under `key`.
+    /// Queries all masters for the last heartbeat under `key`, and returns whether the holder is
+    /// dead.
     async fn is_gone(&mut self, shared: &Shared, key: &str) -> bool {
         let (interval, registry) = (shared.heartbeat_interval, &shared.registry);
         registry.query_peer_heartbeats(vec![key.to_owned()], interval, interval / 2).await;
         let last = registry.heartbeats().last(key);
-        // Ages from other masters vary by a round trip.
+        // Heartbeat ages from other masters jitter by a round trip, so ignore small differences.
         if let (Some(before), Some(last)) = (self.last, last) {
             self.intervals += u32::from(last > before + interval / 2);
         }

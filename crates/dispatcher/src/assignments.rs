@@ -29,7 +29,8 @@ use crate::{Shared, chunks, projection};
 const CACHE_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Waits until everything that a leader's term begins with is in the cache.
+/// Waits until the cache reaches the store's applied revision, so that a new leader sees all writes
+/// of earlier terms.
 pub(crate) async fn caught_up(shared: &Shared) {
     loop {
         let applied = *shared.store.applied().borrow();
@@ -41,7 +42,8 @@ pub(crate) async fn caught_up(shared: &Shared) {
     }
 }
 
-/// Sends the node's assignments while this master leads in `term`; returns why it ended.
+/// Streams the node's assignments while this master is leader in `term`. Returns the reason why the
+/// session ended.
 pub(crate) async fn send(
     shared: &Shared,
     session: &Session,
@@ -66,7 +68,7 @@ pub(crate) async fn send(
             incarnation,
             ..delta.encode(term, revision, full, complete)
         });
-        // It is not held while the agent is waited for.
+        // Do not hold the permit while sending, which can block on a slow agent.
         sync.release();
         known.policies.report_oversized(shared.registry.events(), term);
         let messages = match message {
@@ -86,7 +88,7 @@ pub(crate) async fn send(
     }
 }
 
-/// What one message carries.
+/// The changes to send in one assignments message.
 #[derive(Default)]
 struct Delta {
     set: BTreeMap<ObjectKey, Arc<Object>>,
@@ -131,10 +133,10 @@ struct AgentView {
     without_services: bool,
     /// Revision and uid of each object.
     sent: HashMap<ObjectKey, (u64, String)>,
-    /// What the node's pods refer to, by pod.
+    /// The objects that each of the node's pods references.
     references: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
     policies: PolicyView,
-    /// `None` for an agent of release 0.2, which would take a placeholder for an empty object.
+    /// `None` for an agent of release 0.2, which would mistake a placeholder for an empty object.
     config_budget: Option<ConfigBudget>,
 }
 
@@ -179,8 +181,8 @@ impl AgentView {
         }
         let mut direct: BTreeSet<ObjectKey> = self.references.values().flatten().cloned().collect();
         direct.extend(self.network_settings());
-        // First noted, then read: a change in between is noted. What claims are bound to is read
-        // from them, so they are looked at again once they are noted.
+        // Subscribe to the references before reading them, so that no change is missed. PV names
+        // come from the PVCs, so reread the PVCs after subscribing until no new PV appears.
         let mut wanted = direct.clone();
         loop {
             wanted.extend(cache.read(|view| volumes(view, &direct)));
@@ -248,7 +250,8 @@ impl AgentView {
         for object in doomed.filter(|object| needs_cleanup_on(object, &node)) {
             self.set(object, delta);
         }
-        // What is referred to and is there is looked at when all that pods refer to is known.
+        // Skip referenced objects that still exist: `complete` handles them once all pod references
+        // are known.
         let gone = |key: &ObjectKey| view.get(key.kind, &key.namespace, &key.name).is_none();
         for key in held.iter().filter(|key| !is_referred_to(key.kind) || gone(key)) {
             self.take(view, key, delta);
@@ -262,7 +265,7 @@ impl AgentView {
         }
     }
 
-    /// The ConfigMap that every node with a network receives.
+    /// The network settings ConfigMap, which all nodes except hollow nodes receive.
     fn network_settings(&self) -> Option<ObjectKey> {
         let key = || ObjectKey::new(&kinds::CONFIG_MAP, SETTINGS_NAMESPACE, SETTINGS_NAME);
         (!self.without_services).then(key)
@@ -283,7 +286,8 @@ impl AgentView {
             return self.references.values().any(|references| references.contains(key))
                 || self.network_settings().as_ref() == Some(key);
         }
-        // Their keys only announce a change of policies or peers.
+        // These two kinds are not sent as objects. Their keys only signal that policies or peers
+        // changed.
         !is_kind(kind, &kinds::NETWORK_POLICY) && !is_kind(kind, &kinds::NAMESPACE)
     }
 
@@ -292,7 +296,8 @@ impl AgentView {
         if is_kind(object.kind, &kinds::POD) {
             self.references.insert(key.clone(), references(object, self.without_services));
         }
-        // What an agent holds is newer only when it was lost with a majority of the masters.
+        // Compare revisions for equality: the agent can hold a newer one if writes were lost with a
+        // majority of the masters.
         let told =
             |(revision, uid): &(u64, String)| uid == object.uid() && *revision == object.revision;
         if !self.sent.get(&key).is_some_and(told) {
@@ -310,7 +315,8 @@ impl AgentView {
         }
     }
 
-    /// Adds the `wanted` objects, removes those that no pod refers to any more, and returns the former.
+    /// Adds the `wanted` objects to the delta and removes objects that no pod references any more.
+    /// Returns the `wanted` objects that exist.
     fn complete(
         &mut self,
         view: &View,
@@ -350,7 +356,7 @@ fn needs_cleanup_on(object: &Object, node: &str) -> bool {
     cleanup_node(object).is_some_and(|on| on == node)
 }
 
-/// The volumes of claims among what is referred to.
+/// The PVs bound to the PVCs in `wanted`.
 fn volumes(view: &View, wanted: &BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
     let claims = wanted.iter().filter(|key| is_kind(key.kind, &kinds::PERSISTENT_VOLUME_CLAIM));
     let bound = |key: &ObjectKey| {

@@ -5,7 +5,7 @@ use std::mem::take;
 use prost::Message;
 use quorate_proto::v1;
 
-/// A chunk is closed once it has this size, so it can be one object larger.
+/// Target chunk size. A chunk can exceed it by up to one object.
 const CHUNK_BYTES: usize = 4 << 20;
 
 /// The messages to send, in order. All but the last are `continued`.
@@ -28,7 +28,7 @@ pub(crate) fn split(mut whole: v1::Assignments) -> Vec<v1::Assignments> {
 #[derive(Default)]
 struct Chunks {
     messages: Vec<v1::Assignments>,
-    /// Bytes that the last message can still take.
+    /// Remaining capacity of the last message, in bytes.
     free: usize,
 }
 
@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_large_assignments_are_split_and_nothing_is_lost() {
+    fn splits_only_large_assignments_without_loss() {
         let object = v1::Object { json: vec![b' '; 1 << 20].into(), ..Default::default() };
         let groups = vec![v1::PeerGroup::default()];
         let with = |count| v1::Assignments {

@@ -18,7 +18,7 @@ const MAX_ID_BYTES: usize = 128;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeClaim {
-    /// A claim that was restored from another cluster's snapshot binds nobody.
+    /// The cluster ID. A claim restored from another cluster's snapshot is ignored.
     cluster: String,
     /// See `AgentIdentity.id`.
     id: String,
@@ -31,7 +31,7 @@ pub struct NodeClaim {
 }
 
 impl NodeClaim {
-    /// The claim of an agent that registers as `node`.
+    /// Builds the claim of a registering agent.
     pub fn new(cluster: &str, register: &v1::Register, node: &Node) -> Result<Self, Status> {
         let identity = register.identity.clone().unwrap_or_default();
         let status = node.status.as_ref();
@@ -63,9 +63,9 @@ impl NodeClaim {
         (claim.cluster == cluster).then_some(claim)
     }
 
-    /// Records the claim in a Node. Returns whether that changed it.
+    /// Writes the claim to a Node's annotation. Returns whether the Node changed.
     pub fn record(&self, node: &mut ObjectMeta) -> bool {
-        // Strings always serialize.
+        // Cannot fail: all fields are strings.
         let text = serde_json::to_string(self).unwrap_or_default();
         let annotations = node.annotations.get_or_insert_default();
         annotations.insert(ANNOTATION.to_owned(), text.clone()) != Some(text)
@@ -76,13 +76,13 @@ impl NodeClaim {
         node.annotations.as_mut().and_then(|all| all.remove(ANNOTATION)).is_some()
     }
 
-    /// The cluster in which it holds.
+    /// The ID of the cluster in which the claim is valid.
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// Are both starts of one agent, within one boot? The lock on the data directory then
-    /// guarantees that the earlier one has exited.
+    /// Whether both claims come from the same agent within one boot. If so, the lock on the data
+    /// directory guarantees that the earlier process has exited.
     pub fn is_same_instance(&self, other: &Self) -> bool {
         if self.directory.is_empty() || other.directory.is_empty() {
             return self.boot == other.boot && self.address == other.address;
@@ -90,8 +90,8 @@ impl NodeClaim {
         self.boot == other.boot && self.directory == other.directory
     }
 
-    /// Can both be one machine? It keeps its id when it is rebooted or gets another address, and
-    /// its address when it loses its data directory.
+    /// Whether both claims could come from the same machine. A machine keeps its ID across reboots
+    /// and address changes, and keeps its address if it loses its data directory.
     pub fn may_be_same_machine(&self, other: &Self) -> bool {
         self.address == other.address
             || self.id == other.id
@@ -99,8 +99,9 @@ impl NodeClaim {
             || other.id.is_empty()
     }
 
-    /// The key under which this instance's heartbeats are recorded, beside those of its node, so
-    /// that masters can ask each other about it. No node has such a name.
+    /// The key for this agent instance's heartbeats. They are recorded in addition to the node's,
+    /// so that masters can query each other about one instance. The key cannot collide with a node
+    /// name.
     pub fn heartbeat_key(&self, node: &str) -> String {
         let instance = if self.directory.is_empty() { &self.address } else { &self.directory };
         format!("{node}/{}/{instance}", self.boot)

@@ -7,7 +7,7 @@ fn claim(id: &str, boot: &str, directory: &str, address: &str) -> NodeClaim {
 }
 
 #[test]
-fn restarts_upgrades_and_rollbacks_are_one_instance_and_copies_are_not() {
+fn same_instance_matches_restarts_not_clones() {
     let holder = claim("id", "boot", "1:1", "192.0.2.1");
     for (what, other, same) in [
         ("another --address", claim("id", "boot", "1:1", "192.0.2.2"), true),
@@ -22,7 +22,7 @@ fn restarts_upgrades_and_rollbacks_are_one_instance_and_copies_are_not() {
 }
 
 #[test]
-fn a_claim_binds_only_in_the_cluster_that_recorded_it() {
+fn claim_from_another_cluster_is_ignored() {
     let (holder, mut node) = (claim("id", "boot", "1:1", "192.0.2.1"), ObjectMeta::default());
     assert!(holder.record(&mut node) && !holder.record(&mut node));
     assert_eq!(NodeClaim::recorded(&node, "blue"), Some(holder));

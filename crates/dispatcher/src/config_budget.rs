@@ -1,4 +1,4 @@
-//! Memory budget for the ConfigMaps and Secrets that one namespace's pods bring to a node. An object
+//! Memory budget for the ConfigMaps and Secrets that one namespace's pods use on a node. An object
 //! over the budget is sent as a placeholder, so only the pods that use it fail.
 
 use std::collections::{BTreeMap, HashMap};
@@ -12,28 +12,30 @@ use serde_json::json;
 
 use crate::is_kind;
 
-/// What an agent of release 0.2 could receive in total, so no working pod is affected.
+/// Equals the total that an agent of release 0.2 could receive, so pods that worked there still
+/// fit.
 const BUDGET: usize = 64 << 20;
-/// A key costs the agent two allocations and a slot in a map, however short it is.
+/// Bytes charged per key: even a short key costs the agent two allocations and a map slot.
 const KEY_OVERHEAD: usize = 64;
 const REASON: &str = "the pods of this namespace on this node use more than 64 MiB of ConfigMaps \
                       and Secrets; put large files in an image or a PVC";
 
-/// The decisions so far for one agent.
+/// Tracks which objects were sent to one agent and which were withheld.
 #[derive(Default)]
 pub(crate) struct ConfigBudget(HashMap<ObjectKey, Entry>);
 
 #[derive(Clone, Copy)]
 struct Entry {
     revision: u64,
-    /// Computed only if the text alone fits, because it takes a scan of the text.
+    /// Computed only if the raw JSON fits the budget, because it requires scanning the JSON.
     cost: Option<usize>,
     is_withheld: bool,
 }
 
 impl ConfigBudget {
-    /// Corrects `outgoing`, the objects about to be sent, given all that the node's pods refer to.
-    /// What the agent already has keeps its share; the rest is admitted from the smallest up.
+    /// Applies the budget to `outgoing`, the objects about to be sent. `referenced` is everything
+    /// that the node's pods use. Objects that the agent already has are charged first, then the
+    /// others from smallest to largest.
     pub fn enforce(
         &mut self,
         mut referenced: Vec<Arc<Object>>,
@@ -71,14 +73,16 @@ impl ConfigBudget {
     }
 }
 
-/// The two ConfigMaps that the agent itself needs are free.
+/// Whether the object counts against the budget. The two ConfigMaps that the agent itself needs are
+/// exempt.
 fn is_charged(object: &Object) -> bool {
     is_kind(object.kind, &kinds::SECRET)
         || (is_kind(object.kind, &kinds::CONFIG_MAP)
             && ![ROOT_CA, SETTINGS_NAME].contains(&object.name()))
 }
 
-/// Its revision is that of no stored object, so the next leader decides again.
+/// Builds the placeholder for a withheld object. Its revision of 0 matches no stored object, so the
+/// next leader re-evaluates it.
 fn placeholder(object: &Object) -> Option<Arc<Object>> {
     let value = json!({"apiVersion": "v1", "kind": object.kind.kind, "metadata": {
         "namespace": object.namespace(), "name": object.name(), "uid": object.uid(),
@@ -110,7 +114,7 @@ mod tests {
         config_map(namespace, name, &json!({"k": "x".repeat(mebibytes << 20)}))
     }
 
-    /// The names that are sent when `new` joins `old`; placeholders are in parentheses.
+    /// The names of the objects sent when `new` is added to `old`. Placeholders are in parentheses.
     fn sent(budget: &mut ConfigBudget, old: &[&Arc<Object>], new: &[&Arc<Object>]) -> Vec<String> {
         let mut outgoing = new.iter().map(|object| (object.key(), Arc::clone(object))).collect();
         budget.enforce(old.iter().chain(new).copied().cloned().collect(), &mut outgoing);
@@ -122,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn an_object_over_the_budget_is_withheld_until_it_fits() {
+    fn withholds_over_budget_object_until_it_fits() {
         let (first, second) = (sized("a", "first", 40), sized("a", "second", 30));
         let other = sized("b", "other", 30);
         let mut budget = ConfigBudget::default();
@@ -136,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn short_keys_are_charged_for_their_memory() {
+    fn per_key_overhead_counts_against_budget() {
         let keys: Map<_, _> = (0..100_000).map(|n| (n.to_string(), json!(""))).collect();
         let (large, keys) = (sized("a", "large", 60), config_map("a", "keys", &keys.into()));
         assert_eq!(sent(&mut ConfigBudget::default(), &[&large], &[&keys]), ["(keys)"]);

@@ -5,8 +5,8 @@ use quorate_proto::v1::stream_request::Kind;
 use quorate_registry::{ObjectKey, Registry, RegistryError, WriteOptions};
 use serde_json::{Value, json};
 
-/// Passes a pod stream through admission. Reading logs is not a connection, and node reads
-/// are admitted as `nodes/proxy`.
+/// Runs admission control for a pod stream. Logs are exempt, and node reads are admitted separately
+/// as `nodes/proxy`.
 pub async fn admit(
     registry: &Registry,
     namespace: &str,
@@ -38,7 +38,8 @@ pub async fn admit(
     registry.admit_connect(&key, subresource, &connection, options).await
 }
 
-/// A PodPortForwardOptions. SPDY clients name their ports only after they have connected.
+/// Builds a PodPortForwardOptions. `ports` can be empty, because SPDY clients send their ports only
+/// after connecting.
 pub fn port_forward_options(ports: &[u32]) -> Value {
     let mut options = json!({"apiVersion": "v1", "kind": "PodPortForwardOptions"});
     if !ports.is_empty() {

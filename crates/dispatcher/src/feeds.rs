@@ -20,19 +20,17 @@ use crate::routes::Routes;
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// What a session has yet to look at.
+/// The changes that a session has not processed yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) enum Dirty {
-    /// Nothing.
     #[default]
     Nothing,
-    /// These objects.
     Keys(BTreeSet<ObjectKey>),
-    /// Everything: changes were missed.
+    /// Changes were missed, so a full resync is needed.
     All,
 }
 
-/// One session's part.
+/// The dirty set of one session.
 #[derive(Default)]
 pub(crate) struct Feed {
     dirty: Mutex<Dirty>,
@@ -70,27 +68,26 @@ impl Feed {
 #[derive(Default)]
 struct State {
     nodes: HashMap<String, Arc<Feed>>,
-    /// Which nodes' pods refer to an object.
+    /// For each object, the nodes whose pods reference it.
     references: HashMap<ObjectKey, BTreeSet<String>>,
-    /// The ways to all nodes.
     routes: Routes,
 }
 
 impl State {
-    /// Marks a key for all nodes but hollow ones.
+    /// Marks a key dirty for all nodes except hollow nodes.
     fn mark_networked(&self, key: &ObjectKey) {
         self.nodes.values().filter(|feed| !feed.without_services).for_each(|feed| feed.mark(key));
     }
 }
 
-/// The feeds of all nodes that take assignments from this master.
+/// The feeds of all nodes that receive assignments from this master.
 #[derive(Default)]
 pub(crate) struct Feeds {
     state: Mutex<State>,
     peers: PeerIndex,
 }
 
-/// A node's place among the feeds, until it is dropped.
+/// A node's subscription to changes. Dropping it unsubscribes.
 pub(crate) struct Subscription {
     feeds: Arc<Feeds>,
     node: String,
@@ -99,17 +96,17 @@ pub(crate) struct Subscription {
 }
 
 impl Feeds {
-    /// Feeds with their watch.
+    /// Creates the feeds and spawns the watch that fills them.
     pub fn start(registry: Registry, cancel: CancellationToken) -> Arc<Self> {
         let feeds = Arc::new(Self::default());
         let watching = Arc::clone(&feeds);
         let work = async move { watching.watch(&registry).await };
-        // Task "assignment feeds": ends with the master; a watch that fails begins again.
+        // Task "assignment feeds": runs until shutdown, and restarts the watch if it fails.
         tokio::spawn(cancel.run_until_cancelled_owned(work));
         feeds
     }
 
-    /// From now on the node's changes are noted.
+    /// Starts tracking changes for the node, replacing any earlier subscription.
     pub fn subscribe(self: &Arc<Self>, node: &str, without_services: bool) -> Subscription {
         let feed = Arc::new(Feed { without_services, ..Feed::default() });
         self.state.lock().nodes.insert(node.to_owned(), Arc::clone(&feed));
@@ -136,7 +133,8 @@ impl Feeds {
         }
     }
 
-    /// What came before the watch: whoever has subscribed already looks again.
+    /// Rebuilds peers and routes from the cache and makes all subscribers resync, to cover changes
+    /// made before the watch starts.
     fn begin(&self, registry: &Registry) {
         self.peers.reload(registry.cache());
         let routes = registry.cache().read(|view| Routes::of(view.iter(&kinds::NODE, None)));
@@ -169,7 +167,7 @@ impl Feeds {
                 feed.mark(&key);
             }
         } else if is_kind(key.kind, &kinds::NODE) {
-            // All others go another way to its pods, if that has changed.
+            // Notify the other nodes only if the route to this node changed.
             let moved = state.routes.note(object, gone);
             let concerned = |(node, feed): &(&String, &Arc<Feed>)| {
                 *node == object.name() || (moved && !feed.without_services)
@@ -187,7 +185,6 @@ impl Feeds {
 }
 
 impl Subscription {
-    /// The node's changes.
     pub fn feed(&self) -> &Feed {
         &self.feed
     }
@@ -197,7 +194,7 @@ impl Subscription {
         &self.feeds.peers
     }
 
-    /// The ways to other nodes of which `dirty` tells.
+    /// The routes to other nodes that `dirty` marks as changed.
     pub fn routes(&self, dirty: &Dirty) -> Vec<v1::NodeRoute> {
         if self.feed.without_services {
             return Vec::new();
@@ -214,7 +211,8 @@ impl Subscription {
         }
     }
 
-    /// What the node's pods refer to now. Whoever reads the cache after this misses nothing.
+    /// Replaces the set of objects that the node's pods reference. Any change to them after this
+    /// call marks the feed dirty.
     pub fn refer(&mut self, wanted: BTreeSet<ObjectKey>) {
         if wanted == self.references {
             return;
@@ -252,7 +250,7 @@ fn forget<'a>(state: &mut State, node: &str, keys: impl Iterator<Item = &'a Obje
 impl Drop for Subscription {
     fn drop(&mut self) {
         let mut state = self.feeds.state.lock();
-        // A newer session of the node may have taken the place.
+        // A newer session of the node may have replaced this subscription.
         if state.nodes.get(&self.node).is_some_and(|feed| Arc::ptr_eq(feed, &self.feed)) {
             state.nodes.remove(&self.node);
             forget(&mut state, &self.node, self.references.iter());

@@ -12,7 +12,7 @@ async fn registry() -> (Registry, Arc<Feeds>, tokio_util::sync::DropGuard) {
     registry.wait_synced(TEST_TIMEOUT).await.unwrap();
     registry.ensure_system_objects(None).await.unwrap();
     let feeds = Feeds::start(registry.clone(), cancel.clone());
-    // The watch has begun as soon as it tells of a change.
+    // Wait for a first change, which proves that the watch is running.
     let first = feeds.subscribe("first", true);
     registry.create(pod("first", "first"), &WriteOptions::default()).await.unwrap();
     tokio::time::timeout(TEST_TIMEOUT, first.feed().changes()).await.unwrap();
@@ -20,7 +20,7 @@ async fn registry() -> (Registry, Arc<Feeds>, tokio_util::sync::DropGuard) {
     (registry, feeds, cancel.drop_guard())
 }
 
-/// Names of what is marked, until `wanted` is among them.
+/// Collects the names of dirty keys until `wanted` appears.
 async fn until(feed: &Feed, wanted: &str) -> Vec<String> {
     let mut names = Vec::new();
     let look = async {
@@ -53,7 +53,7 @@ fn service(name: &str) -> serde_json::Value {
 }
 
 #[tokio::test]
-async fn a_node_is_told_of_its_own_pods_and_of_what_they_refer_to() {
+async fn feed_tracks_own_pods_and_their_references() {
     let (registry, feeds, _guard) = registry().await;
     let mut one = feeds.subscribe("n1", false);
     let two = feeds.subscribe("n2", true);
@@ -83,7 +83,7 @@ fn node(name: &str, range: &str, ready: &str) -> serde_json::Value {
 }
 
 #[tokio::test]
-async fn all_nodes_hear_where_the_pods_of_a_new_one_are() {
+async fn route_changes_reach_other_nodes() {
     let (registry, feeds, _guard) = registry().await;
     let options = WriteOptions::default();
     let (one, hollow) = (feeds.subscribe("n1", false), feeds.subscribe("hollow", true));
@@ -103,7 +103,7 @@ async fn all_nodes_hear_where_the_pods_of_a_new_one_are() {
     let own = feeds.subscribe("n2", false);
     assert_eq!(range(&own, &Dirty::All), []);
 
-    // How it is concerns nobody else.
+    // A status change that leaves the route unchanged does not notify other nodes.
     registry.update_status(node("n2", "10.1.2.0/24", "False"), &options).await.unwrap();
     registry.create(service("after"), &options).await.unwrap();
     assert_eq!(until(one.feed(), "after").await, ["after"]);
@@ -116,7 +116,7 @@ async fn all_nodes_hear_where_the_pods_of_a_new_one_are() {
 }
 
 #[tokio::test]
-async fn who_has_gone_is_forgotten_and_a_newer_session_stays() {
+async fn unsubscribe_cleans_up_but_keeps_newer_session() {
     let (_registry, feeds, _guard) = registry().await;
     let mut old = feeds.subscribe("n1", false);
     old.refer([ObjectKey::new(&kinds::SECRET, "default", "s")].into());

@@ -56,7 +56,7 @@ fn is_kind(kind: &ObjectKind, other: &ObjectKind) -> bool {
     kind.kind == other.kind && kind.group == other.group
 }
 
-/// What every session needs.
+/// State shared by all sessions.
 #[derive(Clone)]
 pub struct Shared {
     pub registry: Registry,
@@ -66,20 +66,20 @@ pub struct Shared {
     pub heartbeat_interval: Duration,
     pub(crate) table: Arc<SessionTable>,
     pub(crate) feeds: Arc<Feeds>,
-    /// Where clients reach the masters.
+    /// The client URLs of all masters.
     pub masters: watch::Receiver<Vec<String>>,
-    /// Nodes being written at the same time.
+    /// Limits concurrent Node writes during registration.
     pub registrations: Arc<Semaphore>,
     /// Limits concurrent resyncs.
     pub sync_permits: Arc<Semaphore>,
-    /// Since when this master accepts sessions.
+    /// When this master started accepting sessions.
     pub started: Instant,
     pub(crate) reports: Arc<admission::RefusalThrottle>,
     pub cancel: CancellationToken,
 }
 
 impl Shared {
-    /// May the caller open such a stream with a pod?
+    /// Checks that the caller is authorized to open this kind of stream to the pod.
     fn require_pod(
         &self,
         caller: Option<&User>,
@@ -107,7 +107,7 @@ impl Shared {
 }
 
 pub struct NodesService {
-    /// Also for others who open streams with pods.
+    /// Also used by the REST API to open pod streams.
     pub shared: Shared,
 }
 
@@ -141,7 +141,7 @@ impl NodesService {
         Self { shared }
     }
 
-    /// For others who open streams with pods.
+    /// A handle for opening pod streams from outside this service.
     pub fn shared(&self) -> Shared {
         self.shared.clone()
     }

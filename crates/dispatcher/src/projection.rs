@@ -1,5 +1,5 @@
-//! Projection of objects for agents: leaves out bookkeeping that no agent reads, and that can be
-//! larger and deeper than the object itself.
+//! Projection of objects for agents: strips `managedFields` and the last-applied annotation, which
+//! agents do not need and which can be larger and more deeply nested than the rest of the object.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ type Fields<'a> = BTreeMap<String, &'a RawValue>;
 /// The object as an agent receives it.
 pub(crate) fn object(stored: &Object) -> v1::Object {
     let mut message = messages::object(stored);
-    // The downward API exposes all of a pod's annotations.
+    // Pods keep the annotation, because the downward API exposes all of a pod's annotations.
     let annotation = (*stored.kind != kinds::POD).then_some(LAST_APPLIED);
     if let Ok(Some(json)) = without_bookkeeping(&message.json, annotation) {
         message.json = json.into();
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn managed_fields_are_removed_and_only_pods_keep_the_last_applied_annotation() {
+    fn strips_managed_fields_and_last_applied() {
         let annotations = json!({"a": "b", LAST_APPLIED: "{}"});
         for (kind, kept) in
             [(&kinds::SERVICE, json!({"a": "b"})), (&kinds::POD, annotations.clone())]

@@ -29,14 +29,14 @@ const OPTIONAL_CONDITIONS: [&str; 3] =
 /// The length of a WireGuard key in base64.
 const KEY_BYTES: usize = 44;
 
-/// What an agent said of its node. Remembered by every master, written by the ready leader.
+/// The Node as reported by its agent. Every master keeps it, and the ready leader writes it.
 pub(crate) struct Registration {
     node: Node,
-    /// Labels that were left out. Refusing the agent for them would take its node down.
+    /// Reserved labels that the agent requested. They are dropped, because rejecting the agent
+    /// would take its node down.
     reserved_labels: Vec<String>,
-    /// Which agent it is.
     pub claim: NodeClaim,
-    /// The claim that admission allowed it to replace.
+    /// The previous agent's claim, if admission allowed this agent to replace it.
     pub replaces: Option<NodeClaim>,
 }
 
@@ -61,9 +61,9 @@ impl Registration {
         Ok(Self { node, reserved_labels, claim, replaces: None })
     }
 
-    /// Creates or updates the Node; tries until it is written or the caller drops this. The
-    /// cache has everything that this term begins with. Returns false when another agent has
-    /// claimed the node since this one was admitted.
+    /// Creates or updates the Node, retrying until it succeeds or the future is dropped. The cache
+    /// must have caught up with the start of `term`. Returns false if another agent has claimed the
+    /// node since this one was admitted.
     pub async fn write(&self, shared: &Shared, term: Term) -> bool {
         let registry = &shared.registry;
         let mut pause = INITIAL_BACKOFF;
@@ -71,13 +71,15 @@ impl Registration {
             match self.write_once(registry, term).await {
                 Ok(claimed) => return claimed,
                 Err(RegistryError::Invalid(invalid)) => {
-                    // Trying again would not help; the session goes on for the node's pods.
+                    // Retrying would not help. Keep the session, so that the node's pods are still
+                    // served.
                     tracing::error!(%invalid, "rejected node registration: invalid Node object");
                     return self.cached(registry).is_none_or(|node| self.may_claim(&node.meta));
                 }
                 Err(error) => tracing::warn!(%error, "failed to write the Node"),
             }
-            // At the storage quota pods are deleted to make space, which needs their agents.
+            // At the storage quota, continue without the write: freeing space by deleting pods
+            // requires their agents.
             let full =
                 shared.store.alarms().borrow().iter().any(|a| a.kind() == AlarmKind::NoSpace);
             if let Some(node) = self.cached(registry).filter(|_| full) {
@@ -88,7 +90,7 @@ impl Registration {
         }
     }
 
-    /// Is the Node as the agent says?
+    /// Whether the cached Node already matches this registration.
     pub fn is_written(&self, registry: &Registry) -> bool {
         let Some(object) = self.cached(registry) else { return false };
         let Ok(node) = object.typed::<Node>() else { return false };
@@ -145,13 +147,14 @@ impl Registration {
         Ok(true)
     }
 
-    /// A reserved label that the agent asks for, and that no administrator has set.
+    /// Finds a reserved label that the agent requested and no administrator has set.
     fn missing_reserved_label(&self, node: &Object) -> Option<&str> {
         let mut keys = self.reserved_labels.iter().map(String::as_str);
         keys.find(|key| !node.labels().contains_key(*key))
     }
 
-    /// The agent's labels win; labels, taints and settings that users made stay.
+    /// Applies the agent's labels over the Node's and keeps all other labels. Returns whether the
+    /// Node changed.
     fn merge_labels(&self, node: &mut Node) -> bool {
         let mut changed = false;
         for (key, value) in self.node.metadata.labels.iter().flatten() {
@@ -162,7 +165,7 @@ impl Registration {
     }
 }
 
-/// Refuses what is not an agent's to set, such as another node's pod CIDR or a finalizer.
+/// Rejects fields that an agent may not set, such as a pod CIDR or a finalizer.
 fn check_fields(node: &Value) -> Result<(), Status> {
     for (part, allowed) in [("metadata", &["name", "labels"][..]), ("spec", &["taints"])] {
         let mut fields = node[part].as_object().into_iter().flatten();
@@ -183,8 +186,8 @@ fn is_reserved(label: &str) -> bool {
     subdomain.is_some_and(|subdomain| subdomain.is_empty() || subdomain.ends_with('.'))
 }
 
-/// Writes what an agent says of its node's status. Conditions are merged: `Ready` is the node
-/// monitor's and stays as it is.
+/// Writes the node status that an agent reported. Conditions are merged, and `Ready` is left
+/// unchanged because the node monitor owns it.
 pub(crate) async fn write_status(
     registry: &Registry,
     name: &str,
@@ -203,7 +206,7 @@ pub(crate) async fn write_status(
     Ok(())
 }
 
-/// Records the WireGuard key that an agent reports, for the other nodes.
+/// Publishes an agent's WireGuard public key to other nodes, in an annotation on its Node.
 pub(crate) async fn write_public_key(
     registry: &Registry,
     name: &str,
@@ -230,9 +233,9 @@ fn merged(old: &NodeStatus, given: &NodeStatus) -> NodeStatus {
     }
     for condition in given.conditions.iter().flatten().filter(|c| c.type_ != node::READY) {
         match conditions.iter_mut().find(|c| c.type_ == condition.type_) {
-            // A restarted agent has no result yet; the last one stands until then.
+            // A restarted agent has no network check result yet, so keep the previous one.
             Some(_) if condition.reason.as_deref() == Some(pod_network::CHECKING) => {}
-            // The time of a heartbeat alone is no reason to write.
+            // Skip the write if only the timestamps changed.
             Some(c)
                 if (&c.status, &c.reason, &c.message)
                     == (&condition.status, &condition.reason, &condition.message) => {}
@@ -241,7 +244,8 @@ fn merged(old: &NodeStatus, given: &NodeStatus) -> NodeStatus {
         }
     }
     new.conditions = (!conditions.is_empty()).then_some(conditions);
-    // A registration has neither conditions nor volumes; a report has all of both.
+    // A registration carries neither conditions nor volumes, so keep the old volumes. A status
+    // report carries both in full.
     if given.conditions.is_none() {
         new.volumes_attached.clone_from(&old.volumes_attached);
         new.volumes_in_use.clone_from(&old.volumes_in_use);

@@ -12,7 +12,7 @@ fn status(conditions: Vec<NodeCondition>) -> NodeStatus {
 }
 
 #[test]
-fn ready_is_the_monitors_and_other_conditions_are_the_agents() {
+fn agent_updates_all_conditions_except_ready() {
     let old = status(vec![condition("Ready", "True"), condition("DiskPressure", "False")]);
     let given = status(vec![condition("Ready", "False"), condition("DiskPressure", "True")]);
     let new = merged(&old, &given).conditions.unwrap();
@@ -20,7 +20,7 @@ fn ready_is_the_monitors_and_other_conditions_are_the_agents() {
 }
 
 #[test]
-fn what_the_agent_leaves_out_stays() {
+fn merge_keeps_omitted_status_fields() {
     let old = NodeStatus {
         capacity: Some([("cpu".to_owned(), Default::default())].into()),
         ..NodeStatus::default()
@@ -35,7 +35,7 @@ fn decode(node: &Value) -> Result<Registration, Status> {
 }
 
 #[test]
-fn an_agent_sets_only_labels_and_taints() {
+fn agent_sets_only_labels_and_taints() {
     for (part, field, value) in [
         ("spec", "podCIDR", json!("10.0.0.0/8")),
         ("spec", "providerID", json!("other")),
@@ -59,7 +59,7 @@ fn an_agent_sets_only_labels_and_taints() {
 }
 
 #[test]
-fn a_check_result_outlasts_a_restart_but_not_a_rollback() {
+fn network_condition_survives_restart_not_rollback() {
     let old = status(vec![condition(pod_network::HEALTHY, "False")]);
     let mut checking = condition(pod_network::HEALTHY, "Unknown");
     checking.reason = Some(pod_network::CHECKING.into());

@@ -8,12 +8,11 @@ use quorate_objects::{node, pod_network};
 use quorate_proto::v1;
 use quorate_registry::Object;
 
-/// The ways to all nodes that have a range for their pods.
+/// The routes to all nodes that have a pod CIDR, by node name.
 #[derive(Debug, Default)]
 pub(crate) struct Routes(BTreeMap<String, v1::NodeRoute>);
 
 impl Routes {
-    /// The ways to these nodes.
     pub fn of<'a>(nodes: impl Iterator<Item = &'a Arc<Object>>) -> Self {
         let mut routes = Self::default();
         for node in nodes {
@@ -22,8 +21,8 @@ impl Routes {
         routes
     }
 
-    /// Takes a node as it is now, or as it was when it went. Is there another way to it, or none any
-    /// more?
+    /// Updates a node's route, or removes it if the node was deleted (`gone`). Returns whether the
+    /// route changed.
     pub fn note(&mut self, object: &Object, gone: bool) -> bool {
         let route = if gone { None } else { route(object) };
         match route {
@@ -36,12 +35,12 @@ impl Routes {
         }
     }
 
-    /// The nodes to which there is a way.
+    /// The names of the nodes that have a route.
     pub fn nodes(&self) -> impl Iterator<Item = &String> {
         self.0.keys()
     }
 
-    /// The way to a node; one without a range when there is none.
+    /// The route to a node. An empty pod CIDR means that the node has no route.
     pub fn to(&self, node: &str) -> v1::NodeRoute {
         let none = || v1::NodeRoute { node: node.to_owned(), ..Default::default() };
         self.0.get(node).cloned().unwrap_or_else(none)

@@ -24,7 +24,7 @@ use crate::sync_permit::SyncPermit;
 use crate::table::Session;
 use crate::{Shared, admission, assignments};
 
-/// An agent must introduce itself within this time.
+/// Timeout for the agent's initial Register message.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(5);
 /// A session is closed after this many heartbeat intervals without a message.
 const MAX_MISSED_HEARTBEATS: u32 = 20;
@@ -67,13 +67,13 @@ pub(crate) async fn open(
     let span = tracing::info_span!("session", node = %session.node);
     let run =
         run(shared, Arc::clone(&session), Box::new(inbound), Box::new(registration), protocol);
-    // Task "node session": ends with the session; its failure ends the session.
+    // Task "node session": runs until the session ends; a failure ends the session.
     tokio::spawn(run.instrument(span));
     Ok(futures::stream::iter([Ok(first)]).chain(outbound(guard, outgoing)).boxed())
 }
 
 fn check(shared: &Shared, register: &v1::Register) -> Result<(), Status> {
-    // An agent that has never been in a cluster does not know its id yet.
+    // An agent that has never joined a cluster sends an empty cluster ID.
     if !register.cluster_id.is_empty() && register.cluster_id != *shared.cluster_id {
         let text = format!(
             "node {:?} belongs to cluster {:?}, but this is cluster {:?}; point the agent at its \
@@ -88,7 +88,7 @@ fn check(shared: &Shared, register: &v1::Register) -> Result<(), Status> {
     Ok(())
 }
 
-/// An agent speaks for its own node only; admins may for any.
+/// Checks that the caller may act as `node`: an agent only as its own node, an admin as any node.
 pub(crate) fn check_node(caller: Option<&User>, node: &str) -> Result<(), Status> {
     let user =
         caller.ok_or_else(|| status(Code::Unauthenticated, "Unauthorized", "Unauthorized"))?;
@@ -116,7 +116,8 @@ impl Drop for SessionGuard {
     }
 }
 
-/// What goes to the agent, until the session ends; then why.
+/// The stream of messages to the agent. Its last item is an error with the reason why the session
+/// ended.
 fn outbound(
     guard: SessionGuard,
     outgoing: mpsc::Receiver<Box<v1::MasterMessage>>,
@@ -154,13 +155,13 @@ fn master_urls(store: &StoreStatus) -> Vec<String> {
     store.members.iter().map(|m| m.member.client_url.clone()).collect()
 }
 
-/// Follows who the masters are, for all sessions.
+/// Polls the member list and publishes the masters' client URLs to all sessions.
 pub(crate) fn watch_masters(
     store: SharedStore,
     cancel: CancellationToken,
 ) -> watch::Receiver<Vec<String>> {
     let (known, masters) = watch::channel(master_urls(&store.status()));
-    // Task "masters": ends with this master, and so do the sessions.
+    // Task "masters": runs until shutdown, which also ends all sessions.
     tokio::spawn(cancel.run_until_cancelled_owned(async move {
         loop {
             tokio::time::sleep(MEMBER_POLL_INTERVAL).await;
@@ -171,7 +172,8 @@ pub(crate) fn watch_masters(
     masters
 }
 
-/// Sends a new Welcome whenever the masters change: this one may be the only one that the agent knows.
+/// Sends a new Welcome whenever membership changes, because this master may be the only one that
+/// the agent knows.
 async fn send_member_updates(shared: &Shared, session: &Session, protocol: u32) -> Status {
     let mut masters = shared.masters.clone();
     while masters.changed().await.is_ok() {
@@ -192,10 +194,10 @@ fn leadership(now: &Leadership) -> v1::Leadership {
     }
 }
 
-/// Everything of one session; it ends as a whole.
+/// Runs all parts of a session, and ends the session as soon as any of them returns.
 ///
-/// A future holds its arguments, and the futures that it may await, for its whole life. There is one
-/// per node on every master, so large arguments and short-lived steps are boxed.
+/// A future reserves memory for its arguments and nested futures for its whole lifetime. Every
+/// master runs one of these per node, so large arguments and short-lived steps are boxed.
 async fn run(
     shared: Shared,
     session: Arc<Session>,
@@ -215,13 +217,13 @@ async fn run(
     tracing::info!(reason = reason.message(), "session ended");
     session.end(reason);
     shared.table.leave(&session);
-    // Nothing is read any more, so nothing is measured after this.
+    // The reader has stopped, so no usage report can re-add the node's metrics.
     if shared.table.now(&session.node).is_none() {
         shared.registry.metrics().remove(&session.node);
     }
 }
 
-/// Takes what the agent says; returns why that ended.
+/// Receives the agent's messages. Returns the reason why the session must end.
 async fn read(
     shared: &Shared,
     session: &Session,
@@ -236,14 +238,14 @@ async fn read(
             Ok(Err(status)) => {
                 return unavailable(format!("connection lost: {}", status.message()));
             }
-            // Perhaps another session of its process was heard.
+            // A heartbeat may have arrived on another session of the same agent process.
             Err(_) if session.silence() < silence => continue,
             Err(_) => return unavailable(format!("no heartbeat received for {silence:?}")),
         };
         shared.table.record_heartbeat(session, &shared.registry.heartbeats());
         match message {
             Some(FromAgent::Status(batch)) => {
-                // Never wait here: heartbeats are behind it.
+                // Never block here: that would delay the heartbeats that follow on the stream.
                 if let Err(refused) = batches.try_send(Box::new(batch)) {
                     let ack = refuse(&refused.into_inner());
                     if session.send(ToAgent::StatusAck(ack)).await.is_none() {
@@ -261,7 +263,8 @@ async fn read(
     }
 }
 
-/// Tells the agent who leads; while that is this master, writes the Node and sends assignments.
+/// Sends leadership changes to the agent. While this master is the leader, also writes the Node and
+/// sends assignments.
 async fn follow(shared: &Shared, session: &Session, registration: &Registration) -> Status {
     let mut changes = shared.store.leadership();
     loop {
@@ -275,7 +278,7 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
                 }
             }
         }
-        // One after the other, for there may be thousands.
+        // Limit concurrency: thousands of sessions may resync after a leader change.
         let mut sync = SyncPermit::take(&shared.sync_permits).await;
         let news = ToAgent::Leadership(leadership(&now));
         if sync.wait_for(session.send(news)).await.is_none() {
@@ -286,7 +289,8 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
                 drop(sync);
                 return std::future::pending().await;
             };
-            // A new leader hears thousands of nodes at once, and nearly all are as they were.
+            // Skip the write if possible: a new leader handles thousands of nodes at once, and
+            // nearly all are unchanged.
             if !registration.is_written(&shared.registry) {
                 sync.release();
                 let permit = shared.registrations.acquire().await;
@@ -294,7 +298,7 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
                     return unavailable("another agent has claimed this node; retry");
                 }
                 drop(permit);
-                // What was written just now is to be in the first message.
+                // Wait for the cache, so that the first assignments include the Node just written.
                 assignments::caught_up(shared).await;
             }
             Box::pin(assignments::send(shared, session, term, sync)).await

@@ -20,13 +20,13 @@ use crate::table::Session;
 /// Source component of Events from nodes; Kubernetes tools expect this name.
 const EVENT_SOURCE: &str = "kubelet";
 
-/// Writes one session's batches, one after the other.
+/// Writes one session's status batches sequentially.
 pub(crate) struct StatusWriter<'a> {
     shared: &'a Shared,
     session: &'a Session,
 }
 
-/// An answer for a batch that is not written at all.
+/// The ack that rejects a whole batch, so that the agent retries it.
 pub(crate) fn refuse(batch: &v1::StatusBatch) -> v1::StatusAck {
     let retry_uids = batch.pods.iter().map(|pod| pod.uid.clone()).collect();
     v1::StatusAck { sequence: batch.sequence, retry_uids, refused: true, ..Default::default() }
@@ -37,7 +37,7 @@ impl<'a> StatusWriter<'a> {
         Self { shared, session }
     }
 
-    /// Until the session ends; returns why.
+    /// Writes and acknowledges batches until the session ends. Returns the reason why it ended.
     pub async fn run(self, mut batches: mpsc::Receiver<Box<v1::StatusBatch>>) -> Status {
         // The sender lives as long as the session's reader, which ends the session.
         while let Some(batch) = batches.recv().await {
@@ -58,7 +58,7 @@ impl<'a> StatusWriter<'a> {
     async fn write(&self, batch: v1::StatusBatch, term: Term) -> v1::StatusAck {
         let retry_node_status =
             !self.write_node(&batch.node_status_json, &batch.public_key, term).await;
-        // Of a pod that goes at once nobody would read the status.
+        // Skip the status write for pods that are about to be removed.
         let (going, staying): (Vec<_>, Vec<_>) = batch
             .pods
             .iter()
@@ -76,7 +76,8 @@ impl<'a> StatusWriter<'a> {
         v1::StatusAck { sequence: batch.sequence, retry_uids, refused: false, retry_node_status }
     }
 
-    /// Lets volumes go whose data is gone. Returns the uids of those that could not be written.
+    /// Removes the data finalizer from PVs whose data the agent has deleted. Returns the UIDs to
+    /// retry.
     async fn release_volumes(&self, removed: &[v1::RemovedVolume], term: Term) -> Vec<String> {
         let mut retry = Vec::new();
         let options = WriteOptions::fenced(term);
@@ -131,7 +132,7 @@ impl<'a> StatusWriter<'a> {
         }
     }
 
-    /// Returns the uids of pods that could not be written now.
+    /// Writes pod statuses. Returns the UIDs to retry.
     async fn write_pods(&self, pods: &[&v1::PodStatus], term: Term) -> Vec<String> {
         let mut sent = Vec::with_capacity(pods.len());
         let mut writes = Vec::with_capacity(pods.len());
@@ -146,7 +147,8 @@ impl<'a> StatusWriter<'a> {
         failed.map(|(pod, _)| pod.uid.clone()).collect()
     }
 
-    /// The pod, when it is of this node, is being deleted, and nothing of it is left there.
+    /// Returns the cached pod if it is bound to this node, is being deleted, and is reported as
+    /// terminated.
     fn deleting(&self, pod: &v1::PodStatus) -> Option<Arc<Object>> {
         let cache = self.shared.registry.cache();
         let object = cache.get(&kinds::POD, &pod.namespace, &pod.name)?;
@@ -155,7 +157,7 @@ impl<'a> StatusWriter<'a> {
         (own && gone).then_some(object)
     }
 
-    /// Removes pods that were being deleted and of which nothing is left on the node.
+    /// Completes the deletion of pods that have terminated on the node. Returns the UIDs to retry.
     async fn finalise(&self, sent: Vec<&v1::PodStatus>, term: Term) -> Vec<String> {
         let writes = sent.iter().map(|pod| removal(pod)).collect();
         let results = self.shared.registry.write_batch(writes, Some(term)).await;
@@ -163,7 +165,7 @@ impl<'a> StatusWriter<'a> {
         failed.map(|(pod, _)| pod.uid.clone()).collect()
     }
 
-    /// Says whether there is nothing more to do for the node's status.
+    /// Writes the node's status and public key. Returns false if the agent should retry.
     async fn write_node(&self, json: &[u8], public_key: &str, term: Term) -> bool {
         if json.is_empty() {
             return true;
@@ -222,8 +224,8 @@ fn removal(pod: &v1::PodStatus) -> Write {
     }
 }
 
-/// Is there nothing more to do for this pod? A pod that is gone, or whose name another pod has
-/// now, needs no status; a status that is refused would be refused again.
+/// Whether the write needs no retry. A pod that was deleted or replaced by another with the same
+/// name needs no status, and an invalid status would be rejected again.
 fn settled(pod: &v1::PodStatus, result: &Result<Arc<Object>, RegistryError>) -> bool {
     match result {
         Ok(_) | Err(RegistryError::NotFound { .. } | RegistryError::Conflict { .. }) => true,

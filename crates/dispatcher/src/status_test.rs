@@ -12,7 +12,7 @@ use crate::NodesService;
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 #[tokio::test]
-async fn a_nodes_status_that_is_not_written_is_told_again() {
+async fn failed_node_status_write_requests_retry() {
     let cancel = CancellationToken::new();
     let _stop = cancel.clone().drop_guard();
     let store = MemoryStore::new();

@@ -31,15 +31,15 @@ use crate::table::{AgentEnd, Session};
 
 /// How long to wait for a node's agent to connect to this master.
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the pod may take to be read.
+/// Timeout of the linearizable read of the pod.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
-/// An agent opens its end within this time.
+/// Timeout for the agent to open its end of a stream.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout for the first message of a client's or agent's stream.
 const FIRST_MESSAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Messages buffered for the container before the sender blocks.
 const INPUT_BUFFER: usize = 8;
-/// Limit of a response from a node's kubelet endpoints.
+/// Maximum size of a response from a node's kubelet endpoints.
 const MAX_NODE_RESPONSE_BYTES: usize = 32 << 20;
 
 fn failed(failure: v1::StreamFailure) -> Status {
@@ -48,7 +48,7 @@ fn failed(failure: v1::StreamFailure) -> Status {
     status(code, reason, failure.message)
 }
 
-/// Opens a stream with a pod: a name of a container may be empty, the pod then has a default.
+/// Opens a stream to a pod. An empty container name selects the pod's default container.
 pub async fn open(
     shared: &Shared,
     namespace: &str,
@@ -59,14 +59,15 @@ pub async fn open(
     ask_agent(&session, ask).await
 }
 
-/// Names the resumable stream that a link belongs to.
+/// Identifies the resumable stream that a link (one connection of that stream) belongs to.
 pub struct Resume {
     pub key: Bytes,
-    /// The stream may exist already.
+    /// Whether this is a reconnect, so that the stream may already exist on the agent.
     pub is_retry: bool,
 }
 
-/// Opens a link of a resumable stream. Without a `kind`, only checks that the pod's agent could.
+/// Opens a link of a resumable stream. If `kind` is `None`, only checks that the pod's agent
+/// supports resuming.
 pub async fn open_link(
     shared: &Shared,
     (namespace, name): (&str, &str),
@@ -86,8 +87,8 @@ pub async fn open_link(
     ask_agent(&session, v1::StreamRequest { resume_key: resume.key, ..ask }).await.map(Some)
 }
 
-/// The session of a pod's agent, and the request to send on it. A pod `may_be_completed` if the agent
-/// may still hold its last output.
+/// Finds the session of a pod's agent and builds the stream request. `may_be_completed` accepts a
+/// completed pod, whose final output the agent may still have buffered.
 async fn locate(
     shared: &Shared,
     namespace: &str,
@@ -129,7 +130,8 @@ pub async fn read_node(
     node: &str,
     options: v1::NodeReadOptions,
 ) -> Result<Vec<u8>, Status> {
-    // Only a node without a session costs a linearizable read.
+    // Check that the Node exists only if it has no session, which usually saves a linearizable
+    // read.
     if shared.table.now(node).is_none() {
         let read = shared.registry.get(&kinds::NODE, "", node, Consistency::Linearizable);
         read.await.map_err(registry_status)?;
@@ -142,7 +144,7 @@ pub async fn read_node(
     let mut body = Vec::new();
     while let Some(chunk) = stream.output.next().await {
         let chunk = chunk.map_err(|error| match error.code() {
-            // It has looked for a pod without a name.
+            // An old agent treats the request as a stream to a pod with an empty name.
             Code::NotFound => unavailable(format!(
                 "the agent of node {node:?} is too old to serve nodes/proxy; upgrade it"
             )),
@@ -172,7 +174,8 @@ async fn ask_agent(session: &Arc<Session>, ask: v1::StreamRequest) -> Result<Pod
     };
     match joined {
         Ok(Ok(AgentEnd { frames, input })) => {
-            // It outlives the session, which the agent replaces when it renews its certificate.
+            // The stream outlives the session, which the agent replaces when it renews its
+            // certificate.
             let node = session.node.clone();
             Ok(PodStream {
                 input,
@@ -183,7 +186,8 @@ async fn ask_agent(session: &Arc<Session>, ask: v1::StreamRequest) -> Result<Pod
     }
 }
 
-/// An agent opens its end of a stream.
+/// Handles `Nodes.Stream`: connects the agent's end of a stream to the request that is waiting for
+/// it.
 pub async fn join(
     shared: &Shared,
     caller: Option<Arc<User>>,
@@ -204,21 +208,22 @@ pub async fn join(
     waiting.send(AgentEnd { frames, input }).map_err(|_| gone())?;
     let cancel = shared.cancel.clone();
     let inputs = ReceiverStream::new(receiver).map(Ok);
-    // When the caller has gone, this ends; a process that ends does not leave it open.
+    // The stream ends when the client disconnects, or at shutdown so that it does not keep this
+    // master running.
     Ok(inputs.take_until(cancel.cancelled_owned()).boxed())
 }
 
-/// A caller's messages after the first.
+/// A client message of an exec, attach or port-forward call.
 pub trait Request: Send + 'static {
-    /// What the message says.
+    /// Converts the message. `None` if it is empty or a start message lacks its options.
     fn part(self) -> Option<CallerMessage>;
 }
 
 /// A message from the client of a pod stream.
 pub enum CallerMessage {
-    /// The first: namespace, pod, what is asked.
+    /// The first message: namespace, pod name and stream kind.
     Start(String, String, Kind),
-    /// All others.
+    /// Any later message.
     Input(v1::Input),
 }
 
@@ -254,7 +259,8 @@ impl Request for v1::PortForwardRequest {
     }
 }
 
-/// Serves a gRPC caller: its first message says what, the others go to the container.
+/// Serves a gRPC exec, attach or port-forward call. The first message selects the pod and options;
+/// later messages are forwarded to the container.
 pub async fn serve<R: Request>(
     shared: &Shared,
     caller: Option<Arc<User>>,
@@ -273,7 +279,8 @@ pub async fn serve<R: Request>(
     let admitted = crate::connect::admit(&shared.registry, &namespace, &pod, &kind, &options);
     admitted.await.map_err(registry_status)?;
     let PodStream { input, output } = open(shared, &namespace, &pod, kind).await?;
-    // Task "stream input": ends with the caller's messages, or with the answer below.
+    // Task "stream input": ends with the client's request stream, or when the response stream is
+    // dropped.
     let pump = AbortOnDropHandle::new(tokio::spawn(pump(requests, input)));
     let next = |(mut output, pump): (Output, AbortOnDropHandle<()>)| async move {
         let item = output.next().await?.map(|data| v1::Output { data: Some(data) });
@@ -282,7 +289,7 @@ pub async fn serve<R: Request>(
     Ok(futures::stream::unfold((output, pump), next).boxed())
 }
 
-/// Passes the caller's messages on; the end of them is the end of the standard input.
+/// Forwards the client's input to the agent. The end of the request stream closes stdin.
 async fn pump<R: Request>(mut requests: Streaming<R>, input: mpsc::Sender<v1::Input>) {
     loop {
         let next = match requests.message().await {
@@ -291,7 +298,7 @@ async fn pump<R: Request>(mut requests: Streaming<R>, input: mpsc::Sender<v1::In
                 _ => continue,
             },
             Ok(None) => v1::Input { data: Some(Data::End(true)) },
-            // The caller has gone: dropping the sender tells the agent.
+            // The client disconnected. Dropping the sender notifies the agent.
             Err(_) => return,
         };
         let end = next.data == Some(Data::End(true));
@@ -299,14 +306,15 @@ async fn pump<R: Request>(mut requests: Streaming<R>, input: mpsc::Sender<v1::In
             return;
         }
         if end {
-            // Open until the agent has sent its last: a closed sender means that nobody reads.
+            // Keep the sender until the agent has finished: the agent treats a dropped sender as a
+            // client disconnect.
             input.closed().await;
             return;
         }
     }
 }
 
-/// Fills in the container, and refuses what cannot be.
+/// Validates the stream options and resolves the container name.
 fn check(pod: &Pod, name: &str, kind: &mut Kind) -> Result<(), Status> {
     match kind {
         Kind::Logs(options) => options.container = choose(pod, name, &options.container)?,
@@ -342,10 +350,11 @@ fn running(pod: &Pod, name: &str) -> Result<(), Status> {
     }
 }
 
-/// Names a pod's default container, when it has several.
+/// The annotation that names the default container of a multi-container pod.
 const DEFAULT_CONTAINER: &str = "kubectl.kubernetes.io/default-container";
 
-/// The container asked for, or the pod's default: the annotated one, or the first.
+/// The requested container. If none is requested, the annotated default or else the first
+/// container.
 fn default_or(pod: &Pod, name: &str, wanted: &str) -> Result<String, Status> {
     if !wanted.is_empty() {
         return choose(pod, name, wanted);
@@ -358,7 +367,7 @@ fn default_or(pod: &Pod, name: &str, wanted: &str) -> Result<String, Status> {
         .ok_or_else(|| bad_request(format!("pod {name:?} has no containers")))
 }
 
-/// The container asked for, or the only one.
+/// The requested container. If none is requested, the pod must have exactly one.
 fn choose(pod: &Pod, name: &str, wanted: &str) -> Result<String, Status> {
     let Some(spec) = &pod.spec else {
         return Err(bad_request(format!("pod {name:?} has no spec")));

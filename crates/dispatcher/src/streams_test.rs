@@ -9,7 +9,7 @@ fn pod(containers: &[&str]) -> Pod {
 }
 
 #[test]
-fn the_only_container_needs_no_name_and_several_are_named() {
+fn multi_container_pod_requires_container_name() {
     assert_eq!(choose(&pod(&["a"]), "p", "").unwrap(), "a");
     let several = choose(&pod(&["a", "b"]), "p", "").unwrap_err();
     assert!(several.message().contains("a, b"), "{several}");

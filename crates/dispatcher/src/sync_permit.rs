@@ -21,12 +21,12 @@ impl<'a> SyncPermit<'a> {
         sync
     }
 
-    /// Lets others go on.
     pub fn release(&mut self) {
         self.permit = None;
     }
 
-    /// Waits for what its agent does; one that takes its time keeps nobody else waiting.
+    /// Awaits `answer`, and releases the permit if that takes longer than `PERMIT_HOLD_TIMEOUT`, so
+    /// that a slow agent does not block other sessions.
     pub async fn wait_for<T>(&mut self, answer: impl Future<Output = T>) -> T {
         tokio::pin!(answer);
         match tokio::time::timeout(PERMIT_HOLD_TIMEOUT, answer.as_mut()).await {
@@ -38,10 +38,10 @@ impl<'a> SyncPermit<'a> {
         }
     }
 
-    /// Waits for a permit, unless it holds one.
+    /// Acquires a permit, unless one is already held.
     pub async fn reacquire(&mut self) {
         if self.permit.is_none() {
-            // Nobody closes it.
+            // Cannot fail: the semaphore is never closed.
             self.permit = self.sync_permits.acquire().await.ok();
         }
     }

@@ -1,8 +1,8 @@
 use super::*;
 
-/// The clock of these tests stands still unless somebody waits for it.
+/// Tokio's clock is paused, and advances only when all tasks are waiting.
 #[tokio::test(start_paused = true)]
-async fn an_agent_that_takes_its_time_keeps_no_other_session_waiting() {
+async fn slow_agent_does_not_block_other_sessions() {
     let sync_permits = Semaphore::new(1);
     let mut sync = SyncPermit::take(&sync_permits).await;
     sync.wait_for(async {}).await;

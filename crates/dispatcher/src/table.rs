@@ -19,8 +19,9 @@ use crate::claim::NodeClaim;
 
 /// Messages buffered for an agent before the sender blocks.
 const OUTGOING_BUFFER: usize = 32;
-/// In a process that runs many nodes, any message counts as a heartbeat for all of them, at most
-/// this often. A busy process thus keeps all its nodes alive.
+/// If one agent process runs many nodes, a message from any of them counts as a heartbeat for all,
+/// so that a busy process keeps all its nodes alive. This is the minimum interval between such
+/// updates.
 const PROCESS_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an agent may take to report the objects it holds; after that it is sent everything.
 const HOLDING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,29 +36,27 @@ pub(crate) struct AgentEnd {
 pub struct Session {
     pub node: String,
     pub incarnation: u64,
-    /// Which agent it is.
     pub claim: NodeClaim,
     /// See [`NodeClaim::heartbeat_key`].
     heartbeat_key: String,
-    /// See `Register.process`; empty for an agent of one node.
+    /// See `Register.process`. Empty if the agent runs a single node.
     process: String,
-    /// Its node has no use for Services and EndpointSlices.
+    /// Whether the node needs no Services and EndpointSlices, as with a hollow node.
     pub without_services: bool,
     pub resumable_streams: bool,
     pub chunked_assignments: bool,
-    /// Tells sessions of one agent apart.
+    /// Distinguishes successive sessions of the same agent.
     id: u64,
     /// Boxed, because a channel allocates space for 32 messages at once.
     outgoing: mpsc::Sender<Box<v1::MasterMessage>>,
-    /// Ends everything that belongs to the session.
+    /// Cancelled when the session ends, which stops all its work.
     pub ended: CancellationToken,
-    /// What the agent is told when the session ends.
+    /// The error sent to the agent when the session ends.
     reason: Mutex<Option<Status>>,
-    /// When it was heard last.
     last_heartbeat: Mutex<Instant>,
-    /// Does it answer a Leadership with what it holds?
+    /// Whether the agent replies to a Leadership message with the list of objects it holds.
     tells_holding: bool,
-    /// Its newest answer.
+    /// The agent's latest list of the objects it holds.
     pub holding: watch::Sender<v1::Holding>,
     /// Calls that wait for the agent to open its end of a stream, by id.
     streams: Mutex<HashMap<u64, oneshot::Sender<AgentEnd>>>,
@@ -65,7 +64,7 @@ pub struct Session {
 
 /// A request that waits for the agent to open its end of a stream. Dropping it cancels the wait.
 pub(crate) struct PendingStream<'a> {
-    /// Of the stream. It cannot be guessed.
+    /// A random stream ID, so that it cannot be guessed.
     pub id: u64,
     session: &'a Session,
 }
@@ -77,7 +76,7 @@ impl Drop for PendingStream<'_> {
 }
 
 impl Session {
-    /// Ends the session; the first reason counts.
+    /// Ends the session. If called more than once, the first reason is kept.
     pub fn end(&self, reason: Status) {
         self.reason.lock().get_or_insert(reason);
         self.ended.cancel();
@@ -88,7 +87,7 @@ impl Session {
         reason.unwrap_or_else(|| unavailable("the session has ended"))
     }
 
-    /// Sends a message; `None` when the session has ended meanwhile.
+    /// Sends a message to the agent. Returns `None` if the session has ended.
     pub async fn send(&self, message: Message) -> Option<()> {
         let message = Box::new(v1::MasterMessage { message: Some(message) });
         tokio::select! {
@@ -98,7 +97,8 @@ impl Session {
         }
     }
 
-    /// What the agent says it holds, to a leader of this term; `None` when it does not say.
+    /// Waits for the agent to report the objects it holds in `term`. `None` on timeout, or if the
+    /// agent does not support this.
     pub async fn holding(&self, term: Term) -> Option<v1::Holding> {
         if !self.tells_holding {
             return None;
@@ -109,39 +109,39 @@ impl Session {
         answer.ok().map(|holding| holding.clone())
     }
 
-    /// Notes who waits for a stream of this session.
+    /// Registers a request that waits for the agent to open a stream.
     pub fn expect_stream(&self, waiting: oneshot::Sender<AgentEnd>) -> PendingStream<'_> {
         let id = rand::random();
         self.streams.lock().insert(id, waiting);
         PendingStream { id, session: self }
     }
 
-    /// Whoever waits for the stream; nobody else gets it.
+    /// Removes and returns the request waiting for this stream, so that each ID is used only once.
     pub fn take_stream(&self, id: u64) -> Option<oneshot::Sender<AgentEnd>> {
         self.streams.lock().remove(&id)
     }
 
-    /// How long it has not been heard.
+    /// Time since the last heartbeat.
     pub fn silence(&self) -> Duration {
         self.last_heartbeat.lock().elapsed()
     }
 }
 
-/// A process with many nodes, which lives and dies as a whole.
+/// An agent process that runs many nodes, which share their liveness.
 #[derive(Default)]
 struct Process {
-    /// By id.
+    /// Keyed by session ID.
     sessions: HashMap<u64, Arc<Session>>,
-    /// When that was last noted for all of them.
+    /// When a heartbeat was last recorded for all of the process's nodes.
     last_heartbeat: Option<Instant>,
 }
 
 /// All sessions of this master, by node.
 pub(crate) struct SessionTable {
     sessions: Mutex<HashMap<String, Arc<Session>>>,
-    /// Processes with many nodes.
+    /// Agent processes that run many nodes, keyed by `Register.process`.
     processes: Mutex<HashMap<String, Process>>,
-    /// Changes with every session that begins.
+    /// Incremented for each new session, to wake callers of `find`.
     begun: watch::Sender<u64>,
     next_id: AtomicU64,
 }
@@ -155,7 +155,8 @@ impl Default for SessionTable {
 }
 
 impl SessionTable {
-    /// The node of the session was heard, and with it all nodes of its process.
+    /// Records a heartbeat for the session's node and for all other nodes of the same agent
+    /// process.
     pub fn record_heartbeat(&self, session: &Session, heartbeats: &Heartbeats) {
         let now = Instant::now();
         let group = self.others(session, now);
@@ -165,7 +166,7 @@ impl SessionTable {
         group.iter().for_each(|one| *one.last_heartbeat.lock() = now);
     }
 
-    /// The sessions of its process, when it is time to note again that it lives.
+    /// All sessions of the same agent process if their shared heartbeat is due, otherwise none.
     fn others(&self, session: &Session, now: Instant) -> Vec<Arc<Session>> {
         if session.process.is_empty() {
             return Vec::new();
@@ -182,8 +183,8 @@ impl SessionTable {
         process.sessions.values().cloned().collect()
     }
 
-    /// Enters the session of an agent that has been admitted. It replaces the node's present one,
-    /// unless that is of a later start of the same agent.
+    /// Adds the session of an admitted agent, replacing the node's current session. Fails if the
+    /// current session belongs to a newer incarnation of the same agent.
     pub fn enter(
         &self,
         register: &v1::Register,
@@ -212,7 +213,8 @@ impl SessionTable {
         let mut sessions = self.sessions.lock();
         if let Some(old) = sessions.get(&session.node) {
             if !old.claim.is_same_instance(&session.claim) {
-                // If it still runs, it reconnects and goes through admission.
+                // If the old agent is still running, it reconnects and goes through admission
+                // again.
                 old.end(unavailable("another agent was admitted for this node"));
             } else if old.incarnation > session.incarnation {
                 return Err(displaced(&session.node));
@@ -233,7 +235,7 @@ impl SessionTable {
         Ok((session, receiver))
     }
 
-    /// Takes a session out, if it is still the node's. Was it?
+    /// Removes a session. Returns whether it was still the node's current session.
     pub fn leave(&self, session: &Session) -> bool {
         let mut sessions = self.sessions.lock();
         let current = sessions.get(&session.node).is_some_and(|current| current.id == session.id);
@@ -249,17 +251,17 @@ impl SessionTable {
             }
         }
         drop(processes);
-        // Whoever waits for a stream sees its channel close.
+        // Dropping the senders fails all requests that are waiting for a stream.
         session.streams.lock().clear();
         current
     }
 
-    /// The node's session, if there is one.
+    /// The node's current session, without waiting.
     pub fn now(&self, node: &str) -> Option<Arc<Session>> {
         self.sessions.lock().get(node).cloned()
     }
 
-    /// The node's session; waits a moment for one, as agents come back quickly.
+    /// The node's session. Waits up to `timeout` for one, because agents reconnect quickly.
     pub async fn find(&self, node: &str, timeout: Duration) -> Option<Arc<Session>> {
         let mut begun = self.begun.subscribe();
         let appear = async {

@@ -10,22 +10,24 @@ use serde_json::Value;
 use crate::served_kind::MAX_PATCH_ATTEMPTS;
 use crate::writes::Writer;
 
-/// The object in the client's version, and what happened to it.
+/// The applied object in the client's API version, and whether it was created, changed or
+/// unchanged.
 type Applied = (Arc<Object>, Change);
 
-/// One authorized apply.
+/// An apply request that has been authorized.
 pub(super) struct Apply<'a> {
     pub writer: &'a Writer<'a>,
     pub manifest: Value,
 }
 
 impl Apply<'_> {
-    /// Applies the manifest, unless an earlier attempt of the request has.
+    /// Applies the manifest. A retry of a request that already succeeded returns the first result.
     pub async fn run(&self) -> Result<Applied, RegistryError> {
         let writer = self.writer;
         let (mut object, change) = self.merge().await?;
         let Some(id) = &writer.options().request_id else { return Ok((object, change)) };
-        // Without a difference, nothing has looked for an earlier attempt.
+        // An apply that changes nothing makes no write, so the request ID has not been looked up
+        // yet.
         if id.effect().is_none()
             && let Some((first, _)) =
                 Box::pin(writer.registry.recall(id, writer.kind.stored)).await?
@@ -40,7 +42,7 @@ impl Apply<'_> {
         Ok((object, change))
     }
 
-    /// Reads, merges and writes, and starts over if another writer comes in between.
+    /// Reads, merges and writes the object, retrying if a concurrent write conflicts.
     async fn merge(&self) -> Result<Applied, RegistryError> {
         let mut live = self.load().await?;
         let mut left = MAX_PATCH_ATTEMPTS;
@@ -61,7 +63,8 @@ impl Apply<'_> {
             let newer = self.load().await?;
             let revision = |object: &Option<Arc<Object>>| object.as_ref().map(|o| o.revision);
             if revision(&newer) == revision(&live) {
-                // The error is about something else, such as the namespace.
+                // The object is unchanged, so the error has another cause, such as a missing
+                // namespace.
                 return Err(error);
             }
             live = newer;
@@ -88,7 +91,8 @@ impl Apply<'_> {
         };
         let patch = patch.to_string();
         let patch = (PatchKind::Merge, patch.as_bytes());
-        // The patch contains whole lists, merged from this revision.
+        // The patch replaces whole lists that were merged against this revision, so the revision is
+        // a precondition.
         let written = self.writer.patch(patch, Subresource::Main, Some(live.revision)).await?;
         // A dry run keeps the revision even if the object changes.
         let same = written.revision == live.revision && written.json == live.json;

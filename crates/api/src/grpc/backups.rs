@@ -1,4 +1,4 @@
-//! gRPC service `quorate.v1.Backups`: lists and makes this master's backups.
+//! gRPC service `quorate.v1.Backups`: lists and creates this master's backups.
 
 use std::sync::Arc;
 

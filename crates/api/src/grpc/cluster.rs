@@ -28,9 +28,9 @@ use crate::grpc::leader::Leader;
 
 /// The leader counts as having a quorum if a majority acknowledged it within this time.
 const MAX_QUORUM_ACK_AGE_MS: u64 = 2_000;
-/// Timeout of a probe's read: several round trips between distant masters.
+/// Timeout of the linearizable read in `Probe`: several round trips between distant masters.
 const PROBE_READ_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// Timeout of a probe's request to each other master.
+/// Timeout of the request that `Probe` sends to each other master.
 const PROBE_PEER_TIMEOUT: Duration = Duration::from_millis(750);
 /// How long a compaction may take. It rewrites the whole state.
 const COMPACT_TIMEOUT: Duration = Duration::from_secs(1_800);
@@ -246,8 +246,9 @@ impl ClusterService {
         Ok(v1::UpdateMemberResponse { member: Some(self.describe_changed(member)) })
     }
 
-    /// Removes a member and revokes its certificate. The leader also revokes it, a moment later, so
-    /// a failure here is only logged, and a master that has removed itself need not try.
+    /// Removes a member and revokes its certificate. The leader also revokes the certificate
+    /// shortly afterwards, so a failed revocation is only logged, and a master that removes itself
+    /// skips it.
     pub(crate) async fn remove(&self, id: MemberId) -> Result<(), Status> {
         self.store.member_remove(id).await.map_err(store_status)?;
         if let Some(credentials) = &self.operations.credentials
@@ -274,7 +275,7 @@ impl ClusterService {
         }
         self.store.defragment().await?;
         let after = self.store.status();
-        // By itself the alarm ends only well below the quota.
+        // The NOSPACE alarm clears automatically only well below the quota, so clear it here.
         let alarm = Alarm { member: after.id, kind: AlarmKind::NoSpace.into() };
         if after.alarms.contains(&alarm) && after.state_bytes < after.budget_bytes {
             self.store.set_alarm(alarm, false).await?;
@@ -325,7 +326,8 @@ impl ClusterService {
             .ok_or_else(|| status(Code::NotFound, "NotFound", format!("master {name:?} not found")))
     }
 
-    /// The store's status, when it tells the members; another master may know them.
+    /// The store's status. Returns `Unavailable` if this master has no member list yet, so that the
+    /// client tries another master.
     pub(crate) fn known_members(&self) -> Result<StoreStatus, Status> {
         let status = self.store.status();
         if status.knows_itself() {

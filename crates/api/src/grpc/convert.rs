@@ -13,15 +13,15 @@ use tonic::Status;
 use super::structured;
 use crate::served_kind::ServedKind;
 
-/// The object or patch of a request.
+/// The object or patch in a request, as JSON.
 pub(super) struct Body {
     pub json: Bytes,
-    /// Whether it came as a Struct.
+    /// Whether the client sent a protobuf Struct instead of JSON text.
     structured: bool,
 }
 
 impl Body {
-    /// `field` is the name of the request's field for JSON text.
+    /// `field` names the request field that holds `json`, for error messages.
     pub fn new(
         field: &str,
         json: Bytes,
@@ -46,13 +46,13 @@ impl Body {
         json(&self.json, "the object")
     }
 
-    /// The response has the encoding of the request.
+    /// An encoder that responds in the request's format: JSON text or Struct.
     pub fn encoder(&self, kind: ServedKind) -> Encoder {
         Encoder { kind, structured: self.structured }
     }
 }
 
-/// Encodes objects in the version and the form that a client has asked for.
+/// Encodes objects in the API version and format (JSON text or Struct) that the client requested.
 #[derive(Clone, Copy)]
 pub(super) struct Encoder {
     pub kind: ServedKind,
@@ -85,7 +85,7 @@ impl Encoder {
     }
 }
 
-/// The kind that an object's `apiVersion` and `kind` name.
+/// The kind given by an object's `apiVersion` and `kind` fields.
 pub(super) fn kind_of(value: &Value) -> v1::KindRef {
     let text = |field: &str| value[field].as_str().unwrap_or_default().to_owned();
     v1::KindRef { api_version: text("apiVersion"), kind: text("kind") }
@@ -99,7 +99,7 @@ pub(crate) fn labels(text: &str) -> Result<Selector, Status> {
     Selector::parse(text).map_err(|e| registry_status(RegistryError::from(e)))
 }
 
-/// A field selector, translated to the storage version.
+/// Parses a field selector and translates it to the storage version.
 pub(super) fn fields(kind: ServedKind, text: &str) -> Result<FieldSelector, Status> {
     kind.check_field_selector(text).map_err(registry_status)?;
     let stored = kind.version.map(|version| version.field_selector(text));
@@ -142,12 +142,12 @@ pub(crate) fn field_validation(wanted: v1::FieldValidation) -> FieldValidation {
     }
 }
 
-/// Empty means "not given" on the wire.
+/// Maps protobuf's default, the empty string, to `None`.
 pub(crate) fn some(text: String) -> Option<String> {
     Some(text).filter(|text| !text.is_empty())
 }
 
-/// 0 means "not given" on the wire.
+/// Maps protobuf's default, 0, to `None`.
 pub(crate) fn some_revision(revision: u64) -> Option<u64> {
     Some(revision).filter(|revision| *revision != 0)
 }

@@ -1,4 +1,5 @@
-//! The `Credentials` gRPC service. [`quorate_operations::credentials`] does the work.
+//! gRPC service `quorate.v1.Credentials`. The handlers delegate to
+//! [`quorate_operations::credentials`].
 
 use std::sync::Arc;
 
@@ -14,9 +15,9 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status};
 
 pub(crate) struct CredentialsService {
-    /// `None` without TLS.
+    /// `None` if the cluster runs without TLS.
     pub credentials: Option<Arc<Credentials>>,
-    /// Ends the streams.
+    /// Ends `WatchTrust` streams at shutdown.
     pub cancel: CancellationToken,
 }
 
@@ -29,7 +30,7 @@ impl CredentialsService {
     }
 }
 
-/// The caller's certificate. The middleware leaves it out of impersonated requests.
+/// The caller's client certificate. The middleware omits it from impersonated requests.
 fn certificate<T>(request: &Request<T>) -> Result<Arc<Presented>, Status> {
     request.extensions().get::<Arc<Presented>>().cloned().ok_or_else(|| {
         let text = "connect with the certificate that is to be replaced, without impersonation";

@@ -13,7 +13,8 @@ use crate::rest::rank;
 use crate::served_kind::ServedKind;
 use crate::versions::Version;
 
-/// How long discovery waits for CRDs that other masters already know.
+/// How long discovery waits for the cache to sync, so that it includes CRDs created through other
+/// masters.
 pub(super) const SYNC_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Every kind in every served version, the preferred one first.
@@ -23,7 +24,7 @@ pub(super) fn served_kinds(registry: &Registry) -> Vec<v1::KindInfo> {
         let others = others.iter().filter(|other| other.kind == stored).copied();
         let own = stored.is_served().then_some(ServedKind { stored, version: None });
         let mut all: Vec<ServedKind> = own.into_iter().chain(others.map(Into::into)).collect();
-        // Stable, so a built-in kind's storage version stays first.
+        // The sort is stable, so a built-in kind's storage version stays first.
         all.sort_by_key(|one| Reverse(rank(one.requested().version)));
         all
     };

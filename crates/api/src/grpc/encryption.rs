@@ -15,7 +15,6 @@ use tonic::{Code, Request, Response, Status};
 /// Time limit of a step, which may rewrite every Secret or all of a master's files.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1_800);
 
-/// The service's handlers.
 pub(crate) struct EncryptionService {
     pub encryption: Option<Arc<Encryption>>,
 }

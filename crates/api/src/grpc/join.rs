@@ -1,5 +1,5 @@
-//! Handler of `Cluster.Join`: a machine that presents a join token gets a node certificate, or is
-//! added as a master, in place of an unreachable one of the same name or address.
+//! Handler of `Cluster.Join`: a machine that presents a join token gets a node certificate or is
+//! added as a master. A new master replaces an unreachable member with the same name or address.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +23,7 @@ use tonic::{Code, Status};
 
 use super::cluster::{ClusterService, members};
 
-/// The default bindings that let join tokens do their work.
+/// The default ClusterRoleBindings that authorize join tokens.
 const JOIN_BINDINGS: [&str; 2] = ["system:quorate:join-as-master", "system:quorate:join-as-node"];
 /// How long a member must fail every probe before it is replaced: longer than systemd waits to
 /// restart it.
@@ -60,7 +60,7 @@ impl ClusterService {
         let credentials = self.operations.credentials.as_deref().ok_or_else(|| {
             unavailable("this master cannot issue certificates: it has no --tls-dir with a ca.key")
         })?;
-        // So that the members are the current ones.
+        // A linearizable read, so that the member list below is current.
         self.store.read_revision().await.map_err(store_status)?;
         let mut response = v1::JoinResponse {
             cluster_id: self.cluster_id.clone(),
@@ -68,7 +68,8 @@ impl ClusterService {
             ..v1::JoinResponse::default()
         };
         match machine {
-            // Until a master of this release has led, intact data looks like a lost disk.
+            // Until a master of this release has been leader, inspection would mistake intact data
+            // for a lost disk.
             Machine::Node(new) if new.inspect && self.is_led_by_release_0_1() => {
                 let text = "cannot repair a machine yet: upgrade all masters first";
                 return Err(status(Code::FailedPrecondition, "Conflict", text));
@@ -96,8 +97,8 @@ impl ClusterService {
             && self.store.status().cluster_version == quorate_store::OLDEST_VERSION
     }
 
-    /// A refusal is final, so it must not come from a stale cache, or from a cluster whose first
-    /// leader is still creating the default roles.
+    /// Authorizes a join. Clients do not retry a denial, so it must not be caused by a stale cache
+    /// or by default roles that the first leader has yet to create.
     async fn authorize_join(
         &self,
         caller: Option<&User>,
@@ -107,7 +108,8 @@ impl ClusterService {
             return Ok(());
         }
         self.registry.sync_cache(Consistency::Linearizable).await.map_err(registry_status)?;
-        // Looked up first: a binding that appears between the two checks must count as missing.
+        // Check the bindings before authorizing again, so that one created in between yields a
+        // retryable error instead of a denial.
         let cache = self.registry.cache();
         let missing = |name: &&str| cache.get(&kinds::CLUSTER_ROLE_BINDING, "", name).is_none();
         let missing = JOIN_BINDINGS.into_iter().find(missing);
@@ -133,10 +135,11 @@ impl ClusterService {
         })
     }
 
-    /// The members with this name or peer URL. Fails if one of them answers.
+    /// The members with this name or peer URL. Fails if any of them is reachable.
     async fn members_to_replace(&self, name: &str, peer_url: &str) -> Result<Vec<Member>, Status> {
         let all = self.known_members()?.members.into_iter().map(|status| status.member);
-        // One that an etcd client has added has no name, and gets this one.
+        // A member added through the etcd API has no name yet. It is not replaced: it takes the
+        // joining master's name.
         let old: Vec<Member> = all
             .filter(|old| old.name == name || (old.peer_url == peer_url && !old.name.is_empty()))
             .collect();
@@ -159,8 +162,8 @@ impl ClusterService {
         Ok(old)
     }
 
-    /// Issues a node's certificate. That revokes the earlier ones of its name, so whoever has a token
-    /// must not get that of another machine's node, or of the agent beside another machine's master.
+    /// Issues a node certificate, which revokes earlier certificates for that node name. A token
+    /// holder must therefore not get one for a name that another machine's node or master uses.
     async fn join_node(
         &self,
         credentials: &Credentials,
@@ -192,7 +195,7 @@ impl ClusterService {
         match own_master {
             Some(master) if namesake == Some(master.id) => {}
             Some(master) => {
-                // Refused now, if the master's own call is going to be.
+                // Fail early if the machine's subsequent join as a master would be refused.
                 self.master_setup(credentials)?;
                 self.members_to_replace(name, &master.peer_url).await?;
             }
@@ -215,9 +218,11 @@ impl ClusterService {
         Ok(certificate)
     }
 
-    /// Whether the Node came with another cluster's snapshot, and no machine of this one uses it.
+    /// Whether the Node was restored from another cluster's snapshot and no machine in this cluster
+    /// uses it.
     async fn is_unclaimed(&self, credentials: &Credentials, node: &Object) -> Result<bool, Status> {
-        // The first machine's agent has a certificate from `init`, which no master has seen issued.
+        // The first machine's agent gets its certificate from `init`, so no master has a record of
+        // issuing it.
         if NodeClaim::recorded(&node.meta, &self.cluster_id).is_some() {
             return Ok(false);
         }

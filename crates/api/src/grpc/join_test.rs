@@ -16,7 +16,7 @@ use super::*;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Stops the registry and removes the certificates when it is dropped.
+/// Stops the registry and deletes the certificates on drop.
 pub(in crate::grpc) type Guard = (DropGuard, TempDir);
 
 pub(in crate::grpc) async fn service() -> (ClusterService, Guard) {
@@ -46,7 +46,7 @@ async fn without_roles() -> (ClusterService, Guard) {
     (service, (cancel.drop_guard(), dir))
 }
 
-/// Whoever shows a token with these groups.
+/// The user that a join token with this extra group authenticates as.
 fn bearer(group: &str) -> Option<Arc<User>> {
     let groups = [bootstrap_token::GROUP, group].map(str::to_owned).to_vec();
     Some(Arc::new(User { name: "system:bootstrap:abcdef".into(), groups, ..User::default() }))
@@ -71,7 +71,7 @@ pub(in crate::grpc) async fn create_node(service: &ClusterService, name: &str) {
 }
 
 #[tokio::test]
-async fn a_node_gets_the_certificate_of_its_name_and_no_other() {
+async fn node_certificate_requires_valid_unused_name() {
     let (service, _stop) = service().await;
     let nodes = || bearer(bootstrap_token::NODES);
     let joined = service.handle_join(nodes(), node("n1")).await.unwrap();
@@ -92,7 +92,7 @@ async fn a_node_gets_the_certificate_of_its_name_and_no_other() {
 }
 
 #[tokio::test]
-async fn a_token_for_nodes_makes_no_master() {
+async fn node_token_cannot_join_master() {
     let (service, _stop) = service().await;
     let master = || {
         let new = v1::AddMemberRequest {
@@ -107,7 +107,7 @@ async fn a_token_for_nodes_makes_no_master() {
         let refused = service.handle_join(caller, master()).await.unwrap_err();
         assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
     }
-    // The store in memory has no members: the request has come as far as that.
+    // `MemoryStore` cannot add members, so `Unimplemented` means that authorization passed.
     let passed = service.handle_join(bearer(bootstrap_token::MASTERS), master()).await.unwrap_err();
     assert_eq!(passed.code(), Code::Unimplemented, "{passed}");
     let refused = service.handle_join(bearer("system:bootstrappers:other"), node("n1")).await;
@@ -117,7 +117,7 @@ async fn a_token_for_nodes_makes_no_master() {
 }
 
 #[tokio::test]
-async fn without_the_authoritys_key_another_master_is_asked() {
+async fn join_without_ca_key_is_unavailable() {
     let (mut service, _stop) = service().await;
     service.operations.credentials = None;
     let refused =
@@ -127,7 +127,7 @@ async fn without_the_authoritys_key_another_master_is_asked() {
 }
 
 #[tokio::test]
-async fn a_join_before_the_default_roles_exist_is_told_to_retry() {
+async fn join_before_default_roles_is_retryable() {
     let (service, _stop) = without_roles().await;
     let early = service.handle_join(bearer(bootstrap_token::NODES), node("n1")).await.unwrap_err();
     assert_eq!(early.code(), Code::Unavailable, "{early}");
@@ -136,7 +136,7 @@ async fn a_join_before_the_default_roles_exist_is_told_to_retry() {
 }
 
 #[tokio::test]
-async fn a_node_is_refused_the_name_of_a_master() {
+async fn node_cannot_take_master_name() {
     let (service, _stop) = service().await;
     let name = service.store.status().name;
     let taken = service.handle_join(bearer(bootstrap_token::NODES), node(&name)).await.unwrap_err();
@@ -145,7 +145,7 @@ async fn a_node_is_refused_the_name_of_a_master() {
 }
 
 #[tokio::test]
-async fn a_node_that_has_its_key_gets_its_name_back() {
+async fn node_rejoins_with_its_original_key() {
     let (service, _stop) = service().await;
     let join = async |new| service.handle_join(bearer(bootstrap_token::NODES), request(new)).await;
     let first = joining("n1");
@@ -160,7 +160,7 @@ async fn a_node_that_has_its_key_gets_its_name_back() {
 }
 
 #[tokio::test]
-async fn only_a_live_masters_own_machine_gets_its_node() {
+async fn only_owning_master_can_reclaim_node_name() {
     let (service, _stop) = service().await;
     let own = service.store.status();
     create_node(&service, &own.name).await;

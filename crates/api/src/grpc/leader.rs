@@ -36,8 +36,8 @@ impl Leader {
         self.store.leadership().borrow().ready.is_some()
     }
 
-    /// Sends `message` to the leader with `send`. `metadata` is that of the incoming call. The
-    /// caller must have authorized it, and must limit the time.
+    /// Forwards `message` to the leader using `send`. `metadata` comes from the incoming call. The
+    /// caller must authorize the call first and apply a timeout.
     pub async fn forward<Q, R, F>(
         &self,
         metadata: &MetadataMap,
@@ -71,7 +71,7 @@ impl Leader {
         };
         let answered = error.get_details_error_info().is_some();
         Err(match (error.code(), effect) {
-            // That is about this master's certificate, not the caller's.
+            // The leader rejected this master's certificate, not the client's.
             (Code::Unauthenticated, _) => unreachable(&error),
             (code, _) if answered => {
                 Status::with_details(code, error.message(), error.details().to_vec().into())

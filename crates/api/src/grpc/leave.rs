@@ -16,7 +16,7 @@ use tonic::{Code, Status};
 
 use super::cluster::ClusterService;
 
-/// How long one call evicts pods; the next call goes on.
+/// Time budget for evictions in one call. The next call evicts the remaining pods.
 const EVICTION_TIME: Duration = Duration::from_secs(1);
 
 impl ClusterService {
@@ -30,12 +30,12 @@ impl ClusterService {
                         use `quorate drain` and `quorate delete node`";
             status(Code::PermissionDenied, "Forbidden", text)
         })?;
-        // Without revocation it could register again, and so shed its taints.
+        // Without certificate revocation, the node could register again and so drop its taints.
         if !Feature::Credentials.is_enabled(self.store.status().cluster_version) {
             let text = "a node can remove itself only after `quorate upgrade finalize`";
             return Err(status(Code::PermissionDenied, "Forbidden", text));
         }
-        // Policies and webhooks see the node, not the control plane.
+        // Admission policies and webhooks see the node as the user, not the control plane.
         let user = caller.as_deref().map(User::admission_info);
         let options = DeleteOptions { user, ..DeleteOptions::default() };
         let remaining = if request.delete {
@@ -51,7 +51,7 @@ impl ClusterService {
         }
     }
 
-    /// Cordons a node and evicts its pods. Returns those that are still there.
+    /// Cordons a node and evicts its pods. Returns the remaining pods, each with its state.
     async fn drain(
         &self,
         name: &str,
@@ -67,7 +67,8 @@ impl ClusterService {
         let deadline = Instant::now() + EVICTION_TIME;
         let mut remaining = Vec::new();
         for pod in registry.cache().pods_on(name) {
-            // Without its agent, a pod terminates only when the Node is deleted.
+            // Do not wait for terminating pods on a NotReady node: they are removed only when the
+            // Node is deleted.
             if is_of_daemon_set(&pod) || (pod.is_deleting() && !is_ready(&node)) {
                 continue;
             }
@@ -83,7 +84,8 @@ impl ClusterService {
         Ok(remaining)
     }
 
-    /// Evicts a pod, and describes the outcome. A refusal must not keep the other pods.
+    /// Evicts a pod and returns the outcome as text, so that a refused eviction does not stop the
+    /// drain.
     async fn evict(&self, pod: &Object, options: &DeleteOptions) -> String {
         let options = DeleteOptions { uid: Some(pod.uid().to_owned()), ..options.clone() };
         match Box::pin(self.registry.evict(pod.namespace(), pod.name(), &options)).await {

@@ -10,7 +10,7 @@ fn user(name: &str, group: &str) -> Option<Arc<User>> {
 }
 
 #[tokio::test]
-async fn a_node_drains_and_deletes_itself_and_no_other() {
+async fn node_drains_and_deletes_only_itself() {
     let (service, _stop) = service().await;
     for node in ["n1", "n2"] {
         create_node(&service, node).await;

@@ -245,7 +245,7 @@ impl Objects for ObjectsService {
         request: Request<v1::DiscoverRequest>,
     ) -> Result<Response<v1::DiscoverResponse>, Status> {
         require(&self.auth, caller(&request).as_deref(), &Attributes::path("get", "/apis"))?;
-        // Without a quorum, the kinds that this master knows still serve for stale reads.
+        // Without a quorum, return the cached kinds, which clients can still use for stale reads.
         let synced = tokio::time::timeout(discovery::SYNC_TIMEOUT, self.catch_up()).await;
         if !matches!(synced, Ok(Ok(()))) {
             tracing::debug!("failed to sync the cache; discovery may be out of date");
@@ -255,7 +255,7 @@ impl Objects for ObjectsService {
 }
 
 impl ObjectsService {
-    /// The kind that a request names.
+    /// Resolves the kind named in a request.
     async fn kind(
         &self,
         metadata: &MetadataMap,
@@ -265,7 +265,8 @@ impl ObjectsService {
         let wanted = wanted.ok_or_else(|| bad_request("the request does not specify a kind"))?;
         let v1::KindRef { api_version, kind } = wanted;
         let mut found = ServedKind::find(api_version, kind);
-        // Its CRD, whose group must contain a dot, may have reached another master first.
+        // The kind may belong to a CRD that this master has not seen yet. CRD groups always contain
+        // a dot.
         if found.is_none() && !stale && api_version.contains('.') {
             let synced = Box::pin(deadline(metadata, self.catch_up())).await;
             let late = |_| Err(RegistryError::Timeout(format!("looking up the kind {kind:?}")));
@@ -281,7 +282,7 @@ impl ObjectsService {
         self.registry.sync_cache(Consistency::Linearizable).await
     }
 
-    /// Runs a write within its deadline, once it has the permits for its cost.
+    /// Acquires permits for `cost` and runs the write, all within the request's deadline.
     fn limited<T>(
         &self,
         metadata: &MetadataMap,
@@ -339,7 +340,7 @@ impl ObjectsService {
     }
 }
 
-/// The response to a write.
+/// Converts the result of a write to a gRPC response, with its warnings.
 fn written(
     result: Result<Arc<Object>, RegistryError>,
     encoder: Encoder,
@@ -350,7 +351,7 @@ fn written(
     Ok(with_warnings(encoder.object(&object), warnings))
 }
 
-/// The ID of a call of `method` that has an idempotency key.
+/// Derives the request ID from the call's idempotency key. `None` if the call has no key.
 fn request_id<T: prost::Message>(
     request: &Request<T>,
     caller: Option<&User>,
@@ -361,7 +362,7 @@ fn request_id<T: prost::Message>(
         .map_err(registry_status)
 }
 
-/// What RBAC decides on. `target`: verb, namespace, name, subresource.
+/// Builds the RBAC attributes of a request. `target`: verb, namespace, name, subresource.
 fn attributes(kind: ServedKind, target: [&str; 4]) -> Attributes {
     let [verb, namespace, name, subresource] = target;
     let Kind { plural, namespaced, .. } = kind.stored;
@@ -378,7 +379,7 @@ fn attributes(kind: ServedKind, target: [&str; 4]) -> Attributes {
     }
 }
 
-/// The key of a manifest, which must be complete.
+/// The manifest's object key. Fails if the name or a required namespace is missing.
 fn named_key(kind: ServedKind, manifest: &Value) -> Result<ObjectKey, Status> {
     let key = kind.key_of(manifest);
     if key.name.is_empty() {
@@ -390,7 +391,7 @@ fn named_key(kind: ServedKind, manifest: &Value) -> Result<ObjectKey, Status> {
     Ok(key)
 }
 
-/// A collector for the warnings of a write, starting with that of a deprecated version.
+/// Creates the warning collector for a write, with a warning if the API version is deprecated.
 fn warnings(kind: ServedKind) -> Warnings {
     let warnings = Warnings::collecting();
     if let Some(text) = custom::deprecation_warning(kind.requested()) {

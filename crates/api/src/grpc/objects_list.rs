@@ -23,7 +23,7 @@ use super::convert::Encoder;
 /// Response extension: the real message, which [`encode`] substitutes for the empty one.
 #[derive(Clone)]
 struct DeferredList {
-    /// gRPC's frame header, and the fields other than the items.
+    /// The gRPC frame header, followed by all fields except the items.
     head: Vec<u8>,
     items: Vec<Arc<Object>>,
     encoder: Encoder,
@@ -34,10 +34,10 @@ fn items(objects: &[Arc<Object>], encoder: &Encoder) -> ListResponse {
     ListResponse { items, ..Default::default() }
 }
 
-/// What the service returns for a list.
+/// Builds the response for a list. A large list is deferred to [`encode`].
 ///
 /// # Errors
-/// When the list is too long for a gRPC message.
+/// If the list exceeds the 4 GiB limit of a gRPC message.
 pub(super) async fn response(
     list: List,
     encoder: Encoder,
@@ -70,7 +70,8 @@ pub(super) async fn response(
     Ok(response)
 }
 
-/// Gives a response of [`response`] its real body; others pass unchanged.
+/// Replaces the placeholder body from [`response`] with the chunked list. Other responses pass
+/// through unchanged.
 pub(crate) fn encode(mut response: Response<Body>) -> Response<Body> {
     let Some(DeferredList { head, items: objects, encoder }) = response.extensions_mut().remove()
     else {

@@ -10,7 +10,7 @@ use serde_json::json;
 use super::*;
 
 #[tokio::test]
-async fn a_namespace_role_grants_reading_that_namespace() {
+async fn role_binding_allows_reading_own_namespace() {
     let (cancel, timeout) = (CancellationToken::new(), Duration::from_secs(20));
     let _stop = cancel.clone().drop_guard();
     let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());

@@ -20,7 +20,7 @@ pub(super) struct Events {
 }
 
 impl Events {
-    /// A stream that ends with its first error.
+    /// Converts the watch to a stream that ends after the first error.
     pub fn into_stream(self) -> BoxStream<'static, Result<v1::WatchEvent, Status>> {
         Box::pin(futures::stream::unfold(Some(self), |state| async move {
             let mut events: Self = state?;

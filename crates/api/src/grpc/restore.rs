@@ -100,7 +100,8 @@ async fn first_message<T>(chunks: &mut Streaming<T>) -> Result<T, Status> {
     first.ok_or_else(|| bad_request("the snapshot file is empty"))
 }
 
-/// The upload for the leader. If it breaks off, the leader finds the file incomplete.
+/// The upload stream to forward to the leader. If the client's upload fails, the stream ends early
+/// and the leader rejects the truncated file.
 fn relay<T: Send + 'static>(
     first: T,
     rest: Streaming<T>,

@@ -7,10 +7,10 @@ use prost_types::value::Kind;
 use prost_types::{ListValue, Struct};
 use serde_json::{Number, Value};
 
-/// Magnitudes that a 64-bit integer can have, but at which a double may be a rounded one: 2^53 to
-/// 2^64.
+/// Magnitudes from 2^53 to 2^64: they fit a 64-bit integer, but a double may have rounded them.
 const INEXACT: RangeInclusive<f64> = 9_007_199_254_740_992.0..=18_446_744_073_709_551_616.0;
-/// Protobuf libraries refuse more than 100 nested messages, and a JSON object takes three.
+/// Protobuf libraries reject more than 100 nested messages, and each level of a JSON object uses
+/// three.
 const MAX_DEPTH: usize = 32;
 
 /// A number that has no exact JSON form.
@@ -57,7 +57,8 @@ fn encode(value: Value, depth_left: usize) -> Option<prost_types::Value> {
     Some(prost_types::Value { kind: Some(kind) })
 }
 
-/// A protobuf value as JSON. Whole numbers become integers, because `3.0` is no valid replica count.
+/// Converts a protobuf value to JSON. Whole numbers become integers, because `3.0` is not a valid
+/// replica count.
 pub(crate) fn to_json(value: prost_types::Value) -> Result<Value, NumberError> {
     Ok(match value.kind {
         None | Some(Kind::NullValue(_)) => Value::Null,

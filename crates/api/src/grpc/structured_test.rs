@@ -13,7 +13,7 @@ fn nested(depth: usize) -> Value {
 }
 
 #[test]
-fn a_round_trip_keeps_integers_and_fractions_apart() {
+fn round_trip_preserves_integers_and_floats() {
     let largest = (1_i64 << 53) - 1;
     let object = json!({"integers": [0, 3, -3, largest, -largest], "fractions": [0.5, 1e300],
         "others": [null, true, "3", {}, []]});
@@ -41,7 +41,7 @@ fn numbers_must_be_finite() {
 }
 
 #[test]
-fn the_deepest_struct_can_be_decoded_in_a_list() {
+fn max_depth_struct_decodes_in_list_response() {
     let item = v1::Object { content: from_json(nested(MAX_DEPTH)), ..Default::default() };
     assert!(item.content.is_some());
     let list = v1::ListResponse { items: vec![item], ..Default::default() };

@@ -53,7 +53,8 @@ struct SentPolicy {
 pub(crate) struct PolicyView {
     policies: BTreeMap<ObjectKey, SentPolicy>,
     groups: BTreeMap<u64, Arc<Snapshot>>,
-    /// Policies that were sent without their rules and have not been reported, with the reason.
+    /// Policies that were sent without their rules for exceeding a limit, with the reason. Drained
+    /// when the warning events are recorded.
     oversized: Vec<(Arc<Object>, String)>,
 }
 
@@ -62,7 +63,8 @@ impl PolicyView {
         self.policies.is_empty()
     }
 
-    /// Records a warning on each policy that exceeds a limit. Only an earlier release stores those.
+    /// Records a warning event on each policy that exceeds a limit. Only earlier releases could
+    /// store such a policy.
     pub fn report_oversized(&mut self, events: &EventRecorder, term: Term) {
         for (policy, excess) in self.oversized.drain(..) {
             let message = format!("The policy allows nothing, because it {excess}");
@@ -79,7 +81,8 @@ impl PolicyView {
         }
     }
 
-    /// The changes that bring the agent to `policies` (`None`: unchanged) and their current peers.
+    /// Computes the delta that updates the agent to `policies` and their current peers. `None`
+    /// means that the policies are unchanged.
     pub fn diff(
         &mut self,
         policies: Option<Vec<Arc<Object>>>,
@@ -94,7 +97,8 @@ impl PolicyView {
                 let sent = old.remove(&key);
                 let sent = match sent {
                     Some(sent) if sent.revision == policy.revision => sent,
-                    // The previous version keeps its groups alive until the new one has them.
+                    // `sent` keeps the old version's peer groups alive, so that the new version can
+                    // reuse them.
                     _ => {
                         let typed = decode(&policy);
                         let empty = NetworkPolicySpec::default();
@@ -131,7 +135,8 @@ impl PolicyView {
     }
 }
 
-/// The message of a policy that fails closed: it isolates its pods, and allows nothing.
+/// Encodes a policy without its rules, so that it fails closed: it isolates its pods and allows
+/// nothing.
 fn without_rules(policy: &Object, spec: &NetworkPolicySpec) -> v1::AssignedPolicy {
     let json = serde_json::json!({
         "spec": {"podSelector": spec.pod_selector, "policyTypes": spec.policy_types},
@@ -140,7 +145,7 @@ fn without_rules(policy: &Object, spec: &NetworkPolicySpec) -> v1::AssignedPolic
     v1::AssignedPolicy { policy: Some(policy), ..Default::default() }
 }
 
-/// A policy's message, and the groups that it refers to.
+/// Encodes a policy for the agent, and returns the peer groups that it references.
 fn assign(
     policy: &Object,
     spec: &NetworkPolicySpec,
@@ -155,7 +160,7 @@ fn assign(
         groups.push(Arc::clone(&group));
         group.id
     };
-    // The agent resolves the named ports of ingress rules, which are those of its own pods.
+    // Named ports in ingress rules refer to the node's own pods, so the agent resolves them.
     let ingress_groups = (spec.ingress.iter().flatten())
         .map(|rule| id(GroupSpec::new(namespace, rule.from.as_deref(), None)))
         .collect();
@@ -199,7 +204,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_stored_policy_over_the_limits_isolates_its_pods_and_resolves_no_peers() {
+    async fn oversized_policy_fails_closed() {
         let (store, cancel) = (quorate_store::MemoryStore::new(), Default::default());
         let registry = Registry::start(store, RegistryOptions::default(), cancel);
         let rules = vec![json!({"from": [{"podSelector": {}}]}); 201];

@@ -1,6 +1,7 @@
 //! Peer index: the pod addresses and named ports that NetworkPolicy rules resolve to. A group is
-//! computed when the first session needs it, updated pod by pod, shared by all sessions, and dropped
-//! with the last one. So followers, and clusters without policies, have none.
+//! computed when the first session needs it, updated incrementally, shared by all sessions, and
+//! dropped when no session uses it. Followers and clusters without policies therefore have no
+//! groups.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::Ipv4Addr;
@@ -30,7 +31,7 @@ enum Namespaces {
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct GroupSpec {
     selectors: Vec<(Namespaces, Selector)>,
-    /// Protocol and name.
+    /// Pairs of protocol and port name.
     named_ports: Vec<(String, String)>,
     /// The rule has an ipBlock or no peers, so any pod may be the destination of a named port.
     ports_of_all_pods: bool,
@@ -109,7 +110,8 @@ impl GroupSpec {
     }
 }
 
-/// The pod's own address. That of a finished pod may belong to another one by now.
+/// The pod's IP. `None` for host-network pods, and for finished pods, whose IP may have been
+/// reused.
 fn address(pod: &Object) -> Option<Ipv4Addr> {
     let finished = matches!(pod.field("status.phase"), Some("Succeeded" | "Failed"));
     if finished || pod.field("spec.hostNetwork") == Some("true") {
@@ -118,7 +120,7 @@ fn address(pod: &Object) -> Option<Ipv4Addr> {
     pod.field("status.podIP")?.parse().ok()
 }
 
-/// A selected pod or, with a protocol and a port, a named port.
+/// The address of a selected pod, or a resolved named port if `protocol` and `port` are set.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Peer {
     pub address: Ipv4Addr,
@@ -126,7 +128,7 @@ pub(super) struct Peer {
     pub port: u16,
 }
 
-/// A group at one moment.
+/// An immutable copy of a group's members.
 #[derive(Default)]
 pub(super) struct Snapshot {
     pub peers: BTreeSet<Peer>,
@@ -137,11 +139,11 @@ pub(super) struct Snapshot {
 struct Members {
     pods: HashMap<ObjectKey, Vec<Peer>>,
     cluster_dns: bool,
-    /// `None` after a change, until a session needs it.
+    /// Built on demand, and reset to `None` on every change.
     snapshot: Option<Arc<Snapshot>>,
 }
 
-/// The peers of all rules with one [`GroupSpec`].
+/// The peers shared by all rules that have the same [`GroupSpec`].
 pub(super) struct Group {
     pub id: u64,
     spec: GroupSpec,
