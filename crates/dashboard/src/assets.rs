@@ -4,7 +4,7 @@ macro_rules! embed {
     ($($name:literal,)*) => { &[$(($name, include_str!($name))),*] };
 }
 
-/// Path below `/ui/`, and content.
+/// Each file's path below `/ui/` and its content.
 pub(crate) const FILES: &[(&str, &str)] = embed![
     "app.js",
     "components.css",

@@ -8,7 +8,7 @@ use std::time::Instant;
 use quorate_store::{Leadership, Term};
 use serde::{Deserialize, Serialize};
 
-/// Number of elections that are kept.
+/// Maximum number of elections in the history.
 const CAPACITY: usize = 50;
 
 /// The start of a leader's term.
@@ -50,7 +50,7 @@ impl History {
     }
 }
 
-/// Merges the masters' histories, newest first. Of each term it keeps the earliest sighting.
+/// Merges the masters' histories, newest first, keeping the earliest observation of each term.
 pub(crate) fn merge(elections: impl IntoIterator<Item = Election>) -> Vec<Election> {
     let mut all: Vec<Election> = elections.into_iter().collect();
     all.sort_by_key(|election| Reverse((election.term, election.age_ms)));

@@ -20,7 +20,7 @@ fn election(term: Term, leader: &str, age_ms: u64, exact: bool) -> Election {
 }
 
 #[test]
-fn each_term_with_a_leader_is_recorded_once() {
+fn records_one_election_per_term() {
     let (mut history, start) = (History::default(), Instant::now());
     let at = |seconds| start + Duration::from_secs(seconds);
     history.observe(&leadership(1, Some("m1")), at(0));
@@ -33,7 +33,7 @@ fn each_term_with_a_leader_is_recorded_once() {
 }
 
 #[test]
-fn only_the_newest_elections_are_kept() {
+fn history_keeps_only_newest_elections() {
     let (mut history, now) = (History::default(), Instant::now());
     for term in 1..=60 {
         history.observe(&leadership(term, Some("m1")), now);
@@ -43,7 +43,7 @@ fn only_the_newest_elections_are_kept() {
 }
 
 #[test]
-fn a_restarted_master_does_not_move_an_election() {
+fn merge_keeps_earliest_observation_of_term() {
     let restarted = [election(2, "m2", 100, false)];
     let running = [election(1, "m1", 9_000, false), election(2, "m2", 5_000, true)];
     let expected = [running[1].clone(), running[0].clone()];

@@ -1,6 +1,6 @@
-//! `GET /ui/status`: the condition of all masters. Only the leader knows the replication lag, and
-//! each master its own backups and certificate, so the serving master collects their reports.
-//! It needs no quorum.
+//! `GET /ui/status`: the status of all masters. Only the leader knows the replication lag, and only
+//! each master knows its own backups and certificate, so the serving master collects a report from
+//! each. This works without a quorum.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Weak};
@@ -24,19 +24,21 @@ const TOPIC: &str = "status";
 /// A master that does not respond within this time is shown as unreachable.
 const PEER_TIMEOUT: Duration = Duration::from_millis(700);
 
-/// What one master knows. Masters of different releases exchange it, so every field is optional.
+/// One master's status report. Masters of different releases exchange it, so every field is
+/// optional.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct Report {
     details: Details,
-    /// The term in which it is leader.
+    /// The current term, if this master is the leader.
     leads: Option<Term>,
-    /// Log entries that each member is behind; empty unless it is leader.
+    /// Each member's replication lag in log entries; empty unless this master is the leader.
     lag: HashMap<String, u64>,
     elections: Vec<Election>,
 }
 
-/// The part of a report that is shown as it is. Times are Unix seconds; 0 means none.
+/// The part of a report that is passed to the dashboard unchanged. Times are Unix seconds; 0 means
+/// none.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct Details {
@@ -49,10 +51,10 @@ struct Details {
     warnings: Vec<String>,
 }
 
-/// The masters that responded. One of an earlier release has no report.
+/// Reports by responding master; `None` for a master whose older release sends no report.
 type Reports = HashMap<MemberId, Option<Report>>;
 
-/// Reports on this master, to the dashboard and to the other masters.
+/// Reports this master's status to the dashboard and to its peers.
 pub(crate) struct Reporter {
     registry: Registry,
     store: SharedStore,
@@ -62,7 +64,7 @@ pub(crate) struct Reporter {
 }
 
 impl Reporter {
-    /// The reporter answers the other masters until it is dropped.
+    /// Creates a reporter, which answers peer queries until it is dropped.
     pub fn start(
         registry: Registry,
         store: SharedStore,
@@ -88,7 +90,8 @@ impl Reporter {
     }
 
     pub async fn cluster_status(&self) -> Value {
-        // Before the wait for an unreachable master, so that its ages match those of the others.
+        // Build the local report first: waiting for an unreachable peer would skew its election
+        // ages relative to the other reports.
         let own = self.report(&self.store.status());
         let replies = self.registry.ask_peers(TOPIC, Value::Null, PEER_TIMEOUT).await;
         let decode = |reply: Value| serde_json::from_value(reply).ok();
@@ -140,7 +143,7 @@ impl PeerTopic for Reporter {
 }
 
 fn members(members: &[MemberStatus], reports: &Reports) -> Vec<Value> {
-    // A deposed leader may not know it yet.
+    // Use the highest term, because a deposed leader may still report itself as leader.
     let leader = reports.values().flatten().max_by_key(|report| report.leads);
     let describe = |MemberStatus { member, .. }: &MemberStatus| {
         let report = reports.get(&member.id);

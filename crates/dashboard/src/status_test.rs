@@ -15,7 +15,7 @@ fn report(value: Value) -> Report {
 }
 
 #[test]
-fn lag_comes_from_the_newest_leader_and_details_from_each_master() {
+fn merges_leader_lag_with_member_details() {
     let reports = Reports::from([
         (1, Some(report(json!({"leads": 3, "lag": {"m4": 1}, "details": {"lastBackup": 10}})))),
         (2, Some(report(json!({"leads": 4, "lag": {"m4": 90}, "addedLater": true})))),

@@ -5,7 +5,8 @@ use std::path::Path;
 
 use super::*;
 
-/// The web files below `directory`, as paths that start with `prefix`.
+/// Collects the HTML, CSS and non-test JS files below `directory`, with `prefix` prepended to their
+/// paths.
 fn web_files(directory: &Path, prefix: &str, found: &mut BTreeSet<String>) {
     for entry in directory.read_dir().unwrap().map(Result::unwrap) {
         let name = format!("{prefix}{}", entry.file_name().to_str().unwrap());
@@ -28,7 +29,7 @@ fn every_file_is_embedded() {
 }
 
 #[test]
-fn no_file_turns_text_into_markup() {
+fn assets_use_no_html_injection_sinks() {
     for (name, content) in assets::FILES {
         for sink in ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write"] {
             assert!(!content.contains(sink), "{name} uses {sink}");
@@ -44,7 +45,7 @@ fn only_static_files_are_public() {
 }
 
 #[test]
-fn files_are_served_with_their_type_and_the_policy() {
+fn serves_files_with_content_type_and_csp() {
     assert_eq!(serve("/ui").unwrap().status(), StatusCode::FOUND);
     let types = [("", "text/html"), ("style.css", "text/css"), ("app.js", "text/javascript")];
     for (name, media_type) in types {

@@ -8,10 +8,10 @@ use quorate_store::StoreError;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
-/// `ErrorInfo.domain` of every error of ours.
+/// The `ErrorInfo.domain` of all Quorate errors.
 pub const DOMAIN: &str = "quorate.dev";
 
-/// The status that tells a client what the registry says.
+/// Converts a registry error to a gRPC status.
 #[must_use]
 pub fn registry_status(error: RegistryError) -> Status {
     let code = match error.code() {
@@ -38,7 +38,7 @@ pub fn registry_status(error: RegistryError) -> Status {
     Status::with_error_details(code, error.to_string(), details)
 }
 
-/// The status for a failed operation.
+/// Converts a cluster operation error to a gRPC status.
 pub fn operations_status(error: OperationsError) -> Status {
     match error {
         OperationsError::Invalid(text) => bad_request(text),
@@ -53,7 +53,7 @@ pub fn operations_status(error: OperationsError) -> Status {
     }
 }
 
-/// The status for a failed call of the store.
+/// Converts a store error to a gRPC status.
 pub fn store_status(error: StoreError) -> Status {
     match error {
         StoreError::Unsupported(_) => {
@@ -74,7 +74,7 @@ fn metadata(leader: Option<&str>) -> HashMap<String, String> {
     leader.map(|url| ("leader".to_owned(), url.to_owned())).into_iter().collect()
 }
 
-/// A status that this crate makes up itself.
+/// Builds a gRPC status with `reason` in its `ErrorInfo`.
 pub fn status(code: Code, reason: &str, text: impl Into<String>) -> Status {
     let details = ErrorDetails::with_error_info(reason, DOMAIN, HashMap::new());
     Status::with_error_details(code, text, details)
@@ -88,7 +88,7 @@ pub fn unavailable(text: impl Into<String>) -> Status {
     status(Code::Unavailable, "ServiceUnavailable", text)
 }
 
-/// A bug; the text goes to the log too.
+/// An `Internal` status, which indicates a bug. Also logs the text.
 #[must_use]
 pub fn internal(text: impl std::fmt::Display) -> Status {
     tracing::error!(%text, "internal error");

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn leader_hint_and_reason_travel() {
+fn status_includes_leader_hint_and_reason() {
     let error = RegistryError::Unavailable {
         reason: "no quorum".into(),
         leader: Some("http://127.0.0.1:7002".into()),
@@ -15,7 +15,7 @@ fn leader_hint_and_reason_travel() {
 }
 
 #[test]
-fn a_gone_revision_is_out_of_range_and_expired() {
+fn compacted_revision_maps_to_out_of_range() {
     let status = registry_status(RegistryError::Gone { requested: 3, oldest: 9 });
     assert_eq!(status.code(), Code::OutOfRange);
     assert_eq!(status.get_error_details().error_info().unwrap().reason, "Expired");

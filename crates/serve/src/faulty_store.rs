@@ -19,9 +19,10 @@ pub const RENEWAL_LATENCY: Duration = Duration::from_millis(10);
 /// An in-memory store with injectable read faults. Starts healthy; writes and leases always work.
 pub struct FaultyStore {
     store: Arc<MemoryStore>,
-    /// Reads that need a majority fail. Everybody still believes that there is a leader.
+    /// Simulates a partition: linearizable reads fail, while the store still reports a leader.
     pub cut_off: AtomicBool,
-    /// Reads that need none find nothing: all was written while this master was down.
+    /// Simulates lag: non-linearizable reads return nothing, as if this master had missed every
+    /// write.
     pub behind: AtomicBool,
 }
 

@@ -11,7 +11,7 @@ use quorate_pod_streams::UpgradeError;
 use quorate_registry::{Code, RegistryError};
 use serde_json::{Map, Value, json};
 
-/// Seconds after which a client shall try again when no leader was there.
+/// `Retry-After` value for unavailable and overloaded responses.
 const RETRY_SECONDS: u32 = 1;
 
 /// A failed request, sent to the client as a Kubernetes `Status`.
@@ -20,7 +20,7 @@ pub struct StatusError {
     pub code: StatusCode,
     pub reason: Cow<'static, str>,
     pub message: String,
-    /// `Status.details`, when there is any.
+    /// `Status.details`; omitted if empty.
     pub details: Map<String, Value>,
 }
 
@@ -47,7 +47,7 @@ impl StatusError {
         Self::new(StatusCode::FORBIDDEN, "Forbidden", message)
     }
 
-    /// What asks for something that is not served at all.
+    /// The 404 for a resource type or path that the server does not serve.
     pub fn no_resource() -> Self {
         let text = "the server could not find the requested resource";
         Self::new(StatusCode::NOT_FOUND, "NotFound", text)
@@ -73,18 +73,19 @@ impl StatusError {
             .retry_after(RETRY_SECONDS)
     }
 
-    /// Another attempt, or another master, will have an answer.
+    /// A 503 with `Retry-After`: a retry, possibly on another master, can succeed.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", message)
             .retry_after(RETRY_SECONDS)
     }
 
-    /// One wrong field of a request's options or of an object that is not stored.
+    /// The error for one invalid field in a request's options or in an object that is not
+    /// persisted.
     pub fn invalid(kind: &str, name: &str, error: FieldError) -> Self {
         invalid(&Invalid { kind: kind.to_owned(), name: name.to_owned(), errors: vec![error] })
     }
 
-    /// `Status.details` names the object.
+    /// Adds the object's name, group and kind to `Status.details`.
     pub fn about(mut self, resource: &str, name: &str) -> Self {
         let (kind, group) = resource.split_once('.').unwrap_or((resource, ""));
         for (field, value) in [("name", name), ("group", group), ("kind", kind)] {
@@ -108,7 +109,7 @@ impl StatusError {
         self
     }
 
-    /// The `Status` object.
+    /// Renders the error as a Kubernetes `Status` object.
     pub fn status(&self) -> Value {
         let mut status = json!({
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
@@ -157,7 +158,8 @@ impl From<RegistryError> for StatusError {
             Code::BadRequest => StatusCode::BAD_REQUEST,
             Code::Internal => return Self::internal(text),
         };
-        // Kubernetes has no word for a write whose fate is not known; its clients know Timeout.
+        // Kubernetes has no reason for a write with an unknown outcome, so use Timeout, which its
+        // clients understand.
         let reason = match error.code() {
             Code::OutcomeUnknown => "Timeout",
             _ => error.reason(),
@@ -176,7 +178,8 @@ impl From<RegistryError> for StatusError {
             RegistryError::Unavailable { .. } => failure.retry_after(RETRY_SECONDS),
             RegistryError::TooManyRequests { message, cause, retry_after_seconds } => {
                 let failure = Self { message, ..failure }.cause("DisruptionBudget", &cause, "");
-                // Clients repeat by themselves what has a time, and `drain` when it has none.
+                // With `Retry-After`, clients retry automatically. Without it, `drain` does its own
+                // retries.
                 match retry_after_seconds {
                     0 => failure,
                     seconds => failure.retry_after(seconds),
@@ -218,7 +221,8 @@ fn cause(reason: &str, message: &str, field: &str) -> Value {
     json!({"reason": reason, "message": message, "field": field})
 }
 
-/// Is it the form of the object that is wrong, not what it says?
+/// Whether this is a decoding error (unknown field, duplicate field or wrong type) rather than a
+/// validation error.
 fn is_form(error: &FieldError) -> bool {
     use FieldErrorKind::{DuplicateField, UnknownField, WrongType};
     matches!(error.kind, UnknownField | DuplicateField | WrongType)
@@ -238,7 +242,7 @@ fn invalid(invalid: &Invalid) -> StatusError {
     })
 }
 
-/// In the words of a decoder that refuses.
+/// A 400 worded like a Kubernetes decoding error.
 fn malformed(invalid: &Invalid) -> StatusError {
     let (kind, group) = invalid.kind.split_once('.').unwrap_or((&invalid.kind, ""));
     let known = kinds::find(|known| known.kind == kind && known.group == group);

@@ -3,7 +3,7 @@ use quorate_objects::kinds;
 use super::*;
 
 #[test]
-fn not_found_names_the_object() {
+fn not_found_details_identify_object() {
     let error = RegistryError::NotFound { resource: "deployments.apps".into(), name: "web".into() };
     let status = StatusError::from(error).status();
     assert_eq!(status["code"], 404);
@@ -12,7 +12,7 @@ fn not_found_names_the_object() {
 }
 
 #[test]
-fn wrong_fields_are_causes() {
+fn field_errors_become_status_causes() {
     let errors = vec![
         FieldError::required("spec.a", "really"),
         FieldError::not_supported("spec.b", "x", &["y", "z"]),
@@ -36,7 +36,7 @@ fn wrong_fields_are_causes() {
 }
 
 #[test]
-fn what_cannot_be_decoded_is_a_bad_request() {
+fn decoding_error_is_bad_request() {
     let value = json!({
         "apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}, "dta": {},
     });
@@ -52,12 +52,12 @@ fn what_cannot_be_decoded_is_a_bad_request() {
 }
 
 #[test]
-fn who_finds_no_leader_is_told_when_to_come_again() {
+fn no_leader_response_has_retry_after() {
     let error = RegistryError::Unavailable { reason: "no leader".into(), leader: None };
     let response = StatusError::from(error).into_response();
     assert_eq!(response.status(), StatusCode::SERVICE_UNAVAILABLE);
     assert_eq!(response.headers()[RETRY_AFTER], "1");
-    // Here it would be harmful: the first attempt may have been carried out.
+    // A retry would be unsafe here, because the first attempt may have been applied.
     let error = RegistryError::OutcomeUnknown("lost".into());
     assert!(!StatusError::from(error).into_response().headers().contains_key(RETRY_AFTER));
 }

@@ -9,26 +9,29 @@ use tonic::{Code, Status, metadata::MetadataMap};
 
 use crate::error::status;
 
-/// Largest request taken. The store takes 1.5 MiB; the rest is room to say so politely.
+/// Maximum request size. The store's limit is 1.5 MiB; the headroom lets a slightly oversized
+/// request get a clear error.
 pub const MAX_REQUEST_BYTES: usize = 2 << 20;
-/// Every request but watches, sessions and logs is over after this long, or after the
-/// client's own deadline when that is shorter.
+/// Timeout for every request except watches, sessions and log streams. A shorter client deadline
+/// takes precedence.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-/// Replaces [`REQUEST_TIMEOUT`] for requests that pass admission while webhooks are configured: one
-/// call may take 30 seconds, and its failure policy applies only afterwards.
+/// Replaces [`REQUEST_TIMEOUT`] for requests that go through admission while webhooks are
+/// configured: one webhook call may take 30 seconds, and its failure policy applies only
+/// afterwards.
 const WEBHOOK_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Seats that the priority levels share, and also the limit of exempt requests in flight.
 pub const MAX_IN_FLIGHT: usize = 1024;
 /// How long a request waits for a seat.
 pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Watches, sessions and logs open at once.
+/// Maximum concurrent watches, sessions and log streams.
 pub const MAX_STREAMS: usize = 16 * 1024;
 
-/// Sessions of exec, attach and port-forward over HTTP, and proxied requests, at once.
+/// Maximum concurrent exec, attach and port-forward sessions over HTTP, including proxied requests.
 pub const MAX_SESSIONS: usize = 1024;
-/// Links of resumable streams: one for each log, exec, attach and forwarded connection.
+/// Maximum concurrent links of resumable streams. Each log, exec, attach and forwarded connection
+/// uses one.
 pub const MAX_LINKS: usize = 4096;
-/// Connections open at once, if the system lets us have so many files.
+/// Maximum open connections, if the file descriptor limit allows that many.
 const MAX_CONNECTIONS: usize = 16 * 1024;
 /// File descriptors kept for the store (which cannot run without them), peer connections and
 /// upgraded connections.
@@ -36,33 +39,34 @@ const RESERVED_FDS: usize = 2 * 1024;
 /// Assumed `RLIMIT_NOFILE` if it cannot be read.
 const DEFAULT_FD_LIMIT: u64 = 1024;
 
-/// How many connections may be open at once.
+/// The connection limit, derived from `RLIMIT_NOFILE`.
 pub fn max_connections() -> usize {
     let files = getrlimit(Resource::RLIMIT_NOFILE).map_or(DEFAULT_FD_LIMIT, |(soft, _)| soft);
     connections_among(usize::try_from(files).unwrap_or(usize::MAX))
 }
 
-/// When there are few files, half of them are for connections.
+/// The connection limit for `files` file descriptors. If there are few, connections get half of
+/// them.
 fn connections_among(files: usize) -> usize {
     (files - RESERVED_FDS.min(files / 2)).min(MAX_CONNECTIONS)
 }
 
-/// The time limit of a request that passes admission.
+/// The timeout of a request that goes through admission.
 pub fn admission_timeout(registry: &Registry) -> Duration {
     if registry.has_webhooks() { WEBHOOK_REQUEST_TIMEOUT } else { REQUEST_TIMEOUT }
 }
 
-/// What a request that ran out of time may have done.
+/// The side effect that a timed-out request may have had.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing.
+    /// The request changed nothing.
     Read,
-    /// Its write may or may not take effect.
+    /// The write may or may not take effect.
     Write,
 }
 
-/// Carries out `work` within the request's deadline; `Err` with the deadline when it passes.
-/// (An `async fn` would have room for `work` twice.)
+/// Runs `work` under the request's deadline. On timeout, returns `Err` with the time limit. Not an
+/// `async fn`, whose future would store `work` twice.
 pub fn deadline<T>(
     metadata: &MetadataMap,
     work: impl Future<Output = T>,
@@ -79,7 +83,7 @@ fn deadline_at_most<T>(
     tokio::time::timeout(limit, work).map_err(move |_| limit)
 }
 
-/// The same with a status of ours.
+/// Like [`deadline`], but converts a timeout to a gRPC status.
 pub fn within<T>(
     metadata: &MetadataMap,
     effect: Effect,
@@ -88,7 +92,7 @@ pub fn within<T>(
     within_limit(metadata, REQUEST_TIMEOUT, effect, work)
 }
 
-/// [`within`] with another limit than [`REQUEST_TIMEOUT`].
+/// Like [`within`], with `longest` in place of [`REQUEST_TIMEOUT`].
 pub async fn within_limit<T>(
     metadata: &MetadataMap,
     longest: Duration,
@@ -111,7 +115,7 @@ pub async fn within_limit<T>(
     })
 }
 
-/// The `grpc-timeout` header: up to eight digits and a unit.
+/// Parses the `grpc-timeout` header: up to eight digits and a unit.
 fn client_timeout(metadata: &MetadataMap) -> Option<Duration> {
     let text = metadata.get("grpc-timeout")?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;

@@ -8,7 +8,7 @@ fn metadata(timeout: &str) -> MetadataMap {
 }
 
 #[test]
-fn the_clients_deadline_is_read() {
+fn parses_grpc_timeout_header() {
     assert_eq!(client_timeout(&metadata("250m")), Some(Duration::from_millis(250)));
     assert_eq!(client_timeout(&metadata("2S")), Some(Duration::from_secs(2)));
     assert_eq!(client_timeout(&metadata("S")), None);
@@ -17,14 +17,14 @@ fn the_clients_deadline_is_read() {
 }
 
 #[test]
-fn connections_leave_files_to_the_store() {
+fn connection_limit_reserves_file_descriptors() {
     for (files, connections) in [(1 << 20, MAX_CONNECTIONS), (1024, 512), (8192, 6144), (1, 1)] {
         assert_eq!(connections_among(files), connections, "of {files}");
     }
 }
 
 #[tokio::test]
-async fn a_write_out_of_time_is_unknown_a_read_is_not() {
+async fn only_write_timeouts_report_unknown_outcome() {
     let forever = || std::future::pending::<Result<(), Status>>();
     let reason = |status: Status| status.get_error_details().error_info().unwrap().reason.clone();
     let read = within(&metadata("5m"), Effect::Read, forever()).await.unwrap_err();

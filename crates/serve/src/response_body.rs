@@ -10,7 +10,7 @@ use axum::http::Response;
 /// Size of the chunks of a large response.
 pub const CHUNK_BYTES: usize = 64 << 10;
 
-/// Response extension: the body is made as it is read, and has an end.
+/// Response extension that marks a finite body that is generated as it is read.
 #[derive(Clone, Copy)]
 pub struct Chunked;
 

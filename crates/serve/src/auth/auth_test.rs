@@ -37,7 +37,7 @@ async fn fixture() -> Fixture {
 }
 
 impl Fixture {
-    /// Waits until the cache, which decides, has seen every write.
+    /// Waits until the cache, which the authorizer reads, has seen every write.
     async fn caught_up(&self) {
         let everything = quorate_registry::ListOptions::default();
         let kind = &kinds::NAMESPACE;
@@ -63,14 +63,15 @@ impl Fixture {
         self.create(binding).await;
     }
 
-    /// As a request of this user writes roles and bindings.
+    /// Write options with the RBAC escalation check that applies to this user.
     async fn options(&self, user: &Arc<User>) -> WriteOptions {
         let kind = &kinds::ROLE_BINDING;
         let admission = self.auth.admission(user, kind).await.unwrap();
         WriteOptions { admission, ..WriteOptions::default() }
     }
 
-    /// `get pods default/web`, `create deployments.apps default`, `list nodes`, `get /metrics`
+    /// Whether the user is authorized. Examples of `what`: `get pods default/web`, `create
+    /// deployments.apps default`, `list nodes`, `get /metrics`.
     fn may(&self, user: &User, what: &str) -> bool {
         self.auth.authorize(user, &wanted(what)).allowed
     }
@@ -124,7 +125,7 @@ fn account(name: &str) -> Value {
 }
 
 #[tokio::test]
-async fn nobody_may_anything_but_what_roles_say() {
+async fn rbac_allows_only_what_bound_roles_grant() {
     let f = fixture().await;
     let jane_ = user("jane", &[]);
     assert!(!f.may(&jane_, "get pods default/web"));
@@ -158,7 +159,7 @@ async fn nobody_may_anything_but_what_roles_say() {
 }
 
 #[tokio::test]
-async fn rules_with_names_and_parts() {
+async fn rules_match_names_subresources_and_urls() {
     let f = fixture().await;
     f.create(json!({
         "apiVersion": RBAC, "kind": "ClusterRole", "metadata": {"name": "r"},
@@ -191,7 +192,7 @@ async fn rules_with_names_and_parts() {
 }
 
 #[tokio::test]
-async fn refusals_speak_kubernetes() {
+async fn forbidden_messages_match_kubernetes() {
     let f = fixture().await;
     let jane = user("jane", &[]);
     let text = |what: &str| f.auth.require(&jane, &wanted(what)).unwrap_err();
@@ -209,7 +210,7 @@ async fn refusals_speak_kubernetes() {
 }
 
 #[tokio::test]
-async fn nobody_gives_what_they_do_not_have() {
+async fn rbac_writes_cannot_escalate_privileges() {
     let f = fixture().await;
     f.bind("admin", Some("default"), jane()).await;
     let jane_ = Arc::new(user("jane", &[]));
@@ -240,9 +241,9 @@ async fn nobody_gives_what_they_do_not_have() {
     assert!(f.options(&root).await.admission.is_none());
 }
 
-/// Whoever made it later would give it away.
+/// Otherwise the binding would grant whatever rules the role is later created with.
 #[tokio::test]
-async fn nobody_binds_a_role_that_is_not_there() {
+async fn binding_missing_role_requires_bind_verb() {
     let f = fixture().await;
     f.bind("admin", Some("default"), jane()).await;
     let jane_ = Arc::new(user("jane", &[]));
@@ -275,7 +276,7 @@ async fn nobody_binds_a_role_that_is_not_there() {
 }
 
 #[tokio::test]
-async fn agents_reach_what_their_pods_name_only() {
+async fn node_authorizer_limits_agents_to_own_pods() {
     let f = fixture().await;
     f.create(account("robot")).await;
     f.create(pod("web", "n1")).await;
@@ -302,12 +303,12 @@ async fn agents_reach_what_their_pods_name_only() {
     ] {
         assert!(!f.may(&agent("n1"), no), "{no}");
     }
-    // The name alone makes nobody an agent.
+    // A node user name without the `system:nodes` group does not get node permissions.
     assert!(!f.may(&user("system:node:n1", &[]), "watch services"));
 }
 
 #[tokio::test]
-async fn tokens_of_service_accounts() {
+async fn issues_and_validates_service_account_tokens() {
     let f = fixture().await;
     f.create(account("robot")).await;
     let pod = f.create(pod("web", "n1")).await;
@@ -326,9 +327,9 @@ async fn tokens_of_service_accounts() {
         ["system:serviceaccounts", "system:serviceaccounts:default", "system:authenticated"]
     );
     assert_eq!(user.extra["authentication.kubernetes.io/pod-name"], ["web"]);
-    // Another master, with another cache of the same store, takes it too.
+    // Another master on the same store also accepts the token.
     assert!(Auth::new(f.registry.clone()).tokens.authenticate(&issued.token).is_ok());
-    // One byte of the signature, or of what it says.
+    // Changing one byte of the token invalidates it.
     let mut broken = issued.token.clone().into_bytes();
     let middle = broken.len() / 2;
     broken[middle] = if broken[middle] == b'A' { b'B' } else { b'A' };
@@ -339,7 +340,7 @@ async fn tokens_of_service_accounts() {
     let short = TokenRequest { seconds: Some(10), ..wanted.clone() };
     let text = f.auth.tokens.issue(&short, None).await.unwrap_err().to_string();
     assert!(text.contains("may not specify a duration less than 10 minutes"), "{text}");
-    // Agents get tokens for pods of their own node only.
+    // Agents get tokens only for pods on their own node.
     let agent = |node: &str| self::user(&format!("system:node:{node}"), &["system:nodes"]);
     f.auth.issue(&agent("n1"), &wanted).await.unwrap();
     let unbound = TokenRequest { pod: None, ..wanted.clone() };
@@ -354,7 +355,7 @@ async fn tokens_of_service_accounts() {
     let other = TokenRequest { account: "other".into(), ..wanted.clone() };
     let text = f.auth.tokens.issue(&other, None).await.unwrap_err().to_string();
     assert!(text.contains("different serviceaccount name"), "{text}");
-    // It ends with its pod.
+    // Deleting the bound pod invalidates the token.
     let now = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
     f.registry.delete(&kinds::POD, "default", "web", &now).await.unwrap();
     f.caught_up().await;
@@ -365,7 +366,7 @@ async fn tokens_of_service_accounts() {
 }
 
 #[tokio::test]
-async fn a_token_ends_with_the_secret_that_holds_it() {
+async fn deleting_bound_secret_invalidates_token() {
     let f = fixture().await;
     f.create(account("robot")).await;
     let secret = json!({"apiVersion": "v1", "kind": "Secret",
@@ -384,7 +385,7 @@ async fn a_token_ends_with_the_secret_that_holds_it() {
 }
 
 #[tokio::test]
-async fn bindings_of_service_accounts() {
+async fn service_account_subject_matches_by_namespace() {
     let f = fixture().await;
     let subject = json!({"kind": "ServiceAccount", "name": "robot", "namespace": "default"});
     f.bind("view", Some("default"), subject).await;
@@ -394,7 +395,7 @@ async fn bindings_of_service_accounts() {
 }
 
 #[tokio::test]
-async fn tokens_for_joining() {
+async fn authenticates_only_valid_join_tokens() {
     let f = fixture().await;
     let secret = |id: &str, until: &str| {
         json!({
@@ -428,7 +429,7 @@ fn certified(name: &str, group: &str) -> Peer {
 }
 
 #[tokio::test]
-async fn who_a_caller_is() {
+async fn authenticates_and_impersonates_callers() {
     let f = fixture().await;
     let none = HeaderMap::new();
     let shown = certified("jane", "dev");
@@ -441,7 +442,7 @@ async fn who_a_caller_is() {
     assert!(f.auth.authenticate(&Peer::default(), &headers).is_none());
     let plain = Peer::plain();
     assert!(f.auth.authenticate(&plain, &none).unwrap().is_in(MASTERS));
-    // To be somebody else needs a permission.
+    // Impersonation requires the `impersonate` permission.
     headers.insert("impersonate-user", HeaderValue::from_static("joe"));
     headers.insert("impersonate-group", HeaderValue::from_static("ops"));
     let text = f.auth.impersonate(jane, &headers).unwrap_err();
@@ -463,7 +464,7 @@ async fn who_a_caller_is() {
 }
 
 #[tokio::test]
-async fn reviews() {
+async fn review_apis_report_access_and_identity() {
     let f = fixture().await;
     f.bind("view", Some("default"), jane()).await;
     let jane_ = user("jane", &[]);
@@ -486,10 +487,11 @@ async fn reviews() {
     assert_eq!(token["status"]["authenticated"], false);
 }
 
-/// Figures, not a test: `cargo test -p quorate-api what_a_decision_costs -- --ignored --nocapture`.
+/// Benchmark: `cargo test -p quorate-serve bench_authorization_and_authentication -- --ignored
+/// --nocapture`.
 #[tokio::test]
 #[ignore = "prints figures"]
-async fn what_a_decision_costs() {
+async fn bench_authorization_and_authentication() {
     const ROUNDS: u32 = 2000;
     let f = fixture().await;
     f.create(account("robot")).await;
@@ -529,7 +531,7 @@ async fn what_a_decision_costs() {
 }
 
 #[test]
-fn methods_of_grpc() {
+fn grpc_methods_map_to_rbac_resources() {
     let resource = |path: &str| grpc::wanted(path).map(|wanted| wanted.resource);
     assert_eq!(resource("/etcdserverpb.KV/Range"), None, "it asks for itself");
     assert_eq!(resource("/quorate.v1.New/Call").as_deref(), Some("quorate.v1.New"));

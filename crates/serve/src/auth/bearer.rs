@@ -1,7 +1,7 @@
 //! Extraction of the bearer token from a request's headers.
 //!
-//! A browser cannot set `Authorization` on a WebSocket. As in Kubernetes, it may offer the token as
-//! a subprotocol instead, beside the one that it wants to speak.
+//! A browser cannot set `Authorization` on a WebSocket. As in Kubernetes, it may send the token as
+//! an extra subprotocol instead.
 
 use std::borrow::Cow;
 
@@ -12,7 +12,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use quorate_pod_streams::TOKEN_PROTOCOL_PREFIX;
 use quorate_proto::failover::LINK_PROTOCOL;
 
-/// The token of the `Authorization` header, or else that of a WebSocket handshake.
+/// The token from the `Authorization` header, falling back to the WebSocket subprotocol.
 pub(super) fn token(headers: &HeaderMap) -> Option<Cow<'_, str>> {
     from_authorization(headers).map(Cow::from).or_else(|| from_subprotocol(headers).map(Cow::from))
 }

@@ -13,19 +13,19 @@ fn handshake(tokens: &[&str]) -> HeaderMap {
 }
 
 #[test]
-fn a_websocket_may_offer_its_token_as_a_subprotocol() {
+fn reads_token_from_websocket_subprotocol() {
     assert_eq!(token(&handshake(&["YS5iPz4"])).as_deref(), Some("a.b?>"));
 }
 
 #[test]
-fn the_authorization_header_takes_precedence() {
+fn authorization_header_takes_precedence() {
     let mut headers = handshake(&["YQ"]);
     headers.insert(AUTHORIZATION, "bearer header".parse().unwrap());
     assert_eq!(token(&headers).as_deref(), Some("header"));
 }
 
 #[test]
-fn only_one_well_formed_token_of_a_websocket_counts() {
+fn ignores_malformed_or_multiple_subprotocol_tokens() {
     for tokens in [&[][..], &["YQ", "Yg"], &["YQ=="], &["_w"]] {
         assert_eq!(token(&handshake(tokens)), None, "{tokens:?}");
     }

@@ -1,4 +1,4 @@
-//! Authorization inside gRPC handlers, once the object of a call is known.
+//! Authorization inside gRPC handlers, once a call's target object is known.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ pub fn caller<T>(request: &Request<T>) -> Option<Arc<User>> {
     request.extensions().get::<Arc<User>>().cloned()
 }
 
-/// The authenticated caller. Without one nothing is allowed.
+/// Returns the caller, or `Unauthenticated` if there is none.
 pub fn authenticated(caller: Option<&User>) -> Result<&User, Status> {
     caller.ok_or_else(unauthenticated)
 }
@@ -25,7 +25,7 @@ pub fn forbidden(text: String) -> Status {
     status(Code::PermissionDenied, "Forbidden", text)
 }
 
-/// Fails unless the caller may do this.
+/// Fails unless the caller is authenticated and authorized for `wanted`.
 pub fn require(auth: &Auth, caller: Option<&User>, wanted: &Attributes) -> Result<(), Status> {
     auth.require(authenticated(caller)?, wanted).map_err(forbidden)
 }

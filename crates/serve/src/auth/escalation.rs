@@ -11,10 +11,11 @@ use serde_json::Value;
 
 use super::{Attributes, Auth, User, rbac};
 
-/// Checks an object of RBAC's group that is about to be written.
+/// Checks a role or binding for privilege escalation before it is written.
 ///
 /// # Errors
-/// [`RegistryError::Forbidden`]; [`RegistryError::NotFound`] for the role of a binding.
+/// [`RegistryError::Forbidden`] on escalation; [`RegistryError::NotFound`] if a binding's role does
+/// not exist.
 pub fn check(auth: &Arc<Auth>, user: &User, new: &Value) -> Result<(), RegistryError> {
     let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
     let kind = text(&new["kind"]);
@@ -24,7 +25,7 @@ pub fn check(auth: &Arc<Auth>, user: &User, new: &Value) -> Result<(), RegistryE
         "Role" | "ClusterRole" => {
             let rules: Vec<PolicyRule> = parse(&new["rules"])?;
             let aggregates = new.get("aggregationRule").is_some_and(|rule| !rule.is_null());
-            // What is aggregated later cannot be known now.
+            // An aggregated role can gain any rule later, so treat it as granting everything.
             let everything = aggregates.then(|| PolicyRule {
                 api_groups: Some(vec!["*".into()]),
                 resources: Some(vec!["*".into()]),
@@ -93,7 +94,7 @@ fn parse<T: serde::de::DeserializeOwned + Default>(value: &Value) -> Result<T, R
         .map_err(|error| RegistryError::BadRequest(error.to_string()))
 }
 
-/// `{APIGroups:[""], Resources:["pods"], Verbs:["get"]}`
+/// Formats a rule as `{APIGroups:[""], Resources:["pods"], Verbs:["get"]}`.
 fn shown(rule: &PolicyRule) -> String {
     let lists = [
         ("APIGroups", rule.api_groups.as_ref()),

@@ -1,11 +1,11 @@
-//! Authorization rules for gRPC methods, as far as the method path alone decides them.
+//! Authorization rules for gRPC methods that depend only on the method path.
 
 use super::Attributes;
 
-/// Group of what Kubernetes has no resources for.
+/// API group of the RBAC resources that have no Kubernetes equivalent.
 pub const GROUP: &str = "quorate.dev";
 
-/// What use of the store through etcd's API takes, while that has no users of its own.
+/// The permission required to use the etcd API while etcd's own authentication is disabled.
 pub fn store() -> Attributes {
     of("use", "stores")
 }
@@ -19,8 +19,8 @@ fn of(verb: &str, resource: &str) -> Attributes {
     }
 }
 
-/// What a caller of this method must be allowed to do; `None`: nothing beyond being known, or it
-/// is checked where the object is known (`grpc/objects.rs`, `nodes/`, `etcd/`).
+/// The permission required to call a method. `None` if authentication is enough, or if the handler
+/// authorizes the call once the object is known (`grpc/objects.rs`, `nodes/`, `etcd/`).
 pub fn wanted(path: &str) -> Option<Attributes> {
     let service = path.trim_start_matches('/').split('/').next().unwrap_or_default();
     match (service, path) {
@@ -30,7 +30,7 @@ pub fn wanted(path: &str) -> Option<Attributes> {
             | "/quorate.v1.Cluster/Probe"
             | "/quorate.v1.Cluster/Members",
         ) => None,
-        // The handlers check the role to join in, or the caller's node.
+        // The handlers authorize these by the requested join role or the caller's node.
         (_, "/quorate.v1.Cluster/Join" | "/quorate.v1.Cluster/Leave") => None,
         (_, "/quorate.v1.Credentials/WatchTrust" | "/quorate.v1.Credentials/Renew") => None,
         (
@@ -42,11 +42,12 @@ pub fn wanted(path: &str) -> Option<Attributes> {
             _,
         ) => Some(of("update", "masters")),
         ("quorate.v1.Scheduler", _) => Some(of("get", "decisions")),
-        // Checked where the object is known.
+        // The handlers authorize these once the object is known.
         ("quorate.v1.Objects" | "quorate.v1.Nodes", _) => None,
-        // A service that is forgotten here is for admins only.
+        // An unlisted service defaults to administrators only.
         (service, _) if service.starts_with("quorate.") => Some(of("use", service)),
-        // Health and reflection; etcd's services ask for themselves (`etcd/access.rs`).
+        // Health and reflection need no permission; the etcd services do their own authorization
+        // (`etcd/access.rs`).
         _ => None,
     }
 }

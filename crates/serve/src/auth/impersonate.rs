@@ -11,13 +11,14 @@ const USER: &str = "impersonate-user";
 const GROUP: &str = "impersonate-group";
 const UID: &str = "impersonate-uid";
 const EXTRA: &str = "impersonate-extra-";
-/// Group of the resources `uids` and `userextras`.
+/// API group of the `uids` and `userextras` resources.
 const AUTHENTICATION: &str = "authentication.k8s.io";
 
-/// Whom the headers name, without what follows from the name; `None` when they name nobody.
+/// Parses the user to impersonate, without implied groups. `None` if the request does not
+/// impersonate.
 ///
 /// # Errors
-/// When they name groups, an uid or extras, and no user.
+/// If groups, a UID or extras are given without a user.
 pub(super) fn wanted(headers: &HeaderMap) -> Result<Option<User>, String> {
     if !headers.keys().any(|name| name.as_str().starts_with("impersonate-")) {
         return Ok(None);
@@ -45,7 +46,7 @@ pub(super) fn wanted(headers: &HeaderMap) -> Result<Option<User>, String> {
     Ok(Some(user))
 }
 
-/// What one must be allowed to do to act as this user.
+/// The permissions required to impersonate this user.
 pub(super) fn needs(user: &User) -> Vec<Attributes> {
     let need = |group: &str, resource: &str, name: &str| Attributes {
         verb: "impersonate".into(),
@@ -73,14 +74,14 @@ pub(super) fn needs(user: &User) -> Vec<Attributes> {
     needs
 }
 
-/// Namespace and name, when the user is a service account.
+/// Namespace and name, if the user is a service account.
 fn account(user: &User) -> Option<(&str, &str)> {
     user.name.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')
 }
 
 impl User {
-    /// With the groups that follow from the name: those of service accounts when no others are
-    /// given, and that of everybody who is known.
+    /// Adds the implied groups: `system:authenticated`, and for a service account without explicit
+    /// groups, the service account groups.
     pub(super) fn complete(self) -> Self {
         let groups = match account(&self) {
             Some((namespace, _)) if self.groups.is_empty() => {

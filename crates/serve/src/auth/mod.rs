@@ -46,13 +46,13 @@ pub use token::secret_token;
 pub use token::{IssuedToken, TokenError, TokenRequest, account_of};
 pub use token_admission::issue_token;
 
-/// Names of service accounts: `system:serviceaccount:NAMESPACE:NAME`.
+/// Prefix of service account user names: `system:serviceaccount:NAMESPACE:NAME`.
 pub(crate) const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 const AUTHENTICATED: &str = "system:authenticated";
 /// Delay between attempts at the initial cache sync.
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Somebody who has shown who they are.
+/// An authenticated user.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct User {
     pub name: String,
@@ -62,12 +62,13 @@ pub struct User {
 }
 
 impl User {
-    /// Whoever reaches a master without TLS, which is on the same machine.
+    /// The implicit administrator of plain HTTP connections, which are loopback only.
     pub fn trusted() -> Self {
         Self { name: "system:admin".into(), ..Self::default() }.with_groups([MASTERS.to_owned()])
     }
 
-    /// The user of a verified certificate: its common name, and its organisations as groups.
+    /// The user of a verified certificate: the common name is the user name and the organizations
+    /// are the groups.
     pub(crate) fn of_subject(subject: Subject) -> Self {
         Self { name: subject.common_name, ..Self::default() }.with_groups(subject.organisations)
     }
@@ -84,56 +85,56 @@ impl User {
         self.groups.iter().any(|own| own == group)
     }
 
-    /// Is this an agent, and not an administrator at the same time?
+    /// Whether the user is a node agent and not also an administrator.
     pub fn is_agent(&self) -> bool {
         self.node().is_some() && !self.is_in(MASTERS)
     }
 
-    /// The node whose agent this is.
+    /// The node name, if the user is a node agent.
     pub fn node(&self) -> Option<&str> {
         self.name.strip_prefix(NODE_PREFIX).filter(|_| self.is_in(NODES))
     }
 }
 
-/// Who sends a request.
+/// The sender of a request, after impersonation.
 #[derive(Clone, Debug)]
 pub struct Caller {
-    /// For whom it counts.
+    /// The effective user, against whom the request is authorized.
     pub user: Arc<User>,
-    /// Who acts as that user, when it is somebody else.
+    /// The authenticated user, if the request impersonates `user`.
     impersonator: Option<Arc<User>>,
 }
 
 impl Caller {
-    /// A user who impersonates nobody.
+    /// A caller without impersonation.
     pub fn of(user: Arc<User>) -> Self {
         Self { user, impersonator: None }
     }
 
-    /// Who has shown who they are.
+    /// The user who presented the credentials, before impersonation.
     pub fn authenticated_user(&self) -> &User {
         self.impersonator.as_ref().unwrap_or(&self.user)
     }
 
-    /// The name that they have taken on instead of their own.
+    /// The impersonated user's name, if any.
     pub fn acting_as(&self) -> Option<&str> {
         self.impersonator.as_ref().map(|_| self.user.name.as_str())
     }
 }
 
-/// What is asked for.
+/// The attributes of a request that authorization is based on.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Attributes {
     /// `get`, `list`, `create`, …
     pub verb: String,
     pub group: String,
-    /// Empty for a path that is no resource.
+    /// Empty for a non-resource request.
     pub resource: String,
     pub subresource: String,
-    /// "" for all namespaces, or for resources without.
+    /// Empty for all namespaces or for a cluster-scoped resource.
     pub namespace: String,
     pub name: String,
-    /// `/metrics`, when it is no resource.
+    /// The URL path of a non-resource request, such as `/metrics`.
     pub path: String,
 }
 
@@ -142,7 +143,7 @@ impl Attributes {
         Self { verb: verb.to_owned(), path: path.to_owned(), ..Self::default() }
     }
 
-    /// `deployments.apps`
+    /// The group-qualified resource, such as `deployments.apps`.
     pub fn resource_and_group(&self) -> String {
         if self.group.is_empty() {
             self.resource.clone()
@@ -151,7 +152,7 @@ impl Attributes {
         }
     }
 
-    /// `pods`, `pods/log`
+    /// The resource with its subresource, such as `pods` or `pods/log`.
     pub(crate) fn full_resource(&self) -> String {
         if self.subresource.is_empty() {
             self.resource.clone()
@@ -173,15 +174,15 @@ pub fn authorization_namespace<'a>(
     if itself { name } else { namespace }
 }
 
-/// May they?
+/// The result of an authorization check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decision {
     pub allowed: bool,
-    /// Why; empty when nothing allows it.
+    /// Why the request is allowed; empty if it is denied or the user is in `system:masters`.
     pub reason: String,
 }
 
-/// Authentication and authorisation over the registry's cache.
+/// Authenticator and authorizer, backed by the registry's cache.
 pub struct Auth {
     registry: Registry,
     tokens: token::Tokens,
@@ -199,8 +200,8 @@ impl Auth {
         self.started.elapsed()
     }
 
-    /// Who sends this; `None` when they do not show it, or what they show is not valid. A
-    /// certificate counts before a token.
+    /// Authenticates a request; `None` if credentials are missing or invalid. A client certificate
+    /// takes precedence over a token.
     pub fn authenticate(&self, peer: &Peer, headers: &HeaderMap) -> Option<Arc<User>> {
         if let Some(user) = &peer.user {
             return Some(Arc::clone(user));
@@ -208,11 +209,11 @@ impl Auth {
         self.tokens.authenticate(&bearer::token(headers)?).ok().map(Arc::new)
     }
 
-    /// As whom they send it, when they may: `Impersonate-User`, `Impersonate-Group`,
-    /// `Impersonate-Uid`, `Impersonate-Extra-KEY`.
+    /// Authorizes and applies the `Impersonate-User`, `Impersonate-Group`, `Impersonate-Uid` and
+    /// `Impersonate-Extra-KEY` headers.
     ///
     /// # Errors
-    /// The text of a refusal.
+    /// The denial message, if the headers are invalid or the user may not impersonate.
     pub fn impersonate(&self, user: Arc<User>, headers: &HeaderMap) -> Result<Caller, String> {
         match impersonate::wanted(headers)? {
             None => Ok(Caller::of(user)),
@@ -223,8 +224,8 @@ impl Auth {
         }
     }
 
-    /// Waits until the cache has all that there was when this was called, also while nobody can say
-    /// what that is.
+    /// Waits until the cache reflects every write committed before this call. Retries on failure,
+    /// such as when there is no quorum.
     pub async fn catch_up(&self) {
         while let Err(error) = self.registry.sync_cache(Consistency::Linearizable).await {
             tracing::debug!(%error, "failed to sync RBAC and service account cache; retrying");
@@ -232,12 +233,13 @@ impl Auth {
         }
     }
 
-    /// Before, a role or an account that allows something may be known to other masters only.
+    /// Whether the initial cache sync is done. Until then, the cache may lack roles or service
+    /// accounts that other masters have.
     pub fn has_caught_up(&self) -> bool {
         self.registry.has_caught_up()
     }
 
-    /// May the user do this?
+    /// Checks `system:masters` membership, then the node authorizer, then RBAC.
     pub fn authorize(&self, user: &User, wanted: &Attributes) -> Decision {
         if user.is_in(MASTERS) {
             return Decision { allowed: true, reason: String::new() };
@@ -250,30 +252,30 @@ impl Auth {
         rbac::decide(&self.registry, user, wanted)
     }
 
-    /// [`Self::authorize`], or the text of the refusal.
+    /// Like [`Self::authorize`], but returns a denial as an error.
     ///
     /// # Errors
-    /// In Kubernetes' words.
+    /// The Kubernetes "forbidden" message, if the request is denied.
     pub fn require(&self, user: &User, wanted: &Attributes) -> Result<(), String> {
         Target::note_authorization(wanted);
         if self.authorize(user, wanted).allowed { Ok(()) } else { Err(refusal(user, wanted)) }
     }
 
-    /// Authorizes the creation of the object that an update or an apply is about. Such a request
-    /// needs `create` in addition to its own verb.
+    /// Authorizes an update or apply that creates its object. Such a request needs `create` in
+    /// addition to its own verb.
     ///
     /// # Errors
-    /// [`RegistryError::Forbidden`]
+    /// [`RegistryError::Forbidden`] if the user lacks `create`.
     pub fn require_create(&self, user: &User, request: Attributes) -> Result<(), RegistryError> {
         let wanted = Attributes { verb: "create".into(), ..request };
         self.require(user, &wanted).map_err(RegistryError::Forbidden)
     }
 
-    /// Makes a token of a service account for this caller, who may do so. Agents get those only
-    /// that end with a pod of their node.
+    /// Issues a service account token to an already authorized caller. Agents get only tokens bound
+    /// to a pod on their node.
     ///
     /// # Errors
-    /// When the account or the pod is not there, or is not the caller's to ask for.
+    /// If the service account or pod does not exist, or the caller may not request a token for it.
     pub async fn issue(
         &self,
         user: &User,
@@ -282,24 +284,24 @@ impl Auth {
         self.tokens.issue(wanted, user.node().filter(|_| user.is_agent())).await
     }
 
-    /// May this caller call this gRPC method at all? Objects are checked where they are known.
+    /// Authorizes a gRPC call by its method. Handlers do the per-object checks.
     ///
     /// # Errors
-    /// The text of the refusal.
+    /// The "forbidden" message, if the call is denied.
     pub fn require_call(&self, user: &User, path: &str) -> Result<(), String> {
         grpc::wanted(path).map_or(Ok(()), |wanted| self.require(user, &wanted))
     }
 
-    /// May the caller use the store through etcd's API?
+    /// Whether the user may access the store through the etcd API.
     pub fn may_use_store(&self, user: &User) -> bool {
         self.authorize(user, &grpc::store()).allowed
     }
 
-    /// The check that keeps this user from gaining permissions by writing a role, an admission
-    /// policy or a binding of either. Other kinds have none.
+    /// The admission check that prevents privilege escalation through writing a role, an admission
+    /// policy or a binding of either. `None` for other kinds and for administrators.
     ///
     /// # Errors
-    /// When the cache cannot be brought up to date.
+    /// If the cache sync fails.
     pub async fn admission(
         self: &Arc<Self>,
         user: &Arc<User>,
@@ -322,7 +324,7 @@ impl Auth {
     }
 }
 
-/// A refusal in Kubernetes' words.
+/// Formats Kubernetes' "forbidden" message.
 fn refusal(user: &User, wanted: &Attributes) -> String {
     let Attributes { verb, group, namespace, name, path, .. } = wanted;
     if wanted.resource.is_empty() {

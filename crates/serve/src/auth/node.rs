@@ -51,7 +51,8 @@ fn is_at(pod: &quorate_registry::Object, wanted: &Attributes) -> bool {
     pod.namespace() == wanted.namespace
 }
 
-/// Does a pod on the node need this ConfigMap or Secret? Its agent is told of the same ones.
+/// Whether a pod on the node references this ConfigMap or Secret. The node's agent is sent the same
+/// set of objects.
 fn is_named(registry: &Registry, node: &str, wanted: &Attributes) -> bool {
     let secret = wanted.resource == kinds::SECRET.plural;
     let kind = if secret { &kinds::SECRET } else { &kinds::CONFIG_MAP };
@@ -59,7 +60,7 @@ fn is_named(registry: &Registry, node: &str, wanted: &Attributes) -> bool {
     registry.cache().pods_on(node).iter().any(|pod| references(pod, false).contains(&key))
 }
 
-/// Is there a pod on the node for which this is true?
+/// Whether any pod on the node, in the request's namespace, satisfies `fits`.
 fn uses(
     registry: &Registry,
     node: &str,

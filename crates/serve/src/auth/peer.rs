@@ -7,30 +7,30 @@ use quorate_pki::{Gate, Presented, Refusal};
 
 use super::User;
 
-/// The other end of a connection; an extension of every request.
+/// The client of a connection, attached to every request as an extension.
 #[derive(Debug, Default)]
 pub struct Peer {
-    /// Who it is, as far as the connection tells; `None`: its requests have to say it.
+    /// The user that the connection authenticates; `None` if each request must carry a token.
     pub user: Option<Arc<User>>,
-    /// Nothing but its address speaks for it.
+    /// Whether the connection is plain HTTP, trusted only because it is on loopback.
     pub plain: bool,
-    /// Its certificate, and what decides whether that is still valid.
+    /// The client certificate, and the verifier that checks whether it is still valid.
     pub certificate: Option<(Arc<Presented>, Gate)>,
 }
 
 impl Peer {
-    /// Without TLS, which is on loopback only.
+    /// A peer without TLS, which is allowed on loopback only.
     pub fn plain() -> Self {
         Self { user: Some(Arc::new(User::trusted())), plain: true, certificate: None }
     }
 
-    /// Over TLS, with a certificate that `gate` has verified.
+    /// A TLS peer whose client certificate `gate` has verified.
     pub(crate) fn certified(presented: Arc<Presented>, gate: Gate) -> Self {
         let user = Some(Arc::new(User::of_subject(presented.info.subject.clone())));
         Self { user, plain: false, certificate: Some((presented, gate)) }
     }
 
-    /// Why its certificate is no longer accepted.
+    /// The reason why the client certificate is no longer accepted, if any.
     pub fn refusal(&self) -> Option<Refusal> {
         self.certificate.as_ref().and_then(|(presented, gate)| gate.check(presented).err())
     }

@@ -1,5 +1,5 @@
-//! Authorization of admission policies' parameters. A policy can quote its parameter objects in
-//! messages, so whoever chooses them must be allowed to read them.
+//! Authorization of admission policy parameters. A policy can quote its parameter objects in
+//! messages, so the user who selects them must be allowed to read them.
 
 use quorate_objects::{Kind, kinds};
 use quorate_registry::RegistryError;
@@ -14,7 +14,8 @@ pub(super) fn applies_to(kind: &Kind) -> bool {
     kind == POLICY || kind == BINDING
 }
 
-/// Checks a policy or binding that is about to be written, unless its parameters stay the same.
+/// Checks that the writer of a policy or binding may read its parameter objects. Skipped if the
+/// parameters are unchanged.
 pub(super) fn check(auth: &Auth, user: &User, new: &Value) -> Result<(), RegistryError> {
     let stored_spec = |kind: &'static Kind, name: &Value| {
         let stored = auth.registry.cache().get(kind, "", text(name));
@@ -32,7 +33,7 @@ pub(super) fn check(auth: &Auth, user: &User, new: &Value) -> Result<(), Registr
     let policy =
         if kind == POLICY { spec.clone() } else { stored_spec(POLICY, &spec["policyName"]) };
     let param_kind = &policy["paramKind"];
-    // A kind that is not known yet may turn out to be any.
+    // An unknown kind could later resolve to any resource, so require wildcard access.
     let (group, resource) =
         Kind::by_gvk(text(&param_kind["apiVersion"]), text(&param_kind["kind"]))
             .map_or(("*", "*"), |params| (params.group, params.plural));

@@ -6,7 +6,7 @@ use serde_json::{Map, Value, json};
 
 use super::{Attributes, Auth, User, rbac};
 
-/// A review that can be asked for by creating it.
+/// A review API, which a client calls by creating an object of its kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Review {
     SelfSubjectAccess,
@@ -21,7 +21,7 @@ const AUTHORIZATION: &str = "authorization.k8s.io";
 const AUTHENTICATION: &str = "authentication.k8s.io";
 
 impl Review {
-    /// All of them: group, resource, kind.
+    /// Every review with its API group, resource and kind.
     pub const ALL: [(Self, &'static str, &'static str, &'static str); 6] = [
         (Self::Token, AUTHENTICATION, "tokenreviews", "TokenReview"),
         (Self::SelfSubject, AUTHENTICATION, "selfsubjectreviews", "SelfSubjectReview"),
@@ -46,21 +46,20 @@ impl Review {
         (Self::SubjectAccess, AUTHORIZATION, "subjectaccessreviews", "SubjectAccessReview"),
     ];
 
-    /// By group and resource, all in version 1.
+    /// Looks up a review by group and resource. Only `v1` is served.
     pub fn of(group: &str, version: &str, resource: &str) -> Option<Self> {
         let found = Self::ALL.iter().find(|(_, g, r, _)| (*g, *r) == (group, resource));
         found.filter(|_| version == "v1").map(|(review, ..)| *review)
     }
 
-    /// Is it asked for in a namespace?
     pub fn namespaced(self) -> bool {
         self == Self::LocalSubjectAccess
     }
 
-    /// apiVersion and kind.
+    /// The review's `apiVersion` and `kind`.
     fn names(self) -> (String, &'static str) {
         let found = Self::ALL.iter().find(|(review, ..)| *review == self);
-        // The table has all of them.
+        // `ALL` lists every variant, so the default is never used.
         found.map(|(_, group, _, kind)| (format!("{group}/v1"), *kind)).unwrap_or_default()
     }
 }
@@ -74,10 +73,10 @@ fn texts(value: &Value) -> Vec<String> {
 }
 
 impl Auth {
-    /// Answers a review: `body` with its status filled in.
+    /// Evaluates a review and returns `body` with its status filled in.
     ///
     /// # Errors
-    /// What is wrong with the request.
+    /// A validation message, if the request is invalid.
     pub fn review(
         &self,
         review: Review,
@@ -172,7 +171,7 @@ impl Auth {
         }
         json!({
             "resourceRules": resource, "nonResourceRules": path,
-            // What an agent may do depends on its pods and is no list of rules.
+            // An agent's permissions depend on its pods and cannot be listed as rules.
             "incomplete": user.node().is_some(),
         })
     }
@@ -202,7 +201,7 @@ fn user_info(user: &User) -> Value {
     info
 }
 
-/// `resourceAttributes` or `nonResourceAttributes` of a review.
+/// Parses a review's `resourceAttributes` or `nonResourceAttributes`.
 fn attributes(spec: &Value) -> Result<Attributes, String> {
     match (spec.get("resourceAttributes"), spec.get("nonResourceAttributes")) {
         (Some(resource), None) => Ok(Attributes {

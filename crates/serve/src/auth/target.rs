@@ -1,5 +1,5 @@
-//! The object that a request is about, for the audit log. The path tells neither that of a gRPC
-//! call nor the name of a new object, so they are noted while the request is handled.
+//! A request's target object, for the audit log. The URL path contains neither the target of a gRPC
+//! call nor the name of a new object, so these are recorded while the request is handled.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ tokio::task_local! {
     static CURRENT: Option<Target>;
 }
 
-/// What is known about the object of one request. Clones share it.
+/// The target object of one request, as far as it is known. Clones share state.
 #[derive(Clone)]
 pub struct Target(Arc<Mutex<Option<Attributes>>>);
 
@@ -29,14 +29,15 @@ impl Target {
         self.0.lock().take()
     }
 
-    /// A request is about the first thing for which it is authorized.
+    /// Records the request's first authorization check as its target, unless the target is already
+    /// known.
     pub(super) fn note_authorization(wanted: &Attributes) {
         Self::update(|known| {
             known.get_or_insert_with(|| wanted.clone());
         });
     }
 
-    /// Notes the name of the object in a response, if the request has created it.
+    /// Records the name from the response, if the request is a create whose target has no name yet.
     pub fn note_response(name: &str) {
         Self::update(|known| {
             if let Some(known) =
@@ -48,7 +49,7 @@ impl Target {
     }
 
     fn update(change: impl FnOnce(&mut Option<Attributes>)) {
-        // Outside of a request there is nothing to note.
+        // A no-op outside a request.
         let _ = CURRENT.try_with(|target| target.as_ref().map(|it| change(&mut it.0.lock())));
     }
 }

@@ -20,26 +20,26 @@ use serde::{Deserialize, Serialize};
 
 use super::{SERVICE_ACCOUNT_PREFIX, User};
 
-/// Whom tokens are for when the request does not say.
+/// The default token audience.
 pub(crate) const AUDIENCE: &str = "https://kubernetes.default.svc";
 const ISSUER: &str = AUDIENCE;
-/// Seconds that a token lives when the request does not say.
+/// The default token lifetime.
 const DEFAULT_SECONDS: i64 = 3600;
-/// Kubernetes' bounds on what may be asked for; the upper one is 136 years.
+/// Kubernetes' bounds on the requested lifetime; the maximum is 136 years.
 const MIN_SECONDS: i64 = 600;
 const MAX_SECONDS: i64 = 1 << 32;
-/// Seconds by which clocks of masters may differ.
+/// Tolerated clock skew between masters, in seconds.
 const LEEWAY: i64 = 5;
 /// Size of the cache of verified tokens: the number of workloads expected to use the API at once.
 const MAX_CACHED_TOKENS: usize = 4096;
 
-/// Why there is no token, or why it does not count.
+/// A failure to issue or verify a token.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    /// The token is not valid; what is wrong is for the log only.
+    /// The token is invalid. The reason is for the log only.
     #[error("the token is not valid: {0}")]
     Invalid(String),
-    /// The request for one is wrong.
+    /// A field of the TokenRequest is invalid.
     #[error("{field}: Invalid value: {value}: {message}")]
     Request { field: &'static str, value: String, message: String },
     #[error(transparent)]
@@ -48,7 +48,7 @@ pub enum TokenError {
     Key(String),
 }
 
-/// What a token says. Times are in seconds since 1970.
+/// A token's JWT claims. Times are Unix seconds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Claims {
     aud: Vec<String>,
@@ -71,7 +71,7 @@ struct Bound {
     secret: Option<Reference>,
 }
 
-/// An object that must still be there.
+/// An object that a token is bound to. The token is valid only while the object exists.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 struct Reference {
     name: String,
@@ -79,7 +79,7 @@ struct Reference {
 }
 
 impl Reference {
-    /// To an object that must have this uid, when one is given.
+    /// References `object`. Fails if `uid` is not empty and does not match.
     fn to(object: &Object, uid: &str) -> Result<Self, RegistryError> {
         if !uid.is_empty() && object.uid() != uid {
             return Err(RegistryError::Conflict {
@@ -103,20 +103,19 @@ pub struct TokenRequest {
     pub account: String,
     pub audiences: Vec<String>,
     pub seconds: Option<i64>,
-    /// Name and uid of the pod with which it ends. Without a uid it is the one of that name.
+    /// Name and UID of the pod to bind the token to. An empty UID matches any pod of that name.
     pub pod: Option<(String, String)>,
-    /// The same of a Secret.
+    /// Name and UID of the Secret to bind the token to, as for `pod`.
     pub secret: Option<(String, String)>,
 }
 
 impl TokenRequest {
-    /// The seconds that the token is to be valid.
+    /// The requested or default token lifetime, in seconds.
     pub fn lifetime(&self) -> i64 {
         self.seconds.unwrap_or(DEFAULT_SECONDS)
     }
 }
 
-/// A token and its expiry.
 #[derive(Clone, Debug)]
 pub struct IssuedToken {
     pub token: String,
@@ -133,20 +132,20 @@ impl Digest {
     fn of(token: &str) -> Self {
         let mut bytes = [0; 32];
         let digest = ring::digest::digest(&ring::digest::SHA256, token.as_bytes());
-        // SHA-256 has 32 bytes.
+        // A SHA-256 digest fills all 32 bytes.
         bytes.iter_mut().zip(digest.as_ref()).for_each(|(to, from)| *to = *from);
         Self(bytes)
     }
 }
 
 struct Keys {
-    /// Revision of the Secret.
+    /// Revision of the Secret that the keys were parsed from.
     revision: u64,
-    /// Tokens that these keys have verified, and what they say.
+    /// Cached claims of the tokens verified with these keys.
     known: Mutex<HashMap<Digest, Arc<Claims>>>,
     signing: EncodingKey,
     verifying: DecodingKey,
-    /// The key that a rotation in progress has replaced.
+    /// The previous key, still accepted during a rotation.
     previous: Option<DecodingKey>,
 }
 
@@ -155,8 +154,8 @@ pub(crate) struct Tokens {
     keys: Mutex<Option<Arc<Keys>>>,
 }
 
-/// Makes tokens that are kept in Secrets: given such a Secret and the name of its account. They end
-/// with either of these, and not by time.
+/// Returns a function that issues a long-lived token, given the Secret that will hold it and a
+/// service account name. The token is valid until either object is deleted.
 pub fn secret_token(
     registry: Registry,
 ) -> impl Fn(Arc<Object>, String) -> BoxFuture<'static, Result<String, RegistryError>> + Send + Sync
@@ -191,12 +190,12 @@ impl Tokens {
         Self { registry, keys: Mutex::new(None) }
     }
 
-    /// Whose token this is.
+    /// Authenticates a token for the default audience.
     pub fn authenticate(&self, token: &str) -> Result<User, TokenError> {
         self.check(token, &[AUDIENCE.to_owned()]).map(|(user, _)| user)
     }
 
-    /// Whose token this is when it is for one of `audiences`, and for which of them it is.
+    /// Authenticates a token for any of `audiences`. Returns the user and the matching audiences.
     pub fn check(
         &self,
         token: &str,
@@ -218,8 +217,8 @@ impl Tokens {
         Ok((self.bound_user(&claims)?, fitting))
     }
 
-    /// What a token with a good signature says. Whether that still holds is not looked at: the
-    /// answer is kept, because the same token comes with each request of its owner.
+    /// Verifies a token's signature and returns its claims. Expiry and bound objects are not
+    /// checked here, so the result can be cached: a client sends the same token with every request.
     fn verified(&self, token: &str) -> Result<Arc<Claims>, TokenError> {
         let keys = self
             .stored_keys()?
@@ -245,7 +244,8 @@ impl Tokens {
         Ok(claims)
     }
 
-    /// The account, and what else the token is bound to, must still be the same objects.
+    /// Returns the token's user if its service account and bound objects still exist with the same
+    /// UIDs.
     fn bound_user(&self, claims: &Claims) -> Result<User, TokenError> {
         let Bound { namespace, serviceaccount: account, pod, secret } = &claims.bound;
         let same = |kind, reference: &Reference| {
@@ -276,7 +276,7 @@ impl Tokens {
         Ok(user.with_groups(account_groups(namespace)))
     }
 
-    /// `ID.SECRET`, as in the Secret `bootstrap-token-ID` of kube-system.
+    /// Verifies a join token, `ID.SECRET`, against the Secret `bootstrap-token-ID` in kube-system.
     fn bootstrap(&self, token: &str) -> Result<User, TokenError> {
         let unknown = || invalid("no such token");
         let (id, secret) = token.split_once('.').ok_or_else(unknown)?;
@@ -296,7 +296,7 @@ impl Tokens {
         Ok(user.with_groups(groups))
     }
 
-    /// Makes a token; for the agent of `node`, when that is given.
+    /// Issues a token. If `node` is set, the token must be bound to a pod on that node.
     pub(super) async fn issue(
         &self,
         wanted: &TokenRequest,
@@ -354,7 +354,7 @@ impl Tokens {
         Ok(IssuedToken { token, expires, audiences, seconds })
     }
 
-    /// The pod with which a token is to end.
+    /// Looks up and validates the pod that the token will be bound to.
     async fn pod(
         &self,
         wanted: &TokenRequest,
@@ -405,7 +405,7 @@ impl Tokens {
         stored.map(|object| self.parse(&object)).transpose()
     }
 
-    /// The keys of the Secret, parsed once.
+    /// Parses the keys in the Secret. The result is cached per revision.
     fn parse(&self, object: &Object) -> Result<Arc<Keys>, TokenError> {
         let mut known = self.keys.lock();
         if let Some(keys) = known.as_ref().filter(|keys| keys.revision == object.revision) {
@@ -426,7 +426,8 @@ impl Tokens {
         Ok(keys)
     }
 
-    /// The keys; made when there are none. When two masters make them at once, the first counts.
+    /// Returns the signing keys, creating them if needed. If two masters race to create them, the
+    /// first write wins.
     async fn ensured_keys(&self) -> Result<Arc<Keys>, TokenError> {
         if let Some(keys) = self.stored_keys()? {
             return Ok(keys);
@@ -446,7 +447,7 @@ impl Tokens {
     }
 }
 
-/// The public half of a signing key in PKCS #8.
+/// Derives the public key from a PKCS #8 signing key.
 fn public_key(der: &[u8]) -> Result<DecodingKey, TokenError> {
     let pair =
         EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, der, &SystemRandom::new())
@@ -470,7 +471,7 @@ fn invalid(reason: impl Into<String>) -> TokenError {
     TokenError::Invalid(reason.into())
 }
 
-/// Compares without telling by its duration where they differ.
+/// Constant-time comparison: timing does not reveal where the secrets differ.
 fn same_secret(one: &str, other: &str) -> bool {
     let (one, other) = (one.as_bytes(), other.as_bytes());
     one.len() == other.len()

@@ -6,10 +6,10 @@ use serde_json::{Value, json};
 
 use super::{Auth, IssuedToken, TokenError, TokenRequest, User};
 
-/// Admits an authorized request for a token, and issues it.
+/// Runs admission on an authorized TokenRequest and issues the token.
 ///
-/// Agents bypass admission: they get tokens only for pods that have passed it, and the pods of a
-/// webhook's server could not start without theirs.
+/// Agents bypass admission: they get tokens only for pods that were already admitted, and a
+/// webhook's own pods need their tokens to start.
 pub async fn issue_token(
     registry: &Registry,
     auth: &Auth,

@@ -22,7 +22,7 @@ async fn set_keys(registry: &Registry, current: &ByteString, previous: Option<&B
 }
 
 #[tokio::test]
-async fn the_replaced_key_verifies_tokens_until_it_is_dropped() {
+async fn previous_key_verifies_tokens_until_removed() {
     let registry =
         Registry::start(MemoryStore::new(), RegistryOptions::default(), CancellationToken::new());
     registry.sync_cache(Consistency::Linearizable).await.unwrap();

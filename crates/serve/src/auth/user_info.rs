@@ -7,7 +7,6 @@ use k8s_openapi::api::authentication::v1::UserInfo;
 use super::User;
 
 impl User {
-    /// The user as admission plugins see it.
     pub fn admission_info(&self) -> Arc<UserInfo> {
         Arc::new(UserInfo {
             username: Some(self.name.clone()),

@@ -1,5 +1,6 @@
-//! Fair queuing of requests for seats. Each flow has its own queue, and the flows of a level take
-//! turns. A lendable seat goes to the waiting level that uses the least of its share.
+//! Fair queuing of requests for seats (units of concurrency). Each flow has its own queue, and a
+//! priority level serves its flows round-robin. A lendable seat goes to the waiting level with the
+//! lowest utilization of its share.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::Arc;
@@ -12,24 +13,23 @@ use super::Overloaded;
 use super::levels::Limits;
 use crate::limits::QUEUE_TIMEOUT;
 
-/// Identifies a flow.
 #[derive(Debug)]
 pub(super) struct Flow {
     pub level: Arc<str>,
     pub id: u64,
 }
 
-/// The seats of one master.
+/// Allocates one master's seats to requests.
 #[derive(Debug, Default)]
 pub(super) struct Dispatcher {
     state: Mutex<State>,
-    /// Copies of the totals, which are read without the lock.
+    /// Copies of the totals, for lock-free reads.
     executing: AtomicUsize,
     queued: AtomicUsize,
 }
 
-/// Levels and flows exist only while they have requests, and each new request brings the current
-/// limits. A change of the configuration therefore needs no step of its own.
+/// Levels and flows exist only while they have requests, and each new request carries the current
+/// limits. Configuration changes therefore need no separate handling.
 #[derive(Debug, Default)]
 struct State {
     levels: BTreeMap<Arc<str>, LevelState>,
@@ -44,7 +44,7 @@ struct LevelState {
     executing: usize,
     queued: usize,
     flows: HashMap<u64, FlowState>,
-    /// The flows that have waiting requests, in the order of their turns.
+    /// The flows with queued requests, in round-robin order.
     turns: VecDeque<u64>,
 }
 
@@ -52,7 +52,7 @@ struct LevelState {
 struct FlowState {
     seats: usize,
     max_seats: usize,
-    /// By ticket, and so in the order of arrival.
+    /// Keyed by ticket number, which gives FIFO order.
     queue: BTreeMap<u64, Waiter>,
 }
 
@@ -62,13 +62,13 @@ struct Waiter {
     start: oneshot::Sender<()>,
 }
 
-/// A request's place in a queue, and then its seats, until it is dropped.
+/// Guard that holds a request's queue position, and then its seats, until dropped.
 pub(super) struct Seat {
     dispatcher: Arc<Dispatcher>,
     flow: Flow,
     ticket: u64,
     seats: usize,
-    /// `None` if it did not have to wait.
+    /// `None` if the request did not have to wait.
     started: Option<oneshot::Receiver<()>>,
 }
 
@@ -81,10 +81,10 @@ impl Dispatcher {
         self.queued.load(Relaxed)
     }
 
-    /// Asks for `seats` for a request of a flow that may hold `max_seats`.
+    /// Queues a request that needs `seats`. Its flow may hold at most `max_seats` at once.
     ///
     /// # Errors
-    /// When the request would have to wait, and the queue is full.
+    /// If the request cannot start immediately and the queue is full.
     pub fn enqueue(
         self: &Arc<Self>,
         flow: Flow,
@@ -92,7 +92,8 @@ impl Dispatcher {
         max_seats: usize,
         seats: usize,
     ) -> Result<Seat, Overloaded> {
-        // A small level must be able to serve a list, and one without seats nothing.
+        // Cap the cost so that a small level can still serve a list. The minimum of one keeps a
+        // level with no seats from serving anything.
         let seats = seats.min(limits.max).max(1);
         let (start, mut started) = oneshot::channel();
         let mut state = self.state.lock();
@@ -109,7 +110,7 @@ impl Dispatcher {
         if has_room || seat.started.is_none() { Ok(seat) } else { Err(Overloaded) }
     }
 
-    /// Starts every waiting request that can have its seats.
+    /// Starts every queued request for which seats are available.
     fn dispatch(&self, state: &mut State) {
         let borrowed: usize = state.levels.values().map(|level| level.borrowed(0)).sum();
         let mut lendable = state.lendable.saturating_sub(borrowed);
@@ -124,7 +125,7 @@ impl Dispatcher {
 }
 
 impl LevelState {
-    /// The lendable seats that it would hold with `more` seats.
+    /// The number of lendable seats this level would hold after taking `more` seats.
     fn borrowed(&self, more: usize) -> usize {
         (self.seats + more).saturating_sub(self.limits.reserved)
     }
@@ -141,7 +142,7 @@ impl LevelState {
         flow.queue.len() <= self.limits.queues.flow && self.queued <= self.limits.queues.level
     }
 
-    /// The seats of the next request of a flow, unless the flow may hold no more.
+    /// The seats needed by the flow's next request; `None` if they would exceed the flow's limit.
     fn next_seats(&self, id: u64) -> Option<usize> {
         let flow = self.flows.get(&id)?;
         let seats = flow.queue.values().next()?.seats;
@@ -158,7 +159,8 @@ impl LevelState {
             }
             let borrows = self.borrowed(seats) - self.borrowed(0);
             let Some(left) = lendable.checked_sub(borrows) else {
-                // They are saved up for this request, or smaller ones would always overtake it.
+                // Hold the remaining lendable seats for this request, or smaller requests would
+                // starve it.
                 *lendable = 0;
                 return;
             };
@@ -167,7 +169,7 @@ impl LevelState {
         }
     }
 
-    /// Starts the next request of the flow at this place in `turns`.
+    /// Starts the next request of the flow at index `turn` in `turns`.
     fn start(&mut self, turn: usize) -> Option<()> {
         let id = self.turns.remove(turn)?;
         let flow = self.flows.get_mut(&id)?;
@@ -179,11 +181,11 @@ impl LevelState {
         self.seats += waiter.seats;
         self.queued -= 1;
         self.executing += 1;
-        // If the request has just given up, its `Seat` returns the seats.
+        // If the request was just cancelled, dropping its `Seat` releases the seats.
         waiter.start.send(()).ok()
     }
 
-    /// Removes a request, whether it waits or executes.
+    /// Removes a queued or executing request.
     fn remove(&mut self, id: u64, ticket: u64, seats: usize) {
         let Some(flow) = self.flows.get_mut(&id) else { return };
         if flow.queue.remove(&ticket).is_none() {
@@ -206,7 +208,7 @@ impl Seat {
     /// Waits until the request has its seats.
     ///
     /// # Errors
-    /// After [`QUEUE_TIMEOUT`].
+    /// If the wait exceeds [`QUEUE_TIMEOUT`].
     pub async fn ready(&mut self) -> Result<(), Overloaded> {
         let Some(started) = self.started.take() else { return Ok(()) };
         let started = tokio::time::timeout(QUEUE_TIMEOUT, started).await;

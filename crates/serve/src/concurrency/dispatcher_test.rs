@@ -19,7 +19,7 @@ fn runs(seat: &Seat) -> bool {
 }
 
 #[test]
-fn flows_take_turns_and_queues_are_bounded() {
+fn flows_dispatch_round_robin_with_bounded_queues() {
     let dispatcher = Arc::<Dispatcher>::default();
     let ask = |id| ask(&dispatcher, ("a", id), SMALL, 1);
     let mut flood: VecDeque<Seat> = (0..5).map(|_| ask(1).unwrap()).collect();
@@ -35,7 +35,7 @@ fn flows_take_turns_and_queues_are_bounded() {
 }
 
 #[test]
-fn a_flow_at_its_limit_blocks_no_other() {
+fn saturated_flow_does_not_block_others() {
     let dispatcher = Arc::<Dispatcher>::default();
     let limits = Limits { nominal: 8, reserved: 8, max: 8, ..SMALL };
     let seats = [1, 1, 2].map(|id| ask(&dispatcher, ("a", id), limits, 4).unwrap());
@@ -43,7 +43,7 @@ fn a_flow_at_its_limit_blocks_no_other() {
 }
 
 #[test]
-fn a_lender_keeps_its_reserve_and_gets_its_seats_back_first() {
+fn lender_keeps_reserve_and_reclaims_seats_first() {
     let dispatcher = Arc::<Dispatcher>::default();
     let borrower = Limits { nominal: 1, reserved: 1, max: 3, lendable: 2, queues: QUEUES };
     let lender = Limits { nominal: 3, ..borrower };
@@ -57,7 +57,7 @@ fn a_lender_keeps_its_reserve_and_gets_its_seats_back_first() {
 }
 
 #[test]
-fn a_level_without_queues_rejects() {
+fn level_without_queues_rejects_excess_requests() {
     let dispatcher = Arc::<Dispatcher>::default();
     let limits = Limits { queues: QueueLimits::default(), ..SMALL };
     let list = ask(&dispatcher, ("a", 1), limits, 8).unwrap();
@@ -66,7 +66,7 @@ fn a_level_without_queues_rejects() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn waiting_times_out() {
+async fn queued_request_times_out() {
     let dispatcher = Arc::<Dispatcher>::default();
     let mut seat = ask(&dispatcher, ("a", 1), Limits { max: 0, ..SMALL }, 1).unwrap();
     assert!(seat.ready().await.is_err());

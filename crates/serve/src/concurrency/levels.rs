@@ -1,4 +1,5 @@
-//! Priority levels: divides a master's seats among the built-in and the stored ones.
+//! Priority levels: divides a master's seats among the built-in levels and stored
+//! PriorityLevelConfigurations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,42 +9,43 @@ use quorate_objects::flow_control::{BUILT_IN_LEVELS, BuiltInLevel, EXEMPT};
 
 use crate::limits::MAX_IN_FLIGHT;
 
-/// Requests that may wait in a built-in level. A flood is cheaper to keep waiting than to refuse
-/// again and again.
+/// Queue limits of a built-in level. Queuing a flood of requests is cheaper than rejecting its
+/// retries.
 const BUILT_IN_QUEUES: QueueLimits = QueueLimits { flow: 2048, level: 16 * 1024 };
 
-/// A priority level.
 #[derive(Clone, Debug)]
 pub(super) struct Level {
     pub name: Arc<str>,
-    /// Its name, if it is built in.
+    /// A built-in level uses its name as its UID.
     pub uid: String,
-    /// `None` if it is exempt.
+    /// `None` for the exempt level.
     pub limits: Option<Limits>,
 }
 
-/// The seats and queues of a level.
+/// A priority level's seat and queue limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Limits {
-    /// Its share of the seats.
+    /// The level's share of the seats.
     pub nominal: usize,
-    /// The seats that it does not lend.
+    /// Seats that the level never lends.
     pub reserved: usize,
-    /// The most that it may hold, with those that it borrows.
+    /// Maximum seats that the level may hold, including borrowed ones.
     pub max: usize,
-    /// The seats that all levels together lend. Any seat beyond `reserved` is one of these.
+    /// Size of the pool of seats lent by all levels. Any seat beyond `reserved` comes from this
+    /// pool.
     pub lendable: usize,
     pub queues: QueueLimits,
 }
 
-/// How many requests may wait; none in a level that rejects.
+/// Maximum queued requests per flow and per level; zero for a level that rejects instead of
+/// queuing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct QueueLimits {
     pub flow: usize,
     pub level: usize,
 }
 
-/// What is configured for a level.
+/// A priority level's configuration, before seats are computed.
 struct Settings {
     uid: String,
     shares: usize,
@@ -69,7 +71,8 @@ impl Settings {
             .map(|it| (it.nominal_concurrency_shares, it.lendable_percent))
             .or(exempt.map(|it| (it.nominal_concurrency_shares, it.lendable_percent)))
             .unwrap_or_default();
-        // Each flow has a queue of its own, as long as the hand that Kubernetes would deal it.
+        // Instead of shuffle sharding, each flow gets its own queue, with the capacity of the
+        // `handSize` queues it would have in Kubernetes.
         let queues = limited.and_then(|it| it.limit_response.queuing.as_ref()).map(|queuing| {
             let length = count(queuing.queue_length_limit);
             QueueLimits {
@@ -98,7 +101,7 @@ fn percent(seats: usize, percent: usize) -> usize {
     seats.saturating_mul(percent).saturating_add(50) / 100
 }
 
-/// All levels by name. A stored one replaces the built-in one of its name.
+/// All levels by name. A stored level overrides the built-in level of the same name.
 pub(super) fn resolve(stored: &[Arc<PriorityLevelConfiguration>]) -> BTreeMap<&str, Level> {
     let built_in = BUILT_IN_LEVELS.map(|level| (level.name, Settings::built_in(&level)));
     let mut all = BTreeMap::from(built_in);
@@ -128,7 +131,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn seats_follow_shares() {
+    fn seats_are_proportional_to_shares() {
         let stored = json!({
             "metadata": {"name": "batch"},
             "spec": {"type": "Limited", "limited": {

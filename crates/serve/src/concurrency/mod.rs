@@ -21,30 +21,30 @@ pub use schemas::{Classifier, Schema};
 
 /// One user may hold a quarter of the seats and of the streams, so that some remain for others.
 pub const USER_SHARE_DIVISOR: usize = 4;
-/// Streams that only nodes and `system:masters` may open.
+/// Stream slots reserved for nodes and `system:masters`.
 const RESERVED_STREAMS: usize = MAX_STREAMS / 8;
 /// Number of per-user counters and queues. Users whose names hash to one bucket share its limit.
 pub const USER_BUCKETS: usize = 1024;
-/// Seats of a list, and of a watch until its response starts. Other requests take one.
+/// Seats taken by a list, or by a watch until its response starts. Other requests take one.
 pub const LIST_SEATS: usize = 8;
 
 const GRPC_LIST: &str = "/quorate.v1.Objects/List";
 const GRPC_WATCH: &str = "/quorate.v1.Objects/Watch";
 
-/// Counters of requests.
+/// Request counters and concurrency limit state.
 #[derive(Debug)]
 pub struct Metrics {
-    /// Requests taken.
+    /// Requests received.
     pub requests: Counter,
-    /// Requests refused because too many were in flight.
+    /// Requests rejected because of overload.
     pub shed: Counter,
-    /// Requests answered at once with an error.
+    /// Requests that failed with an immediate error response.
     pub failed: Counter,
     dispatcher: Arc<Dispatcher>,
     exempt: AtomicUsize,
     streams: AtomicUsize,
     streams_by_user: [AtomicUsize; USER_BUCKETS],
-    /// Nobody can choose a name whose hash is that of another.
+    /// Randomly keyed, so that a client cannot choose a name that collides with another user's.
     names: RandomState,
 }
 
@@ -58,25 +58,25 @@ impl Default for Metrics {
 }
 
 impl Metrics {
-    /// Requests being carried out now, without watches, sessions and logs.
+    /// Requests currently executing, excluding open watches, sessions and log streams.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.exempt.load(Relaxed) + self.dispatcher.executing()
     }
 
-    /// Requests that wait for a seat.
+    /// Requests waiting for a seat.
     #[must_use]
     pub fn queued(&self) -> usize {
         self.dispatcher.queued()
     }
 
-    /// Watches, sessions and logs that are open.
+    /// Open watches, sessions and log streams.
     #[must_use]
     pub fn open_streams(&self) -> usize {
         self.streams.load(Relaxed)
     }
 
-    /// The bucket of the user whose share a request uses.
+    /// The bucket of the user that a request is charged to.
     pub fn bucket_of(&self, caller: &Caller) -> usize {
         self.bucket(charged_user(caller))
     }
@@ -86,8 +86,9 @@ impl Metrics {
     }
 }
 
-/// The name under which a user's requests are limited. Whoever can edit a namespace can create any
-/// number of service accounts, so those share a name; the cluster's add-ons keep their own.
+/// The key for per-user limits. Anyone who can edit a namespace can create any number of service
+/// accounts, so those in one namespace share a key. Service accounts in kube-system each have their
+/// own.
 fn tenant(user: &User) -> &str {
     match (service_account(user), user.name.rsplit_once(':')) {
         (Some((namespace, _)), Some((prefix, _))) if namespace != "kube-system" => prefix,
@@ -100,26 +101,29 @@ fn service_account(user: &User) -> Option<(&str, &str)> {
     user.name.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')
 }
 
-/// The user whose share a request uses. Only an administrator gains another by impersonation.
+/// The user that a request is charged to. Only an administrator's impersonated requests are charged
+/// to the impersonated user.
 fn charged_user(caller: &Caller) -> &User {
     let user = caller.authenticated_user();
     if user.is_in(MASTERS) { &caller.user } else { user }
 }
 
-/// The seats that a request takes; none if its response may rightly take long to start.
+/// The seats that a request takes; `None` for a session, whose response may legitimately be slow to
+/// start.
 fn seats(target: &Attributes, stream: bool) -> Option<usize> {
     let is_collection = matches!(target.verb.as_str(), "list" | "watch");
     if is_collection || [GRPC_LIST, GRPC_WATCH].contains(&target.path.as_str()) {
         return Some(LIST_SEATS);
     }
-    // Any path below `/api` passes for a stream if its query says so.
+    // Any path below `/api` can be classified as a stream through its query string, so `stream`
+    // alone is not enough.
     let is_grpc = !target.path.is_empty() && !target.path.starts_with("/api");
     let is_session = is_grpc
         || ["attach", "exec", "log", "portforward", "proxy"].contains(&target.subresource.as_str());
     (!(stream && is_session)).then_some(1)
 }
 
-/// A limit is reached, or no seat became free in time.
+/// A concurrency limit was reached, or the wait for a seat timed out.
 #[derive(Debug)]
 pub struct Overloaded;
 
@@ -139,15 +143,15 @@ enum Counted {
 }
 
 impl Permit {
-    /// Takes a permit, which is valid once it is [ready](Self::ready). A request without a schema
-    /// is exempt.
+    /// Acquires a permit, which is valid once it is [ready](Self::ready). A request without a
+    /// FlowSchema is exempt.
     pub fn take(
         metrics: &Arc<Metrics>,
         stream: bool,
         caller: &Caller,
         matched: Option<&(Arc<Schema>, Attributes)>,
     ) -> Result<Self, Overloaded> {
-        // Dropping it undoes whatever has been counted.
+        // On an early return, dropping the permit rolls back the counters.
         let mut permit =
             Self { metrics: Arc::clone(metrics), counted: Counted::Nothing, seat: None };
         let user = charged_user(caller);
@@ -184,17 +188,19 @@ impl Permit {
         if fits { Ok(()) } else { Err(Overloaded) }
     }
 
-    /// Waits for the request's turn.
+    /// Waits until the request has its seats.
     pub async fn ready(&mut self) -> Result<(), Overloaded> {
         let Some(seat) = &mut self.seat else { return Ok(()) };
         seat.ready().await?;
-        // A request that never waits would return its seat before the next one is read. A flood of
-        // them would then queue in the runtime, in front of everybody's tasks, and not here.
+        // Without a yield, a request that never blocks would release its seat before the next
+        // request is read. A flood of such requests would then bypass fair queuing and pile up in
+        // the runtime's run queue, delaying all other tasks.
         tokio::task::yield_now().await;
         Ok(())
     }
 
-    /// The permit of a stream whose response has started, which needs its seats no longer.
+    /// Releases a stream's seats once its response has started. The stream still counts against the
+    /// stream limit.
     pub fn without_seat(mut self) -> Self {
         self.seat = None;
         self

@@ -21,7 +21,8 @@ const SCHEMA_HEADER: &str = "x-kubernetes-pf-flowschema-uid";
 const LEVEL_HEADER: &str = "x-kubernetes-pf-prioritylevel-uid";
 
 const ADD_ONS: &str = "system:serviceaccounts:kube-system";
-/// Name, precedence, group, resources (all requests if there are none) and level.
+/// Built-in FlowSchemas: name, precedence, group, resources (empty matches all requests) and
+/// priority level.
 const BUILT_IN: [(&str, i32, &str, &[&str], &str); 8] = [
     (EXEMPT, 1, MASTERS, &[], EXEMPT),
     ("system-leader-election", 100, ADD_ONS, &["leases"], "leader-election"),
@@ -33,12 +34,12 @@ const BUILT_IN: [(&str, i32, &str, &[&str], &str); 8] = [
     (CATCH_ALL, 10_000, "*", &[], CATCH_ALL),
 ];
 
-/// What divides the requests of a schema into flows.
+/// How a schema's requests are divided into flows.
 #[derive(Clone, Copy, Debug)]
 enum Distinguisher {
     User,
     Namespace,
-    /// That of the built-in schemas; see [`tenant`].
+    /// Used by the built-in schemas; see [`tenant`].
     Tenant,
 }
 
@@ -47,7 +48,7 @@ enum Distinguisher {
 pub struct Schema {
     pub(super) name: String,
     pub(super) level: Level,
-    /// Its name, if it is built in.
+    /// A built-in schema uses its name as its UID.
     uid: String,
     precedence: i32,
     distinguisher: Option<Distinguisher>,
@@ -55,7 +56,7 @@ pub struct Schema {
 }
 
 impl Schema {
-    /// The name of a request's flow; `None` if the schema has only one.
+    /// The request's flow distinguisher; `None` if the schema has a single flow.
     pub(super) fn distinguisher<'a>(
         &self,
         user: &'a User,
@@ -68,8 +69,8 @@ impl Schema {
         })
     }
 
-    /// Names the schema and its level in a response. Like Kubernetes it gives their UIDs, because
-    /// the caller may not be allowed to know their names.
+    /// Sets the response headers that identify the schema and its priority level. As in Kubernetes
+    /// they carry UIDs, because the caller may not be allowed to see the names.
     pub fn write_headers(&self, headers: &mut HeaderMap) {
         for (name, uid) in [(SCHEMA_HEADER, &self.uid), (LEVEL_HEADER, &self.level.uid)] {
             if let Ok(uid) = HeaderValue::from_str(uid) {
@@ -143,8 +144,8 @@ fn group_rule(group: &str, resources: &[&str]) -> PolicyRulesWithSubjects {
     }
 }
 
-/// All schemas whose level exists, in the order in which they are tried. A stored one replaces the
-/// built-in one of its name.
+/// All schemas whose priority level exists, in matching order. A stored schema overrides the
+/// built-in schema of the same name.
 fn resolve(
     stored: &[Arc<FlowSchema>],
     levels: &[Arc<PriorityLevelConfiguration>],
@@ -183,7 +184,7 @@ fn resolve(
     all.into_iter().map(Arc::new).collect()
 }
 
-/// Classifies requests by the objects in the watch cache.
+/// Classifies requests using the FlowSchemas and priority levels in the watch cache.
 pub struct Classifier {
     registry: Registry,
     resolved: RwLock<Resolved>,
@@ -201,7 +202,7 @@ impl Classifier {
         Self { registry, resolved: RwLock::new(resolved) }
     }
 
-    /// The schema of a request. The built-in `catch-all` matches every one.
+    /// The first schema that matches a request. The built-in `catch-all` matches every request.
     pub fn classify(&self, user: &User, target: &Attributes) -> Option<Arc<Schema>> {
         let cache = self.registry.cache();
         let schemas = cache.list(&kinds::FLOW_SCHEMA, None);
@@ -241,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn built_in_schemas_separate_nodes_add_ons_and_users() {
+    fn built_in_schemas_assign_levels_by_group() {
         let schemas = resolve(&[], &[]);
         let (pods, call) = (get("a", "pods"), Attributes::path("post", "/etcdserverpb.KV/Put"));
         for (group, target, level) in [
@@ -259,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn the_accounts_of_a_namespace_share_a_flow() {
+    fn service_accounts_share_flow_per_namespace() {
         let flow = |account: &str| {
             tenant(&user(&format!("system:serviceaccount:{account}"), &[])).to_owned()
         };
@@ -269,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn stored_schemas_match_by_precedence_unless_they_dangle() {
+    fn stored_schemas_match_by_precedence_skipping_dangling() {
         let schema = |name: &str, precedence: i32, level: &str| -> Value {
             json!({"metadata": {"name": name}, "spec": {
                 "matchingPrecedence": precedence, "priorityLevelConfiguration": {"name": level},

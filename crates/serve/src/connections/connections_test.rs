@@ -6,7 +6,7 @@ use tokio::task::JoinHandle;
 
 use super::*;
 
-/// A connection that is served, seen from its client.
+/// Serves an in-memory connection. Returns the client end and the server task.
 fn connected() -> (DuplexStream, JoinHandle<Result<(), ConnectionError>>) {
     let (client, server) = tokio::io::duplex(64 * 1024);
     let service = tower::service_fn(|_: Request<Incoming>| async {
@@ -18,7 +18,7 @@ fn connected() -> (DuplexStream, JoinHandle<Result<(), ConnectionError>>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_client_that_says_nothing_is_not_waited_for() {
+async fn silent_client_hits_handshake_timeout() {
     for said in [&b""[..], b"PRI * HTTP/2.0\r\n"] {
         let (mut client, served) = connected();
         client.write_all(said).await.unwrap();
@@ -28,11 +28,11 @@ async fn a_client_that_says_nothing_is_not_waited_for() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_may_be_opened_in_advance() {
+async fn idle_http2_connection_stays_open() {
     let (client, _served) = connected();
     let opened = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await;
     let (mut requests, connection) = opened.unwrap();
-    // Task "client": ends with the connection.
+    // The task exits when the connection closes.
     tokio::spawn(connection);
     tokio::time::sleep(10 * HANDSHAKE_TIMEOUT).await;
     let request = Request::get("http://localhost/").body(Body::empty()).unwrap();
@@ -40,9 +40,10 @@ async fn a_connection_may_be_opened_in_advance() {
     assert_eq!(response.status(), StatusCode::OK);
 }
 
-/// Light calls and others, answered at once and by other threads, through a pipe that is often full.
+/// Mixes inline and spawned calls, some completing immediately and some on other threads, over a
+/// pipe small enough to fill up often.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_call_is_answered_and_light_ones_in_the_task_of_their_connection() {
+async fn all_calls_complete_and_kv_runs_inline() {
     use http_body_util::BodyExt as _;
     let (client, server) = tokio::io::duplex(700);
     let service = tower::service_fn(|request: Request<Incoming>| async move {
@@ -62,7 +63,7 @@ async fn every_call_is_answered_and_light_ones_in_the_task_of_their_connection()
     ));
     let opened = http2::handshake(TokioExecutor::new(), TokioIo::new(client)).await;
     let (requests, connection) = opened.unwrap();
-    // Task "client": ends with the connection.
+    // The task exits when the connection closes.
     tokio::spawn(connection);
     let call = async |number: usize| {
         let (light, size) = (!number.is_multiple_of(5), number * 101);
@@ -99,7 +100,7 @@ async fn small_server() -> (SocketAddr, tokio_util::sync::DropGuard) {
     (address, cancel.drop_guard())
 }
 
-/// Is a request on this connection answered?
+/// Whether a request on this connection gets a response.
 async fn answers(stream: &mut TcpStream, path: &str) -> bool {
     use tokio::io::AsyncReadExt as _;
     let exchange = async {
@@ -110,7 +111,7 @@ async fn answers(stream: &mut TcpStream, path: &str) -> bool {
 }
 
 #[tokio::test]
-async fn a_flood_displaces_neither_health_checks_nor_established_clients() {
+async fn flood_spares_health_checks_and_established_clients() {
     for flood_path in [None, Some("/livez"), Some("/work")] {
         let (address, _server) = small_server().await;
         let connect = async || TcpStream::connect(address).await.unwrap();

@@ -12,10 +12,10 @@ use std::task::{Context, Poll};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
-/// Held back at most: a full TLS record.
+/// Maximum buffered output: one full TLS record.
 const BUFFER_BYTES: usize = 16 << 10;
 
-/// A connection; its clones are the same one.
+/// A connection with write coalescing. Clones share the connection.
 pub(super) struct Corked<I>(Arc<Mutex<Stream<I>>>);
 
 struct Stream<I> {
@@ -30,26 +30,28 @@ impl<I> Clone for Corked<I> {
 }
 
 impl<I: AsyncWrite + Unpin> Corked<I> {
-    /// Holds nothing back yet.
+    /// Starts uncorked, so writes pass straight through.
     pub fn new(io: I) -> Self {
         let io = BufWriter::with_capacity(BUFFER_BYTES, io);
         Self(Arc::new(Mutex::new(Stream { io, corked: false })))
     }
 
-    /// From now on only [`Self::flushing`] flushes, so all writes must be of the future given to it. Not
-    /// for HTTP/1.1, whose connections go to other tasks when they are upgraded.
+    /// Starts buffering. Afterwards only [`Self::flushing`] flushes, so all writes must come from
+    /// the future passed to it. Do not use for HTTP/1.1, whose connections move to other tasks on
+    /// upgrade.
     pub fn cork(&self) {
         self.0.lock().corked = true;
     }
 
-    /// Runs `writer`, and flushes each time that it has done what it can. It must write with the waker
-    /// that it is polled with: a full socket remembers only one.
+    /// Runs `writer` and flushes after each poll. `writer` must write with the waker it is polled
+    /// with, because a full socket stores only one waker.
     pub async fn flushing<T>(&self, writer: impl Future<Output = T>) -> io::Result<T> {
         let mut writer = pin!(writer);
         let turn = |context: &mut Context<'_>| {
             let ended = writer.as_mut().poll(context);
             let stream = &mut *self.0.lock();
-            // An orderly end has flushed by its shutdown, and no other one waits for the client.
+            // Ignore the flush result once the writer is done: a graceful close has already flushed
+            // in its shutdown, and any other close does not wait for the client.
             if stream.corked
                 && let Poll::Ready(Err(error)) = Pin::new(&mut stream.io).poll_flush(context)
                 && ended.is_pending()

@@ -4,7 +4,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, duplex};
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn what_is_written_in_one_turn_leaves_at_its_end() {
+async fn corked_writes_flush_after_each_poll() {
     let (mut client, server) = duplex(1024);
     let corked = Corked::new(server);
     let mut server = corked.clone();

@@ -27,7 +27,7 @@ pub(super) struct InlineExecutor(Arc<Mutex<NewCalls>>);
 struct NewCalls {
     next_is_light: bool,
     light: Vec<BoxFuture<'static, ()>>,
-    /// Each spawned call holds a clone until it ends.
+    /// Counts spawned calls: each holds a clone until it finishes.
     spawned: Arc<()>,
 }
 
@@ -37,7 +37,7 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for InlineE
         if std::mem::take(&mut new.next_is_light) {
             new.light.push(Box::pin(call));
         } else {
-            // Task "call": when it fails, its stream is reset.
+            // If the task fails, its HTTP/2 stream is reset.
             let counted = Arc::clone(&new.spawned);
             tokio::spawn(call.map(|()| drop(counted)));
         }
@@ -45,8 +45,8 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for InlineE
 }
 
 impl InlineExecutor {
-    /// The request that hyper is just showing to the service, and executes next, never keeps its thread
-    /// for long.
+    /// Marks the request that hyper is passing to the service, and will execute next, to run
+    /// inline. The request must not block its thread for long.
     pub fn next_is_light(&self) {
         self.0.lock().next_is_light = true;
     }
@@ -56,7 +56,7 @@ impl InlineExecutor {
         Arc::strong_count(&self.0.lock().spawned) - 1
     }
 
-    /// Runs the connection, and until it ends the light calls.
+    /// Drives the connection and its inline calls until the connection closes.
     pub async fn beside<T>(&self, connection: impl Future<Output = T>) -> T {
         let mut connection = pin!(connection);
         let mut light = FuturesUnordered::new();
@@ -66,9 +66,11 @@ impl InlineExecutor {
             task.waker.register(context.waker());
             task.running.store(true, SeqCst);
             for _ in 0..ROUNDS_PER_POLL {
-                // Twice: `FuturesUnordered` wakes itself when it has looked at all that it has.
+                // Poll up to twice, because `FuturesUnordered` wakes itself after polling all of
+                // its futures.
                 for _ in (0..2).take_while(|_| calls.woken.swap(false, SeqCst)) {
-                    // The budget of one task is too small for hundreds; their number is limited.
+                    // Tokio's per-task cooperative budget is too small for hundreds of calls.
+                    // Opting out is safe because their number is bounded.
                     let all = tokio::task::unconstrained(light.by_ref().count());
                     let _ = pin!(all).poll(&mut Context::from_waker(&calls_waker));
                 }
@@ -82,7 +84,8 @@ impl InlineExecutor {
                     light.extend(new.drain(..));
                 }
             }
-            // In this order, the reverse of `wake_by_ref`: one of the two sees the other.
+            // Clear `running` before reading `woken`, the reverse of `wake_by_ref`, so that no
+            // wake-up is lost.
             task.running.store(false, SeqCst);
             if io.woken.load(SeqCst) || calls.woken.load(SeqCst) {
                 context.waker().wake_by_ref();
@@ -90,7 +93,7 @@ impl InlineExecutor {
             Poll::Pending
         };
         let ended = poll_fn(turn).await;
-        // They hold this executor, and would keep each other alive.
+        // Unstarted calls hold a reference to this executor. Drop them to break the cycle.
         let unstarted = std::mem::take(&mut self.0.lock().light);
         drop(unstarted);
         ended
@@ -138,7 +141,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_spawned_call_counts_until_it_ends() {
+    async fn spawned_call_is_counted_until_finished() {
         let calls = InlineExecutor::default();
         let (end, ended) = oneshot::channel::<()>();
         calls.execute(ended.map(drop));

@@ -19,22 +19,22 @@ const FRAME_HEADER: usize = 9;
 const HEADERS: u8 = 1;
 const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
-/// Longer frames are refused by hyper (the default of SETTINGS_MAX_FRAME_SIZE).
+/// hyper rejects longer frames (the default SETTINGS_MAX_FRAME_SIZE).
 const MAX_FRAME: usize = 16_384;
 /// Index of `:authority` in HPACK's static table.
 const AUTHORITY: usize = 1;
-/// What stands in for the URL: an HPACK string of 9 bytes, not Huffman coded.
+/// The value that replaces the URL: a 9-byte HPACK string without Huffman coding.
 const REPLACEMENT: &[u8] = b"\x09localhost";
 /// Read size while a connection is being scanned.
 const READ_CHUNK_BYTES: usize = 8 * 1024;
 
-/// What is known of a connection.
+/// The scanner's state for one connection.
 enum Mode {
-    /// Nothing yet.
+    /// The HTTP version is not known yet.
     Preface,
-    /// HTTP/2; so many bytes of a frame without interest are still to come.
+    /// Scanning HTTP/2 frames. `passing` is the number of bytes left to skip in the current frame.
     Frames { passing: usize, first: bool },
-    /// Nothing more to look for.
+    /// Scanning is done; all bytes pass through.
     Pass,
 }
 
@@ -43,20 +43,20 @@ pub(crate) struct AuthorityRewrite<I> {
     inner: I,
     mode: Mode,
     known: Arc<Notify>,
-    /// Read, not looked at yet.
+    /// Bytes read but not yet scanned.
     input: BytesMut,
-    /// Looked at, not handed out yet.
+    /// Bytes scanned but not yet returned to the reader.
     output: BytesMut,
 }
 
 impl<I> AuthorityRewrite<I> {
-    /// `known` is told when it is clear which version of HTTP the client speaks.
+    /// `known` is notified once the client's HTTP version is detected.
     pub fn new(inner: I, known: Arc<Notify>) -> Self {
         let (input, output) = (BytesMut::new(), BytesMut::new());
         Self { inner, mode: Mode::Preface, known, input, output }
     }
 
-    /// Moves what can be judged from the input to the output.
+    /// Scans as much input as possible and moves it to the output.
     fn scan(&mut self) {
         let new = matches!(self.mode, Mode::Preface);
         while let Some(length) = self.scan_step() {
@@ -68,7 +68,7 @@ impl<I> AuthorityRewrite<I> {
         }
     }
 
-    /// How many bytes of the input are done; `None` when more must come first.
+    /// Returns the number of input bytes to pass through; `None` if more input is needed.
     fn scan_step(&mut self) -> Option<usize> {
         let available = self.input.len();
         if available == 0 {
@@ -113,7 +113,7 @@ impl<I> AuthorityRewrite<I> {
                         self.output.extend_from_slice(&frame);
                     }
                 }
-                // What the frame was is out already; go on behind it.
+                // The frame is already in the output; continue with the next one.
                 Some(0)
             }
         }
@@ -141,7 +141,7 @@ impl<I: AsyncRead + Unpin> AsyncRead for AuthorityRewrite<I> {
             let mut read = ReadBuf::new(&mut chunk);
             ready!(Pin::new(&mut this.inner).poll_read(context, &mut read))?;
             if read.filled().is_empty() {
-                // The end: what was held back is handed out as it is.
+                // At EOF, pass any buffered bytes through unchanged.
                 this.mode = Mode::Pass;
                 if this.input.is_empty() {
                     return Poll::Ready(Ok(()));
@@ -183,7 +183,7 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for AuthorityRewrite<I> {
     }
 }
 
-/// A HEADERS frame with a proper authority, when it had a URL there.
+/// Rewrites a HEADERS frame whose `:authority` is a URL; `None` for any other frame.
 fn rewritten(frame: &[u8]) -> Option<Vec<u8>> {
     let flags = frame[4];
     let mut at = FRAME_HEADER + usize::from(flags & PADDED != 0);
@@ -198,14 +198,14 @@ fn rewritten(frame: &[u8]) -> Option<Vec<u8>> {
     Some(better)
 }
 
-/// A reader of HPACK fields (RFC 7541) that skips what it reads.
+/// A cursor over an HPACK header block (RFC 7541).
 struct Block<'b> {
     bytes: &'b [u8],
     at: usize,
 }
 
 impl Block<'_> {
-    /// Where the value of `:authority` is, when it is a URL.
+    /// The byte range of the `:authority` value, if it is a URL.
     fn find_url(&mut self) -> Option<(usize, usize)> {
         loop {
             let kind = *self.bytes.get(self.at)?;
@@ -248,7 +248,7 @@ impl Block<'_> {
         None
     }
 
-    /// Is it Huffman coded, and its bytes.
+    /// Reads a string literal. Returns its Huffman flag and raw bytes.
     fn string(&mut self) -> Option<(bool, &[u8])> {
         let huffman = *self.bytes.get(self.at)? & 0x80 != 0;
         let length = self.integer(7)?;
@@ -258,7 +258,8 @@ impl Block<'_> {
     }
 }
 
-/// Begins the value with "http://" or "https://"? Huffman coded these are 41 and 46 bits long.
+/// Whether the value starts with `http://` or `https://`. Huffman-coded, these prefixes are 41 and
+/// 46 bits long.
 fn is_url(huffman: bool, text: &[u8]) -> bool {
     if !huffman {
         return text.starts_with(b"http://") || text.starts_with(b"https://");

@@ -10,7 +10,7 @@ fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags, 0, 0, 0, 1], payload].concat()
 }
 
-/// `:method: POST`, `:authority`, and something after it.
+/// A header block with `:method: POST`, `:authority` and one trailing field.
 fn headers(authority: &[u8]) -> Vec<u8> {
     let length = u8::try_from(authority.len()).unwrap();
     [&[0x83, 0x41, length], authority, &[0x86]].concat()
@@ -23,7 +23,7 @@ fn coded() -> Vec<u8> {
     [&[0x83, 0x41, 0x80 | 8][..], &CODED, &[0x86]].concat()
 }
 
-/// What hyper reads when the bytes come in pieces of this size.
+/// Feeds `bytes` through the rewriter in chunks of `piece` bytes and returns the output.
 async fn read(bytes: &[u8], piece: usize) -> Vec<u8> {
     let mut builder = tokio_test_io(bytes, piece);
     let mut all = Vec::new();
@@ -45,7 +45,7 @@ fn connection(frames: &[Vec<u8>]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn urls_become_authorities_in_every_request_of_the_connection() {
+async fn rewrites_url_authority_in_every_request() {
     let good = headers(b"localhost");
     let settings = frame(4, 0, &[0; 18]);
     for bad in [headers(b"http://127.0.0.1:7001"), headers(b"https://m1:7001"), coded()] {
@@ -71,10 +71,10 @@ async fn urls_become_authorities_in_every_request_of_the_connection() {
 }
 
 #[tokio::test]
-async fn all_else_passes_unchanged() {
+async fn other_traffic_passes_through_unchanged() {
     let proper = connection(&[
         frame(1, 4, &headers(b"127.0.0.1:7001")),
-        // Not looked at any more.
+        // Not rewritten, because the first request had a valid authority.
         frame(1, 4, &headers(b"http://late")),
     ]);
     let path = [&[0x04, 7][..], b"http://", &[0x86]].concat();
@@ -91,7 +91,7 @@ async fn all_else_passes_unchanged() {
 
 proptest! {
     #[test]
-    fn no_bytes_break_it(
+    fn arbitrary_input_does_not_panic(
         bytes in proptest::collection::vec(any::<u8>(), 0..200),
         block in any::<bool>(),
         flags in any::<u8>(),

@@ -39,7 +39,7 @@ use yield_first::YieldBeforePoll;
 
 /// HTTP/2 ping interval and timeout: a dead connection is detected within twice this.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// The same for HTTP/1.1, which has no pings: TCP's own.
+/// TCP keepalive settings, which detect dead connections for HTTP/1.1, since it has no pings.
 const TCP_IDLE: Duration = Duration::from_secs(10);
 const TCP_INTERVAL: Duration = Duration::from_secs(5);
 /// Sent data must be acknowledged within this time.
@@ -47,7 +47,8 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout for the TLS handshake, and again for the first bytes that reveal the HTTP version. After
 /// that a client may stay idle.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a caller with a revoked certificate stays connected, to be told why it is refused.
+/// How long a client with a revoked certificate stays connected, so that it can receive the
+/// rejection reason.
 const REFUSED_LINGER: Duration = Duration::from_secs(10);
 /// Longest gap between two requests on an HTTP/1.1 connection.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
@@ -62,15 +63,16 @@ const BATCHING_THRESHOLD: usize = 4;
 /// Open calls at which a connection batches even on an idle master, because one write can wake all
 /// of its watches.
 const BATCHING_CALLS: usize = 16;
-/// Open requests on one connection.
+/// Maximum concurrent HTTP/2 streams per connection.
 const MAX_CALLS_PER_CONNECTION: u32 = 4096;
 
-/// Whether the path is of etcd's KV service, whose calls are frequent and cheap.
+/// Whether the path belongs to etcd's KV service, whose calls are frequent and cheap.
 pub fn is_etcd_kv(path: &str) -> bool {
     path.starts_with("/etcdserverpb.KV/")
 }
 
-/// Serves until `cancel`, then takes no more connections and waits a moment for open requests.
+/// Serves until `cancel` fires, then stops accepting connections and briefly drains in-flight
+/// requests.
 pub async fn serve<S>(
     listener: TcpListener,
     tls: Option<Gate>,
@@ -94,7 +96,8 @@ pub async fn serve<S>(
         let is_busy = move || {
             metrics.in_flight() >= BATCHING_THRESHOLD || open.spawned_calls() >= BATCHING_CALLS
         };
-        // Task "connection": ends with its connection; what fails is the peer's matter.
+        // The task exits when the connection closes. Errors are the client's concern, so they are
+        // logged at debug level only.
         let connection = async move {
             let handle = Arc::clone(&slot.connection);
             let service = service.map_request(move |mut request: Request<Incoming>| {
@@ -127,7 +130,8 @@ pub async fn serve<S>(
             }
         }
     }
-    // Who has connected already may have sent something: to close the port resets them.
+    // Serve the connections in the accept queue too: they may have sent a request, and closing the
+    // listener would reset them.
     for (stream, address) in waiting(listener, max_connections) {
         start(stream, slots.take(address).await, service.clone());
     }
@@ -137,12 +141,12 @@ pub async fn serve<S>(
     }
 }
 
-/// The connections that wait to be accepted, as the system has them and not only as far as the runtime
-/// has heard of them. Nobody listens afterwards.
+/// Drains the kernel's accept queue, including connections that the runtime has not noticed yet,
+/// and closes the listener.
 fn waiting(listener: TcpListener, most: usize) -> Vec<(TcpStream, SocketAddr)> {
     let Ok(listener) = listener.into_std() else { return Vec::new() };
     let accept = || {
-        // It does not block, and ends with the first that is not there.
+        // The listener is non-blocking, so iteration stops when the queue is empty.
         let (stream, address) = listener.accept().ok()?;
         stream.set_nonblocking(true).ok()?;
         Some((TcpStream::from_std(stream).ok()?, address))
@@ -181,8 +185,8 @@ where
     http(Severable::new(stream, invalidated(&peer)), peer, service, calls, end).await
 }
 
-/// Resolves when the connection must end because its certificate is revoked, has expired or has
-/// lost its CA.
+/// Resolves when the connection must close because its certificate is revoked or expired, or its CA
+/// is no longer trusted.
 fn invalidated(peer: &Peer) -> impl Future<Output = String> + use<> {
     let (certificate, refused) = (peer.certificate.clone(), peer.refusal().is_some());
     async move {
@@ -202,7 +206,8 @@ fn prepare(stream: &TcpStream) -> std::io::Result<()> {
     socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
 }
 
-/// `end` says when the connection is to end, and until when a first request is waited for.
+/// Serves HTTP on one connection. `end` resolves at shutdown, with the deadline for the
+/// connection's first request.
 async fn http<I, S>(
     stream: I,
     peer: Peer,
@@ -250,8 +255,8 @@ where
     };
     let end = async {
         let first_request = end.await;
-        // hyper drops a connection on which nothing has been read, and with it what has just been
-        // sent on it.
+        // On shutdown hyper drops a connection that it has not read from yet, which would lose a
+        // request that was just sent.
         let _ = tokio::time::timeout_at(first_request, begun.notified()).await;
     };
     let served = std::pin::pin!(async {

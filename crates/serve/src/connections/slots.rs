@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
-/// One slot in this many is kept from established connections.
+/// One slot in this many is reserved for connections that are not established.
 const RESERVED_SHARE: usize = 16;
-/// Time between two warnings that the limit is reached.
+/// Minimum interval between "connection limit reached" warnings.
 const WARNING_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The connection slots of one listener.
@@ -29,23 +29,23 @@ pub(super) struct Slots {
 #[derive(Default)]
 struct State {
     next_id: u64,
-    /// Connections that may be replaced, oldest first.
+    /// Evictable connections, oldest first.
     replaceable: BTreeMap<u64, Arc<Connection>>,
     established: usize,
     warned: Option<Instant>,
 }
 
-/// An open connection; an extension of its requests.
+/// An open connection, attached to each of its requests as an extension.
 pub struct Connection {
     pub client: SocketAddr,
     id: u64,
     slots: Arc<Slots>,
-    /// Written only under the lock of the slots.
+    /// Written only while holding the `Slots::state` lock.
     established: AtomicBool,
     close: Notify,
 }
 
-/// Frees the slot of a connection when it is dropped.
+/// Guard that frees a connection's slot on drop.
 pub(super) struct Slot {
     pub connection: Arc<Connection>,
     _permit: OwnedSemaphorePermit,
@@ -56,7 +56,8 @@ impl Slots {
         Arc::new(Self { free: Arc::new(Semaphore::new(limit)), limit, state: Mutex::default() })
     }
 
-    /// A slot for a new connection. At the limit this closes another one and waits until it is gone.
+    /// Acquires a slot for a new connection. At the limit, evicts another connection and waits for
+    /// it to close.
     pub async fn take(self: &Arc<Self>, client: SocketAddr) -> Option<Slot> {
         if self.free.available_permits() == 0 {
             self.close_oldest();
@@ -90,7 +91,7 @@ impl Slots {
 }
 
 impl Connection {
-    /// Protects the connection from being replaced, unless only reserved slots are left.
+    /// Protects the connection from eviction, unless only reserved slots are left.
     pub fn establish(&self) {
         if self.established.load(Relaxed) {
             return;
@@ -103,12 +104,12 @@ impl Connection {
         }
     }
 
-    /// Closes the connection at once, with all its requests.
+    /// Closes the connection immediately, aborting its requests.
     pub fn close(&self) {
         self.close.notify_one();
     }
 
-    /// Completes when the connection is to be closed.
+    /// Resolves once [`Self::close`] has been called.
     pub(super) async fn closing(&self) {
         self.close.notified().await;
     }

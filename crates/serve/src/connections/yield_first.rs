@@ -14,12 +14,12 @@ use std::task::{Context, Poll};
 pub(crate) struct YieldBeforePoll<F, B> {
     inner: Pin<Box<F>>,
     busy: B,
-    /// Have the others had their turn?
+    /// Whether the task has already yielded before this poll.
     waited: bool,
 }
 
 impl<F: Future, B: Fn() -> bool> YieldBeforePoll<F, B> {
-    /// `busy` says whether others are likely to answer soon.
+    /// `busy` returns whether more responses are likely to be ready soon.
     pub fn new(inner: F, busy: B) -> Self {
         Self { inner: Box::pin(inner), busy, waited: false }
     }
@@ -31,7 +31,7 @@ impl<F: Future, B: Fn() -> bool + Unpin> Future for YieldBeforePoll<F, B> {
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
         if !self.waited && (self.busy)() {
             self.waited = true;
-            // Its first poll has this task woken when nothing else can go on.
+            // Polling `yield_now` once schedules this task to wake after the other runnable tasks.
             let turn = std::pin::pin!(tokio::task::yield_now());
             if turn.poll(context).is_pending() {
                 return Poll::Pending;

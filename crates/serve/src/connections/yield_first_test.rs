@@ -7,7 +7,8 @@ use super::*;
 
 const ANSWERS: usize = 20;
 
-/// How many answers there are when the first of them is seen: so many can be sent together.
+/// Returns the batch size: the number of responses that are ready when the connection task first
+/// wakes.
 async fn seen_together(busy: bool) -> usize {
     let (answered, woken) = (Arc::new(AtomicUsize::new(0)), Arc::new(Notify::new()));
     let (seen, wake) = (Arc::clone(&answered), Arc::clone(&woken));
@@ -19,7 +20,8 @@ async fn seen_together(busy: bool) -> usize {
     };
     let connection = tokio::spawn(YieldBeforePoll::new(connection, move || busy));
     is_waiting.await.unwrap();
-    // tokio runs next what a task has woken, but only a few in a row: begin anew.
+    // Tokio runs a just-woken task next (LIFO slot), but only a few times in a row. Yield to reset
+    // that count.
     tokio::task::yield_now().await;
     for _ in 0..ANSWERS {
         let (answered, woken) = (Arc::clone(&answered), Arc::clone(&woken));
@@ -31,9 +33,9 @@ async fn seen_together(busy: bool) -> usize {
     connection.await.unwrap()
 }
 
-/// On a worker, as connections are: there tokio runs next what a task has woken.
+/// Runs on a worker thread, as connections do, because only workers run a just-woken task next.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn answers_go_together_when_there_are_many() {
+async fn batches_responses_only_under_load() {
     assert_eq!(tokio::spawn(seen_together(true)).await.unwrap(), ANSWERS);
     assert_eq!(tokio::spawn(seen_together(false)).await.unwrap(), 1, "who is alone would wait");
 }

@@ -1,8 +1,8 @@
 //! Rule coverage: whether a user's rules allow everything that another rule allows.
 //!
-//! A rule allows the product of its groups, resources, verbs and names, which is too large to
-//! enumerate. Values that the same held rules match are equivalent, so only one of them is followed
-//! into the next list. A budget bounds what remains.
+//! A rule allows the Cartesian product of its groups, resources, verbs and names, which is too
+//! large to enumerate. Values matched by the same set of held rules are equivalent, so the search
+//! recurses on only one of them. A step budget bounds the remaining work.
 
 use std::collections::HashSet;
 
@@ -10,16 +10,16 @@ use k8s_openapi::api::rbac::v1::PolicyRule;
 
 use super::{url_matches, value_matches};
 
-/// String comparisons of one check. A long string counts once more for every [`STEP_BYTES`].
+/// Maximum string comparisons per check. A long string costs one extra step per [`STEP_BYTES`].
 const MAX_STEPS: usize = 20_000_000;
 const STEP_BYTES: usize = 64;
 
-/// The check was abandoned.
+/// The check exceeded its step budget.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("comparing its rules with the user's takes more than {MAX_STEPS} steps")]
 pub(crate) struct TooComplex;
 
-/// One of a rule's lists.
+/// Selects one of a rule's list fields.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum List {
     Groups,
@@ -56,7 +56,7 @@ impl List {
     }
 }
 
-/// The rules that a user holds, and the budget for comparing others with them.
+/// The rules that a user holds, and the remaining step budget for coverage checks.
 pub(crate) struct Coverage<'a> {
     held: &'a [PolicyRule],
     steps_left: usize,
@@ -92,7 +92,8 @@ impl<'a> Coverage<'a> {
     ) -> Result<bool, TooComplex> {
         let Some((&list, rest)) = lists.split_first() else { return Ok(!candidates.is_empty()) };
         if list == List::Names {
-            // A rule without names allows all, and only such a rule covers another like it.
+            // A rule without `resourceNames` allows every name, so only another rule without names
+            // can cover it.
             self.spend(candidates.len())?;
             let any_name = candidates.iter().any(|index| list.of(&self.held[*index]).is_empty());
             if any_name || list.of(rule).is_empty() {

@@ -22,7 +22,7 @@ fn everything() -> PolicyRule {
     rule([vec!["*".into()], vec!["*".into()], vec!["*".into()], vec![]])
 }
 
-/// Asks the authorizer about each combination.
+/// Reference implementation: runs the authorizer on every combination of the rule's values.
 fn enumerated(held: &[PolicyRule], rule: &PolicyRule) -> bool {
     let allowed = |wanted: &Attributes| held.iter().any(|held| allows(held, wanted));
     let any_name = ["unlisted".to_owned()];
@@ -71,14 +71,14 @@ proptest! {
 }
 
 #[test]
-fn a_product_costs_the_sum_of_its_lists() {
+fn wide_rule_is_checked_within_budget() {
     let wide = rule([10_000; 4].map(numbered));
     assert_eq!(Coverage::new(&[everything()]).covers(&wide), Ok(true));
 }
 
 #[test]
-fn a_check_ends_at_its_budget() {
-    // Each of these rules tells one value apart from all others.
+fn check_aborts_when_budget_is_exhausted() {
+    // Each rule matches a different value, so no two values are equivalent.
     let mut held = vec![everything()];
     for value in numbered(300) {
         held.push(PolicyRule { api_groups: Some(vec![value.clone()]), ..everything() });

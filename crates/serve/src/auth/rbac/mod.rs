@@ -15,18 +15,18 @@ use quorate_registry::{Registry, View};
 use super::{Attributes, Decision, SERVICE_ACCOUNT_PREFIX, User};
 pub(crate) use coverage::Coverage;
 
-/// What gave a rule to a user.
+/// The binding that grants a rule to a user.
 struct Source<'a> {
-    /// `RoleBinding`
+    /// `RoleBinding` or `ClusterRoleBinding`.
     kind: &'static str,
-    /// Of the binding; "" for those of the whole cluster.
+    /// The binding's namespace; empty for a ClusterRoleBinding.
     namespace: &'a str,
     name: &'a str,
     role: &'a RoleRef,
     subject: &'a Subject,
 }
 
-/// In Kubernetes' words: `RoleBinding "x/ns" of ClusterRole "y" to User "z"`
+/// Uses Kubernetes' format: `RoleBinding "x/ns" of ClusterRole "y" to User "z"`.
 impl fmt::Display for Source<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { kind, namespace, name, role, subject } = self;
@@ -46,7 +46,7 @@ struct Visited {
 /// Called for each rule until it returns `Break`.
 type RuleVisitor<'a> = &'a mut dyn FnMut(&PolicyRule, &Source<'_>) -> ControlFlow<()>;
 
-/// Does any role that is bound to the user allow this?
+/// Allows the request if any role bound to the user allows it.
 pub(crate) fn decide(registry: &Registry, user: &User, wanted: &Attributes) -> Decision {
     let mut reason = None;
     let _ = registry.cache().read(|view| {
@@ -61,7 +61,7 @@ pub(crate) fn decide(registry: &Registry, user: &User, wanted: &Attributes) -> D
     Decision { allowed: reason.is_some(), reason: reason.unwrap_or_default() }
 }
 
-/// Everything that a user may do in a namespace (or in none).
+/// All rules that apply to a user in a namespace, or cluster-wide if `namespace` is empty.
 pub(crate) fn rules_of(view: &View, user: &User, namespace: &str) -> Vec<PolicyRule> {
     let mut rules = Vec::new();
     let _ = visit(view, user, namespace, &mut |rule, _| {
@@ -99,7 +99,7 @@ fn visit(view: &View, user: &User, namespace: &str, take: RuleVisitor<'_>) -> Co
     ControlFlow::Continue(())
 }
 
-/// The rules of the role that a binding names; `None` when it is not there.
+/// The rules of the role that a binding references; `None` if the role does not exist.
 pub(crate) fn rules_of_role(
     view: &View,
     role: &RoleRef,
@@ -118,7 +118,7 @@ pub(crate) fn rules_of_role(
     Some(rules)
 }
 
-/// A role that is not there gives nothing.
+/// Visits a role's rules. A missing role grants nothing.
 fn visit_role(
     view: &View,
     role: &RoleRef,
@@ -139,8 +139,8 @@ fn visit_role(
     role.rules.iter().flatten().try_for_each(take)
 }
 
-/// A cluster role's own rules, and those of the roles that it aggregates: they are looked up when
-/// they are asked for, so a change takes effect before the controller has copied it.
+/// Visits a ClusterRole's own rules and those of the roles it aggregates. Aggregation is resolved
+/// at evaluation time, so a change takes effect before the controller has copied the rules.
 fn visit_cluster_role(
     view: &View,
     name: &str,
@@ -193,7 +193,7 @@ fn url_matches(held: &str, wanted: &str) -> bool {
     held.strip_suffix('*').map_or(held == wanted, |prefix| wanted.starts_with(prefix))
 }
 
-/// Does the rule allow this?
+/// Whether the rule allows the request.
 pub fn allows(rule: &PolicyRule, wanted: &Attributes) -> bool {
     let verb = rule.verbs.iter().any(|verb| value_matches(verb, &wanted.verb));
     if !verb {
