@@ -20,7 +20,7 @@ fn of(verb: &str, resource: &str) -> Attributes {
 }
 
 /// The permission required to call a method. `None` if authentication is enough, or if the handler
-/// authorizes the call once the object is known (`grpc/objects.rs`, `nodes/`, `etcd/`).
+/// authorizes the call once the object is known (`grpc/objects.rs`, `nodes/`, `etcd-api`).
 pub fn wanted(path: &str) -> Option<Attributes> {
     let service = path.trim_start_matches('/').split('/').next().unwrap_or_default();
     match (service, path) {
@@ -47,7 +47,7 @@ pub fn wanted(path: &str) -> Option<Attributes> {
         // An unlisted service defaults to administrators only.
         (service, _) if service.starts_with("quorate.") => Some(of("use", service)),
         // Health and reflection need no permission; the etcd services do their own authorization
-        // (`etcd/access.rs`).
+        // (`etcd-api`).
         _ => None,
     }
 }
