@@ -18,7 +18,7 @@ use tower::BoxError;
 /// own deadline starts only afterwards.
 pub(crate) struct DeadlineBody<B> {
     body: B,
-    /// Most bodies are there when they are asked for, and have none.
+    /// The timeout, created only when a read has to wait. Most bodies are ready immediately.
     late: Option<Pin<Box<Sleep>>>,
 }
 

@@ -20,7 +20,7 @@ use super::*;
 const GRPC: (&str, &str) = ("content-type", "application/grpc");
 const PODS: &str = "/api/v1/namespaces/default/pods";
 
-/// The authorizer of a master that has just started.
+/// The authorizer and registry of a newly started master.
 struct Fixture {
     auth: Arc<Auth>,
     registry: Registry,
@@ -47,19 +47,19 @@ async fn succeed(_: Request<Body>) -> Result<Response<Body>, Infallible> {
     Ok(Response::new(Body::empty()))
 }
 
-/// A request of somebody whom the connection knows.
+/// Builds a request on a connection that is authenticated as `user`.
 fn by(user: &User) -> Builder {
     Request::builder()
         .extension(Arc::new(Peer { user: Some(Arc::new(user.clone())), ..Peer::default() }))
 }
 
-/// Known, and without any role.
+/// An authenticated user without any roles.
 fn somebody(name: &str) -> User {
     User { name: name.into(), ..User::default() }
 }
 
 #[tokio::test]
-async fn a_header_opens_no_path() {
+async fn grpc_content_type_cannot_bypass_path_authorization() {
     let master = Fixture::new();
     master.auth.catch_up().await;
     let admitted = |path: &str, content_type: &str| {
@@ -72,16 +72,16 @@ async fn a_header_opens_no_path() {
             assert!(!admitted(path, content_type), "{path} as {content_type}");
         }
     }
-    // These ask for themselves.
+    // These handlers do their own authorization.
     assert!(admitted("/quorate.v1.Objects/Get", "application/grpc"));
     assert!(admitted("/etcdserverpb.KV/Range", "application/grpc+proto"));
     assert!(admitted("/api/v1/pods", "application/json"));
 }
 
 #[tokio::test]
-async fn a_master_that_has_not_caught_up_neither_admits_nor_refuses_by_role() {
+async fn returns_503_until_rbac_cache_syncs() {
     let master = Fixture::new();
-    // As where objects are known.
+    // Stands in for a handler that denies access to a resource.
     let service = tower::service_fn(|_: Request<Body>| async {
         Ok::<_, Infallible>(StatusError::forbidden("no role allows it").into_response())
     });
@@ -102,11 +102,11 @@ async fn a_master_that_has_not_caught_up_neither_admits_nor_refuses_by_role() {
     assert_eq!(codes().await, [401, 403, 403, 403]);
 }
 
-/// The clock stands still unless everybody waits.
+/// The paused clock advances only when all tasks are idle.
 #[tokio::test(start_paused = true)]
-async fn a_call_whose_message_does_not_come_ends() {
+async fn unary_call_without_body_times_out() {
     let master = Fixture::new();
-    // What tonic makes of a body that it cannot read.
+    // Mimics how tonic reports a body that it cannot read.
     let service = tower::service_fn(|request: Request<Body>| async {
         let read = axum::body::to_bytes(request.into_body(), 1024).await;
         let status = read.map_or_else(|error| Status::from_error(error.into()), |_| Status::ok(""));
@@ -126,14 +126,14 @@ async fn a_call_whose_message_does_not_come_ends() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flood_waits_and_others_do_not() {
+async fn flooding_user_queues_without_blocking_others() {
     let master = Fixture::new();
     master.auth.catch_up().await;
     let mut filter = master.layer(None).layer(tower::service_fn(succeed));
     let mut call = |name: &str, path: &str| {
         filter.call(by(&somebody(name)).uri(path).body(Body::empty()).unwrap())
     };
-    // Each keeps its seats until it is polled.
+    // Each request holds its seats until its future is polled.
     let lists = MAX_IN_FLIGHT / USER_SHARE_DIVISOR / LIST_SEATS;
     let mut flood: Vec<_> = (0..lists).map(|_| call("jane", PODS)).collect();
     let waiting = call("jane", PODS);
@@ -149,7 +149,7 @@ async fn a_flood_waits_and_others_do_not() {
 }
 
 #[tokio::test]
-async fn users_cannot_take_the_streams_of_nodes() {
+async fn users_cannot_exhaust_streams_reserved_for_nodes() {
     let master = Fixture::new();
     let take = |user: &User| {
         Permit::take(&master.metrics, true, &Caller::of(Arc::new(user.clone())), None).ok()
@@ -160,7 +160,7 @@ async fn users_cannot_take_the_streams_of_nodes() {
         open.extend(std::iter::from_fn(|| take(&somebody(&name.to_string()))));
     }
     assert_eq!(open.len(), MAX_STREAMS / 8 * 7);
-    // A few may share the counter of one of those users.
+    // Try several nodes, because some may hash to the same bucket as one of the users.
     let mut nodes = (0..20).map(|number| somebody(&format!("system:node:{number}")));
     assert!(
         nodes.any(|node| take(&User { groups: vec!["system:nodes".into()], ..node }).is_some())
@@ -168,7 +168,7 @@ async fn users_cannot_take_the_streams_of_nodes() {
 }
 
 #[tokio::test]
-async fn stored_objects_drive_the_limiter() {
+async fn flow_control_objects_configure_the_limiter() {
     let master = Fixture::new();
     master.auth.catch_up().await;
     let mut filter = master.layer(None).layer(tower::service_fn(succeed));
@@ -206,7 +206,7 @@ async fn stored_objects_drive_the_limiter() {
 }
 
 #[tokio::test]
-async fn failed_logins_and_refusals_are_audit_events() {
+async fn failed_logins_and_denials_are_audited() {
     let master = Fixture::new();
     master.auth.catch_up().await;
     let dir = tempfile::tempdir().unwrap();
@@ -233,7 +233,7 @@ async fn failed_logins_and_refusals_are_audit_events() {
     assert!(!text.contains("wrong"), "{text}");
 }
 
-/// Notes the lines of the audit log.
+/// A tracing subscriber that collects audit log lines.
 #[derive(Clone, Default)]
 struct Lines(Arc<Mutex<Vec<String>>>);
 
@@ -261,7 +261,7 @@ impl Subscriber for Lines {
 }
 
 #[tokio::test]
-async fn changes_are_written_down_whoever_makes_them_and_waits_for_them() {
+async fn logs_mutations_including_impersonated_and_abandoned() {
     let lines = Lines::default();
     let _written = tracing::subscriber::set_default(lines.clone());
     let master = Fixture::new();

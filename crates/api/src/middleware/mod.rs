@@ -37,7 +37,7 @@ use body_timeout::DeadlineBody;
 use metrics::Observation;
 pub(crate) use metrics::RequestMetrics;
 
-/// Calls that stay open as long as the client likes.
+/// Long-running gRPC methods, which stay open as long as the client wants.
 const STREAMS: &[&str] = &[
     "/quorate.v1.Objects/Watch",
     "/quorate.v1.Nodes/Session",
@@ -55,11 +55,11 @@ const STREAMS: &[&str] = &[
     "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
 ];
 
-/// A master that has not caught up this long after its start probably has no quorum.
+/// A master that has not synced this long after startup probably has no quorum.
 const SYNC_GRACE: Duration = Duration::from_secs(10);
 
-/// What a master serves before it knows the current roles: its own condition, and the sessions that
-/// carry heartbeats. Its cache may still hold accounts and bindings that have been deleted.
+/// Paths served before the RBAC cache has synced: the master's own status, and the node sessions
+/// that carry heartbeats. Until then the cache may still hold deleted accounts and bindings.
 const SERVED_BEFORE_SYNC: &[&str] = &[
     "/metrics",
     "/quorate.v1.Cluster/Status",
@@ -70,8 +70,8 @@ const SERVED_BEFORE_SYNC: &[&str] = &[
     "/grpc.health.v1.Health/Watch",
 ];
 
-/// Is it a method of gRPC, `/package.Service/Method`? Of other paths that are served none has a dot
-/// in its first part.
+/// Whether the path is a gRPC method, `/package.Service/Method`. No other served path has a dot in
+/// its first segment.
 fn is_method(path: &str) -> bool {
     path.split('/').nth(1).is_some_and(|service| service.contains('.'))
 }
@@ -82,11 +82,12 @@ fn is_stream(path: &str) -> bool {
 
 /// How the middleware treats a request.
 struct RequestClass {
-    /// By its path as well: what its header says opens no other.
+    /// Requires a gRPC path as well as the content type, so the header alone cannot bypass
+    /// authorization of other paths.
     grpc: bool,
-    /// Does it stay open as long as the client likes?
+    /// Whether the request is long-running: it stays open as long as the client wants.
     stream: bool,
-    /// May it be answered to anybody?
+    /// Whether the path is served without authentication.
     public: bool,
 }
 
@@ -100,7 +101,8 @@ impl RequestClass {
         Self { grpc, stream, public: !grpc && rest::is_public(path) }
     }
 
-    /// A call of gRPC that is no stream begins when all of it is there, and only then its time.
+    /// Adds a read timeout to the body of a unary gRPC call, because the handler and its deadline
+    /// start only once the whole message has arrived.
     fn body<B>(&self, body: B) -> Body
     where
         B: http_body::Body<Data = bytes::Bytes> + Send + Unpin + 'static,
@@ -109,7 +111,8 @@ impl RequestClass {
         if self.grpc && !self.stream { Body::new(DeadlineBody::new(body)) } else { Body::new(body) }
     }
 
-    /// What FlowSchemas are matched against. A gRPC call is a path, because its message comes later.
+    /// The attributes that FlowSchemas are matched against. A gRPC call is matched by path, because
+    /// its message has not been read yet.
     fn target<B>(&self, request: &Request<B>) -> Attributes {
         let (method, uri) = (request.method(), request.uri());
         match (!self.grpc).then(|| rest::resource_request(method, uri)).flatten() {
@@ -125,7 +128,8 @@ impl RequestClass {
         StatusError::new(StatusCode::UNAUTHORIZED, "Unauthorized", text).into_response()
     }
 
-    /// This master does not know yet whether the caller may do this.
+    /// The response for a request that cannot be authorized yet because the RBAC cache has not
+    /// synced.
     fn not_ready(&self, auth: &Auth) -> Response<Body> {
         let text = "RBAC cache not synced yet; retry";
         if self.grpc {
@@ -134,13 +138,12 @@ impl RequestClass {
         if auth.age() < SYNC_GRACE {
             return StatusError::unavailable(text).into_response();
         }
-        // Without Retry-After, so that kubectl reports it instead of trying ten more times.
+        // Omit Retry-After, so that kubectl reports the error instead of retrying ten times.
         let text = "this master has not reached a quorum since it started; see `quorate status`";
         StatusError::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", text)
             .into_response()
     }
 
-    /// The caller is known and may not do this.
     fn forbidden(&self, text: &str) -> Response<Body> {
         if self.grpc {
             return status(Code::PermissionDenied, "Forbidden", text).into_http();
@@ -195,14 +198,15 @@ impl RequestFilterLayer {
 }
 
 impl Shared {
-    /// Takes a request's permit, and finds the FlowSchema that its response is to name.
+    /// Acquires the request's permit and returns the matched FlowSchema for the response headers.
     fn admit<B>(
         &self,
         class: &RequestClass,
         request: &Request<B>,
         caller: &Caller,
     ) -> (Result<Permit, Overloaded>, Option<Arc<Schema>>) {
-        // An administrator's calls are exempt, and etcd's are too cheap to be classified for nothing.
+        // gRPC calls from `system:masters` are exempt anyway. Skip classification, which is
+        // significant overhead for cheap etcd calls.
         let is_exempt = class.grpc && caller.user.is_in(MASTERS);
         let target = (!is_exempt).then(|| class.target(request));
         let matched =
@@ -255,7 +259,7 @@ where
             entry.refused(&mut refused, &class);
             return Box::pin(async move { Ok(observation.finish(*refused)) });
         }
-        // Health checks are answered however many other requests there are.
+        // Public paths such as health checks bypass the concurrency limits.
         let counted = entry.caller.as_ref().filter(|_| !class.public);
         let (permit, schema) = counted.map(|it| self.shared.admit(&class, &request, it)).unzip();
         let (mut permit, schema) = (permit.transpose(), schema.flatten());
@@ -267,7 +271,7 @@ where
             identify(&mut request, caller);
         }
         let request = request.map(|body| class.body(body));
-        // The one that is ready goes with the request.
+        // Use the service that `poll_ready` was called on, and leave the clone in its place.
         let spare = self.inner.clone();
         let mut inner = std::mem::replace(&mut self.inner, spare);
         let start = Instant::now();
@@ -312,7 +316,7 @@ where
     }
 }
 
-/// Tells the handlers who the caller is.
+/// Adds the caller's identity to the request extensions for the handlers.
 fn identify<B>(request: &mut Request<B>, caller: &Caller) {
     request.extensions_mut().insert(Arc::clone(&caller.user));
     let peer = request.extensions().get::<Arc<Peer>>();
@@ -324,9 +328,9 @@ fn identify<B>(request: &mut Request<B>, caller: &Caller) {
     }
 }
 
-/// Sets `caller` as far as it is known, also if the request is then refused. It stays `None` for an
-/// anonymous request for a public path. gRPC methods and plain paths are authorized here, resources
-/// where they are known.
+/// Authenticates the request and authorizes gRPC methods and non-resource paths; the handlers
+/// authorize resources. Sets `caller` once it is known, even if the request is then denied. It
+/// stays `None` for an anonymous request to a public path.
 fn authenticate<B>(
     auth: &Auth,
     class: &RequestClass,
@@ -359,7 +363,8 @@ fn authenticate<B>(
     }
     *caller = Some(Caller::of(Arc::clone(&user)));
     let caller = caller.insert(auth.impersonate(user, request.headers()).map_err(refused)?);
-    // Whatever the body is said to be: what counts is which service will answer.
+    // Check regardless of the content type, because the path decides which service handles the
+    // request.
     auth.require_call(&caller.user, path).map_err(refused)?;
     if !class.grpc && !class.public && method.is_none() && !path.starts_with("/api") {
         let verb = request.method().as_str().to_ascii_lowercase();
@@ -368,7 +373,8 @@ fn authenticate<B>(
     Ok(())
 }
 
-/// gRPC reports a message over the limit as OUT_OF_RANGE, which is our "revision is gone".
+/// Rewrites tonic's OUT_OF_RANGE for an oversized message, because in this API that code means a
+/// compacted revision.
 fn reword(response: Response<Body>, path: &str) -> Response<Body> {
     let too_large = Status::from_header_map(response.headers()).is_some_and(|status| {
         status.code() == Code::OutOfRange && status.message().contains("message length too large")

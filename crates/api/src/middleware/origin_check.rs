@@ -4,11 +4,11 @@
 use axum::http::{Request, Version};
 use quorate_net_util::{CrossOrigin, check_origin};
 
-/// Refuses what a browser sends for a page of somebody else. Browsers speak HTTP/2 over TLS only, so
-/// that gRPC's calls are not looked at, and clients may give any authority there.
+/// Rejects cross-origin browser requests. HTTP/2 requests, including gRPC, are not checked and may
+/// use any authority, because browsers speak HTTP/2 only over TLS.
 ///
 /// # Errors
-/// The text of the refusal.
+/// The rejection message for the client.
 pub(crate) fn check<B>(request: &Request<B>) -> Result<(), String> {
     if request.version() >= Version::HTTP_2 {
         return Ok(());

@@ -8,7 +8,7 @@ fn refused(request: Builder) -> bool {
 }
 
 #[test]
-fn only_names_of_this_machine_are_answered() {
+fn accepts_only_loopback_host_names() {
     let to = |host: &str| refused(Request::get("/api").header(HOST, host));
     for host in ["127.0.0.1:7001", "127.8.0.2", "[::1]:7001", "localhost", "m1.LOCALHOST:80"] {
         assert!(!to(host), "{host}");
@@ -22,7 +22,7 @@ fn only_names_of_this_machine_are_answered() {
 }
 
 #[test]
-fn only_pages_of_the_master_itself_could_ask_for_something() {
+fn rejects_cross_origin_requests() {
     let from = |origin: &str| {
         refused(Request::post("/api").header(HOST, "127.0.0.1:7001").header(ORIGIN, origin))
     };

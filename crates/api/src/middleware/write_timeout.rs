@@ -17,7 +17,8 @@ use quorate_serve::response_body::{CHUNK_BYTES, Chunked};
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 
-/// The client must take each chunk within this time, and the whole response within the next.
+/// The client must read each chunk within this time, and the whole response within
+/// [`TOTAL_TIMEOUT`].
 const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
@@ -38,7 +39,8 @@ pub(crate) fn with_timeout(
 ) -> Response<Body> {
     response.map(|body| {
         let (sender, receiver) = mpsc::channel(1);
-        // Task "large response": when it fails, the client gets an error instead of the rest.
+        // Task "large response": if it fails, the client gets an error instead of the rest of the
+        // body.
         tokio::spawn(async move {
             let _permit = permit;
             if timeout(TOTAL_TIMEOUT, send(body, &sender)).await != Ok(Err(Stop::Dropped)) {
@@ -60,7 +62,7 @@ pub(crate) fn with_timeout(
 
 #[derive(PartialEq, Eq)]
 enum Stop {
-    /// hyper has sent the body, or the client has gone.
+    /// hyper has sent the whole body, or the client has disconnected.
     Dropped,
     Stalled,
 }

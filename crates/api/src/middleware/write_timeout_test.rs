@@ -5,7 +5,8 @@ use tokio::sync::oneshot;
 
 use super::*;
 
-/// A body of so many chunks, how many have been made, and what ends when its permit is dropped.
+/// Returns a body of `chunks` chunks, a count of the chunks produced so far, and a receiver that
+/// closes when the permit is dropped.
 fn response(chunks: usize) -> (Body, Arc<AtomicUsize>, oneshot::Receiver<()>) {
     let made = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&made);
@@ -19,7 +20,7 @@ fn response(chunks: usize) -> (Body, Arc<AtomicUsize>, oneshot::Receiver<()>) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_stalled_reader_holds_two_chunks_and_then_gets_an_error() {
+async fn stalled_reader_times_out_with_bounded_buffering() {
     let (body, made, released) = response(1000);
     timeout(2 * STALL_TIMEOUT, released).await.unwrap().unwrap_err();
     assert_eq!(made.load(SeqCst), 2);
@@ -27,7 +28,7 @@ async fn a_stalled_reader_holds_two_chunks_and_then_gets_an_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_reader_is_served_until_the_total_timeout() {
+async fn slow_reader_is_served_until_total_timeout() {
     for (chunks, complete) in [(10, true), (1000, false)] {
         let (mut body, _, released) = response(chunks);
         let mut read = 0;

@@ -32,23 +32,24 @@ use self::route::Route;
 pub(crate) use self::route::{Endpoint, ready_endpoints};
 pub(crate) use self::tunnel::Tunnel;
 
-/// Endpoints that one call tries to connect to.
+/// Maximum number of endpoints that one call tries to connect to.
 const MAX_ATTEMPTS: usize = 3;
-/// Connect timeout for an endpoint when another can be tried, and for the last one.
+/// Connect timeout when another endpoint can still be tried. The last attempt gets
+/// [`CONNECT_TIMEOUT`].
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Large enough for a converted page of a list.
+/// Large enough for a list page returned by a conversion webhook.
 const MAX_RESPONSE_BYTES: usize = 16 << 20;
-/// How much of an error response is quoted.
+/// How much of an error response's body is included in the error message.
 const MAX_QUOTED_CHARS: usize = 200;
-/// Idle connections to all servers together.
+/// Maximum number of idle connections across all servers.
 const MAX_IDLE: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A verified TLS connection.
 pub(crate) type Connection = TlsStream<Either<TcpStream, Tunnel>>;
 
-/// The client. Clones share its idle connections.
+/// The outbound HTTPS client. Clones share the idle connection pool.
 #[derive(Clone)]
 pub(crate) struct Outbound(Arc<Inner>);
 
@@ -68,16 +69,18 @@ struct HttpConnection {
 }
 
 impl Outbound {
-    /// Creates the client, and lets the registry call webhooks through it for as long as it exists.
+    /// Creates the client and registers it with the registry for webhook calls, until it is
+    /// dropped.
     pub fn start(registry: &Registry, nodes: Shared) -> Self {
         let inner = Arc::new(Inner { registry: registry.clone(), nodes, idle: Mutex::default() });
         registry.set_remote(Arc::new(WeakOutbound(Arc::downgrade(&inner))));
-        // Task "idle connection reaper": ends with the client. Without it MAX_IDLE stay open.
+        // Task "idle connection reaper": exits when the client is dropped. If it dies, up to
+        // MAX_IDLE connections stay open.
         tokio::spawn(close_idle(Arc::downgrade(&inner)));
         Self(inner)
     }
 
-    /// Opens a connection with one of the target's endpoints. `identity` is the client certificate.
+    /// Connects to one of the target's endpoints. `identity` is the client certificate.
     pub async fn connect(
         &self,
         target: &Target,
@@ -146,7 +149,7 @@ impl Outbound {
         Ok(HttpConnection { target, endpoint, sender, last_used: Instant::now(), _driver })
     }
 
-    /// An idle connection with an endpoint that is still ready.
+    /// Takes an idle connection to an endpoint that is still ready.
     fn take_idle(&self, target: &Target, route: &Route) -> Option<HttpConnection> {
         let mut idle = self.0.idle.lock();
         idle.retain(|connection| !connection.sender.is_closed());
@@ -186,7 +189,7 @@ impl Outbound {
             };
             match sent {
                 Ok(response) => break (connection, response),
-                // The server may have closed it while it was idle.
+                // The server may have closed the idle connection. Retry on a new one.
                 Err(_) if reused => {}
                 Err(error) => return Err(format!("{}: {error}", connection.endpoint)),
             }
@@ -216,7 +219,7 @@ fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
 }
 
-/// Adds the remedy to a certificate error.
+/// Formats a handshake error, adding a hint on how to fix certificate errors.
 fn handshake_error(error: std::io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(tokio_rustls::rustls::Error::InvalidCertificate(_)) => format!(
@@ -248,7 +251,8 @@ impl Remote for Outbound {
     }
 }
 
-/// The registry's handle. A strong one would form a cycle that keeps the store open.
+/// The registry's handle to the client. A strong reference would form a cycle that keeps the store
+/// open.
 struct WeakOutbound(Weak<Inner>);
 
 #[tonic::async_trait]

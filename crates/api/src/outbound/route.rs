@@ -31,7 +31,7 @@ impl fmt::Display for Endpoint {
 
 /// A resolved destination.
 pub(super) struct Route {
-    /// What the certificate must name.
+    /// The name that the server's certificate must be valid for.
     pub server_name: String,
     /// The `Host` header.
     pub authority: String,
@@ -95,7 +95,7 @@ fn service_endpoints(
     Ok(ready)
 }
 
-/// The ready endpoints behind the port of a Service that is called `port_name`.
+/// The ready endpoints of the Service port named `port_name`.
 pub(crate) fn ready_endpoints(
     cache: &Cache,
     namespace: &str,

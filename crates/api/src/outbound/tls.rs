@@ -82,7 +82,7 @@ impl ServerCertVerifier for Verifier {
         let pinned = self.bundle.iter().any(|trusted| trusted[..] == certificate[..]);
         let algorithms = self.algorithms.all;
         match verify_server_cert_signed_by_trust_anchor(&parsed, roots, chain, now, algorithms) {
-            // webpki checks the validity period first, so an expired one is still rejected.
+            // webpki checks the validity period first, so an expired certificate is still rejected.
             Err(Error::InvalidCertificate(
                 CertificateError::Other(_) | CertificateError::UnknownIssuer,
             )) if pinned => {}

@@ -14,21 +14,21 @@ use tokio::io::{DuplexStream, ReadBuf};
 use tokio::sync::oneshot;
 use tokio_util::task::AbortOnDropHandle;
 
-/// Bytes that go to an agent in one message.
+/// Buffer size for each message sent to the agent, in bytes.
 const CHUNK: usize = 64 * 1024;
 
-/// A TCP connection with a pod. Dropping it ends the agent's side.
+/// A TCP connection to a pod. Dropping it closes the agent's side.
 pub(crate) struct Tunnel {
     pipe: DuplexStream,
     _relay: AbortOnDropHandle<()>,
 }
 
 impl Tunnel {
-    /// The receiver gets the agent's error, if the port cannot be reached.
+    /// The returned receiver gets the agent's error if the port is unreachable.
     pub fn new(pod: PodStream) -> (Self, oneshot::Receiver<String>) {
         let (pipe, far) = tokio::io::duplex(CHUNK);
         let (report, failed) = oneshot::channel();
-        // Task "pod tunnel": when it ends, the pipe reads as closed.
+        // Task "pod tunnel": when it exits, reads from the pipe return EOF.
         let relay = AbortOnDropHandle::new(tokio::spawn(relay(pod, far, report)));
         (Self { pipe, _relay: relay }, failed)
     }

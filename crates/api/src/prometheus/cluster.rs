@@ -19,7 +19,7 @@ use serde::Deserialize;
 
 use super::FORMAT;
 
-/// The resources that nodes tell of, each with its unit.
+/// The exported node resources and their units.
 const RESOURCES: [(&str, &str); 3] = [("cpu", "core"), ("memory", "byte"), ("pods", "integer")];
 
 pub(super) async fn answer(registry: Registry) -> Response {
@@ -27,7 +27,7 @@ pub(super) async fn answer(registry: Registry) -> Response {
         let text = "watch cache not synced yet; retry\n";
         return (StatusCode::SERVICE_UNAVAILABLE, text).into_response();
     }
-    // A look at all pods takes a while.
+    // Scanning all pods is slow, so run it on a blocking thread.
     let text = move || render(registry.cache(), registry.metrics());
     match tokio::task::spawn_blocking(text).await {
         Ok(text) => ([(CONTENT_TYPE, FORMAT)], text).into_response(),
@@ -45,7 +45,7 @@ fn render(cache: &Cache, metrics: &Metrics) -> String {
     scrape.finish()
 }
 
-/// All objects of a type; what cannot be decoded is left out, and was logged when it came.
+/// All objects of a type. Skips objects that fail to decode, which were already logged on arrival.
 fn all<T: Typed>(cache: &Cache) -> Vec<(Arc<Object>, Arc<T>)> {
     let objects = cache.list(T::kind(), None).into_iter();
     objects.filter_map(|object| object.typed().ok().map(|typed| (object, typed))).collect()
@@ -129,12 +129,12 @@ struct WorkloadGauges<'t, T> {
 }
 
 impl<'t, T: Typed> WorkloadGauges<'t, T> {
-    /// `label` is that of the name.
+    /// `label` is the label key for the object's name.
     fn new(scrape: &'t mut Scrape, cache: &Cache, label: &'static str) -> Self {
         Self { scrape, objects: all(cache), label }
     }
 
-    /// What an object does not say is 0.
+    /// Adds a gauge. An unset field is exported as 0.
     fn add(&mut self, name: &str, help: &str, number: impl Fn(&T) -> Option<i32>) {
         let samples = self.objects.iter().map(|(object, typed)| {
             let name = (self.label, object.name().to_owned());
@@ -198,7 +198,7 @@ fn pods(scrape: &mut Scrape, cache: &Cache) {
     scrape.family("kube_pod_status_phase", Kind::Gauge, "The phase of a pod.", phases);
     let mut containers = Vec::new();
     for pod in &pods {
-        // The registry has checked it.
+        // The registry has already validated the JSON.
         let seen: PartialPod = serde_json::from_slice(&pod.json).unwrap_or_default();
         containers.extend(seen.status.container_statuses.into_iter().map(|status| (pod, status)));
     }

@@ -63,7 +63,7 @@ async fn cluster(registry: &Registry) {
 }
 
 #[tokio::test]
-async fn objects_are_told_with_the_names_that_dashboards_know() {
+async fn exports_objects_with_kube_state_metrics_names() {
     let cancel = CancellationToken::new();
     let _stop = cancel.clone().drop_guard();
     let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel);
@@ -91,7 +91,7 @@ async fn objects_are_told_with_the_names_that_dashboards_know() {
     ] {
         assert!(text.contains(part), "{part} is not in\n{text}");
     }
-    // Each metric in one piece, with its description before it.
+    // Each metric's samples must be contiguous and follow its HELP line.
     let mut described = Vec::new();
     for line in text.lines().filter(|line| !line.starts_with("# TYPE ")) {
         match line.strip_prefix("# HELP ") {

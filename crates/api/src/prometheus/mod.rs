@@ -24,7 +24,7 @@ pub(crate) struct Sources {
     pub others: Vec<Arc<dyn Collect>>,
 }
 
-/// Adds the routes.
+/// Adds the `/metrics` and `/metrics/cluster` routes.
 pub(crate) fn routes(router: Router, sources: Sources, registry: Registry) -> Router {
     let sources = Arc::new(sources);
     let own =

@@ -26,7 +26,7 @@ fn sources(store: SharedStore) -> Sources {
 }
 
 #[tokio::test]
-async fn every_metric_is_described_once_and_has_a_number() {
+async fn metrics_are_unique_and_well_formed() {
     let text = render(&sources(MemoryStore::new())).await;
     let mut names = BTreeSet::new();
     for metric in text.split("# HELP ").skip(1) {
@@ -50,9 +50,9 @@ async fn every_metric_is_described_once_and_has_a_number() {
     }
 }
 
-/// What it believes is that the last leader still leads.
+/// The partitioned master's local state still names the last leader.
 #[tokio::test]
-async fn a_master_that_is_cut_off_has_no_leader() {
+async fn partitioned_master_reports_no_leader() {
     let store = FaultyStore::new(MemoryStore::new());
     store.cut_off.store(true, Ordering::Relaxed);
     let text = render(&sources(store)).await;

@@ -6,7 +6,7 @@ use super::decode::{Envelope, MAX_DEPTH};
 use super::schema::{Field, Message, Schema, Shape, Special, Type};
 use super::wire::{Raw, Reader};
 
-/// The [`count`] of a body, as far as the decoder would read it.
+/// The value [`count`] of a body, up to the point where decoding would fail.
 pub(crate) fn of_body(body: &[u8]) -> usize {
     Envelope::open(body).map_or(0, |envelope| members(envelope.root, envelope.raw, 0))
 }
@@ -50,7 +50,7 @@ fn member(field: &Field, raw: Raw<'_>, depth: usize) -> usize {
 
 fn value(kind: Type, raw: Raw<'_>, is_list_item: bool, depth: usize) -> usize {
     let (Type::Message(index), Raw::Bytes(bytes)) = (kind, raw) else { return 1 };
-    // Indexes in the schema are those of its own messages.
+    // Schema indexes always refer to the schema's own messages.
     let message = &Schema::get().messages[index];
     match message.special {
         None | Some(Special::Items) => {

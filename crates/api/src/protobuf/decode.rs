@@ -8,37 +8,34 @@ use serde_json::{Map, Value};
 use super::schema::{Field, Message, Schema, Shape, Special, Type};
 use super::wire::{Raw, Reader};
 
-/// The media type of such bodies.
+/// The media type of Kubernetes protobuf bodies.
 pub const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
 
 const MAGIC: &[u8] = b"k8s\0";
-/// Messages within messages; the deepest of Kubernetes' is at 12.
+/// Maximum message nesting depth. Kubernetes' deepest message is at 12.
 pub(super) const MAX_DEPTH: usize = 32;
 
 /// Why a body cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// The four bytes are missing.
+    /// The body lacks the four-byte magic prefix.
     #[error("invalid Kubernetes protobuf: the body does not begin with \"k8s\\0\"")]
     Magic,
-    /// Not described in `proto/kubernetes`.
+    /// The kind is not defined in `proto/kubernetes`.
     #[error(
         "no protobuf decoding for kind \"{kind}\" in version \"{api_version}\"; send JSON or YAML"
     )]
     UnknownKind {
-        /// The apiVersion in the envelope.
         api_version: String,
-        /// The kind in the envelope.
         kind: String,
     },
-    /// Something inside is no such message.
+    /// The body contains a malformed message.
     #[error("the protobuf body is broken at byte {offset}{}: {problem}", field_suffix(.path))]
     Broken {
-        /// The field, for instance `spec.containers[0].name`; may be empty.
+        /// The field path, such as `spec.containers[0].name`; may be empty.
         path: String,
-        /// Bytes from the beginning of the body.
+        /// Byte offset from the start of the body.
         offset: usize,
-        /// What is wrong.
         problem: String,
     },
 }
@@ -47,10 +44,10 @@ fn field_suffix(path: &str) -> String {
     if path.is_empty() { String::new() } else { format!(" (field {path})") }
 }
 
-/// Makes JSON of a body, with `apiVersion` and `kind`.
+/// Converts a protobuf body to JSON, including `apiVersion` and `kind`.
 ///
 /// # Errors
-/// [`DecodeError`]; it says where.
+/// If the body is malformed or its kind is unknown.
 pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     let Envelope { api_version, kind, root, raw, base } = Envelope::open(body)?;
     let mut decoder = Decoder { schema: Schema::get(), path: Vec::new() };
@@ -60,15 +57,15 @@ pub fn decode(body: &[u8]) -> Result<Value, DecodeError> {
     Ok(Value::Object(object))
 }
 
-/// A body whose object is still encoded.
+/// The decoded envelope of a body. The object inside is still encoded.
 pub(super) struct Envelope<'a> {
     api_version: String,
     kind: String,
-    /// The object's type.
+    /// The schema of the object's message.
     pub root: &'static Message,
-    /// The object.
+    /// The encoded object.
     pub raw: &'a [u8],
-    /// Where `raw` begins in the body.
+    /// The offset of `raw` in the body.
     base: usize,
 }
 
@@ -97,7 +94,7 @@ impl<'a> Envelope<'a> {
     }
 }
 
-/// The object's bytes in the envelope, which has been decoded already, and where they begin.
+/// Returns the encoded object and its offset in the body. The envelope has already been validated.
 fn raw(inner: &[u8]) -> (&[u8], usize) {
     const RAW: u32 = 2;
     let mut reader = Reader::new(inner, MAGIC.len());
@@ -112,7 +109,7 @@ fn raw(inner: &[u8]) -> (&[u8], usize) {
 
 struct Decoder {
     schema: &'static Schema,
-    /// Fields and list places down to where the decoder is.
+    /// Field names and list indexes from the root to the current position.
     path: Vec<String>,
 }
 
@@ -134,7 +131,7 @@ impl Decoder {
         loop {
             let next = reader.next().map_err(|error| self.broken(reader.offset(), error))?;
             let Some((number, raw)) = next else { return Ok(object) };
-            // As Kubernetes does: a field of a newer version is passed over.
+            // Skip unknown fields, which may come from a newer version, as Kubernetes does.
             let Some(field) = message.fields.get(&number) else { continue };
             let offset = reader.offset();
             let at = object.get(&field.name).and_then(Value::as_array).map(Vec::len);
@@ -192,7 +189,7 @@ impl Decoder {
         }
     }
 
-    /// One item of a list, or several numbers in one value.
+    /// Decodes one list item, or several if they are packed numbers.
     fn items(
         &mut self,
         kind: Type,
@@ -243,7 +240,7 @@ impl Decoder {
         Ok(())
     }
 
-    /// One value; `None` for what JSON leaves out (an empty time).
+    /// Decodes one value. Returns `None` for a value that JSON omits, such as an empty timestamp.
     fn value(
         &mut self,
         kind: Type,
@@ -316,7 +313,7 @@ impl Decoder {
     }
 
     fn nested(&self, index: usize) -> &'static Message {
-        // Indexes in the schema are those of its own messages.
+        // Schema indexes always refer to the schema's own messages.
         &self.schema.messages[index]
     }
 
@@ -325,7 +322,7 @@ impl Decoder {
     }
 }
 
-/// The bytes in field 1 of a message, and where they begin.
+/// Returns the bytes in field 1 of a message and their offset in the body.
 fn only_bytes(message: &[u8], end: usize) -> Option<(&[u8], usize)> {
     let mut reader = Reader::new(message, end - message.len());
     let mut found = None;

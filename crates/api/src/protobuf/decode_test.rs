@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::{DecodeError, decode};
 
-/// What kubectl 1.37 sent for each command, and what the same command prints as JSON.
+/// The protobuf body that kubectl 1.37 sent for each command, and the JSON that the same command
+/// prints.
 const BODIES: &str = include_str!("kubectl_bodies.json");
 
 fn varint(mut value: u64, out: &mut Vec<u8>) {
@@ -56,7 +57,7 @@ fn values_are_counted_without_decoding() {
 }
 
 #[test]
-fn kubectls_bodies_are_what_it_prints_as_json() {
+fn kubectl_bodies_decode_to_expected_json() {
     let cases: Vec<Value> = serde_json::from_str(BODIES).unwrap();
     assert!(cases.len() > 20);
     let mut different = Vec::new();
@@ -71,7 +72,7 @@ fn kubectls_bodies_are_what_it_prints_as_json() {
 }
 
 #[test]
-fn inlined_fields_are_their_parents() {
+fn inline_fields_merge_into_parent() {
     // Volume { name, volumeSource { configMap { localObjectReference { name }, optional } } }
     let reference = bytes(1, &bytes(1, b"settings"));
     let config_map = [reference, int(4, 0)].concat();
@@ -82,7 +83,7 @@ fn inlined_fields_are_their_parents() {
 }
 
 #[test]
-fn zero_is_kept_behind_pointers_only() {
+fn only_pointer_fields_keep_zero_values() {
     // Container { name, ports [{ hostPort 0, containerPort 80 }],
     //             livenessProbe { httpGet { port 0 }, timeoutSeconds 0 }, tty false }
     let port = [int(2, 0), int(3, 80)].concat();
@@ -103,7 +104,7 @@ fn zero_is_kept_behind_pointers_only() {
 }
 
 #[test]
-fn times_fields_and_numbers() {
+fn decodes_timestamps_managed_fields_and_numbers() {
     let time = [int(1, 1_767_225_600), int(2, 5_000)].concat();
     let fields = [bytes(1, b"kubectl"), bytes(7, &bytes(1, br#"{"f:spec":{}}"#))].concat();
     // creationTimestamp, deletionGracePeriodSeconds, an empty deletionTimestamp, managedFields
@@ -128,7 +129,7 @@ fn times_fields_and_numbers() {
 }
 
 #[test]
-fn events_differ_between_their_groups() {
+fn decodes_events_api_field_names() {
     // eventTime, regarding { name }, note, deprecatedSource { component }, deprecatedCount
     let reference = bytes(8, &bytes(3, b"p"));
     let source = bytes(12, &bytes(1, b"c"));
@@ -143,7 +144,7 @@ fn events_differ_between_their_groups() {
 }
 
 #[test]
-fn options_of_deletions_belong_to_every_group() {
+fn delete_options_decode_in_every_group() {
     let raw = [int(1, 0), bytes(4, b"Foreground")].concat();
     for version in ["v1", "apps/v1", "meta.k8s.io/v1"] {
         let decoded = decode(&body(version, "DeleteOptions", &raw)).unwrap();
@@ -153,7 +154,7 @@ fn options_of_deletions_belong_to_every_group() {
 }
 
 #[test]
-fn errors_say_where() {
+fn errors_report_field_path_and_offset() {
     assert_eq!(decode(b"{}"), Err(DecodeError::Magic));
     let text = decode(&body("v1", "Teapot", b"")).unwrap_err().to_string();
     assert!(text.starts_with("no protobuf decoding for kind \"Teapot\""), "{text}");
@@ -165,7 +166,7 @@ fn errors_say_where() {
     assert!(text.contains("(field spec.containers[1].image): a string is not"), "{text}");
     let DecodeError::Broken { offset, .. } = error else { panic!("{error:?}") };
     assert_eq!(whole[offset..], [0xff, 0xfe]);
-    // A length that is too long, deep inside.
+    // Truncating the body makes a length prefix run past the end.
     let cut = &whole[..whole.len() - 1];
     assert!(matches!(decode(cut), Err(DecodeError::Broken { .. })));
     let wrong = body("v1", "Pod", &int(2, 7));
@@ -177,7 +178,7 @@ fn errors_say_where() {
 }
 
 #[test]
-fn unknown_fields_are_passed_over() {
+fn unknown_fields_are_skipped() {
     let spec = [bytes(2, &bytes(1, b"a")), bytes(4000, b"future"), int(4001, 1)].concat();
     let decoded = decode(&pod(&spec)).unwrap();
     assert_eq!(decoded["spec"], json!({"containers": [{"name": "a"}]}));
@@ -186,9 +187,9 @@ fn unknown_fields_are_passed_over() {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(2_000) })]
 
-    /// Whatever comes, the answer is JSON or an error.
+    /// Arbitrary input decodes to JSON or returns an error.
     #[test]
-    fn never_panics_on_noise(noise in proptest::collection::vec(any::<u8>(), 0..200)) {
+    fn never_panics_on_random_bytes(noise in proptest::collection::vec(any::<u8>(), 0..200)) {
         for (version, kind) in [
             ("v1", "Pod"), ("apps/v1", "Deployment"), ("v1", "Secret"), ("v1", "PersistentVolume"),
             ("networking.k8s.io/v1", "Ingress"), ("meta.k8s.io/v1", "Status"),
@@ -198,9 +199,9 @@ proptest! {
         let _ = decode(&[b"k8s\0", noise.as_slice()].concat());
     }
 
-    /// Broken bodies of kubectl: one byte changed, or the end cut off.
+    /// Corrupts kubectl's bodies by changing one byte or truncating them.
     #[test]
-    fn never_panics_on_damage(case in 0_usize..23, at in any::<prop::sample::Index>(), byte: u8) {
+    fn never_panics_on_corrupted_bodies(case in 0_usize..23, at in any::<prop::sample::Index>(), byte: u8) {
         let cases: Vec<Value> = serde_json::from_str(BODIES).unwrap();
         let mut body = STANDARD.decode(cases[case]["body"].as_str().unwrap()).unwrap();
         let at = at.index(body.len());

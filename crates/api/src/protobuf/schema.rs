@@ -8,10 +8,10 @@ use prost_types::field_descriptor_proto::{Label, Type as ProtoType};
 use prost_types::{DescriptorProto, FieldDescriptorProto, FileDescriptorSet};
 use quorate_proto::KUBERNETES_DESCRIPTOR_SET;
 
-/// Package of what all groups share.
+/// The package of the types that all API groups share.
 const META: &str = "meta.v1";
 
-/// What the values of a field are.
+/// The value type of a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Type {
     Text,
@@ -23,18 +23,18 @@ pub(crate) enum Type {
     Message(usize),
 }
 
-/// How often a field's value can come.
+/// A field's cardinality and its mapping to JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Shape {
-    /// Once; zero and "" mean "not given".
+    /// A single value; zero and "" mean unset.
     Plain,
-    /// Once; whatever is there was given.
+    /// A single optional value; an explicit zero is kept.
     Pointer,
-    /// Any number of times: a list.
+    /// A repeated field.
     List,
-    /// Any number of times: an entry with a text as key, and a value of the field's type.
+    /// A map from strings to values of the field's type.
     Map,
-    /// Once: a message whose fields are the parent's in JSON.
+    /// A single message whose fields are inlined into the parent in JSON.
     Inline,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Field {
     pub kind: Type,
 }
 
-/// Types whose JSON is no object.
+/// Types with a custom JSON encoding instead of an object of their fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Special {
     Time,
@@ -69,8 +69,8 @@ pub(crate) struct Schema {
 }
 
 static SCHEMA: LazyLock<Schema> = LazyLock::new(|| {
-    // The build wrote these bytes itself; should they be broken, no kind is known and every body
-    // is refused with a clear error, and every test of decoding fails.
+    // The descriptor set is generated at build time. If it were invalid, the schema would be empty:
+    // every body would be rejected with a clear error, and all decoding tests would fail.
     FileDescriptorSet::decode(KUBERNETES_DESCRIPTOR_SET)
         .map(|set| Schema::index(&set))
         .unwrap_or_default()
@@ -81,11 +81,11 @@ impl Schema {
         &SCHEMA
     }
 
-    /// The message of a kind; kinds that every group has (DeleteOptions, Status) are found in
-    /// each.
+    /// The top-level message of a kind. Shared kinds (DeleteOptions, Status) resolve in every
+    /// group.
     pub(crate) fn root(&self, api_version: &str, kind: &str) -> Option<&Message> {
         let (group, version) = api_version.split_once('/').unwrap_or(("core", api_version));
-        // "networking.k8s.io" is package networking.
+        // The group "networking.k8s.io" maps to the package "networking".
         let group = group.split('.').next().unwrap_or(group);
         let own = format!("kubernetes.{group}.{version}.{kind}");
         let shared = format!("kubernetes.{META}.{kind}");

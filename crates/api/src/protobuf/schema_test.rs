@@ -22,7 +22,7 @@ struct Comparison<'a> {
 }
 
 impl<'a> Comparison<'a> {
-    /// Follows references to the schema itself.
+    /// Resolves `$ref` and `allOf` to the underlying schema.
     fn resolve(&self, schema: &'a Value) -> &'a Value {
         if let Some(reference) = schema["$ref"].as_str() {
             return self.resolve(&self.definitions[reference.rsplit('/').next().unwrap()]);
@@ -73,7 +73,7 @@ impl<'a> Comparison<'a> {
     }
 }
 
-/// A message's fields by their names in JSON, with those of inline messages.
+/// A message's fields by JSON name, including the fields of inline messages.
 fn json_fields(message: &Message) -> BTreeMap<&str, &Field> {
     let mut fields = BTreeMap::new();
     for field in message.fields.values() {
@@ -94,7 +94,7 @@ fn root<T: Resource + JsonSchema>(
 }
 
 #[test]
-fn every_field_of_k8s_openapi_has_a_number() {
+fn schema_covers_all_k8s_openapi_fields() {
     let generator = &mut SchemaGenerator::default();
     let mut roots = vec![
         root::<authentication::v1::SelfSubjectReview>(generator),

@@ -1,6 +1,5 @@
 //! Reader of the protobuf wire format: tags, varints and length-delimited values.
 
-/// Why bytes are no message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
     #[error("the bytes end in the middle of a value")]
@@ -35,11 +34,11 @@ impl Raw<'_> {
     }
 }
 
-/// Reads one message; knows how far into the body it is.
+/// Reads the fields of one message and tracks the offset in the request body.
 pub(crate) struct Reader<'a> {
     bytes: &'a [u8],
     at: usize,
-    /// Where `bytes` begin in the body.
+    /// The offset of `bytes` in the body.
     base: usize,
 }
 
@@ -48,13 +47,13 @@ impl<'a> Reader<'a> {
         Self { bytes, at: 0, base }
     }
 
-    /// Place in the body, in bytes.
+    /// The current byte offset in the body.
     pub(crate) fn offset(&self) -> usize {
         self.base + self.at
     }
 
-    /// The next field, or `None` at the end. The place of a length-delimited value is
-    /// [`Self::offset`] minus its length.
+    /// The next field, or `None` at the end. A length-delimited value starts at [`Self::offset`]
+    /// minus its length.
     pub(crate) fn next(&mut self) -> Result<Option<(u32, Raw<'a>)>, WireError> {
         if self.at == self.bytes.len() {
             return Ok(None);

@@ -6,14 +6,14 @@ use quorate_objects::Kind;
 use quorate_registry::{ObjectKey, RegistryError};
 use quorate_serve::auth::{Attributes, Auth, User};
 
-/// A user, and the request that the authorizer has allowed them.
+/// An authorized request and the user who made it.
 pub(crate) struct Grant {
     user: Arc<User>,
     request: Attributes,
 }
 
 impl Grant {
-    /// Authorizes a request. `refused` makes the error from the authorizer's message.
+    /// Authorizes a request. `refused` builds the error from the authorizer's message.
     pub fn new<E>(
         auth: &Auth,
         user: Arc<User>,

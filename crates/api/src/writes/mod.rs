@@ -3,8 +3,8 @@
 //! A write is authorized ([`Grant`]), converted to the storage version, admitted, stored, and
 //! converted back. The handlers only decode requests and encode responses.
 //!
-//! Invariant: a [`Writer`] needs a [`Grant`], and names the grant's user to admission, so no route
-//! can skip authorization, policies or webhooks. `tests/api/deny_all.rs`.
+//! Invariant: a [`Writer`] requires a [`Grant`] and passes the grant's user to admission, so no
+//! route can skip authorization, policies or webhooks. `tests/api/deny_all.rs`.
 
 mod grant;
 
@@ -22,7 +22,7 @@ use crate::served_kind::ServedKind;
 
 type Result<T> = std::result::Result<T, RegistryError>;
 
-/// `options` with what identifies a client to admission.
+/// Adds the user and the requested API version to `options`, for admission.
 pub(crate) fn client_options(user: &User, kind: ServedKind, options: WriteOptions) -> WriteOptions {
     WriteOptions {
         user: Some(user.admission_info()),
@@ -31,8 +31,8 @@ pub(crate) fn client_options(user: &User, kind: ServedKind, options: WriteOption
     }
 }
 
-/// Carries out one authorized request. It takes objects that have passed [`ServedKind::store`], and
-/// returns those that have passed [`Registry::convert`].
+/// Executes one authorized write request. Input objects must have passed through
+/// [`ServedKind::store`]; returned objects have passed through [`Registry::convert`].
 pub(crate) struct Writer<'a> {
     pub registry: &'a Registry,
     pub kind: ServedKind,
@@ -42,7 +42,7 @@ pub(crate) struct Writer<'a> {
 }
 
 impl<'a> Writer<'a> {
-    /// `options` are those that the request itself sets.
+    /// `options` holds the options set by the request itself.
     pub fn new(
         registry: &'a Registry,
         auth: &'a Arc<Auth>,
@@ -68,7 +68,8 @@ impl<'a> Writer<'a> {
         self.served(self.registry.create(value, &options).await?).await
     }
 
-    /// Creates the object of an update or an apply, which needs the `create` permission as well.
+    /// Creates the missing target of an update or apply. This also requires the `create`
+    /// permission.
     pub async fn create_missing(&self, value: Value) -> Result<Arc<Object>> {
         self.grant.require_create(self.auth)?;
         Box::pin(self.create(value)).await
@@ -80,7 +81,7 @@ impl<'a> Writer<'a> {
         self.served(self.registry.replace(value, part, &options).await?).await
     }
 
-    /// Patches the object as the client sees it; with a `revision`, only that one.
+    /// Patches the object in the client's API version. `revision`, if set, is a precondition.
     pub async fn patch(
         &self,
         patch: (PatchKind, &[u8]),
@@ -108,8 +109,8 @@ impl<'a> Writer<'a> {
         self.registry.apply(kind, &namespace, &name, &applied, part, &options).await
     }
 
-    /// Admits a change of the Scale of `object`, and stores the merge patch that `patch_for` makes of
-    /// the admitted Scale. The result is in the storage version.
+    /// Runs admission on a change to `object`'s Scale, then applies the merge patch that
+    /// `patch_for` builds from the admitted Scale. The result is in the storage version.
     pub async fn scale<E: From<RegistryError>>(
         &self,
         object: &Object,
@@ -120,7 +121,7 @@ impl<'a> Writer<'a> {
         let (key, options) = (self.key(), self.checked_options().await?);
         let reviewed = self.registry.admit_scale(&key, old, &mut new, &options).await?;
         let patch = patch_for(&new)?.to_string();
-        // As in Kubernetes, plugins see the Scale and not also the object.
+        // As in Kubernetes, admission plugins see only the Scale, not the parent object.
         let revision = reviewed.then_some(object.revision);
         let options = WriteOptions { revision, skip_plugins: true, ..options };
         let ObjectKey { kind, namespace, name } = &key;
@@ -133,7 +134,8 @@ impl<'a> Writer<'a> {
         self.registry.bind(&self.key(), uid, node, &self.options).await
     }
 
-    /// Deletes the object. The result is as it was stored, because a response may not need it.
+    /// Deletes the object. The result stays in the storage version, because the response may not
+    /// include it.
     pub async fn delete(&self, options: DeleteOptions) -> Result<Deleted> {
         let ObjectKey { kind, namespace, name } = self.key();
         self.registry.delete(kind, &namespace, &name, &self.delete_options(options)).await
@@ -141,7 +143,8 @@ impl<'a> Writer<'a> {
 
     /// Deletes one object of the collection that the request is authorized for.
     pub async fn delete_item(&self, item: &Object, options: DeleteOptions) -> Result<Deleted> {
-        // Another object of the same name is not meant, and a request ID covers only one object.
+        // The UID precondition protects a recreated object of the same name. A request ID covers
+        // only one object, so it is dropped.
         let uid = Some(item.uid().to_owned());
         let options = DeleteOptions { uid, request_id: None, ..self.delete_options(options) };
         let ObjectKey { kind, namespace, .. } = self.key();
@@ -153,7 +156,7 @@ impl<'a> Writer<'a> {
         self.registry.evict(&namespace, &name, &self.delete_options(options)).await
     }
 
-    /// An object for the response, converted if its CRD has a webhook.
+    /// Prepares an object for the response, converting it if its CRD has a conversion webhook.
     pub async fn served(&self, object: Arc<Object>) -> Result<Arc<Object>> {
         self.registry.convert(object, self.kind.requested()).await
     }
@@ -162,7 +165,7 @@ impl<'a> Writer<'a> {
         self.kind.for_storage(self.registry, value, part, self.options.field_validation).await
     }
 
-    /// The options with the check against privilege escalation.
+    /// The write options plus the privilege escalation check.
     async fn checked_options(&self) -> Result<WriteOptions> {
         let admission = self.auth.admission(self.grant.user(), self.kind.stored).await?;
         Ok(WriteOptions { admission, ..self.options.clone() })

@@ -21,7 +21,7 @@ fn secret(name: &str) -> Value {
     })
 }
 
-/// The audit log of a master that has served these requests.
+/// Runs `requests` against a new master and returns its audit log.
 async fn audit(requests: impl AsyncFnOnce(&Client)) -> String {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("audit.log");
@@ -43,7 +43,7 @@ async fn audit(requests: impl AsyncFnOnce(&Client)) -> String {
 }
 
 #[tokio::test]
-async fn events_name_objects_in_both_apis() {
+async fn events_identify_objects_over_rest_and_grpc() {
     let log = Box::pin(audit(async |client| {
         client.create(&secret("a"), &WriteOptions::default()).await.unwrap();
         client.get(&kinds::SECRET, "default", "a").await.unwrap();

@@ -1,4 +1,4 @@
-//! Audit events in the form of Kubernetes' `audit.k8s.io/v1`, at the level `Metadata`.
+//! Audit events in Kubernetes' `audit.k8s.io/v1` format, at the `Metadata` level.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -17,10 +17,10 @@ use crate::middleware::RequestClass;
 use crate::rest;
 
 const ETCD_LOGIN: &str = "/etcdserverpb.Auth/Authenticate";
-/// Longest text from a request in an event.
+/// Client-supplied strings in an event are truncated to this length.
 const MAX_CHARS: usize = 1024;
 
-/// What is kept of a request until its outcome is known.
+/// The request details that are kept until the outcome is known.
 pub(super) struct PendingEvent {
     log: AuditLog,
     id: u128,
@@ -34,12 +34,11 @@ pub(super) struct PendingEvent {
     pub target: Target,
 }
 
-/// How a request has ended.
 pub(super) struct Outcome<'a> {
     pub caller: Option<&'a Caller>,
     /// The HTTP status, or the equivalent of a gRPC code; `None` if the client left first.
     pub code: Option<u16>,
-    /// Whether it is recorded whatever it is about.
+    /// Whether to record the request regardless of its target resource.
     pub is_notable: bool,
 }
 
@@ -61,13 +60,14 @@ impl PendingEvent {
         }
     }
 
-    /// The ID of the event, in the form of a UUID.
+    /// The event ID, formatted as a UUID.
     pub fn id(&self) -> String {
         let hex = format!("{:032x}", self.id);
         [&hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..]].join("-")
     }
 
-    /// Records the event, if the request is one that is audited.
+    /// Records the event if the request is notable, targets a Secret or is a failed login (rate
+    /// limited).
     pub fn finish(&self, outcome: &Outcome<'_>) {
         let target = self.target.take().filter(|target| target.path.is_empty());
         let is_secret =

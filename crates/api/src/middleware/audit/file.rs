@@ -1,4 +1,4 @@
-//! The file of the audit log, rotated by size to `PATH.1`, `PATH.2` and so on, newest first.
+//! Audit log file, rotated by size to `PATH.1`, `PATH.2` and so on, newest first.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -8,22 +8,23 @@ use std::time::Duration;
 
 use quorate_objects::time;
 
-/// Where the audit log is written, and how much of it is kept.
+/// Location and retention of the audit log.
 #[derive(Clone, Debug)]
 pub struct AuditFileOptions {
     /// The current file. Its directory is created if it is missing.
     pub path: PathBuf,
-    /// The size at which it is rotated.
+    /// The file size that triggers rotation.
     pub max_bytes: u64,
-    /// Rotated files that are kept; at least 1.
+    /// Number of rotated files to keep; at least 1.
     pub max_backups: u32,
-    /// Rotated files that are older are deleted at startup and at each rotation.
+    /// Rotated files older than this are deleted at startup and at each rotation.
     pub max_age: Option<Duration>,
 }
 
 pub(super) struct RotatingFile {
     options: AuditFileOptions,
-    /// With its size. `None` after a failure, so that the next line opens the path again.
+    /// The open file and its size. `None` after a failure, so that the next append reopens the
+    /// path.
     file: Option<(File, u64)>,
 }
 
@@ -44,7 +45,8 @@ impl RotatingFile {
             (file, size) = self.open_current()?;
         }
         if let Err(error) = file.write_all(line) {
-            // A partial line would also spoil the next one. The first error is the one to report.
+            // A partial line would also corrupt the next one. Report the write error even if
+            // truncation fails.
             let _ = file.set_len(size);
             return Err(error);
         }
@@ -78,7 +80,8 @@ impl RotatingFile {
         self.prune()
     }
 
-    /// Deletes the backups that are too old, or that an earlier, higher limit has left.
+    /// Deletes backups older than `max_age` or beyond `max_backups` (left by a previously higher
+    /// limit).
     fn prune(&self) -> io::Result<()> {
         let AuditFileOptions { max_backups, max_age, .. } = self.options;
         let now = time::timestamp().as_second();
@@ -118,7 +121,7 @@ mod tests {
             ["log", "log.1", "log.2", "log.3"].map(read)
         };
         for line in ["a\n", "b\n", "c\n", "d\n", "e\n", "f\n", "g\n"] {
-            // Each as after a restart.
+            // Reopen for each line, as after a restart.
             RotatingFile::open(options.clone()).unwrap().append(line.as_bytes()).unwrap();
         }
         assert_eq!(contents(), ["g\n", "e\nf\n", "c\nd\n", ""]);

@@ -1,5 +1,6 @@
-//! Audit log. Every mutating request is a line in the master's log. With an [`AuditLog`], these,
-//! reads of Secrets, failed logins and refusals by the middleware are also Kubernetes audit events.
+//! Audit logging. Every mutating request logs one line in the master's log. With an [`AuditLog`],
+//! Kubernetes audit events are also written for mutating requests, Secret reads, failed logins and
+//! requests that the middleware denies.
 
 mod event;
 mod file;
@@ -44,15 +45,17 @@ const UNAUDITED_PREFIXES: &[&str] = &[
     "/grpc.",
 ];
 
-/// One request. It is audited on drop, so a client cannot evade the log by disconnecting early.
+/// The audit record of one request. It is logged on drop, so a client cannot evade the log by
+/// disconnecting early.
 pub(super) struct AuditEntry {
     pub caller: Option<Caller>,
     pub method: Method,
     pub path: String,
     changes: bool,
-    /// Whether the middleware has refused it.
+    /// Whether the middleware rejected the request.
     refused: bool,
-    /// The HTTP status of the response, and the one that says how a gRPC call has ended.
+    /// The response's HTTP status, and the effective status (the HTTP equivalent of a gRPC error
+    /// code).
     answer: Option<(u16, u16)>,
     event: Option<Box<PendingEvent>>,
 }
@@ -72,12 +75,12 @@ impl AuditEntry {
         Self { caller: None, method, path, changes, refused: false, answer: None, event }
     }
 
-    /// Where the handler notes what the request is about.
+    /// The slot in which the handler records the object that the request targets.
     pub fn target(&self) -> Option<Target> {
         self.event.as_ref().map(|event| event.target.clone())
     }
 
-    /// The request has been handled.
+    /// Records the response status and adds the `audit-id` header.
     pub fn answered(mut self, response: &mut Response<Body>, class: &RequestClass) {
         let code = response.status().as_u16();
         let call = class.grpc.then(|| Status::from_header_map(response.headers())).flatten();
@@ -88,13 +91,13 @@ impl AuditEntry {
         }
     }
 
-    /// The request has failed authentication, or authorization by its path.
+    /// Records a request that failed authentication or path-level authorization.
     pub fn refused(mut self, response: &mut Response<Body>, class: &RequestClass) {
         self.refused = true;
         self.answered(response, class);
     }
 
-    /// The request was shed. It has done nothing, and a flood must not fill the log.
+    /// Skips auditing for a shed request: it had no effect, and a flood must not fill the log.
     pub fn discard(mut self) {
         (self.changes, self.event) = (false, None);
     }

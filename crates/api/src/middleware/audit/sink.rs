@@ -1,5 +1,5 @@
-//! Audit sink: a bounded queue and a thread that writes it out. No request waits for the disk or
-//! fails with it; an event that is lost is counted and reported in the master's log.
+//! Audit sink: a bounded queue drained by a writer thread. A slow or failing disk never blocks or
+//! fails a request; lost events are counted and reported in the master's log.
 
 use std::io::{self, Write as _};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -12,14 +12,13 @@ use serde_json::Value;
 
 use super::file::{AuditFileOptions, RotatingFile};
 
-/// Bytes of events that may wait for the writer.
 const MAX_QUEUED_BYTES: usize = 16 << 20;
-/// Time between two log lines about lost events.
+/// Minimum interval between log lines about lost events.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
-/// Failed logins that are recorded each second, so that anonymous clients cannot quickly rotate
-/// everything else out of the log.
+/// Rate limit on recorded failed logins, so that anonymous clients cannot quickly rotate other
+/// events out of the log.
 const FAILED_LOGINS_PER_SECOND: u32 = 10;
-/// How long a master that shuts down waits for the writer.
+/// How long shutdown waits for the writer to drain the queue.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 const FLUSH_POLL: Duration = Duration::from_millis(5);
 
@@ -41,26 +40,26 @@ struct Shared {
 
 #[derive(Default)]
 struct FailedLogins {
-    /// The start of the current second.
+    /// The start of the current one-second rate limit window.
     since: Option<Instant>,
     recorded: u32,
     omitted: u64,
 }
 
 impl AuditLog {
-    /// An audit log in a file.
+    /// Creates an audit log that writes to a rotating file.
     ///
     /// # Errors
-    /// When the file cannot be opened.
+    /// If the file cannot be opened.
     pub fn to_file(options: AuditFileOptions) -> io::Result<Self> {
         let mut file = RotatingFile::open(options)?;
         Self::start(move |line| file.append(line))
     }
 
-    /// An audit log on standard output.
+    /// Creates an audit log that writes to stdout.
     ///
     /// # Errors
-    /// When its thread cannot be started.
+    /// If the writer thread cannot be spawned.
     pub fn to_stdout() -> io::Result<Self> {
         Self::start(|line| io::stdout().write_all(line))
     }
@@ -69,7 +68,7 @@ impl AuditLog {
         let (lines, queue) = mpsc::channel::<String>();
         let shared = Arc::<Shared>::default();
         let log = Self { lines, shared: Arc::clone(&shared) };
-        // Thread "audit": ends with the last handle, and reports what it fails to write.
+        // Thread "audit": exits when the last handle is dropped, and reports failed writes.
         std::thread::Builder::new().name("audit".into()).spawn(move || {
             for line in queue {
                 if let Err(error) = write(line.as_bytes()) {
@@ -92,7 +91,8 @@ impl AuditLog {
         }
     }
 
-    /// Whether a failed login is to be recorded, and if so, how many were omitted before it.
+    /// Rate limits failed logins. Returns `None` to omit this one, or else the number omitted since
+    /// the last recorded one.
     pub(super) fn admit_failed_login(&self, now: Instant) -> Option<u64> {
         let mut logins = self.shared.failed_logins.lock();
         if logins.since.is_none_or(|since| now.duration_since(since).as_secs() >= 1) {
@@ -106,7 +106,7 @@ impl AuditLog {
         Some(std::mem::take(&mut logins.omitted))
     }
 
-    /// Waits briefly until everything is written.
+    /// Waits up to [`FLUSH_TIMEOUT`] for the queue to drain.
     pub(crate) async fn flush(&self) {
         let written = async {
             while self.shared.queued_bytes.load(Relaxed) > 0 {
@@ -144,7 +144,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stalled_writer_blocks_nobody_and_losses_are_counted() {
+    fn stalled_writer_drops_events_without_blocking() {
         let (fail, stalled) = mpsc::channel::<()>();
         let log = AuditLog::start(move |_| stalled.recv().map_err(io::Error::other)).unwrap();
         let event = Value::from("x".repeat(MAX_QUEUED_BYTES / 4));

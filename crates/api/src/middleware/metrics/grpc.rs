@@ -13,7 +13,7 @@ use tonic::Code;
 use super::LATENCY_BOUNDS;
 use crate::middleware::is_stream;
 
-/// The values of `grpc_code` as Go spells them, by number.
+/// `grpc_code` label values in Go's spelling, indexed by status code.
 const CODES: [&str; 17] = [
     "OK",
     "Canceled",
@@ -34,7 +34,7 @@ const CODES: [&str; 17] = [
     "Unauthenticated",
 ];
 
-/// The methods that are served, sorted by path. The first stands for all other paths.
+/// All served methods, sorted by path. The first entry is the catch-all for unknown paths.
 static METHODS: LazyLock<Vec<Method>> = LazyLock::new(methods);
 
 #[derive(Default)]
@@ -53,7 +53,7 @@ fn methods() -> Vec<Method> {
         tonic_reflection::pb::v1::FILE_DESCRIPTOR_SET,
         tonic_reflection::pb::v1alpha::FILE_DESCRIPTOR_SET,
     ];
-    // The server does not start if one is invalid: reflection decodes them too.
+    // An invalid descriptor set already fails server startup, because reflection decodes them too.
     let sets = encoded.into_iter().filter_map(|bytes| FileDescriptorSet::decode(bytes).ok());
     let mut all =
         vec![Method { service: "other".into(), name: "other".into(), ..Method::default() }];
@@ -111,7 +111,7 @@ struct MethodMetrics {
     latency: Histogram,
 }
 
-/// The metrics of each of [`METHODS`].
+/// Per-method metrics, indexed like [`METHODS`].
 #[derive(Debug)]
 pub(super) struct GrpcMetrics(Vec<MethodMetrics>);
 
@@ -134,7 +134,7 @@ impl GrpcMetrics {
         MethodId(index)
     }
 
-    /// Counts the end of a call; streams have no latency.
+    /// Counts a finished call. `took` is `None` for streams.
     pub(super) fn record(&self, MethodId(index): MethodId, code: Code, took: Option<Duration>) {
         self.0[index].handled[code as usize].inc();
         if let Some(took) = took {

@@ -47,7 +47,7 @@ impl Server {
 }
 
 #[test]
-fn rest_requests_have_the_labels_of_kubernetes() {
+fn rest_metrics_use_kubernetes_labels() {
     let pod = format!("{PODS}/p");
     for (method, uri, labels) in [
         ("GET", PODS, "resource=pods,scope=namespace,verb=LIST,version=v1"),
@@ -77,7 +77,7 @@ fn rest_requests_have_the_labels_of_kubernetes() {
 }
 
 #[test]
-fn streams_have_no_latency_and_abandoned_requests_are_counted() {
+fn skips_stream_latency_and_counts_abandoned_requests() {
     let server = Server::default();
     server.rest("GET", "/api/v1/pods?watch=true", 200);
     assert!(server.samples("apiserver_request_duration_seconds_count").is_empty());
@@ -88,7 +88,7 @@ fn streams_have_no_latency_and_abandoned_requests_are_counted() {
 }
 
 #[test]
-fn text_from_a_request_never_becomes_a_label() {
+fn request_text_never_becomes_a_label() {
     let server = Server::default();
     for n in 0..10 {
         server.rest("GET", &format!("/apis/g{n}/v{n}/r{n}"), 404);
@@ -115,7 +115,7 @@ fn text_from_a_request_never_becomes_a_label() {
 }
 
 #[test]
-fn routes_are_limited_and_failed_requests_leave_room() {
+fn failed_requests_cannot_exhaust_route_limit() {
     let server = Server::default();
     let flood = |code| {
         for kind in kinds::builtin() {
@@ -151,7 +151,7 @@ fn unary_calls_are_counted_by_code() {
 }
 
 #[tokio::test]
-async fn a_stream_is_counted_when_it_ends_with_the_code_of_its_trailers() {
+async fn finished_stream_is_counted_by_trailer_code() {
     let server = Server::default();
     let watch = || {
         let mut trailers = HeaderMap::new();
@@ -171,7 +171,7 @@ async fn a_stream_is_counted_when_it_ends_with_the_code_of_its_trailers() {
 }
 
 #[test]
-fn every_streaming_method_is_known() {
+fn every_streaming_method_has_metric_labels() {
     let server = Server::default();
     for path in crate::middleware::STREAMS.iter().chain(quorate_etcd_api::STREAMS) {
         drop(server.call(path));

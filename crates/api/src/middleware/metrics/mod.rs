@@ -1,6 +1,6 @@
 //! Request metrics: counts by response code, and latency, for REST and gRPC.
 //!
-//! Invariant: no label value is text from a request, and the number of series has a limit.
+//! Invariant: label values never come from request text, and the number of series is bounded.
 
 mod grpc;
 mod rest;
@@ -38,7 +38,8 @@ impl Collect for RequestMetrics {
     }
 }
 
-/// One request in flight. It is recorded on drop, so that one whose client gives up is counted too.
+/// An in-flight request. It is recorded on drop, so requests that the client abandons are counted
+/// too.
 pub(super) struct Observation {
     metrics: Arc<RequestMetrics>,
     /// `None` for a stream, whose duration is up to the client.
@@ -46,7 +47,7 @@ pub(super) struct Observation {
     call: Call,
 }
 
-/// What was called, and the code to record.
+/// The called method or route, and the status code to record.
 enum Call {
     Grpc { method: MethodId, code: Code },
     Rest { route: Route, code: u16 },
@@ -67,7 +68,7 @@ impl Observation {
         Self { metrics: Arc::clone(metrics), started, call }
     }
 
-    /// Records the request with the code of its response; a gRPC stream, when it ends.
+    /// Records the request with its response code. A gRPC stream is recorded when it ends.
     pub(super) fn finish(mut self, response: Response<Body>) -> Response<Body> {
         match &mut self.call {
             Call::Rest { code, .. } => *code = response.status().as_u16(),
@@ -95,7 +96,7 @@ impl Drop for Observation {
     }
 }
 
-/// The body of a gRPC stream, whose code is in its trailers.
+/// Wraps the body of a gRPC stream to read the status code from its trailers.
 struct ObservedBody {
     body: Body,
     observation: Observation,

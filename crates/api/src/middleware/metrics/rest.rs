@@ -11,10 +11,10 @@ use quorate_metrics::{Collect, Counter, Histogram, Labels, Scrape};
 use super::LATENCY_BOUNDS;
 use crate::rest::{resource_request, served_as};
 
-/// The code of a request whose client left before the response, as in nginx.
+/// The status recorded when the client disconnects before the response, as in nginx.
 pub(super) const CLIENT_CLOSED: u16 = 499;
-/// Routes with series of their own; requests for further ones count as [`Route::OTHER`]. Failed
-/// requests may add only half as many, so a user without permissions cannot use them all up.
+/// Maximum number of routes with their own series; further routes count as [`Route::OTHER`]. Failed
+/// requests add routes only up to half of this, so an unauthorized user cannot exhaust the limit.
 pub(super) const MAX_ROUTES: usize = 1000;
 
 const OTHER: &str = "other";
@@ -34,7 +34,7 @@ const SUBRESOURCES: &[&str] = &[
     "status",
     "token",
 ];
-/// First segments of paths that are no resources. Kubernetes reports them as the subresource.
+/// First segments of non-resource paths. Kubernetes reports them in the `subresource` label.
 const PATHS: &[&str] = &[
     "/api", "/apis", "/health", "/healthz", "/livez", "/metrics", "/openapi", "/readyz", "/ui",
     "/version",
@@ -52,7 +52,7 @@ pub(super) struct Route {
 }
 
 impl Route {
-    /// What no series is kept for.
+    /// The catch-all for requests that get no series of their own.
     const OTHER: Self =
         Self { group: "", resource: OTHER, scope: "", subresource: "", verb: OTHER, version: "" };
 
@@ -112,7 +112,8 @@ fn http_verb<B>(request: &Request<B>) -> &'static str {
     }
 }
 
-/// A proxied server may answer with any code; an unregistered one counts as the first of its class.
+/// Rounds an unregistered status code down to its class (260 to 200), because a proxied server may
+/// return any code.
 fn registered(code: u16) -> u16 {
     let known = StatusCode::from_u16(code).is_ok_and(|code| code.canonical_reason().is_some());
     if known || code == CLIENT_CLOSED { code } else { code / 100 * 100 }
@@ -121,12 +122,12 @@ fn registered(code: u16) -> u16 {
 #[derive(Clone, Debug, Default)]
 struct RouteMetrics {
     codes: BTreeMap<u16, Counter>,
-    /// `None` while all its requests were streams.
+    /// `None` if the route has only served streams so far.
     latency: Option<Histogram>,
 }
 
 impl RouteMetrics {
-    /// Records a request, unless one of its series does not exist yet.
+    /// Records a request. Returns `None` without recording if a needed series does not exist yet.
     fn try_record(&self, code: u16, took: Option<Duration>) -> Option<()> {
         let count = self.codes.get(&code)?;
         if let Some(took) = took {
@@ -143,7 +144,7 @@ impl RouteMetrics {
 pub(super) struct RestMetrics(RwLock<HashMap<Route, RouteMetrics>>);
 
 impl RestMetrics {
-    /// Counts a request; streams have no latency.
+    /// Counts a request. `took` is `None` for streams.
     pub(super) fn record(&self, route: Route, code: u16, took: Option<Duration>) {
         let code = registered(code);
         // Anonymous clients create no series.
@@ -165,7 +166,7 @@ impl RestMetrics {
 
 impl Collect for RestMetrics {
     fn write_metrics(&self, scrape: &mut Scrape) {
-        // A copy, so that no request waits for the encoder.
+        // Copy the map so that encoding does not hold the lock and block requests.
         let routes: BTreeMap<Route, RouteMetrics> =
             self.0.read().iter().map(|(route, metrics)| (*route, metrics.clone())).collect();
         let counts = routes.iter().flat_map(|(route, metrics)| {
