@@ -1,5 +1,5 @@
 //! The `Idempotency-Key` header, which gRPC calls send as metadata. A key is scoped to its user and
-//! its request, so one that is reused for something else only names another request.
+//! request, so reusing a key for a different request yields a different request ID.
 
 use axum::http::HeaderMap;
 use bytes::Bytes;
@@ -8,12 +8,12 @@ use quorate_registry::{RegistryError, RequestId};
 use quorate_serve::auth::User;
 use ring::digest::{Context, SHA256};
 
-/// What gRPC libraries send with a retry.
+/// The header that gRPC libraries add to a retry.
 const GRPC_RETRY: &str = "grpc-previous-rpc-attempts";
 const MAX_KEY_BYTES: usize = 255;
 
-/// The ID of a request that has the header. `request` is called only then, and returns the parts that
-/// tell it from all other requests.
+/// The request ID, if the request has an `Idempotency-Key`. `request` is called only in that case,
+/// and returns the parts that identify the request.
 pub(crate) fn request_id<P: AsRef<[u8]>, const N: usize>(
     headers: &HeaderMap,
     user: &User,
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_scoped_to_its_user_and_request() {
+    fn key_is_scoped_to_user_and_request() {
         let first = id("k", "ann", ["a", "b"]).unwrap();
         assert_eq!(id("k", "ann", ["a", "b"]).unwrap(), first);
         for other in
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn empty_and_oversized_keys_are_refused() {
+    fn rejects_empty_and_oversized_keys() {
         assert!(id("", "ann", ["", ""]).is_err());
         assert!(id(&"k".repeat(MAX_KEY_BYTES + 1), "ann", ["", ""]).is_err());
     }

@@ -1,7 +1,8 @@
 //! Concurrency limit for writes that may use much CPU time or memory.
 //!
-//! They run off Tokio's worker threads, which stay free for health checks, heartbeats and small
-//! requests. The limit is per process, as CPUs and memory are. Users take turns.
+//! These writes run off Tokio's worker threads, which stay free for health checks, heartbeats and
+//! small requests. The limit is per process, like CPUs and memory. Permits are shared fairly
+//! between users.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -15,27 +16,27 @@ use tokio::sync::{Mutex, Semaphore};
 
 use crate::served_kind::ServedKind;
 
-/// A write that exceeds this, in its body and the stored object together, is expensive.
+/// A write is expensive if its body plus the stored object exceed this size.
 const CHEAP: Size = Size { bytes: 16 << 10, values: 8 << 10 };
-/// Expensive writes at once. Each takes a permit for every [`PERMIT`] of its bytes or of its values,
-/// whichever gives more.
+/// Total permits for expensive writes. A write takes one permit per [`PERMIT`] of bytes or of
+/// values, whichever count is higher.
 const PERMITS: u32 = 16;
-/// Two bodies at their limits take all permits.
+/// The size that one permit covers. Two maximum-size bodies take all permits.
 const PERMIT: Size = Size { bytes: 256 << 10, values: count::MAX / 8 };
-/// Time that a write waits for its permits.
+/// How long a write waits for its permits.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time after which a small write that may be waiting for a webhook returns its permit.
+/// A small write that may be waiting for a webhook releases its permit after this long.
 const RELEASE_AFTER: Duration = Duration::from_secs(1);
 
 static WRITE_PERMITS: Semaphore = Semaphore::const_new(PERMITS as usize);
-/// The writes of a user queue here, so that only one of them at a time waits for [`WRITE_PERMITS`].
+/// Per-user queues, so that only one write per user bucket waits for [`WRITE_PERMITS`] at a time.
 static USER_QUEUES: [Mutex<()>; USER_BUCKETS] = [const { Mutex::const_new(()) }; USER_BUCKETS];
 
 tokio::task_local! {
     static USER_BUCKET: usize;
 }
 
-/// Charges the expensive writes of `request` to the users in a bucket.
+/// Runs `request` with its expensive writes queued under the given user bucket.
 pub(crate) fn on_behalf_of<F: Future>(
     bucket: usize,
     request: F,
@@ -43,7 +44,7 @@ pub(crate) fn on_behalf_of<F: Future>(
     USER_BUCKET.scope(bucket % USER_BUCKETS, request)
 }
 
-/// The write was not started.
+/// The write timed out waiting for permits and was not started.
 #[derive(Debug, thiserror::Error)]
 #[error("too many large writes are in flight; try again in a moment")]
 pub(crate) struct Overloaded;
@@ -52,7 +53,7 @@ pub(crate) struct Overloaded;
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Size {
     pub bytes: usize,
-    /// See [`count`].
+    /// Number of values in the document; see [`count`].
     pub values: usize,
 }
 
@@ -62,11 +63,11 @@ impl Size {
     }
 }
 
-/// What a write is expected to cost, in permits.
+/// The estimated cost of a write, in permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Cost {
     permits: u32,
-    /// Whether the write keeps them however long it takes.
+    /// Whether the write holds its permits until it finishes, even past [`RELEASE_AFTER`].
     kept: bool,
 }
 
@@ -74,14 +75,14 @@ impl Cost {
     /// Cost of the cheapest write that counts as expensive.
     pub const MIN_EXPENSIVE: Self = Self { permits: 1, kept: true };
 
-    /// Of a request that changes no stored object. Like the other constructors, it refuses a body
+    /// Cost of a request that changes no stored object. Like the other constructors, rejects a body
     /// with too many values.
     pub fn of_body(body: Size) -> Result<Self, RegistryError> {
         Self::of_sizes(body, Size::default())
     }
 
-    /// Of a write to an object that may exist. Schemas and their patterns can make the smallest one
-    /// expensive.
+    /// Cost of a write to an object that may already exist. Schema validation, with its regex
+    /// patterns, can make even a tiny CRD or custom resource expensive.
     pub fn of_write(
         registry: &Registry,
         kind: &'static Kind,
@@ -96,11 +97,11 @@ impl Cost {
         if by_size.permits > 0 || !schema {
             return Ok(by_size);
         }
-        // Writes behind a hanging webhook must not block those of all other custom resources.
+        // Writes stuck on a hanging webhook must not block writes to other custom resources.
         Ok(Self { permits: 1, kept: !registry.has_webhooks() })
     }
 
-    /// Of writing the object that this JSON text names.
+    /// Cost of writing the object given as JSON text.
     pub fn of_object(registry: &Registry, json: &[u8]) -> Result<Self, RegistryError> {
         #[derive(Default, serde::Deserialize)]
         #[serde(default, rename_all = "camelCase")]
@@ -138,12 +139,12 @@ impl Cost {
         Ok(Self { permits: u32::try_from(permits).unwrap_or(PERMITS).min(PERMITS), kept: true })
     }
 
-    /// Runs `work`, which must not ask for permits itself.
+    /// Acquires the permits and runs `work`, which must not acquire permits itself.
     pub fn run<T>(
         self,
         work: impl Future<Output = T>,
     ) -> impl Future<Output = Result<T, Overloaded>> {
-        // Boxed, or each future around this one would have room for it twice.
+        // Boxed, or every enclosing future would reserve space for `work` twice.
         self.run_pinned(Box::pin(work))
     }
 
@@ -180,9 +181,9 @@ impl Cost {
 mod tests {
     use super::*;
 
-    /// On the only worker thread the write would wait forever for the task that it has spawned.
+    /// If the write blocked the only worker thread, the task that it spawns would never run.
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-    async fn other_tasks_run_while_an_expensive_write_computes() {
+    async fn expensive_write_does_not_block_runtime() {
         let write = Cost::MIN_EXPENSIVE.run(async {
             let (sender, receiver) = std::sync::mpsc::channel();
             tokio::spawn(async move { sender.send(()) });
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn small_writes_that_wait_make_room_for_others() {
+    async fn stalled_small_writes_release_their_permits() {
         let writes = PERMITS as usize + 1;
         let all_started = tokio::sync::Barrier::new(writes);
         let cost = Cost { permits: 1, kept: false };
@@ -201,7 +202,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn users_take_turns() {
+    async fn permits_are_shared_fairly_between_users() {
         let order = parking_lot::Mutex::new(Vec::new());
         let write = |user| {
             let order = &order;
@@ -213,7 +214,7 @@ mod tests {
         };
         futures::future::try_join_all([1, 1, 1, 1, 1, 2].map(write)).await.unwrap();
         let order = order.into_inner();
-        // At most the write that was running, and one that was waiting, go first.
+        // At most two writes precede user 2's: the running one and one already waiting.
         assert!(order[..3].contains(&2), "{order:?}");
     }
 

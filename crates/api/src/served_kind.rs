@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use crate::versions::Version;
 
-/// Attempts of one patch or apply against concurrent writers.
+/// Maximum attempts of a patch or apply that conflicts with concurrent writers.
 pub(crate) const MAX_PATCH_ATTEMPTS: usize = 32;
 
 type Result<T> = std::result::Result<T, RegistryError>;
@@ -27,7 +27,7 @@ pub(crate) struct ServedKind {
 }
 
 impl ServedKind {
-    /// Finds a kind by `apps/v1` and `Deployment`.
+    /// Looks up a kind by apiVersion and name, such as `apps/v1` and `Deployment`.
     pub fn find(api_version: &str, kind: &str) -> Option<Self> {
         if let Some(stored) = Kind::by_gvk(api_version, kind) {
             return Some(Self { stored, version: None });
@@ -45,12 +45,13 @@ impl ServedKind {
         self.version.map(|version| version.shown).filter(|kind| kind.is_custom())
     }
 
-    /// The kind; a custom one in the requested version.
+    /// The request's kind. For a custom resource, the kind in the requested version.
     pub fn requested(&self) -> &'static Kind {
         self.custom_version().unwrap_or(self.stored)
     }
 
-    /// The JSON that the client sees of an object that has passed [`Registry::convert`].
+    /// The object's JSON in the requested version. `object` must have passed through
+    /// [`Registry::convert`].
     pub fn value(&self, object: &Object) -> Value {
         let mut value = object.value();
         if let Some(version) = &self.version {
@@ -66,8 +67,8 @@ impl ServedKind {
         }
     }
 
-    /// Validates a custom resource in the requested version and converts it to the storage
-    /// version. `part`: what an update replaces; `None` for a creation.
+    /// Validates a custom resource in the requested version and converts it to the storage version.
+    /// `part` is the subresource being updated, or `None` for a create.
     pub async fn for_storage(
         &self,
         registry: &Registry,
@@ -85,8 +86,8 @@ impl ServedKind {
         Box::pin(registry.convert_value(value, self.stored)).await
     }
 
-    /// [`Self::for_storage`] for an apply configuration. That is only part of an object, which a
-    /// webhook cannot be expected to convert.
+    /// [`Self::for_storage`] for an apply configuration. Fails if the CRD has a conversion webhook,
+    /// which cannot be expected to convert a partial object.
     pub async fn applied_for_storage(
         &self,
         registry: &Registry,
@@ -107,7 +108,8 @@ impl ServedKind {
         Box::pin(registry.convert_value(applied, self.stored)).await
     }
 
-    /// Validates the object that the write would leave.
+    /// Validates the object that would result from the write against the requested version's
+    /// schema.
     async fn validate_version(
         &self,
         registry: &Registry,
@@ -132,7 +134,7 @@ impl ServedKind {
         Ok(custom::validate_content(self.requested(), &new, old.as_ref())?)
     }
 
-    /// The key that an object's metadata names.
+    /// Builds the key from an object's metadata.
     pub fn key_of(&self, value: &Value) -> ObjectKey {
         let text = |field: &str| value["metadata"][field].as_str().unwrap_or_default();
         ObjectKey::new(self.stored, text("namespace"), text("name"))
@@ -144,8 +146,8 @@ impl ServedKind {
         registry.convert(read.await?, self.requested()).await
     }
 
-    /// Patches the object as the client sees it. Retries after a conflict with another writer,
-    /// unless the request names a revision.
+    /// Patches the object in the requested version. Retries after a conflict with another writer,
+    /// unless the patch sets a resourceVersion.
     pub async fn patch(
         &self,
         registry: &Registry,
@@ -181,8 +183,8 @@ impl ServedKind {
         }
     }
 
-    /// The result of a patch, with the patched revision as its precondition unless the patch names
-    /// another.
+    /// Applies the patch to `old`. The result keeps the resourceVersion of `old` as its
+    /// precondition, unless the patch sets another.
     fn patched(
         &self,
         key: &ObjectKey,
@@ -215,7 +217,8 @@ impl ServedKind {
         Ok(value)
     }
 
-    /// Selectors see stored objects, whose fields a conversion webhook may move or change.
+    /// Rejects non-metadata field selectors in a webhook-converted version: selectors match stored
+    /// objects, whose fields the webhook may move or change.
     pub fn check_field_selector(&self, selector: &str) -> Result<()> {
         if self.custom_version().is_none() || !custom::converts_by_webhook(self.stored) {
             return Ok(());

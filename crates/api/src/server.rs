@@ -51,10 +51,10 @@ use crate::outbound::Outbound;
 use crate::prometheus;
 use crate::rest::{Backends, Outage, Rest};
 
-/// Connections that wait to be accepted. A burst beyond this delays others by a second or more.
+/// Listen backlog. A larger burst of connections delays some of them by a second or more.
 const BACKLOG: i32 = 4096;
 const SYNC_POLL: Duration = Duration::from_secs(1);
-/// What health can be asked about, beside "" for the whole server.
+/// Service names for gRPC health checks. `""` stands for the whole server.
 const SERVICES: &[&str] = &[
     "",
     "quorate.v1.Backups",
@@ -67,59 +67,54 @@ const SERVICES: &[&str] = &[
     "quorate.v1.Scheduler",
 ];
 
-/// Why the server cannot run.
+/// An error that prevents the server from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum ApiError {
-    /// Plain HTTP where others can listen.
+    /// Plain HTTP was configured on a non-loopback address.
     #[error(
         "{0} is not a loopback address: plain HTTP is for loopback only; configure TLS \
          certificates"
     )]
     PlainText(std::net::SocketAddr),
-    /// The listener is broken.
     #[error("cannot listen: {0}")]
     Listen(#[from] std::io::Error),
-    /// The certificates cannot be used.
     #[error("invalid TLS configuration: {0}")]
     Certificates(String),
-    /// The descriptors of our own services are broken.
+    /// The gRPC file descriptor sets are invalid.
     #[error("failed to set up gRPC reflection: {0}")]
     Reflection(#[from] tonic_reflection::server::Error),
-    /// The users of the etcd API cannot be read.
     #[error("failed to load etcd API users: {0}")]
     Etcd(String),
 }
 
-/// Settings of a [`Server`].
 pub struct ApiOptions {
     /// Already bound, so that a taken port is reported before anything else starts.
     pub listen: TcpListener,
-    /// `None`: plain HTTP, on loopback addresses only.
+    /// `None` serves plain HTTP, which is allowed only on loopback addresses.
     pub tls: Option<Gate>,
     /// Version of the binary.
     pub version: String,
-    /// Agents of another cluster are refused.
+    /// Agents with a different cluster ID are rejected.
     pub cluster_id: String,
-    /// How `Scheduler.Explain` does it, while this master leads.
+    /// Implements `Scheduler.Explain` while this master is the leader.
     pub explain: Option<Explain>,
-    /// How often agents are to send heartbeats.
+    /// The heartbeat interval for node agents.
     pub heartbeat_interval: Duration,
-    /// Every client of the etcd API is a cluster admin; has no effect with TLS.
+    /// Treats every etcd API client as a cluster admin. Has no effect with TLS.
     pub etcd_admin: bool,
     /// Credentials, encryption, backups and restore.
     pub operations: Operations,
     /// Options of `quorate master` that should be the same on all masters, as `--name=value`.
     pub master_options: Vec<String>,
-    /// Those of them that a joining master receives.
+    /// The subset of `master_options` that a joining master receives.
     pub join_options: Vec<String>,
     /// Other parts of the master whose metrics `/metrics` serves.
     pub collectors: Vec<Arc<dyn Collect>>,
-    /// Where audit events are written.
     pub audit: Option<AuditLog>,
 }
 
 impl ApiOptions {
-    /// Plain HTTP and the usual settings.
+    /// Default options, with plain HTTP.
     #[must_use]
     pub fn new(listen: TcpListener, cluster_id: impl Into<String>) -> Self {
         Self {
@@ -139,7 +134,7 @@ impl ApiOptions {
     }
 }
 
-/// Everything that reaches a master over the network.
+/// A master's API server: REST, gRPC, the etcd API, metrics and the dashboard.
 pub struct Server {
     registry: Registry,
     store: SharedStore,
@@ -148,22 +143,21 @@ pub struct Server {
 }
 
 impl Server {
-    /// A server that does not listen yet.
+    /// Creates the server. It serves nothing until [`Self::run`] is called.
     #[must_use]
     pub fn new(registry: Registry, store: SharedStore, options: ApiOptions) -> Self {
         Self { registry, store, options, metrics: Arc::default() }
     }
 
-    /// The counters of requests.
     #[must_use]
     pub fn metrics(&self) -> Arc<Metrics> {
         Arc::clone(&self.metrics)
     }
 
-    /// Serves until `cancel`, then lets calls end that are being carried out.
+    /// Serves until `cancel` fires, then drains in-flight requests.
     ///
     /// # Errors
-    /// When it cannot listen.
+    /// If the listener, the TLS configuration or a service cannot be set up.
     pub async fn run(self, cancel: CancellationToken) -> Result<(), ApiError> {
         let address = self.options.listen.local_addr()?;
         if self.options.tls.is_none() && !address.ip().is_loopback() {
@@ -202,7 +196,8 @@ impl Server {
         let routes =
             routes.fallback(move |request: Request<Body>| Arc::clone(&rest).serve(request));
         let (mut kv, mut routes) = (etcd.kv(), routes);
-        // The router allocates more for a request than KV does. Both are always ready.
+        // Bypass the router for etcd KV calls, because it allocates more per request than KV
+        // itself. Both services are always ready.
         let routes = tower::service_fn(move |request: Request<Body>| {
             if connections::is_etcd_kv(request.uri().path()) {
                 Either::Left(kv.call(request).map_ok(|response| response.map(Body::new)))
@@ -213,8 +208,8 @@ impl Server {
         let health = report_health(&reporter, &self.registry, &cancel);
         let beside = async { tokio::join!(health, auth.catch_up(), dashboard.run()).0 };
         let service = GatewayLayer.layer(filter.layer(routes));
-        // Itself, not a copy: when it is dropped nobody may listen any more, or clients that come
-        // then wait for a master that is going away.
+        // Use the listener itself, not a duplicate: dropping it must close the port, or new clients
+        // would hang on a master that is shutting down.
         self.options.listen.set_nonblocking(true)?;
         socket2::SockRef::from(&self.options.listen).listen(BACKLOG)?;
         let listener = tokio::net::TcpListener::from_std(self.options.listen)?;
@@ -347,8 +342,8 @@ impl Server {
     }
 }
 
-/// SERVING from the moment that the caches have been read: without a quorum a master still
-/// answers stale reads, so that is no reason to be taken out of service.
+/// Reports SERVING from cache sync until shutdown. Loss of quorum does not change that, because the
+/// master still serves stale reads.
 async fn report_health(
     reporter: &HealthReporter,
     registry: &Registry,

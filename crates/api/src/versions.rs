@@ -8,27 +8,27 @@ use quorate_objects::{Kind, custom, kinds};
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-/// A version of a kind beside the stored one.
+/// A served version of a kind other than its storage version.
 #[derive(Clone, Copy)]
 pub(crate) struct Version {
     pub group: &'static str,
     pub version: &'static str,
-    /// The kind as it is stored.
+    /// The kind in its storage version.
     pub kind: &'static Kind,
-    /// Whose columns are shown.
+    /// The kind that defines this version's table columns.
     pub shown: &'static Kind,
-    /// Fields at the top that have another name than in the stored version: here, and there.
+    /// Renamed top-level fields, as (name in this version, name in the storage version).
     renamed: &'static [(&'static str, &'static str)],
-    /// From this version to the stored one, but for the apiVersion and names.
+    /// Converts to the storage version, except for apiVersion and the `renamed` fields.
     to_stored: fn(&mut Value),
-    /// And back.
+    /// The inverse of `to_stored`.
     from_stored: fn(&mut Value),
-    /// Adds the version's schema to a generator's definitions, and refers to it; that of `shown`
-    /// when there is none.
+    /// Adds this version's schema to a generator and returns a reference to it. If `None`, the
+    /// schema of `shown` is used.
     schema: Option<fn(&mut SchemaGenerator) -> Schema>,
 }
 
-/// Those of the kinds that are built in.
+/// The non-storage versions of built-in kinds.
 static BUILTIN: &[Version] = &[
     Version {
         group: "autoscaling",
@@ -65,7 +65,7 @@ static BUILTIN: &[Version] = &[
 const ROUND_TRIP_PREFIX: &str = "autoscaling.alpha.kubernetes.io/";
 
 impl Version {
-    /// All of them.
+    /// All non-storage versions, built-in and custom.
     pub fn all() -> Vec<Self> {
         let custom = custom::other_versions().into_iter().map(|other| Self {
             group: other.kind.group,
@@ -86,7 +86,7 @@ impl Version {
             .find(|one| one.version == version && one.group == group && one.kind.plural == plural)
     }
 
-    /// Adds the version's schema to a generator's definitions, and refers to it.
+    /// Adds this version's schema to the generator's definitions and returns a reference to it.
     pub fn schema(&self, generator: &mut SchemaGenerator) -> Schema {
         match self.schema {
             Some(schema) => schema(generator),
@@ -98,7 +98,7 @@ impl Version {
         format!("{}/{}", self.group, self.version)
     }
 
-    /// A field selector of this version in the words of the stored one.
+    /// Rewrites a field selector to use the storage version's field names.
     pub fn field_selector(&self, text: &str) -> String {
         let part = |part: &str| {
             let part = part.trim();
@@ -109,8 +109,8 @@ impl Version {
         text.split(',').map(part).collect::<Vec<_>>().join(",")
     }
 
-    /// Converts an object of a built-in kind to the stored version. A custom resource stays as it
-    /// is: it is validated in its own version first.
+    /// Converts an object of a built-in kind to the storage version. Leaves a custom resource
+    /// unchanged, because it is first validated in its own version.
     pub fn store(&self, value: &mut Value) {
         if self.kind.is_custom() {
             return;
@@ -164,7 +164,7 @@ fn autoscaler_to_v2(value: &mut Value) {
     };
     let (others, behavior) = (kept("metrics"), kept("behavior"));
     metrics.extend(others.as_ref().and_then(Value::as_array).into_iter().flatten().cloned());
-    // What is no object is refused by those who decode it.
+    // A `spec` that is not an object is rejected later, during decoding.
     let Some(spec) = value.get_mut("spec").and_then(Value::as_object_mut) else { return };
     if !metrics.is_empty() {
         spec.insert("metrics".into(), metrics.into());

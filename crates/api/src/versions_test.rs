@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn an_autoscaler_goes_to_version_1_and_back_without_loss() {
+fn hpa_round_trips_through_v1() {
     let cpu = json!({
         "type": "Resource",
         "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 60}},
@@ -25,7 +25,7 @@ fn an_autoscaler_goes_to_version_1_and_back_without_loss() {
 }
 
 #[test]
-fn what_kubectl_autoscale_sends_is_understood() {
+fn converts_kubectl_autoscale_hpa_to_v2() {
     let mut value = json!({
         "apiVersion": "autoscaling/v1", "kind": "HorizontalPodAutoscaler",
         "metadata": {"name": "web"},
@@ -38,7 +38,7 @@ fn what_kubectl_autoscale_sends_is_understood() {
 }
 
 #[test]
-fn an_event_has_other_names_in_its_own_group() {
+fn events_v1_fields_map_to_core_names() {
     let version = Version::find("events.k8s.io", "v1", "events").unwrap();
     let event = json!({
         "apiVersion": "events.k8s.io/v1", "kind": "Event",
@@ -53,7 +53,7 @@ fn an_event_has_other_names_in_its_own_group() {
     });
     let mut value = event.clone();
     version.store(&mut value);
-    // All of it is known to the stored version.
+    // Every field is valid in the storage version.
     quorate_objects::decode(value.clone(), version.kind).unwrap();
     assert_eq!((&value["message"], &value["count"]), (&json!("text"), &json!(3)));
     version.serve(&mut value);

@@ -16,17 +16,16 @@ use super::request::accept::{Accept, MediaType};
 use super::response::render::respond;
 use crate::versions::Version;
 
-/// What can be done with nearly every kind.
+/// The verbs that nearly every kind supports.
 const VERBS: &[&str] =
     &["create", "delete", "deletecollection", "get", "list", "patch", "update", "watch"];
-/// With namespaces: nobody means to delete all of them, so they go one by one.
+/// Namespaces have no `deletecollection`, because deleting all of them is never intended.
 const NAMESPACE_VERBS: &[&str] = &["create", "delete", "get", "list", "patch", "update", "watch"];
 const CREATE_VERBS: &[&str] = &["create"];
 const CONNECT_VERBS: &[&str] = &["create", "get"];
 const UPDATE_VERBS: &[&str] = &["get", "patch", "update"];
 const PROXY_VERBS: &[&str] = &["create", "delete", "get", "patch", "update"];
 
-/// What can be done with a kind.
 pub(super) fn verbs(kind: &Kind) -> &'static [&'static str] {
     if *kind == kinds::NAMESPACE { NAMESPACE_VERBS } else { VERBS }
 }
@@ -47,13 +46,13 @@ pub(super) struct RemoteVersion {
 pub(super) struct ApiResource {
     pub group: &'static str,
     pub version: &'static str,
-    /// `pods`
+    /// Plural name, such as `pods`.
     pub resource: &'static str,
     /// `""` for the resource itself.
     pub subresource: &'static str,
     pub singular: &'static str,
     pub namespaced: bool,
-    /// Group, version and kind of what is read and written.
+    /// Group, version and kind of the request and response bodies.
     pub kind: (&'static str, &'static str, &'static str),
     pub verbs: &'static [&'static str],
     pub short_names: &'static [&'static str],
@@ -122,7 +121,7 @@ impl ApiResource {
     }
 }
 
-/// Everything that is served, in the order of the table of kinds.
+/// All served resources and subresources, in the order of the kind table.
 pub(super) fn served() -> Vec<ApiResource> {
     let mut all = Vec::new();
     for kind in kinds().into_iter().filter(|kind| kind.is_served()) {
@@ -198,7 +197,7 @@ fn of_pods() -> Vec<ApiResource> {
     ]
 }
 
-/// `v2` comes before `v1`, and that before `v1beta1`.
+/// Sort key for API versions: `v2` ranks above `v1`, and `v1` above `v1beta1`.
 pub(crate) fn rank(version: &str) -> (u8, u32, u32) {
     let number = |text: &str| text.parse().unwrap_or(0);
     let rest = version.trim_start_matches('v');
@@ -210,7 +209,7 @@ pub(crate) fn rank(version: &str) -> (u8, u32, u32) {
     (2, number(rest), 0)
 }
 
-/// Groups with their versions, the preferred one first; the core group has no name.
+/// Groups with their versions, preferred version first. The core group's name is empty.
 pub(super) fn versions() -> Vec<(&'static str, Vec<&'static str>)> {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
     for one in served() {
@@ -226,12 +225,12 @@ pub(super) fn versions() -> Vec<(&'static str, Vec<&'static str>)> {
     groups
 }
 
-/// Does Quorate serve this group version itself?
+/// Whether Quorate itself serves this group version.
 pub(super) fn is_local(group: &str, version: &str) -> bool {
     served().iter().any(|one| one.group == group && one.version == version)
 }
 
-/// [`versions`], followed by those of extension servers.
+/// [`versions`], followed by the group versions of extension servers.
 fn all_versions(remote: &[Arc<RemoteVersion>]) -> Vec<(&str, Vec<&str>)> {
     let mut groups: Vec<(&str, Vec<&str>)> = versions();
     for one in remote {
@@ -306,7 +305,7 @@ pub(super) fn resources(headers: &HeaderMap, group: &str, version: &str) -> Resu
     answer(headers, &value)
 }
 
-/// The version of aggregated discovery that the client prefers to the plain one.
+/// The aggregated discovery version to respond with, if the client prefers it to the legacy format.
 fn aggregated(headers: &HeaderMap) -> Option<&'static str> {
     for entry in MediaType::accepted(headers) {
         if entry.essence != "application/json" {
@@ -396,7 +395,7 @@ fn aggregate_resources(all: &[ApiResource], group: &str, version: &str) -> Vec<V
 }
 
 fn answer(headers: &HeaderMap, value: &Value) -> Result<Response> {
-    // Clients that ask for the aggregated form only in versions that we do not have take this.
+    // Clients that accept only unsupported versions of aggregated discovery get the legacy format.
     let accept = Accept::of(headers).unwrap_or_default();
     respond(accept, StatusCode::OK, value.to_string().into_bytes())
 }

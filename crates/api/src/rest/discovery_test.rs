@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn every_kind_is_discovered_in_both_forms() {
+fn legacy_and_aggregated_discovery_list_every_kind() {
     let all = served();
     for kind in kinds::builtin() {
         let one = all.iter().find(|one| one.resource == kind.plural && one.group == kind.group);
@@ -17,7 +17,7 @@ fn every_kind_is_discovered_in_both_forms() {
 }
 
 #[test]
-fn namespaces_are_deleted_one_by_one() {
+fn namespaces_do_not_support_deletecollection() {
     let all = served();
     let of = |resource: &str| {
         let one = all.iter().find(|one| one.resource == resource && one.subresource.is_empty());
@@ -29,14 +29,14 @@ fn namespaces_are_deleted_one_by_one() {
 }
 
 #[test]
-fn stable_versions_come_first() {
+fn stable_versions_sort_first() {
     let mut versions = vec!["v1beta1", "v1", "v2alpha1", "v2", "v1beta2"];
     versions.sort_by_key(|version| Reverse(rank(version)));
     assert_eq!(versions, ["v2", "v1", "v1beta2", "v1beta1", "v2alpha1"]);
 }
 
 #[test]
-fn the_aggregated_form_is_chosen_by_the_header() {
+fn accept_header_selects_aggregated_discovery() {
     let choose = |text: &'static str| {
         let mut headers = HeaderMap::new();
         headers.insert(axum::http::header::ACCEPT, HeaderValue::from_static(text));

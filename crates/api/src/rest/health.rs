@@ -13,9 +13,9 @@ use serde_json::json;
 use super::Rest;
 use super::request::query::Query;
 
-/// Liveness does not depend on other masters: their absence is no reason to restart this one.
+/// Liveness does not depend on other masters: restarting this one would not fix their outage.
 const LIVENESS_CHECKS: &[&str] = &["ping"];
-/// Checks of whether this master can serve requests.
+/// Checks that must pass for this master to serve requests.
 const READINESS_CHECKS: &[&str] = &["ping", "caches", "data", "leader", "shutdown"];
 
 pub(super) async fn serve(rest: &Rest, path: &str, query: &Query) -> Result<Response> {
@@ -74,7 +74,7 @@ async fn as_etcd(rest: &Rest) -> Response {
     (code, [(CONTENT_TYPE, "application/json")], answer.to_string()).into_response()
 }
 
-/// Why a check fails, if it does.
+/// Runs a check and returns the failure reason, if any.
 async fn problem(rest: &Rest, check: &str) -> Option<&'static str> {
     let (fails, reason) = match check {
         "caches" => (!rest.registry.cache().synced(), "watch cache not synced yet"),
@@ -86,7 +86,7 @@ async fn problem(rest: &Rest, check: &str) -> Option<&'static str> {
             (!has_leader(&*rest.store).await, "no leader is reachable; writes are unavailable")
         }
         "shutdown" => (rest.cancel.is_cancelled(), "this master is shutting down"),
-        // A ping is answered by the answer.
+        // `ping` always passes.
         _ => (false, ""),
     };
     fails.then_some(reason)

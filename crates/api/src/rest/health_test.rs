@@ -39,9 +39,9 @@ async fn rest(store: SharedStore) -> Rest {
     }
 }
 
-/// What it believes is that the last leader still leads.
+/// The partitioned master still believes that the last known leader is in place.
 #[tokio::test]
-async fn a_master_that_is_cut_off_is_alive_but_not_ready() {
+async fn partitioned_master_is_live_but_not_ready() {
     let store = FaultyStore::new(MemoryStore::new());
     let rest = rest(store.clone()).await;
     let code = async |path: &str| serve(&rest, path, &Query::default()).await.unwrap().status();

@@ -20,7 +20,7 @@ use super::{Call, Rest};
 pub(super) const GROUP: &str = "metrics.k8s.io";
 pub(super) const VERSION: &str = "v1beta1";
 
-/// The kind whose figures a resource of the group shows.
+/// The kind whose usage a `metrics.k8s.io` resource reports.
 pub(super) fn kind_of(resource: &str) -> Option<&'static Kind> {
     match resource {
         "nodes" => Some(&kinds::NODE),
@@ -38,7 +38,7 @@ pub(super) fn served() -> Vec<ApiResource> {
 }
 
 impl Call {
-    /// The call's kind is the one that is measured.
+    /// Serves `get` and `list` of metrics. `self.kind` is the measured kind, Node or Pod.
     pub(super) async fn measure(&self) -> Result<Response> {
         let accept = Accept::of(&self.headers)?;
         let value = match self.request.verb {
@@ -85,7 +85,7 @@ fn measured(rest: &Rest, object: &Object) -> Option<Value> {
     }
     let (pod, node): (PodUsage, Arc<NodeUsage>) = metrics.pod(object.namespace(), object.name())?;
     if pod.uid != object.uid() {
-        // Of an earlier pod of the same name.
+        // The sample belongs to an earlier pod with the same name.
         return None;
     }
     let mut value = base("PodMetrics", object, &node);

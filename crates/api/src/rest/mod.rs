@@ -57,21 +57,21 @@ use crate::offload::{Cost, Overloaded};
 use crate::outbound::Outbound;
 use crate::writes::Grant;
 
-/// The version of Kubernetes whose API this is.
+/// Major and minor version of the Kubernetes API that is served.
 const KUBERNETES: (&str, &str) = ("1", "37");
 
-/// What all requests share.
+/// State shared by all REST requests.
 pub(crate) struct Rest {
     pub registry: Registry,
     pub auth: Arc<Auth>,
     pub store: SharedStore,
     /// Version of the binary.
     pub version: String,
-    /// Streams with pods.
+    /// Node agent sessions, used to open streams to pods.
     pub nodes: nodes::Shared,
-    /// Permits for sessions of exec, attach and port-forward, and for proxied requests.
+    /// Concurrency limit for exec, attach and port-forward sessions and proxied requests.
     pub sessions: Arc<Semaphore>,
-    /// Permits for links of resumable streams.
+    /// Concurrency limit for the connections (links) of resumable streams.
     pub links: Arc<Semaphore>,
     /// Connections to extension servers.
     pub outbound: Outbound,
@@ -88,7 +88,7 @@ struct Call {
     rest: Arc<Rest>,
     request: ResourceRequest,
     kind: &'static Kind,
-    /// Set when the client speaks another version than the one that is stored.
+    /// Set if the request's API version differs from the storage version.
     version: Option<Version>,
     query: Query,
     headers: HeaderMap,
@@ -101,7 +101,7 @@ struct Call {
 }
 
 impl Rest {
-    /// Answers any request that is not for a gRPC service.
+    /// Serves every request that no gRPC service has matched.
     pub async fn serve(self: Arc<Self>, request: Request<Body>) -> Response {
         let kind = request.headers().get(CONTENT_TYPE);
         if kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
@@ -120,7 +120,7 @@ impl Rest {
         let (parts, body) = request.into_parts();
         let query = Query::of(&parts.uri);
         let target = Target::parse(&parts.method, &parts.uri, &query)?;
-        // The middleware has authorized paths that are not below `/api`.
+        // The middleware has already authorized paths outside `/api` and `/apis`.
         let Some(target) = target else {
             return self.plain(&parts, &query).await;
         };
@@ -163,7 +163,7 @@ impl Rest {
         })
     }
 
-    /// Paths that are no resources.
+    /// Serves non-resource paths: the dashboard, OpenAPI, version and health.
     async fn plain(&self, parts: &Parts, query: &Query) -> Result<Response> {
         if !matches!(parts.method, Method::GET | Method::HEAD) {
             return Err(StatusError::no_resource());
@@ -196,7 +196,7 @@ impl Rest {
             "gitVersion": format!("v{major}.{minor}.0+quorate.{}", self.version),
             "gitCommit": "", "gitTreeState": "", "buildDate": "",
             "goVersion": "", "compiler": "rustc",
-            // Where clients of etcd's gateway look for its version.
+            // Clients of etcd's gRPC gateway read the etcd version from these fields.
             "etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION,
             "platform": format!("{}/{}", std::env::consts::OS, go_arch()),
         });
@@ -219,7 +219,7 @@ impl Rest {
         let measures = group == metrics::GROUP && version == metrics::VERSION;
         let mut other = Version::find(group, version, resource);
         if other.is_none() && !measures && find(group, version, resource).is_none() {
-            // Another master may have heard of the kind's definition before this one.
+            // The CRD may exist without having reached this master's cache yet.
             within("nothing was changed", self.catch_up()).await?;
             other = Version::find(group, version, resource);
         }
@@ -269,7 +269,8 @@ fn with_warnings(mut response: Response, warnings: &Warnings) -> Response {
     response
 }
 
-/// Carries out `work` in the time that a request has.
+/// Runs `work` with the request timeout. `effect` tells the client what a timeout means for its
+/// request.
 fn within<T>(
     effect: &str,
     work: impl Future<Output = Result<T>>,
@@ -335,7 +336,7 @@ impl Call {
     async fn write(&self, body: &Bytes) -> Result<Response> {
         let (verb, subresource) = (self.request.verb, self.request.subresource.as_str());
         if self.kind.namespaced && self.request.namespace.is_empty() {
-            // Only reads span namespaces.
+            // Only reads may span all namespaces.
             return Err(StatusError::method_not_allowed());
         }
         let part = match subresource {
@@ -375,7 +376,7 @@ impl Call {
     }
 }
 
-/// The kind of a resource.
+/// Looks up a served kind by group, version and plural resource name.
 fn find(group: &str, version: &str, plural: &str) -> Option<&'static Kind> {
     kinds::find(|kind| {
         kind.plural == plural && kind.group == group && kind.version == version && kind.is_served()
@@ -394,7 +395,7 @@ pub(crate) fn served_as(
     }
 }
 
-/// Where one can begin.
+/// Serves `/`: the list of top-level paths.
 fn root(headers: &HeaderMap) -> Result<Response> {
     let paths = json!({"paths": [
         "/api", "/api/v1", "/apis", "/healthz", "/livez", "/openapi/v2", "/openapi/v3", "/readyz",
@@ -403,7 +404,7 @@ fn root(headers: &HeaderMap) -> Result<Response> {
     respond(Accept::of(headers)?, StatusCode::OK, paths.to_string().into_bytes())
 }
 
-/// The architecture as Go calls it.
+/// The CPU architecture as a `GOARCH` name.
 fn go_arch() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",

@@ -22,16 +22,16 @@ use crate::versions::Version;
 
 /// Clients find the schema of a kind by this field, not by its name.
 const GVK_EXTENSION: &str = "x-kubernetes-group-version-kind";
-/// What kubectl before 1.28 asks for; it goes on when nothing is described.
+/// The media type that kubectl before 1.28 requests. It tolerates a document without definitions.
 const V2: &str = "application/com.github.proto-openapi.spec.v2@v1.0+protobuf";
-/// The same in an answer: an at sign is not allowed there, and refused by Go.
+/// [`V2`] as a response content type, in which `@` is invalid and rejected by Go clients.
 const V2_ANSWER: &str = "application/com.github.proto-openapi.spec.v2.v1.0+protobuf";
-/// A message with the fields swagger ("2.0") and info (title, version).
+/// A protobuf message with only the fields `swagger` ("2.0") and `info` (title, version).
 const V2_DOCUMENT: &[u8] = b"\x0a\x032.0\x12\x0d\x0a\x07Quorate\x12\x02v1";
 
-/// `path` is what follows `/openapi/v3`.
+/// `path` is the part after `/openapi/v3`.
 pub(super) fn serve(path: &str, headers: &HeaderMap) -> Result<Response> {
-    // Some clients accept only protobuf here, and take JSON.
+    // Some clients list only protobuf in `Accept` here, but can parse JSON.
     let accept = Accept::of(headers).unwrap_or_default();
     let value = match path.trim_matches('/').split('/').collect::<Vec<_>>().as_slice() {
         [""] => index(),
@@ -61,7 +61,7 @@ fn base(group: &str, version: &str) -> String {
     if group.is_empty() { format!("api/{version}") } else { format!("apis/{group}/{version}") }
 }
 
-/// Kinds of a group version, each with what makes its schema.
+/// The kinds of a group version, each with its [`Version`] unless this is its storage version.
 fn of_version(group: &str, version: &str) -> Vec<(&'static Kind, Option<Version>)> {
     let wanted = (group, version);
     let own = kinds().into_iter().filter(|kind| (kind.group, kind.version) == wanted);
@@ -70,8 +70,8 @@ fn of_version(group: &str, version: &str) -> Vec<(&'static Kind, Option<Version>
     own.chain(others.map(|one| (one.kind, Some(one)))).collect()
 }
 
-/// Clients keep documents by the hash in their URL: it changes with the binary, with the kinds and
-/// with the schemas of custom ones.
+/// The index of all documents. Clients cache a document by the hash in its URL, so the hash covers
+/// the binary's version, the kinds and the CRD schemas.
 fn index() -> Value {
     let mut paths = Map::new();
     for (group, versions) in versions() {

@@ -1,8 +1,8 @@
 use super::*;
 
 #[test]
-fn every_patch_takes_field_validation() {
-    // What kubectl looks for before it creates or applies anything.
+fn patch_operations_declare_field_validation() {
+    // kubectl checks for this parameter before it creates or applies anything.
     for kind in quorate_objects::kinds::builtin() {
         let document = document(kind.group, kind.version).unwrap();
         let paths = document["paths"].as_object().unwrap();
@@ -15,7 +15,7 @@ fn every_patch_takes_field_validation() {
 }
 
 #[test]
-fn namespaces_are_deleted_one_by_one() {
+fn namespaces_do_not_support_deletecollection() {
     let paths = document("", "v1").unwrap()["paths"].take();
     assert!(paths["/api/v1/namespaces"]["post"].is_object());
     assert!(paths["/api/v1/namespaces"]["delete"].is_null());
@@ -24,7 +24,7 @@ fn namespaces_are_deleted_one_by_one() {
 }
 
 #[test]
-fn the_index_names_every_document() {
+fn index_links_documents_with_hash() {
     let index = index();
     let url = index["paths"]["apis/apps/v1"]["serverRelativeURL"].as_str().unwrap();
     assert!(url.starts_with("/openapi/v3/apis/apps/v1?hash="), "{url}");
@@ -32,7 +32,7 @@ fn the_index_names_every_document() {
 }
 
 #[test]
-fn schemas_are_described_and_complete() {
+fn schemas_have_descriptions_and_valid_refs() {
     let document = document("apps", "v1").unwrap();
     let schemas = document["components"]["schemas"].as_object().unwrap();
     let deployment = &schemas["io.k8s.api.apps.v1.Deployment"];
@@ -40,7 +40,7 @@ fn schemas_are_described_and_complete() {
     let spec = &schemas["io.k8s.api.apps.v1.DeploymentSpec"]["properties"];
     assert_eq!(spec["replicas"]["type"], "integer");
     assert!(spec["replicas"]["description"].as_str().unwrap().contains("desired pods"));
-    // Every reference leads somewhere.
+    // Every `$ref` resolves.
     let text = document.to_string();
     for part in text.split("#/components/schemas/").skip(1) {
         let name = part.split('"').next().unwrap();
@@ -67,7 +67,7 @@ fn swagger_2_defines_every_kind() {
 }
 
 #[test]
-fn swagger_2_drops_what_it_cannot_express() {
+fn swagger_2_drops_unsupported_keywords() {
     let schemas = json!({"a": {"type": "object", "required": ["free", "maybe"], "properties": {
         "maybe": {"type": "string", "nullable": true},
         "free": {"type": "object", "x-kubernetes-preserve-unknown-fields": true, "properties": {}},

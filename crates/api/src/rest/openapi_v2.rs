@@ -28,7 +28,6 @@ const SHARED_KEYWORDS: &[&str] = &[
     "uniqueItems",
 ];
 
-/// Converts named schemas.
 pub(super) fn definitions(schemas: &Map<String, Value>) -> Map<String, Value> {
     let one = |(name, schema): (&String, &Value)| {
         let description = &schema["description"];
@@ -45,7 +44,8 @@ pub(super) fn definitions(schemas: &Map<String, Value>) -> Map<String, Value> {
     schemas.iter().map(one).collect()
 }
 
-/// Drops what Swagger 2 cannot express, such that no valid object becomes invalid.
+/// Converts one schema. Constraints that Swagger 2 cannot express are dropped, so that no valid
+/// object becomes invalid.
 fn convert(schema: &Value) -> Value {
     let mut converted = Map::new();
     let nullable = schema["nullable"] == true;
@@ -61,7 +61,7 @@ fn convert(schema: &Value) -> Value {
                 Value::Object(fields.map(|(name, field)| (name.clone(), convert(field))).collect())
             }
             "items" | "additionalProperties" if closed && value.is_object() => convert(value),
-            // An array must have `items`.
+            // Swagger 2 requires `items` for an array, so `type` is dropped along with `items`.
             "type" if nullable || (!closed && value == "array") => continue,
             key if SHARED_KEYWORDS.contains(&key) || key.starts_with("x-kubernetes-") => {
                 value.clone()

@@ -3,7 +3,7 @@ use serde_json::json;
 use super::*;
 
 #[test]
-fn only_the_authenticated_identity_is_forwarded() {
+fn forwards_only_the_authenticated_identity() {
     let mut client = HeaderMap::new();
     for name in ["x-remote-user", "x-remote-group", "authorization", "impersonate-user", "accept"] {
         client.insert(name, HeaderValue::from_static("from-client"));
@@ -22,7 +22,7 @@ fn only_the_authenticated_identity_is_forwarded() {
 }
 
 #[test]
-fn ambiguous_paths_are_refused() {
+fn rejects_ambiguous_paths() {
     assert!(check_path("/apis/a.io/v1/").is_ok());
     for rest in ["a/../b", "a/%2e%2e/b", "a%2Fb", "a//b"] {
         assert!(check_path(&format!("/apis/a.io/v1/{rest}")).is_err(), "{rest}");
@@ -44,7 +44,7 @@ fn built_in_group_versions_are_not_proxied() {
 }
 
 #[test]
-fn resource_lists_are_converted_or_refused() {
+fn converts_resource_lists_and_rejects_malformed_ones() {
     let list = json!({"resources": [
         {"name": "bees/status", "kind": "Bee", "namespaced": true, "verbs": ["get"]},
         {"name": "bees", "kind": "Bee", "namespaced": true, "verbs": ["list"]},

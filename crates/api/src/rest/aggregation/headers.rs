@@ -58,7 +58,7 @@ fn only(headers: &HeaderMap, names: &[&str]) -> HeaderMap {
 
 fn append(headers: &mut HeaderMap, name: &str, value: &str) -> Result<(), String> {
     let invalid = || format!("the caller's identity cannot be sent as {name}: {value:?}");
-    // The receiver trims values, which would turn this into another identity.
+    // The receiver trims header values, so it would see a different identity.
     if value.trim() != value {
         return Err(invalid());
     }

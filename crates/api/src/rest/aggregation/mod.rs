@@ -39,17 +39,17 @@ use tokio_util::task::AbortOnDropHandle;
 use super::request::{body, path};
 use super::{Rest, discovery, within};
 
-/// Requests proxied at once, watches included. Each has its own connection.
+/// Maximum concurrent proxied requests, including watches. Each has its own connection.
 const MAX_REQUESTS: usize = 512;
-/// Time for a whole response that is not a stream.
+/// Timeout for a complete non-streaming response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Time for a probe or a metrics query.
+/// Timeout for a probe or a metrics query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(5);
-/// Largest response to a probe or a metrics query.
+/// Maximum size of the response to a probe or a metrics query.
 const MAX_QUERY_BYTES: usize = 8 << 20;
-/// The user of probes and metrics queries.
+/// The user that probes and metrics queries are sent as.
 const AGGREGATOR_USER: &str = "system:kube-aggregator";
-/// What is escaped in a path segment.
+/// Characters that are percent-encoded in a path segment.
 const SEGMENT: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'*').remove(b':');
 
@@ -103,7 +103,8 @@ impl Backend {
 }
 
 impl Rest {
-    /// Probes the extension servers until the handle is dropped, and gives controllers access to them.
+    /// Starts probing the extension servers and makes them available to controllers. Probing stops
+    /// when the handle is dropped.
     pub fn start_aggregation(self: &Arc<Self>) -> AbortOnDropHandle<()> {
         let weak: Weak<Self> = Arc::downgrade(self);
         self.registry.set_aggregator(weak);
@@ -128,7 +129,7 @@ impl Rest {
         let name = format!("{version}.{group}");
         let object = self.registry.cache().get(&kinds::API_SERVICE, "", &name)?;
         let service = object.typed::<APIService>().ok()?;
-        // A version with a dot in it would name the APIService of another group.
+        // A version that contains a dot could match the APIService name of another group.
         Backend::of(service.spec.as_ref()?).filter(|backend| backend.group == group)
     }
 
@@ -172,7 +173,8 @@ impl Rest {
             self.send(&backend, request, limit).await.map_err(|error| backend.unavailable(&error))
         };
         let response = within("the extension server may still carry it out", exchange).await?;
-        // A client would follow it with its credentials, to wherever the extension server says.
+        // Reject redirects: the client would send its credentials to a URL that the extension
+        // server chose.
         if response.status().is_redirection() && response.status() != StatusCode::NOT_MODIFIED {
             let text = format!(
                 "APIService {} answered with a redirect ({}), which is not permitted",
@@ -198,7 +200,7 @@ impl Rest {
         let (mut sender, connection) =
             http1::handshake::<_, Body>(TokioIo::new(stream)).await.map_err(text)?;
         let cancel = self.cancel.clone();
-        // Task "aggregated request": ends with the response, or with whoever waits for it.
+        // Task "aggregated request": ends when the response is complete or the caller is dropped.
         let task = AbortOnDropHandle::new(tokio::spawn(async move {
             let _ = cancel.run_until_cancelled(tokio::time::timeout(limit, connection)).await;
         }));
@@ -209,7 +211,8 @@ impl Rest {
         Ok(response_body::attach_guard(response, task))
     }
 
-    /// Reads a JSON document as the control plane. `suffix` follows `/apis/GROUP/VERSION`.
+    /// GETs a JSON document with the control plane's identity. `suffix` is the path after
+    /// `/apis/GROUP/VERSION`.
     async fn query(&self, backend: &Backend, suffix: &str) -> std::result::Result<Value, String> {
         let (name, groups) = (AGGREGATOR_USER.to_owned(), vec![MASTERS.to_owned()]);
         let user = User { name, groups, ..User::default() };
@@ -288,7 +291,8 @@ fn suffix(path: &[&str], query: &[(&str, String)]) -> std::result::Result<String
     Ok(if pairs.is_empty() { suffix } else { format!("{suffix}?{pairs}") })
 }
 
-/// Refuses paths that the extension server could resolve to another resource than was authorized.
+/// Rejects paths that the extension server could resolve to a resource other than the authorized
+/// one.
 fn check_path(path: &str) -> std::result::Result<(), String> {
     for segment in path.strip_suffix('/').unwrap_or(path).split('/').skip(1) {
         let decoded = percent_decode_str(segment).decode_utf8_lossy();

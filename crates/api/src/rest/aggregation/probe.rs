@@ -24,7 +24,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const CONCURRENT_PROBES: usize = 32;
 
 pub(super) struct Probe {
-    /// What was probed.
+    /// The spec at the time of the probe.
     spec: APIServiceSpec,
     at: Instant,
     result: Result<Arc<RemoteVersion>, String>,
@@ -91,7 +91,8 @@ impl Rest {
         }
     }
 
-    /// Forgets the APIServices that are no longer proxied, and returns those to probe now.
+    /// Drops the results of APIServices that are no longer proxied, and returns the ones due for a
+    /// probe.
     fn due_probes(&self) -> Vec<(Backend, APIServiceSpec)> {
         let mut all = Vec::new();
         for object in self.registry.cache().list(&kinds::API_SERVICE, None) {
@@ -111,7 +112,8 @@ impl Rest {
     async fn probe(&self, backend: Backend, spec: APIServiceSpec) {
         let mut list = self.query(&backend, "").await;
         if list.is_err() && self.backends.failure(&backend.name).is_none() {
-            // One lost request, or one dead replica, does not make the server unavailable.
+            // Retry once, so that one lost request or dead replica does not mark the server
+            // unavailable.
             list = self.query(&backend, "").await;
         }
         let result = list.and_then(|list| resources(&backend.group, &backend.version, &list));

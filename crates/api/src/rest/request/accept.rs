@@ -7,16 +7,16 @@ use quorate_serve::kubernetes_status::{Result, StatusError};
 /// How objects are represented in a response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum ResponseFormat {
-    /// As they are.
+    /// Full objects.
     #[default]
     Object,
-    /// As rows of a table.
+    /// Rows of a `Table`.
     Table,
-    /// Their metadata only.
+    /// Metadata only (`PartialObjectMetadata`).
     Partial,
 }
 
-/// A form and an encoding.
+/// The negotiated response format and encoding.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Accept {
     pub form: ResponseFormat,
@@ -52,10 +52,10 @@ impl<'a> MediaType<'a> {
 }
 
 impl Accept {
-    /// The first form of the header that we have.
+    /// Selects the first supported entry of the `Accept` header.
     ///
     /// # Errors
-    /// 406 when there is none.
+    /// 406 if no entry is supported.
     pub fn of(headers: &HeaderMap) -> Result<Self> {
         let accepted = MediaType::accepted(headers);
         if accepted.is_empty() {
@@ -75,7 +75,7 @@ impl Accept {
     }
 }
 
-/// Does somebody look at it who wants a page?
+/// Whether the client accepts HTML, as a browser does.
 pub(in crate::rest) fn is_browser(headers: &HeaderMap) -> bool {
     MediaType::accepted(headers).iter().any(|entry| entry.essence == "text/html")
 }

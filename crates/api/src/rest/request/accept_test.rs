@@ -9,7 +9,7 @@ fn accept(text: &'static str) -> Result<Accept> {
 }
 
 #[test]
-fn the_first_known_form_is_taken() {
+fn selects_first_supported_media_type() {
     let table = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json;as=Table;v=v1beta1;\
                  g=meta.k8s.io,application/json";
     assert_eq!(accept(table).unwrap().form, ResponseFormat::Table);
@@ -23,7 +23,7 @@ fn the_first_known_form_is_taken() {
 }
 
 #[test]
-fn what_we_do_not_have_is_refused() {
+fn unsupported_media_type_returns_406() {
     assert_eq!(accept("text/html").unwrap_err().code, StatusCode::NOT_ACCEPTABLE);
     let old = "application/json;as=Table;v=v1alpha1;g=meta.k8s.io";
     assert_eq!(accept(old).unwrap_err().code, StatusCode::NOT_ACCEPTABLE);

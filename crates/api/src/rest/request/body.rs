@@ -15,10 +15,10 @@ use super::query::Validation;
 use crate::offload::Size;
 use crate::protobuf::{self, MEDIA_TYPE as PROTOBUF};
 
-/// Reads the body.
+/// Reads the whole body into memory.
 ///
 /// # Errors
-/// 413 when it is too large, 400 when the client has gone away in the middle of it.
+/// 413 if the body is too large, 400 if the client disconnects while sending it.
 pub(crate) async fn read(body: Body) -> Result<Bytes> {
     axum::body::to_bytes(body, MAX_REQUEST_BYTES).await.map_err(|error| {
         let mut source: Option<&dyn std::error::Error> = Some(&error);
@@ -34,7 +34,7 @@ pub(crate) async fn read(body: Body) -> Result<Bytes> {
     })
 }
 
-/// The media type of a body without its parameters; `""` when none is given.
+/// The `Content-Type` without its parameters, or `""` if the header is missing.
 pub(crate) fn media_type(headers: &HeaderMap) -> &str {
     let text = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
     MediaType::parse(text.unwrap_or_default()).essence
@@ -44,7 +44,7 @@ pub(crate) fn media_type(headers: &HeaderMap) -> &str {
 pub(crate) fn size(headers: &HeaderMap, body: &[u8]) -> Size {
     let values = match media_type(headers) {
         yaml if yaml.ends_with("yaml") => count::of_yaml(body),
-        // A handler that takes only JSON may parse it before it looks at the media type.
+        // Count as JSON too: a JSON-only handler may parse the body before checking the media type.
         PROTOBUF => protobuf::count::of_body(body).max(count::of_json(body)),
         _ => count::of_json(body),
     };
@@ -54,11 +54,11 @@ pub(crate) fn size(headers: &HeaderMap, body: &[u8]) -> Size {
 /// Decodes a body that holds one object.
 ///
 /// # Errors
-/// 415 for media types that are not known, 400 for what is not of the media type.
+/// 415 for an unknown media type, 400 for a malformed body.
 pub(crate) fn decode(media_type: &str, body: &[u8], validation: Validation) -> Result<Value> {
     let strict = validation == Validation::Strict;
     let value = match media_type {
-        // The Python client says nothing.
+        // The Python client sends no `Content-Type`.
         "" | "application/json" if strict => manifest::parse_json(body).map_err(broken)?,
         "" | "application/json" => serde_json::from_slice(body).map_err(broken)?,
         "application/yaml" => manifest::parse_yaml(body).map_err(broken)?,
@@ -76,10 +76,7 @@ pub(crate) fn decode(media_type: &str, body: &[u8], validation: Validation) -> R
     Ok(value)
 }
 
-/// Decodes a body that may be empty: an object without fields then.
-///
-/// # Errors
-/// As [`decode`].
+/// Like [`decode`], but decodes an empty body as an empty object.
 pub(crate) fn decode_optional(media_type: &str, body: &[u8]) -> Result<Value> {
     if body.is_empty() {
         return Ok(Value::Object(Map::new()));

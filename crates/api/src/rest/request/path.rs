@@ -11,33 +11,32 @@ use super::query::Query;
 
 /// Pod subresources that upgrade to a streaming connection.
 const CONNECT_SUBRESOURCES: [&str; 3] = ["exec", "attach", "portforward"];
-/// The part of a pod or a Service that answers requests itself: what follows, and the query, are
-/// its own.
+/// The subresource that proxies to a pod or Service. The rest of the path and the query belong to
+/// the proxied request.
 pub(in crate::rest) const PROXY: &str = "proxy";
 
-/// A request for a resource, in the words in which it is authorised.
+/// A resource request, parsed into the attributes that authorization uses.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ResourceRequest {
-    /// `get`, `list`, `watch`, `create`, `update`, `patch`, `delete`, `deletecollection`
+    /// `get`, `list`, `watch`, `create`, `update`, `patch`, `delete` or `deletecollection`.
     pub verb: &'static str,
     /// `""` for the core group.
     pub group: String,
-    /// `v1`
     pub version: String,
-    /// `""`: all namespaces, or a resource without.
+    /// Empty for all namespaces or a cluster-scoped resource.
     pub namespace: String,
-    /// `pods`
+    /// Plural name, such as `pods`.
     pub resource: String,
-    /// `""`: the collection.
+    /// Empty for a request on the collection.
     pub name: String,
-    /// `""`, `status`, `log`, …
+    /// Such as `status` or `log`; empty for the resource itself.
     pub subresource: String,
 }
 
 impl ResourceRequest {
-    /// What is asked for, for the authoriser. Who lists or watches one object by its name asks for
-    /// that object, as in Kubernetes: rules with resource names then apply. Who connects with a pod
-    /// creates something, however that is asked for.
+    /// The attributes to authorize. As in Kubernetes, a list or watch that selects one
+    /// `metadata.name` counts as a request for that object, so that RBAC `resourceNames` apply.
+    /// Exec, attach and port-forward always use the verb `create`.
     pub fn attributes(&self, query: &Query) -> Attributes {
         let collection = self.name.is_empty() && matches!(self.verb, "list" | "watch");
         let fields = query.get("fieldSelector").filter(|_| collection);
@@ -63,7 +62,7 @@ impl ResourceRequest {
         self.attributes(&Query::of(uri))
     }
 
-    /// Does it turn into a connection with a pod? Clients ask by GET or POST.
+    /// Whether this is an exec, attach or port-forward request. Clients send these as GET or POST.
     ///
     /// A connection to a pod is authorised as `create` whatever the HTTP method; a WebSocket
     /// upgrade is a GET, and `get` permission must not allow exec.
@@ -86,15 +85,15 @@ pub(crate) enum Target {
     Group(String),
     /// `/api/v1`, `/apis/GROUP/VERSION`
     Resources(String, String),
-    /// Everything longer.
+    /// Any longer path: a resource or subresource.
     Resource(ResourceRequest),
 }
 
 impl Target {
-    /// Takes a path below `/api` or `/apis` apart; `None` for other paths.
+    /// Parses a path below `/api` or `/apis`. Returns `None` for other paths.
     ///
     /// # Errors
-    /// When a part is no text, or there are too many.
+    /// If the path is not UTF-8, the `watch` parameter is invalid or the method is not supported.
     pub fn parse(method: &Method, uri: &Uri, query: &Query) -> Result<Option<Self>> {
         let mut parts = Vec::new();
         for part in uri.path().trim_matches('/').split('/') {
@@ -124,7 +123,7 @@ fn resource(
     query: &Query,
 ) -> Result<Target> {
     let (namespace, rest) = match rest {
-        // Parts of the namespace itself.
+        // The Namespace object itself, or one of its subresources.
         ["namespaces", _] | ["namespaces", _, "status" | "finalize"] => ("", rest),
         ["namespaces", namespace, rest @ ..] => (*namespace, rest),
         _ => ("", rest),
@@ -147,7 +146,7 @@ fn resource(
         ("PATCH", _) => "patch",
         ("DELETE", true) => "deletecollection",
         ("DELETE", false) => "delete",
-        // Kubernetes has no verb for it: who may use all of them may ask.
+        // Kubernetes has no verb for OPTIONS, so only a rule that grants all verbs allows it.
         ("OPTIONS", false) if proxied => "",
         _ => return Err(StatusError::method_not_allowed()),
     };
@@ -162,7 +161,7 @@ fn resource(
     }))
 }
 
-/// Does the request stay open as long as the client likes?
+/// Whether the request is long-running: a watch, followed log, pod connection or proxy request.
 pub(crate) fn is_stream(uri: &Uri) -> bool {
     let path = uri.path();
     if !path.starts_with("/api") {
@@ -171,23 +170,24 @@ pub(crate) fn is_stream(uri: &Uri) -> bool {
     let on = |name: &str| Query::of(uri).flag(name).unwrap_or(false);
     let last = path.rsplit('/').next().unwrap_or_default();
     CONNECT_SUBRESOURCES.contains(&last)
-        // `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy`
+        // Matches `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy`.
         || (path.starts_with("/api/") && path.split('/').nth(7) == Some(PROXY))
         || (path.ends_with("/log") && on("follow"))
         || on("watch")
 }
 
-/// Does the request turn into a connection with a pod? Most are known by their last part.
+/// Whether this is an exec, attach or port-forward request. The last path segment rules out most
+/// requests without parsing.
 pub(crate) fn connects(method: &Method, uri: &Uri) -> bool {
     let path = uri.path().trim_end_matches('/');
-    // What is encoded may be anything.
+    // A percent-encoded path could hide the subresource name, so it is always parsed.
     if !path.contains('%') && !CONNECT_SUBRESOURCES.iter().any(|last| path.ends_with(last)) {
         return false;
     }
     resource_request(method, uri).is_some_and(|request| request.connects())
 }
 
-/// The request, if it is a valid one for a resource.
+/// Parses a resource request. Returns `None` for invalid and non-resource requests.
 pub(crate) fn resource_request(method: &Method, uri: &Uri) -> Option<ResourceRequest> {
     match Target::parse(method, uri, &Query::of(uri)) {
         Ok(Some(Target::Resource(request))) => Some(request),
@@ -195,7 +195,7 @@ pub(crate) fn resource_request(method: &Method, uri: &Uri) -> Option<ResourceReq
     }
 }
 
-/// May everybody ask for it?
+/// Whether the path is served without authentication.
 pub(crate) fn is_public(path: &str) -> bool {
     let first = path.split('/').nth(1).unwrap_or_default();
     matches!(first, "health" | "healthz" | "livez" | "readyz" | "version") || ui::is_public(path)

@@ -11,7 +11,7 @@ fn resource(method: Method, path: &str) -> (&'static str, [String; 6]) {
 }
 
 #[test]
-fn paths_are_taken_apart() {
+fn parses_resource_and_discovery_paths() {
     let owned = |parts: [&str; 6]| parts.map(str::to_owned);
     for (method, path, verb, parts) in [
         (Method::GET, "/api/v1/nodes", "list", ["", "v1", "", "nodes", "", ""]),
@@ -72,7 +72,7 @@ fn asked(method: Method, path: &str) -> Attributes {
 }
 
 #[test]
-fn a_namespace_is_judged_in_itself() {
+fn namespace_object_is_authorized_as_namespaced() {
     for (method, path, namespace) in [
         (Method::GET, "/api/v1/namespaces/a", "a"),
         (Method::PUT, "/api/v1/namespaces/a/finalize", "a"),
@@ -86,7 +86,7 @@ fn a_namespace_is_judged_in_itself() {
 }
 
 #[test]
-fn connections_with_pods_are_created_however_they_are_asked_for() {
+fn pod_connections_are_authorized_as_create() {
     let pod = "/api/v1/namespaces/a/pods/b";
     for part in ["exec?command=ls", "attach", "portforward"] {
         for method in [Method::GET, Method::POST] {
@@ -97,7 +97,7 @@ fn connections_with_pods_are_created_however_they_are_asked_for() {
 }
 
 #[test]
-fn connections_with_pods_are_known_however_they_are_written() {
+fn detects_pod_connections_in_encoded_paths() {
     let asked = |method: Method, path: &str| {
         let path = format!("/api/v1/namespaces/a/pods/{path}");
         connects(&method, &path.parse().unwrap())
@@ -111,13 +111,13 @@ fn connections_with_pods_are_known_however_they_are_written() {
 }
 
 #[test]
-fn other_paths_are_left_alone() {
+fn ignores_non_api_paths() {
     let uri: Uri = "/apiserver".parse().unwrap();
     assert!(Target::parse(&Method::GET, &uri, &Query::of(&uri)).unwrap().is_none());
 }
 
 #[test]
-fn streams_and_public_paths_are_known() {
+fn classifies_streaming_and_public_paths() {
     for (path, stream) in [
         ("/api/v1/pods?watch=true", true),
         ("/api/v1/pods?watch=false", false),

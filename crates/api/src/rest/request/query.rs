@@ -11,17 +11,17 @@ use quorate_serve::kubernetes_status::{Result, StatusError};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query(Vec<(String, String)>);
 
-/// What unknown fields cause.
+/// The `fieldValidation` parameter: how unknown fields are handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Validation {
     Strict,
-    /// They are dropped, and named in `Warning` headers.
+    /// Unknown fields are dropped and reported in `Warning` headers.
     Warn,
     Ignore,
 }
 
 impl Validation {
-    /// As the registry knows it: what is warned about is dropped there.
+    /// The registry's equivalent. `Warn` maps to `Ignore`, because the handler adds the warnings.
     pub fn of_registry(self) -> FieldValidation {
         if self == Self::Strict { FieldValidation::Strict } else { FieldValidation::Ignore }
     }
@@ -33,13 +33,13 @@ impl Query {
         Self(form_urlencoded::parse(text).into_owned().collect())
     }
 
-    /// A parameter that is given and not empty.
+    /// The first non-empty value of a parameter.
     pub fn get(&self, name: &str) -> Option<&str> {
         let mut given = self.0.iter().filter(|(key, value)| key == name && !value.is_empty());
         given.next().map(|(_, value)| value.as_str())
     }
 
-    /// Puts something else in the place of a parameter's values.
+    /// Replaces each value of a parameter with the result of `change`.
     pub fn change(&mut self, name: &str, change: impl Fn(&str) -> String) {
         for (_, value) in self.0.iter_mut().filter(|(key, _)| key == name) {
             *value = change(value);
@@ -51,10 +51,10 @@ impl Query {
         self.0.iter().filter(move |(key, _)| key == name).map(|(_, value)| value.as_str())
     }
 
-    /// A parameter that is read from text.
+    /// Parses a parameter, if present. `what` describes the expected type in the error.
     ///
     /// # Errors
-    /// Names the parameter.
+    /// 400 if the value does not parse.
     pub fn parse<T: FromStr>(&self, name: &str, what: &str) -> Result<Option<T>> {
         let parse = |text: &str| {
             text.parse().map_err(|_| {
@@ -66,18 +66,15 @@ impl Query {
         self.get(name).map(parse).transpose()
     }
 
-    /// A parameter that is true or false. Given without a value it is true.
+    /// A boolean parameter: false if absent, true if present without a value.
     ///
     /// # Errors
-    /// Names the parameter.
+    /// 400 if the value is not a boolean.
     pub fn flag(&self, name: &str) -> Result<bool> {
         Ok(self.maybe_flag(name)?.unwrap_or(false))
     }
 
-    /// [`Self::flag`], and `None` when it is not given.
-    ///
-    /// # Errors
-    /// Names the parameter.
+    /// Like [`Self::flag`], but returns `None` if the parameter is absent.
     pub fn maybe_flag(&self, name: &str) -> Result<Option<bool>> {
         match self.all(name).next() {
             None => Ok(None),
@@ -90,7 +87,7 @@ impl Query {
     }
 
     /// # Errors
-    /// When a selector is none.
+    /// If the label or field selector is invalid.
     pub fn selectors(&self) -> Result<(Selector, FieldSelector)> {
         let labels = Selector::parse(self.get("labelSelector").unwrap_or_default());
         let fields = FieldSelector::parse(self.get("fieldSelector").unwrap_or_default());
@@ -98,14 +95,14 @@ impl Query {
     }
 
     /// # Errors
-    /// When it is something other than `All`.
+    /// If `dryRun` has a value other than `All`.
     pub fn dry_run(&self, kind: &str) -> Result<bool> {
         let values: Vec<&str> = self.all("dryRun").filter(|value| !value.is_empty()).collect();
         dry_run(kind, &values)
     }
 
     /// # Errors
-    /// When it is none of the three.
+    /// If `fieldValidation` is not `Ignore`, `Warn` or `Strict`.
     pub fn validation(&self) -> Result<Validation> {
         match self.get("fieldValidation") {
             None | Some("Warn") => Ok(Validation::Warn),
@@ -120,7 +117,7 @@ impl Query {
     }
 }
 
-/// `dryRun` is a list in which only `All` may be.
+/// Parses the `dryRun` list, whose only valid value is `All`.
 pub(crate) fn dry_run(kind: &str, values: &[&str]) -> Result<bool> {
     if let Some(other) = values.iter().find(|value| **value != "All") {
         let error = FieldError::not_supported("dryRun", other, &["All"]);

@@ -5,7 +5,7 @@ fn query(text: &str) -> Query {
 }
 
 #[test]
-fn parameters_are_decoded() {
+fn decodes_query_parameters() {
     let q = query("labelSelector=a%3Db%2Cc&limit=500&watch&command=ls&command=-l");
     assert_eq!(q.get("labelSelector"), Some("a=b,c"));
     assert_eq!(q.parse::<u64>("limit", "number").unwrap(), Some(500));
@@ -14,7 +14,7 @@ fn parameters_are_decoded() {
 }
 
 #[test]
-fn wrong_parameters_are_named() {
+fn errors_name_the_invalid_parameter() {
     let error = query("limit=x").parse::<u64>("limit", "number").unwrap_err();
     assert!(error.message.contains("limit") && error.message.contains("\"x\""), "{error:?}");
     let error = query("watch=maybe").flag("watch").unwrap_err();

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use super::render::{Renderer, to_yaml};
 use crate::rest::request::accept::ResponseFormat;
 
-/// What a list's metadata says.
+/// The `metadata` of a list response.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ListMeta {
     pub revision: u64,
@@ -35,10 +35,11 @@ impl ListMeta {
     }
 }
 
-/// The response with a list.
+/// Builds a list response, streaming it if it exceeds one chunk.
 ///
 /// # Errors
-/// When its first chunk cannot be encoded, which is a bug. A later one aborts the response.
+/// If the first chunk cannot be encoded, which is a bug. A failure in a later chunk aborts the
+/// response.
 pub(in crate::rest) fn respond(
     renderer: Renderer,
     meta: &ListMeta,
@@ -80,7 +81,7 @@ struct Chunks {
 }
 
 impl Chunks {
-    /// Appends items until the chunk is full, and after the last one the end of the list.
+    /// Appends items until the chunk is full, and closes the list after the last item.
     fn fill(&mut self, mut chunk: Vec<u8>) -> Result<Vec<u8>> {
         let yaml = self.renderer.accept.yaml;
         while chunk.len() < CHUNK_BYTES

@@ -1,8 +1,8 @@
-//! Outage tracking: decides whether a 503 response invites a retry.
+//! Outage tracking: decides whether a 503 response carries `Retry-After`.
 //!
-//! client-go repeats a request with `Retry-After` ten times, and each attempt waits seconds for a
-//! leader. That hides an election, but without a quorum it delays the error by 40 s. So the header
-//! is dropped once failures have lasted longer than an election does.
+//! client-go retries ten times on `Retry-After`, and each attempt waits seconds for a leader. That
+//! masks an election, but without a quorum it delays the error by 40 s. So the header is dropped
+//! once failures have lasted longer than an election.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -16,21 +16,22 @@ const RETRY_WINDOW: Duration = Duration::from_secs(5);
 /// Failures that are further apart belong to different outages.
 const MAX_GAP: Duration = Duration::from_secs(60);
 
-/// The current run of failed requests on this master.
+/// The current streak of failed requests on this master.
 #[derive(Debug, Default)]
 pub(crate) struct Outage(Mutex<Option<Failures>>);
 
 #[derive(Clone, Copy, Debug)]
 struct Failures {
-    /// Any applied log entry proves a quorum, and every new leader commits one.
+    /// A change in this index ends the outage: an applied entry proves a quorum, and every new
+    /// leader commits one.
     applied_index: u64,
     first: Instant,
     last: Instant,
 }
 
 impl Outage {
-    /// Replaces a retryable 503 with a final one if the outage is no longer brief. The request
-    /// arrived at `arrived`.
+    /// Replaces a retryable 503 with a non-retryable one once the outage has lasted for
+    /// [`RETRY_WINDOW`]. `arrived` is the request's arrival time.
     pub(in crate::rest) fn limit_retries(
         &self,
         response: Response,
@@ -61,7 +62,7 @@ impl Outage {
         });
         let first = ongoing.map_or(arrived, |earlier| earlier.first);
         *failures = Some(Failures { applied_index, first, last: now });
-        // One slow request alone is no outage: it may have waited for a webhook.
+        // A single slow request is not an outage: it may have been waiting for a webhook.
         if ongoing.is_some() { now.duration_since(first) } else { Duration::ZERO }
     }
 }

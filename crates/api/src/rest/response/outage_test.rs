@@ -3,7 +3,7 @@ use axum::http::header::RETRY_AFTER;
 use super::*;
 
 #[test]
-fn an_outage_lasts_until_an_entry_is_applied() {
+fn applied_entry_ends_the_outage() {
     let (outage, start) = (Outage::default(), Instant::now());
     let fail = |applied_index, second| {
         let arrived = start + Duration::from_secs(second);
@@ -15,7 +15,7 @@ fn an_outage_lasts_until_an_entry_is_applied() {
 }
 
 #[test]
-fn a_long_outage_is_not_retried() {
+fn long_outage_drops_retry_after() {
     let outage = Outage::default();
     let arrived = Instant::now() - RETRY_WINDOW;
     let respond = |error: StatusError| {

@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use crate::rest::request::accept::{Accept, ResponseFormat};
 use crate::versions::Version;
 
-/// Which object goes with each row of a table.
+/// The `includeObject` parameter: how much of the object each table row embeds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum IncludeObject {
     None,
@@ -26,7 +26,7 @@ pub(crate) enum IncludeObject {
 
 impl IncludeObject {
     /// # Errors
-    /// When it is none of the three.
+    /// If the value is not `None`, `Metadata` or `Object`.
     pub fn parse(text: Option<&str>) -> Result<Self> {
         match text {
             None | Some("Metadata") => Ok(Self::Metadata),
@@ -39,15 +39,15 @@ impl IncludeObject {
     }
 }
 
-/// How to show objects of one kind.
+/// Renders objects of one kind in the negotiated format.
 #[derive(Clone, Copy)]
 pub(crate) struct Renderer {
     pub kind: &'static Kind,
-    /// Set when the client speaks another version than the one that is stored.
+    /// Set if the request's API version differs from the storage version.
     pub version: Option<Version>,
     pub accept: Accept,
     pub include: IncludeObject,
-    /// Ages are counted up to here.
+    /// The reference time for ages in tables.
     pub now: Timestamp,
 }
 
@@ -56,7 +56,7 @@ impl Renderer {
         self.version.as_ref().map_or_else(|| self.kind.api_version(), Version::api_version)
     }
 
-    /// The kind whose columns are shown.
+    /// The kind that defines the table columns.
     fn shown(&self) -> &'static Kind {
         self.version.map_or(self.kind, |version| version.shown)
     }
@@ -69,7 +69,7 @@ impl Renderer {
         shown.row(&object.value(), self.now)
     }
 
-    /// The object in the version of the client.
+    /// The object's JSON in the requested API version.
     fn json(&self, object: &Object) -> Bytes {
         let Some(version) = self.version else { return object.json.clone() };
         let mut value = object.value();
@@ -77,10 +77,10 @@ impl Renderer {
         value.to_string().into()
     }
 
-    /// One object.
+    /// Renders a single object.
     ///
     /// # Errors
-    /// When its metadata cannot be encoded, which is a bug.
+    /// If the metadata cannot be encoded, which is a bug.
     pub fn object(&self, object: &Object) -> Result<Vec<u8>> {
         quorate_serve::auth::Target::note_response(object.name());
         match self.accept.form {
@@ -93,7 +93,8 @@ impl Renderer {
         }
     }
 
-    /// The JSON of a list or table up to its first item. `columns`: a table describes its columns.
+    /// The JSON of a list or table up to its first item. `columns` adds a table's column
+    /// definitions.
     pub fn list_head(&self, meta: &Value, columns: bool) -> String {
         let (api_version, kind) = match self.accept.form {
             ResponseFormat::Table => {
@@ -113,10 +114,10 @@ impl Renderer {
         )
     }
 
-    /// An item of a list, or a row of a table.
+    /// Renders one list item or table row.
     ///
     /// # Errors
-    /// As [`Self::object`].
+    /// Same as [`Self::object`].
     pub fn list_item(&self, object: &Object) -> Result<Bytes> {
         let included = match (self.accept.form, self.include) {
             (ResponseFormat::Object, _) => return Ok(self.json(object)),
@@ -130,10 +131,11 @@ impl Renderer {
         Ok([head.as_bytes(), &included, b"}"].concat().into())
     }
 
-    /// One event of a watch, with the line feed that ends it. `first`: tables say their columns.
+    /// Renders one newline-terminated watch event. A table has column definitions only if `first`
+    /// is set.
     ///
     /// # Errors
-    /// As [`Self::object`].
+    /// Same as [`Self::object`].
     pub fn event(&self, event: &ObjectEvent, first: bool) -> Result<Bytes> {
         let word = match event.kind {
             EventKind::Added => "ADDED",
@@ -152,7 +154,7 @@ impl Renderer {
         Ok(frame(word, &content))
     }
 
-    /// The object of a bookmark; `initial`: all objects that there were have been sent.
+    /// Renders the object of a bookmark event. `initial` marks the end of the initial events.
     pub fn bookmark(&self, revision: u64, initial: bool) -> Vec<u8> {
         let mut meta = json!({"resourceVersion": revision.to_string(), "creationTimestamp": null});
         if initial {
@@ -180,21 +182,21 @@ impl Renderer {
         value.to_string().into_bytes()
     }
 
-    /// A table of one row.
+    /// Renders a single-row table.
     fn table(&self, meta: &Value, object: &Object, columns: bool) -> Result<Vec<u8>> {
         Ok([self.list_head(meta, columns).as_bytes(), &self.list_item(object)?, b"]}"].concat())
     }
 
-    /// The answer with this content.
+    /// Builds the response from rendered JSON.
     ///
     /// # Errors
-    /// When YAML is wanted and cannot be made.
+    /// If the client requested YAML and the conversion fails.
     pub fn response(&self, code: StatusCode, json: Vec<u8>) -> Result<Response> {
         respond(self.accept, code, json)
     }
 }
 
-/// A line of a watch.
+/// Wraps `content` in a watch event line of type `word`.
 pub(crate) fn frame(word: &str, content: &[u8]) -> Bytes {
     let mut text = Vec::with_capacity(content.len() + 40);
     text.extend_from_slice(b"{\"type\":\"");
@@ -205,10 +207,10 @@ pub(crate) fn frame(word: &str, content: &[u8]) -> Bytes {
     text.into()
 }
 
-/// JSON, or YAML when that is wanted, as an answer.
+/// Builds a response from JSON, converted to YAML if the client requested it.
 ///
 /// # Errors
-/// When YAML cannot be made.
+/// If the conversion to YAML fails.
 pub(crate) fn respond(accept: Accept, code: StatusCode, json: Vec<u8>) -> Result<Response> {
     let content = if accept.yaml {
         let value: Value = serde_json::from_slice(&json).map_err(StatusError::internal)?;
@@ -226,7 +228,7 @@ pub(in crate::rest) fn to_yaml(value: &Value) -> Result<String> {
     quorate_yaml::to_string(value).map_err(StatusError::internal)
 }
 
-/// The object's metadata as an object of its own.
+/// Renders the object as `PartialObjectMetadata`.
 fn partial(object: &Object) -> Result<String> {
     let meta = object.metadata_json().map_err(StatusError::internal)?;
     Ok(format!(
@@ -245,7 +247,7 @@ fn columns_of(kind: &Kind) -> Value {
     definitions.collect()
 }
 
-/// `UP-TO-DATE` is a heading; a column's name is `Up-To-Date`.
+/// Converts a heading such as `UP-TO-DATE` to the column name `Up-To-Date`.
 fn title(heading: &str) -> String {
     let mut upper = true;
     let one = |character: char| {

@@ -35,7 +35,7 @@ async fn listed(form: ResponseFormat, meta: &ListMeta, names: &[&str]) -> Value 
 }
 
 #[tokio::test]
-async fn lists_carry_what_their_metadata_says() {
+async fn list_includes_pagination_metadata() {
     let meta = ListMeta { revision: 9, continue_token: Some("x".into()), remaining: Some(3) };
     let list = listed(ResponseFormat::Object, &meta, &["a", "b"]).await;
     assert_eq!((&list["kind"], &list["apiVersion"]), (&json!("ConfigMapList"), &json!("v1")));
@@ -49,7 +49,7 @@ async fn lists_carry_what_their_metadata_says() {
 }
 
 #[tokio::test]
-async fn tables_have_a_cell_per_column_and_the_metadata() {
+async fn table_rows_have_cells_and_metadata() {
     let meta = ListMeta { revision: 9, ..ListMeta::default() };
     let table = listed(ResponseFormat::Table, &meta, &["a"]).await;
     assert_eq!(table["kind"], "Table");
@@ -65,7 +65,7 @@ async fn tables_have_a_cell_per_column_and_the_metadata() {
 }
 
 #[test]
-fn metadata_alone_is_an_object_of_its_own() {
+fn renders_partial_object_metadata() {
     let partial = parse(&renderer(ResponseFormat::Partial).object(&object("a")).unwrap());
     assert_eq!(partial["kind"], "PartialObjectMetadata");
     assert_eq!(partial["metadata"]["labels"]["a"], "b");
@@ -73,7 +73,7 @@ fn metadata_alone_is_an_object_of_its_own() {
 }
 
 #[test]
-fn events_are_lines() {
+fn renders_watch_events_and_bookmarks() {
     let event = ObjectEvent {
         kind: EventKind::Modified,
         object: Some(std::sync::Arc::new(object("a"))),
@@ -89,7 +89,7 @@ fn events_are_lines() {
 }
 
 #[test]
-fn headings_become_names() {
+fn column_names_are_title_cased() {
     assert_eq!(title("UP-TO-DATE"), "Up-To-Date");
     assert_eq!(title("NOMINATED NODE"), "Nominated Node");
 }

@@ -1,5 +1,6 @@
-//! Links of resumable streams ([`quorate_pod_streams::resumable`]). A master authorizes, admits and
-//! audits a link like any request for a pod stream, and then only relays its bytes.
+//! Links: the connections that carry resumable streams ([`quorate_pod_streams::resumable`]). A
+//! master authorizes, admits and audits a link like any pod stream request, then only relays its
+//! bytes.
 
 use std::sync::Arc;
 

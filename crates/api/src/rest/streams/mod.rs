@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Call;
 
-/// Runs `serve` until it ends or the master does, and holds the permit meanwhile.
+/// Holds the permit while running `serve`, until it finishes or the master shuts down.
 async fn hold(
     _permit: OwnedSemaphorePermit,
     cancel: CancellationToken,
@@ -43,7 +43,8 @@ impl Call {
         Ok(streams::open(&self.rest.nodes, namespace, name, kind).await?)
     }
 
-    /// Holds a session permit, and resolves when the master shuts down.
+    /// Acquires a session permit. The returned future holds it and resolves when the master shuts
+    /// down.
     fn session(&self) -> Result<impl Future<Output = ()> + use<>> {
         Ok(hold(self.session_permit()?, self.rest.cancel.clone(), std::future::pending()))
     }
@@ -112,7 +113,7 @@ impl Call {
         })
     }
 
-    /// exec or attach.
+    /// Serves `exec` and `attach`.
     pub(super) async fn remote(
         &self,
         parts: &mut Parts,
@@ -156,7 +157,7 @@ impl Call {
         }
         let options = self.client_options();
         if [&kinds::POD, &kinds::SERVICE].contains(&self.kind) {
-            // What follows `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy/`.
+            // The path after `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy/`.
             let path = parts.uri.path().splitn(9, '/').nth(8).unwrap_or_default();
             let connection = json!({
                 "apiVersion": "v1", "kind": format!("{}ProxyOptions", self.kind.kind),
@@ -173,7 +174,7 @@ impl Call {
         parts: &mut Parts,
         options: &WriteOptions,
     ) -> Result<Response> {
-        // Before anything is upgraded: errors are answers then.
+        // Check before the upgrade, while errors can still be returned as HTTP responses.
         let key = self.load().await?.key();
         let ports = parse_ports(self.query.all("ports"));
         let named: Vec<u32> = ports.iter().flatten().map(|port| u32::from(*port)).collect();

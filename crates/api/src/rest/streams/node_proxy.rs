@@ -25,7 +25,7 @@ const ENDPOINTS: [(&str, &str); 5] = [
 ];
 
 impl Call {
-    /// `nodes/NAME/proxy/PATH`.
+    /// Serves `nodes/NAME/proxy/PATH`.
     pub(super) async fn node_proxy(&self, parts: Parts) -> Result<Response> {
         let node = node_name(&self.request.name)?;
         let (path, content_type) = endpoint(parts.uri.path())?;
@@ -47,7 +47,7 @@ impl Call {
     }
 }
 
-/// The node of `NAME`, `NAME:PORT` or `SCHEME:NAME:PORT`.
+/// Extracts the node name from `NAME`, `NAME:PORT` or `SCHEME:NAME:PORT`.
 fn node_name(target: &str) -> Result<&str> {
     match target.split(':').collect::<Vec<_>>().as_slice() {
         [name] | [name, "" | KUBELET_PORT] | ["" | "http" | "https", name, "" | KUBELET_PORT] => {
@@ -60,7 +60,7 @@ fn node_name(target: &str) -> Result<&str> {
     }
 }
 
-/// The entry of [`ENDPOINTS`] for what follows `/api/v1/nodes/NAME/proxy/`.
+/// The [`ENDPOINTS`] entry for the path after `/api/v1/nodes/NAME/proxy/`.
 fn endpoint(url_path: &str) -> Result<(&'static str, &'static str)> {
     let path = url_path.trim_matches('/').splitn(6, '/').nth(5).unwrap_or_default();
     ENDPOINTS.into_iter().find(|(known, _)| *known == path).ok_or_else(|| {

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn only_the_kubelet_port_is_a_target() {
+fn accepts_only_the_kubelet_port() {
     for target in ["n1", "n1:", "n1:10250", "https:n1:10250", "https:n1:"] {
         assert_eq!(node_name(target).ok(), Some("n1"), "{target}");
     }
@@ -13,7 +13,7 @@ fn only_the_kubelet_port_is_a_target() {
 }
 
 #[test]
-fn only_the_read_only_endpoints_are_served() {
+fn serves_only_read_only_endpoints() {
     let find = |path: &str| endpoint(&format!("/api/v1/nodes/n1/proxy{path}"));
     assert_eq!(find("/metrics/cadvisor").ok().unwrap().0, "metrics/cadvisor");
     assert_eq!(find("/stats/summary/").ok(), Some(("stats/summary", "application/json")));

@@ -23,7 +23,7 @@ use super::hold;
 use crate::outbound::{Endpoint, Tunnel, ready_endpoints};
 use crate::rest::{Call, within};
 
-/// Headers that are about one connection (RFC 9110, 7.6.1), beside those that `Connection` names.
+/// Hop-by-hop headers (RFC 9110, 7.6.1), in addition to any listed in `Connection`.
 const HOP_BY_HOP: &[&str] = &[
     "connection",
     "keep-alive",
@@ -38,26 +38,27 @@ const HOP_BY_HOP: &[&str] = &[
 /// Response headers that would apply to the whole origin of the API and the dashboard.
 const ORIGIN_WIDE: &[&str] =
     &["alt-svc", "clear-site-data", "service-worker-allowed", "strict-transport-security"];
-/// A pod's page must not have the API's origin, from which `quorate proxy`, `kubectl proxy` and a
-/// master without TLS accept any request as the user's. With this policy it has an opaque origin.
+/// Gives a pod's page an opaque origin. It must not share the API's origin, because `quorate
+/// proxy`, `kubectl proxy` and a master without TLS run any same-origin request as the user.
 const SANDBOX: &str = "sandbox allow-scripts allow-forms allow-popups allow-modals allow-downloads";
-/// Of pods that name no port.
+/// Default for pods that declare no container port.
 const HTTP_PORT: u16 = 80;
 
 impl Call {
-    /// `pods/NAME:PORT/proxy/PATH` and `services/NAME:PORT/proxy/PATH`.
+    /// Serves `pods/NAME:PORT/proxy/PATH` and `services/NAME:PORT/proxy/PATH`.
     pub(in crate::rest) async fn proxy(&self, parts: Parts, body: Body) -> Result<Response> {
         let known = [&kinds::POD, &kinds::SERVICE].contains(&self.kind);
         if !known || self.request.namespace.is_empty() {
             return Err(StatusError::no_resource());
         }
-        // `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy`, and what follows.
+        // Split the path after `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy`.
         let path = parts.uri.path();
         let end = path.match_indices('/').nth(7).map_or(path.len(), |(end, _)| end);
         let (base, inner) = path.split_at(end);
         let query = parts.uri.query().map(|query| format!("?{query}")).unwrap_or_default();
         if inner.is_empty() && matches!(parts.method, Method::GET | Method::HEAD) {
-            // Else the links of the page would lead to its neighbours.
+            // Redirect to add the trailing slash, or the page's relative links would resolve
+            // outside `proxy/`.
             let location = [(LOCATION, format!("{base}/{query}"))];
             return Ok((StatusCode::MOVED_PERMANENTLY, location).into_response());
         }
@@ -70,7 +71,7 @@ impl Call {
         self.forward_request(request, base).await
     }
 
-    /// Opens a connection with the port that the request means.
+    /// Opens a stream to the pod and port that the request targets.
     async fn pod_port(&self) -> Result<PodStream> {
         let (name, port) = name_and_port(&self.request.name)?;
         let (pod, port) = if self.kind == &kinds::POD {
@@ -81,7 +82,7 @@ impl Call {
         Ok(self.port_dialer(pod)(port).await?)
     }
 
-    /// The port that is named, or the first that the pod names.
+    /// Parses `port`, or defaults to the pod's first container port if it is empty.
     async fn port_of_pod(&self, name: &str, port: &str) -> Result<u16> {
         if !port.is_empty() {
             let wrong =
@@ -97,8 +98,8 @@ impl Call {
         Ok(first.unwrap_or(HTTP_PORT))
     }
 
-    /// A ready pod behind a port of a Service, which is given by its name or number; without one it
-    /// is the first.
+    /// Picks a random ready pod behind a Service port. `port` is a name or number, or empty for the
+    /// first port.
     async fn endpoint(&self, name: &str, port: &str) -> Result<(String, u16)> {
         let (namespace, fresh) = (&self.request.namespace, Consistency::Linearizable);
         let registry = &self.rest.registry;
@@ -124,7 +125,7 @@ impl Call {
         Ok(ready.swap_remove(rand::random_range(0..ready.len())))
     }
 
-    /// Sends the request over a connection of its own, which ends with the answer's body.
+    /// Sends the request on a dedicated connection, which closes with the response body.
     async fn forward_request(&self, request: Request<Body>, base: &str) -> Result<Response> {
         let (permit, cancel) = (self.session_permit()?, self.rest.cancel.clone());
         let pod = within("nothing was changed", self.pod_port()).await?;
@@ -135,7 +136,7 @@ impl Call {
         let serve = async move {
             let _ = connection.await;
         };
-        // Task "proxied request": ends with the answer, or with whoever waits for it.
+        // Task "proxied request": ends when the response is complete or the caller is dropped.
         let task = AbortOnDropHandle::new(tokio::spawn(hold(permit, cancel, serve)));
         let answer = sender.send_request(request).await.map_err(|error| {
             let reason = failed.try_recv().unwrap_or_else(|_| error.to_string());
@@ -148,12 +149,12 @@ impl Call {
     }
 }
 
-/// Without a time to try again: the request may have arrived.
+/// A 503 without `Retry-After`, because the request may already have reached the pod.
 fn unavailable(text: String) -> StatusError {
     StatusError::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", text)
 }
 
-/// `NAME`, `NAME:PORT` or `http:NAME:PORT`; the port may be empty.
+/// Parses `NAME`, `NAME:PORT` or `http:NAME:PORT`. The port may be empty.
 fn name_and_port(text: &str) -> Result<(&str, &str)> {
     match text.split(':').collect::<Vec<_>>().as_slice() {
         [name] => Ok((*name, "")),
@@ -165,7 +166,7 @@ fn name_and_port(text: &str) -> Result<(&str, &str)> {
     }
 }
 
-/// The headers that a pod is to see: not those by which the caller has shown who they are.
+/// The headers to forward to a pod, with the caller's credentials removed.
 fn for_pod(mut headers: HeaderMap, uri: &Uri) -> HeaderMap {
     end_to_end(&mut headers);
     remove(&mut headers, |name| {
@@ -173,14 +174,14 @@ fn for_pod(mut headers: HeaderMap, uri: &Uri) -> HeaderMap {
         [AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL].contains(name)
             || name.as_str().starts_with("impersonate-")
     });
-    // HTTP/2 may send them one by one, HTTP/1.1 must not (RFC 9113, 8.2.3).
+    // HTTP/2 may split cookies across several headers; HTTP/1.1 must not (RFC 9113, 8.2.3).
     let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if cookies.len() > 1
         && let Ok(joined) = HeaderValue::from_bytes(&cookies.join(&b"; "[..]))
     {
         headers.insert(COOKIE, joined);
     }
-    // HTTP/2 has it in the URI.
+    // HTTP/2 carries the host in the URI instead of a `Host` header.
     let host = uri.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok());
     if let Some(host) = host {
         headers.entry(HOST).or_insert(host);
@@ -193,11 +194,11 @@ fn for_client(headers: &mut HeaderMap, base: &str) {
     end_to_end(headers);
     remove(headers, |name| ORIGIN_WIDE.contains(&name.as_str()));
     rewrite_location(headers, base);
-    // A browser enforces every policy, so the pod's own cannot weaken this one.
+    // Browsers enforce every CSP header, so the pod's own policy cannot weaken this one.
     headers.append(CONTENT_SECURITY_POLICY, HeaderValue::from_static(SANDBOX));
 }
 
-/// Leaves the headers that are not about one connection.
+/// Removes the hop-by-hop headers.
 fn end_to_end(headers: &mut HeaderMap) {
     let named = headers.get_all(CONNECTION).iter().filter_map(|value| value.to_str().ok());
     let named = named.flat_map(|names| names.split(',')).map(|name| name.trim().to_lowercase());

@@ -3,7 +3,7 @@
 use super::*;
 
 #[test]
-fn names_come_with_a_port_or_without() {
+fn parses_target_name_and_optional_port() {
     for (text, wanted) in [
         ("web", Some(("web", ""))),
         ("web:80", Some(("web", "80"))),
@@ -17,7 +17,7 @@ fn names_come_with_a_port_or_without() {
 }
 
 #[test]
-fn headers_of_one_connection_stay_there() {
+fn strips_hop_by_hop_and_credential_headers() {
     let mut headers = HeaderMap::new();
     for (name, value) in [
         ("connection", "X-Hop, keep-alive"),
@@ -37,7 +37,7 @@ fn headers_of_one_connection_stay_there() {
 }
 
 #[test]
-fn pods_lead_to_their_own_paths() {
+fn prefixes_absolute_redirects_with_proxy_path() {
     for (given, wanted) in
         [("/login", "/base/proxy/login"), ("next", "next"), ("//other/x", "//other/x")]
     {
@@ -48,7 +48,7 @@ fn pods_lead_to_their_own_paths() {
 }
 
 #[test]
-fn a_pod_cannot_lift_its_sandbox() {
+fn pod_cannot_disable_csp_sandbox() {
     let mut headers = HeaderMap::new();
     headers.insert(CONNECTION, HeaderValue::from_static("content-security-policy"));
     headers.insert("clear-site-data", HeaderValue::from_static("\"*\""));

@@ -1,4 +1,4 @@
-//! Handlers of subresources and reviews, which are not stored as they are sent.
+//! Handlers for subresources and reviews, whose request bodies are not stored directly.
 
 pub(super) mod pods;
 pub(super) mod review;

@@ -48,7 +48,7 @@ impl Rest {
 }
 
 impl Call {
-    /// `serviceaccounts/NAME/token`
+    /// Serves `serviceaccounts/NAME/token`.
     pub(in crate::rest) async fn token(&self, body: &[u8]) -> Result<Response> {
         if self.request.verb != "create" {
             return Err(StatusError::method_not_allowed());

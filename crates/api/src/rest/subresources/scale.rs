@@ -18,7 +18,7 @@ use crate::rest::response::render::respond;
 use crate::writes::Writer;
 
 const KIND: &str = "Scale.autoscaling";
-/// Attempts of one update when the object changes during admission.
+/// Maximum attempts of an update that conflicts because the object changed during admission.
 const MAX_ATTEMPTS: usize = 32;
 
 impl Call {
@@ -50,7 +50,7 @@ impl Call {
         }
     }
 
-    /// The Scale that the client asks for. It has a resourceVersion only if the client gave one.
+    /// The Scale that the client requests. It has a resourceVersion only if the client sent one.
     fn wanted_scale(&self, object: &Object, paths: ScalePaths, body: &Bytes) -> Result<Value> {
         match self.request.verb {
             "update" => decode(media_type(&self.headers), body, Validation::Ignore),
@@ -59,7 +59,7 @@ impl Call {
                     StatusError::bad_request(format!("the patch is not valid JSON: {error}"))
                 })?;
                 let how = match self.patch_kind(body)? {
-                    // A Scale has no lists to be merged.
+                    // A Scale has no lists, so a strategic merge patch is a plain merge patch.
                     PatchKind::Strategic => PatchKind::Merge,
                     other => other,
                 };
@@ -107,7 +107,7 @@ fn replicas_of(scale: &Value, name: &str) -> Result<i64> {
     }
 }
 
-/// `a.b` and 1 make `{"a": {"b": 1}}`.
+/// Nests a value under a dotted path: `a.b` and 1 give `{"a": {"b": 1}}`.
 fn nested(path: &str, value: Value) -> Value {
     path.trim_start_matches('.').rsplit('.').fold(value, |inner, part| json!({part: inner}))
 }
@@ -142,7 +142,8 @@ fn selector_text(selector: &Value) -> Option<String> {
         return Some(text.to_owned());
     }
     let json = selector.to_string();
-    // A ReplicationController's selector is a plain map. No field of a label selector is a string.
+    // A ReplicationController's selector is a plain string map. A LabelSelector has no string
+    // fields, so the two cannot be confused.
     if let Ok(labels) = serde_json::from_str::<BTreeMap<String, String>>(&json)
         && !labels.is_empty()
     {

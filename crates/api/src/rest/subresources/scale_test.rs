@@ -3,7 +3,7 @@ use quorate_objects::kinds;
 use super::*;
 
 #[test]
-fn a_scale_is_made_of_an_object() {
+fn builds_scale_from_deployment() {
     let value = json!({
         "apiVersion": "apps/v1", "kind": "Deployment",
         "metadata": {"name": "web", "namespace": "default", "uid": "u", "labels": {"x": "y"}},
@@ -19,7 +19,7 @@ fn a_scale_is_made_of_an_object() {
 }
 
 #[test]
-fn paths_may_be_deep() {
+fn supports_nested_field_paths() {
     assert_eq!(nested(".spec.a.b", 1.into()), json!({"spec": {"a": {"b": 1}}}));
     assert_eq!(at(&json!({"spec": {"a": 1}}), ".spec.a"), &json!(1));
 }

@@ -17,12 +17,12 @@ impl Call {
         ServedKind { stored: self.kind, version: self.version }
     }
 
-    /// The kind; a custom one in the version of the request.
+    /// The request's kind. For a custom resource, the kind in the requested version.
     pub(in crate::rest) fn requested_kind(&self) -> &'static Kind {
         self.served_kind().requested()
     }
 
-    /// An object for the response, converted if its CRD has a webhook.
+    /// Prepares an object for the response, calling its CRD's conversion webhook if there is one.
     pub(in crate::rest) async fn served(&self, object: Arc<Object>) -> Result<Arc<Object>> {
         Ok(self.rest.registry.convert(object, self.requested_kind()).await?)
     }
@@ -35,7 +35,8 @@ impl Call {
         Ok(self.rest.registry.convert_all(objects, self.requested_kind()).await?)
     }
 
-    /// Custom resources and the kinds of some groups have no unconditional update.
+    /// Rejects an update without a resourceVersion for kinds that forbid unconditional updates:
+    /// custom resources and some built-in groups.
     pub(in crate::rest) async fn require_resource_version(&self, value: &Value) -> Result<()> {
         const GROUPS: [&str; 3] =
             ["admissionregistration.k8s.io", "apiregistration.k8s.io", "node.k8s.io"];
@@ -43,7 +44,7 @@ impl Call {
         if !given.is_empty() || !(self.kind.is_custom() || GROUPS.contains(&self.kind.group)) {
             return Ok(());
         }
-        // An object that does not exist is created, or reported first.
+        // If the object does not exist, create-on-update or NotFound takes precedence.
         if let Err(error) = self.load_stored().await {
             let creates =
                 error.code == StatusCode::NOT_FOUND && may_create_on_update(self.kind, value);
@@ -59,7 +60,7 @@ impl Call {
         Ok(self.served_kind().check_field_selector(selector)?)
     }
 
-    /// Adds the warning of a deprecated version.
+    /// Adds a warning if the requested CRD version is deprecated.
     pub(in crate::rest) fn warn_if_deprecated(&self) {
         if let Some(text) = custom::deprecation_warning(self.requested_kind()) {
             self.warnings.add(text);

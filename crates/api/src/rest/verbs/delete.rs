@@ -18,7 +18,7 @@ use crate::rest::request::query::dry_run;
 use crate::rest::response::list::ListMeta;
 use crate::rest::response::render::respond;
 
-/// Deletions of a collection that are under way at once.
+/// Maximum concurrent deletions in one `deletecollection`.
 const CONCURRENCY: usize = 64;
 const OPTIONS: &str = "DeleteOptions.meta.k8s.io";
 
@@ -66,7 +66,7 @@ impl Call {
         crate::rest::response::list::respond(self.renderer()?, &meta, deleted)
     }
 
-    /// From the body, or else from the query.
+    /// Combines the delete options from the body and the query.
     pub(in crate::rest) fn delete_options(&self, body: &[u8]) -> Result<DeleteOptions> {
         let value = decode_optional(media_type(&self.headers), body)?;
         let mut options = parse_options(&value)?;
@@ -98,7 +98,7 @@ impl Call {
     }
 }
 
-/// Kinds whose deletion is answered with the object, as Kubernetes does.
+/// Whether deleting this kind returns the object instead of a Status, as in Kubernetes.
 fn returns_object(kind: &quorate_objects::Kind) -> bool {
     kind == &kinds::POD
         || kind == &kinds::SERVICE
@@ -107,7 +107,7 @@ fn returns_object(kind: &quorate_objects::Kind) -> bool {
                 .contains(&kind.plural))
 }
 
-/// A `DeleteOptions` object.
+/// Parses a `DeleteOptions` object.
 pub(in crate::rest) fn parse_options(value: &Value) -> Result<DeleteOptions> {
     let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
     let preconditions = &value["preconditions"];

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn options_are_read_from_a_body() {
+fn parses_delete_options_from_body() {
     let options = parse_options(&json!({
         "gracePeriodSeconds": 0, "propagationPolicy": "Foreground", "dryRun": ["All"],
         "preconditions": {"uid": "u", "resourceVersion": "7"},
@@ -15,7 +15,7 @@ fn options_are_read_from_a_body() {
 }
 
 #[test]
-fn wrong_options_are_refused() {
+fn rejects_invalid_delete_options() {
     for wrong in [
         json!({"gracePeriodSeconds": -1}),
         json!({"gracePeriodSeconds": "soon"}),

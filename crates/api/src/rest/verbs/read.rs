@@ -19,12 +19,12 @@ impl Call {
         renderer.response(StatusCode::OK, renderer.object(&object)?)
     }
 
-    /// The object that the request names, in the storage version.
+    /// Loads the requested object, converted to the storage version.
     pub(in crate::rest) async fn load(&self) -> Result<Arc<Object>> {
         Ok(self.rest.registry.convert(self.load_stored().await?, self.kind).await?)
     }
 
-    /// The object that the request names, in the version in which it was last written.
+    /// Loads the requested object in the API version in which it was last written.
     pub(in crate::rest) async fn load_stored(&self) -> Result<Arc<Object>> {
         let consistency = match revision(&self.query)? {
             None => Consistency::Linearizable,
@@ -58,13 +58,15 @@ impl Call {
         crate::rest::response::list::respond(self.renderer()?, &meta, items)
     }
 
-    /// Waits until this master has applied a revision that the client knows.
+    /// Waits until this master's cache has reached revision `wanted`. Fails if the cluster has not
+    /// reached it.
     pub(in crate::rest) async fn reach(&self, wanted: u64) -> Result<()> {
         let registry = &self.rest.registry;
         if registry.cache().revision() >= wanted {
             return Ok(());
         }
-        // Another master may be ahead of this one, but no master is ahead of this.
+        // This master may be lagging. A linearizable sync brings it up to the latest committed
+        // revision.
         registry.sync_cache(Consistency::Linearizable).await?;
         let current = registry.cache().revision();
         if current >= wanted {
@@ -86,7 +88,7 @@ fn expired() -> StatusError {
     )
 }
 
-/// The parameter resourceVersion; 0 and none differ.
+/// Parses the `resourceVersion` parameter. `0` and unset have different meanings.
 pub(in crate::rest) fn revision(query: &Query) -> Result<Option<u64>> {
     let parse = |text: &str| {
         text.parse().map_err(|_| {

@@ -21,11 +21,12 @@ use super::read::revision;
 use crate::rest::Call;
 use crate::rest::response::render::{Renderer, frame};
 
-/// Without `timeoutSeconds`, a watch ends after a random time between this and twice this.
+/// Without `timeoutSeconds`, a watch times out at a random point between one and two times this
+/// duration.
 const DEFAULT_WATCH_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 const NO_EVENT: Bytes = Bytes::from_static(b"\n");
 
-/// A watch on its way to the client.
+/// The state of a watch response stream.
 struct Stream {
     watcher: ObjectWatcher,
     registry: Registry,
@@ -33,11 +34,11 @@ struct Stream {
     requested: &'static Kind,
     renderer: Renderer,
     bookmarks: bool,
-    /// Lines start with their position, for the failover proxy.
+    /// Whether each line is prefixed with its watch position, for the failover proxy.
     positions: bool,
-    /// The first bookmark ends the initial list.
+    /// How to handle the first bookmark, which ends the initial events.
     initial: InitialEvents,
-    /// Has anything been sent?
+    /// Whether an object event has been sent yet.
     begun: bool,
     until: Instant,
     cancel: CancellationToken,
@@ -45,11 +46,11 @@ struct Stream {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum InitialEvents {
-    /// There is none, or its end has been told.
+    /// There are no initial events, or they have all been sent.
     Over,
-    /// Its end is not told to this client.
+    /// Initial events are being sent, and no bookmark will mark their end.
     Silent,
-    /// Its end is a bookmark that says so.
+    /// Initial events are being sent, and an `initial-events-end` bookmark will follow.
     Announced,
 }
 
@@ -58,7 +59,7 @@ impl Call {
         self.check_field_selector()?;
         let (labels, mut fields) = self.query.selectors()?;
         if !self.request.name.is_empty() {
-            // A watch of one object.
+            // A watch on a single named object.
             fields = FieldSelector::parse(&format!("metadata.name={}", self.request.name))
                 .map_err(RegistryError::from)?;
         }
@@ -78,7 +79,7 @@ impl Call {
         });
         let watcher = match watcher {
             Ok(watcher) => watcher,
-            // Too old a revision is an event, not an answer.
+            // A compacted revision is reported as an ERROR event, not as an HTTP error.
             Err(error @ RegistryError::Gone { .. }) => {
                 return Ok(stream(Body::from(error_frame(&error.into()))));
             }
@@ -119,7 +120,8 @@ impl Call {
         Ok(response)
     }
 
-    /// The position that the watch had reached on another master, once this one has caught up.
+    /// The position from which to resume a watch that failed over from another master. Waits for
+    /// this master to catch up first.
     async fn resume_position(&self) -> Result<Option<WatchPosition>> {
         let header = self.headers.get(WATCH_POSITION).filter(|position| !position.is_empty());
         let Some(header) = header else { return Ok(None) };
@@ -128,7 +130,8 @@ impl Call {
         Ok(Some(position))
     }
 
-    /// From where to watch (0: with what is there first), and how the initial list ends.
+    /// Returns the start revision (0 sends the existing objects first) and how the initial events
+    /// end.
     async fn begin(&self, bookmarks: bool) -> Result<(u64, InitialEvents)> {
         let revision = revision(&self.query)?;
         let initial = self.query.maybe_flag("sendInitialEvents")?;
@@ -162,7 +165,7 @@ impl Call {
         match revision {
             Some(0) => {}
             Some(wanted) if initial.is_some() => self.reach(wanted).await?,
-            // This master gets there; until then there is nothing to say.
+            // No need to wait: the watch stays idle until this master reaches the revision.
             Some(_) => {}
             None => self.rest.registry.sync_cache(Consistency::Linearizable).await?,
         }
@@ -195,7 +198,8 @@ impl Stream {
             };
             let mut event = match event {
                 Ok(event) => event,
-                // The client watches on from its last revision, at another master.
+                // End the stream, so that the client resumes from its last revision on another
+                // master.
                 Err(RegistryError::Unavailable { .. }) => return None,
                 Err(error) => return Some(Err(error.into())),
             };

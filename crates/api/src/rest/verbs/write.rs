@@ -18,7 +18,7 @@ use crate::rest::request::body::{decode, media_type};
 use crate::rest::request::query::Validation;
 use crate::writes::{self, Writer};
 
-/// The media type of configurations that are applied.
+/// The media type of server-side apply.
 const APPLY: &str = "application/apply-patch+yaml";
 
 impl Call {
@@ -72,7 +72,7 @@ impl Call {
         self.written(StatusCode::OK, &*writer.patch((how, body), part, None).await?, &[])
     }
 
-    /// Server-side apply.
+    /// Handles server-side apply.
     async fn apply(&self, body: &[u8], part: Subresource) -> Result<Response> {
         let applied = manifest::parse_yaml(body)
             .map_err(|error| StatusError::bad_request(format!("error decoding YAML: {error}")))?;
@@ -89,7 +89,7 @@ impl Call {
         self.written(code, &done.object, &unknown)
     }
 
-    /// How the body of a PATCH is meant.
+    /// Determines the patch type from the `Content-Type`.
     pub(in crate::rest) fn patch_kind(&self, body: &[u8]) -> Result<PatchKind> {
         let list = || body.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[');
         match media_type(&self.headers) {
@@ -102,7 +102,7 @@ impl Call {
                 ))
             }
             "application/strategic-merge-patch+json" => Ok(PatchKind::Strategic),
-            // The Python client says nothing, or this.
+            // The Python client sends plain JSON or no `Content-Type`, so infer the patch type.
             "" | "application/json" if list() => Ok(PatchKind::Json),
             "" | "application/json" if self.kind.is_custom() => Ok(PatchKind::Merge),
             "" | "application/json" => Ok(PatchKind::Strategic),
@@ -114,13 +114,13 @@ impl Call {
         }
     }
 
-    /// The object in the body, with apiVersion and kind.
+    /// Decodes the object in the body and passes it through [`Self::stored`].
     fn object(&self, body: &[u8]) -> Result<Value> {
         let validation = self.query.validation()?;
         self.stored(decode(media_type(&self.headers), body, validation)?)
     }
 
-    /// What a client sends, with apiVersion and kind; a built-in kind in the stored version.
+    /// Fills in apiVersion and kind, and converts a built-in kind to its storage version.
     fn stored(&self, mut value: Value) -> Result<Value> {
         let kind = self.served_kind();
         complete(self.kind.kind, &kind.api_version(), &mut value)?;
@@ -170,7 +170,7 @@ impl Call {
         )))
     }
 
-    /// What is unknown in the object, when the client wants to be warned.
+    /// Warnings for the object's unknown fields. Empty unless `fieldValidation` is `Warn`.
     fn unknown_fields(&self, value: &Value) -> Result<Vec<String>> {
         if self.query.validation()? != Validation::Warn {
             return Ok(Vec::new());
@@ -184,7 +184,7 @@ impl Call {
         Ok(unknown.map(ToString::to_string).collect())
     }
 
-    /// Who is to own what is written: what the request says, or else the client's name.
+    /// The field manager: the `fieldManager` parameter, or else the product name from `User-Agent`.
     fn field_manager(&self) -> Result<String> {
         let agent = self.headers.get(USER_AGENT).and_then(|value| value.to_str().ok());
         let agent = agent.and_then(|agent| agent.split('/').next()).unwrap_or_default();
@@ -194,7 +194,7 @@ impl Call {
         Ok(manager.to_owned())
     }
 
-    /// The writer of a request that changes an object's fields. `kind` names its options in errors.
+    /// A writer for create, update or patch. `kind` is the options type to name in errors.
     pub(in crate::rest) fn object_writer(&self, kind: &str) -> Result<Writer<'_>> {
         Ok(self.writer(WriteOptions {
             dry_run: self.query.dry_run(kind)?,
@@ -210,13 +210,14 @@ impl Call {
         Writer::new(&self.rest.registry, &self.rest.auth, &self.grant, self.served_kind(), options)
     }
 
-    /// Options for the admission of a connection: they identify the client, and collect warnings.
+    /// Admission options for a connect request: the client's identity and the warning collector.
     pub(in crate::rest) fn client_options(&self) -> WriteOptions {
         let options = WriteOptions { warnings: self.warnings.clone(), ..WriteOptions::default() };
         writes::client_options(&self.user, self.served_kind(), options)
     }
 
-    /// The response to a write, with warnings about `unknown` fields after those of admission.
+    /// Builds the response to a write. Warnings about `unknown` fields follow the admission
+    /// warnings.
     fn written(&self, code: StatusCode, object: &Object, unknown: &[String]) -> Result<Response> {
         let renderer = self.renderer()?;
         let response = renderer.response(code, renderer.object(object)?)?;
@@ -227,8 +228,8 @@ impl Call {
     }
 }
 
-/// Whether a PUT creates this object if it does not exist. One with a uid or resourceVersion refers
-/// to an object that has been deleted.
+/// Whether a PUT creates this object if it does not exist. An object with a uid or resourceVersion
+/// is never created, because it refers to a deleted one.
 pub(in crate::rest) fn may_create_on_update(kind: &Kind, value: &Value) -> bool {
     const KINDS: [&str; 6] =
         ["Endpoints", "Event", "Lease", "LimitRange", "RuntimeClass", "Service"];
@@ -239,7 +240,7 @@ pub(in crate::rest) fn may_create_on_update(kind: &Kind, value: &Value) -> bool 
         && unset("resourceVersion")
 }
 
-/// Fills in apiVersion and kind; what is given must be right.
+/// Fills in a missing apiVersion or kind, and rejects a mismatch.
 pub(in crate::rest) fn complete(kind: &str, api_version: &str, value: &mut Value) -> Result<()> {
     for (field, what, want) in [("apiVersion", "API version", api_version), ("kind", "kind", kind)]
     {
