@@ -130,7 +130,7 @@ async fn reads(http: &Http, registry: &Registry) {
     );
 }
 
-/// The watchers are in this process, too: the figure is for both sides.
+/// The watch clients run in this process too, so the memory figure covers client and server.
 async fn watches(http: &Http, registry: &Registry) {
     let revision = registry.cache().revision();
     let before = resident_kib();

@@ -16,7 +16,7 @@ use crate::nodes::assignments;
 const ADDRESS: &str = "192.0.2.1";
 const OTHER_ADDRESS: &str = "192.0.2.2";
 
-/// An agent of node n1; of protocol version 1 when `id` is empty.
+/// The registration of an agent for node n1. An empty `id` gives a protocol version 1 agent.
 fn agent(id: &str, boot: &str, address: &str) -> v1::Register {
     let protocol = if id.is_empty() { 0 } else { 2 };
     let node = json!({"status": {
@@ -62,7 +62,7 @@ async fn node(master: &Master) -> Value {
 }
 
 #[tokio::test]
-async fn the_newest_common_protocol_version_is_chosen() {
+async fn negotiates_newest_common_protocol_version() {
     let master = Master::start().await;
     let speaks = |protocol_min, protocol_max| v1::Register {
         protocol_min,
@@ -78,7 +78,7 @@ async fn the_newest_common_protocol_version_is_chosen() {
 }
 
 #[tokio::test]
-async fn the_node_shows_the_agents_version_after_upgrade_and_rollback() {
+async fn node_version_tracks_agent_upgrade_and_rollback() {
     let master = Master::start().await;
     for (id, version) in [("", "protocol-0"), ("id", "protocol-2"), ("", "protocol-0")] {
         let _session = run(&master, agent(id, "boot", ADDRESS)).await;
@@ -87,7 +87,7 @@ async fn the_node_shows_the_agents_version_after_upgrade_and_rollback() {
 }
 
 #[tokio::test]
-async fn a_clone_is_refused_with_an_event_and_the_first_agent_stays() {
+async fn cloned_agent_is_rejected_with_event() {
     for id in ["id", ""] {
         let master = Master::start().await;
         let first = keep_alive(run(&master, agent(id, "boot", ADDRESS)).await);
@@ -113,7 +113,7 @@ async fn a_clone_is_refused_with_an_event_and_the_first_agent_stays() {
 }
 
 #[tokio::test]
-async fn the_name_is_held_on_every_master_until_the_node_is_deleted() {
+async fn node_name_stays_reserved_until_node_deletion() {
     let master = Master::start().await;
     drop(run(&master, agent("id", "boot", ADDRESS)).await);
     let other = Master::on(master.store.clone()).await;
@@ -130,10 +130,10 @@ async fn the_name_is_held_on_every_master_until_the_node_is_deleted() {
 }
 
 #[tokio::test]
-async fn a_machine_keeps_its_name_through_reboots_moves_and_restores() {
+async fn node_name_survives_reboot_move_and_restore() {
     let check = async |(id, address)| {
         let master = Master::start().await;
-        // As after a power cut: the master still has the session.
+        // Simulates a power cut: the master still holds the old session.
         let before = v1::Register { incarnation: 9, ..agent("id", "boot", ADDRESS) };
         let _stale = run(&master, before).await;
         let _session = run(&master, agent(id, "next boot", address)).await;
@@ -146,7 +146,7 @@ async fn a_machine_keeps_its_name_through_reboots_moves_and_restores() {
 }
 
 #[tokio::test]
-async fn of_two_agents_that_register_at_once_one_gets_assignments() {
+async fn only_one_concurrent_registration_gets_assignments() {
     let one = Master::start().await;
     let two = Master::on(one.store.clone()).await;
     let assigned = async |master, register| {

@@ -11,9 +11,9 @@ use tonic::transport::Endpoint;
 
 use crate::master::{Master, soon};
 
-/// Ends when dropped.
+/// A fake agent's session. Dropping it closes the session.
 pub struct NodeSession {
-    /// What the master said first.
+    /// The master's first message.
     pub welcome: v1::Welcome,
     outgoing: mpsc::Sender<v1::AgentMessage>,
     incoming: Streaming<v1::MasterMessage>,
@@ -41,7 +41,7 @@ impl NodeSession {
         self.outgoing.send(message).await.map_err(|_| over())
     }
 
-    /// Cancel-safe.
+    /// Returns the next message from the master. Cancel-safe.
     pub async fn next(&mut self) -> Result<FromMaster, ClientError> {
         loop {
             let next = self.incoming.message().await?.ok_or_else(over)?;

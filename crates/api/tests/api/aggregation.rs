@@ -58,7 +58,7 @@ fn api_service(group: &str, port: u16, server: &ExtensionServer) -> Value {
 }
 
 #[tokio::test]
-async fn authorized_requests_are_proxied_with_the_callers_identity() {
+async fn proxies_authorized_requests_with_caller_identity() {
     let (master, server) = start().await;
     master.add(api_service("hive.example.com", server.port, &server)).await;
     let http = Http::new(&master);
@@ -96,7 +96,7 @@ async fn redirects_do_not_reach_clients() {
 }
 
 #[tokio::test]
-async fn an_unavailable_server_is_left_out_of_discovery() {
+async fn discovery_omits_unavailable_api_service() {
     let (master, server) = start().await;
     master.add(api_service("dead.example.com", free_address().port(), &server)).await;
     master.add(api_service("hive.example.com", server.port, &server)).await;

@@ -69,7 +69,7 @@ fn custom(group: &str, name: &str, size: i64) -> Value {
 }
 
 #[tokio::test]
-async fn custom_kinds_are_served_by_every_master() {
+async fn every_master_serves_custom_resources() {
     let group = "served.example.com";
     let (first, second);
     first = Master::start().await;
@@ -78,7 +78,7 @@ async fn custom_kinds_are_served_by_every_master() {
     let boxes = format!("/apis/{group}/v1/namespaces/default/boxes");
     assert_eq!(there.get(&boxes).await.0, StatusCode::NOT_FOUND);
     define(&here, group).await;
-    // The other master is asked at once.
+    // Use the other master immediately, without waiting for its cache.
     let (code, made) = there.call(Method::POST, &boxes, &custom(group, "a", 3)).await;
     assert_eq!((code, &made["spec"]["lid"]), (StatusCode::CREATED, &json!("open")), "{made}");
     let (code, wrong) = here.call(Method::POST, &boxes, &custom(group, "b", 0)).await;
@@ -113,7 +113,7 @@ async fn custom_kinds_are_served_by_every_master() {
 }
 
 #[tokio::test]
-async fn versions_of_custom_kinds_differ_in_their_name() {
+async fn default_conversion_changes_only_api_version() {
     let group = "versions.example.com";
     let master = Master::start().await;
     let http = Http::new(&master);
@@ -131,7 +131,7 @@ async fn versions_of_custom_kinds_differ_in_their_name() {
     assert_eq!((code, &patched["spec"]["size"]), (StatusCode::OK, &json!(4)), "{patched}");
     let (_, list) = http.get(&beta).await;
     assert_eq!(list["items"][0]["apiVersion"], format!("{group}/v1beta1"));
-    // Columns are the version's own: this one has only the default ones.
+    // Printer columns are per version; v1beta1 has only the defaults.
     let (_, table) = http.get_as(&beta, TABLE).await;
     assert_eq!(table["columnDefinitions"][1]["name"], "Age");
     let (_, found) = http.get(&format!("/apis/{group}")).await;
@@ -140,7 +140,7 @@ async fn versions_of_custom_kinds_differ_in_their_name() {
 }
 
 #[tokio::test]
-async fn custom_kinds_are_described() {
+async fn crds_appear_in_discovery_and_openapi() {
     let group = "described.example.com";
     let master = Master::start().await;
     let http = Http::new(&master);
@@ -166,7 +166,7 @@ async fn custom_kinds_are_described() {
     );
     assert_eq!(schema["x-kubernetes-group-version-kind"][0]["kind"], "Box");
     assert!(schema["properties"]["metadata"].is_object());
-    // Another schema is another document.
+    // A schema change gives the OpenAPI document a new URL.
     let mut changed = definition(group);
     let place = &mut changed["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     place["properties"]["spec"]["properties"]["size"]["description"] = "Its size.".into();
@@ -179,7 +179,7 @@ async fn custom_kinds_are_described() {
 }
 
 #[tokio::test]
-async fn definitions_that_cannot_be_served_say_why() {
+async fn invalid_crd_errors_identify_the_field() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let mut wrong = definition("wrong.example.com");

@@ -37,7 +37,7 @@ async fn status_needs_no_role_and_is_read_only() {
 }
 
 #[tokio::test]
-async fn why_needs_the_permission_of_the_grpc_method() {
+async fn why_route_requires_grpc_method_permission() {
     let master = Master::start().await;
     let http = Http::new(&master);
     grant(&master, "paths", json!({"nonResourceURLs": ["/ui/*"], "verbs": ["get"]})).await;
@@ -46,7 +46,7 @@ async fn why_needs_the_permission_of_the_grpc_method() {
     assert!(refusal["message"].as_str().unwrap().contains("decisions"), "{refusal}");
     let rule = json!({"apiGroups": ["quorate.dev"], "resources": ["decisions"], "verbs": ["get"]});
     grant(&master, "decisions", rule).await;
-    // Authorized, so the request is validated.
+    // The request passes authorization and fails validation.
     let (code, refusal) = get_as_ann(&http, "/ui/why?namespace=default").await;
     assert_eq!(code, StatusCode::BAD_REQUEST, "{refusal}");
 }

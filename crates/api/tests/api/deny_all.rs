@@ -34,7 +34,8 @@ fn merged(object: Value, patch: &Value) -> Value {
     apply_patch(&ObjectKey::new(&kinds::POD, "", ""), PatchKind::Merge, patch, object).unwrap()
 }
 
-/// Reviews only answer questions, and a faulty policy must stay repairable.
+/// Kinds exempt from admission policies: reviews are read-only queries, and a faulty policy must
+/// stay repairable.
 fn is_exempt(kind: &str) -> bool {
     kind.ends_with("Review") || kind.starts_with("ValidatingAdmissionPolicy")
 }
@@ -44,7 +45,7 @@ async fn routes(http: &Http) -> Vec<Route> {
     let samples = manifest::parse_yaml(&std::fs::read(file).unwrap()).unwrap();
     let mut versions = vec!["v1".to_owned()];
     for group in http.get("/apis").await.1["groups"].as_array().unwrap() {
-        // The CRDs of other tests are visible in the whole process.
+        // Skip the CRDs of other tests, which are visible process-wide.
         let name = text(&group["name"]);
         if !name.contains('.') || name.ends_with(".k8s.io") {
             let all = group["versions"].as_array().unwrap();
@@ -90,7 +91,7 @@ impl Route {
         format!("{}/{}", self.collection, text(&self.sample["metadata"]["name"]))
     }
 
-    /// A merge patch that changes the part, or the body of a request that creates it.
+    /// A merge patch that changes the resource or subresource, or the body of a subresource POST.
     fn change(&self) -> Value {
         match self.subresource.as_str() {
             "" => json!({"metadata": {"labels": {"changed": "yes"}}}),
@@ -117,7 +118,7 @@ impl Route {
         }
     }
 
-    /// The response to each form of each verb.
+    /// Sends every verb of the route, plus server-side apply, and returns the responses.
     async fn over_rest(&self, http: &Http, changed: &Value) -> Vec<(String, String)> {
         let query = "?fieldValidation=Ignore&fieldManager=test&command=true&stdout=true";
         let part = match self.subresource.as_str() {
@@ -150,7 +151,7 @@ impl Route {
         responses
     }
 
-    /// The response to each method of `Objects` that can write the part.
+    /// Calls every `Objects` method that can write this route, and returns the errors.
     async fn over_grpc(
         &self,
         objects: &mut ObjectsClient<Channel>,
@@ -215,7 +216,7 @@ async fn deny_everything(master: &Master) {
 }
 
 #[tokio::test]
-async fn no_route_escapes_a_policy() {
+async fn deny_all_policy_blocks_every_write_route() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let routes = routes(&http).await;
@@ -223,7 +224,7 @@ async fn no_route_escapes_a_policy() {
     let mut failures = Vec::new();
     for route in routes.iter().filter(|route| route.subresource.is_empty()) {
         let (code, response) = http.call(Method::POST, &route.collection, &route.sample).await;
-        // It exists if another version of the kind has been created.
+        // The object may already have been created through another API version.
         if !code.is_success() && response["reason"] != "AlreadyExists" {
             failures.push(format!("samples.yaml needs a valid {}: {response}", route.kind));
         }

@@ -35,8 +35,8 @@ pub struct Received {
 type Handler = fn(&Received) -> Value;
 type Log = Arc<Mutex<Vec<Received>>>;
 
-/// Its certificate names 127.0.0.1 and the Service `default/extension`. It redirects paths that end
-/// in `/moved`.
+/// A test server with a certificate for 127.0.0.1 and the Service `default/extension`. It redirects
+/// paths that end in `/moved`.
 pub struct ExtensionServer {
     pub port: u16,
     pub ca_bundle: Value,
@@ -45,7 +45,7 @@ pub struct ExtensionServer {
 }
 
 impl ExtensionServer {
-    /// With `client_ca`, it accepts only clients with a certificate from that CA.
+    /// If `client_ca` is set, the server requires a client certificate from that CA.
     pub async fn start(client_ca: Option<&str>, handler: Handler) -> Self {
         let hosts = vec!["127.0.0.1".to_owned(), "extension.default.svc".to_owned()];
         let profile = Profile {
@@ -74,7 +74,7 @@ impl ExtensionServer {
         json!({"url": format!("https://127.0.0.1:{}{path}", self.port), "caBundle": self.ca_bundle})
     }
 
-    /// The requests since the last call.
+    /// Returns the requests received since the last call.
     pub fn take(&self) -> Vec<Received> {
         std::mem::take(&mut *self.received.lock())
     }

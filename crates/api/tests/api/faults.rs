@@ -23,12 +23,12 @@ fn nowhere() -> String {
 }
 
 #[tokio::test]
-async fn no_master_at_all_is_said_promptly_and_by_name() {
+async fn fails_fast_and_lists_unreachable_masters() {
     let urls = vec![nowhere(), nowhere(), nowhere()];
     let client = Client::new(urls.clone(), ClientOptions::default()).unwrap();
     let start = Instant::now();
     let error = soon("error", client.get(&kinds::POD, "default", "p")).await.unwrap_err();
-    // The deadline of a call is 10 s.
+    // Well within the 10 s call deadline.
     assert!(start.elapsed() < Duration::from_secs(8), "took {:?}", start.elapsed());
     assert_eq!(error.reason, "Unreachable");
     assert!(error.message.contains("none of 3 masters responded"), "{error}");
@@ -39,7 +39,7 @@ async fn no_master_at_all_is_said_promptly_and_by_name() {
 }
 
 #[tokio::test]
-async fn the_remaining_master_is_found_and_kept() {
+async fn client_skips_unreachable_masters() {
     let master = Master::start().await;
     let urls = vec![nowhere(), nowhere(), master.url()];
     let client = Client::new(urls, ClientOptions::default()).unwrap();
@@ -48,7 +48,7 @@ async fn the_remaining_master_is_found_and_kept() {
 }
 
 #[tokio::test]
-async fn clients_move_on_when_their_master_ends() {
+async fn client_fails_over_on_master_shutdown() {
     let mut first = Master::start().await;
     let second = Master::on(first.store.clone()).await;
     let urls = vec![first.url(), second.url()];
@@ -60,14 +60,14 @@ async fn clients_move_on_when_their_master_ends() {
 }
 
 #[tokio::test]
-async fn a_request_over_the_limit_is_refused_with_the_limit() {
+async fn oversized_request_error_states_the_limit() {
     let master = Master::start().await;
     let large = config_map("large", &"x".repeat(quorate_api::MAX_REQUEST_BYTES + 1));
     let error = master.client().create(&large, &WriteOptions::default()).await.unwrap_err();
     assert_eq!(error.code, Code::ResourceExhausted, "{error:?}");
     assert_eq!(error.reason, "RequestEntityTooLarge");
     assert!(error.message.contains("2097152"), "{error}");
-    // Below gRPC's limit, above the store's. A line break takes two bytes in JSON.
+    // Under the gRPC limit but over the store's, because a newline takes two bytes in JSON.
     let large = config_map("large", &"\n".repeat(quorate_store::MAX_COMMAND_BYTES / 2 + 1));
     let error = master.client().create(&large, &WriteOptions::default()).await.unwrap_err();
     assert_eq!(error.reason, "RequestEntityTooLarge", "{error:?}");
@@ -137,14 +137,14 @@ async fn answer(mut stream: TcpStream) -> String {
 }
 
 #[tokio::test]
-async fn a_master_that_ends_takes_nothing_new_and_answers_what_it_has_begun() {
+async fn shutdown_drains_requests_and_refuses_connections() {
     let mut master = Master::start().await;
     let mut begun = TcpStream::connect(master.address).await.unwrap();
     let head = "POST /api/v1/namespaces/default/configmaps HTTP/1.1\r\nHost: localhost\r\n\
                 Content-Type: application/json\r\nConnection: close\r\nContent-Length: ";
     let body = config_map("begun", "v").to_string();
     begun.write_all(format!("{head}{}\r\n\r\n", body.len()).as_bytes()).await.unwrap();
-    // It has been heard: this one comes after it and has an answer.
+    // Once a later request is answered, the server has also accepted the first one.
     let mut later = TcpStream::connect(master.address).await.unwrap();
     later.write_all(HEALTHZ).await.unwrap();
     assert!(answer(later).await.starts_with("HTTP/1.1 200"));
@@ -162,9 +162,10 @@ async fn a_master_that_ends_takes_nothing_new_and_answers_what_it_has_begun() {
 }
 
 #[tokio::test]
-async fn what_was_sent_before_a_master_ends_is_answered() {
+async fn shutdown_serves_connections_in_accept_backlog() {
     let mut master = Master::start().await;
-    // The server has had no chance to see either of them: this test has one thread.
+    // The test is single-threaded, so the server sees neither the connection nor the request before
+    // shutdown.
     let mut stream = std::net::TcpStream::connect(master.address).unwrap();
     std::io::Write::write_all(&mut stream, HEALTHZ).unwrap();
     let ended = master.end_server();

@@ -53,7 +53,7 @@ async fn large_lists_are_streamed_in_every_format() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hostile_yaml_is_refused_on_every_path() {
+async fn pathological_yaml_rejected_on_create_and_apply() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let keys = (0..60).fold("a".to_owned(), |key, _| format!("{{{key}: 1}}"));
@@ -72,7 +72,7 @@ async fn hostile_yaml_is_refused_on_every_path() {
 }
 
 #[tokio::test]
-async fn the_scale_subresource_has_the_replica_limit() {
+async fn scale_subresource_enforces_replica_limit() {
     let master = Master::start().await;
     let labels = json!({"app": "web"});
     let deployment = json!({
@@ -91,7 +91,7 @@ async fn the_scale_subresource_has_the_replica_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn too_many_values_are_refused_on_every_path() {
+async fn value_count_limit_applies_to_all_writes() {
     const PODS: &str = "/api/v1/namespaces/default/pods";
     let master = Master::start().await;
     master.add(pod("a", None)).await;
@@ -123,7 +123,7 @@ async fn too_many_values_are_refused_on_every_path() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_object_over_the_value_limit_is_editable_but_cannot_grow() {
+async fn oversized_object_is_editable_but_cannot_grow() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let endpoints = json!({
@@ -147,7 +147,7 @@ async fn an_object_over_the_value_limit_is_editable_but_cannot_grow() {
 }
 
 #[tokio::test]
-async fn a_refused_token_does_not_reveal_whether_its_pod_exists() {
+async fn denied_token_request_hides_pod_existence() {
     let master = Master::start().await;
     let client = NodesClient::connect(master.url()).await.unwrap();
     let ask = async |user: &str, group: &str, pod: &str| {

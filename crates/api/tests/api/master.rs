@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 pub const CLUSTER: &str = "test-cluster";
-/// Nothing here takes longer unless it is broken.
+/// Upper bound for any wait in these tests; reaching it indicates a bug.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 pub struct Master {
@@ -30,7 +30,7 @@ impl Master {
         Self::on(MemoryStore::new()).await
     }
 
-    /// Another master's face of the same store.
+    /// Starts a master on an existing store, which other masters may share.
     pub async fn on(store: Arc<MemoryStore>) -> Self {
         let cancel = CancellationToken::new();
         let options = RegistryOptions {
@@ -62,7 +62,7 @@ impl Master {
         }
     }
 
-    /// Tells the server to end, and returns what ends with it.
+    /// Starts server shutdown and returns the server's task without waiting for it.
     pub fn end_server(&mut self) -> JoinHandle<()> {
         let (cancel, task) = self.server.take().unwrap();
         cancel.cancel();
@@ -94,7 +94,8 @@ impl Drop for Master {
     }
 }
 
-/// Where nothing listens yet. Held until the process ends, so that nobody else is given it.
+/// Returns an address with no listener. The port stays bound until the process exits, so the OS
+/// does not hand it out again.
 pub fn free_address() -> SocketAddr {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_reuseaddr(true).unwrap();
@@ -104,7 +105,7 @@ pub fn free_address() -> SocketAddr {
     address
 }
 
-/// Fails the test instead of hanging it.
+/// Awaits `work`, and panics after [`TEST_TIMEOUT`] instead of hanging.
 pub async fn soon<T>(what: &str, work: impl Future<Output = T>) -> T {
     let done = tokio::time::timeout(TEST_TIMEOUT, work).await;
     done.unwrap_or_else(|_| panic!("{what}: not within {TEST_TIMEOUT:?}"))

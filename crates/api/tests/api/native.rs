@@ -23,7 +23,7 @@ fn kind(api_version: &str, kind: &str) -> Option<v1::KindRef> {
     Some(v1::KindRef { api_version: api_version.into(), kind: kind.into() })
 }
 
-/// JSON as a client would put it into a Struct, with every number a double.
+/// Converts JSON to a protobuf value as a client would, with every number as a double.
 fn content(value: &Value) -> prost_types::Value {
     let kind = match value {
         Value::Null => Kind::NullValue(0),
@@ -56,7 +56,7 @@ fn deployment(container: Value) -> Value {
 }
 
 #[tokio::test]
-async fn apply_creates_configures_and_leaves_unchanged() {
+async fn apply_reports_created_configured_or_unchanged() {
     let master = Master::start().await;
     let client = master.client();
     let (write, dry_run) =
@@ -89,7 +89,7 @@ async fn apply_creates_configures_and_leaves_unchanged() {
 }
 
 #[tokio::test]
-async fn apply_names_what_is_wrong() {
+async fn apply_errors_explain_invalid_manifests() {
     let master = Master::start().await;
     master.add(config_map("a", "1")).await;
     for (metadata, problem) in [
@@ -124,7 +124,7 @@ async fn apply_as_ann(master: &Master, manifest: &Value) -> Result<(), tonic::St
 }
 
 #[tokio::test]
-async fn creating_through_apply_needs_create() {
+async fn creating_through_apply_requires_create_permission() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let over_rest = async |name: &str| {
@@ -153,7 +153,7 @@ async fn creating_through_apply_needs_create() {
 }
 
 #[tokio::test]
-async fn apply_grants_no_permission_that_the_caller_lacks() {
+async fn apply_prevents_privilege_escalation() {
     let master = Master::start().await;
     for verb in ["create", "patch"] {
         grant(&master, "rbac.authorization.k8s.io", "clusterroles", verb).await;
@@ -167,7 +167,7 @@ async fn apply_grants_no_permission_that_the_caller_lacks() {
 }
 
 #[tokio::test]
-async fn objects_travel_as_structs() {
+async fn objects_round_trip_as_protobuf_structs() {
     let master = Master::start().await;
     let mut objects = connect(&master).await;
     let mut manifest = deployment(json!({"name": "web", "image": "web:1"}));
@@ -206,7 +206,7 @@ async fn objects_travel_as_structs() {
 }
 
 #[tokio::test]
-async fn a_chunked_list_of_structs_is_complete() {
+async fn chunked_struct_list_returns_all_items() {
     let master = Master::start().await;
     for number in 0..10 {
         master.add(config_map(&format!("m{number}"), &"x".repeat(30_000))).await;
@@ -333,7 +333,7 @@ async fn client_behind(master: &Master, rewrite: fn(&mut axum::extract::Request)
 }
 
 #[tokio::test]
-async fn the_client_merges_for_a_master_without_apply() {
+async fn falls_back_to_client_side_apply() {
     let master = Master::start().await;
     let client = client_behind(&master, |request| {
         if request.uri().path().ends_with("/Apply") {
@@ -352,7 +352,7 @@ async fn the_client_merges_for_a_master_without_apply() {
 }
 
 #[tokio::test]
-async fn the_client_applies_a_new_object_without_the_patch_permission() {
+async fn client_apply_creates_without_patch_permission() {
     let master = Master::start().await;
     for verb in ["get", "create"] {
         grant(&master, "", "configmaps", verb).await;

@@ -18,7 +18,7 @@ async fn next_changes(session: &mut NodeSession) -> v1::NetworkPolicies {
 }
 
 #[tokio::test]
-async fn a_policy_arrives_with_its_first_pod_and_its_peers_follow_as_deltas() {
+async fn sends_policy_with_pod_then_peer_deltas() {
     let master = Master::start().await;
     let (registry, options) = (&master.registry, WriteOptions::default());
     let register = v1::Register {

@@ -43,7 +43,7 @@ pub async fn assignments(session: &mut NodeSession) -> v1::Assignments {
     }
 }
 
-/// Reads on until `wanted` is among what is set.
+/// Reads assignments until one sets the object named `wanted`.
 async fn set(session: &mut NodeSession, wanted: &str) -> v1::Object {
     loop {
         let assignments = assignments(session).await;
@@ -63,7 +63,7 @@ async fn removed(session: &mut NodeSession, wanted: &str) {
 }
 
 #[tokio::test]
-async fn a_node_registers_and_hears_its_full_set_then_changes() {
+async fn node_receives_full_assignments_then_deltas() {
     let master = Master::start().await;
     let registry = &master.registry;
     let options = WriteOptions::default();
@@ -98,7 +98,7 @@ async fn a_node_registers_and_hears_its_full_set_then_changes() {
 }
 
 #[tokio::test]
-async fn an_agent_that_says_what_it_holds_hears_the_differences() {
+async fn agent_reporting_held_objects_receives_delta() {
     let master = Master::start().await;
     let registry = &master.registry;
     let options = WriteOptions::default();
@@ -132,7 +132,7 @@ async fn an_agent_that_says_what_it_holds_hears_the_differences() {
             namespace: "default".into(),
             name: name.into(),
             uid: object.uid().into(),
-            // As after a recovery from a master that lagged.
+            // The agent's copy is newer than the store's, as after recovery from a lagging master.
             revision: object.revision + u64::from(name == "ahead"),
         });
     }
@@ -150,7 +150,8 @@ async fn an_agent_that_says_what_it_holds_hears_the_differences() {
         let holding = v1::Holding { term: 1, objects: objects.clone() };
         session.send(ToMaster::Holding(holding)).await.unwrap();
         let first = assignments(&mut session).await;
-        // A master that has not heard in time what an agent holds tells it everything.
+        // The master sends the full set if the agent's `Holding` message arrives too late, so
+        // retry.
         if !first.full || incarnation == 5 {
             break first;
         }
@@ -165,7 +166,7 @@ async fn an_agent_that_says_what_it_holds_hears_the_differences() {
 }
 
 #[tokio::test]
-async fn an_agent_that_does_not_say_what_it_holds_hears_everything() {
+async fn missing_held_objects_report_triggers_full_sync() {
     let master = Master::start().await;
     let register = v1::Register { tells_holding: true, ..register("n1", 1) };
     let mut session = NodeSession::open(&master, register).await.unwrap();
@@ -174,7 +175,7 @@ async fn an_agent_that_does_not_say_what_it_holds_hears_everything() {
 }
 
 #[tokio::test]
-async fn statuses_are_written_and_acknowledged_and_terminated_pods_go() {
+async fn status_reports_update_and_remove_pods() {
     let master = Master::start().await;
     let registry = &master.registry;
     registry.create(pod("p", Some("n1")), &WriteOptions::default()).await.unwrap();
@@ -185,7 +186,7 @@ async fn statuses_are_written_and_acknowledged_and_terminated_pods_go() {
     let pod = registry.get(&kinds::POD, "default", "p", Consistency::Linearizable).await.unwrap();
     assert_eq!(pod.value()["status"]["phase"], "Running");
 
-    // Being deleted it stays until its node says that nothing is left of it.
+    // A terminating pod remains until its node reports that it has terminated.
     let deleted = registry.delete(&kinds::POD, "default", "p", &Default::default()).await.unwrap();
     assert!(!deleted.gone);
     let last = vec![report("p", &uid, true)];
@@ -193,21 +194,21 @@ async fn statuses_are_written_and_acknowledged_and_terminated_pods_go() {
     let gone = registry.get(&kinds::POD, "default", "p", Consistency::Linearizable).await;
     assert!(gone.unwrap_err().is_not_found());
 
-    // Without leadership nothing is written.
+    // A master that has lost leadership writes nothing and asks the agent to retry.
     master.store.step_down();
     let retry = acknowledged(&mut session, 3, vec![report("p", &uid, false)]).await;
     assert_eq!(retry, vec![uid]);
 }
 
 #[tokio::test]
-async fn no_agent_speaks_for_pods_of_other_nodes() {
+async fn agent_cannot_update_other_nodes_pods() {
     let master = Master::start().await;
     let (registry, options) = (&master.registry, WriteOptions::default());
     let own = registry.create(pod("own", Some("n1")), &options).await.unwrap();
     let far = registry.create(pod("far", Some("n2")), &options).await.unwrap();
     let read = |name| registry.get(&kinds::POD, "default", name, Consistency::Linearizable);
     let mut session = session(&master, 1).await;
-    // Without a uid it could be meant for any pod of that name.
+    // A report without a UID is ignored, because it could refer to any pod of that name.
     let pods = vec![report("far", far.uid(), false), report("own", "", false)];
     assert_eq!(acknowledged(&mut session, 1, pods).await, Vec::<String>::new());
     let now = [read("own").await.unwrap().revision, read("far").await.unwrap().revision];
@@ -245,7 +246,7 @@ async fn acknowledged(
 }
 
 #[tokio::test]
-async fn a_new_term_brings_a_new_full_set() {
+async fn new_term_resends_full_assignments() {
     let master = Master::start().await;
     let mut session = session(&master, 1).await;
     assert_eq!(assignments(&mut session).await.term, 1);
@@ -261,7 +262,7 @@ async fn a_new_term_brings_a_new_full_set() {
 }
 
 #[tokio::test]
-async fn the_newer_agent_wins_and_a_foreign_one_is_refused() {
+async fn rejects_older_and_foreign_cluster_agents() {
     let master = Master::start().await;
     let mut old = session(&master, 1).await;
     let _new = session(&master, 2).await;
@@ -281,7 +282,7 @@ async fn the_newer_agent_wins_and_a_foreign_one_is_refused() {
     assert!(error.message.contains("another") && error.message.contains(CLUSTER), "{error}");
 }
 
-/// An agent's end of the next stream that its master asks for.
+/// The agent's end of a stream that the master requested.
 pub struct Stream {
     pub request: v1::StreamRequest,
     frames: mpsc::Sender<v1::AgentFrame>,
@@ -337,7 +338,7 @@ pub async fn with_pod() -> (Master, NodeSession) {
 }
 
 #[tokio::test]
-async fn logs_come_through_the_agents_stream_and_end_with_their_reader() {
+async fn logs_stream_until_either_side_closes() {
     let (master, mut session) = with_pod().await;
     let client = master.client();
     let read = client.logs("default", "p", v1::LogOptions::default());
@@ -358,7 +359,7 @@ async fn logs_come_through_the_agents_stream_and_end_with_their_reader() {
 }
 
 #[tokio::test]
-async fn a_stream_that_cannot_be_says_why() {
+async fn stream_errors_explain_the_cause() {
     let (master, mut session) = with_pod().await;
     let client = master.client();
     let refused = |pod: &'static str, container: &str| {
@@ -415,7 +416,7 @@ async fn exec_carries_input_output_and_the_exit_code() {
 }
 
 #[tokio::test]
-async fn either_side_that_goes_ends_the_other() {
+async fn port_forward_closes_when_either_side_disconnects() {
     let (master, mut session) = with_pod().await;
     let client = master.client();
     let options = v1::PortForwardOptions { port: 80 };
@@ -427,7 +428,8 @@ async fn either_side_that_goes_ends_the_other() {
     let forward = client.port_forward("default", "p", options);
     let (forward, stream) = tokio::join!(forward, Stream::open(&master, &mut session));
     let mut forward = forward.unwrap();
-    // An agent replaces its session when it renews its certificate.
+    // The stream must survive a session replacement, which happens when an agent renews its
+    // certificate.
     drop(session);
     let _next = self::session(&master, 1).await;
     let data = output::Data::Stdout("still here".into());
@@ -439,7 +441,7 @@ async fn either_side_that_goes_ends_the_other() {
 }
 
 #[tokio::test]
-async fn whatever_one_node_says_counts_for_all_nodes_of_its_process() {
+async fn heartbeat_covers_all_nodes_in_process() {
     let master = Master::start().await;
     let of = |node: &str| v1::Register { process: "p".into(), ..register(node, 1) };
     let one = NodeSession::open(&master, of("h-0")).await.unwrap();
@@ -462,7 +464,7 @@ async fn whatever_one_node_says_counts_for_all_nodes_of_its_process() {
 }
 
 #[tokio::test]
-async fn measurements_are_kept_until_their_node_goes() {
+async fn usage_metrics_are_dropped_when_session_ends() {
     let master = Master::start().await;
     let gone = session(&master, 1).await;
     let usage = |cpu| Some(v1::Usage { cpu_nanocores: cpu, memory_bytes: 7 });
@@ -493,7 +495,7 @@ async fn measurements_are_kept_until_their_node_goes() {
     let ended = session(&master, 2).await;
     ended.send(ToMaster::Usage(report)).await.unwrap();
     soon("a measurement", until(true)).await;
-    // The master ends a session on which an agent introduces itself again.
+    // The master closes a session if the agent registers on it a second time.
     ended.send(ToMaster::Register(register("n1", 2))).await.unwrap();
     soon("no measurement", until(false)).await;
 }

@@ -77,7 +77,7 @@ fn body() -> impl Strategy<Value = Vec<u8>> {
     let text = |value: Value| value.to_string().into_bytes();
     prop_oneof![
         1 => prop::collection::vec(any::<u8>(), 0..60),
-        // What a protobuf body begins with.
+        // Random bytes after the protobuf magic prefix.
         1 => prop::collection::vec(any::<u8>(), 0..60).prop_map(|rest| [b"k8s\0", &rest[..]].concat()),
         2 => value().prop_map(text),
         2 => within("spec").prop_map(text),
@@ -159,7 +159,7 @@ async fn prepare(http: &Http) {
 }
 
 #[test]
-fn noise_is_answered() {
+fn malformed_bodies_never_cause_internal_errors() {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
     let master = runtime.block_on(Master::start());
@@ -179,7 +179,7 @@ fn noise_is_answered() {
                 request = request.header("content-type", media_type);
             }
             let request = request.body(Body::from(body)).unwrap();
-            // `send` fails when the connection is closed, as by a panic.
+            // `send` fails if the server closes the connection, for example after a panic.
             let (code, answer) = runtime.block_on(soon("an answer", http.send(request)));
             prop_assert!(code != StatusCode::INTERNAL_SERVER_ERROR, "{answer}");
             if !code.is_success() {

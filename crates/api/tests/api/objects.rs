@@ -9,7 +9,7 @@ use serde_json::json;
 use crate::master::{Master, config_map, soon};
 
 #[tokio::test]
-async fn an_object_is_created_read_changed_listed_and_deleted() {
+async fn create_get_update_list_delete_over_grpc() {
     let master = Master::start().await;
     let client = master.client();
     let kind = &kinds::CONFIG_MAP;
@@ -25,7 +25,7 @@ async fn an_object_is_created_read_changed_listed_and_deleted() {
     value["data"]["key"] = "2".into();
     let updated = client.update(&value, &options).await.unwrap();
     assert!(updated.revision > created.revision);
-    // The same precondition a second time.
+    // Reusing the old resourceVersion causes a conflict.
     value["data"]["key"] = "3".into();
     let error = client.update(&value, &options).await.unwrap_err();
     assert!(error.is_conflict(), "{error:?}");
@@ -51,7 +51,7 @@ async fn an_object_is_created_read_changed_listed_and_deleted() {
 }
 
 #[tokio::test]
-async fn pages_follow_each_other_and_stale_reads_work() {
+async fn paginated_list_continues_with_stale_read() {
     let master = Master::start().await;
     let client = master.client();
     for name in ["a", "b", "c"] {
@@ -67,7 +67,7 @@ async fn pages_follow_each_other_and_stale_reads_work() {
 }
 
 #[tokio::test]
-async fn wrong_fields_are_named() {
+async fn errors_name_unknown_fields_and_kinds() {
     let master = Master::start().await;
     let client = master.client();
     let mut pod = crate::master::pod("p", None);
@@ -83,7 +83,7 @@ async fn wrong_fields_are_named() {
 }
 
 #[tokio::test]
-async fn a_watch_outlives_the_server_and_misses_and_repeats_nothing() {
+async fn watch_resumes_exactly_after_server_restart() {
     let mut master = Master::start().await;
     let client = master.client();
     let mut watch = client.watch(&kinds::CONFIG_MAP, WatchOptions::default());
@@ -99,7 +99,7 @@ async fn a_watch_outlives_the_server_and_misses_and_repeats_nothing() {
     assert_eq!(next_name(&mut watch).await, "b");
     master.registry.create(config_map("c", "1"), &options).await.unwrap();
     assert_eq!(next_name(&mut watch).await, "c");
-    // Idle: bookmarks show that the watch is alive, and move it on.
+    // An idle watch receives bookmarks, which show that it is alive and advance its revision.
     let idle = soon("bookmark", watch.next()).await.unwrap();
     assert!(matches!(idle, Event::Bookmark(_)), "{idle:?}");
 }
@@ -115,7 +115,7 @@ async fn next_name(watch: &mut quorate_client::Watch) -> String {
 }
 
 #[tokio::test]
-async fn list_watch_yields_differences() {
+async fn list_watch_yields_added_synced_and_deleted() {
     let master = Master::start().await;
     let client = master.client();
     let options = WriteOptions::default();

@@ -39,7 +39,7 @@ async fn as_ann(http: &Http, method: Method, path: &str, body: &Value) -> u16 {
 }
 
 #[tokio::test]
-async fn default_roles_of_an_older_cluster_gain_newer_kinds() {
+async fn upgrade_adds_new_kinds_to_default_roles() {
     let master = Master::start().await;
     master.add(role("system:aggregate-to-view", "", "pods", "list")).await;
     master.add(role("system:aggregate-to-edit", "", "pods", "create")).await;
@@ -51,7 +51,7 @@ async fn default_roles_of_an_older_cluster_gain_newer_kinds() {
         "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/none",
         "/apis/events.k8s.io/v1/namespaces/default/events/none",
     ];
-    // An authorized request gets 404.
+    // The objects do not exist, so an authorized request gets 404.
     for (name, patch) in [("view", 403), ("edit", 404)] {
         bind(&master, name).await;
         for path in objects {
@@ -66,7 +66,7 @@ async fn default_roles_of_an_older_cluster_gain_newer_kinds() {
 }
 
 #[tokio::test]
-async fn put_creates_some_kinds_for_those_who_may_create() {
+async fn create_on_put_requires_create_permission() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let path = "/apis/coordination.k8s.io/v1/namespaces/default/leases/a";
@@ -84,7 +84,7 @@ async fn put_creates_some_kinds_for_those_who_may_create() {
 }
 
 #[tokio::test]
-async fn choosing_a_policys_parameters_requires_reading_them() {
+async fn policy_params_require_read_permission() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let (policies, bindings) = ("validatingadmissionpolicies", "validatingadmissionpolicybindings");

@@ -45,7 +45,7 @@ async fn create(http: &Http, path: &str, object: Value) {
 }
 
 #[tokio::test]
-async fn a_resize_changes_only_cpu_and_memory() {
+async fn resize_changes_only_cpu_and_memory() {
     let (_master, http) = start().await;
     assert_eq!(http.patch(POD, STRATEGIC, &cpu("1")).await.0, StatusCode::UNPROCESSABLE_ENTITY);
     let (code, patched) = http.patch(RESIZE, STRATEGIC, &cpu("1")).await;
@@ -81,7 +81,7 @@ async fn a_resize_changes_only_cpu_and_memory() {
 }
 
 #[tokio::test]
-async fn a_resize_obeys_quotas_and_limit_ranges() {
+async fn resize_respects_quotas_and_limit_ranges() {
     let (_master, http) = start().await;
     let quotas = "/api/v1/namespaces/default/resourcequotas";
     let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "q"},
@@ -99,7 +99,7 @@ async fn a_resize_obeys_quotas_and_limit_ranges() {
 }
 
 #[tokio::test]
-async fn a_resize_that_the_node_cannot_do_is_refused() {
+async fn resize_rejected_on_old_or_small_node() {
     let (_master, http) = start().await;
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
     create(&http, "/api/v1/nodes", node).await;

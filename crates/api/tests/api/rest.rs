@@ -16,7 +16,7 @@ use crate::master::{Master, config_map, pod, soon};
 
 pub const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
 
-/// A client without any knowledge of its own.
+/// A plain HTTP client with no Kubernetes-specific logic.
 pub struct Http {
     client: Client<HttpConnector, Body>,
     pub base: String,
@@ -87,7 +87,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// The next event; none when the server has ended the watch.
+    /// The next event, or `None` once the server has closed the watch.
     pub async fn next(&mut self) -> Option<Value> {
         loop {
             if let Some(end) = self.rest.iter().position(|byte| *byte == b'\n') {
@@ -109,7 +109,7 @@ impl Watch {
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test]
-async fn an_object_lives_through_all_verbs() {
+async fn create_get_update_patch_delete_over_rest() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let (code, created) = http.call(Method::POST, MAPS, &config_map("a", "1")).await;
@@ -147,7 +147,7 @@ async fn an_object_lives_through_all_verbs() {
 }
 
 #[tokio::test]
-async fn lists_are_chunked_at_one_revision() {
+async fn paginated_list_stays_at_one_revision() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let options = WriteOptions::default();
@@ -157,7 +157,7 @@ async fn lists_are_chunked_at_one_revision() {
     let (_, first) = http.get(&format!("{MAPS}?limit=2")).await;
     assert_eq!(first["items"].as_array().unwrap().len(), 2);
     assert_eq!(first["metadata"]["remainingItemCount"], 2);
-    // Neither what comes nor what goes meanwhile is seen.
+    // Later pages do not reflect creates or deletes made after the first page.
     master.registry.create(config_map("bb", "1"), &options).await.unwrap();
     let kind = &quorate_objects::kinds::CONFIG_MAP;
     master.registry.delete(kind, "default", "d", &DeleteOptions::default()).await.unwrap();
@@ -178,7 +178,8 @@ async fn lists_are_chunked_at_one_revision() {
     let (code, status) = http.get(&format!("{MAPS}?resourceVersion=999999")).await;
     assert_eq!(code, StatusCode::GATEWAY_TIMEOUT, "{status}");
     assert_eq!(status["details"]["causes"][0]["reason"], "ResourceVersionTooLarge");
-    // A master that has just started knows what the store knows, and no more.
+    // A newly started master can continue the list from the store's history, until that is
+    // compacted.
     let knowing = Master::on(master.store.clone()).await;
     let young = Http::new(&knowing);
     let again = format!("{MAPS}?limit=5&continue={token}");
@@ -191,7 +192,7 @@ async fn lists_are_chunked_at_one_revision() {
 }
 
 #[tokio::test]
-async fn tables_metadata_and_yaml_are_made_on_request() {
+async fn accept_header_selects_response_format() {
     let master = Master::start().await;
     let http = Http::new(&master);
     master.registry.create(config_map("a", "1"), &WriteOptions::default()).await.unwrap();
@@ -207,7 +208,7 @@ async fn tables_metadata_and_yaml_are_made_on_request() {
 }
 
 #[tokio::test]
-async fn watches_show_what_selectors_see() {
+async fn watch_tracks_objects_entering_and_leaving_selector() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let options = WriteOptions::default();
@@ -222,7 +223,7 @@ async fn watches_show_what_selectors_see() {
     assert_eq!(all.event().await, ("MODIFIED".into(), "a".into()));
     let event = selected.next().await.unwrap();
     assert_eq!(event["type"], "DELETED");
-    // As it was, at the revision at which it left.
+    // The event has the object's previous state, with the revision at which it stopped matching.
     assert_eq!(event["object"]["metadata"]["labels"]["app"], "a");
     let left = event["object"]["metadata"]["resourceVersion"].as_str().unwrap();
     assert!(left.parse::<u64>().unwrap() > created.revision);
@@ -231,7 +232,7 @@ async fn watches_show_what_selectors_see() {
 }
 
 #[tokio::test]
-async fn watch_lists_end_with_a_bookmark_and_bookmarks_keep_watches_alive() {
+async fn watch_list_sends_initial_and_periodic_bookmarks() {
     let master = Master::start().await;
     let http = Http::new(&master);
     master.registry.create(config_map("a", "1"), &WriteOptions::default()).await.unwrap();
@@ -252,7 +253,7 @@ async fn watch_lists_end_with_a_bookmark_and_bookmarks_keep_watches_alive() {
 }
 
 #[tokio::test]
-async fn a_watch_from_too_long_ago_is_told_so_and_a_short_one_ends() {
+async fn watch_ends_on_compaction_or_timeout() {
     let first = Master::start().await;
     first.registry.create(config_map("a", "1"), &WriteOptions::default()).await.unwrap();
     first.store.compact(first.store.status().revision, false).await.unwrap();
@@ -273,7 +274,7 @@ async fn a_watch_from_too_long_ago_is_told_so_and_a_short_one_ends() {
 }
 
 #[tokio::test]
-async fn unknown_fields_are_refused_warned_about_or_dropped() {
+async fn field_validation_rejects_warns_or_ignores() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let mut wrong = config_map("a", "1");
@@ -289,7 +290,7 @@ async fn unknown_fields_are_refused_warned_about_or_dropped() {
     assert_eq!(response.headers()["warning"], "299 - \"unknown field \\\"dta\\\"\"");
     let (code, created) = http.call(Method::POST, &path("Ignore"), &wrong).await;
     assert_eq!((code, created.get("dta")), (StatusCode::CREATED, None));
-    // None of it was written.
+    // These were dry runs, so nothing was stored.
     assert_eq!(http.get(&format!("{MAPS}/a")).await.0, StatusCode::NOT_FOUND);
     let twice = r#"{"metadata": {"name": "a"}, "data": {}, "data": {}}"#;
     let request = http.request(Method::POST, &path("Strict"), &[], twice);
@@ -297,7 +298,7 @@ async fn unknown_fields_are_refused_warned_about_or_dropped() {
 }
 
 #[tokio::test]
-async fn a_replication_controller_has_a_scale() {
+async fn replication_controller_has_scale_subresource() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let template = json!({
@@ -317,7 +318,7 @@ async fn a_replication_controller_has_a_scale() {
 }
 
 #[tokio::test]
-async fn replicas_are_scaled_through_their_own_resource() {
+async fn scale_subresource_updates_deployment_replicas() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let deployment = json!({
@@ -341,7 +342,8 @@ async fn replicas_are_scaled_through_their_own_resource() {
     assert_eq!(http.get(&format!("{all}/web")).await.1["spec"]["replicas"], 4);
     let (code, _) = http.patch(&path, merge, &json!({"spec": {"replicas": -1}})).await;
     assert_eq!(code, StatusCode::UNPROCESSABLE_ENTITY);
-    // As it was before: its revision is a precondition that does not hold any more.
+    // Writing back the current Scale is a no-op and can be repeated; a stale resourceVersion
+    // conflicts.
     let (code, _) = http.call(Method::PUT, &path, &scale).await;
     assert_eq!(code, StatusCode::OK);
     assert_eq!(http.call(Method::PUT, &path, &scale).await.0, StatusCode::OK);
@@ -350,9 +352,9 @@ async fn replicas_are_scaled_through_their_own_resource() {
     assert_eq!(http.call(Method::PUT, &path, &old).await.0, StatusCode::CONFLICT);
 }
 
-/// Without TLS everybody who reaches a master is an administrator.
+/// Without TLS, every client that can reach a master is an administrator.
 #[tokio::test]
-async fn web_pages_change_nothing() {
+async fn cross_origin_writes_are_forbidden() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let body = config_map("a", "1").to_string();
@@ -361,7 +363,7 @@ async fn web_pages_change_nothing() {
     let evil = "http://evil.example";
     let (code, status) = send(&[("origin", evil)]).await;
     assert_eq!(code, StatusCode::FORBIDDEN, "{status}");
-    // The name of the page may lead to this machine.
+    // DNS rebinding: the page's host name may resolve to this machine.
     let (code, status) = send(&[("origin", evil), ("host", "evil.example")]).await;
     assert_eq!(code, StatusCode::FORBIDDEN, "{status}");
     let (code, status) = send(&[("origin", http.base.as_str())]).await;
@@ -369,7 +371,7 @@ async fn web_pages_change_nothing() {
 }
 
 #[tokio::test]
-async fn pods_are_bound_and_collections_deleted() {
+async fn binds_pod_and_deletes_collection() {
     let master = Master::start().await;
     let http = Http::new(&master);
     for name in ["a", "b"] {
@@ -391,7 +393,7 @@ async fn pods_are_bound_and_collections_deleted() {
 }
 
 #[tokio::test]
-async fn nothing_is_deleted_over_all_namespaces_nor_are_all_of_them() {
+async fn rejects_deletecollection_of_and_across_namespaces() {
     let master = Master::start().await;
     let http = Http::new(&master);
     master.registry.create(pod("p", None), &WriteOptions::default()).await.unwrap();
@@ -406,7 +408,7 @@ async fn nothing_is_deleted_over_all_namespaces_nor_are_all_of_them() {
 }
 
 #[tokio::test]
-async fn containers_for_debugging_are_only_added() {
+async fn ephemeral_containers_can_only_be_added() {
     let master = Master::start().await;
     let http = Http::new(&master);
     master.registry.create(pod("p", None), &WriteOptions::default()).await.unwrap();
@@ -448,7 +450,7 @@ async fn autoscalers_are_served_in_two_versions() {
     assert_eq!(list["items"][0]["spec"]["targetCPUUtilizationPercentage"], 70);
 }
 
-/// By the newer one, dashboards list them and client-go's newer recorder writes them.
+/// Dashboards and client-go's newer event recorder use the `events.k8s.io` group.
 #[tokio::test]
 async fn events_are_served_in_two_groups() {
     let master = Master::start().await;
@@ -488,7 +490,7 @@ async fn events_are_served_in_two_groups() {
 }
 
 #[tokio::test]
-async fn what_is_not_there_is_said_in_kubernetes_words() {
+async fn client_errors_match_kubernetes_status() {
     let master = Master::start().await;
     let http = Http::new(&master);
     for path in ["/api/v1/unicorns", "/apis/none/v1", "/apis/apps/v9/deployments", "/nowhere"] {
@@ -522,7 +524,7 @@ async fn what_is_not_there_is_said_in_kubernetes_words() {
 }
 
 #[tokio::test]
-async fn health_and_discovery_answer() {
+async fn serves_health_and_discovery_endpoints() {
     let master = Master::start().await;
     let http = Http::new(&master);
     for path in ["/healthz", "/livez", "/readyz", "/readyz/leader"] {
@@ -554,7 +556,7 @@ async fn http1_and_http2_share_the_port() {
 }
 
 #[tokio::test]
-async fn a_server_that_ends_ends_its_watches() {
+async fn server_shutdown_closes_watches() {
     let mut master = Master::start().await;
     let http = Http::new(&master);
     let mut watch = http.watch(&format!("{MAPS}?watch=true")).await;

@@ -13,7 +13,7 @@ use crate::master::{Master, soon};
 use crate::nodes::{Stream, with_pod};
 use crate::rest::Http;
 
-/// Asks for a connection with pod `p`, and waits until the master speaks the other protocol.
+/// Sends an upgrade request for pod `p` and waits for the 101 response.
 async fn upgraded(master: &Master, path: &str, headers: &str) -> TcpStream {
     let mut stream = TcpStream::connect(master.address).await.unwrap();
     let head = format!(
@@ -30,7 +30,7 @@ async fn upgraded(master: &Master, path: &str, headers: &str) -> TcpStream {
     stream
 }
 
-/// Reads until these bytes have come.
+/// Reads until the `wanted` bytes have arrived.
 async fn hear(stream: &mut TcpStream, wanted: &[u8]) {
     let mut heard = Vec::new();
     while !heard.windows(wanted.len()).any(|part| part == wanted) {
@@ -39,7 +39,7 @@ async fn hear(stream: &mut TcpStream, wanted: &[u8]) {
     }
 }
 
-/// A client of SPDY/3.1, as kubectl is before 1.31.
+/// A SPDY/3.1 client, like kubectl before 1.31.
 struct Spdy {
     stream: TcpStream,
     headers: Compress,
@@ -59,7 +59,7 @@ impl Spdy {
         self.stream.write_all(&frame).await.unwrap();
     }
 
-    /// Returns the number of the new stream.
+    /// Opens a stream and returns its ID.
     async fn open(&mut self, headers: &[(&str, &str)]) -> u32 {
         let number = |length: usize| u32::try_from(length).unwrap().to_be_bytes();
         let mut plain = number(headers.len()).to_vec();
@@ -75,7 +75,7 @@ impl Spdy {
         stream
     }
 
-    /// Says that nothing more comes from this side.
+    /// Half-closes the stream by sending FIN.
     async fn end(&mut self, stream: u32) {
         let frame = [&stream.to_be_bytes()[..], &[1, 0, 0, 0]].concat();
         self.stream.write_all(&frame).await.unwrap();
@@ -87,7 +87,7 @@ impl Spdy {
 }
 
 #[tokio::test]
-async fn a_program_ends_with_its_client() {
+async fn client_disconnect_closes_exec_stream() {
     let (master, mut session) = with_pod().await;
     let client = Spdy::connect(&master, "exec?command=tail&stdout=true", "v4.channel.k8s.io");
     let (mut client, mut agent) = tokio::join!(client, Stream::open(&master, &mut session));
@@ -100,7 +100,7 @@ async fn a_program_ends_with_its_client() {
 }
 
 #[tokio::test]
-async fn a_forwarded_connection_ends_when_its_client_resets_it() {
+async fn client_reset_closes_port_forward() {
     let (master, mut session) = with_pod().await;
     let mut client = Spdy::connect(&master, "portforward", "portforward.k8s.io").await;
     let connection = [("port", "80"), ("requestid", "0")];
@@ -113,9 +113,9 @@ async fn a_forwarded_connection_ends_when_its_client_resets_it() {
     assert_eq!(agent.hear().await, None, "nobody reads the rest");
 }
 
-/// Its answer is not needed: what is sent to a client that has gone fails.
+/// No pong is needed: sending the ping fails if the client has disconnected.
 #[tokio::test]
-async fn a_websocket_on_which_nothing_happens_is_pinged() {
+async fn idle_websocket_is_pinged() {
     let (master, mut session) = with_pod().await;
     let headers = "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
                    Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
@@ -125,7 +125,8 @@ async fn a_websocket_on_which_nothing_happens_is_pinged() {
     hear(&mut client, b"\x89\x00").await;
 }
 
-/// A Service `web` whose port 80, `http`, is port 8080 of pod `p`; and one with nobody behind it.
+/// Creates the Service `web`, whose port 80 (`http`) targets port 8080 of pod `p`, and the Service
+/// `lonely` with no endpoints.
 async fn services(master: &Master) {
     let service = |name: &str| {
         json!({
@@ -149,7 +150,7 @@ async fn services(master: &Master) {
 }
 
 #[tokio::test]
-async fn requests_are_passed_on_to_pods_and_services() {
+async fn proxies_requests_to_pods_and_services() {
     let (master, mut session) = with_pod().await;
     services(&master).await;
     let http = Http::new(&master);
@@ -187,12 +188,12 @@ async fn requests_are_passed_on_to_pods_and_services() {
 }
 
 #[tokio::test]
-async fn requests_that_cannot_be_passed_on_are_told_why() {
+async fn proxy_errors_explain_the_cause() {
     let (master, mut session) = with_pod().await;
     services(&master).await;
     let http = Http::new(&master);
     let get = async |path: &str| http.get(&format!("/api/v1/namespaces/default/{path}")).await;
-    // The agent ends its side before anything has come.
+    // The agent closes the stream before sending a response.
     let (answer, _) = tokio::join!(get("pods/p:1/proxy/"), async {
         drop(Stream::open(&master, &mut session).await);
     });
@@ -209,15 +210,15 @@ async fn requests_that_cannot_be_passed_on_are_told_why() {
         assert_eq!(found.as_u16(), code, "{path}: {status}");
         assert!(status["message"].as_str().unwrap().contains(words), "{path}: {status}");
     }
-    // Links of a page are relative to a folder.
+    // Redirects to add a trailing slash, so that a page's relative links resolve.
     assert_eq!(get("pods/p/proxy").await.0, StatusCode::MOVED_PERMANENTLY);
 }
 
 #[tokio::test]
-async fn the_node_proxy_reports_an_agent_that_is_too_old() {
+async fn node_proxy_reports_outdated_agent() {
     let (master, mut session) = with_pod().await;
     let http = Http::new(&master);
-    // Such an agent takes every request for one about a pod.
+    // An old agent treats every stream request as a request for a pod.
     let agent = async {
         let stream = Stream::open(&master, &mut session).await;
         stream.fail("NotFound", "pod \"\" is not on its node yet, or was removed").await;

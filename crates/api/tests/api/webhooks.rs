@@ -11,8 +11,8 @@ use crate::rest::Http;
 
 const ADMISSION: &str = "admissionregistration.k8s.io/v1";
 
-/// `/convert` converts between `v1`, and `v1beta1` whose sizes are ten times as large. Other paths
-/// admit all but objects named `bad`, with a warning.
+/// `/convert` converts between `v1` and `v1beta1`, where sizes are ten times larger. Other paths
+/// are admission webhooks that deny only objects named `bad` and always add a warning.
 fn webhook(received: &Received) -> Value {
     let mut review = received.body.clone();
     let request = review["request"].take();
@@ -37,7 +37,7 @@ fn webhook(received: &Received) -> Value {
     review
 }
 
-/// Boxes in the stored version `v1` and in `v1beta1`, with a conversion webhook.
+/// A `Box` CRD with storage version `v1`, a second version `v1beta1` and a conversion webhook.
 struct Fixture {
     master: Master,
     http: Http,
@@ -117,7 +117,7 @@ impl Fixture {
 }
 
 #[tokio::test]
-async fn the_conversion_webhook_serves_other_versions() {
+async fn conversion_webhook_serves_non_storage_versions() {
     let f = Fixture::start("converted.example.com").await;
     let (code, created, _) = f.create("v1beta1", "a", 30).await;
     assert_eq!((code, &created["spec"]["size"]), (201, &json!(30)), "{created}");
@@ -134,7 +134,7 @@ async fn the_conversion_webhook_serves_other_versions() {
 }
 
 #[tokio::test]
-async fn webhooks_match_the_version_of_the_request() {
+async fn webhook_match_policy_uses_request_version() {
     let f = Fixture::start("matched.example.com").await;
     f.add_webhook("beta", "v1beta1", "Exact").await;
     f.add_webhook("equivalent", "v1", "Equivalent").await;
@@ -150,7 +150,7 @@ async fn webhooks_match_the_version_of_the_request() {
 }
 
 #[tokio::test]
-async fn warnings_accompany_acceptance_and_refusal() {
+async fn webhook_warnings_returned_on_allow_and_deny() {
     let f = Fixture::start("warned.example.com").await;
     f.add_webhook("check", "v1", "Equivalent").await;
     for (name, expected) in [("good", 201), ("bad", 400)] {
@@ -160,7 +160,7 @@ async fn warnings_accompany_acceptance_and_refusal() {
 }
 
 #[tokio::test]
-async fn policies_see_objects_in_the_version_that_they_match() {
+async fn policies_evaluate_objects_in_matched_version() {
     for (group, match_policy, in_stable) in
         [("exact.example.com", "Exact", 201), ("equivalent.example.com", "Equivalent", 422)]
     {

@@ -14,7 +14,7 @@ const DEPLOYMENTS: &str = "/apis/apps/v1/namespaces/default/deployments";
 const APPLY: &str = "application/apply-patch+yaml";
 const MERGE: &str = "application/merge-patch+json";
 
-/// A ready pod, and a budget that lets one such pod go.
+/// Creates a ready pod and a PodDisruptionBudget that allows one eviction.
 async fn guarded(master: &Master) {
     let options = WriteOptions::default();
     let mut ready = pod("p", Some("n1"));
@@ -37,7 +37,7 @@ async fn guarded(master: &Master) {
 }
 
 #[tokio::test]
-async fn a_dry_run_of_an_eviction_evicts_nothing() {
+async fn dry_run_eviction_changes_nothing() {
     let master = Master::start().await;
     let http = Http::new(&master);
     guarded(&master).await;
@@ -60,7 +60,7 @@ async fn a_dry_run_of_an_eviction_evicts_nothing() {
 }
 
 #[tokio::test]
-async fn a_dry_run_of_a_binding_binds_nothing_and_says_whether_it_could() {
+async fn dry_run_binding_validates_without_binding() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let options = WriteOptions::default();
@@ -79,7 +79,7 @@ async fn a_dry_run_of_a_binding_binds_nothing_and_says_whether_it_could() {
 }
 
 #[tokio::test]
-async fn kinds_without_namespaces_may_name_one() {
+async fn cluster_scoped_objects_ignore_namespace_field() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let roles = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
@@ -98,7 +98,7 @@ async fn kinds_without_namespaces_may_name_one() {
 }
 
 #[tokio::test]
-async fn patches_through_another_version_meet_other_writers() {
+async fn cross_version_patches_handle_concurrent_writers() {
     const WRITERS: usize = 8;
     let master = Master::start().await;
     let http = Http::new(&master);
@@ -109,7 +109,7 @@ async fn patches_through_another_version_meet_other_writers() {
     let (code, created) = http.call(Method::POST, AUTOSCALERS, &autoscaler).await;
     assert_eq!(code, StatusCode::CREATED, "{created}");
     let one = format!("{AUTOSCALERS}/web");
-    // Who names no revision means whichever there is.
+    // A patch without a resourceVersion applies to the latest version and never conflicts.
     let label = |number: usize| json!({"metadata": {"labels": {format!("l{number}"): "x"}}});
     let patches: Vec<Value> = (0..WRITERS).map(label).collect();
     let sent = patches.iter().map(|patch| http.patch(&one, MERGE, patch));
@@ -136,7 +136,7 @@ async fn patches_through_another_version_meet_other_writers() {
 }
 
 #[tokio::test]
-async fn who_scales_owns_the_number_of_replicas() {
+async fn scaling_takes_field_ownership_of_replicas() {
     let master = Master::start().await;
     let http = Http::new(&master);
     let applied = |replicas: i64| {
