@@ -11,8 +11,8 @@ use quorate_objects::{Selector, kinds, pod, quantity};
 use quorate_registry::Registry;
 use serde_json::Value;
 
+use super::PodWithUsage;
 use super::proposal::{self, Sample, Target};
-use super::{PodWithUsage, TOLERANCE};
 
 const CUSTOM: &str = "custom.metrics.k8s.io";
 const EXTERNAL: &str = "external.metrics.k8s.io";
@@ -27,6 +27,7 @@ pub(super) struct Adapter<'a> {
     pub selector: &'a Selector,
     pub replicas: i32,
     pub pods: &'a [PodWithUsage],
+    pub tolerance: proposal::Tolerance,
 }
 
 impl Adapter<'_> {
@@ -48,7 +49,7 @@ impl Adapter<'_> {
         }
         let target = source.target.average_value.as_ref().ok_or("the metric has no target")?;
         let target = Target::Average(quantity::parsed(target).millis());
-        let proposed = proposal::propose(self.replicas, &samples, target, TOLERANCE)?;
+        let proposed = proposal::propose(self.replicas, &samples, target, self.tolerance)?;
         let average_value = Some(quantity::from_millis(proposed.average));
         let current = MetricValueStatus { average_value, ..MetricValueStatus::default() };
         let pods = Some(PodsMetricStatus { current, metric });
@@ -126,7 +127,7 @@ impl Adapter<'_> {
                 (quantity::parsed(value).millis(), i64::try_from(ready).unwrap_or(i64::MAX))
             }
         };
-        Ok((proposal::propose_total(self.replicas, total, goal, pods, TOLERANCE), current))
+        Ok((proposal::propose_total(self.replicas, total, goal, pods, self.tolerance), current))
     }
 }
 

@@ -14,7 +14,9 @@ fn samples(usages: &[i64]) -> Vec<Sample> {
 }
 
 fn proposed(current: i32, samples: &[Sample], percent: i32) -> i32 {
-    proposal::propose(current, samples, Target::Utilization(percent), TOLERANCE).unwrap().replicas
+    proposal::propose(current, samples, Target::Utilization(percent), Tolerance::of(None))
+        .unwrap()
+        .replicas
 }
 
 #[test]
@@ -23,15 +25,15 @@ fn replicas_scale_with_usage_ratio() {
     assert_eq!(proposed(2, &samples(&[52, 52]), 50), 2, "within the tolerance");
     assert_eq!(proposed(4, &samples(&[10, 10, 10, 10]), 50), 1);
     let average = |usages: &[i64], value| {
-        proposal::propose(2, &samples(usages), Target::Average(value), TOLERANCE).unwrap()
+        proposal::propose(2, &samples(usages), Target::Average(value), Tolerance::of(None)).unwrap()
     };
     assert_eq!(
         average(&[300, 300], 100),
         Proposal { replicas: 6, average: 300, utilization: None }
     );
-    assert!(proposal::propose(2, &[], Target::Utilization(50), TOLERANCE).is_err());
+    assert!(proposal::propose(2, &[], Target::Utilization(50), Tolerance::of(None)).is_err());
     let none = [Sample { usage: Some(1), request: 0, ready: true }];
-    assert!(proposal::propose(1, &none, Target::Utilization(50), TOLERANCE).is_err());
+    assert!(proposal::propose(1, &none, Target::Utilization(50), Tolerance::of(None)).is_err());
 }
 
 #[test]
@@ -52,7 +54,7 @@ fn huge_requests_do_not_overflow() {
         {"name": "memory", "target": {"type": "Utilization", "averageUtilization": 50}}}))
     .unwrap();
     let pods = [(Arc::clone(&object), Some(usage.clone())), (object, Some(usage))];
-    assert_eq!(one(&metric, 2, &pods).unwrap().average, i64::MAX / 2);
+    assert_eq!(one(&metric, 2, &pods, Tolerance::of(None)).unwrap().average, i64::MAX / 2);
 }
 
 #[test]
@@ -142,9 +144,9 @@ fn adapter_metrics_scale_by_their_total() {
     assert_eq!(adapter::parse(&list).unwrap(), [("a".to_owned(), 1500), (String::new(), 2000)]);
     assert!(adapter::parse(&json!({"items": []})).is_err());
     assert!(adapter::parse(&json!({"items": [{"value": "many"}]})).is_err());
-    assert_eq!(proposal::propose_total(3, 70, 30, 3, TOLERANCE), 7);
-    assert_eq!(proposal::propose_total(3, 31, 30, 3, TOLERANCE), 3);
-    assert_eq!(proposal::propose_total(3, -5, 30, 3, TOLERANCE), 0);
+    assert_eq!(proposal::propose_total(3, 70, 30, 3, Tolerance::of(None)), 7);
+    assert_eq!(proposal::propose_total(3, 31, 30, 3, Tolerance::of(None)), 3);
+    assert_eq!(proposal::propose_total(3, -5, 30, 3, Tolerance::of(None)), 0);
 }
 
 /// A metrics adapter with one metric of each type.
@@ -233,4 +235,12 @@ async fn scales_deployment_on_adapter_metrics() {
         let outcome = Box::pin(scaled_by(kind, source)).await;
         assert_eq!(outcome, (json!(wanted), json!(reason)), "{kind}");
     }
+}
+
+#[test]
+fn tolerance_is_set_per_direction() {
+    let behavior = json!({"scaleUp": {"tolerance": "0.01"}, "scaleDown": {"tolerance": "500m"}});
+    let tolerance = Tolerance::of(Some(&serde_json::from_value(behavior).unwrap()));
+    let replicas = |total| proposal::propose_total(10, total, 100, 10, tolerance);
+    assert_eq!([105, 60, 40].map(replicas), [11, 10, 4]);
 }

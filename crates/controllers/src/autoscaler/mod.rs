@@ -30,10 +30,8 @@ use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 use adapter::{Adapter, Measured};
 use behavior::ScalingHistory;
-use proposal::{Proposal, Sample, Target};
+use proposal::{Proposal, Sample, Target, Tolerance};
 
-/// No scaling happens while a metric is within this fraction of its target (Kubernetes' default).
-const TOLERANCE: f64 = 0.1;
 /// Timeout for reading all metrics of one HPA.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 const NANOS_PER_MILLI: u64 = 1_000_000;
@@ -130,6 +128,7 @@ impl Autoscalers {
             selector: &scaled.selector,
             replicas: scaled.replicas,
             pods: &pods,
+            tolerance: Tolerance::of(autoscaler.spec.behavior.as_ref()),
         };
         let deadline = tokio::time::Instant::now() + READ_TIMEOUT;
         let mut reading = MetricsReading { proposal: None, statuses: Vec::new(), failure: None };
@@ -258,14 +257,19 @@ async fn measure(metric: &MetricSpec, adapter: &Adapter<'_>) -> Measured {
         ("Object", _, Some(source), _) => adapter.object_metric(source).await,
         ("External", .., Some(source)) => adapter.external_metric(source).await,
         _ => {
-            let proposal = one(metric, adapter.replicas, adapter.pods)?;
+            let proposal = one(metric, adapter.replicas, adapter.pods, adapter.tolerance)?;
             Ok((proposal.replicas, status_of(metric, proposal)))
         }
     }
 }
 
 /// Computes the proposal for a Resource or ContainerResource metric.
-fn one(metric: &MetricSpec, current: i32, pods: &[PodWithUsage]) -> Result<Proposal, String> {
+fn one(
+    metric: &MetricSpec,
+    current: i32,
+    pods: &[PodWithUsage],
+    tolerance: Tolerance,
+) -> Result<Proposal, String> {
     let (name, target, container) = source(metric).ok_or("unknown metric source")?;
     let memory = name == "memory";
     if !memory && name != "cpu" {
@@ -301,7 +305,7 @@ fn one(metric: &MetricSpec, current: i32, pods: &[PodWithUsage]) -> Result<Propo
         (None, Some(value)) => Target::Average(quantity::cpu_millis(value)),
         (None, None) => return Err("the metric has no target".into()),
     };
-    proposal::propose(current, &samples, wanted, TOLERANCE)
+    proposal::propose(current, &samples, wanted, tolerance)
         .map_err(|error| format!("failed to get {name} utilization: {error}"))
 }
 

@@ -3,6 +3,36 @@
 //! As in Kubernetes, replicas scale with the ratio of the current average to the target, and pods
 //! without metrics are assumed to have the usage that causes the smallest change.
 
+use k8s_openapi::api::autoscaling::v2::{HPAScalingRules, HorizontalPodAutoscalerBehavior};
+use quorate_objects::quantity;
+
+/// Kubernetes' default.
+const DEFAULT_TOLERANCE: f64 = 0.1;
+
+/// The fractions by which a metric may be above and below its target without scaling.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tolerance {
+    up: f64,
+    down: f64,
+}
+
+impl Tolerance {
+    pub(super) fn of(behavior: Option<&HorizontalPodAutoscalerBehavior>) -> Self {
+        let of = |rules: Option<&HPAScalingRules>| {
+            let set = rules.and_then(|rules| rules.tolerance.as_ref());
+            set.map_or(DEFAULT_TOLERANCE, |set| to_f64(quantity::parsed(set).millis()) / 1000.0)
+        };
+        Self {
+            up: of(behavior.and_then(|behavior| behavior.scale_up.as_ref())),
+            down: of(behavior.and_then(|behavior| behavior.scale_down.as_ref())),
+        }
+    }
+
+    fn covers(self, ratio: f64) -> bool {
+        (-self.down..=self.up).contains(&(ratio - 1.0))
+    }
+}
+
 /// The usage and request of one pod of the scale target.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Sample {
@@ -71,7 +101,7 @@ pub(super) fn propose(
     current: i32,
     samples: &[Sample],
     target: Target,
-    tolerance: f64,
+    tolerance: Tolerance,
 ) -> Result<Proposal, String> {
     let measured: Vec<(i64, i64)> = samples
         .iter()
@@ -90,7 +120,6 @@ pub(super) fn propose(
         .then(|| i32::try_from(usage.saturating_mul(100) / requests.max(1)).unwrap_or(i32::MAX));
     let average = usage / count(&measured).max(1);
     let proposal = |replicas| Ok(Proposal { replicas, average, utilization });
-    let close = |ratio: f64| (ratio - 1.0).abs() <= tolerance;
     let first = ratio(&measured, target);
     let (mut unready, mut missing) = (Vec::new(), Vec::new());
     for sample in samples {
@@ -102,7 +131,8 @@ pub(super) fn propose(
     }
     let young = !unready.is_empty() && first > 1.0;
     if !young && missing.is_empty() {
-        let replicas = if close(first) { current } else { ceil(first * to_f64(count(&measured))) };
+        let replicas =
+            if tolerance.covers(first) { current } else { ceil(first * to_f64(count(&measured))) };
         return proposal(replicas);
     }
     let mut all = measured;
@@ -122,7 +152,7 @@ pub(super) fn propose(
     }
     let second = ratio(&all, target);
     let turned = (first < 1.0 && second > 1.0) || (first > 1.0 && second < 1.0);
-    if close(second) || turned {
+    if tolerance.covers(second) || turned {
         return proposal(current);
     }
     let replicas = ceil(second * to_f64(count(&all)));
@@ -132,9 +162,15 @@ pub(super) fn propose(
 
 /// The replica count that would bring a workload-wide metric from `total`, measured with `pods`
 /// pods, to `goal`.
-pub(super) fn propose_total(current: i32, total: i64, goal: i64, pods: i64, tolerance: f64) -> i32 {
+pub(super) fn propose_total(
+    current: i32,
+    total: i64,
+    goal: i64,
+    pods: i64,
+    tolerance: Tolerance,
+) -> i32 {
     let goal = to_f64(goal.max(1));
-    if (to_f64(total) / goal - 1.0).abs() <= tolerance {
+    if tolerance.covers(to_f64(total) / goal) {
         return current;
     }
     ceil(to_f64(total) * to_f64(pods) / goal)
