@@ -13,8 +13,8 @@ use quorate_proto::etcd::etcdserverpb::cluster_server::Cluster as _;
 use quorate_proto::etcd::etcdserverpb::kv_server::Kv as _;
 use quorate_proto::etcd::etcdserverpb::lease_server::Lease as _;
 use quorate_proto::etcd::etcdserverpb::maintenance_server::Maintenance as _;
-use quorate_proto::etcd::v3electionpb::LeaderRequest;
 use quorate_proto::etcd::v3electionpb::election_server::Election as _;
+use quorate_proto::etcd::v3electionpb::{CampaignRequest, LeaderRequest};
 use quorate_registry::{Registry, RegistryOptions};
 use quorate_serve::auth::User;
 use quorate_serve::faulty_store::FaultyStore;
@@ -179,6 +179,9 @@ async fn unauthenticated_requests_are_rejected() {
     etcd.compact(by(&root, compact())).await.unwrap();
     refused(etcd.lease_revoke(by("", pb::LeaseRevokeRequest { id: 7 })).await, wrong, nameless);
     refused(etcd.member_list(by("", pb::MemberListRequest::default())).await, wrong, nameless);
+    let campaign = CampaignRequest { name: "election".into(), ..CampaignRequest::default() };
+    refused(etcd.campaign(by("", campaign)).await, wrong, nameless);
+    assert_eq!(etcd.store.leases().await.unwrap(), [7], "the refused campaign granted no lease");
 }
 
 /// `etcdctl endpoint health` lists alarms, so it must work for non-root users.

@@ -72,8 +72,11 @@ impl Etcd {
         value: Bytes,
     ) -> Result<(Waiter, Option<KeyValue>), Status> {
         let prefix = prefix(name);
+        let key_of = |lease: LeaseId| [prefix.as_ref(), format!("{lease:x}").as_bytes()].concat();
+        // Checked twice, so that a refused caller neither grants nor renews a lease.
+        guard.write(&key_of(lease))?;
         let (lease, ttl) = self.session(lease).await?;
-        let key: Bytes = [prefix.as_ref(), format!("{lease:x}").as_bytes()].concat().into();
+        let key = Bytes::from(key_of(lease));
         guard.write(&key)?;
         let put = PutRequest { key: key.clone(), value, lease, ..PutRequest::default() };
         let first = RangeRequest { keys_only: true, ..first(KeyRange::prefix(prefix.clone())) };
