@@ -29,6 +29,7 @@ use quorate_serve::limits::MAX_REQUEST_BYTES;
 use quorate_serve::response_body::attach_guard;
 use tonic::{Code, Status};
 use tower::{BoxError, Layer, Service};
+use tracing::Instrument as _;
 
 use crate::{offload, rest};
 use audit::AuditEntry;
@@ -293,7 +294,8 @@ where
             };
             let user = entry.caller.as_ref().map_or(0, |caller| metrics.bucket_of(caller));
             let response = offload::on_behalf_of(user, inner.call(request));
-            let response = Target::scope(entry.target(), response).await?;
+            let span = tracing::debug_span!("request", method = %entry.method, path = %entry.path);
+            let response = Target::scope(entry.target(), response).instrument(span).await?;
             let failed = class.failed(&response);
             if failed {
                 metrics.failed.inc();

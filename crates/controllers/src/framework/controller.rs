@@ -12,6 +12,7 @@ use quorate_registry::ObjectEvent;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
+use tracing::Instrument as _;
 
 use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
@@ -118,8 +119,9 @@ async fn process(
         context.caught_up().await?;
         controller.reconcile(&key).await
     });
-    let result = attempt.catch_unwind().await;
     let name = controller.name();
+    let span = tracing::debug_span!("reconcile", controller = name, %key);
+    let result = attempt.catch_unwind().instrument(span).await;
     match result {
         Ok(Ok(Requeue::Done)) => queue.done(&key, None),
         Ok(Ok(Requeue::After(wait))) => queue.done(&key, Some(wait)),
