@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use quorate_net_util::Backoff;
 use quorate_objects::{count, kinds, node, pod_network};
 use quorate_proto::v1;
 use quorate_registry::{
@@ -66,7 +67,7 @@ impl Registration {
     /// node since this one was admitted.
     pub async fn write(&self, shared: &Shared, term: Term) -> bool {
         let registry = &shared.registry;
-        let mut pause = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             match self.write_once(registry, term).await {
                 Ok(claimed) => return claimed,
@@ -85,8 +86,7 @@ impl Registration {
             if let Some(node) = self.cached(registry).filter(|_| full) {
                 return self.may_claim(&node.meta);
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(MAX_BACKOFF);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 

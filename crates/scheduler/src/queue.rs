@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
 
+use quorate_net_util::Backoff;
+
 use crate::reason::FilterSet;
 use crate::snapshot::{Class, PodKey};
 
@@ -351,8 +353,7 @@ impl Queue {
 }
 
 fn back_off(first: Duration, longest: Duration, attempts: u32) -> Duration {
-    let factor = 2_u32.saturating_pow(attempts.saturating_sub(1));
-    first.saturating_mul(factor).min(longest)
+    Backoff::new(first, longest).delay(attempts.saturating_sub(1))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use quorate_net_util::Backoff;
 use quorate_pki::{CertificateError, LiveTls, Tls, issuer_in, request_matches, save_bundle};
 use quorate_proto::v1;
 use quorate_proto::v1::credentials_client::CredentialsClient;
@@ -60,18 +61,17 @@ impl Renewal {
         if self.tls.directory().is_none() {
             return;
         }
-        let mut delay = CHECK_INTERVAL;
+        let mut backoff = Backoff::new(CHECK_INTERVAL, MAX_BACKOFF);
         loop {
-            sleep(delay).await;
+            sleep(backoff.next_delay()).await;
             // Also backs off after a success, in case masters disagree about the signing CA.
-            delay = match self.reconcile().await {
-                Ok(false) => CHECK_INTERVAL,
-                Ok(true) => (delay * 2).min(MAX_BACKOFF),
+            match self.reconcile().await {
+                Ok(false) => backoff.reset(),
+                Ok(true) => {}
                 Err(error) => {
                     warn!(%error, "failed to update the node's certificates; retrying");
-                    (delay * 2).min(MAX_BACKOFF)
                 }
-            };
+            }
         }
     }
 

@@ -3,12 +3,12 @@
 //! It starts at 1 s and doubles up to 5 minutes. Kubernetes starts at 10 s, but the user of a local
 //! cluster waits through every delay, and five attempts in the first 30 s are harmless.
 
-use jiff::{SignedDuration, Timestamp};
+use std::time::Duration;
 
-/// Delay after the first failure.
-const INITIAL_DELAY: SignedDuration = SignedDuration::from_secs(1);
-/// Upper bound of the delay.
-const MAX_DELAY: SignedDuration = SignedDuration::from_secs(300);
+use jiff::{SignedDuration, Timestamp};
+use quorate_net_util::Backoff;
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_mins(5));
 /// A container that ran this long has its failure count reset.
 const RESET_AFTER: SignedDuration = SignedDuration::from_mins(10);
 
@@ -16,8 +16,7 @@ const RESET_AFTER: SignedDuration = SignedDuration::from_mins(10);
 /// the first.
 #[must_use]
 pub fn delay(failures: u32) -> SignedDuration {
-    let factor = 1i32.checked_shl(failures.min(16)).unwrap_or(i32::MAX);
-    (INITIAL_DELAY * factor).min(MAX_DELAY)
+    SignedDuration::try_from(BACKOFF.delay(failures)).unwrap_or(SignedDuration::MAX)
 }
 
 /// Whether a container that ran from `started` to `ended` ran long enough to reset its backoff.

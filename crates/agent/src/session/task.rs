@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt as _;
+use quorate_net_util::Backoff;
 use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as ToMaster;
 use quorate_proto::v1::master_message::Message as FromMaster;
@@ -50,7 +51,7 @@ pub(super) fn check_protocol(welcome: &v1::Welcome) -> Result<u32, tonic::Status
 
 /// Reconnect state for one master.
 struct Retry {
-    wait: Duration,
+    backoff: Backoff,
     /// Whether the connection failure has been logged.
     reported: bool,
     /// Whether the agent ended the last session because it does not trust the master.
@@ -75,7 +76,7 @@ pub(super) struct SessionTask {
 impl SessionTask {
     pub(super) async fn keep(&self) {
         let mut retry = Retry {
-            wait: INITIAL_BACKOFF,
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
             reported: false,
             rejected: false,
             alerted: None,
@@ -117,8 +118,7 @@ impl SessionTask {
                 Err(status) => self.report_failure(&status, &mut retry),
             }
             let jitter = rand::rng().random_range(0.7..1.3);
-            tokio::time::sleep(retry.wait.mul_f64(jitter)).await;
-            retry.wait = (retry.wait * 2).min(MAX_BACKOFF);
+            tokio::time::sleep(retry.backoff.next_delay().mul_f64(jitter)).await;
         }
     }
 
@@ -216,7 +216,8 @@ impl SessionTask {
         } else {
             debug!(master = welcome.master_name, url = self.url, "connected to master");
         }
-        (retry.wait, retry.reported) = (INITIAL_BACKOFF, false);
+        retry.backoff.reset();
+        retry.reported = false;
         let interval = u64::from(welcome.heartbeat_interval_ms.clamp(50, 60_000));
         let url = self.url.clone();
         let (reconnect, ended) = oneshot::channel();
@@ -234,18 +235,19 @@ impl SessionTask {
         self.finish_move(retry).await;
         let interval = Duration::from_millis(interval);
         tokio::select! {
-            Some(turn) = Box::pin(self.await_move(connection)) => {
-                retry.moving = Some((session, turn));
-                Ok(())
-            }
-            result = self.exchange_messages(session, incoming, control, interval) => result,
-            sent = ended => {
-                if sent.is_err() {
-                    (retry.wait, retry.rejected) = (MAX_BACKOFF, true);
+                    Some(turn) = Box::pin(self.await_move(connection)) => {
+                        retry.moving = Some((session, turn));
+                        Ok(())
+                    }
+                    result = self.exchange_messages(session, incoming, control, interval) => result,
+                    sent = ended => {
+                        if sent.is_err() {
+                            retry.backoff.saturate();
+        retry.rejected = true;
+                        }
+                        Ok(())
+                    }
                 }
-                Ok(())
-            }
-        }
     }
 
     async fn exchange_messages(

@@ -4,6 +4,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
+use quorate_net_util::Backoff;
 use quorate_objects::Kind;
 use quorate_proto::v1;
 use quorate_proto::v1::objects_client::ObjectsClient;
@@ -25,6 +26,7 @@ const IDLE_PROBE_AFTER: Duration = Duration::from_secs(1);
 /// How long a master may take to begin.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
 
 /// What to watch.
 #[derive(Clone, Debug)]
@@ -80,7 +82,7 @@ pub struct Watch {
     failing: Option<Instant>,
     problems: Vec<Option<Attempt>>,
     next_master: usize,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 /// The watch's position in the revision history.
@@ -127,7 +129,7 @@ impl Client {
             stream: None,
             cursor,
             failing: None,
-            pause: Duration::from_millis(25),
+            backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF),
         }
     }
 }
@@ -190,7 +192,7 @@ impl Watch {
         let (reached, problem) = match timeout(OPEN_TIMEOUT, opened).await {
             Ok(Some(Ok(response))) => {
                 self.stream = Some(response.into_inner());
-                self.pause = Duration::from_millis(25);
+                self.backoff.reset();
                 return Ok(());
             }
             Ok(Some(Err(status))) => match classify(status) {
@@ -229,9 +231,7 @@ impl Watch {
             let tried = self.problems.iter().flatten().cloned().collect();
             return Err(all_masters_failed("watch", tried, None, pool.fallback.as_deref()));
         }
-        let pause = jittered(self.pause);
-        self.pause = (self.pause * 2).min(MAX_BACKOFF);
-        sleep(pause).await;
+        sleep(jittered(self.backoff.next_delay())).await;
         Ok(())
     }
 }

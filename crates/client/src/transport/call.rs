@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net_util::Backoff;
 use quorate_net_util::never_sent;
 use quorate_pki::Tls;
 use quorate_proto::failover::{IDEMPOTENCY_KEY, RETRY};
@@ -148,7 +149,7 @@ where
 {
     let start = Instant::now();
     let deadline = start + options.timeout;
-    let mut pause = INITIAL_BACKOFF;
+    let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     let mut tries = CallState::new(pool, what);
     let key = matches!(retry_policy, RetryPolicy::Keyed | RetryPolicy::Idempotent)
         .then(new_key)
@@ -217,8 +218,7 @@ where
         if tries.is_rejected() || tries.should_give_up(now - start) || now >= deadline {
             return Err(tries.into_error());
         }
-        sleep_until((now + jittered(pause)).min(deadline)).await;
-        pause = (pause * 2).min(MAX_BACKOFF);
+        sleep_until((now + jittered(backoff.next_delay())).min(deadline)).await;
     }
 }
 

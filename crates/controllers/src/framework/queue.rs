@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_metrics::{Counter, Histogram};
+use quorate_net_util::Backoff;
 use quorate_objects::Kind;
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -207,8 +208,7 @@ impl WorkQueue {
         state.counters.retries.inc();
         let failures = state.failures.entry(key.clone()).or_default();
         *failures = failures.saturating_add(1);
-        let factor = 2_u32.saturating_pow(*failures - 1);
-        let wait = BACK_OFF_FIRST.saturating_mul(factor).min(BACK_OFF_LONGEST);
+        let wait = Backoff::new(BACK_OFF_FIRST, BACK_OFF_LONGEST).delay(*failures - 1);
         // An event during the attempt must not bypass the backoff of a key that keeps failing.
         state.again.remove(key);
         Self::release(&mut state, key, Some(wait), now);

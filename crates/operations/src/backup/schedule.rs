@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_net_util::Backoff;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
@@ -76,7 +77,7 @@ fn first_delay(interval: Duration, age: Option<Duration>) -> Duration {
 
 fn retry_delay(interval: Duration, earlier_failures: u32) -> Duration {
     let limit = if interval.is_zero() { MAX_RETRY_DELAY } else { interval.min(MAX_RETRY_DELAY) };
-    MIN_RETRY_DELAY.saturating_mul(2_u32.saturating_pow(earlier_failures)).min(limit)
+    Backoff::new(MIN_RETRY_DELAY, limit).delay(earlier_failures)
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use std::time::Duration;
 use std::{io, thread};
 
 use futures::Stream;
+use quorate_net_util::Backoff;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
@@ -77,7 +78,7 @@ async fn send(connection: &mut Box<dyn Io>) -> io::Result<()> {
 /// An endless stream of the beacons from `leader`. Resubscribes with backoff after errors.
 pub(super) fn receive<'a>(peers: &'a Peers, leader: &'a Peer) -> impl Stream<Item = ()> + 'a {
     futures::stream::unfold(None, move |mut subscription| async move {
-        let mut delay = MIN_RETRY_DELAY;
+        let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
         loop {
             let next = next_beacon(peers, leader, subscription.take());
             match timeout(peers.timers.scale(IO_TIMEOUT), next).await {
@@ -85,8 +86,7 @@ pub(super) fn receive<'a>(peers: &'a Peers, leader: &'a Peer) -> impl Stream<Ite
                 Ok(Err(error)) => tracing::debug!(leader.id, %error, "failed to receive a beacon"),
                 Err(_) => tracing::debug!(leader.id, "timed out waiting for a beacon"),
             }
-            sleep(delay).await;
-            delay = (delay * 2).min(MAX_RETRY_DELAY);
+            sleep(backoff.next_delay()).await;
         }
     })
 }

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt as _;
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver as _;
+use quorate_net_util::Backoff;
 use quorate_net_util::ProbeResult;
 use quorate_proto::peer as pb;
 use quorate_store::MemberId;
@@ -138,14 +139,13 @@ impl FailureDetector {
 
     /// Waits until a quorum has detected that the leader's process exited.
     async fn process_gone(&self, vote: Vote, leader: &Peer) -> Followers {
-        let (mut watched, mut pause) = (None, MIN_POLL_DELAY);
+        let (mut watched, mut backoff) = (None, Backoff::new(MIN_POLL_DELAY, MAX_RETRY_DELAY));
         loop {
             process_ended(&self.peers, leader, &mut watched).await;
             if let Some(others) = self.suspect(vote, leader).await {
                 return others;
             }
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(MAX_RETRY_DELAY);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 
@@ -177,13 +177,14 @@ impl FailureDetector {
     /// Runs while beacons are overdue. Suspects the leader whenever heartbeats are overdue too, and
     /// waits until a quorum agrees. `None` if Raft has stopped.
     async fn heartbeats_missed(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
-        let (mut agreed, mut pause) = (None, MIN_POLL_DELAY);
+        let (mut agreed, mut backoff) = (None, Backoff::new(MIN_POLL_DELAY, MAX_RETRY_DELAY));
         loop {
             let silent = self.raft.with_raft_state(silence).await.ok()?;
             let overdue = self.timeout.current();
             if silent < overdue {
                 leader.suspected_term.store(0, Relaxed);
-                (agreed, pause) = (None, MIN_POLL_DELAY);
+                agreed = None;
+                backoff.reset();
                 tokio::time::sleep(overdue - silent).await;
                 continue;
             }
@@ -193,8 +194,7 @@ impl FailureDetector {
             }
             agreed = self.suspect(vote, leader).await;
             if agreed.is_none() {
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(MAX_RETRY_DELAY);
+                tokio::time::sleep(backoff.next_delay()).await;
             }
         }
     }
@@ -319,7 +319,7 @@ fn quorum_suspects(
 /// Waits until the process at this peer's address appears to have exited. `watched` holds its
 /// random process ID once known.
 async fn process_ended(peers: &Peers, peer: &Peer, watched: &mut Option<u64>) {
-    let mut pause = MIN_RETRY_DELAY;
+    let mut backoff = Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY);
     loop {
         if let Ok(alive) = peer.urgent().alive(pb::AliveRequest {}).await {
             let mut alive = alive.into_inner();
@@ -330,14 +330,13 @@ async fn process_ended(peers: &Peers, peer: &Peer, watched: &mut Option<u64>) {
                     return;
                 }
                 peer.suspected_term.store(0, Relaxed);
-                pause = MIN_RETRY_DELAY;
+                backoff.reset();
             }
         }
         if peer.probe(peers.timers.scale(PROBE_TIMEOUT)).await == ProbeResult::Closed {
             return;
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(MAX_RETRY_DELAY);
+        tokio::time::sleep(backoff.next_delay()).await;
     }
 }
 

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use openraft::ServerState;
 use openraft::async_runtime::WatchReceiver as _;
+use quorate_net_util::Backoff;
 use quorate_store::{Leadership, Member, MemberId};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -36,23 +37,26 @@ const MAX_RETRY_DELAY: Duration = Duration::from_millis(50);
 pub(crate) struct LeaderRetry {
     leadership: watch::Receiver<Leadership>,
     pub deadline: Instant,
-    pause: Duration,
+    backoff: Backoff,
 }
 
 impl LeaderRetry {
     pub(crate) fn new(leadership: watch::Receiver<Leadership>, limit: Duration) -> Self {
-        Self { leadership, deadline: Instant::now() + limit, pause: MIN_RETRY_DELAY }
+        Self {
+            leadership,
+            deadline: Instant::now() + limit,
+            backoff: Backoff::new(MIN_RETRY_DELAY, MAX_RETRY_DELAY),
+        }
     }
 
     /// Waits for a leadership change or for the next backoff delay. Returns false once the deadline
     /// has passed.
     pub(crate) async fn again(&mut self) -> bool {
-        let pause = self.deadline.min(Instant::now() + self.pause);
-        self.pause = match tokio::time::timeout_at(pause, self.leadership.changed()).await {
-            // Reset the backoff: a new leader will be ready soon.
-            Ok(_) => MIN_RETRY_DELAY,
-            Err(_) => (self.pause * 2).min(MAX_RETRY_DELAY),
-        };
+        let pause = self.deadline.min(Instant::now() + self.backoff.next_delay());
+        if tokio::time::timeout_at(pause, self.leadership.changed()).await.is_ok() {
+            // A new leader will be ready soon.
+            self.backoff.reset();
+        }
         Instant::now() < self.deadline
     }
 }

@@ -9,6 +9,7 @@ use futures::FutureExt as _;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use prost::Message as _;
+use quorate_net_util::Backoff;
 use quorate_store::{
     BATCH_STALL_TIMEOUT, BatchRequest, Batcher, Command, CommandKind, CommandResult, Fit,
     MAX_BATCH, Next, OpResult, SharedStore, StoreError, Term, TxnRequest, TxnResponse,
@@ -205,7 +206,7 @@ impl Proposer {
         command.fence = conditions.fence.unwrap_or(0);
         command.essential = conditions.essential;
         command.request_id = Bytes::copy_from_slice(&rand::random::<[u8; 16]>());
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut unknown: Option<RegistryError> = None;
         loop {
             let attempt = (self.propose_fn)(command.clone());
@@ -242,12 +243,11 @@ impl Proposer {
             if lost {
                 unknown = Some(error.clone());
             }
-            let pause = backoff.mul_f64(0.5 + rand::random::<f64>() / 2.0);
+            let pause = backoff.next_delay().mul_f64(0.5 + rand::random::<f64>() / 2.0);
             if Instant::now() + pause >= deadline {
                 return Err(ProposeError::Other(unknown.unwrap_or(error)));
             }
             tokio::time::sleep(pause).await;
-            backoff = (backoff * 2).min(MAX_BACKOFF);
         }
     }
 }

@@ -8,6 +8,7 @@ use std::process::{ExitStatus, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use quorate_net_util::Backoff;
 use quorate_objects::net::Ipv4Net;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::{Child, Command};
@@ -64,7 +65,7 @@ impl ClusterDns {
                 server: None,
                 failure: None,
                 next_start: Instant::now(),
-                delay: MIN_RESTART_DELAY,
+                backoff: Backoff::new(MIN_RESTART_DELAY, MAX_RESTART_DELAY),
             };
             let run = supervisor.run(Arc::clone(&dirty), network.clone(), report);
             // Task "dns supervisor": retries and reports its own failures.
@@ -98,7 +99,7 @@ struct Supervisor {
     /// Why the last start failed.
     failure: Option<String>,
     next_start: Instant,
-    delay: Duration,
+    backoff: Backoff,
 }
 
 impl Supervisor {
@@ -237,7 +238,7 @@ impl Supervisor {
         let log = self.data_dir.join(files::DIR).join(files::LOG);
         warn!(status, log = %log.display(), "DNS server exited; restarting it");
         if self.server.take().is_some_and(|server| server.started.elapsed() > MAX_RESTART_DELAY) {
-            self.delay = MIN_RESTART_DELAY;
+            self.backoff.reset();
         }
         // The server may have exited because its files were deleted, so rewrite them.
         self.written = None;
@@ -245,8 +246,7 @@ impl Supervisor {
     }
 
     fn back_off(&mut self) {
-        self.next_start = Instant::now() + self.delay;
-        self.delay = (self.delay * 2).min(MAX_RESTART_DELAY);
+        self.next_start = Instant::now() + self.backoff.next_delay();
     }
 }
 

@@ -12,6 +12,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::{Job, JobCondition, JobSpec, JobStatus, UncountedTerminatedPods};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use quorate_net_util::Backoff;
 use quorate_objects::job::{self, COMPLETE, COMPLETION_INDEX, FAILED, SUSPENDED};
 use quorate_objects::pod;
 use quorate_registry::EventType;
@@ -118,8 +119,7 @@ impl State<'_> {
     }
 
     fn back_off_after(&self, failures: u32) -> Duration {
-        let factor = 2_u32.saturating_pow(failures.saturating_sub(1));
-        self.back_off.saturating_mul(factor).min(BACK_OFF_MAX)
+        Backoff::new(self.back_off, BACK_OFF_MAX).delay(failures.saturating_sub(1))
     }
 
     /// The remaining backoff, based on how many of `pods` have failed since the last success.
