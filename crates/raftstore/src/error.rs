@@ -15,22 +15,14 @@ pub enum RaftStoreError {
          use a different data directory, or start this master with that cluster's ID",
         path.display()
     )]
-    OtherCluster {
-        path: PathBuf,
-        found: String,
-        expected: String,
-    },
+    OtherCluster { path: PathBuf, found: String, expected: String },
     /// The directory belongs to another member.
     #[error(
         "data directory {} belongs to master {found:?}, not to {expected:?}; \
          each master needs its own data directory",
         path.display()
     )]
-    OtherMember {
-        path: PathBuf,
-        found: String,
-        expected: String,
-    },
+    OtherMember { path: PathBuf, found: String, expected: String },
     /// Another process uses the directory.
     #[error(
         "data directory {} is in use by process {pid}; stop that process first",
@@ -43,10 +35,7 @@ pub enum RaftStoreError {
     },
     /// Binding the peer address failed.
     #[error("failed to listen for peer connections on {address}: {source}{}", hint(source))]
-    Listen {
-        address: SocketAddr,
-        source: std::io::Error,
-    },
+    Listen { address: SocketAddr, source: std::io::Error },
     /// Reading or writing a file failed.
     #[error("{what} {}: {source}", path.display())]
     Io {
@@ -60,10 +49,7 @@ pub enum RaftStoreError {
         "{} is corrupt: {reason}; restore the directory, or remove this member and add it again",
         path.display()
     )]
-    Damaged {
-        path: PathBuf,
-        reason: String,
-    },
+    Damaged { path: PathBuf, reason: String },
     /// A directory or a snapshot was written by a newer release.
     #[error("cannot open {}: {reason}", path.display())]
     TooNew {
@@ -73,10 +59,7 @@ pub enum RaftStoreError {
     },
     /// A snapshot file is corrupt or incomplete.
     #[error("cannot use snapshot {}: {reason}", path.display())]
-    Snapshot {
-        path: PathBuf,
-        reason: String,
-    },
+    Snapshot { path: PathBuf, reason: String },
     /// The directory is empty, but this master's cluster was already bootstrapped.
     #[error(
         "data directory {} is empty, but the cluster of master {name:?} was already bootstrapped; \
@@ -85,16 +68,10 @@ pub enum RaftStoreError {
          name; if it was the only master, use `quorate snapshot restore`",
         path.display()
     )]
-    AlreadyBootstrapped {
-        name: String,
-        path: PathBuf,
-    },
+    AlreadyBootstrapped { name: String, path: PathBuf },
     /// RocksDB returned an error.
     #[error("database {}: {reason}", path.display())]
-    Database {
-        path: PathBuf,
-        reason: String,
-    },
+    Database { path: PathBuf, reason: String },
     /// The cluster exists, but this member has lost its data.
     #[error(
         "master {name:?} is registered in its cluster with a different data directory: its data \
@@ -102,29 +79,21 @@ pub enum RaftStoreError {
          mount it; otherwise run `quorate join` with a master token on this machine, or \
          `quorate members replace {name} NEW_NAME` if you start masters yourself"
     )]
-    LostData {
-        name: String,
-    },
+    LostData { name: String },
     /// The cluster exists, but this master is not a member.
     #[error(
         "master {name:?} is not a member of its cluster; add it first (`quorate members add`), \
          then start it with --join"
     )]
-    NotMember {
-        name: String,
-    },
+    NotMember { name: String },
     /// This member was removed.
     #[error(
         "master {name:?} was removed from its cluster; its data directory can no longer be used"
     )]
-    Removed {
-        name: String,
-    },
+    Removed { name: String },
     /// A quorum-loss recovery was interrupted.
     #[error("the recovery of {} was interrupted; run `quorate recover` again", path.display())]
-    Recovering {
-        path: PathBuf,
-    },
+    Recovering { path: PathBuf },
     /// Quorum-loss recovery from this master was refused.
     #[error("recovery refused: {0}")]
     NoRecovery(String),

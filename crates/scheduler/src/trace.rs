@@ -55,10 +55,7 @@ pub enum ExplainError {
     NotFound(String),
     /// The pod belongs to another scheduler.
     #[error("pod \"{pod}\" is handled by another scheduler ({scheduler})")]
-    NotOurs {
-        pod: String,
-        scheduler: String,
-    },
+    NotOurs { pod: String, scheduler: String },
 }
 
 /// A request to the running scheduler to re-evaluate a pod.

@@ -56,11 +56,7 @@ pub enum StoreError {
     Unsupported(&'static str),
     /// The request exceeds a size limit.
     #[error("request is too large: {what} is {size}, at most {limit} allowed")]
-    TooLarge {
-        what: &'static str,
-        size: usize,
-        limit: usize,
-    },
+    TooLarge { what: &'static str, size: usize, limit: usize },
     /// Too many requests are in flight; retry shortly.
     #[error("the store is overloaded: {0}")]
     Overloaded(String),

@@ -47,26 +47,15 @@ pub enum SessionEvent {
         reconnect: oneshot::Sender<()>,
     },
     /// A message arrived from a master.
-    Message {
-        session: u64,
-        message: FromMaster,
-    },
+    Message { session: u64, message: FromMaster },
     /// The session ended.
-    Down {
-        session: u64,
-    },
+    Down { session: u64 },
     /// A master rejected this agent as belonging to another cluster.
-    Refused {
-        message: String,
-    },
+    Refused { message: String },
     /// A master rejected this agent because another machine has the node's name.
-    Duplicate {
-        message: String,
-    },
+    Duplicate { message: String },
     /// A master rejected this agent because a newer instance of it is connected.
-    Replaced {
-        message: String,
-    },
+    Replaced { message: String },
 }
 
 /// Registration data that every session sends to its master.

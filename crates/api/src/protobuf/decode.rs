@@ -25,10 +25,7 @@ pub enum DecodeError {
     #[error(
         "no protobuf decoding for kind \"{kind}\" in version \"{api_version}\"; send JSON or YAML"
     )]
-    UnknownKind {
-        api_version: String,
-        kind: String,
-    },
+    UnknownKind { api_version: String, kind: String },
     /// The body contains a malformed message.
     #[error("the protobuf body is broken at byte {offset}{}: {problem}", field_suffix(.path))]
     Broken {

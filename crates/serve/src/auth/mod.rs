@@ -5,7 +5,7 @@
 //!  bearer token ┼─ authenticate ─▶ User ─▶ authorize ─▶ allowed, or Kubernetes' 403 message
 //!  impersonation┘                           ├ system:masters: everything
 //!                                           ├ node.rs: node authorizer
-//!                                           └ rbac.rs: roles and bindings
+//!                                           └ rbac/: roles and bindings
 //! ```
 //!
 //! Decisions use the watch cache, so they never block and keep working without a quorum. Only

@@ -1,4 +1,6 @@
 //! Range queries at the latest or a past revision, with etcd's filters, sorting and limits.
+//!
+//! Each page of a range at an old revision counts all the keys after it, which etcd has in memory.
 
 use std::cmp::Ordering;
 use std::ops::ControlFlow;

@@ -14,12 +14,9 @@ async fn server(name: &'static str) -> SocketAddr {
     tokio::spawn(async move {
         while let Ok((mut stream, _)) = listener.accept().await {
             tokio::spawn(async move {
-                let mut last_warning = Vec::new();
-                stream.read_to_end(&mut last_warning).await.unwrap();
-                stream
-                    .write_all(format!("{name}:{}", last_warning.len()).as_bytes())
-                    .await
-                    .unwrap();
+                let mut buffer = Vec::new();
+                stream.read_to_end(&mut buffer).await.unwrap();
+                stream.write_all(format!("{name}:{}", buffer.len()).as_bytes()).await.unwrap();
             });
         }
     });

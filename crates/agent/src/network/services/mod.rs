@@ -2,6 +2,8 @@
 //! the Services. The table stays when the agent exits, so connections do not depend on the agent.
 //!
 //! Addresses that nftables cannot serve go to the userspace [`proxy`].
+//!
+//! Each endpoint change rebuilds and compares the whole table.
 
 pub mod addresses;
 mod conntrack;
