@@ -7,6 +7,7 @@ use quorate_serve::faulty_store::FaultyStore;
 use quorate_store::MemoryStore;
 
 use super::*;
+use crate::middleware::RequestMetrics;
 
 struct Other;
 
@@ -21,7 +22,7 @@ fn sources(store: SharedStore) -> Sources {
         store,
         requests: Arc::default(),
         operations: Operations::default(),
-        others: vec![Arc::new(Other)],
+        others: vec![Arc::new(RequestMetrics::default()), Arc::new(Other)],
     }
 }
 
