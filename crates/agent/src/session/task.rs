@@ -235,19 +235,19 @@ impl SessionTask {
         self.finish_move(retry).await;
         let interval = Duration::from_millis(interval);
         tokio::select! {
-                    Some(turn) = Box::pin(self.await_move(connection)) => {
-                        retry.moving = Some((session, turn));
-                        Ok(())
-                    }
-                    result = self.exchange_messages(session, incoming, control, interval) => result,
-                    sent = ended => {
-                        if sent.is_err() {
-                            retry.backoff.saturate();
-        retry.rejected = true;
-                        }
-                        Ok(())
-                    }
+            Some(turn) = Box::pin(self.await_move(connection)) => {
+                retry.moving = Some((session, turn));
+                Ok(())
+            }
+            result = self.exchange_messages(session, incoming, control, interval) => result,
+            sent = ended => {
+                if sent.is_err() {
+                    retry.backoff.saturate();
+                    retry.rejected = true;
                 }
+                Ok(())
+            }
+        }
     }
 
     async fn exchange_messages(
