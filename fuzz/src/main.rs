@@ -4,7 +4,7 @@
 #![no_main]
 
 mod dns;
-// Private modules of quorate-api that depend on nothing else in it.
+// Private modules that depend on nothing else in their crates.
 #[path = "../../crates/serve/src/connections/h2_authority.rs"]
 mod h2_authority;
 #[allow(dead_code)]

@@ -191,7 +191,7 @@ fn add_ephemeral(kind: &Kind, new: &Value, old: &Value) -> Result<Value, Registr
     Ok(value)
 }
 
-/// The fields that affect the generation: the spec or, for custom kinds, everything except the
+/// The fields that affect the generation: the spec or, for custom resources, all but the
 /// metadata and a status subresource.
 fn content<'a>(kind: &Kind, value: &'a Value) -> Vec<(&'a String, &'a Value)> {
     let counts = |field: &str| match field {

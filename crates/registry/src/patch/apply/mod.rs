@@ -55,7 +55,7 @@ pub struct Applied {
     pub created: bool,
 }
 
-/// The root schema cursor of a kind. Only custom kinds have a `structure`.
+/// The root schema cursor of a kind. Only custom resources have a `structure`.
 fn top(structure: Option<&Value>) -> SchemaCursor<'_> {
     structure.map_or(SchemaCursor::TOP, SchemaCursor::CustomTop)
 }

@@ -56,9 +56,9 @@ const ATOMIC: &[&str] = &[
 pub(crate) enum SchemaCursor<'a> {
     /// In a built-in kind: the field, and the field that contains it.
     Builtin { parent: &'a str, field: &'a str },
-    /// The root of a custom kind, with its schema.
+    /// The root of a custom resource, with its schema.
     CustomTop(&'a Value),
-    /// In a custom kind: the schema at this position, if any.
+    /// In a custom resource: the schema at this position, if any.
     Custom(Option<&'a Value>),
 }
 
