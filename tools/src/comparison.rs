@@ -4,9 +4,8 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
 
+use quorate_metrics::percentile;
 use serde_json::{Value, json};
-
-use crate::median;
 
 /// One row of the table: a measurement of each system in each round.
 #[derive(Debug)]
@@ -18,7 +17,7 @@ struct Metric<S> {
 
 impl<S: Copy + Ord> Metric<S> {
     fn median(&self, system: S) -> Option<f64> {
-        Some(median(&mut self.values.get(&system)?.clone()))
+        Some(percentile(self.values.get(&system)?, 0.5))
     }
 
     /// How much better `subject` is: 2 means twice the rate, or half of anything else.

@@ -18,6 +18,8 @@ fn a_higher_rate_and_a_lower_cost_are_advantages() {
         results.add(system, "puts", "/s", rate);
         results.add(system, "delay", "ms", delay);
     }
+    results.add("ours", "puts", "/s", 300.0);
+    results.add("ours", "delay", "ms", 2.0);
     results.add("ours", "running", "/s", 50.0);
     assert_eq!(
         results.to_string(),
@@ -31,7 +33,7 @@ fn a_higher_rate_and_a_lower_cost_are_advantages() {
     assert_eq!(
         results.to_json()["figures"][0],
         json!({"name": "puts", "unit": "/s", "times_better": 3.0, "a": 100.0, "ours": 300.0,
-               "a_rounds": [100.0], "ours_rounds": [200.0, 400.0]})
+               "a_rounds": [100.0], "ours_rounds": [200.0, 400.0, 300.0]})
     );
 }
 

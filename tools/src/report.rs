@@ -4,9 +4,8 @@ use std::fmt;
 use std::path::Path;
 
 use anyhow::{Context as _, Result};
+use quorate_metrics::percentile;
 use serde_json::{Value, json};
-
-use crate::median;
 
 /// The bound on a result.
 #[derive(Clone, Copy, Debug)]
@@ -36,15 +35,10 @@ pub struct Row {
 
 impl Row {
     /// A row for delays. Their limit applies to the longest.
-    pub fn of_delays(
-        measure: String,
-        mut delays: Vec<f64>,
-        unit: &'static str,
-        limit: f64,
-    ) -> Self {
+    pub fn of_delays(measure: String, delays: Vec<f64>, unit: &'static str, limit: f64) -> Self {
         let samples = json!(delays);
         let detail =
-            format!("longest of {}; median {:.2}{unit}", delays.len(), median(&mut delays));
+            format!("longest of {}; median {:.2}{unit}", delays.len(), percentile(&delays, 0.5));
         let value = delays.into_iter().fold(f64::NAN, f64::max);
         Self { measure, value, unit, detail, target: Target::AtMost(limit), samples }
     }

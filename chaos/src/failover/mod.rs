@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use clap::ValueEnum;
+use quorate_metrics::percentile;
 use quorate_testkit::wait_for;
 use rand::Rng as _;
 use serde::{Deserialize, Serialize};
@@ -224,17 +225,6 @@ fn millis(nanos: Nanos) -> f64 {
     nanos as f64 / 1e6
 }
 
-impl Series {
-    /// The value that this share of all is not above.
-    #[must_use]
-    pub fn percentile(&self, share: f64) -> f64 {
-        let mut sorted = self.millis.clone();
-        sorted.sort_by(f64::total_cmp);
-        let rank = (share * sorted.len() as f64).ceil() as usize;
-        sorted.get(rank.saturating_sub(1)).copied().unwrap_or(f64::NAN)
-    }
-}
-
 impl Results {
     fn find(&self, system: &str, how: FailureMode, what: &str) -> Option<usize> {
         self.series.iter().position(|s| s.system == system && s.how == how && s.what == what)
@@ -253,8 +243,9 @@ impl Results {
     /// Median milliseconds until the next write, of the binary under test and of the other one.
     #[must_use]
     pub fn ratios(&self) -> Vec<(FailureMode, f64, f64)> {
-        let median =
-            |system, how| Some(self.series[self.find(system, how, WRITE)?].percentile(0.5));
+        let median = |system, how| {
+            Some(percentile(&self.series[self.find(system, how, WRITE)?].millis, 0.5))
+        };
         let both = |how| Some((how, median(QUORATE, how)?, median(VERSUS, how)?));
         FailureMode::value_variants().iter().copied().filter_map(both).collect()
     }
@@ -267,7 +258,8 @@ impl Results {
             "system", "leader", "until the next", "n", "p50 ms", "p95 ms", "p99 ms", "max ms"
         );
         for series in &self.series {
-            let [p50, p95, p99, max] = [0.5, 0.95, 0.99, 1.0].map(|share| series.percentile(share));
+            let [p50, p95, p99, max] =
+                [0.5, 0.95, 0.99, 1.0].map(|share| percentile(&series.millis, share));
             let _ = writeln!(
                 text,
                 "{:<8} {:<8} {:<20} {:>4} {p50:>8.0} {p95:>8.0} {p99:>8.0} {max:>8.0}",

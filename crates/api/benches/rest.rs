@@ -13,6 +13,7 @@ use hyper_util::client::legacy::Client;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioExecutor;
 use quorate_api::{ApiOptions, Server};
+use quorate_metrics::percentile;
 use quorate_registry::{Registry, RegistryOptions, Write, WriteOptions};
 use quorate_store::{MemoryStore, SharedStore};
 use serde_json::{Value, json};
@@ -62,11 +63,6 @@ fn resident_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("VmRSS")).unwrap();
     line.split_whitespace().nth(1).unwrap().parse().unwrap()
-}
-
-fn quantile(times: &mut [Duration], q: f64) -> Duration {
-    times.sort_unstable();
-    times[((times.len() - 1) as f64 * q) as usize]
 }
 
 #[tokio::main]
@@ -120,13 +116,13 @@ async fn reads(http: &Http, registry: &Registry) {
         let path = format!("/api/v1/namespaces/default/pods/web-{:05}", number * 7 % PODS);
         let start = Instant::now();
         http.get(&path, "application/json").await;
-        times.push(start.elapsed());
+        times.push(start.elapsed().as_secs_f64());
     }
     writing.abort();
     println!(
         "reads of one pod under {WRITES_PER_SECOND} writes/s: p50 {:.2?}, p99 {:.2?}",
-        quantile(&mut times, 0.5),
-        quantile(&mut times, 0.99)
+        Duration::from_secs_f64(percentile(&times, 0.5)),
+        Duration::from_secs_f64(percentile(&times, 0.99))
     );
 }
 

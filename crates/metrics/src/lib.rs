@@ -4,8 +4,11 @@
 //! metrics. Each component owns its [`Counter`]s, [`Gauge`]s and [`Histogram`]s, and adds them to a
 //! [`Scrape`] together with the values that it reads from its state at that moment. Clones of a
 //! metric share its value.
+//!
+//! Benchmarks keep all their samples, and summarise them with [`percentile()`].
 
 mod histogram;
+mod percentile;
 pub mod process;
 mod scrape;
 mod value;
@@ -16,6 +19,7 @@ pub use prometheus_client::metrics::family::Family;
 pub use prometheus_client::metrics::gauge::Gauge;
 
 pub use histogram::Histogram;
+pub use percentile::percentile;
 pub use scrape::{Collect, Kind, Sample, Scrape};
 pub use value::Value;
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Node, Pod};
+use quorate_metrics::percentile;
 use quorate_scheduler::decide::{Policy, decide_class};
 use quorate_scheduler::queue::Queue;
 use quorate_scheduler::{ClusterSnapshot, Outcome};
@@ -179,9 +180,9 @@ impl Measurement {
 }
 
 fn median(workload: Workload, nodes: usize) -> Measurement {
-    let mut figures: Vec<Measurement> = (0..RUNS).map(|_| measure(workload, nodes)).collect();
-    figures.sort_by_key(|figure| figure.took);
-    figures.swap_remove(RUNS / 2)
+    let runs: Vec<Measurement> = (0..RUNS).map(|_| measure(workload, nodes)).collect();
+    let seconds: Vec<f64> = runs.iter().map(|run| run.took.as_secs_f64()).collect();
+    Measurement { took: Duration::from_secs_f64(percentile(&seconds, 0.5)), ..runs[0] }
 }
 
 fn measure(workload: Workload, nodes: usize) -> Measurement {

@@ -29,7 +29,7 @@ pub async fn measure(
     let mut before = Vec::new();
     for load in loads {
         let done = workload::run(&servers.all, load, CLIENTS, time).await?;
-        before.push(done.latencies.quantile(0.5));
+        before.push(done.latencies.percentile(0.5));
     }
     let loading = Instant::now();
     workload::fill(&servers.all, keys).await?;
@@ -38,7 +38,7 @@ pub async fn measure(
     report.add(kind, &label("memory, three servers"), "MB", servers.processes()?.resident_mb()?);
     for (load, before) in loads.into_iter().zip(before) {
         let done = workload::run(&servers.all, load, CLIENTS, time).await?;
-        let after = done.latencies.quantile(0.5);
+        let after = done.latencies.percentile(0.5);
         report.add(
             kind,
             &label(&format!("{load}, {CLIENTS} clients: rate")),

@@ -8,8 +8,8 @@ use std::path::Path;
 use std::time::Instant;
 
 use anyhow::{Context, Result};
+use quorate_metrics::percentile;
 use quorate_tools::comparison::Comparison;
-use quorate_tools::median;
 use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
@@ -49,7 +49,7 @@ impl MachineBaseline {
         }
         let processors = std::thread::available_parallelism().map_or(0, usize::from);
         let round_trip_ms = round_trip().await?;
-        Ok(Self { fdatasync_ms: median(&mut times), round_trip_ms, processors })
+        Ok(Self { fdatasync_ms: percentile(&times, 0.5), round_trip_ms, processors })
     }
 
     /// What a single put costs at least, in ms: the call of the client, the call of a peer, and
@@ -77,7 +77,7 @@ async fn round_trip() -> Result<f64> {
         times.push(start.elapsed().as_secs_f64() * 1e3);
     }
     server.abort();
-    Ok(median(&mut times))
+    Ok(percentile(&times, 0.5))
 }
 
 /// All figures.
@@ -111,8 +111,8 @@ impl Report {
 
     pub fn watch(&mut self, kind: System, what: &str, delays: &Latencies) {
         let name = |of: &str| format!("{what}: delay, {of}");
-        self.add(kind, &name("median"), "ms", delays.quantile(0.5));
-        self.add(kind, &name("p99"), "ms", delays.quantile(0.99));
+        self.add(kind, &name("median"), "ms", delays.percentile(0.5));
+        self.add(kind, &name("p99"), "ms", delays.percentile(0.99));
     }
 
     /// Writes `bench.json` and `bench.svg`.

@@ -162,8 +162,8 @@ impl Servers {
         let cpu = processes.cpu_seconds()? - before;
         Ok(LoadStats {
             rate: done.per_second(),
-            median: done.latencies.quantile(0.5),
-            p99: done.latencies.quantile(0.99),
+            median: done.latencies.percentile(0.5),
+            p99: done.latencies.percentile(0.99),
             cpu: cpu / done.all as f64 * 1e6,
         })
     }

@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use quorate_metrics::percentile;
 use quorate_proto::etcd::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
@@ -46,22 +47,21 @@ impl fmt::Display for Workload {
     }
 }
 
-/// Times of operations, in ascending order.
+/// Times of operations.
 #[derive(Debug, Default)]
 pub struct Latencies {
-    sorted: Vec<Duration>,
+    millis: Vec<f64>,
     /// Time from the first to the last, as far as it was measured.
     pub elapsed: Duration,
 }
 
 impl Latencies {
-    pub fn new(mut all: Vec<Duration>, elapsed: Duration) -> Self {
-        all.sort_unstable();
-        Self { sorted: all, elapsed }
+    pub fn new(all: Vec<Duration>, elapsed: Duration) -> Self {
+        Self { millis: all.iter().map(|time| time.as_secs_f64() * 1e3).collect(), elapsed }
     }
 
     pub fn count(&self) -> usize {
-        self.sorted.len()
+        self.millis.len()
     }
 
     pub fn per_second(&self) -> f64 {
@@ -69,10 +69,8 @@ impl Latencies {
     }
 
     /// In milliseconds; `share` 0.5 is the median.
-    pub fn quantile(&self, share: f64) -> f64 {
-        let last = self.sorted.len().saturating_sub(1);
-        let at = (last as f64 * share).round() as usize;
-        self.sorted.get(at).map_or(f64::NAN, |time| time.as_secs_f64() * 1e3)
+    pub fn percentile(&self, share: f64) -> f64 {
+        percentile(&self.millis, share)
     }
 }
 

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use anyhow::Result;
-use quorate_tools::median;
+use quorate_metrics::percentile;
 use serde_json::{Value, json};
 
 /// The samples of both paths, by round.
@@ -35,14 +35,13 @@ impl Comparison {
     /// The median of the rounds' ratios of Service to direct.
     pub fn ratio(&self) -> f64 {
         let pairs = self.service.iter().zip(&self.direct);
-        let mut ratios: Vec<f64> = pairs.map(|(service, direct)| service / direct).collect();
-        median(&mut ratios)
+        let ratios: Vec<f64> = pairs.map(|(service, direct)| service / direct).collect();
+        percentile(&ratios, 0.5)
     }
 
     /// The medians of both paths, as text.
     pub fn describe(&self, unit: &str, decimals: usize) -> String {
-        let (service, direct) =
-            (median(&mut self.service.clone()), median(&mut self.direct.clone()));
+        let (service, direct) = (percentile(&self.service, 0.5), percentile(&self.direct, 0.5));
         format!("{service:.decimals$} {unit}, direct {direct:.decimals$}")
     }
 

@@ -5,7 +5,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_tools::median;
+use quorate_metrics::percentile;
 use socket2::SockRef;
 
 /// Timeout of a socket operation that is expected to succeed.
@@ -108,7 +108,7 @@ pub fn latency(address: SocketAddr, duration: Duration) -> Result<f64> {
         greet(address, IO_TIMEOUT)?;
         times.push(attempt.elapsed().as_secs_f64() * 1e6);
     }
-    Ok(median(&mut times))
+    Ok(percentile(&times, 0.5))
 }
 
 /// Polls until `streak` consecutive connections are answered by the pod `id`, or by any if it is

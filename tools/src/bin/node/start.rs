@@ -5,11 +5,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_client::{Client, DeleteOptions, Event, WatchOptions, WriteOptions};
+use quorate_metrics::percentile;
 use quorate_objects::kinds;
 use quorate_testkit::TestCluster;
 use quorate_testkit::docker::docker;
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_tools::median;
 use quorate_tools::report::{Report, Row, Target};
 use serde_json::json;
 
@@ -34,7 +34,7 @@ pub async fn measure(cluster: &TestCluster, rounds: u16, report: &mut Report) ->
         }
     }
     let samples = json!({"pod_ms": pods, "docker_run_ms": containers});
-    let (pod, container) = (median(&mut pods), median(&mut containers));
+    let (pod, container) = (percentile(&pods, 0.5), percentile(&containers, 0.5));
     report.rows.push(Row {
         measure: "Pod created to Running, against `docker run -d`".into(),
         value: pod / container,

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use clap::Parser;
 use quorate_client::{Client, ListOptions, WriteOptions};
+use quorate_metrics::percentile;
 use quorate_objects::{Kind, kinds};
 use quorate_testkit::{Options, TestCluster, wait_for};
 use serde_json::{Value, json};
@@ -151,11 +152,11 @@ async fn running(nodes: u32, args: &Args) -> Result<Value> {
         "created_to_running_per_second": per_second(pods, running),
         "running_after_seconds": running.as_secs_f64().round(),
         "store_writes_per_pod": rounded((writes - probed.writes) as f64 / pods as f64),
-        "single_object_p50_ms": millis(percentile(&probed.single, 50)),
-        "single_object_p99_ms": millis(percentile(&probed.single, 99)),
+        "single_object_p50_ms": percentile(&probed.single, 0.5),
+        "single_object_p99_ms": percentile(&probed.single, 0.99),
         "single_object_calls_failed": probed.failed,
-        "list_of_namespace_p50_ms": millis(percentile(&probed.lists, 50)),
-        "list_of_namespace_p99_ms": millis(percentile(&probed.lists, 99)),
+        "list_of_namespace_p50_ms": percentile(&probed.lists, 0.5),
+        "list_of_namespace_p99_ms": percentile(&probed.lists, 0.99),
         "leader_resident_mb": memory / 1_000_000,
         "leader_resident_kb_per_pod": memory.saturating_sub(small) / 1000 / pods as u64,
         "leader_killed_to_next_bound_ms": millis(gap),
@@ -294,11 +295,11 @@ async fn until_none(
     }
 }
 
-/// API latencies measured by the probes.
+/// API latencies measured by the probes, in whole milliseconds.
 #[derive(Default)]
 struct ProbeStats {
-    single: Vec<Duration>,
-    lists: Vec<Duration>,
+    single: Vec<f64>,
+    lists: Vec<f64>,
     /// Calls on single objects that failed.
     failed: u64,
     /// Of the probes themselves.
@@ -338,12 +339,12 @@ impl Probes {
                     probed.failed += u64::from(updated.is_err());
                     probed.writes += 1;
                 }
-                probed.single.push(start.elapsed());
+                probed.single.push(millis(start.elapsed()));
                 if round % 50 == 0 {
                     let start = Instant::now();
                     let options = ListOptions { namespace: namespace(0), ..ListOptions::default() };
                     client.list(&kinds::POD, &options).await?;
-                    probed.lists.push(start.elapsed());
+                    probed.lists.push(millis(start.elapsed()));
                 }
                 tokio::time::sleep(PROBE_INTERVAL).await;
             }
@@ -356,13 +357,6 @@ impl Probes {
         self.stop.store(true, Ordering::Relaxed);
         self.task.await?
     }
-}
-
-fn percentile(times: &[Duration], percent: usize) -> Duration {
-    let mut sorted = times.to_vec();
-    sorted.sort_unstable();
-    let index = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
-    sorted.get(index).copied().unwrap_or_default()
 }
 
 /// Kills the leader, and creates pods until one of them is bound. Returns the time between.
