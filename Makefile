@@ -11,9 +11,15 @@ BIN := $(CARGO_TARGET_DIR)/debug
 CARGO := deploy/cargo.sh
 CARGO_BUILD := $(CARGO) build --workspace --bins
 
+# cargo-nextest, configured in .config/nextest.toml.
+NEXTEST := PATH=$$PATH:$$(command -v cargo-nextest >/dev/null || deploy/install-conda-package.sh cargo-nextest 0.9.132)/bin \
+    $(CARGO) nextest run --workspace
+# Runs the end-to-end tests that CI leaves out and whose names contain one of the words that follow.
+SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
+
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-upgrade test-failover test-guards test-outages test-hosts test-network-faults test-cgroup2 chaos-encrypted reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-failover test-guards test-outages test-hosts test-network-faults test-cgroup2 chaos-encrypted reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -22,15 +28,21 @@ demo: deps ## Three masters, two nodes, a web application; kills the leader, the
 	$(CARGO) build --workspace --bin quorate --bin quorate-chaos --bin quorate-demo
 	$(BIN)/quorate-demo
 
-test: deps unit e2e ## All tests; those of real processes last
+test: deps ## All tests; those of real processes last
+	$(MAKE) --no-print-directory -j2 test-binaries clients
+	$(MAKE) --no-print-directory unit e2e
+
+# One call, so that cargo can keep all cores busy.
+test-binaries:
+	$(CARGO_BUILD) --tests
 
 unit: ## Tests inside the crates; they need neither root nor Docker
 	@deploy/install-deps.sh --build
 	$(CARGO) test --workspace --lib --bins
 
-e2e: clients ## Tests of the real binary: real processes, real Docker
+e2e: clients ## Tests of the real binary: real processes, real Docker. TESTS="network:: grpc" selects
 	$(CARGO) build --workspace --bin quorate --bin quorate-chaos
-	tests/run-e2e.sh
+	$(NEXTEST) --test '*' $(TESTS)
 
 # Where test-dist unpacks the package. Not in the home directory: some tests run it as another user.
 UNPACKED := /var/tmp/quorate-test-dist
@@ -39,7 +51,7 @@ test-dist: export QUORATE_BIN := $(UNPACKED)/usr/bin/quorate
 test-dist: dist clients ## Tests the Debian package: under systemd, and with the end-to-end tests
 	tests/dist/contents.sh dist $(UNPACKED)
 	tests/dist/systemd.sh dist/quorate_*.deb
-	tests/run-e2e.sh --skip fault_injection::
+	$(NEXTEST) --test e2e -E 'not test(fault_injection::)'
 	rm -r $(UNPACKED)
 
 # The commit of the last release.
@@ -48,24 +60,21 @@ RELEASED := b68891b
 test-upgrade: deps ## Upgrades a cluster of the last release under load, rolls back, upgrades again, finalizes
 	old=$${QUORATE_OLD_BIN:-$$(deploy/build-old-release.sh $(RELEASED))}; \
 	$(CARGO_BUILD); \
-	QUORATE_OLD_BIN=$$old $(CARGO) test --workspace --test upgrade -- --ignored --nocapture; \
-	QUORATE_OLD_BIN=$$old $(CARGO) test --workspace --test operations manual -- --nocapture
+	QUORATE_OLD_BIN=$$old $(NEXTEST) --test e2e --run-ignored all --no-capture install::upgrade:: the_manual_works
 
 test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while a master is killed every 3 s
 	@deploy/install-kubectl.sh >/dev/null
 	@deploy/install-helm.sh >/dev/null
 	$(CARGO_BUILD)
-	$(CARGO) test --workspace --test unnoticed -- --ignored --nocapture
-	$(CARGO) test --workspace --test chaos -- --ignored ordinary_clients
+	$(SLOW_TESTS) masters::unnoticed:: chaos::ordinary_clients
 
 test-guards: deps ## Objects of every kind near their limits, and a flood of requests; GUARDS_SEED=... repeats a run
 	$(CARGO_BUILD)
-	$(CARGO) test --workspace --test guards -- --ignored --nocapture --test-threads 1
-	$(CARGO) test --workspace --test flood -- --ignored --nocapture
+	$(SLOW_TESTS) api::guards:: api::flood::
 
 reference: deps ## Regenerates docs/reference from the binary
 	$(CARGO_BUILD)
-	QUORATE_UPDATE_REFERENCE=1 $(CARGO) test --workspace --test reference
+	QUORATE_UPDATE_REFERENCE=1 $(NEXTEST) --test e2e cli::reference::
 
 fuzz: ## Fuzzes the parsers of untrusted input for ten minutes
 	fuzz/run
@@ -97,7 +106,7 @@ chaos: deps ## Breaks clusters on purpose, and judges what clients saw
 
 test-outages: deps ## Outages, reboots and power cuts of three machines with real systemd, under an application
 	$(CARGO_BUILD)
-	$(CARGO) test --workspace --test reboot -- --ignored --nocapture
+	$(SLOW_TESTS) install::reboot::
 	$(CHAOS)/outages --scenario outages --seed 1
 
 chaos-encrypted: deps ## The chaos scenario 'network', with WireGuard between the nodes
@@ -111,7 +120,7 @@ test-hosts: deps ## The guestbook on Debian 13 with Docker 26 and 28, ufw and fi
 
 test-network-faults: deps ## Breaks a machine's network in many ways; each must be repaired or named by 'status'
 	$(CARGO_BUILD)
-	$(CARGO) test --workspace --test network_faults -- --ignored --nocapture
+	$(SLOW_TESTS) network::network_faults::
 
 test-cgroup2: deps ## Limits, OOM kills and eviction on cgroup v2, in a virtual machine
 	$(CARGO_BUILD)

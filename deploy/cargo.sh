@@ -25,6 +25,7 @@ if [ "${ROCKSDB_COMPILE:-}" != 1 ] && [ ! -e "$from_source" ]; then
         touch "$from_source"
     fi
 fi
+export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$(realpath "$here")/rustc-wrapper.sh}
 arguments=()
 for argument in "$@"; do
     arguments+=("$argument")

@@ -9,7 +9,7 @@ import tempfile
 import time
 from pathlib import Path
 
-# Built from busybox by tests/tests/dashboard.rs. Both serve HTTP on port 8080 by default.
+# Built from busybox by tests/tests/e2e/api/dashboard.rs. Both serve HTTP on port 8080 by default.
 IMAGE = "quorate-demo-web:1"
 IMAGE_2 = "quorate-demo-web:2"
 # Generous, so that a busy machine does not fail a test.

@@ -1,4 +1,4 @@
-"""Runs the Python example of docs/reference/grpc.md while tests/tests/grpc.rs drops its responses."""
+"""Runs the Python example of docs/reference/grpc.md while the test api::grpc drops its responses."""
 
 import sys
 from pathlib import Path

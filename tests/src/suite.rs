@@ -1,15 +1,14 @@
-//! A test harness, on libtest-mimic, whose tests share one cluster and run in order.
+//! Runs cases in order on one cluster, and reports each as libtest would.
 //!
-//! libtest cannot share a cluster between tests and still stop it at the end; starting one per
-//! test would cost a minute per file. Test files that use this set `harness = false`.
+//! nextest gives each test a process of its own, so tests cannot share a cluster. Cases that do share
+//! one form a single test. `QUORATE_CASE=TEXT` selects the cases whose names contain `TEXT`.
 
 use std::future::Future;
 use std::pin::Pin;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, anyhow};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use libtest_mimic::{Arguments, Trial};
 use quorate_testkit::{Options, TestCluster};
 use tokio::runtime::Runtime;
@@ -46,19 +45,21 @@ macro_rules! cases {
     };
 }
 
-/// The `main` of a test file. The first selected case starts the cluster, and it is stopped after
-/// the last one.
+/// Nodes with their own network namespace and Docker daemon.
 #[must_use]
-pub fn main(options: Options, cases: Vec<Case>) -> ExitCode {
-    let runtime = match Runtime::new() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("failed to start the async runtime: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
+pub fn own_machines() -> Options {
+    Options { own_docker: true, links: true, insecure: true, ..Options::default() }
+}
+
+/// Runs the cases of `files`. The first selected case starts the cluster, and it is stopped after the
+/// last one.
+///
+/// # Errors
+/// When a case fails. Its error is printed.
+pub fn run(options: Options, files: impl IntoIterator<Item = Vec<Case>>) -> Result<()> {
+    let runtime = Runtime::new().context("failed to start the async runtime")?;
     let suite = Arc::new(Suite { runtime, options, cluster: Mutex::new(None) });
-    let trials = cases.into_iter().map(|case| {
+    let trials = files.into_iter().flatten().map(|case| {
         let suite = Arc::clone(&suite);
         Trial::test(case.name, move || {
             // Local: the cases' futures borrow conditions that need not be `Send`.
@@ -66,10 +67,12 @@ pub fn main(options: Options, cases: Vec<Case>) -> ExitCode {
             result.map_err(|error| format!("{error:#}").into())
         })
     });
-    let arguments = Arguments { test_threads: Some(1), ..Arguments::from_args() };
+    let filter = std::env::var("QUORATE_CASE").ok();
+    let arguments = Arguments { test_threads: Some(1), filter, ..Arguments::default() };
     let conclusion = libtest_mimic::run(&arguments, trials.collect());
     suite.runtime.block_on(async { drop(suite.cluster.lock().await.take()) });
-    conclusion.exit_code()
+    ensure!(!conclusion.has_failed(), "{} cases failed", conclusion.num_failed);
+    Ok(())
 }
 
 struct Suite {

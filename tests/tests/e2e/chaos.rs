@@ -14,18 +14,13 @@ use quorate_testkit::{Options, TestCluster};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
-use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 /// Longest time of one run: hosts with Docker daemons of their own take a while to come back.
 const LIMIT: Duration = Duration::from_secs(300);
 
-/// One run at a time: two would take the time from each other that their verdicts count.
-static ONE: Mutex<()> = Mutex::const_new(());
-
 /// Runs the harness; returns what it printed, and its report.
 async fn chaos(args: &[&str], defect: Option<&str>) -> Result<(Output, Value)> {
-    let _turn = ONE.lock().await;
     let folder = tempfile::Builder::new().prefix("quorate-chaos-test-").tempdir()?;
     let out = folder.path().join("out");
     let args = [&["chaos", "run", "--out", path(&out)?][..], args].concat();
@@ -188,7 +183,6 @@ async fn a_running_cluster_keeps_its_own_data() -> Result<()> {
 
 #[tokio::test]
 async fn a_measurement_that_is_ended_leaves_its_figures_and_no_cluster() -> Result<()> {
-    let _turn = ONE.lock().await;
     // Whatever it starts inherits this.
     let mark = format!("QUORATE_TEST_{}", std::process::id());
     let mut child = Command::new(process::binary()?)

@@ -1,6 +1,5 @@
-//! The workspace's layout: which crate may depend on which, and that every test file is run.
+//! The workspace's layout: which crate may depend on which.
 
-#[path = "layout/cycles.rs"]
 mod cycles;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -278,30 +277,5 @@ fn the_check_finds_what_is_wrong() -> anyhow::Result<()> {
     crates.insert("quorate-new".into());
     let wrong = violations(&crates, &edges);
     assert_eq!(wrong.len() - good, 7, "{wrong:#?}");
-    Ok(())
-}
-
-/// Without `harness = false` libtest replaces a file's `main`, and reports success for no tests.
-/// With it, `#[test]` functions are never called.
-#[test]
-fn every_test_file_has_the_harness_it_is_written_for() -> anyhow::Result<()> {
-    let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-    let manifest = std::fs::read_to_string(root.join("Cargo.toml"))?;
-    for entry in std::fs::read_dir(root.join("tests"))? {
-        let path = entry?.path();
-        let Some(name) = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".rs"))
-        else {
-            continue;
-        };
-        let source = std::fs::read_to_string(&path)?;
-        let has = |start: &str| source.lines().any(|line| line.trim_start().starts_with(start));
-        let custom = manifest.contains(&format!("name = \"{name}\"\nharness = false"));
-        assert_eq!(has("fn main("), custom, "{name}: `fn main` goes with `harness = false`");
-        assert_eq!(
-            has("#[test]") || has("#[tokio::test"),
-            !custom,
-            "{name}: #[test] needs libtest"
-        );
-    }
     Ok(())
 }

@@ -2,19 +2,19 @@
 //! restrictions, the etcd API) and of server-side apply, with real clients.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{self, Output, has};
-use quorate_testkit::{Kubectl, Options, TestCluster, etcdctl, wait_for};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{Kubectl, TestCluster, etcdctl, wait_for};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::json;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         tokens_may_do_what_roles_say,
         secrets_hold_tokens,
         every_master_knows_tokens_and_roles,
@@ -26,8 +26,7 @@ fn main() -> ExitCode {
         pods_reach_the_masters,
         strangers_are_turned_away,
         owners_of_fields_are_respected,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
 /// For what takes a moment: other masters follow.

@@ -2,7 +2,6 @@
 //! exit code.
 
 use std::net::{Ipv4Addr, TcpListener};
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +9,12 @@ use anyhow::{Context, Result, ensure};
 use quorate_client::WriteOptions;
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::writer::config_map;
-use quorate_testkit::{Options, TestCluster, process};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{TestCluster, process};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         malformed_yaml,
         unknown_kind_and_unknown_field,
         wrong_values_are_all_named,
@@ -28,8 +28,7 @@ fn main() -> ExitCode {
         port_is_taken,
         data_of_another_cluster,
         no_cluster_known,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
 /// A command that cannot succeed says so within this time.

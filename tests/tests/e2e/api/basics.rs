@@ -1,18 +1,19 @@
 //! Smoke tests: a cluster starts, reports its status, and serves objects through the CLI.
 
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_testkit::{Options, TestCluster, http};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{TestCluster, http};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         status_and_nodes,
         create_get_delete,
         apply_changes_only_what_the_file_says,
@@ -20,8 +21,7 @@ fn main() -> ExitCode {
         watch_sees_changes,
         every_master_answers_for_itself,
         the_web_page_works_while_a_master_dies,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
 fn map(name: &str, value: &str) -> String {

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -17,19 +16,19 @@ use kube::runtime::{Controller, WatchStreamExt as _, reflector, watcher};
 use kube::{Api, Client, ResourceExt as _};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
 use quorate_testkit::process::has;
-use quorate_testkit::{Helm, Kubectl, Options, TestCluster, wait_for};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{Helm, Kubectl, TestCluster, wait_for};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         kube_writes_reads_pages_and_follows_logs,
         a_reflector_misses_nothing_while_leaders_die,
         a_controller_goes_on_while_leaders_die,
         helm_installs_upgrades_and_rolls_back,
         helm_says_what_failed,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
 /// For what takes a moment.

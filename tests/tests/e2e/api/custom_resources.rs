@@ -1,7 +1,7 @@
 //! End-to-end tests of CRDs with kubectl, the CLI and real operators, across leader failures.
 
 use std::path::Path;
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,14 +14,15 @@ use kube::runtime::controller::Action;
 use kube::runtime::{Controller, watcher};
 use kube::{Api, Client, ResourceExt as _};
 use quorate_testkit::process::{binary, has};
-use quorate_testkit::{Kubectl, Options, TestCluster, wait_for};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{Kubectl, TestCluster, wait_for};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::time::timeout;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         kubectl_handles_custom_kinds_like_all_others,
         mistakes_are_refused_with_their_place,
         every_master_serves_them,
@@ -30,13 +31,12 @@ fn main() -> ExitCode {
         a_controller_of_kube_reconciles_them_while_leaders_die,
         an_operator_of_kopf_reconciles_them_while_leaders_die,
         with_the_definition_go_its_objects,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
 /// For what takes a moment.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
-const DEFINITION: &str = include_str!("../manifests/crontab.yaml");
+const DEFINITION: &str = include_str!("../../../manifests/crontab.yaml");
 const CRD: &str = "crontabs.stable.example.com";
 
 fn tab(name: &str, replicas: u32) -> String {

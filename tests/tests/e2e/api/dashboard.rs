@@ -2,21 +2,22 @@
 //! written with Playwright and pytest; this starts the cluster that they share.
 
 use std::path::{PathBuf, absolute};
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use tokio::process::Command;
 
 /// The exit code of pytest when it has selected no test.
 const NO_TESTS: i32 = 5;
 
-fn main() -> ExitCode {
+pub(super) fn cases() -> Vec<Case> {
     // Two cases, because a busy machine needs more than the time limit of one.
-    suite::main(Options::default(), cases![logs_and_terminal_work, the_other_pages_work])
+    cases![logs_and_terminal_work, the_other_pages_work]
 }
 
 async fn logs_and_terminal_work(cluster: Arc<TestCluster>) -> Result<()> {

@@ -5,19 +5,19 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
 use quorate_testkit::process::has;
-use quorate_testkit::{Kubectl, Options, TestCluster, wait_for};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{Kubectl, TestCluster, wait_for};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         objects_are_created_shown_changed_and_deleted,
         mistakes_are_refused_in_kubernetes_words,
         an_application_is_rolled_out_scaled_and_exposed,
@@ -33,8 +33,7 @@ fn main() -> ExitCode {
         the_python_client_works,
         a_dead_master_is_not_noticed_at_the_endpoint,
         strangers_are_turned_away,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
 /// For what takes a moment.

@@ -3,17 +3,17 @@
 //! The TLS server runs in this process. For the Service it also listens inside the network namespace
 //! of the Service's pod, so masters reach it through the agent, like any server in a pod.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use k8s_openapi::ByteString;
 use nix::sched::{CloneFlags, setns};
 use quorate_client::WriteOptions;
+use quorate_testkit::TestCluster;
 use quorate_testkit::docker::docker;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -25,8 +25,8 @@ use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 
 const POD_PORT: u16 = 8443;
 
-fn main() -> ExitCode {
-    suite::main(Options::default(), cases![webhooks_inject_and_refuse_across_a_failover])
+pub(super) fn cases() -> Vec<Case> {
+    cases![webhooks_inject_and_refuse_across_a_failover]
 }
 
 async fn webhooks_inject_and_refuse_across_a_failover(cluster: Arc<TestCluster>) -> Result<()> {

@@ -1,25 +1,24 @@
 //! End-to-end test of a multi-resource application, applied unmodified and managed with every kubectl verb
 //! that its lifecycle needs.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
-use quorate_testkit::{Kubectl, Options, TestCluster, wait_for};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{Kubectl, TestCluster, wait_for};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         it_is_applied_and_comes_up,
         it_is_rolled_out_undone_and_scaled,
         it_is_looked_into,
         a_node_is_drained_under_it,
         it_is_changed_and_deleted,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
 const MANIFEST: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/manifests/application.yaml");

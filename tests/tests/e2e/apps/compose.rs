@@ -4,29 +4,29 @@
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::TestCluster;
 use quorate_testkit::docker::docker;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{Output, has, run, run_within};
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         the_guestbook_keeps_its_data_through_a_leader_kill_and_down,
         a_project_follows_its_file,
         failures_are_explained,
         down_keeps_a_volume_that_another_pod_uses,
         mistakes_get_a_hint,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
 const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");

@@ -1,24 +1,23 @@
 //! End-to-end tests of what outlives a Compose service's pods: its data and its address.
 
 use std::fs;
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
+use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{Output, has};
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use tempfile::TempDir;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         a_directory_keeps_its_services_on_one_node,
         anonymous_volumes_outlive_crashes_and_updates,
         a_volume_of_docker_compose_is_adopted_and_never_deleted,
         an_address_outlives_the_pods,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
 struct Project<'a> {

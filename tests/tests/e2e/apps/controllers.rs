@@ -1,18 +1,18 @@
 //! End-to-end tests of StatefulSets, DaemonSets, Jobs and CronJobs on real containers.
 
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use quorate_testkit::TestCluster;
 use quorate_testkit::cluster::{is_serving, name, node_of};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         a_daemon_set_runs_on_every_node_and_rolls,
         a_job_runs_to_completion_and_a_cron_job_makes_one,
         a_stateful_set_keeps_its_identities_across_the_death_of_a_node,
@@ -20,8 +20,7 @@ fn main() -> ExitCode {
         a_quota_is_kept_when_objects_change,
         a_schedule_fires_and_figures_scale,
         pods_move_to_a_node_that_returned,
-    ];
-    suite::main(Options { rebalance_max_moves: 1, ..Options::default() }, cases)
+    ]
 }
 
 /// A StatefulSet, DaemonSet or Deployment of the web image.

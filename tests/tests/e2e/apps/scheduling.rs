@@ -1,27 +1,26 @@
 //! End-to-end tests of pod placement and of `quorate why`.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
 use quorate_client::{ListOptions, PatchOptions, PatchType};
 use quorate_objects::kinds;
+use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         why_a_pod_runs_where_it_runs,
         why_a_pod_runs_nowhere,
         why_a_pod_had_to_leave_for_another,
         why_a_pod_was_evicted,
         why_after_the_leader_died,
         why_for_what_does_not_exist,
-    ];
-    suite::main(Options { nodes: 1, ..Options::default() }, cases)
+    ]
 }
 
 /// A pod that runs until it is told to end.

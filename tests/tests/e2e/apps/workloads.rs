@@ -1,6 +1,5 @@
 //! End-to-end tests of rollouts, Services, configuration and logs.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,11 +7,12 @@ use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Service;
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
 use quorate_testkit::load::Load;
-use quorate_testkit::{Options, TestCluster, http, wait_for};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{TestCluster, http, wait_for};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         a_service_balances_over_ready_pods,
         a_rollout_replaces_pods_without_failed_requests,
         scaling_down_removes_pods,
@@ -20,11 +20,10 @@ fn main() -> ExitCode {
         containers_of_a_pod_share_network_and_volumes,
         logs_and_exit_codes,
         a_failing_container_is_restarted_with_back_off,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
-const DEMO: &str = include_str!("../../deploy/demo/web.yaml");
+const DEMO: &str = include_str!("../../../../deploy/demo/web.yaml");
 const PATH: &str = "/cgi-bin/hello";
 const NODE_PORT: u16 = 30080;
 

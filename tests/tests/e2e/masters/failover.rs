@@ -1,7 +1,6 @@
 //! End-to-end tests of master failures: no acknowledged write is lost, and no container restarts.
 
 use std::collections::BTreeMap;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,11 +12,12 @@ use quorate_objects::Typed;
 use quorate_testkit::docker::Container;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::writer::{self, Journal, Writers, config_map};
-use quorate_testkit::{Options, TestCluster, wait_for};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{TestCluster, wait_for};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         // First: stalls in other cases raise the suspicion timeout.
         clients_leave_a_frozen_leader_before_any_timeout,
         no_acknowledged_write_is_lost_when_the_leader_is_killed,
@@ -31,8 +31,7 @@ fn main() -> ExitCode {
         all_masters_at_once,
         // Last: one master is left.
         the_majority_is_lost_for_good,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
 /// Two pods to watch: a master's death must not touch them.

@@ -2,7 +2,7 @@
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,14 +11,15 @@ use quorate_client::{Client, ClientOptions};
 use quorate_testkit::etcdctl::etcdctl;
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::process::Output;
-use quorate_testkit::{Options, TestCluster, wait_for};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{TestCluster, wait_for};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use tokio::process::{Child, Command};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         a_snapshot_makes_a_new_cluster,
         a_state_is_rebuilt_from_the_others,
         a_master_that_is_not_admitted_names_no_members,
@@ -27,8 +28,7 @@ fn main() -> ExitCode {
         a_full_store_is_emptied_and_compacted,
         // Last: two masters are left.
         a_dead_master_is_replaced_by_a_new_one,
-    ];
-    suite::main(Options { nodes: 0, insecure: true, ..Options::default() }, cases)
+    ]
 }
 
 /// A master that the test itself starts. Dropping it kills it.

@@ -1,17 +1,16 @@
 //! End-to-end test of `quorate restore`: a running cluster is rolled back to a snapshot.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::has;
-use quorate_testkit::{Kubectl, Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{Kubectl, TestCluster};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 
-fn main() -> ExitCode {
-    let cases = cases![a_running_cluster_is_rolled_back];
-    suite::main(Options { masters: 3, nodes: 1, ..Options::default() }, cases)
+pub(super) fn cases() -> Vec<Case> {
+    cases![a_running_cluster_is_rolled_back]
 }
 
 const CRD: &str = "apiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\nmetadata: \

@@ -1,6 +1,5 @@
 //! End-to-end tests of masters that run but are not well: stalls and a wrong clock.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,17 +7,17 @@ use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
 use quorate_client::WriteOptions;
 use quorate_objects::time;
+use quorate_testkit::TestCluster;
 use quorate_testkit::process::has;
 use quorate_testkit::writer::config_map;
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 const YEAR: i64 = 365 * 86_400;
 
-fn main() -> ExitCode {
-    let cases = cases![a_wrong_clock_is_named_and_not_used, a_stall_raises_the_suspicion_timeout];
-    suite::main(Options { nodes: 0, clocks: true, ..Options::default() }, cases)
+pub(super) fn cases() -> Vec<Case> {
+    cases![a_wrong_clock_is_named_and_not_used, a_stall_raises_the_suspicion_timeout]
 }
 
 async fn a_wrong_clock_is_named_and_not_used(cluster: Arc<TestCluster>) -> Result<()> {

@@ -1,27 +1,25 @@
 //! End-to-end tests of cluster DNS, on two machines with their own network namespace and Docker daemon.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_testkit::{Options, TestCluster, process};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{TestCluster, process};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::json;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         a_pod_has_its_names_and_cannot_shadow_a_service,
         only_the_machine_and_its_pods_are_answered,
         a_killed_server_is_restarted,
         no_query_is_lost_while_the_agent_restarts,
         a_server_without_its_zone_file_exits,
-    ];
-    let machines = Options { own_docker: true, links: true, insecure: true, ..Options::default() };
-    suite::main(Options { masters: 1, nodes: 2, ..machines }, cases)
+    ]
 }
 
 const SERVICE: &str = "web.default.svc.cluster.local";

@@ -3,7 +3,6 @@
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,20 +10,19 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::load::Load;
 use quorate_testkit::process::{has, run};
-use quorate_testkit::{Kubectl, Options, TestCluster, http, traefik};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{Kubectl, TestCluster, http, traefik};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         an_ingress_of_an_unknown_class_gets_a_warning,
         requests_are_routed_by_host_and_path,
         tls_uses_the_certificate_of_a_secret,
         an_ingress_gets_the_default_class_and_the_nodes_addresses,
         a_rollout_of_traefik_drops_no_request,
-    ];
-    // Installed, because Traefik reaches the API over TLS, as its ServiceAccount.
-    suite::main(Options { masters: 1, nodes: 2, installed: true, ..Options::default() }, cases)
+    ]
 }
 
 /// Serves its name at `/`, `/shop/cart` and `/shopping`.

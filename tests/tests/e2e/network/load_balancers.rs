@@ -2,7 +2,6 @@
 //! and Docker daemon. The test process is a client on their LAN.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,22 +9,21 @@ use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Service;
 use quorate_objects::load_balancer::{announcer, floating_address};
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_testkit::{Options, TestCluster, http};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{TestCluster, http};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         an_address_from_the_pool_serves_only_the_services_ports,
         a_local_service_is_announced_and_healthy_where_its_endpoint_is,
         an_address_stays_when_masters_die_and_its_agent_restarts,
         an_address_moves_when_its_node_is_cut_off,
-    ];
-    let machines = Options { own_docker: true, links: true, insecure: true, ..Options::default() };
-    suite::main(Options { masters: 3, nodes: 2, ..machines }, cases)
+    ]
 }
 
 const PORT: u16 = 9000;

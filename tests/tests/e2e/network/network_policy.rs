@@ -2,7 +2,7 @@
 //! daemon. The test process opens its clients and servers inside the pods' network namespaces.
 
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,10 +13,11 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use quorate_client::ListOptions;
 use quorate_objects::kinds;
 use quorate_objects::net::Ipv4Net;
+use quorate_testkit::TestCluster;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::net::in_namespace;
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -25,16 +26,14 @@ use tokio::net::{TcpListener, TcpSocket, UdpSocket};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         reachability_matches_a_model_for_random_policies,
         dns_is_allowed_by_the_usual_rules,
         a_new_pod_waits_for_its_rules_and_is_isolated_from_its_first_instruction,
         the_tunnel_accepts_packets_from_nodes_only,
         enforcement_survives_a_flush_and_a_restart_of_the_agent,
-    ];
-    let machines = Options { own_docker: true, links: true, insecure: true, ..Options::default() };
-    suite::main(Options { masters: 1, nodes: 2, ..machines }, cases)
+    ]
 }
 
 const NAMESPACES: [&str; 2] = ["red", "blue"];

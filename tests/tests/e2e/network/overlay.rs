@@ -1,18 +1,16 @@
 //! End-to-end tests of pod traffic between machines; each has its own network namespace and Docker daemon.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_objects::pod;
+use quorate_testkit::TestCluster;
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 
-fn main() -> ExitCode {
-    let cases = cases![pods_and_services_reach_each_other_across_machines];
-    let machines = Options { own_docker: true, links: true, insecure: true, ..Options::default() };
-    suite::main(Options { masters: 1, nodes: 2, ..machines }, cases)
+pub(super) fn cases() -> Vec<Case> {
+    cases![pods_and_services_reach_each_other_across_machines]
 }
 
 /// Bytes of a file that takes many packets of the largest size.

@@ -2,21 +2,21 @@
 //! daemon. The test process is a client from outside the cluster.
 
 use std::net::{SocketAddr, UdpSocket};
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_testkit::{Options, TestCluster, http};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{TestCluster, http};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         a_host_sees_its_own_network_devices,
         a_cluster_ip_keeps_the_clients_address,
         a_service_without_endpoints_refuses,
@@ -27,9 +27,7 @@ fn main() -> ExitCode {
         a_flushed_table_is_restored,
         connections_outlive_the_agents,
         a_dead_node_delays_a_connection_but_does_not_fail_it,
-    ];
-    let machines = Options { own_docker: true, links: true, insecure: true, ..Options::default() };
-    suite::main(Options { masters: 1, nodes: 2, ..machines }, cases)
+    ]
 }
 
 const WHO: &str = "/cgi-bin/who";

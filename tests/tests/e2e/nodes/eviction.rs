@@ -1,23 +1,19 @@
 //! End-to-end tests of eviction, on a host with a small disk and a memory limit.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_client::ListOptions;
 use quorate_objects::{node, pod};
-use quorate_testkit::host::HostLimits;
+use quorate_testkit::TestCluster;
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
-fn main() -> ExitCode {
-    let cases = cases![pods_that_exhaust_the_node_are_evicted_and_their_neighbour_lives];
-    let host_limits = Some(HostLimits { disk_bytes: 256 << 20, memory_bytes: 512 << 20 });
-    let machines = Options { own_docker: true, links: true, insecure: true, ..Options::default() };
-    suite::main(Options { masters: 1, nodes: 1, host_limits, ..machines }, cases)
+pub(super) fn cases() -> Vec<Case> {
+    cases![pods_that_exhaust_the_node_are_evicted_and_their_neighbour_lives]
 }
 
 const IDLE: &str = "exec sleep 1000000";

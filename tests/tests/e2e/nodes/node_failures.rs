@@ -1,7 +1,6 @@
 //! End-to-end tests of node and agent failures: pods are rescheduled, and unaffected ones stay.
 
 use std::path::Path;
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Result, ensure};
@@ -9,12 +8,13 @@ use k8s_openapi::api::core::v1::Pod;
 use nix::sys::signal::Signal;
 use quorate_testkit::cluster::{is_serving, name, node_of};
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster, docker, process};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{TestCluster, docker, process};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use tokio::net::TcpStream;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         a_restarted_agent_keeps_its_containers,
         a_clone_of_a_node_is_refused,
         an_agent_that_is_told_to_end_and_started_again_loses_no_pod,
@@ -22,8 +22,7 @@ fn main() -> ExitCode {
         a_short_outage_deletes_no_pod,
         a_shutdown_replaces_and_stops_pods_in_order,
         a_dead_nodes_pods_come_back_elsewhere,
-    ];
-    suite::main(Options::default(), cases)
+    ]
 }
 
 const PORT: u16 = 30040;

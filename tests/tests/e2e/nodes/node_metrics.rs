@@ -4,7 +4,7 @@
 use std::fs::{self, File};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,18 +12,18 @@ use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::has;
-use quorate_testkit::{Kubectl, Options, TestCluster, http};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{Kubectl, TestCluster, http};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         prometheus_scrapes_the_node_and_the_masters,
         every_master_serves_the_summary_to_those_who_may_read_it,
         log_links_appear_and_disappear_with_their_pod,
-    ];
-    suite::main(Options { nodes: 1, ..Options::default() }, cases)
+    ]
 }
 
 /// Queries that have one result once kubectl has created an account and a pod has started.

@@ -1,25 +1,24 @@
 //! End-to-end tests of a node's resources: allocatable, QoS settings and pod cgroups.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
 use quorate_client::ListOptions;
 use quorate_objects::quantity;
+use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         allocatable_is_less_than_capacity,
         qos_classes_set_cpu_weight_and_oom_score,
         a_pod_cgroup_has_the_pod_level_limits_and_goes_with_its_pod,
-    ];
-    suite::main(Options { masters: 1, nodes: 1, ..Options::default() }, cases)
+    ]
 }
 
 fn container(name: &str, resources: Value) -> Value {

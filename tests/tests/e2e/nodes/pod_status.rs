@@ -1,19 +1,18 @@
 //! End-to-end tests of pod status: ended pods, and containers that are removed from Docker.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::pod;
+use quorate_testkit::TestCluster;
 use quorate_testkit::docker::docker;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 
-fn main() -> ExitCode {
-    let cases = cases![a_pruned_pod_reruns_nothing_and_ends_unready];
-    suite::main(Options { masters: 1, nodes: 1, ..Options::default() }, cases)
+pub(super) fn cases() -> Vec<Case> {
+    cases![a_pruned_pod_reruns_nothing_and_ends_unready]
 }
 
 async fn a_pruned_pod_reruns_nothing_and_ends_unready(cluster: Arc<TestCluster>) -> Result<()> {

@@ -1,6 +1,6 @@
 //! End-to-end tests of pod features: exec and logs, probes, hooks, sidecars, DNS, metrics, hollow nodes.
 
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,12 +10,13 @@ use quorate_client::ListOptions;
 use quorate_objects::node;
 use quorate_testkit::cluster::WAIT_TIMEOUT;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster, http};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{TestCluster, http};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         exec_attach_and_copy_reach_a_container,
         a_port_is_forwarded_to_what_listens_on_loopback_only,
         probes_drive_readiness_and_restarts,
@@ -26,9 +27,9 @@ fn main() -> ExitCode {
         volumes_are_bounded_and_belong_to_their_group,
         pod_fields_are_honoured_or_block_the_start,
         programs_in_pods_reach_the_masters,
+        // Last: its Nodes stay.
         hollow_nodes_carry_pods_without_containers,
-    ];
-    suite::main(Options { masters: 1, nodes: 1, ..Options::default() }, cases)
+    ]
 }
 
 /// A pod with one container that runs a script, and more of its spec.

@@ -2,18 +2,18 @@
 //! drivers; volumes in memory.
 
 use std::collections::BTreeMap;
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
+use quorate_testkit::TestCluster;
 use quorate_testkit::cluster::{name, node_of};
 use quorate_testkit::docker::docker;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         a_stateful_set_finds_its_data_again,
         claims_that_cannot_be_had_say_why,
         a_claim_for_one_pod_is_for_one_pod,
@@ -21,8 +21,7 @@ fn main() -> ExitCode {
         a_pod_brings_its_claim_along,
         a_shared_volume_is_mounted_on_every_node,
         secrets_and_memory_volumes_are_on_tmpfs,
-    ];
-    suite::main(Options { masters: 1, nodes: 2, ..Options::default() }, cases)
+    ]
 }
 
 /// Docker volumes by the claim that has them.

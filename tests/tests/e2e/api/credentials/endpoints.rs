@@ -13,7 +13,7 @@ use tonic::codegen::Service as _;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
-use crate::identity::Identity;
+use super::identity::Identity;
 
 const EMPTY_GRPC_MESSAGE: &[u8] = &[0; 5];
 const OTHER_ROUTES: &[&str] =

@@ -10,7 +10,7 @@ use rcgen::{
 };
 use tonic::transport::{self, Certificate, Channel, ClientTlsConfig};
 
-use crate::endpoints;
+use super::endpoints;
 
 #[derive(Clone)]
 pub struct Identity {

@@ -1,13 +1,11 @@
 //! End-to-end tests of the etcd API with etcdctl, the `etcd-client` crate and kube-apiserver, and
 //! differential tests against etcd itself.
 
-#[path = "etcd/differential/mod.rs"]
 mod differential;
-#[path = "etcd/rust_client.rs"]
 mod rust_client;
 
 use std::collections::BTreeSet;
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,8 +13,9 @@ use anyhow::{Context, Result, bail, ensure};
 use differential::answers_are_those_of_etcd;
 use nix::sys::signal::Signal;
 use quorate_testkit::process::{self, Output};
-use quorate_testkit::{KubeApiserver, Options, TestCluster, etcdctl, wait_for};
-use quorate_tests::{cases, suite};
+use quorate_testkit::{KubeApiserver, TestCluster, etcdctl, wait_for};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use rust_client::{a_rust_client_has_leases_and_locks, a_rust_client_writes_and_watches};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader, Lines};
@@ -25,8 +24,8 @@ use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 /// For waits on a healthy cluster.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         answers_are_those_of_etcd,
         keys_come_and_go,
         transactions_choose_their_branch,
@@ -44,8 +43,7 @@ fn main() -> ExitCode {
         a_master_dies_and_clients_go_on,
         kubernetes_keeps_its_state_here_while_masters_die,
         a_master_that_is_alone_refuses_watches,
-    ];
-    suite::main(Options { nodes: 0, insecure: true, ..Options::default() }, cases)
+    ]
 }
 
 /// All masters, as etcdctl wants them.

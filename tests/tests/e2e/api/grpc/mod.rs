@@ -1,22 +1,21 @@
 //! End-to-end tests of the native gRPC API: the examples of docs/reference/grpc.md, also under
 //! faults, and the methods of all services on a follower.
 
-#[path = "grpc/example.rs"]
 mod example;
-#[path = "grpc/lossy.rs"]
 mod lossy;
 
 use std::path::{Path, PathBuf};
-use std::process::{ExitCode, Stdio};
+use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_client::{Client, ClientOptions, ClusterFile, Code, WriteOptions, v1};
 use quorate_objects::kinds;
+use quorate_testkit::TestCluster;
 use quorate_testkit::process::has;
-use quorate_testkit::{Options, TestCluster};
-use quorate_tests::{cases, suite};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -27,14 +26,13 @@ use lossy::LossyProxy;
 const ROOT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-fn main() -> ExitCode {
-    let cases = cases![
+pub(super) fn cases() -> Vec<Case> {
+    cases![
         a_follower_serves_every_service,
         python_survives_a_lost_response,
         rust_survives_a_lost_response,
         the_examples_run_without_the_first_master,
-    ];
-    suite::main(Options { nodes: 1, ..Options::default() }, cases)
+    ]
 }
 
 /// The page's code blocks in one language, joined.
@@ -145,8 +143,8 @@ async fn the_examples_run_without_the_first_master(cluster: Arc<TestCluster>) ->
     ensure!(printed == "ADDED python hello\nDELETED python hello\n", "{printed}");
 
     ensure!(
-        documented("rust")? == include_str!("grpc/example.rs"),
-        "the page's Rust example differs from tests/tests/grpc/example.rs"
+        documented("rust")? == include_str!("example.rs"),
+        "the page's Rust example differs from tests/tests/e2e/api/grpc/example.rs"
     );
     Box::pin(example::run(cluster.dir())).await
 }

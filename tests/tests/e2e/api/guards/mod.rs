@@ -1,7 +1,6 @@
 //! Property test: no object near its limits stops a master, an agent or another namespace.
 //! `make test-guards` runs it; docs/limits.md describes its variables.
 
-#[path = "guards/growth.rs"]
 mod growth;
 
 use std::time::Duration;

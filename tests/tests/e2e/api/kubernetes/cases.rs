@@ -3,8 +3,8 @@
 use anyhow::{Context as _, Result, bail};
 use serde_json::{Value, json};
 
-use crate::compare::abbreviated;
-use crate::data::{Data, Object, list, text};
+use super::compare::abbreviated;
+use super::data::{Data, Object, list, text};
 
 const JSON: &str = "application/json";
 const JSON_PATCH: &str = "application/json-patch+json";

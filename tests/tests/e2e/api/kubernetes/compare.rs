@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use crate::server::Answer;
+use super::server::Answer;
 
 /// Characters of a value in a report.
 const VALUE_LENGTH: usize = 160;

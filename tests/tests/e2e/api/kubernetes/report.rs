@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::cases::Case;
-use crate::compare::{field_differences, verdict_difference};
-use crate::data::{Data, matches};
-use crate::server::Answer;
+use super::cases::Case;
+use super::compare::{field_differences, verdict_difference};
+use super::data::{Data, matches};
+use super::server::Answer;
 
 /// Cases with the same difference.
 struct Group {

@@ -8,8 +8,8 @@ use kube::client::Body;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::Value;
 
-use crate::cases::Case;
-use crate::data::Object;
+use super::cases::Case;
+use super::data::Object;
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Characters of an error message in a report.

@@ -8,7 +8,7 @@ quorate_workers:
   hosts: {}
 all:
   vars:
-    ansible_ssh_executable: "{{ inventory_dir }}/../../machines/ssh.sh"
+    ansible_ssh_executable: "{{ inventory_dir }}/../../../../machines/ssh.sh"
     ansible_ssh_args: ""
     ansible_ssh_transfer_method: piped
     ansible_pipelining: true

@@ -29,7 +29,7 @@ impl Lab {
     pub async fn start() -> Result<Self> {
         let lab = Self(machines::Lab::start(&source(""))?);
         let binary = process::binary()?;
-        let pack = source("tests/tests/operations/tarball.sh");
+        let pack = source("tests/tests/e2e/install/operations/tarball.sh");
         process::run(pack, &[binary.clone(), lab.tarball()], &[], None).await?.ok()?;
         lab.share(&lab.tarball(), "quorate.tar").await?;
         lab.share_libraries(&binary).await?;

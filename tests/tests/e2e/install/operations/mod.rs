@@ -1,10 +1,7 @@
 //! Follows the manual, and runs the Ansible role, on machines with real systemd and Docker.
 
-#[path = "operations/lab.rs"]
 mod lab;
-#[path = "operations/manual.rs"]
 mod manual;
-#[path = "operations/walk.rs"]
 mod walk;
 
 use std::ffi::OsStr;
@@ -66,7 +63,10 @@ async fn playbook(lab: &Lab, name: &str) -> Result<process::Output> {
     let program = lab::tool("install-ansible.sh").await?;
     let args = [
         "--verbose".to_owned(),
-        format!("--inventory={}", source("tests/tests/operations/inventory.yml").display()),
+        format!(
+            "--inventory={}",
+            source("tests/tests/e2e/install/operations/inventory.yml").display()
+        ),
         format!("--extra-vars=quorate_package={}", lab.tarball().display()),
         source("deploy/ansible").join(name).display().to_string(),
     ];

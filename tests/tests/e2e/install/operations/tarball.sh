@@ -8,5 +8,5 @@ trap 'rm -rf "$work"' EXIT
 umask 022
 mkdir -p "$work/quorate/bin"
 strip -o "$work/quorate/bin/quorate" "$1"
-install -D -m 644 -t "$work/quorate/share/quorate/systemd" "$(dirname "$0")"/../../../deploy/quorate-*.service
+install -D -m 644 -t "$work/quorate/share/quorate/systemd" "$(dirname "$0")"/../../../../../deploy/quorate-*.service
 tar -C "$work" -cf "$2" quorate

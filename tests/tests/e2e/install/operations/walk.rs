@@ -8,9 +8,9 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::process::has;
 use serde_json::Value;
 
-use crate::MACHINES;
-use crate::lab::{self, Lab, TARBALL, source};
-use crate::manual::Manual;
+use super::MACHINES;
+use super::lab::{self, Lab, TARBALL, source};
+use super::manual::Manual;
 
 const NEW_MACHINES: [&str; 3] = ["m4", "m5", "m6"];
 /// The data of a Secret, which must be in no file on a master.
@@ -138,7 +138,7 @@ impl Walk<'_> {
     async fn install(&mut self) -> Result<()> {
         self.lab.share(&lab::tool("install-kubectl.sh").await?, "kubectl").await?;
         self.lab.share(&source("tests/dist/workload.yaml"), "workload.yaml").await?;
-        self.lab.share(&source("tests/tests/operations/load.sh"), "load.sh").await?;
+        self.lab.share(&source("tests/tests/e2e/install/operations/load.sh"), "load.sh").await?;
         self.create_cluster(None).await?;
         self.follow("Check a machine", 0).await?;
         has(&self.follow("kubectl and the dashboard", 0).await?, &MACHINES)?;

@@ -86,7 +86,8 @@ impl<'a> Web<'a> {
         for machine in MACHINES {
             lab.sh(machine, "tar -C /usr -c bin/busybox | docker import - busybox:local").await?;
         }
-        let manifest = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/reboot/web.yaml");
+        let manifest =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/install/reboot/web.yaml");
         lab.share(&manifest, "web.yaml").await?;
         lab.sh("m1", "quorate apply -f /srv/shared/web.yaml").await?;
         let service = lab.attempt("m1", "quorate get service web -o json").await?.json()?;

@@ -95,7 +95,7 @@ impl<'a> Test<'a> {
         for machine in MACHINES {
             lab.sh(machine, "tar -C /usr -c bin/busybox | docker import - busybox:local").await?;
         }
-        let manifest = "tests/network_faults/workload.yaml";
+        let manifest = "tests/e2e/network/network_faults/workload.yaml";
         lab.share(&Path::new(env!("CARGO_MANIFEST_DIR")).join(manifest), "workload.yaml").await?;
         lab.sh("m1", "quorate apply -f /srv/shared/workload.yaml").await?;
         let mut test = Self { lab, containers: Vec::new(), addresses: Vec::new() };

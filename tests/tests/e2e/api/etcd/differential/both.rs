@@ -15,7 +15,7 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Response, Status};
 
 use super::generator::{END, LEASES, PREFIX};
-use crate::WAIT_TIMEOUT;
+use crate::api::etcd::WAIT_TIMEOUT;
 
 /// The key by which a store is brought to the revision of the other one.
 const FILLER: &str = "filler";

@@ -35,7 +35,7 @@ pub async fn answers_are_those_of_etcd(cluster: Arc<TestCluster>) -> Result<()> 
     let with_rights =
         async |callers: &_| rounds(async |generator| users::round(callers, generator).await).await;
     let result = users::with_passwords(&both, with_rights).await;
-    crate::every_master(&cluster, "no password is needed", Output::ok).await?;
+    super::every_master(&cluster, "no password is needed", Output::ok).await?;
     result?;
     both.clear().await.map(drop)
 }

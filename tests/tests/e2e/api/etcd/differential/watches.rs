@@ -14,7 +14,7 @@ use tonic::Streaming;
 
 use super::both::{Both, Server, same};
 use super::generator::{END, PREFIX, put_all};
-use crate::WAIT_TIMEOUT;
+use crate::api::etcd::WAIT_TIMEOUT;
 
 pub struct Watches {
     ours: Stream,

@@ -1,0 +1,65 @@
+//! The APIs and their clients.
+
+mod auth;
+mod bad_input;
+mod basics;
+mod clients;
+mod credentials;
+mod custom_resources;
+mod dashboard;
+mod etcd;
+mod flood;
+mod grpc;
+mod guards;
+mod kubectl;
+mod kubernetes;
+mod webhooks;
+
+use anyhow::Result;
+use quorate_testkit::Options;
+use quorate_tests::suite;
+
+#[test]
+fn auth() -> Result<()> {
+    suite::run(Options::default(), [auth::cases()])
+}
+
+#[test]
+fn bad_input() -> Result<()> {
+    suite::run(Options::default(), [bad_input::cases()])
+}
+
+#[test]
+fn basics() -> Result<()> {
+    suite::run(Options::default(), [basics::cases()])
+}
+
+#[test]
+fn clients() -> Result<()> {
+    suite::run(Options::default(), [clients::cases()])
+}
+
+#[test]
+fn custom_resources_and_webhooks() -> Result<()> {
+    suite::run(Options::default(), [custom_resources::cases(), webhooks::cases()])
+}
+
+#[test]
+fn dashboard() -> Result<()> {
+    suite::run(Options::default(), [dashboard::cases()])
+}
+
+#[test]
+fn etcd() -> Result<()> {
+    suite::run(Options { nodes: 0, insecure: true, ..Options::default() }, [etcd::cases()])
+}
+
+#[test]
+fn grpc() -> Result<()> {
+    suite::run(Options { nodes: 1, ..Options::default() }, [grpc::cases()])
+}
+
+#[test]
+fn kubectl() -> Result<()> {
+    suite::run(Options::default(), [kubectl::cases()])
+}

@@ -1,0 +1,38 @@
+//! Controllers, scheduling and Compose projects.
+
+mod application;
+mod compose;
+mod compose_data;
+mod controllers;
+mod scheduling;
+mod workloads;
+
+use anyhow::Result;
+use quorate_testkit::Options;
+use quorate_tests::suite;
+
+#[test]
+fn application() -> Result<()> {
+    suite::run(Options::default(), [application::cases()])
+}
+
+#[test]
+fn compose() -> Result<()> {
+    // In this order: the first expects to find no PersistentVolume, and the second retains one.
+    suite::run(Options::default(), [compose::cases(), compose_data::cases()])
+}
+
+#[test]
+fn controllers() -> Result<()> {
+    suite::run(Options { rebalance_max_moves: 1, ..Options::default() }, [controllers::cases()])
+}
+
+#[test]
+fn scheduling() -> Result<()> {
+    suite::run(Options { nodes: 1, ..Options::default() }, [scheduling::cases()])
+}
+
+#[test]
+fn workloads() -> Result<()> {
+    suite::run(Options::default(), [workloads::cases()])
+}

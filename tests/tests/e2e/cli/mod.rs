@@ -1,0 +1,4 @@
+//! Commands that need no cluster.
+
+mod logging;
+mod reference;

@@ -1,0 +1,33 @@
+//! Failures, membership and data of the control plane.
+
+mod backups;
+mod encryption;
+mod failover;
+mod members;
+mod restore;
+mod sick_masters;
+mod unnoticed;
+
+use anyhow::Result;
+use quorate_testkit::Options;
+use quorate_tests::suite;
+
+#[test]
+fn failover() -> Result<()> {
+    suite::run(Options::default(), [failover::cases()])
+}
+
+#[test]
+fn members() -> Result<()> {
+    suite::run(Options { nodes: 0, insecure: true, ..Options::default() }, [members::cases()])
+}
+
+#[test]
+fn restore() -> Result<()> {
+    suite::run(Options { masters: 3, nodes: 1, ..Options::default() }, [restore::cases()])
+}
+
+#[test]
+fn sick_masters() -> Result<()> {
+    suite::run(Options { nodes: 0, clocks: true, ..Options::default() }, [sick_masters::cases()])
+}

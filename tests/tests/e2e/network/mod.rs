@@ -1,0 +1,42 @@
+//! Pod networking, Services and DNS.
+
+mod dns;
+mod ingress;
+mod load_balancers;
+mod network_faults;
+mod network_policy;
+mod overlay;
+mod services;
+
+use anyhow::Result;
+use quorate_testkit::Options;
+use quorate_tests::suite::{self, own_machines};
+
+#[test]
+fn dns_and_overlay() -> Result<()> {
+    suite::run(Options { masters: 1, nodes: 2, ..own_machines() }, [dns::cases(), overlay::cases()])
+}
+
+#[test]
+fn ingress() -> Result<()> {
+    // Installed, because Traefik reaches the API over TLS, as its ServiceAccount.
+    suite::run(
+        Options { masters: 1, nodes: 2, installed: true, ..Options::default() },
+        [ingress::cases()],
+    )
+}
+
+#[test]
+fn load_balancers() -> Result<()> {
+    suite::run(Options { masters: 3, nodes: 2, ..own_machines() }, [load_balancers::cases()])
+}
+
+#[test]
+fn network_policy() -> Result<()> {
+    suite::run(Options { masters: 1, nodes: 2, ..own_machines() }, [network_policy::cases()])
+}
+
+#[test]
+fn services() -> Result<()> {
+    suite::run(Options { masters: 1, nodes: 2, ..own_machines() }, [services::cases()])
+}

@@ -1,0 +1,43 @@
+//! Pods, volumes and failures on nodes.
+
+mod eviction;
+mod node_failures;
+mod node_metrics;
+mod node_resources;
+mod pod_status;
+mod pods;
+mod volumes;
+
+use anyhow::Result;
+use quorate_testkit::Options;
+use quorate_testkit::host::HostLimits;
+use quorate_tests::suite::{self, own_machines};
+
+#[test]
+fn eviction() -> Result<()> {
+    let host_limits = Some(HostLimits { disk_bytes: 256 << 20, memory_bytes: 512 << 20 });
+    suite::run(Options { masters: 1, nodes: 1, host_limits, ..own_machines() }, [eviction::cases()])
+}
+
+#[test]
+fn node_failures() -> Result<()> {
+    suite::run(Options::default(), [node_failures::cases()])
+}
+
+#[test]
+fn node_metrics() -> Result<()> {
+    suite::run(Options { nodes: 1, ..Options::default() }, [node_metrics::cases()])
+}
+
+#[test]
+fn pods() -> Result<()> {
+    suite::run(
+        Options { masters: 1, nodes: 1, ..Options::default() },
+        [pod_status::cases(), node_resources::cases(), pods::cases()],
+    )
+}
+
+#[test]
+fn volumes() -> Result<()> {
+    suite::run(Options { masters: 1, nodes: 2, ..Options::default() }, [volumes::cases()])
+}
