@@ -12,6 +12,9 @@ if [ ! -x "$dir/quorate" ]; then
     rm -rf "$dir"
     mkdir -p "$dir/source"
     git -C "$root" archive "$1" | tar -x -C "$dir/source"
+    # With today's profiles, which are the end of the manifest.
+    sed -i '/^\[profile\./,$d' "$dir/source/Cargo.toml"
+    sed -n '/^\[profile\./,$p' "$root/Cargo.toml" >>"$dir/source/Cargo.toml"
     (cd "$dir/source" && CARGO_INCREMENTAL=0 QUORATE_FAULT_INJECTION=0 \
         "$root/deploy/cargo.sh" build --locked --workspace --bin quorate) >&2
     # The next build of the checkout puts its own binary back.
