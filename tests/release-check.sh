@@ -14,9 +14,9 @@ targets=("$@")
     chaos chaos-encrypted fuzz test-dist advisories
 )
 
-# The commit, its uncommitted changes and new files.
+# The committed files, uncommitted changes and new files.
 source_id=$({
-    git rev-parse HEAD
+    git rev-parse 'HEAD^{tree}'
     git diff HEAD --binary
     git ls-files --others --exclude-standard | git hash-object --stdin-paths
 } | sha256sum | cut -c 1-12)
