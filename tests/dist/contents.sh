@@ -3,6 +3,8 @@
 #
 #   tests/dist/contents.sh DIST_DIR UNPACK_DIR
 set -euo pipefail
+# shellcheck source=tests/machines/checks.sh
+. "$(dirname "$0")/../machines/checks.sh"
 dist=$(realpath "$1")
 root=$2
 quorate=$root/usr/bin/quorate
@@ -10,9 +12,6 @@ work=$(mktemp -d)
 container=
 trap 'rm -rf "$work"; [ -z "$container" ] || docker rm -f "$container" >/dev/null' EXIT
 
-check() { # check DESCRIPTION COMMAND...
-    if "${@:2}"; then echo "ok    $1"; else echo "FAIL  $1" && exit 1; fi
-}
 lacks() { ! grep -aqE "$1" "${@:2}"; }
 
 check "the checksums match" env -C "$dist" sha256sum --quiet --check SHA256SUMS
@@ -24,8 +23,8 @@ check "the package contains no QUORATE_DEFECT" lacks QUORATE_DEFECT "$root"/usr/
 check "quorate contains no QUORATE_CLOCK_FILE" lacks QUORATE_CLOCK_FILE "$quorate"
 dynamic=$(readelf --dynamic "$root"/usr/bin/*)
 check "RocksDB is linked statically, and there is no rpath" lacks 'rocksdb|RPATH|RUNPATH' <<<"$dynamic"
-features=$(cargo tree --locked --package quorate --edges normal --format '{f}')
-check "no test feature is enabled" lacks 'test-util|fault-injection' <<<"$features"
+features=$(cargo tree --locked --package quorate --edges normal --format '{p} {f}')
+check "no test feature is enabled" lacks 'test-util|fault-injection|quorate-.*[ ,]testing' <<<"$features"
 
 tar -xzf "$dist/quorate-$version-linux-$(dpkg --print-architecture).tar.gz" -C "$work" --strip-components 1
 check "the tarball has the same binaries" diff -r "$work/bin" "$root/usr/bin"
@@ -37,8 +36,8 @@ cat >"$work/plan.yaml" <<'PLAN'
 steps:
   - faults: [{clock: {who: all, by-seconds: 3600}}, transfer]
 PLAN
-check "quorate chaos runs" "$quorate" chaos run --plan "$work/plan.yaml" --out "$work/chaos" 2>"$work/chaos.log"
-check "it names the faults that it skips" grep -q 'skipping .* clock .*fault-injection' "$work/chaos.log"
+chaos() { "$quorate" chaos run --plan "$work/plan.yaml" --out "$work/chaos" 2>&1; }
+check "quorate chaos runs, and names the faults that it skips" prints 'skipping .* clock .*fault-injection' chaos
 
 docker load --quiet --input "$dist"/*-image.tar.gz
 container=$(docker run --detach --network none "quorate:$version" master --name m1 --cluster-id image \

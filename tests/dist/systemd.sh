@@ -5,77 +5,45 @@
 #   tests/dist/systemd.sh PACKAGE.deb
 set -euo pipefail
 package=$(realpath "$1")
-script=$(dirname "$0")/../machines/machines.sh
-machines=(1 2 3)
+# shellcheck source=tests/machines/lab.sh
+. "$(dirname "$0")/../machines/lab.sh"
 
-# The lab ends when this script does, and so closes its standard input.
-coproc "$script" serve
-server=$COPROC_PID input=${COPROC[1]}
-read -r lab_id <&"${COPROC[0]}"
-lab() { timeout 180 "$script" "$lab_id" "$@"; }
-on() { lab on "m$1" "${@:2}"; } # on MACHINE COMMAND...
-
-check() { # check DESCRIPTION COMMAND...
-    if "${@:2}"; then echo "ok    $1"; else echo "FAIL  $1" && exit 1; fi
-}
-
-eventually() {
-    local deadline=$((SECONDS + 120))
-    until "$@" &>/dev/null; do
-        [ $SECONDS -lt $deadline ] || return 1
-        sleep 0.5
-    done
-}
-
-clean_up() {
-    local code=$? n
-    for n in "${machines[@]}"; do
-        [ $code = 0 ] || on "$n" journalctl --no-pager -n 10 -u quorate-master -u quorate-agent || true
-    done
-    exec {input}>&-
-    wait "$server"
-}
-trap clean_up EXIT
-
-healthy() { on 1 quorate status | grep -i '\bhealthy\b' >/dev/null; }
-pods_ready() { [ "$(on 1 quorate get pods --no-headers | grep -c '1/1 *Running')" = 3 ]; }
-containers() { for n in "${machines[@]}"; do on "$n" docker ps --quiet; done; }
 services() { on "$1" systemctl show --property ActiveState,MainPID,NRestarts quorate-master quorate-agent; }
 inactive() { ! on "$1" systemctl is-active --quiet quorate-master quorate-agent; }
 page() { on "$1" timeout 5 busybox wget -qO- "http://192.0.2.$1:30080/" | grep -x served >/dev/null; }
 
+start_lab
 lab share "$package" quorate.deb
-for n in "${machines[@]}"; do
+for n in "${nodes[@]}"; do
     check "m$n boots, with Docker" lab boot "m$n"
     on "$n" dpkg --install /srv/shared/quorate.deb >/dev/null
     check "installing the package on m$n starts nothing" inactive "$n"
     on "$n" sh -c 'tar -C /usr -c bin/busybox | docker import - busybox:local' >/dev/null
 done
 
-check "init" on 1 quorate init --address 192.0.2.1
-token=$(on 1 quorate token create --role master 2>/dev/null)
-check "join of m2" on 2 quorate join "$token" --address 192.0.2.2
-check "join of m3" on 3 quorate join "$token" --address 192.0.2.3
-check "the cluster is healthy" eventually healthy
+create_cluster
 check "the package's binary and units are the ones in use" \
     on 2 test ! -e /usr/local/bin/quorate -a ! -e /etc/systemd/system/quorate-master.service
 check "both services have notified systemd" test \
     "$(on 2 systemctl show --value --property Type,StatusText quorate-master quorate-agent | xargs)" = \
     "notify running notify running"
+check "the agent has started the shutdown unit" eventually on 2 systemctl is-active quorate-shutdown
+check "that unit runs the package's binary" \
+    prints 'path=/usr/bin/quorate ' on 2 systemctl show --property ExecStop quorate-shutdown
 
-on 1 quorate apply -f - <"$(dirname "$0")/workload.yaml"
-check "a pod with volumes runs on each machine" eventually pods_ready
+quorate apply -f - <"$(dirname "$0")/workload.yaml"
+check "a pod with volumes runs on each machine" eventually pods_ready --namespace default
 check "its NodePort answers" eventually page 2
 check "the kernel serves it" on 2 sh -c 'nft list ruleset | grep -q service-192.0.2.2-tcp-30080'
-address=$(on 1 quorate get pods -o wide --no-headers | grep ' m3' | grep -oE '10\.144\.[0-9.]+')
-pod=$(on 1 quorate get pods -o wide --no-headers | awk '/ m2/ { print $1 }')
-check "a pod reaches one on another machine" on 1 quorate exec "$pod" -- busybox wget -qO- "http://$address:8080/"
+address=$(quorate get pods -o wide --no-headers | grep ' m3' | grep -oE '10\.144\.[0-9.]+')
+pod=$(quorate get pods -o wide --no-headers | awk '/ m2/ { print $1 }')
+check "a pod reaches one on another machine" quorate exec "$pod" -- busybox wget -qO- "http://$address:8080/"
 forward="quorate port-forward $pod 18080:8080 & sleep 2; busybox wget -qO- http://127.0.0.1:18080/; r=\$?; kill \$!; exit \$r"
 check "port-forward works under the agent's restrictions" eventually on 1 sh -c "$forward"
-check "a snapshot can be saved under the master's restrictions" on 1 quorate snapshot save /root/snapshot
+check "a snapshot can be saved under the master's restrictions" quorate snapshot save /root/snapshot
 
 running=$(containers)
-for n in "${machines[@]}"; do
+for n in "${nodes[@]}"; do
     before=$(services "$n")
     on "$n" dpkg --install /srv/shared/quorate.deb >/dev/null
     check "upgrading the package on m$n restarts nothing" test "$before" = "$(services "$n")"
@@ -85,7 +53,7 @@ for n in "${machines[@]}"; do
 done
 check "the agents have logged no failure of nftables or conntrack" \
     on 2 sh -c '! journalctl -u quorate-agent | grep -E "failed to .*(nftables|conntrack)"'
-check "no container was replaced" test "$running" = "$(containers)"
+check "no container has restarted" diff <(echo "$running") <(containers)
 
 dns_servers() { [ "$(on "$1" pgrep --count --exact quorate-dns)" = "$2" ]; }
 resolves() { # resolves MACHINE: from its pod, without the agent's help
@@ -97,7 +65,7 @@ check "the restarted agent has replaced its DNS server" eventually dns_servers 2
 
 on 3 systemctl stop quorate-master
 sleep 1
-check "a second after a master stops, the kubernetes Service avoids it" on 1 quorate exec "$pod" -- \
+check "a second after a master stops, the kubernetes Service avoids it" quorate exec "$pod" -- \
     busybox sh -c "for i in \$(busybox seq 20); do busybox nc -w 3 10.208.0.1 443 -e busybox true || exit 1; done"
 on 3 systemctl start quorate-master
 check "the cluster is healthy again" eventually healthy
@@ -110,7 +78,7 @@ lab shutdown m3
 lab boot m3
 check "m3 runs its services after a reboot" eventually on 3 systemctl is-active quorate-master
 check "the cluster is healthy after the reboot" eventually healthy
-check "m3 runs its pod after the reboot" eventually pods_ready
+check "m3 runs its pod after the reboot" eventually pods_ready --namespace default
 
 on 2 systemctl stop quorate-agent
 check "names resolve while the agent is stopped" resolves 2

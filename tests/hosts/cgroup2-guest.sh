@@ -2,7 +2,7 @@
 # Runs inside the virtual machine of cgroup2.sh, which takes the last line for the result.
 set -euo pipefail
 cd "$(dirname "$0")"
-# shellcheck source=tests/hosts/checks.sh
+# shellcheck source=tests/machines/checks.sh
 . ./checks.sh
 mib=$((1024 * 1024))
 # Under emulation, each run of the CLI takes CPU time that the cluster needs.

@@ -18,7 +18,7 @@ make_disk() { # make_disk WORK LAYERS BINARY
     mkdir "$1"/{root,upper,work}
     mount -t overlay -o "lowerdir=$2,upperdir=$1/upper,workdir=$1/work" root "$root"
     chroot "$root" depmod "$(ls "$root/usr/lib/modules")"
-    install -D -t "$root/opt/test" "$here"/{cgroup2-guest.sh,checks.sh,cgroup2.yaml}
+    install -D -t "$root/opt/test" "$here"/{cgroup2-guest.sh,cgroup2.yaml,../machines/checks.sh}
     if [ -n "$3" ]; then
         install "$3" "$root/usr/local/bin/quorate"
         # A development build finds RocksDB in the home directory, which the guest does not have.

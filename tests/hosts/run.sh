@@ -13,8 +13,8 @@
 set -euo pipefail
 binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
 cd "$(dirname "$0")/../.."
-# shellcheck source=tests/hosts/checks.sh
-. tests/hosts/checks.sh
+# shellcheck source=tests/machines/lab.sh
+. tests/machines/lab.sh
 
 combinations=("$@")
 [ $# -gt 0 ] || combinations=({26,28}-{ufw,firewalld})
@@ -22,7 +22,6 @@ for combination in "${combinations[@]}"; do
     [[ $combination =~ ^(26|28)-(ufw|firewalld)$ ]] || { echo "usage: see the top of $0" >&2 && exit 2; }
 done
 
-nodes=(1 2 3)
 # This machine has the registry, and is the client outside the cluster.
 outside=9
 registry=192.0.2.$outside:5000
@@ -37,43 +36,6 @@ system=$(deploy/install-debian-root.sh)
 docker_28=$(deploy/install-debian-root.sh docker-28)
 images=$(deploy/install-compose-images.sh)
 image() { sed -n "s/^$1_IMAGE=//p" <<<"$images"; }
-logs=$(mktemp -d -t quorate-test-hosts.XXXXXX)
-
-# The lab ends when this script does, and so closes its standard input.
-coproc tests/machines/machines.sh serve
-server=$COPROC_PID input=${COPROC[1]}
-read -r lab_id <&"${COPROC[0]}"
-lab() { timeout 600 tests/machines/machines.sh "$lab_id" "$@"; }
-on() { lab on "m$1" "${@:2}"; } # on MACHINE COMMAND...
-quorate() { on 1 quorate "$@"; }
-
-diagnose() {
-    local n
-    for n in "${nodes[@]}"; do
-        step "m$n: the agent's last log lines"
-        on "$n" journalctl --no-pager --output cat --lines 20 --unit quorate-agent || continue
-        on "$n" journalctl --no-pager >"$logs/m$n.journal"
-        on "$n" sh -c 'ip address; ip route show table all; nft list ruleset; wg; docker ps --all' &>"$logs/m$n.network"
-    done
-    step "pods, warnings and status"
-    quorate get pods --all-namespaces -o wide
-    quorate get events --all-namespaces | grep Warning | tail -n 15
-    quorate status
-    printf '\nFAILED. The journals and firewall rules are in %s\n' "$logs"
-    if [ -n "${QUORATE_TEST_HOLD:-}" ]; then
-        echo "The machines are still running: tests/machines/machines.sh $lab_id on m1 COMMAND"
-        sleep infinity
-    fi
-}
-
-clean_up() {
-    local code=$?
-    set +e
-    if [ $code = 0 ]; then rmdir "$logs"; else diagnose; fi
-    exec {input}>&-
-    wait "$server"
-}
-trap clean_up EXIT
 
 configure_docker() { # configure_docker MACHINE CONTAINERD_STORE
     on "$1" sh -c 'cat >/etc/docker/daemon.json && systemctl restart docker' \
@@ -143,9 +105,6 @@ prepare() { # prepare MACHINE
     on "$1" systemd-run --quiet busybox httpd -f -p $closed_port -h /etc
     on "$1" ln -s /srv/shared/quorate /usr/local/bin/
 }
-
-healthy() { prints '"health": *"healthy"' quorate status -o json; }
-probes_ready() { [ "$(quorate get pods -l app=probe --no-headers | grep -c '1/1 *Running')" = ${#nodes[@]} ]; }
 
 # Sets the container ID and the IP of each node's probe pod.
 find_probes() {
@@ -232,14 +191,6 @@ start_guestbook() {
         quorate compose -f guestbook/compose.yaml up
 }
 
-containers() {
-    local n
-    for n in "${nodes[@]}"; do
-        # shellcheck disable=SC2016 # The machine's shell expands it.
-        on "$n" sh -c 'docker inspect --format "{{.Name}} {{.Id}} {{.State.StartedAt}}" $(docker ps --quiet) | sort'
-    done
-}
-
 # Prints what m1's eth0 carries while its pod fetches the marker from m2's. A ping ends the capture, so
 # that the absence of the marker cannot be due to a capture that stopped early.
 capture() {
@@ -301,7 +252,7 @@ check_encryption() {
 }
 
 run_combination() {
-    local n token
+    local n
     docker=${combination%-*} firewall=${combination#*-} probe_id=() probe_ip=()
     step "$combination: machines"
     check "docs/hosts.md has commands for $firewall" manual_commands
@@ -309,15 +260,12 @@ run_combination() {
     for n in "${nodes[@]}"; do prepare "$n"; done
 
     step "$combination: installation"
-    check "init" quorate init --address 192.0.2.1
-    token=$(quorate token create --role master 2>/dev/null)
-    for n in "${nodes[@]:1}"; do check "join of m$n" on "$n" quorate join "$token" --address "192.0.2.$n"; done
-    check "the cluster is healthy" eventually healthy
+    create_cluster
     check "the registry refuses a pull without the password" \
         prints 'auth' on 1 sh -c "! docker pull $registry/busybox:1 2>&1"
     check "a pull secret is created" add_pull_secret default
     check "the probes are created" quorate apply -f - <tests/hosts/probe.yaml
-    check "each node pulls and runs its probe" eventually probes_ready
+    check "each node pulls and runs its probe" eventually pods_ready -l app=probe
     find_probes
     check "the guestbook comes up from the registry" start_guestbook
 
@@ -333,6 +281,7 @@ run_combination() {
 }
 
 step "registry"
+start_lab
 lab mtu 1450
 lab share "$binary" quorate
 lab libraries "$binary"

@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Assertions and waits, shared by the scripts in this directory.
+# Assertions and waits, for shell tests.
 
 # Seconds after which a wait fails.
 timeout=${QUORATE_TEST_TIMEOUT:-180}
