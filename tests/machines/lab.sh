@@ -1,0 +1,73 @@
+# shellcheck shell=bash
+# A cluster on the machines of machines.sh, for shell tests. Sourcing this file also loads checks.sh.
+#
+#   QUORATE_TEST_HOLD=1    after a failure, keeps the machines until the test is interrupted
+
+machines_dir=$(realpath "$(dirname "${BASH_SOURCE[0]}")")
+# shellcheck source=tests/machines/checks.sh
+. "$machines_dir/checks.sh"
+
+# The machines that are masters and nodes.
+nodes=(1 2 3)
+
+# The lab ends when the test does, and so closes its standard input.
+start_lab() {
+    coproc "$machines_dir/machines.sh" serve
+    lab_server=$COPROC_PID lab_input=${COPROC[1]}
+    read -r lab_id <&"${COPROC[0]}"
+    trap end_lab EXIT
+}
+
+end_lab() {
+    local code=$?
+    set +e
+    [ $code = 0 ] || diagnose
+    exec {lab_input}>&-
+    wait "$lab_server"
+}
+
+lab() { timeout 600 "$machines_dir/machines.sh" "$lab_id" "$@"; }
+on() { lab on "m$1" "${@:2}"; } # on MACHINE COMMAND...
+quorate() { on 1 quorate "$@"; }
+healthy() { prints '"health": *"healthy"' quorate status -o json; }
+
+# Succeeds if as many of the selected pods are ready as there are nodes.
+pods_ready() { [ "$(quorate get pods --no-headers "$@" | grep -c '1/1 *Running')" = ${#nodes[@]} ]; }
+
+containers() {
+    local n
+    for n in "${nodes[@]}"; do
+        # shellcheck disable=SC2016 # The machine's shell expands it.
+        on "$n" sh -c 'docker inspect --format "{{.Name}} {{.Id}} {{.State.StartedAt}}" $(docker ps --quiet) | sort'
+    done
+}
+
+# The machines must be running, with quorate in their PATH.
+create_cluster() {
+    local n token
+    check "init" quorate init --address 192.0.2.1
+    token=$(quorate token create --role master)
+    for n in "${nodes[@]:1}"; do check "join of m$n" on "$n" quorate join "$token" --address "192.0.2.$n"; done
+    check "the cluster is healthy" eventually healthy
+}
+
+diagnose() {
+    local n logs
+    logs=$(mktemp -d -t quorate-test-machines.XXXXXX)
+    for n in "${nodes[@]}"; do
+        step "m$n: the last log lines"
+        on "$n" journalctl --no-pager --output cat --lines 10 --unit quorate-master || continue
+        on "$n" journalctl --no-pager --output cat --lines 20 --unit quorate-agent
+        on "$n" journalctl --no-pager >"$logs/m$n.journal"
+        on "$n" sh -c 'ip address; ip route show table all; nft list ruleset; wg; docker ps --all' &>"$logs/m$n.network"
+    done
+    step "pods, warnings and status"
+    quorate get pods --all-namespaces -o wide
+    quorate get events --all-namespaces | grep Warning | tail -n 15
+    quorate status
+    printf '\nFAILED. The journals and firewall rules are in %s\n' "$logs"
+    if [ -n "${QUORATE_TEST_HOLD:-}" ]; then
+        echo "The machines are still running: $machines_dir/machines.sh $lab_id on m1 COMMAND"
+        sleep infinity
+    fi
+}
