@@ -118,6 +118,12 @@ impl State<'_> {
         self.pods.iter().filter(|pod| pod::is_active(pod)).cloned().collect()
     }
 
+    /// The failure count that the replacement of a failed pod starts with.
+    fn failures_after(&self, object: &Pod) -> i32 {
+        let counts = policy::action(self.spec, object) != Action::Ignore;
+        failures_of(object).saturating_add(i32::from(counts))
+    }
+
     fn back_off_after(&self, failures: u32) -> Duration {
         Backoff::new(self.back_off, BACK_OFF_MAX).delay(failures.saturating_sub(1))
     }
@@ -142,6 +148,8 @@ pub(super) struct Tally {
     succeeded: i32,
     failed: i32,
     uncounted: UncountedTerminatedPods,
+    /// Failures that are not in the status yet, because their pods await a replacement.
+    deferred: i32,
     pub completed: Indexes,
     pub failed_indexes: Indexes,
     /// The message of a matching `FailJob` rule of the pod failure policy.
@@ -159,6 +167,7 @@ impl Tally {
             succeeded: old.succeeded.unwrap_or_default(),
             failed: old.failed.unwrap_or_default(),
             uncounted: UncountedTerminatedPods::default(),
+            deferred: 0,
             completed: Indexes::parse(old.completed_indexes.as_deref(), state.completions()),
             failed_indexes: Indexes::parse(old.failed_indexes.as_deref(), state.completions()),
             verdict: None,
@@ -192,10 +201,39 @@ impl Tally {
         (len(&self.uncounted.succeeded), len(&self.uncounted.failed))
     }
 
+    /// The UIDs of the failed pods that await a replacement under `backoffLimitPerIndex`. They keep
+    /// their finalizer until it exists, because only they hold the failure count of their index.
+    fn awaiting_replacement<'a>(&self, state: &State<'a>) -> HashSet<&'a str> {
+        let Some(limit) = state.spec.backoff_limit_per_index else { return HashSet::new() };
+        if job::is_finished(state.job) || Outcome::decided(state.job).is_some() {
+            return HashSet::new();
+        }
+        let open = |index: &i32| {
+            (0..state.completions()).contains(index)
+                && !self.completed.contains(*index)
+                && !self.failed_indexes.contains(*index)
+        };
+        let rank = |object: &Pod| (!state.has_failed(object), state.failures_after(object));
+        let mut latest: HashMap<i32, &'a Pod> = HashMap::new();
+        for object in state.pods.iter().filter(|pod| is_tracked(&pod.metadata)) {
+            let Some(index) = index_of(object).filter(open) else { continue };
+            if latest.get(&index).is_none_or(|other| rank(object) > rank(other)) {
+                latest.insert(index, object);
+            }
+        }
+        let retried = |object: &Pod| match policy::action(state.spec, object) {
+            Action::Ignore => true,
+            Action::Count => failures_of(object) < limit,
+            Action::FailIndex | Action::FailJob(_) => false,
+        };
+        latest.into_values().filter(|pod| state.has_failed(pod) && retried(pod)).map(uid).collect()
+    }
+
     /// Records the terminated pods that still have the tracking finalizer.
     fn take_up(&mut self, state: &State<'_>) {
         let lists = [self.uncounted.succeeded.clone(), self.uncounted.failed.clone()];
         let known: HashSet<String> = lists.into_iter().flatten().flatten().collect();
+        let awaiting = self.awaiting_replacement(state);
         for object in state.pods.iter().filter(|pod| is_tracked(&pod.metadata)) {
             let failed = state.has_failed(object);
             if !failed && pod::phase(object) != "Succeeded" {
@@ -203,6 +241,11 @@ impl Tally {
             }
             let (a, b) = self.uncounted();
             if !known.contains(uid(object)) {
+                if awaiting.contains(uid(object)) {
+                    self.deferred +=
+                        i32::from(policy::action(state.spec, object) != Action::Ignore);
+                    continue;
+                }
                 if a + b >= UNCOUNTED_MAX {
                     continue;
                 }
@@ -252,7 +295,8 @@ impl Tally {
 
     pub fn all(&self) -> (i32, i32) {
         let (succeeded, failed) = self.uncounted();
-        (self.succeeded.saturating_add(count(succeeded)), self.failed.saturating_add(count(failed)))
+        let failed = self.failed.saturating_add(count(failed)).saturating_add(self.deferred);
+        (self.succeeded.saturating_add(count(succeeded)), failed)
     }
 }
 
@@ -391,9 +435,7 @@ fn run_indexed(state: &State<'_>, tally: &Tally, active: Vec<Arc<Pod>>, plan: &m
             continue;
         }
         let failed = own().filter(|pod| state.has_failed(pod));
-        let counted = failed.filter(|pod| policy::action(state.spec, pod) != Action::Ignore);
-        let failures = counted.map(|pod| failures_of(pod).saturating_add(1)).max();
-        let failures = failures.unwrap_or_default();
+        let failures = failed.map(|pod| state.failures_after(pod)).max().unwrap_or_default();
         plan.create.push(NewPod { index: Some(index), failures });
         room -= 1;
     }

@@ -310,6 +310,38 @@ fn applies_backoff_limit_per_index() {
 }
 
 #[test]
+fn failed_pod_is_kept_until_its_index_has_a_replacement() {
+    let mut spec =
+        json!({"completions": 1, "completionMode": "Indexed", "backoffLimitPerIndex": 3});
+    let attempt = |uid: &str, phase: &str, failures: i32| {
+        pod(uid, phase, |value| {
+            index(0)(value);
+            value["metadata"]["annotations"][FAILURES] = json!(failures.to_string());
+            if phase == "Failed" {
+                value["status"]["containerStatuses"] = exited(7);
+            }
+        })
+    };
+    let pods = [attempt("a", "Failed", 1), attempt("b", "Pending", 2)];
+    let alone = planned(&job(&spec, &json!({})), &pods[..1]);
+    assert!(alone.untrack.is_empty());
+    assert_eq!(alone.create, [NewPod { index: Some(0), failures: 2 }]);
+    assert_eq!(planned(&job(&spec, &json!({})), &pods).untrack, pods[..1]);
+
+    // The kept pod counts towards `backoffLimit`, and is released once the Job has failed.
+    let over = planned(&job(&spec, &json!({"failed": 6})), &pods[..1]);
+    assert_eq!(reason(&over, FAILED).as_deref(), Some("BackoffLimitExceeded"));
+    assert_eq!(planned(&job(&spec, &json!(over.status)), &pods[..1]).untrack, pods[..1]);
+
+    // An ignored failure passes the count on unchanged.
+    spec["podFailurePolicy"] =
+        json!({"rules": [{"action": "Ignore", "onExitCodes": {"operator": "In", "values": [7]}}]});
+    let ignored = planned(&job(&spec, &json!({})), &pods[..1]);
+    assert!(ignored.untrack.is_empty());
+    assert_eq!(ignored.create, [NewPod { index: Some(0), failures: 1 }]);
+}
+
+#[test]
 fn handles_suspend_resume_and_deadline() {
     let spec = json!({"completions": 1, "suspend": true});
     let plan = planned(&job(&spec, &json!({})), &[pod("a", "Running", |_| {})]);
