@@ -232,6 +232,23 @@ async fn watch_tracks_objects_entering_and_leaving_selector() {
 }
 
 #[tokio::test]
+async fn watch_on_named_object_keeps_field_selector() {
+    let master = Master::start().await;
+    let http = Http::new(&master);
+    master.add(config_map("a", "1")).await;
+    let path =
+        |fields: &str| format!("{MAPS}/a?watch=true&timeoutSeconds=1&fieldSelector={fields}");
+    for fields in ["", "metadata.name%3Da,metadata.namespace%3Ddefault"] {
+        assert_eq!(http.watch(&path(fields)).await.event().await, ("ADDED".into(), "a".into()));
+    }
+    let mut none = http.watch(&path("metadata.name%3Da,metadata.namespace!%3Ddefault")).await;
+    assert!(none.next().await.is_none());
+    for fields in ["metadata.name%3Db", "metadata.namespace%3Ddefault"] {
+        assert_eq!(http.get(&path(fields)).await.0, StatusCode::BAD_REQUEST, "{fields}");
+    }
+}
+
+#[tokio::test]
 async fn watch_list_sends_initial_and_periodic_bookmarks() {
     let master = Master::start().await;
     let http = Http::new(&master);

@@ -58,9 +58,15 @@ impl Call {
     pub(in crate::rest) async fn watch(&self) -> Result<Response> {
         self.check_field_selector()?;
         let (labels, mut fields) = self.query.selectors()?;
-        if !self.request.name.is_empty() {
-            // A watch on a single named object.
-            fields = FieldSelector::parse(&format!("metadata.name={}", self.request.name))
+        let name = self.request.name.as_str();
+        // As in Kubernetes, a field selector on a single named object must select that name.
+        if !name.is_empty() && fields.required("metadata.name") != Some(name) {
+            if !fields.is_everything() {
+                return Err(StatusError::bad_request(
+                    "fieldSelector metadata.name doesn't match requested name",
+                ));
+            }
+            fields = FieldSelector::parse(&format!("metadata.name={name}"))
                 .map_err(RegistryError::from)?;
         }
         let bookmarks = self.query.flag("allowWatchBookmarks")?;
