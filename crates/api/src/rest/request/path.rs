@@ -169,10 +169,13 @@ pub(crate) fn is_stream(uri: &Uri) -> bool {
     }
     let on = |name: &str| Query::of(uri).flag(name).unwrap_or(false);
     let last = path.rsplit('/').next().unwrap_or_default();
-    CONNECT_SUBRESOURCES.contains(&last)
+    // The last segment may also be the name of an object.
+    let is_subresource = || {
+        resource_request(&Method::GET, uri).is_some_and(|request| !request.subresource.is_empty())
+    };
+    ((CONNECT_SUBRESOURCES.contains(&last) || (last == "log" && on("follow"))) && is_subresource())
         // Matches `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy`.
         || (path.starts_with("/api/") && path.split('/').nth(7) == Some(PROXY))
-        || (path.ends_with("/log") && on("follow"))
         || on("watch")
 }
 

@@ -126,6 +126,10 @@ fn classifies_streaming_and_public_paths() {
         ("/api/v1/namespaces/a/pods/b/exec?command=ls", true),
         ("/api/v1/namespaces/a/pods/b/proxy/c", true),
         ("/apis/apps/v1/namespaces/a/deployments/proxy", false),
+        ("/api/v1/namespaces/a/pods/exec", false),
+        ("/api/v1/namespaces/a/pods/exec/exec", true),
+        ("/api/v1/namespaces/attach", false),
+        ("/api/v1/namespaces/a/configmaps/log?follow=true", false),
     ] {
         assert_eq!(is_stream(&path.parse().unwrap()), stream, "{path}");
     }
