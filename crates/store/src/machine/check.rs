@@ -24,9 +24,8 @@ pub fn check_command(command: &Command) -> Result<(), StoreError> {
         return Err(StoreError::TooLarge { what: "command", size, limit: MAX_COMMAND_BYTES });
     }
     check_known(command)?;
-    if let Some(CommandKind::Txn(txn)) = &command.kind
-        && depth(txn) > MAX_TXN_DEPTH
-    {
+    // Not part of `check`, which `apply()` runs: all releases must apply a logged entry alike.
+    if command.txns().iter().any(|txn| depth(txn) > MAX_TXN_DEPTH) {
         let reason = format!("transactions are nested more than {MAX_TXN_DEPTH} deep");
         return Err(StoreError::Invalid(reason));
     }

@@ -501,8 +501,11 @@ fn deeply_nested_txn_is_rejected() {
         let bytes = prost::Message::encode_to_vec(&command);
         assert_eq!(<Command as prost::Message>::decode(&*bytes), Ok(command));
     }
-    let deeper = check_command(&nested(MAX_TXN_DEPTH + 1).into());
-    assert!(matches!(deeper, Err(StoreError::Invalid(_))), "{deeper:?}");
+    let batch = BatchRequest { txns: vec![nested(1), nested(MAX_TXN_DEPTH + 1)] };
+    for command in [Command::from(nested(MAX_TXN_DEPTH + 1)), CommandKind::Batch(batch).into()] {
+        let deeper = check_command(&command);
+        assert!(matches!(deeper, Err(StoreError::Invalid(_))), "{deeper:?}");
+    }
 }
 
 /// A single-key read takes no snapshot, so a commit can land between reading the record and the
