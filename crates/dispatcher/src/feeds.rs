@@ -2,7 +2,7 @@
 //! affected node, and the node's session then reads their current state from the cache. So a slow
 //! agent costs only a set of keys, and repeated changes to one object become one message.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -68,8 +68,10 @@ impl Feed {
 #[derive(Default)]
 struct State {
     nodes: HashMap<String, Arc<Feed>>,
-    /// For each object, the nodes whose pods reference it.
-    references: HashMap<ObjectKey, BTreeSet<String>>,
+    /// For each object, the feeds of the nodes whose pods reference it. They are keyed by
+    /// subscription ID, because a node's old and new subscription can overlap.
+    references: HashMap<ObjectKey, BTreeMap<u64, Arc<Feed>>>,
+    last_id: u64,
     routes: Routes,
 }
 
@@ -90,6 +92,7 @@ pub(crate) struct Feeds {
 /// A node's subscription to changes. Dropping it unsubscribes.
 pub(crate) struct Subscription {
     feeds: Arc<Feeds>,
+    id: u64,
     node: String,
     feed: Arc<Feed>,
     references: BTreeSet<ObjectKey>,
@@ -109,9 +112,12 @@ impl Feeds {
     /// Starts tracking changes for the node, replacing any earlier subscription.
     pub fn subscribe(self: &Arc<Self>, node: &str, without_services: bool) -> Subscription {
         let feed = Arc::new(Feed { without_services, ..Feed::default() });
-        self.state.lock().nodes.insert(node.to_owned(), Arc::clone(&feed));
+        let mut state = self.state.lock();
+        state.nodes.insert(node.to_owned(), Arc::clone(&feed));
+        state.last_id += 1;
         Subscription {
             feeds: Arc::clone(self),
+            id: state.last_id,
             node: node.to_owned(),
             feed,
             references: BTreeSet::new(),
@@ -178,8 +184,8 @@ impl Feeds {
         } else {
             let doomed = cleanup_node(object).and_then(|node| state.nodes.get(&node));
             doomed.into_iter().for_each(|feed| feed.mark(&key));
-            let nodes = state.references.get(&key).into_iter().flatten();
-            nodes.filter_map(|node| state.nodes.get(node)).for_each(|feed| feed.mark(&key));
+            let feeds = state.references.get(&key).into_iter().flat_map(BTreeMap::values);
+            feeds.for_each(|feed| feed.mark(&key));
         }
     }
 }
@@ -218,9 +224,13 @@ impl Subscription {
             return;
         }
         let mut state = self.feeds.state.lock();
-        forget(&mut state, &self.node, self.references.difference(&wanted));
+        forget(&mut state, self.id, self.references.difference(&wanted));
         for key in wanted.difference(&self.references) {
-            state.references.entry(key.clone()).or_default().insert(self.node.clone());
+            state
+                .references
+                .entry(key.clone())
+                .or_default()
+                .insert(self.id, Arc::clone(&self.feed));
         }
         drop(state);
         self.references = wanted;
@@ -236,11 +246,11 @@ pub(crate) fn cleanup_node(object: &Object) -> Option<String> {
     storage::data_to_remove(&volume).map(|data| data.node.to_owned())
 }
 
-fn forget<'a>(state: &mut State, node: &str, keys: impl Iterator<Item = &'a ObjectKey>) {
+fn forget<'a>(state: &mut State, id: u64, keys: impl Iterator<Item = &'a ObjectKey>) {
     for key in keys {
-        if let Some(nodes) = state.references.get_mut(key) {
-            nodes.remove(node);
-            if nodes.is_empty() {
+        if let Some(feeds) = state.references.get_mut(key) {
+            feeds.remove(&id);
+            if feeds.is_empty() {
                 state.references.remove(key);
             }
         }
@@ -253,8 +263,8 @@ impl Drop for Subscription {
         // A newer session of the node may have replaced this subscription.
         if state.nodes.get(&self.node).is_some_and(|feed| Arc::ptr_eq(feed, &self.feed)) {
             state.nodes.remove(&self.node);
-            forget(&mut state, &self.node, self.references.iter());
         }
+        forget(&mut state, self.id, self.references.iter());
     }
 }
 

@@ -134,3 +134,19 @@ async fn unsubscribe_cleans_up_but_keeps_newer_session() {
         "t"
     )));
 }
+
+#[tokio::test]
+async fn replaced_subscription_releases_only_its_own_references() {
+    let (registry, feeds, _guard) = registry().await;
+    let key = |name: &str| ObjectKey::new(&kinds::CONFIG_MAP, "default", name);
+    let mut old = feeds.subscribe("n1", false);
+    old.refer([key("old"), key("both")].into());
+    let mut new = feeds.subscribe("n1", false);
+    new.refer([key("both")].into());
+    old.refer([key("old")].into());
+    drop(old);
+    registry.create(config_map("both"), &WriteOptions::default()).await.unwrap();
+    until(new.feed(), "both").await;
+    drop(new);
+    assert!(feeds.state.lock().references.is_empty());
+}
