@@ -1,6 +1,5 @@
 #![allow(clippy::unwrap_used)]
 
-use k8s_openapi::api::autoscaling::v2::HorizontalPodAutoscalerSpec;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use quorate_registry::remote::{Aggregator, Availability};
 use serde_json::json;
@@ -243,4 +242,23 @@ fn tolerance_is_set_per_direction() {
     let tolerance = Tolerance::of(Some(&serde_json::from_value(behavior).unwrap()));
     let replicas = |total| proposal::propose_total(10, total, 100, 10, tolerance);
     assert_eq!([105, 60, 40].map(replicas), [11, 10, 4]);
+}
+
+#[test]
+fn rescale_reason_names_its_cause() {
+    let spec = HorizontalPodAutoscalerSpec { min_replicas: Some(2), ..spec(json!(null)) };
+    let cpu = json!({"type": "Resource",
+        "resource": {"name": "cpu", "target": {"type": "Utilization", "averageUtilization": 50}}});
+    let queue = json!({"type": "External",
+        "external": {"metric": {"name": "queue"}, "target": {"type": "Value", "value": "1"}}});
+    for (metric, current, desired, reason) in [
+        (&cpu, 2, 4, "cpu resource utilization (percentage of request) above target"),
+        (&queue, 2, 4, "external metric queue above target"),
+        (&queue, 4, 2, "All metrics below target"),
+        (&cpu, 30, 20, "Current number of replicas above Spec.MaxReplicas"),
+        (&cpu, 1, 2, "Current number of replicas below Spec.MinReplicas"),
+    ] {
+        let metric: MetricSpec = serde_json::from_value(metric.clone()).unwrap();
+        assert_eq!(rescale_reason(&spec, current, desired, &describe(&metric)), reason);
+    }
 }

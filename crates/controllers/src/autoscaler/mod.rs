@@ -13,8 +13,8 @@ use async_trait::async_trait;
 use jiff::Timestamp;
 use k8s_openapi::api::autoscaling::v2::{
     ContainerResourceMetricStatus, HorizontalPodAutoscaler, HorizontalPodAutoscalerCondition,
-    HorizontalPodAutoscalerStatus, MetricSpec, MetricStatus, MetricTarget, MetricValueStatus,
-    ResourceMetricStatus,
+    HorizontalPodAutoscalerSpec, HorizontalPodAutoscalerStatus, MetricSpec, MetricStatus,
+    MetricTarget, MetricValueStatus, ResourceMetricStatus,
 };
 use k8s_openapi::api::core::v1::{Container, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, Time};
@@ -55,6 +55,8 @@ struct ScaleTarget {
 /// The result of evaluating all metrics of an HPA.
 struct MetricsReading {
     proposal: Option<i32>,
+    /// Describes the metric that proposed the most replicas.
+    metric: String,
     statuses: Vec<MetricStatus>,
     /// Reason and message of the first metric that could not be read.
     failure: Option<(String, String)>,
@@ -131,13 +133,21 @@ impl Autoscalers {
             tolerance: Tolerance::of(autoscaler.spec.behavior.as_ref()),
         };
         let deadline = tokio::time::Instant::now() + READ_TIMEOUT;
-        let mut reading = MetricsReading { proposal: None, statuses: Vec::new(), failure: None };
+        let mut reading = MetricsReading {
+            proposal: None,
+            metric: String::new(),
+            statuses: Vec::new(),
+            failure: None,
+        };
         for metric in autoscaler.spec.metrics.as_deref().unwrap_or_default() {
             let measured = tokio::time::timeout_at(deadline, measure(metric, &adapter)).await;
             match measured.unwrap_or_else(|_| Err("the metrics adapter timed out".into())) {
                 Ok((replicas, status)) => {
                     reading.statuses.push(MetricStatus { type_: metric.type_.clone(), ..status });
-                    reading.proposal = reading.proposal.max(Some(replicas));
+                    if Some(replicas) > reading.proposal {
+                        reading.proposal = Some(replicas);
+                        reading.metric = describe(metric);
+                    }
                 }
                 Err(error) => {
                     // Clients match statuses to metrics by position.
@@ -160,11 +170,13 @@ impl Autoscalers {
         autoscaler: &HorizontalPodAutoscaler,
         scaled: &ScaleTarget,
         replicas: i32,
+        metric: &str,
     ) -> Result<(), ControllerError> {
         let mut value = scaled.value.clone();
         value["spec"]["replicas"] = replicas.into();
         self.context.update_value(value).await?;
-        let text = format!("New size: {replicas}; reason: resource utilization");
+        let reason = rescale_reason(&autoscaler.spec, scaled.replicas, replicas, metric);
+        let text = format!("New size: {replicas}; reason: {reason}");
         self.context.event(autoscaler, EventType::Normal, "SuccessfulRescale", &text);
         Ok(())
     }
@@ -231,13 +243,50 @@ impl Autoscalers {
         }
         status.desired_replicas = limited.replicas;
         if limited.replicas != current {
-            self.scale(autoscaler, &scaled, limited.replicas).await?;
+            self.scale(autoscaler, &scaled, limited.replicas, &reading.metric).await?;
             let mut memory = self.memory.lock();
             let memory = memory.entry(key.clone()).or_default();
             memory.changed(now.as_second(), limited.replicas - current);
             status.last_scale_time = Some(Time(now));
         }
         Ok(status)
+    }
+}
+
+/// Why the target is scaled from `current` to `desired` replicas.
+fn rescale_reason(
+    spec: &HorizontalPodAutoscalerSpec,
+    current: i32,
+    desired: i32,
+    metric: &str,
+) -> String {
+    if current > spec.max_replicas {
+        "Current number of replicas above Spec.MaxReplicas".to_owned()
+    } else if current < spec.min_replicas.unwrap_or(1) {
+        "Current number of replicas below Spec.MinReplicas".to_owned()
+    } else if desired > current {
+        format!("{metric} above target")
+    } else {
+        "All metrics below target".to_owned()
+    }
+}
+
+/// Names a metric in an event.
+fn describe(metric: &MetricSpec) -> String {
+    match (metric.type_.as_str(), &metric.pods, &metric.object, &metric.external) {
+        ("Pods", Some(source), ..) => format!("pods metric {}", source.metric.name),
+        ("Object", _, Some(source), _) => {
+            format!("{} metric {}", source.described_object.kind, source.metric.name)
+        }
+        ("External", .., Some(source)) => format!("external metric {}", source.metric.name),
+        _ => {
+            let Some((name, target, container)) = source(metric) else { return String::new() };
+            let scope = if container.is_some() { "container resource" } else { "resource" };
+            match target.average_utilization {
+                Some(_) => format!("{name} {scope} utilization (percentage of request)"),
+                None => format!("{name} {scope}"),
+            }
+        }
     }
 }
 
