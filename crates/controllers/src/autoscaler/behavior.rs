@@ -27,6 +27,8 @@ pub(super) struct LimitedScale {
     pub replicas: i32,
     /// Reason and message, when the proposal was limited.
     pub why: Option<(&'static str, String)>,
+    /// Whether a stabilization window, and nothing else, limited the proposal.
+    pub stabilized: bool,
 }
 
 fn default_rules(policies: &[(&str, i32)]) -> HPAScalingRules {
@@ -102,7 +104,8 @@ impl ScalingHistory {
             let text = "the desired replica count is less than the minimum replica count";
             why = Some(("TooFewReplicas", text.to_owned()));
         }
-        LimitedScale { replicas, why }
+        let stabilized = stable != proposed && bounded == stable && replicas == bounded;
+        LimitedScale { replicas, why, stabilized }
     }
 
     /// Scales up only to the lowest proposal in the scale-up window, and down only to the highest

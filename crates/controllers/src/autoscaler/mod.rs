@@ -228,7 +228,7 @@ impl Autoscalers {
             memory.limit(&autoscaler.spec, current, proposed, now.as_second())
         };
         match &limited.why {
-            Some((reason, text)) if reason.ends_with("Stabilized") => {
+            Some((reason, text)) if limited.stabilized => {
                 set(&mut status, "AbleToScale", "True", reason, text, now);
                 no_limit(&mut status, now);
             }
