@@ -1,8 +1,8 @@
-//! Network helpers shared by clients and servers: whether a failed call is safe to retry and when, whether
-//! an unresponsive server's host is up, whether an HTTP request is cross-origin, and how a server
-//! severs a connection.
+//! Network helpers shared by clients and servers: retry classification, backoff, host reachability
+//! probes, cross-origin checks, HTTP/1.1 client connections, and connections that can be severed.
 
 mod backoff;
+pub mod http1;
 mod origin;
 mod probe;
 mod retry;

@@ -5,6 +5,7 @@ mod route;
 mod tls;
 mod tunnel;
 
+use std::future::pending;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -12,10 +13,9 @@ use axum::http::Request;
 use axum::http::header::{ACCEPT, CONTENT_TYPE, HOST};
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorate_dispatcher::{Shared, streams};
+use quorate_net_util::http1::{self, ConnectionGuard, SendRequest};
 use quorate_proto::v1;
 use quorate_registry::Registry;
 use quorate_registry::remote::{Remote, Target};
@@ -26,7 +26,6 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_util::either::Either;
-use tokio_util::task::AbortOnDropHandle;
 
 use self::route::Route;
 pub(crate) use self::route::{Endpoint, ready_endpoints};
@@ -65,7 +64,7 @@ struct HttpConnection {
     endpoint: Endpoint,
     sender: SendRequest<Full<Bytes>>,
     last_used: Instant,
-    _driver: AbortOnDropHandle<()>,
+    _guard: ConnectionGuard,
 }
 
 impl Outbound {
@@ -139,14 +138,10 @@ impl Outbound {
 
     async fn open(&self, target: &Target, route: &Route) -> Result<HttpConnection, String> {
         let (stream, endpoint) = self.dial_any(route, &tls::connector(target, None)?).await?;
-        let handshake = Box::pin(http1::handshake::<_, Full<Bytes>>(TokioIo::new(stream)));
-        let (sender, driver) = handshake.await.map_err(text)?;
-        // Task "outbound connection": if it fails, so does the request in flight.
-        let driver = tokio::spawn(async move {
-            let _ = driver.await;
-        });
-        let (target, _driver) = (target.clone(), AbortOnDropHandle::new(driver));
-        Ok(HttpConnection { target, endpoint, sender, last_used: Instant::now(), _driver })
+        let (sender, _guard) =
+            Box::pin(http1::connect_until(stream, pending())).await.map_err(text)?;
+        let target = target.clone();
+        Ok(HttpConnection { target, endpoint, sender, last_used: Instant::now(), _guard })
     }
 
     /// Takes an idle connection to an endpoint that is still ready.

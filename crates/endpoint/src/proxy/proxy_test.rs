@@ -2,6 +2,7 @@ use std::path::Path;
 
 use axum::http::StatusCode;
 use quorate_client::{Client, ClientOptions};
+use quorate_net_util::http1;
 use quorate_pki::{CertificateAuthority, Profile, Tls, save_bundle};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
@@ -63,9 +64,7 @@ fn caller(dir: &Path, identity: Option<Tls>) -> Tls {
 
 async fn call(address: &str, tls: &Tls, method: &str) -> Result<(StatusCode, String), BoxError> {
     let stream = tls.connect_http1("127.0.0.1", TcpStream::connect(address).await?).await?;
-    let (mut sender, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    tokio::spawn(connection);
+    let mut sender = http1::connect(stream).await?;
     let request = Request::builder().method(method).uri("/api/v1/namespaces");
     let request = request.header("authorization", "Bearer t").body(Body::empty())?;
     let (head, body) = sender.send_request(request).await?.into_parts();

@@ -7,12 +7,10 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use axum::body::Body;
-use hyper::client::conn::http1::{SendRequest, handshake};
-use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use quorate_client::{Health, MasterState, Monitor};
 use quorate_net_util::Severable;
-use tokio::io::{AsyncRead, AsyncWrite};
+use quorate_net_util::http1::{self, SendRequest};
 use tokio::sync::Semaphore;
 
 use super::buffer;
@@ -113,10 +111,13 @@ impl Upstream {
             is_abandoned(&monitor, &master).await;
             "the master has failed".to_owned()
         });
-        let Some(tls) = tls else { return start(stream).await.map_err(|error| failed(&error)) };
+        let Some(tls) = tls else {
+            return http1::connect(stream).await.map_err(|error| failed(&error));
+        };
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let secured = Box::pin(tls.connect_http1(host.trim_matches(['[', ']']), stream));
-        start(secured.await.map_err(|error| failed(&error))?).await.map_err(|error| failed(&error))
+        let stream = secured.await.map_err(|error| failed(&error))?;
+        http1::connect(stream).await.map_err(|error| failed(&error))
     }
 }
 
@@ -138,13 +139,4 @@ async fn is_abandoned(monitor: &Monitor, master: &str) {
         }
         return;
     }
-}
-
-async fn start(
-    stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-) -> hyper::Result<SendRequest<Body>> {
-    let (sender, connection) = handshake(TokioIo::new(stream)).await?;
-    // Task "master connection": ends when its sender and response are dropped, and they see its errors.
-    tokio::spawn(connection.with_upgrades());
-    Ok(sender)
 }

@@ -9,8 +9,7 @@ use bytes::Bytes;
 use http::header::{ACCEPT, CONTENT_TYPE, HOST};
 use http::{Method, Request, StatusCode};
 use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::client::conn::http1::{self, SendRequest};
-use hyper_util::rt::TokioIo;
+use quorate_net_util::http1::{self, SendRequest};
 use quorate_testkit::Certificates;
 use quorate_tools::tls::Connector;
 use serde_json::Value;
@@ -86,11 +85,7 @@ impl Client {
                 return Ok(connection);
             }
         }
-        let stream = TokioIo::new(self.tls.connect(&self.url).await?);
-        let (connection, driver) = http1::handshake(stream).await?;
-        // Task "bench connection": when it fails, so does the request on it.
-        tokio::spawn(driver);
-        Ok(connection)
+        Ok(http1::connect(self.tls.connect(&self.url).await?).await?)
     }
 
     fn idle(&self) -> MutexGuard<'_, Vec<Connection>> {

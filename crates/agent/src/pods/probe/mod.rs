@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{
     Container, ExecAction, GRPCAction, HTTPGetAction, LifecycleHandler, Probe, TCPSocketAction,
 };
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use nix::errno::Errno;
+use quorate_net_util::http1;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -396,17 +396,7 @@ async fn request(
         request = request.header(&header.name, &header.value);
     }
     let request = request.body(String::new()).map_err(|e| e.to_string())?;
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
-        .await
-        .map_err(|e| e.to_string())?;
-    let mut answer = std::pin::pin!(sender.send_request(request));
-    let answer = tokio::select! {
-        biased;
-        answer = &mut answer => answer,
-        // The server closed the connection, but its response may have arrived first.
-        _ = connection => answer.await,
-    };
-    let status = answer.map_err(|e| e.to_string())?.status();
+    let status = http1::response_head(stream, request).await.map_err(|e| e.to_string())?.status();
     if (200..400).contains(&status.as_u16()) {
         Ok(())
     } else {

@@ -17,12 +17,11 @@ use axum::http::request::Parts;
 use axum::http::uri::PathAndQuery;
 use axum::http::{HeaderMap, HeaderValue, Method, Request, StatusCode};
 use axum::response::Response;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, APIServiceSpec};
 use parking_lot::Mutex;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use quorate_net_util::http1;
 use quorate_objects::kinds;
 use quorate_registry::remote::{Aggregator, Availability, Destination, FRONT_PROXY_SECRET, Target};
 use quorate_serve::auth::{MASTERS, User};
@@ -197,18 +196,17 @@ impl Rest {
         request.headers_mut().insert(HOST, host);
         let identity = self.front_proxy_identity()?;
         let stream = self.outbound.connect(&backend.target, Some(identity)).await?;
-        let (mut sender, connection) =
-            http1::handshake::<_, Body>(TokioIo::new(stream)).await.map_err(text)?;
         let cancel = self.cancel.clone();
-        // Task "aggregated request": ends when the response is complete or the caller is dropped.
-        let task = AbortOnDropHandle::new(tokio::spawn(async move {
-            let _ = cancel.run_until_cancelled(tokio::time::timeout(limit, connection)).await;
-        }));
+        let stop = async move {
+            cancel.run_until_cancelled(tokio::time::sleep(limit)).await;
+        };
+        let (mut sender, guard) =
+            Box::pin(http1::connect_until(stream, stop)).await.map_err(text)?;
         let (head, body) = sender.send_request(request).await.map_err(text)?.into_parts();
         let mut response = Response::new(Body::new(body));
         *response.status_mut() = head.status;
         *response.headers_mut() = headers::for_client(&head.headers);
-        Ok(response_body::attach_guard(response, task))
+        Ok(response_body::attach_guard(response, guard))
     }
 
     /// GETs a JSON document with the control plane's identity. `suffix` is the path after

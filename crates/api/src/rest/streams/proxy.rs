@@ -1,6 +1,8 @@
 //! HTTP reverse proxy for the `proxy` subresource of pods and Services. Requests reach the pod
 //! through the port-forward relay.
 
+use std::future::pending;
+
 use axum::body::Body;
 use axum::http::header::{
     AUTHORIZATION, CONNECTION, CONTENT_SECURITY_POLICY, COOKIE, HOST, LOCATION,
@@ -9,15 +11,13 @@ use axum::http::header::{
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, Version};
 use axum::response::{IntoResponse as _, Response};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{Pod, Service};
+use quorate_net_util::http1;
 use quorate_objects::kinds;
 use quorate_pod_streams::PodStream;
 use quorate_registry::Consistency;
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use quorate_serve::response_body;
-use tokio_util::task::AbortOnDropHandle;
 
 use super::hold;
 use crate::outbound::{Endpoint, Tunnel, ready_endpoints};
@@ -130,14 +130,9 @@ impl Call {
         let (permit, cancel) = (self.session_permit()?, self.rest.cancel.clone());
         let pod = within("nothing was changed", self.pod_port()).await?;
         let (tunnel, mut failed) = Tunnel::new(pod);
-        let (mut sender, connection) = http1::handshake::<_, Body>(TokioIo::new(tunnel))
-            .await
-            .map_err(StatusError::internal)?;
-        let serve = async move {
-            let _ = connection.await;
-        };
-        // Task "proxied request": ends when the response is complete or the caller is dropped.
-        let task = AbortOnDropHandle::new(tokio::spawn(hold(permit, cancel, serve)));
+        let stop = hold(permit, cancel, pending());
+        let (mut sender, guard) =
+            http1::connect_until(tunnel, stop).await.map_err(StatusError::internal)?;
         let answer = sender.send_request(request).await.map_err(|error| {
             let reason = failed.try_recv().unwrap_or_else(|_| error.to_string());
             unavailable(format!("error trying to reach service: {reason}"))
@@ -145,7 +140,7 @@ impl Call {
         let (mut head, body) = answer.into_parts();
         head.version = Version::default();
         for_client(&mut head.headers, base);
-        Ok(response_body::attach_guard(Response::from_parts(head, Body::new(body)), task))
+        Ok(response_body::attach_guard(Response::from_parts(head, Body::new(body)), guard))
     }
 }
 

@@ -7,13 +7,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::Empty;
 use hyper::body::Incoming;
-use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::{CONTENT_LENGTH, HOST, HeaderValue, ORIGIN, TRANSFER_ENCODING};
 use hyper::{Request, Response, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
 use quorate_client::Body;
+use quorate_net_util::http1::{self, SendRequest};
 use quorate_pki::LiveTls;
-use tokio::io::{AsyncRead, AsyncWrite, copy_bidirectional};
+use tokio::io::copy_bidirectional;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
@@ -89,21 +89,11 @@ impl Upgrader {
             Some(tls) => {
                 // Files that are being replaced leave the current certificates in use.
                 let _ = tls.reload();
-                handshake(tls.current().connect_http1(host, stream).await?).await?
+                http1::connect(tls.current().connect_http1(host, stream).await?).await
             }
-            None => handshake(stream).await?,
+            None => http1::connect(stream).await,
         };
+        let sender = sender.map_err(io::Error::other)?;
         Ok((sender, HeaderValue::from_str(authority.as_str()).map_err(io::Error::other)?))
     }
-}
-
-async fn handshake<S>(stream: S) -> io::Result<Sender>
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let (sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(io::Error::other)?;
-    // Task "upgrade handshake": ends with the response; its failure is the request's.
-    tokio::spawn(connection.with_upgrades());
-    Ok(sender)
 }
