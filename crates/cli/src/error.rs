@@ -2,6 +2,9 @@
 
 use std::io;
 
+use quorate_client::{ClientError, Code};
+use quorate_pki::Refusal;
+
 /// Why a command failed. Its text is what goes to standard error.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
@@ -58,6 +61,12 @@ impl CliError {
     }
 }
 
+/// Whether a master refused the client certificate as revoked. Masters report every [`Refusal`]
+/// with the same code and reason, so only the message identifies it.
+pub(crate) fn is_revoked(error: &ClientError) -> bool {
+    error.code == Code::Unauthenticated && error.message.contains(&Refusal::Revoked.to_string())
+}
+
 impl From<io::Error> for CliError {
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
@@ -74,8 +83,8 @@ impl From<serde_json::Error> for CliError {
     }
 }
 
-impl From<quorate_client::ClientError> for CliError {
-    fn from(error: quorate_client::ClientError) -> Self {
+impl From<ClientError> for CliError {
+    fn from(error: ClientError) -> Self {
         // Nobody answered, or nobody knows: the client's message tells the whole story.
         if !error.tried.is_empty() || error.outcome_unknown() {
             return Self::Local(error.message);

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 use crate::commands::cluster::purge::purge_node;
 use crate::context::Context;
 use crate::duration;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, is_revoked};
 use crate::local::file::{FILE, write_atomically};
 use crate::machine::{
     Directories, Installed, LEFT_MARKER, SETTINGS_FILE, Unit, empty_data_dir, keys, remove_file,
@@ -223,9 +223,7 @@ async fn find_member(context: &Context, installed: &Installed) -> Result<(bool, 
 async fn leave_step(client: &Client, delete: bool) -> Result<Vec<String>> {
     match client.leave(delete).await {
         Ok(pods) => Ok(pods),
-        Err(error) if error.code == Code::Unauthenticated && error.message.contains("revoked") => {
-            Ok(Vec::new())
-        }
+        Err(error) if is_revoked(&error) => Ok(Vec::new()),
         Err(error) if [Code::Unimplemented, Code::PermissionDenied].contains(&error.code) => {
             Err(CliError::local(format!(
                 "{}; if the masters run an older release, use `quorate drain` and `quorate delete \

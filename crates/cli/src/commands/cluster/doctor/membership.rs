@@ -62,7 +62,7 @@ fn is_excluded(name: &str, masters: &[Master]) -> bool {
     if masters.iter().any(|master| master.reachable) {
         return masters.iter().all(|master| master.name != name);
     }
-    masters.iter().any(|master| master.error.contains("revoked"))
+    masters.iter().any(|master| master.rejects_as_revoked)
 }
 
 #[cfg(test)]

@@ -10,10 +10,9 @@ fn a_revoked_node_must_join_again() {
 
 #[test]
 fn a_master_is_excluded_only_when_the_others_say_so() {
-    let m1 = |error: &str| {
-        let (reachable, error) = (error.is_empty(), error.to_owned());
-        [Master { name: "m1".into(), reachable, error, ..Master::default() }]
+    let m1 = |reachable, rejects_as_revoked| {
+        [Master { name: "m1".into(), reachable, rejects_as_revoked, ..Master::default() }]
     };
-    assert!(is_excluded("m2", &m1("")) && is_excluded("m2", &m1("it has been revoked")));
-    assert!(!is_excluded("m1", &m1("")) && !is_excluded("m2", &m1("connection refused")));
+    assert!(is_excluded("m2", &m1(true, false)) && is_excluded("m2", &m1(false, true)));
+    assert!(!is_excluded("m1", &m1(true, false)) && !is_excluded("m2", &m1(false, false)));
 }

@@ -23,8 +23,8 @@ use crate::local::process;
 use crate::output::print;
 use crate::resource;
 pub(super) use render::bytes;
-use report::MasterResponse;
 pub(super) use report::{Master, Report};
+use report::{MasterResponse, no_response};
 
 /// Timeout for a status request to one master.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -131,7 +131,8 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
     let agents = agents.collect::<Vec<_>>();
     let mut report = report::build(&file.folder, asked, &agents, &nodes, &pods);
     if let Some(MasterResponse { entry, answer, .. }) = floating {
-        api_address::add(&mut report, entry.url, answer.map(|status| status.name));
+        let name = answer.map(|status| status.name).map_err(|error| error.message);
+        api_address::add(&mut report, entry.url, name);
     }
     Ok(report)
 }
@@ -155,10 +156,8 @@ async fn ask_all(entries: Vec<MasterEntry>, tls: Option<&Tls>) -> Vec<MasterResp
 async fn ask(entry: MasterEntry, tls: Option<&Tls>) -> MasterResponse {
     let status = async { client(&entry.url, tls)?.statuses().await.remove(0).1 };
     // Twice the timeout: a limit on everything, whatever a connection does.
-    let answer = match timeout(2 * STATUS_TIMEOUT, status).await {
-        Ok(answer) => answer.map_err(|error| error.message),
-        Err(_) => Err("request timed out".into()),
-    };
+    let answer = timeout(2 * STATUS_TIMEOUT, status).await;
+    let answer = answer.unwrap_or_else(|_| Err(no_response("request timed out")));
     let pid = process::find(entry.pid.unwrap_or_default(), &entry.data_dir);
     MasterResponse { entry, pid, learner: false, answer, probe: None }
 }

@@ -139,10 +139,10 @@ pub fn problems(
             ));
         }
     }
-    for node in nodes.iter().filter(|node| !node.status.starts_with("Ready")) {
+    for node in nodes.iter().filter(|node| !node.ready) {
         let name = &node.name;
         let advice = match node.pid {
-            _ if node.message == "the node is shutting down" => {
+            _ if node.shutting_down => {
                 "wait for its reboot, or on its machine start Docker or run `quorate shutdown --cancel`"
                     .to_owned()
             }

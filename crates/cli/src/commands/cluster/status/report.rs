@@ -4,14 +4,15 @@
 use std::path::Path;
 
 use quorate_client::v1::{Member, ProbeResponse, StatusResponse};
-use quorate_client::{MasterEntry, NodeEntry, Object};
-use quorate_objects::pod_network;
+use quorate_client::{ClientError, Code, MasterEntry, NodeEntry, Object};
+use quorate_objects::{node, pod_network};
 use serde::Serialize;
 
 use super::api_address::ApiAddress;
 use super::health;
 use super::problems::{problems, warnings};
 use crate::commands::cluster::network::diagnosis::{self, Notice, Severity};
+use crate::error::is_revoked;
 use crate::json::{self, text};
 
 /// A master and its response to the status request.
@@ -20,7 +21,7 @@ pub struct MasterResponse {
     pub pid: Option<u32>,
     /// Has it no vote?
     pub learner: bool,
-    pub answer: Result<StatusResponse, String>,
+    pub answer: Result<StatusResponse, ClientError>,
     /// `None` when it was not probed, or cannot be.
     pub probe: Option<ProbeResponse>,
 }
@@ -31,6 +32,11 @@ impl MasterResponse {
         let name = self.answer.as_ref().map_or(&self.entry.name, |status| &status.name);
         *name == member.name
     }
+}
+
+/// The error of a master that did not respond.
+pub fn no_response(message: &str) -> ClientError {
+    ClientError::new(Code::Unavailable, "Unreachable", message)
 }
 
 /// The members of the cluster as the newest answer has them: the leader's, if there is one.
@@ -71,7 +77,7 @@ fn current(mut asked: Vec<MasterResponse>) -> Vec<MasterResponse> {
         let answered = asked.iter().position(|one| one.is(&member) && one.answer.is_ok());
         let found = answered.or_else(|| asked.iter().position(|one| one.is(&member)));
         let found = found.map(|at| asked.remove(at));
-        let answer = Err("a different master responds at its URL".to_owned());
+        let answer = Err(no_response("a different master responds at its URL"));
         let mut one = found.unwrap_or(MasterResponse {
             entry: entry(&member),
             pid: None,
@@ -133,6 +139,9 @@ pub struct Master {
     pub serving: bool,
     /// Why it is not reachable, or not serving.
     pub error: String,
+    /// Whether it refuses the caller's certificate as revoked.
+    #[serde(skip)]
+    pub rejects_as_revoked: bool,
     /// The masters that do not answer this one.
     pub unreachable_peers: Vec<String>,
     /// Its release; empty when it does not answer.
@@ -168,8 +177,8 @@ impl Master {
             let known = member.and_then(|member| member.lag);
             Some(known.unwrap_or_else(|| leader.last_index.saturating_sub(status.last_index)))
         };
-        let error =
-            master.answer.as_ref().err().cloned().or_else(|| health::failure(master, leader));
+        let failed = master.answer.as_ref().err();
+        let error = failed.map(ToString::to_string).or_else(|| health::failure(master, leader));
         Self {
             name: master.entry.name.clone(),
             role: status.map(|s| s.role.clone()).unwrap_or_default(),
@@ -178,6 +187,7 @@ impl Master {
             reachable: status.is_some(),
             serving: error.is_none() && leader.is_some(),
             error: error.unwrap_or_default(),
+            rejects_as_revoked: failed.is_some_and(is_revoked),
             unreachable_peers: master.probe.iter().flat_map(|p| p.unreachable.clone()).collect(),
             version: status.map(|s| s.version.clone()).unwrap_or_default(),
             newest_cluster_version: status.map_or(0, |s| s.newest_cluster_version.max(1)),
@@ -207,6 +217,10 @@ pub struct Node {
     pub name: String,
     /// As `get nodes` shows it: "Ready", "NotReady,SchedulingDisabled", …
     pub status: String,
+    #[serde(skip)]
+    pub ready: bool,
+    #[serde(skip)]
+    pub shutting_down: bool,
     pub message: String,
     pub address: String,
     /// The release of its agent.
@@ -253,7 +267,7 @@ pub fn build(
     // Without a quorum the conditions cannot be updated.
     let notices = if quorum { diagnose(&mut rows, nodes) } else { Vec::new() };
     let nodes = rows;
-    let ready = nodes.iter().filter(|node| node.status.starts_with("Ready")).count();
+    let ready = nodes.iter().filter(|node| node.ready).count();
     let mut problems = problems(dir, &masters, &nodes, quorum, leader);
     problems.extend(diagnosis::lines(&notices, Severity::Problem));
     let mut warnings = warnings(&answers, &masters, cluster_version);
@@ -331,6 +345,8 @@ fn node_rows(agents: &[(NodeEntry, Option<u32>)], nodes: &[Object], pods: &[Obje
         Node {
             name: object.name.clone(),
             status,
+            ready: is_ready,
+            shutting_down: ready.is_some_and(|c| text(c, "/reason") == node::SHUTDOWN),
             message: if is_ready { String::new() } else { message.to_owned() },
             address: internal.map(|a| text(a, "/address").to_owned()).unwrap_or_default(),
             version: text(&object.value, "/status/nodeInfo/kubeletVersion")

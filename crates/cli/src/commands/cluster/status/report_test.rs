@@ -1,9 +1,10 @@
+use quorate_pki::Refusal;
 use serde_json::json;
 
 use super::*;
 
 /// One that `quorate up` has started.
-fn master(name: &str, answer: Result<StatusResponse, String>) -> MasterResponse {
+fn master(name: &str, answer: Result<StatusResponse, ClientError>) -> MasterResponse {
     let (url, data_dir) = (format!("http://{name}"), format!("/c/{name}/data").into());
     let entry = MasterEntry { name: name.into(), url, data_dir, ..MasterEntry::default() };
     MasterResponse { entry, pid: None, learner: false, answer, probe: None }
@@ -32,7 +33,7 @@ fn alive(name: &str, role: &str) -> MasterResponse {
 }
 
 fn dead(name: &str) -> MasterResponse {
-    master(name, Err("connection refused".into()))
+    master(name, Err(no_response("connection refused")))
 }
 
 fn report(masters: Vec<MasterResponse>) -> Report {
@@ -241,6 +242,33 @@ fn a_process_of_hollow_nodes_is_no_node() {
     assert!(runs(&process, "hollow-1") && !runs(&process, "hollow") && !runs(&process, "n1"));
     let node = NodeEntry { hollow: 0, ..process };
     assert!(runs(&node, "hollow") && !runs(&node, "hollow-1"));
+}
+
+#[test]
+fn revocation_is_told_apart_from_other_failures() {
+    let rejects = |code, refusal: Refusal| {
+        let error = ClientError::new(code, "Unauthorized", refusal.to_string());
+        Master::new(&master("m1", Err(error)), None).rejects_as_revoked
+    };
+    assert!(rejects(Code::Unauthenticated, Refusal::Revoked));
+    assert!(!rejects(Code::Unauthenticated, Refusal::Expired));
+    assert!(!rejects(Code::Unavailable, Refusal::Revoked));
+}
+
+#[test]
+fn a_shutdown_is_recognized_by_its_reason() {
+    let ready = json!({"type": "Ready", "status": "False", "reason": node::SHUTDOWN});
+    let object = Object {
+        api_version: "v1".into(),
+        kind: "Node".into(),
+        namespace: String::new(),
+        name: "n1".into(),
+        uid: String::new(),
+        revision: 1,
+        value: json!({"status": {"conditions": [ready]}}),
+    };
+    let r = build(Path::new("/c"), vec![alive("m1", "leader")], &[], &[object], &[]);
+    assert!(r.problems[0].contains("wait for its reboot"), "{:?}", r.problems);
 }
 
 #[test]
