@@ -66,6 +66,12 @@ impl<S: Copy + Ord + Display> Comparison<S> {
         self.metrics[at].values.entry(system).or_default().push(value);
     }
 
+    /// Whether nothing has been recorded.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.metrics.is_empty()
+    }
+
     /// The subject's advantage over `other` in each metric that both have.
     #[must_use]
     pub fn advantages(&self, other: S) -> Vec<(String, f64)> {
@@ -99,7 +105,6 @@ impl<S: Copy + Ord + Display> Comparison<S> {
         let versions: BTreeMap<_, _> =
             self.versions.iter().map(|(system, version)| (system.to_string(), version)).collect();
         json!({
-            "processors": std::thread::available_parallelism().map_or(0, usize::from),
             "versions": versions,
             "figures": self.metrics.iter().map(figure).collect::<Vec<_>>(),
         })

@@ -1,6 +1,7 @@
 //! Utilities shared by the demo and the benchmarks.
 
 pub mod comparison;
+pub mod driver;
 pub mod masters;
 pub mod processes;
 pub mod report;

@@ -1,11 +1,11 @@
 //! Benchmark report: results against their targets, as a Markdown table and as JSON.
 
 use std::fmt;
-use std::path::Path;
 
-use anyhow::{Context as _, Result};
 use quorate_metrics::percentile;
 use serde_json::{Value, json};
+
+use crate::driver::Results;
 
 /// The bound on a result.
 #[derive(Clone, Copy, Debug)]
@@ -72,25 +72,13 @@ pub struct Report {
     pub rows: Vec<Row>,
 }
 
-impl Report {
-    /// Prints the table, and writes the JSON to `file`. Does nothing if there are no results.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
-    pub fn publish(&self, bench: &str, file: Option<&Path>) -> Result<()> {
-        if self.rows.is_empty() {
-            return Ok(());
-        }
-        print!("{self}");
-        let Some(file) = file else { return Ok(()) };
-        std::fs::write(file, format!("{:#}\n", self.to_json(bench)))
-            .with_context(|| format!("failed to write {}", file.display()))
+impl Results for Report {
+    fn is_empty(&self) -> bool {
+        self.rows.is_empty()
     }
 
-    fn to_json(&self, bench: &str) -> Value {
-        let results: Vec<Value> = self.rows.iter().map(Row::to_json).collect();
-        let processors = std::thread::available_parallelism().map_or(0, usize::from);
-        json!({"bench": bench, "processors": processors, "results": results})
+    fn to_json(&self) -> Value {
+        json!({"results": self.rows.iter().map(Row::to_json).collect::<Vec<_>>()})
     }
 }
 

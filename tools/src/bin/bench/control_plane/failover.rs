@@ -8,9 +8,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::time::timeout;
 
-use crate::control_plane::{ControlPlane, PodApi};
-use crate::http::Client;
-use crate::poll;
+use super::http::Client;
+use super::interface::{ControlPlane, PodApi};
+use super::poll;
 
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(120);
 /// A request that reached a master without a leader can hang for seconds, so another one is sent

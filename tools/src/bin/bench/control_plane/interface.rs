@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::http::Client;
+use super::http::Client;
 
 /// Timeout of each phase of the benchmark.
 pub const PHASE_TIMEOUT: Duration = Duration::from_secs(600);

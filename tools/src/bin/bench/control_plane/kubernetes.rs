@@ -11,11 +11,11 @@ use quorate_tools::processes::version;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::control_plane::{
+use super::http::Client;
+use super::interface::{
     ControlPlane, Master, NODE_CPUS, NODE_MEMORY_MIB, NODE_PODS, STARTUP_TIMEOUT, Stage,
 };
-use crate::http::Client;
-use crate::{load, rest};
+use super::{load, rest};
 
 /// Flags of the scheduler and the controller manager. The default client limits (50 and 20 requests
 /// per second) would be the bottleneck. Lease timings are the defaults.

@@ -8,9 +8,9 @@ use futures::future::try_join_all;
 use futures::stream::{FuturesUnordered, TryStreamExt as _};
 use quorate_testkit::wait_for;
 
-use crate::control_plane::{ControlPlane, Master, PHASE_TIMEOUT, PodApi as _, Stage};
-use crate::http::Client;
-use crate::poll;
+use super::http::Client;
+use super::interface::{ControlPlane, Master, PHASE_TIMEOUT, PodApi as _, Stage};
+use super::poll;
 
 /// How long a failing creation is repeated, and a pod of the warm-up may wait for a node.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);

@@ -2,9 +2,9 @@
 //! Kubernetes control-plane machines and three Nomad servers. They run in turn on loopback, with
 //! mTLS and the same HTTP client. It measures pod throughput, CPU time, memory and failover time.
 
-mod control_plane;
 mod failover;
 mod http;
+mod interface;
 mod kubernetes;
 mod load;
 mod msgpack;
@@ -20,20 +20,16 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, bail, ensure};
-use clap::Parser;
 use quorate_testkit::process;
 use quorate_tools::comparison::Comparison;
+use quorate_tools::driver::{self, JsonOption, Results, VersusOption};
 use quorate_tools::processes::{Processes, version};
-use quorate_tools::until_interrupted;
+use serde_json::Value;
 
-use control_plane::{ControlPlane, NODE_PODS};
+use interface::{ControlPlane, NODE_PODS};
 use kubernetes::Kubernetes;
 use nomad::Nomad;
 use quorate::Quorate;
-
-/// The client shares the CPUs with the servers, so it should be cheap.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Pause before memory is read, in which background work of the previous phase ends.
 const SETTLE: Duration = Duration::from_secs(3);
@@ -60,9 +56,8 @@ impl fmt::Display for System {
     }
 }
 
-/// Compares Quorate's control plane with those of Kubernetes and Nomad.
-#[derive(Debug, Parser)]
-struct Args {
+#[derive(Debug, clap::Args)]
+pub struct Args {
     /// Systems to measure
     #[arg(
         long,
@@ -71,9 +66,8 @@ struct Args {
         default_value = "kubernetes,nomad,quorate"
     )]
     only: Vec<System>,
-    /// Also measure this other `quorate` binary, as the column "versus"
-    #[arg(long, value_name = "BINARY")]
-    versus: Option<PathBuf>,
+    #[command(flatten)]
+    versus: VersusOption,
     /// Number of simulated nodes
     #[arg(long, default_value = "1000")]
     nodes: NonZero<usize>,
@@ -86,30 +80,56 @@ struct Args {
     /// Number of rounds; each starts every system afresh
     #[arg(long, default_value = "1")]
     rounds: NonZero<usize>,
-    /// File for the results, as JSON
-    #[arg(long, value_name = "FILE")]
-    json: Option<PathBuf>,
+    #[command(flatten)]
+    json: JsonOption,
 }
 
 impl Args {
     /// The Quorate binary behind a column.
     fn binary(&self, system: System) -> Result<PathBuf> {
-        let Some(other) = self.versus.as_ref().filter(|_| system == System::Versus) else {
-            return process::binary();
-        };
-        other.canonicalize().with_context(|| format!("--versus {}", other.display()))
+        match self.versus.binary()? {
+            Some(other) if system == System::Versus => Ok(other),
+            _ => process::binary(),
+        }
     }
 }
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let args = Args::parse();
+/// The comparison, with the size of the load.
+struct Report {
+    nodes: usize,
+    pods: usize,
+    clients: usize,
+    figures: Comparison<System>,
+}
+
+impl Results for Report {
+    fn is_empty(&self) -> bool {
+        self.figures.is_empty()
+    }
+
+    fn to_json(&self) -> Value {
+        let mut json = self.figures.to_json();
+        json["nodes"] = self.nodes.into();
+        json["pods"] = self.pods.into();
+        json["clients"] = self.clients.into();
+        json
+    }
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { nodes, pods, clients, figures } = self;
+        write!(f, "{pods} pods, {nodes} nodes, {clients} clients\n\n{figures}")
+    }
+}
+
+pub async fn run(args: &Args) -> Result<()> {
     let (nodes, pods) = (args.nodes.get(), args.pods.get());
     // The failover test creates pods too.
     let capacity = nodes.saturating_mul(NODE_PODS - 10);
     ensure!(pods <= capacity, "--pods {pods}: {nodes} nodes take at most {capacity} pods");
     let mut versions = BTreeMap::new();
-    for system in args.only.iter().copied().chain(args.versus.as_ref().map(|_| System::Versus)) {
+    for system in args.only.iter().copied().chain(args.versus.binary()?.map(|_| System::Versus)) {
         let version = match system {
             System::Kubernetes => kubernetes::versions().await?,
             System::Nomad => version(&nomad::program()?).await?,
@@ -117,21 +137,10 @@ async fn main() -> Result<()> {
         };
         versions.insert(system, version);
     }
-    let mut results = Comparison::new(System::Quorate, versions);
-    let start = Instant::now();
-    let outcome = until_interrupted(Box::pin(run_rounds(&args, &mut results))).await;
-    // What was measured before a failure is reported too.
-    println!("{pods} pods, {nodes} nodes, {} clients\n\n{results}", args.clients);
-    println!("{:.0} s in total", start.elapsed().as_secs_f64());
-    if let Some(file) = &args.json {
-        let mut json = results.to_json();
-        for (name, size) in [("nodes", nodes), ("pods", pods), ("clients", args.clients.get())] {
-            json[name] = size.into();
-        }
-        std::fs::write(file, format!("{json:#}\n"))
-            .with_context(|| format!("failed to write {}", file.display()))?;
-    }
-    outcome
+    let figures = Comparison::new(System::Quorate, versions);
+    let report = Report { nodes, pods, clients: args.clients.get(), figures };
+    let work = async |report: &mut Report| Box::pin(run_rounds(args, &mut report.figures)).await;
+    driver::run("control-plane", args.json.file.as_deref(), report, work).await
 }
 
 async fn run_rounds(args: &Args, results: &mut Comparison<System>) -> Result<()> {
@@ -139,10 +148,10 @@ async fn run_rounds(args: &Args, results: &mut Comparison<System>) -> Result<()>
         eprintln!("round {round} of {}: {system}", args.rounds);
         let mut record = |name: &str, unit, value| results.add(system, name, unit, value);
         let outcome = match system {
-            System::Kubernetes => run(Kubernetes::start().await?, args, &mut record).await,
-            System::Nomad => run(Nomad::start().await?, args, &mut record).await,
+            System::Kubernetes => run_one(Kubernetes::start().await?, args, &mut record).await,
+            System::Nomad => run_one(Nomad::start().await?, args, &mut record).await,
             System::Versus | System::Quorate => {
-                run(Quorate::start(&args.binary(system)?).await?, args, &mut record).await
+                run_one(Quorate::start(&args.binary(system)?).await?, args, &mut record).await
             }
         };
         outcome.with_context(|| format!("failed to measure {system}"))?;
@@ -154,7 +163,7 @@ async fn run_rounds(args: &Args, results: &mut Comparison<System>) -> Result<()>
 type Record<'a> = dyn FnMut(&str, &'static str, f64) + 'a;
 
 /// One system in one round.
-async fn run(mut plane: impl ControlPlane, args: &Args, record: &mut Record<'_>) -> Result<()> {
+async fn run_one(mut plane: impl ControlPlane, args: &Args, record: &mut Record<'_>) -> Result<()> {
     match measure(&mut plane, args, record).await {
         Ok(()) => Ok(()),
         Err(error) => bail!("{error:#}\n{}", plane.logs().await),

@@ -14,12 +14,12 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::control_plane::{
+use super::http::Client;
+use super::interface::{
     ControlPlane, IMAGE, Master, NODE_CPUS, NODE_MEMORY_MIB, PHASE_TIMEOUT, POD_MEMORY_MIB,
     POD_MILLICPUS, PodApi, STARTUP_TIMEOUT, Stage,
 };
-use crate::http::Client;
-use crate::msgpack;
+use super::msgpack;
 
 /// The version that `deploy/install-nomad.sh` installs.
 const VERSION: &str = "1.11.3";

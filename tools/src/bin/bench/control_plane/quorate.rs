@@ -7,9 +7,9 @@ use anyhow::{Context as _, Result};
 use quorate_testkit::{Daemon, TestCluster};
 use quorate_tools::masters;
 
-use crate::control_plane::{ControlPlane, Master, NODE_CPUS, NODE_MEMORY_MIB, NODE_PODS, Stage};
-use crate::http::Client;
-use crate::rest;
+use super::http::Client;
+use super::interface::{ControlPlane, Master, NODE_CPUS, NODE_MEMORY_MIB, NODE_PODS, Stage};
+use super::rest;
 
 pub struct Quorate {
     masters: Vec<Master>,

@@ -7,8 +7,8 @@ use quorate_testkit::wait_for;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
-use crate::control_plane::{IMAGE, PHASE_TIMEOUT, POD_MEMORY_MIB, POD_MILLICPUS, PodApi, Stage};
-use crate::http::Client;
+use super::http::Client;
+use super::interface::{IMAGE, PHASE_TIMEOUT, POD_MEMORY_MIB, POD_MILLICPUS, PodApi, Stage};
 
 pub const NODES: &str = "/api/v1/nodes";
 const PODS: &str = "/api/v1/namespaces/default/pods";

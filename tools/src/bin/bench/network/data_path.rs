@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_tools::report::{Report, Row, Target};
 
-use crate::comparison::Comparison;
-use crate::testbed::{GREETER, Ports, SINK, Testbed};
-use crate::traffic;
+use super::comparison::Comparison;
+use super::testbed::{GREETER, Ports, SINK, Testbed};
+use super::traffic;
 
 /// Length of one path's turn in a round.
 const SAMPLE_TIME: Duration = Duration::from_millis(200);

@@ -9,8 +9,8 @@ use quorate_objects::kinds;
 use quorate_tools::report::{Report, Row};
 use serde_json::json;
 
-use crate::testbed::{GREETER, NODES, Namespace, Testbed};
-use crate::traffic;
+use super::testbed::{GREETER, NODES, Namespace, Testbed};
+use super::traffic;
 
 const SERVICE: &str = "floating";
 const PORT: u16 = 80;

@@ -9,18 +9,15 @@ mod scale;
 mod testbed;
 mod traffic;
 
-use std::path::PathBuf;
-
 use anyhow::{Context as _, Result};
-use clap::{Parser, value_parser};
+use clap::value_parser;
+use quorate_tools::driver::{self, JsonOption};
 use quorate_tools::report::Report;
-use quorate_tools::until_interrupted;
 
 use testbed::Testbed;
 
-/// Measures Services and floating addresses.
-#[derive(Debug, Parser)]
-struct Args {
+#[derive(Debug, clap::Args)]
+pub struct Args {
     /// Rounds of each comparison, and number of endpoint changes
     #[arg(long, default_value_t = 20, value_parser = value_parser!(u16).range(1..=1000))]
     rounds: u16,
@@ -30,19 +27,13 @@ struct Args {
     /// How often the floating address's node is cut off; 0 skips this measurement
     #[arg(long, default_value_t = 3)]
     failovers: u8,
-    /// File for the results with all samples, as JSON
-    #[arg(long)]
-    json: Option<PathBuf>,
+    #[command(flatten)]
+    json: JsonOption,
 }
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let args = Args::parse();
-    let mut report = Report::default();
-    let outcome = until_interrupted(Box::pin(measure(&args, &mut report))).await;
-    // A failure does not discard what was measured before it.
-    report.publish("network", args.json.as_deref())?;
-    outcome
+pub async fn run(args: &Args) -> Result<()> {
+    let work = async |report: &mut Report| Box::pin(measure(args, report)).await;
+    driver::run("network", args.json.file.as_deref(), Report::default(), work).await
 }
 
 async fn measure(args: &Args, report: &mut Report) -> Result<()> {

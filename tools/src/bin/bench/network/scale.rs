@@ -11,9 +11,9 @@ use quorate_objects::kinds;
 use quorate_tools::report::{Report, Row, Target};
 use serde_json::json;
 
-use crate::comparison::Comparison;
-use crate::testbed::{GREETER, Testbed};
-use crate::traffic::{self, IO_TIMEOUT};
+use super::comparison::Comparison;
+use super::testbed::{GREETER, Testbed};
+use super::traffic::{self, IO_TIMEOUT};
 
 const FEW_SERVICES: usize = 10;
 const CONCURRENT_CREATES: usize = 16;

@@ -11,7 +11,7 @@ use quorate_testkit::net::in_namespace;
 use quorate_testkit::{Options, TestCluster, process};
 use serde_json::{Value, json};
 
-use crate::traffic::Server;
+use super::traffic::Server;
 
 pub const NODES: [&str; 2] = ["n1", "n2"];
 /// The default of `quorate init`.

@@ -10,7 +10,7 @@ use quorate_testkit::process::cpu_seconds;
 use quorate_tools::report::{Report, Row, Target};
 use serde_json::json;
 
-use crate::pod;
+use super::pod;
 
 const MAX_CPU_PERCENT: f64 = 3.0;
 const MAX_MEGABYTES: f64 = 60.0;

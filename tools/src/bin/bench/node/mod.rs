@@ -5,23 +5,21 @@
 mod idle;
 mod start;
 
-use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
-use clap::{Parser, value_parser};
+use clap::value_parser;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::{Options, TestCluster};
+use quorate_tools::driver::{self, JsonOption};
 use quorate_tools::report::Report;
-use quorate_tools::until_interrupted;
 use serde_json::{Value, json};
 
 /// What every container runs.
 const COMMAND: [&str; 2] = ["/bin/sleep", "86400"];
 
-/// Measures pod start latency and the idle agent. QUORATE_BIN selects the binary.
-#[derive(Debug, Parser)]
-struct Args {
+#[derive(Debug, clap::Args)]
+pub struct Args {
     /// Rounds of the start comparison; 0 skips this measurement
     #[arg(long, default_value_t = 20)]
     rounds: u16,
@@ -31,19 +29,13 @@ struct Args {
     /// For how many seconds the idle agent is observed
     #[arg(long, default_value_t = 60, value_parser = value_parser!(u16).range(1..))]
     idle_seconds: u16,
-    /// File for the results with all samples, as JSON
-    #[arg(long)]
-    json: Option<PathBuf>,
+    #[command(flatten)]
+    json: JsonOption,
 }
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let args = Args::parse();
-    let mut report = Report::default();
-    let outcome = until_interrupted(Box::pin(measure(&args, &mut report))).await;
-    // A failure does not discard what was measured before it.
-    report.publish("node", args.json.as_deref())?;
-    outcome
+pub async fn run(args: &Args) -> Result<()> {
+    let work = async |report: &mut Report| Box::pin(measure(args, report)).await;
+    driver::run("node", args.json.file.as_deref(), Report::default(), work).await
 }
 
 async fn measure(args: &Args, report: &mut Report) -> Result<()> {

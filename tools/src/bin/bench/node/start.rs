@@ -13,7 +13,7 @@ use quorate_testkit::image::WEB_IMAGE;
 use quorate_tools::report::{Report, Row, Target};
 use serde_json::json;
 
-use crate::{COMMAND, pod};
+use super::{COMMAND, pod};
 
 const MAX_RATIO: f64 = 1.5;
 const START_TIMEOUT: Duration = Duration::from_secs(60);

@@ -10,17 +10,18 @@ mod registered;
 mod rollout;
 mod usage;
 
+use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use clap::Parser;
 use quorate_client::{Client, ListOptions, WriteOptions};
 use quorate_metrics::percentile;
 use quorate_objects::{Kind, kinds};
 use quorate_testkit::{Options, TestCluster, wait_for};
+use quorate_tools::driver::{self, Results};
 use serde_json::{Value, json};
 use usage::CpuUsage;
 
@@ -34,13 +35,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Interval between checks for pending pods.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// As in what is measured: a client that costs less leaves more to it.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// Measures Quorate with many nodes and pods.
-#[derive(Debug, Parser)]
-struct Args {
+#[derive(Debug, clap::Args)]
+pub struct Args {
     /// Numbers of hollow nodes; each has 30 pods
     #[arg(long, value_delimiter = ',', default_value = "100,1000")]
     nodes: Vec<u32>,
@@ -61,30 +57,44 @@ struct Args {
     json: PathBuf,
 }
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let args = Args::parse();
-    let mut steps = Vec::new();
+pub async fn run(args: &Args) -> Result<()> {
+    let work = async |steps: &mut Steps| Box::pin(measure(args, steps)).await;
+    driver::run("scale", Some(args.json.as_path()), Steps::default(), work).await
+}
+
+async fn measure(args: &Args, steps: &mut Steps) -> Result<()> {
     for nodes in &args.nodes {
-        let step = step(*nodes, &args).await.with_context(|| format!("{nodes} nodes"))?;
-        print(&step);
-        steps.push(step);
-        // What has been measured is kept, whatever the next step meets.
-        let report = json!({
-            "bench": "scale", "masters": 3,
-            "processors": std::thread::available_parallelism().map_or(0, usize::from),
-            "steps": steps,
-        });
-        std::fs::write(&args.json, serde_json::to_string_pretty(&report)?)?;
+        let step = Box::pin(step(*nodes, args)).await.with_context(|| format!("{nodes} nodes"))?;
+        // A larger step may exhaust the memory, and get this process killed.
+        eprintln!("{step}");
+        steps.0.push(step);
     }
-    println!("written to {}", args.json.display());
     Ok(())
 }
 
-fn print(step: &Value) {
-    println!("{} nodes, {} pods", step["nodes"], step["pods"]);
-    for (name, value) in step.as_object().into_iter().flatten() {
-        println!("  {name:<50}{value:>8}");
+/// The figures of each cluster size.
+#[derive(Default)]
+struct Steps(Vec<Value>);
+
+impl Results for Steps {
+    fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn to_json(&self) -> Value {
+        json!({"masters": 3, "steps": self.0})
+    }
+}
+
+impl fmt::Display for Steps {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for step in &self.0 {
+            writeln!(f, "{} nodes, {} pods", step["nodes"], step["pods"])?;
+            for (name, value) in step.as_object().into_iter().flatten() {
+                writeln!(f, "  {name:<50}{value:>8}")?;
+            }
+        }
+        Ok(())
     }
 }
 

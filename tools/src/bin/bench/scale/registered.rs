@@ -10,8 +10,8 @@ use quorate_objects::kinds;
 use quorate_testkit::{Options, TestCluster, wait_for};
 use serde_json::{Value, json};
 
-use crate::usage::CpuUsage;
-use crate::{
+use super::usage::CpuUsage;
+use super::{
     PODS_PER_NODE, add, create_all, create_namespace, create_namespaces, deployment, per_second,
     pod, rounded, until_none,
 };

@@ -12,7 +12,7 @@ use quorate_testkit::{TestCluster, wait_for};
 use serde_json::{Map, Value, json};
 use tokio::task::JoinHandle;
 
-use crate::{create_namespace, deployment};
+use super::{create_namespace, deployment};
 
 const NAMESPACE: &str = "rollout";
 const NAME: &str = "web";

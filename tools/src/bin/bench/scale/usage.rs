@@ -8,7 +8,7 @@ use quorate_testkit::TestCluster;
 use quorate_testkit::process::{TICKS, cpu_seconds};
 use serde_json::{Map, Value};
 
-use crate::rounded;
+use super::rounded;
 
 /// Cumulative CPU time in seconds, at one moment.
 pub struct CpuUsage {

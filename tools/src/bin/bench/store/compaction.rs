@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 use quorate_proto::etcd::etcdserverpb as pb;
 
-use crate::WRITERS;
-use crate::client::{self, Kv, Server};
-use crate::report::Report;
-use crate::servers::Servers;
-use crate::workload::{WARM_UP, Workload};
+use super::WRITERS;
+use super::client::{self, Kv, Server};
+use super::report::Report;
+use super::servers::Servers;
+use super::workload::{WARM_UP, Workload};
 
 /// Puts for `time`, while what was put in as much time before is compacted.
 pub async fn measure(servers: &Servers, time: Duration, report: &mut Report) -> Result<()> {

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, ensure};
 use quorate_testkit::wait_for;
 
-use crate::client::{self, Kv};
-use crate::report::Report;
-use crate::servers::Servers;
-use crate::workload::{self, Workload};
+use super::client::{self, Kv};
+use super::report::Report;
+use super::servers::Servers;
+use super::workload::{self, Workload};
 
 /// Clients of the loads before and after.
 const CLIENTS: usize = 64;

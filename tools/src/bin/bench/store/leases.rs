@@ -8,10 +8,10 @@ use futures::stream;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::lease_client::LeaseClient;
 
-use crate::client::Server;
-use crate::report::Report;
-use crate::servers::Servers;
-use crate::workload::RESPONSE_TIMEOUT;
+use super::client::Server;
+use super::report::Report;
+use super::servers::Servers;
+use super::workload::RESPONSE_TIMEOUT;
 
 const LEASES: usize = 200;
 /// Of each one.

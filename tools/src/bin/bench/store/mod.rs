@@ -17,29 +17,23 @@ mod workload;
 use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
-use clap::Parser;
 use quorate_testkit::{etcd, process};
+use quorate_tools::driver::{self, VersusOption};
 use quorate_tools::processes::version;
-use quorate_tools::until_interrupted;
 
 use report::{MachineBaseline, Report};
 use servers::{Servers, System};
 use watchers::{CONNECTIONS, Watchers};
 use workload::Workload;
 
-/// As in what is measured: a client that costs less leaves more to it.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 /// Clients that write beside watchers who are not concerned, or beside compactions.
 const WRITERS: usize = 64;
 
-/// Compares Quorate's etcd API with etcd.
-#[derive(Debug, Parser)]
-struct Args {
+#[derive(Debug, clap::Args)]
+pub struct Args {
     /// Number of rounds; each starts every system afresh
     #[arg(long, default_value = "3")]
     rounds: NonZero<usize>,
@@ -79,17 +73,14 @@ struct Args {
     /// Measure only this system, apart from that of --versus
     #[arg(long, value_enum)]
     only: Option<System>,
-    /// Also measure this other `quorate` binary, as the column "versus"
-    #[arg(long, value_name = "BINARY")]
-    versus: Option<PathBuf>,
+    #[command(flatten)]
+    versus: VersusOption,
     /// Directory for bench.json and bench.svg
     #[arg(long, default_value = "target/bench")]
     out: PathBuf,
 }
 
-#[tokio::main]
-async fn main() -> Result<()> {
-    let args = Args::parse();
+pub async fn run(args: &Args) -> Result<()> {
     let mut programs = BTreeMap::new();
     if args.only != Some(System::Quorate) {
         programs.insert(System::Etcd, etcd::recent_program()?);
@@ -97,32 +88,34 @@ async fn main() -> Result<()> {
     if args.only != Some(System::Etcd) {
         programs.insert(System::Quorate, process::binary()?);
     }
-    if let Some(other) = &args.versus {
-        let path = other.canonicalize().with_context(|| format!("--versus {}", other.display()))?;
+    if let Some(path) = args.versus.binary()? {
         programs.insert(System::Versus, path);
     }
     let mut versions = BTreeMap::new();
     for (kind, program) in &programs {
         versions.insert(*kind, version(program).await?);
     }
-    let start = Instant::now();
-    let mut report = Report::new(MachineBaseline::measure(&args.out).await?, versions);
-    let rounds = async {
-        for (round, kind) in report.schedule(args.rounds.get()) {
-            eprintln!("round {round} of {}: {kind}", args.rounds);
-            let outcome = run(kind, &programs[&kind], &args, &mut report).await;
-            outcome.with_context(|| format!("failed to measure {kind}"))?;
-        }
-        Ok(())
-    };
-    until_interrupted(Box::pin(rounds)).await?;
-    println!("{report}");
-    println!("{:.0} s in total", start.elapsed().as_secs_f64());
-    report.write(&args.out)
+    let report = Report::new(MachineBaseline::measure(&args.out).await?, versions);
+    let work = async |report: &mut Report| Box::pin(run_rounds(args, &programs, report)).await;
+    let file = args.out.join("bench.json");
+    driver::run("store", Some(file.as_path()), report, work).await
+}
+
+async fn run_rounds(
+    args: &Args,
+    programs: &BTreeMap<System, PathBuf>,
+    report: &mut Report,
+) -> Result<()> {
+    for (round, kind) in report.schedule(args.rounds.get()) {
+        eprintln!("round {round} of {}: {kind}", args.rounds);
+        let outcome = measure(kind, &programs[&kind], args, report).await;
+        outcome.with_context(|| format!("failed to measure {kind}"))?;
+    }
+    Ok(())
 }
 
 /// One system in one round.
-async fn run(kind: System, program: &Path, args: &Args, report: &mut Report) -> Result<()> {
+async fn measure(kind: System, program: &Path, args: &Args, report: &mut Report) -> Result<()> {
     let mut servers = match kind {
         System::Etcd => Servers::start_etcd().await?,
         System::Versus | System::Quorate => Servers::start_quorate(kind, program).await?,

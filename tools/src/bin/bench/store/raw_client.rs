@@ -11,7 +11,7 @@ use http::{HeaderMap, Request, StatusCode};
 use prost::Message;
 use quorate_proto::etcd::etcdserverpb as pb;
 
-use crate::client::Server;
+use super::client::Server;
 
 /// Before each message: not compressed, and its length.
 const PREFIX_BYTES: usize = 5;

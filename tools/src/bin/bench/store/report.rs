@@ -10,13 +10,15 @@ use std::time::Instant;
 use anyhow::{Context, Result};
 use quorate_metrics::percentile;
 use quorate_tools::comparison::Comparison;
+use quorate_tools::driver::{Results, processors};
+use serde_json::Value;
 use tonic::transport::Endpoint;
 use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_client::HealthClient;
 
-use crate::chart;
-use crate::servers::{LoadStats, System};
-use crate::workload::{Latencies, RESPONSE_TIMEOUT};
+use super::chart;
+use super::servers::{LoadStats, System};
+use super::workload::{Latencies, RESPONSE_TIMEOUT};
 
 /// Syncs that the disk is measured with.
 const SYNCS: usize = 200;
@@ -30,7 +32,6 @@ pub struct MachineBaseline {
     fdatasync_ms: f64,
     /// Median of a gRPC call over loopback to a server that does nothing, in ms.
     round_trip_ms: f64,
-    processors: usize,
 }
 
 impl MachineBaseline {
@@ -47,9 +48,8 @@ impl MachineBaseline {
             file.sync_data()?;
             times.push(start.elapsed().as_secs_f64() * 1e3);
         }
-        let processors = std::thread::available_parallelism().map_or(0, usize::from);
         let round_trip_ms = round_trip().await?;
-        Ok(Self { fdatasync_ms: percentile(&times, 0.5), round_trip_ms, processors })
+        Ok(Self { fdatasync_ms: percentile(&times, 0.5), round_trip_ms })
     }
 
     /// What a single put costs at least, in ms: the call of the client, the call of a peer, and
@@ -114,23 +114,22 @@ impl Report {
         self.add(kind, &name("median"), "ms", delays.percentile(0.5));
         self.add(kind, &name("p99"), "ms", delays.percentile(0.99));
     }
+}
 
-    /// Writes `bench.json` and `bench.svg`.
-    pub fn write(&self, dir: &Path) -> Result<()> {
+impl Results for Report {
+    fn is_empty(&self) -> bool {
+        self.figures.is_empty()
+    }
+
+    fn to_json(&self) -> Value {
         let mut all = self.figures.to_json();
         all["fdatasync_ms"] = self.probe.fdatasync_ms.into();
         all["round_trip_ms"] = self.probe.round_trip_ms.into();
-        let files = [
-            ("bench.json", serde_json::to_string_pretty(&all)?),
-            ("bench.svg", chart::advantages(&self.figures.advantages(System::Etcd))),
-        ];
-        for (name, text) in files {
-            let path = dir.join(name);
-            std::fs::write(&path, text)
-                .with_context(|| format!("failed to write {}", path.display()))?;
-            println!("wrote {}", path.display());
-        }
-        Ok(())
+        all
+    }
+
+    fn chart(&self) -> Option<String> {
+        Some(chart::advantages(&self.figures.advantages(System::Etcd)))
     }
 }
 
@@ -140,7 +139,7 @@ impl fmt::Display for Report {
             f,
             "{} CPUs, shared by servers and clients; write and fdatasync of 4 KiB: {:.2} ms, \
              empty gRPC call: {:.2} ms, so a put takes at least {:.2} ms",
-            self.probe.processors,
+            processors(),
             self.probe.fdatasync_ms,
             self.probe.round_trip_ms,
             self.probe.least_put_ms()

@@ -12,8 +12,8 @@ use quorate_tools::masters;
 use quorate_tools::processes::Processes;
 use tempfile::TempDir;
 
-use crate::client::{self, Kv, Server};
-use crate::workload::{self, Workload};
+use super::client::{self, Kv, Server};
+use super::workload::{self, Workload};
 
 /// Timeout for a server to start serving.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(60);

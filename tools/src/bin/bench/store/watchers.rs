@@ -9,9 +9,9 @@ use quorate_proto::etcd::etcdserverpb::watch_request::RequestUnion;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinSet;
 
-use crate::client::{self, KEY_SPACE, Kv, Server};
-use crate::raw_client::RawClient;
-use crate::workload::{Latencies, RESPONSE_TIMEOUT};
+use super::client::{self, KEY_SPACE, Kv, Server};
+use super::raw_client::RawClient;
+use super::workload::{Latencies, RESPONSE_TIMEOUT};
 
 /// Puts that watchers wait for.
 const WATCHED_PUTS: u64 = 60;

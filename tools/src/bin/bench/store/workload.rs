@@ -9,8 +9,8 @@ use quorate_proto::etcd::etcdserverpb as pb;
 use tokio::task::JoinSet;
 use tokio::time::timeout_at;
 
-use crate::client::{self, KEY_SPACE, Kv, Server};
-use crate::raw_client::RawClient;
+use super::client::{self, KEY_SPACE, Kv, Server};
+use super::raw_client::RawClient;
 
 /// Connections that many clients share, as programs with many tasks do.
 const CONNECTIONS: usize = 12;
