@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use quorate_objects::node_features::{self, Feature};
 use quorate_objects::{names, node, pod_network, quantity, runtime_handler};
 
 use crate::AgentOptions;
@@ -32,11 +33,6 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
         ("kubernetes.io/hostname", options.node_name.as_str()),
         ("kubernetes.io/os", "linux"),
         ("kubernetes.io/arch", architecture()),
-        // Older agents ignore `user.quorate.dev/*`, so pods that rely on it select this label.
-        ("quorate.dev/named-users", "true"),
-        // Feature labels: `compose up` uses these features only if the agents advertise them.
-        ("quorate.dev/all-ports", "true"),
-        ("quorate.dev/image-volumes", "true"),
     ]
     .map(|(key, value)| (key.to_owned(), value.to_owned()))
     .into();
@@ -46,7 +42,7 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
     labels.extend(options.labels.clone());
     let has_disk = resources.capacity.ephemeral_bytes > 0;
     let address = |kind: &str, value: String| NodeAddress { type_: kind.into(), address: value };
-    Node {
+    let mut object = Node {
         metadata: ObjectMeta {
             name: Some(options.node_name.clone()),
             labels: Some(labels),
@@ -64,10 +60,18 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
             allocatable: Some(resource_list(options, resources.allocatable, has_disk)),
             capacity: Some(resource_list(options, resources.capacity, has_disk)),
             daemon_endpoints: Some(NodeDaemonEndpoints::default()),
-            node_info: Some(info(runtime_version(runtime), options.node_address)),
+            node_info: Some(info(runtime_version(runtime))),
             ..Default::default()
         }),
-    }
+    };
+    node_features::declare(&mut object, &features(options.node_address));
+    object
+}
+
+/// The features of an agent with this node address.
+fn features(address: IpAddr) -> Vec<Feature> {
+    let has = |one: &Feature| *one != Feature::FloatingAddresses || floating::is_supported(address);
+    Feature::ALL.into_iter().filter(has).collect()
 }
 
 fn architecture() -> &'static str {
@@ -137,7 +141,7 @@ pub fn runtime_version(runtime: &RuntimeInfo) -> String {
     format!("{}://{}", runtime.name, runtime.version)
 }
 
-fn info(container_runtime_version: String, address: IpAddr) -> NodeSystemInfo {
+fn info(container_runtime_version: String) -> NodeSystemInfo {
     let version = format!("quorate-{}", env!("CARGO_PKG_VERSION"));
     let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
     let os_image = release
@@ -149,12 +153,6 @@ fn info(container_runtime_version: String, address: IpAddr) -> NodeSystemInfo {
         boot_id: boot_id(),
         container_runtime_version,
         kernel_version: line("/proc/sys/kernel/osrelease"),
-        // A non-empty value tells the leader that this node can announce floating addresses.
-        kube_proxy_version: if floating::is_supported(address) {
-            version.clone()
-        } else {
-            String::new()
-        },
         kubelet_version: version,
         machine_id: line("/etc/machine-id"),
         operating_system: "linux".to_owned(),
@@ -231,13 +229,15 @@ pub fn status(
     let attached =
         volumes.keys().map(|volume| AttachedVolume { name: name(volume), ..Default::default() });
     let used = volumes.iter().filter(|(_, used)| **used).map(|(volume, _)| name(volume));
-    NodeStatus {
+    let mut status = NodeStatus {
         conditions: Some(conditions),
-        node_info: problems.runtime_version.clone().map(|version| info(version, address)),
+        node_info: problems.runtime_version.clone().map(info),
         volumes_attached: Some(attached.collect::<Vec<_>>()).filter(|all| !all.is_empty()),
         volumes_in_use: Some(used.collect::<Vec<_>>()).filter(|all| !all.is_empty()),
         ..Default::default()
-    }
+    };
+    node_features::declare_in_status(&mut status, &features(address));
+    status
 }
 
 /// Builds the node's conditions. A condition whose status is unchanged keeps its

@@ -64,3 +64,13 @@ fn runtime_handlers_become_node_labels() {
     let found: Vec<&str> = labels.keys().filter_map(|key| runtime_handler::of_label(key)).collect();
     assert_eq!(found, ["runsc"]);
 }
+
+#[test]
+fn status_report_repeats_registered_features() {
+    let options = AgentOptions::new("n", vec![], "/tmp".into(), "127.0.1.1".parse().unwrap());
+    let node = object(&options, &RuntimeInfo::default(), NodeResources::default());
+    assert!(node_features::supports(&node, Feature::ChunkedAssignments));
+    assert!(!node_features::supports(&node, Feature::FloatingAddresses));
+    let report = status(Vec::new(), &NodeProblems::default(), options.node_address);
+    assert_eq!(report.declared_features, node.status.unwrap().declared_features);
+}

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use quorate_objects::node_features::Feature;
 use quorate_objects::pod_network::{SETTINGS_NAME, SETTINGS_NAMESPACE};
 use quorate_objects::{Kind, kinds, storage};
 use quorate_proto::v1;
@@ -72,7 +73,9 @@ pub(crate) async fn send(
         sync.release();
         known.policies.report_oversized(shared.registry.events(), term);
         let messages = match message {
-            Some(message) if session.chunked_assignments => chunks::split(message),
+            Some(message) if session.supports(Feature::ChunkedAssignments) => {
+                chunks::split(message)
+            }
             message => Vec::from_iter(message),
         };
         for message in messages {
@@ -154,7 +157,9 @@ impl AgentView {
             sent: sent.collect(),
             references: BTreeMap::new(),
             policies: PolicyView::default(),
-            config_budget: session.chunked_assignments.then(ConfigBudget::default),
+            config_budget: session
+                .supports(Feature::ChunkedAssignments)
+                .then(ConfigBudget::default),
         }
     }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_net_util::Backoff;
+use quorate_objects::node_features::{self, Feature};
 use quorate_objects::{count, kinds, node, pod_network};
 use quorate_proto::v1;
 use quorate_registry::{
@@ -60,6 +61,11 @@ impl Registration {
         let reserved = labels.flat_map(|labels| labels.extract_if(.., |key, _| is_reserved(key)));
         let reserved_labels = reserved.map(|(key, _)| key).collect();
         Ok(Self { node, reserved_labels, claim, replaces: None })
+    }
+
+    /// The features of the agent that sent `register`.
+    pub fn features(&self, register: &v1::Register) -> Vec<Feature> {
+        node_features::of_registration(&self.node, register.tells_holding)
     }
 
     /// Creates or updates the Node, retrying until it succeeds or the future is dropped. The cache

@@ -67,3 +67,11 @@ fn network_condition_survives_restart_not_rollback() {
     let earlier_release = status(vec![condition("DiskPressure", "False")]);
     assert_eq!(merged(&old, &earlier_release).conditions, earlier_release.conditions);
 }
+
+#[test]
+fn rollback_withdraws_declared_features() {
+    let mut declared = NodeStatus::default();
+    node_features::declare_in_status(&mut declared, &Feature::ALL);
+    assert_eq!(merged(&NodeStatus::default(), &declared), declared);
+    assert_eq!(merged(&declared, &NodeStatus::default()).declared_features, None);
+}

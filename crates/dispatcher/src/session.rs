@@ -56,7 +56,9 @@ pub(crate) async fn open(
     let admit = shared.cancel.run_until_cancelled(admission::admit(&shared, &register, &claim));
     registration.replaces =
         Box::pin(admit).await.ok_or_else(|| unavailable(SHUTDOWN_MESSAGE))??;
-    let (session, outgoing) = shared.table.enter(&register, claim, shared.cancel.child_token())?;
+    let features = registration.features(&register);
+    let (session, outgoing) =
+        shared.table.enter(&register, claim, features, shared.cancel.child_token())?;
     shared.registry.heartbeats().expect_sync(&session.node);
     shared.table.record_heartbeat(&session, &shared.registry.heartbeats());
     let guard = SessionGuard { shared: shared.clone(), session: Arc::clone(&session) };

@@ -26,7 +26,8 @@ async fn failed_node_status_write_requests_retry() {
     registry.create(node, &WriteOptions::default()).await.unwrap();
     let shared = nodes.shared();
     let register = v1::Register { node_name: "n1".into(), ..Default::default() };
-    let (session, _outgoing) = shared.table.enter(&register, Default::default(), cancel).unwrap();
+    let (session, _outgoing) =
+        shared.table.enter(&register, Default::default(), Vec::new(), cancel).unwrap();
     let writer = StatusWriter::new(&shared, &session);
     let condition = json!({"type": "DiskPressure", "status": "True"});
     let batch = || v1::StatusBatch {

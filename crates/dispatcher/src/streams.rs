@@ -12,6 +12,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::kinds;
+use quorate_objects::node_features::Feature;
 use quorate_pod_streams::{Output, PodStream, failure_code};
 use quorate_proto::v1;
 use quorate_proto::v1::agent_frame::Frame;
@@ -75,7 +76,7 @@ pub async fn open_link(
     resume: Resume,
 ) -> Result<Option<PodStream>, Status> {
     let (session, ask) = locate(shared, namespace, name, kind, resume.is_retry).await?;
-    if !session.resumable_streams {
+    if !session.supports(Feature::ResumableStreams) {
         let node = &session.node;
         return Err(bad_request(format!(
             "the agent of node {node:?} is too old to resume streams"

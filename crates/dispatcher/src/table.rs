@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_objects::node_features::Feature;
 use quorate_proto::v1;
 use quorate_proto::v1::master_message::Message;
 use quorate_registry::Heartbeats;
@@ -43,8 +44,7 @@ pub struct Session {
     process: String,
     /// Whether the node needs no Services and EndpointSlices, as with a hollow node.
     pub without_services: bool,
-    pub resumable_streams: bool,
-    pub chunked_assignments: bool,
+    features: Vec<Feature>,
     /// Distinguishes successive sessions of the same agent.
     id: u64,
     /// Boxed, because a channel allocates space for 32 messages at once.
@@ -54,8 +54,6 @@ pub struct Session {
     /// The error sent to the agent when the session ends.
     reason: Mutex<Option<Status>>,
     last_heartbeat: Mutex<Instant>,
-    /// Whether the agent replies to a Leadership message with the list of objects it holds.
-    tells_holding: bool,
     /// The agent's latest list of the objects it holds.
     pub holding: watch::Sender<v1::Holding>,
     /// Calls that wait for the agent to open its end of a stream, by id.
@@ -97,10 +95,15 @@ impl Session {
         }
     }
 
+    /// Whether the agent registered with a feature.
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.features.contains(&feature)
+    }
+
     /// Waits for the agent to report the objects it holds in `term`. `None` on timeout, or if the
     /// agent does not support this.
     pub async fn holding(&self, term: Term) -> Option<v1::Holding> {
-        if !self.tells_holding {
+        if !self.supports(Feature::Holding) {
             return None;
         }
         let mut holding = self.holding.subscribe();
@@ -189,6 +192,7 @@ impl SessionTable {
         &self,
         register: &v1::Register,
         claim: NodeClaim,
+        features: Vec<Feature>,
         ended: CancellationToken,
     ) -> Result<(Arc<Session>, mpsc::Receiver<Box<v1::MasterMessage>>), Status> {
         let (outgoing, receiver) = mpsc::channel(OUTGOING_BUFFER);
@@ -204,9 +208,7 @@ impl SessionTable {
             ended,
             reason: Mutex::default(),
             last_heartbeat: Mutex::new(Instant::now()),
-            resumable_streams: register.resumable_streams,
-            chunked_assignments: register.chunked_assignments,
-            tells_holding: register.tells_holding,
+            features,
             holding: watch::Sender::default(),
             streams: Mutex::default(),
         });

@@ -24,7 +24,9 @@ pub use domain::{
     affinity, api_address, bootstrap_token, ingress, job, load_balancer, node, pod, storage,
     withheld,
 };
-pub use domain::{flow_control, network_policy, pod_network, runtime_handler, service_account};
+pub use domain::{
+    flow_control, network_policy, node_features, pod_network, runtime_handler, service_account,
+};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};
 pub use kinds::kinds;

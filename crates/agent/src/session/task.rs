@@ -186,8 +186,6 @@ impl SessionTask {
             process: self.hello.process.clone(),
             without_services: self.hello.without_services,
             tells_holding: true,
-            resumable_streams: true,
-            chunked_assignments: true,
             protocol_min: *PROTOCOLS.start(),
             protocol_max: *PROTOCOLS.end(),
             identity: Some(self.hello.machine.identity()),

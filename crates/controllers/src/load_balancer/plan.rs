@@ -8,8 +8,9 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, Service, ServiceSpec};
-use quorate_objects::load_balancer::{announcer, can_announce, condition, floating_address};
+use quorate_objects::load_balancer::{announcer, condition, floating_address};
 use quorate_objects::node;
+use quorate_objects::node_features::{Feature, supports};
 
 use super::pool::{NAME, NAMESPACE, Pool, quoted};
 use super::status::{Addresses, DRAINING, NO_NODES, Outcome, Problem, READY, ingress, managed};
@@ -257,7 +258,9 @@ impl<'a> Planner<'a> {
         spec: &ServiceSpec,
     ) -> (Option<String>, Option<Problem>) {
         let is_able = |this: &Node| {
-            can_announce(this) && !has_label(this, HOLLOW) && !has_label(this, EXCLUDED)
+            supports(this, Feature::FloatingAddresses)
+                && !has_label(this, HOLLOW)
+                && !has_label(this, EXCLUDED)
         };
         let serving = self.serving_nodes(service, spec, can_serve);
         let candidates: Vec<&'a str> =

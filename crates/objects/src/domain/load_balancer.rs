@@ -3,7 +3,7 @@
 
 use std::net::Ipv4Addr;
 
-use k8s_openapi::api::core::v1::{Node, Service};
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 
 /// The condition of every Service that has a floating address. While it is true, its message is the
@@ -56,12 +56,4 @@ pub fn floating_address(service: &Service) -> Option<Ipv4Addr> {
 pub fn announcer(service: &Service) -> Option<&str> {
     let announced = condition(service, ANNOUNCED).filter(|condition| condition.status == "True");
     announced.map(|condition| condition.message.as_str())
-}
-
-/// Whether a node's agent can announce addresses, which it reports by setting `kubeProxyVersion`.
-/// Every registration replaces that field, whereas a label or a condition would outlive a rollback.
-#[must_use]
-pub fn can_announce(node: &Node) -> bool {
-    let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
-    info.is_some_and(|info| !info.kube_proxy_version.is_empty())
 }

@@ -10,6 +10,7 @@ pub mod job;
 pub mod load_balancer;
 pub mod network_policy;
 pub mod node;
+pub mod node_features;
 pub mod pod;
 pub mod pod_network;
 pub mod runtime_handler;

@@ -15,7 +15,8 @@ use k8s_openapi::api::core::v1::{Endpoints, Node, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use parking_lot::Mutex;
 use quorate_objects::api_address::{CLASS, NAME, NAMESPACE, PORT, Unusable, is_service};
-use quorate_objects::load_balancer::{announcer, can_announce, condition};
+use quorate_objects::load_balancer::{announcer, condition};
+use quorate_objects::node_features::{Feature, supports};
 use quorate_objects::{kinds, node};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
 use quorate_store::Member;
@@ -139,7 +140,9 @@ fn candidate<'a>(
     let url = member.client_url.as_str();
     let socket: SocketAddr = url.split_once("://")?.1.trim_end_matches('/').parse().ok()?;
     let host = socket.ip().to_string();
-    let able = nodes.iter().filter(|this| can_announce(this) && !has_label(this, HOLLOW));
+    let able = nodes
+        .iter()
+        .filter(|this| supports(this, Feature::FloatingAddresses) && !has_label(this, HOLLOW));
     let on_machine = able.filter_map(|this| {
         Some(Candidate {
             url,

@@ -17,10 +17,10 @@ use tokio::time::{Instant, sleep};
 use super::data::State;
 use super::health::main_status;
 use super::host::docker;
-use super::nodes::IMAGE_VOLUMES_LABEL;
+use super::nodes::without_image_volumes;
 use crate::commands::compose::claims::node_name;
 use crate::commands::compose::deployed::{
-    Deployed, POLL_INTERVAL, PROBE_LABEL, annotation, is_workload, label, service_of,
+    Deployed, POLL_INTERVAL, PROBE_LABEL, annotation, is_workload, service_of,
 };
 use crate::error::Result;
 use crate::json::{list, name, text};
@@ -60,22 +60,24 @@ impl Inspector<'_> {
         if self.probe_timeout.is_some() {
             self.deployed.delete_probes().await?;
         }
+        let earlier = without_image_volumes(self.state.nodes());
         let searches =
-            workloads.iter().filter(|one| !one.must_complete).map(|one| self.search(one));
+            workloads.iter().filter(|one| !one.must_complete).map(|one| self.search(one, &earlier));
         let found: Vec<_> = stream::iter(searches).buffered(CONCURRENT_INSPECTIONS).collect().await;
         Ok(found.into_iter().collect())
     }
 
-    async fn search(&self, workload: &Workload) -> (String, ImageVolumes) {
+    /// `earlier` names the nodes whose agents do not report image volumes.
+    async fn search(&self, workload: &Workload, earlier: &[&str]) -> (String, ImageVolumes) {
         let image = image_of(workload);
         let image = self.image_ids.get(image).map_or(image, String::as_str);
         let is_own = |object: &&Object| service_of(object) == Some(&workload.name);
         let pods: Vec<&Object> = self.state.pods.iter().filter(is_own).collect();
         let mut known = self.recorded(workload, image);
         // An earlier agent would delete the volumes with the pod that the new claims replace.
-        if known.is_none() && !pods.iter().any(|pod| self.has_earlier_agent(node_name(pod))) {
+        if known.is_none() && !pods.iter().any(|pod| earlier.contains(&node_name(pod))) {
             known = match inspect_locally(image).await {
-                None => self.probe(workload).await,
+                None => self.probe(workload, earlier).await,
                 found => found,
             };
         }
@@ -97,11 +99,6 @@ impl Inspector<'_> {
         (workload.service.clone(), volumes)
     }
 
-    fn has_earlier_agent(&self, name: &str) -> bool {
-        let node = self.state.nodes().iter().find(|node| node.name == name);
-        node.is_some_and(|node| label(&node.value, IMAGE_VOLUMES_LABEL).is_none())
-    }
-
     /// What an earlier run found for this image.
     fn recorded(&self, workload: &Workload, image: &str) -> Option<BTreeSet<String>> {
         let mut stored = self.existing.iter().filter(|object| is_workload(object));
@@ -111,12 +108,12 @@ impl Inspector<'_> {
         (record["image"] == image).then(|| serde_json::from_value(record["paths"].take()).ok())?
     }
 
-    async fn probe(&self, workload: &Workload) -> Option<BTreeSet<String>> {
+    async fn probe(&self, workload: &Workload, earlier: &[&str]) -> Option<BTreeSet<String>> {
         let deadline = Instant::now() + self.probe_timeout?;
         if workload.object["spec"]["replicas"] == 0 {
             return None;
         }
-        let pod = probe_pod(workload, &self.deployed.project);
+        let pod = probe_pod(workload, &self.deployed.project, earlier);
         let result = self.run_probe(&pod, deadline).await;
         // The next `up` or `down` deletes a probe that is left.
         if let Ok(Some(pod)) = self.deployed.get("Pod", name(&pod)).await
@@ -177,8 +174,9 @@ async fn inspect_locally(image: &str) -> Option<BTreeSet<String>> {
     Some(paths.map(|(path, _)| normal(path).to_owned()).collect())
 }
 
-/// A pod that is admitted and placed like the service's, but has no mounts and runs nothing.
-fn probe_pod(workload: &Workload, project: &str) -> Value {
+/// A pod that is admitted and placed like the service's, but has no mounts and runs nothing. It
+/// avoids the `earlier` nodes.
+fn probe_pod(workload: &Workload, project: &str, earlier: &[&str]) -> Value {
     let template = &workload.object["spec"]["template"]["spec"];
     let mut container = json!({"name": "probe", "command": [PROBE_COMMAND]});
     for field in ["image", "imagePullPolicy", "securityContext", "resources"] {
@@ -200,10 +198,48 @@ fn probe_pod(workload: &Workload, project: &str) -> Value {
     if let Some(affinity) = template["affinity"].get("nodeAffinity") {
         spec["affinity"]["nodeAffinity"] = affinity.clone();
     }
-    spec["nodeSelector"][IMAGE_VOLUMES_LABEL] = json!("true");
+    avoid_nodes(&mut spec, earlier);
     json!({"apiVersion": "v1", "kind": "Pod", "spec": spec, "metadata": {
         "name": format!("{}-image-probe", workload.name),
         "namespace": workload.object["metadata"]["namespace"],
         "labels": {PROBE_LABEL: project},
     }})
+}
+
+/// Keeps a pod off the named nodes. A service's node affinity has at most one required term.
+fn avoid_nodes(spec: &mut Value, nodes: &[&str]) {
+    if nodes.is_empty() {
+        return;
+    }
+    let affinity = &mut spec["affinity"]["nodeAffinity"];
+    let required = &mut affinity["requiredDuringSchedulingIgnoredDuringExecution"];
+    let mut term = required["nodeSelectorTerms"].get(0).cloned().unwrap_or_default();
+    let avoid =
+        |node: &&str| json!({"key": "metadata.name", "operator": "NotIn", "values": [node]});
+    term["matchFields"] = nodes.iter().map(avoid).collect();
+    required["nodeSelectorTerms"] = json!([term]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn avoiding_nodes_keeps_placement() {
+        let spec = |term: Value| {
+            json!({"affinity": {"nodeAffinity": {
+                "requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]},
+            }}})
+        };
+        let fields = json!([{"key": "metadata.name", "operator": "NotIn", "values": ["old"]}]);
+        let labels = json!([{"key": "disk", "operator": "Exists"}]);
+        let mut free = json!({});
+        avoid_nodes(&mut free, &[]);
+        assert_eq!(free, json!({}));
+        avoid_nodes(&mut free, &["old"]);
+        assert_eq!(free, spec(json!({"matchFields": fields})));
+        let mut placed = spec(json!({"matchExpressions": labels}));
+        avoid_nodes(&mut placed, &["old"]);
+        assert_eq!(placed, spec(json!({"matchExpressions": labels, "matchFields": fields})));
+    }
 }

@@ -5,15 +5,13 @@ use std::net::{IpAddr, UdpSocket};
 
 use quorate_client::Object;
 use quorate_compose::translate::{CONTROL_PLANE_LABEL, SERVICE_LABEL, Workload, WorkloadKind};
+use quorate_objects::node_features::{self, Feature};
 use serde_json::Value;
 
 use crate::commands::compose::deployed::label;
 use crate::error::{CliError, Result};
 use crate::json::{list, text};
 
-/// Labels of the nodes whose agent has a feature.
-const ALL_PORTS_LABEL: &str = "quorate.dev/all-ports";
-pub const IMAGE_VOLUMES_LABEL: &str = "quorate.dev/image-volumes";
 const HOLLOW_LABEL: &str = "quorate.dev/hollow";
 const MAX_NODES_NAMED: usize = 5;
 
@@ -101,9 +99,14 @@ pub fn check_roles(workloads: &[&Workload], nodes: &[Object]) -> Result<()> {
     Ok(())
 }
 
+fn supports(node: &Object, feature: Feature) -> bool {
+    let decoded = serde_json::from_value(node.value.clone());
+    decoded.is_ok_and(|typed| node_features::supports(&typed, feature))
+}
+
 /// The nodes whose agent gives each container new volumes for its image's `VOLUME`s.
 pub fn without_image_volumes(nodes: &[Object]) -> Vec<&str> {
-    let earlier = nodes.iter().filter(|node| label(&node.value, IMAGE_VOLUMES_LABEL).is_none());
+    let earlier = nodes.iter().filter(|node| !supports(node, Feature::ImageVolumes));
     earlier.map(|node| node.name.as_str()).collect()
 }
 
@@ -112,7 +115,7 @@ pub fn without_virtual_ips(nodes: &[Object]) -> Vec<&str> {
     let lacks = |node: &&Object| {
         let mut conditions = list(&node.value, "/status/conditions").iter();
         label(&node.value, HOLLOW_LABEL).is_none()
-            && (label(&node.value, ALL_PORTS_LABEL).is_none()
+            && (!supports(node, Feature::AllPorts)
                 || conditions
                     .any(|one| text(one, "/message").contains("failed to program nftables")))
     };

@@ -1,0 +1,121 @@
+//! The features of a node's agent, which it lists in the Node's `status.declaredFeatures`.
+//!
+//! Masters of every release replace that list with each registration and status report, so it
+//! cannot outlive a rollback of the agent, as a label would.
+
+use k8s_openapi::api::core::v1::{Node, NodeStatus};
+
+/// Something that not every agent can do.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Feature {
+    /// Honours the Service annotation `quorate.dev/all-ports`.
+    AllPorts,
+    /// Understands `Assignments.continued`, and placeholders of withheld objects.
+    ChunkedAssignments,
+    /// Can announce floating addresses.
+    FloatingAddresses,
+    /// Tells a new leader which objects it holds.
+    Holding,
+    /// Keeps the volumes of an image's `VOLUME`s when a container restarts, and reports them.
+    ImageVolumes,
+    /// Honours the pod annotations `user.quorate.dev/*`.
+    NamedUsers,
+    /// Understands `StreamRequest.resume_key`.
+    ResumableStreams,
+}
+
+impl Feature {
+    /// Every feature, sorted by name as Kubernetes requires of the list.
+    pub const ALL: [Self; 7] = [
+        Self::AllPorts,
+        Self::ChunkedAssignments,
+        Self::FloatingAddresses,
+        Self::Holding,
+        Self::ImageVolumes,
+        Self::NamedUsers,
+        Self::ResumableStreams,
+    ];
+
+    /// The entry in `status.declaredFeatures`. Other releases read it, so it must never change.
+    fn name(self) -> &'static str {
+        match self {
+            Self::AllPorts => "QuorateAllPorts",
+            Self::ChunkedAssignments => "QuorateChunkedAssignments",
+            Self::FloatingAddresses => "QuorateFloatingAddresses",
+            Self::Holding => "QuorateHolding",
+            Self::ImageVolumes => "QuorateImageVolumes",
+            Self::NamedUsers => "QuorateNamedUsers",
+            Self::ResumableStreams => "QuorateResumableStreams",
+        }
+    }
+}
+
+/// Whether the node's agent, of any release, has a feature.
+#[must_use]
+pub fn supports(node: &Node, feature: Feature) -> bool {
+    match node.status.as_ref().and_then(|status| status.declared_features.as_ref()) {
+        Some(declared) => declared.iter().any(|name| name == feature.name()),
+        None => legacy::supports(node, feature),
+    }
+}
+
+/// The features of an agent that registers `node`. `tells_holding` is the legacy field of its
+/// `Register` message.
+#[must_use]
+pub fn of_registration(node: &Node, tells_holding: bool) -> Vec<Feature> {
+    let has = |one: &Feature| supports(node, *one) || (tells_holding && *one == Feature::Holding);
+    Feature::ALL.into_iter().filter(has).collect()
+}
+
+/// Declares `features` in the Node that an agent registers.
+pub fn declare(node: &mut Node, features: &[Feature]) {
+    legacy::set_label(node, features);
+    declare_in_status(node.status.get_or_insert_default(), features);
+}
+
+/// Declares `features` in a status report. A report without them would withdraw them.
+pub fn declare_in_status(status: &mut NodeStatus, features: &[Feature]) {
+    let sorted = Feature::ALL.into_iter().filter(|feature| features.contains(feature));
+    status.declared_features = Some(sorted.map(|feature| feature.name().to_owned()).collect());
+    legacy::set_proxy_version(status, features);
+}
+
+/// Legacy: the announcements that releases up to 0.2 read and write in the Node. Add none.
+mod legacy {
+    use super::{Feature, Node, NodeStatus};
+
+    /// Stored pods, and those that `compose up` creates, name this label in their `nodeSelector`.
+    const NAMED_USERS_LABEL: &str = "quorate.dev/named-users";
+
+    pub fn supports(node: &Node, feature: Feature) -> bool {
+        match feature {
+            Feature::FloatingAddresses => {
+                let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+                info.is_some_and(|info| !info.kube_proxy_version.is_empty())
+            }
+            Feature::NamedUsers => {
+                node.metadata.labels.as_ref().is_some_and(|all| all.contains_key(NAMED_USERS_LABEL))
+            }
+            _ => false,
+        }
+    }
+
+    pub fn set_label(node: &mut Node, features: &[Feature]) {
+        if features.contains(&Feature::NamedUsers) {
+            let labels = node.metadata.labels.get_or_insert_default();
+            labels.entry(NAMED_USERS_LABEL.to_owned()).or_insert_with(|| "true".to_owned());
+        }
+    }
+
+    pub fn set_proxy_version(status: &mut NodeStatus, features: &[Feature]) {
+        if features.contains(&Feature::FloatingAddresses)
+            && let Some(info) = &mut status.node_info
+        {
+            info.kube_proxy_version.clone_from(&info.kubelet_version);
+        }
+    }
+}
+
+#[cfg(test)]
+#[path = "node_features_test.rs"]
+mod tests;
