@@ -11,18 +11,38 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 const INPUT_BYTES_PER_SECOND: u64 = 500_000;
 /// Maximum number of characters of a command's error that go into a condition or an Event.
 pub const MAX_ERROR_CHARS: usize = 300;
-const TIMED_OUT: &str = " timed out";
 
-/// Whether an error from [`run`] is a timeout.
-pub fn is_timeout(error: &str) -> bool {
-    error.ends_with(TIMED_OUT)
+/// Why a command did not succeed.
+#[derive(Debug, thiserror::Error)]
+pub enum CommandError {
+    #[error("{program} timed out")]
+    Timeout { program: String },
+    #[error("failed to run {program}: {error}")]
+    Io { program: String, error: std::io::Error },
+    /// The command exited with an error.
+    #[error("{stderr}")]
+    Failed { stderr: String },
+}
+
+impl CommandError {
+    /// Whether the command itself failed and printed `text`.
+    pub fn stderr_contains(&self, text: &str) -> bool {
+        matches!(self, Self::Failed { stderr } if stderr.contains(text))
+    }
+}
+
+/// For callers that only report the error.
+impl From<CommandError> for String {
+    fn from(error: CommandError) -> Self {
+        error.to_string()
+    }
 }
 
 /// Runs a system command and returns its stdout.
 ///
 /// # Errors
-/// If the command cannot be started, times out or fails. On failure, the error is its stderr.
-pub async fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
+/// If the command cannot be started, times out or fails.
+pub async fn run(program: &str, arguments: &[&str]) -> Result<String, CommandError> {
     run_with(program, arguments, "").await
 }
 
@@ -30,7 +50,11 @@ pub async fn run(program: &str, arguments: &[&str]) -> Result<String, String> {
 ///
 /// # Errors
 /// Same as [`run`].
-pub async fn run_with(program: &str, arguments: &[&str], input: &str) -> Result<String, String> {
+pub async fn run_with(
+    program: &str,
+    arguments: &[&str],
+    input: &str,
+) -> Result<String, CommandError> {
     let talk = async {
         let mut child = Command::new(program)
             .args(arguments)
@@ -51,9 +75,9 @@ pub async fn run_with(program: &str, arguments: &[&str], input: &str) -> Result<
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     let extra = Duration::from_secs(input.len() as u64 / INPUT_BYTES_PER_SECOND);
     match tokio::time::timeout(COMMAND_TIMEOUT + extra, talk).await {
-        Err(_) => Err(format!("{program}{TIMED_OUT}")),
-        Ok(Err(e)) => Err(format!("failed to run {program}: {e}")),
+        Err(_) => Err(CommandError::Timeout { program: program.to_owned() }),
+        Ok(Err(error)) => Err(CommandError::Io { program: program.to_owned(), error }),
         Ok(Ok(output)) if output.status.success() => Ok(text(&output.stdout)),
-        Ok(Ok(output)) => Err(text(&output.stderr)),
+        Ok(Ok(output)) => Err(CommandError::Failed { stderr: text(&output.stderr) }),
     }
 }

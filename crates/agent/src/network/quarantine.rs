@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::command::{MAX_ERROR_CHARS, is_timeout, run_with};
+use super::command::{CommandError, MAX_ERROR_CHARS, run_with};
 
 /// Time after which the rules of quarantined objects are tried again.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -53,7 +53,7 @@ impl Quarantine {
 /// Bisects `names` to find each one that `check` rejects when added to those accepted so far.
 /// Returns nothing if `check` also rejects an empty table or times out, because then no object is
 /// at fault.
-async fn bisect<F: Future<Output = Result<(), String>>>(
+async fn bisect<F: Future<Output = Result<(), CommandError>>>(
     names: &[String],
     check: impl Fn(&[String]) -> F,
 ) -> BTreeMap<String, String> {
@@ -67,8 +67,9 @@ async fn bisect<F: Future<Output = Result<(), String>>>(
         let trial = [&accepted, group].concat();
         match (check(&trial).await, group) {
             (Ok(()), _) => accepted = trial,
-            (Err(error), _) if is_timeout(&error) => return BTreeMap::new(),
+            (Err(CommandError::Timeout { .. }), _) => return BTreeMap::new(),
             (Err(error), [name]) => {
+                let error = error.to_string();
                 let reason = error.lines().next().unwrap_or_default();
                 rejected.insert(name.clone(), reason.chars().take(MAX_ERROR_CHARS).collect());
             }

@@ -3,10 +3,14 @@ use std::future::ready;
 use super::*;
 
 /// Bisects 5,000 names with `verdict` as a mock of nft, and returns the rejected ones.
-async fn blamed(verdict: impl Fn(&[String]) -> Option<&'static str>) -> Vec<String> {
+async fn blamed(verdict: impl Fn(&[String]) -> Option<CommandError>) -> Vec<String> {
     let names: Vec<String> = (0..5000).map(|number| format!("{number:04}")).collect();
-    let check = |names: &[String]| ready(verdict(names).map_or(Ok(()), |error| Err(error.into())));
+    let check = |names: &[String]| ready(verdict(names).map_or(Ok(()), Err));
     bisect(&names, check).await.into_keys().collect()
+}
+
+fn rejection() -> CommandError {
+    CommandError::Failed { stderr: "bad".into() }
 }
 
 fn has(names: &[String], wanted: &str) -> bool {
@@ -15,20 +19,21 @@ fn has(names: &[String], wanted: &str) -> bool {
 
 #[tokio::test]
 async fn rejects_only_bad_objects() {
-    let found = blamed(|names| (has(names, "0000") || has(names, "3141")).then_some("bad")).await;
+    let found = blamed(|names| (has(names, "0000") || has(names, "3141")).then(rejection)).await;
     assert_eq!(found, ["0000", "3141"]);
 }
 
 #[tokio::test]
 async fn conflict_rejects_later_object() {
-    let found = blamed(|names| (has(names, "0007") && has(names, "4000")).then_some("bad")).await;
+    let found = blamed(|names| (has(names, "0007") && has(names, "4000")).then(rejection)).await;
     assert_eq!(found, ["4000"]);
 }
 
 #[tokio::test]
 async fn nft_failure_or_timeout_quarantines_nothing() {
-    assert!(blamed(|_| Some("Operation not permitted")).await.is_empty());
-    assert!(blamed(|names| (names.len() > 100).then_some("nft timed out")).await.is_empty());
+    assert!(blamed(|_| Some(rejection())).await.is_empty());
+    let timeout = || CommandError::Timeout { program: "nft".into() };
+    assert!(blamed(|names| (names.len() > 100).then(timeout)).await.is_empty());
 }
 
 /// Needs root and nftables; passes trivially without them.

@@ -10,6 +10,8 @@ pub const RUNTIME_READY: &str = "RuntimeReady";
 pub const SHUTDOWN: &str = "NodeShutdown";
 /// The condition by which an agent says that it has no network for pods.
 pub const NETWORK_UNAVAILABLE: &str = "NetworkUnavailable";
+/// Part of a condition's message if the agent cannot use nftables. `compose up` looks for it.
+pub const NFTABLES_FAILED: &str = "failed to program nftables";
 
 /// The taint of a node that does not answer.
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";

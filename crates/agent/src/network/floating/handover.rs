@@ -45,7 +45,7 @@ impl Handover {
         }
         let result = run_with("nft", &["-f", "-"], &script(&self.table, wanted)).await;
         if let Some(error) = result.err().filter(|_| !wanted.is_empty()) {
-            warn!(error, "failed to hand over connections of floating addresses; they will break");
+            warn!(%error, "failed to hand over connections of floating addresses; they will break");
         }
         self.applied = Some(wanted.clone());
     }

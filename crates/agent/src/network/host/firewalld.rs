@@ -42,7 +42,7 @@ impl Firewalld {
             match run("firewall-cmd", &["--zone=trusted", &change]).await {
                 Ok(_) if rules.is_some() => info!(device, "added the tunnel to firewalld's zone"),
                 Ok(_) => {}
-                Err(error) if error.contains("not running") => {
+                Err(error) if error.stderr_contains("not running") => {
                     self.trusts_tunnel = false;
                     return Ok(());
                 }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use tracing::info;
 
-use crate::network::command::run;
+use crate::network::command::{CommandError, run};
 
 /// Bit of the connection mark that the nftables rules set on connections to a Service.
 pub const SERVICE_MARK: &str = "0x4000";
@@ -83,7 +83,7 @@ impl Iptables {
     }
 }
 
-async fn iptables(table: &str, command: &str, rest: &str) -> Result<(), String> {
+async fn iptables(table: &str, command: &str, rest: &str) -> Result<(), CommandError> {
     let arguments = ["-w", "5", "-t", table, command].into_iter().chain(rest.split(' '));
     run("iptables", &Vec::from_iter(arguments)).await.map(drop)
 }

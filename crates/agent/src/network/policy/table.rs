@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_objects::node::NFTABLES_FAILED;
 use tracing::{debug, warn};
 
 use crate::network::command::{MAX_ERROR_CHARS, run, run_with};
@@ -149,7 +150,7 @@ impl KernelTable {
 
 async fn nft(script: &str) -> Result<(), String> {
     run_with("nft", &["-f", "-"], script).await.map(drop).map_err(|error| {
-        let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
-        format!("failed to program nftables: {error}; install nftables and run the agent as root")
+        let error: String = error.to_string().chars().take(MAX_ERROR_CHARS).collect();
+        format!("{NFTABLES_FAILED}: {error}; install nftables and run the agent as root")
     })
 }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use quorate_objects::fnv;
+use quorate_objects::node::NFTABLES_FAILED;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
@@ -57,7 +58,7 @@ pub async fn remove_tables(cluster: &str) {
     let own: Vec<(&str, &str)> = tables.filter(|(_, name)| name.starts_with(&prefix)).collect();
     for (family, name) in own {
         if let Err(error) = run("nft", &["delete", "table", family, name]).await {
-            warn!(error, table = name, "failed to delete nftables table");
+            warn!(%error, table = name, "failed to delete nftables table");
         }
     }
 }
@@ -124,7 +125,7 @@ impl Services {
     /// a rule still refers to it.
     async fn is_intact(&self) -> bool {
         let delete = ["--check", "delete", "chain", "ip", &self.table_name, ruleset::SENTINEL];
-        run("nft", &delete).await.is_err_and(|error| error.contains("busy"))
+        run("nft", &delete).await.is_err_and(|error| error.stderr_contains("busy"))
     }
 
     async fn sync(&mut self, state: &mut State) {
@@ -162,7 +163,7 @@ impl Services {
             if let Err(error) = result {
                 let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
                 failure = Some(format!(
-                    "failed to program nftables, so Services use the userspace proxy, which has no UDP \
+                    "{NFTABLES_FAILED}, so Services use the userspace proxy, which has no UDP \
                      and stops with the agent: {error}; install nftables and run the agent as root"
                 ));
                 let kernel = Arc::unwrap_or_clone(kernel).into_iter();
@@ -294,7 +295,7 @@ async fn apply(applied: &mut Applied, ruleset: Ruleset, table: &Arc<Table>) -> R
         done = changed.is_empty()
             || nft(ruleset.update(&old, table, &changed))
                 .await
-                .inspect_err(|error| warn!(error, "failed to update nftables table; replacing it"))
+                .inspect_err(|error| warn!(%error, "failed to update nftables table; replacing it"))
                 .is_ok();
     }
     if !done {

@@ -208,13 +208,16 @@ fn explain(host: &str, what: &'static str, error: Error) -> RuntimeError {
 
 /// Builds the error message for an unreachable engine: its address, the root cause and a remedy.
 fn unavailable(host: &str, error: &Error) -> String {
-    let mut reason = error.to_string();
-    let mut source = std::error::Error::source(error);
-    while let Some(inner) = source {
-        reason = inner.to_string();
-        source = inner.source();
+    let mut reason: &(dyn std::error::Error + 'static) = match error {
+        // This variant is transparent, so its I/O error is not among the sources.
+        Error::IOError { err } => err,
+        other => other,
+    };
+    while let Some(inner) = reason.source() {
+        reason = inner;
     }
-    let advice = if reason.contains("ermission denied") {
+    let kind = reason.downcast_ref::<std::io::Error>().map(std::io::Error::kind);
+    let advice = if kind == Some(std::io::ErrorKind::PermissionDenied) {
         "run the agent as root or add its user to the group \"docker\""
     } else {
         "start Docker (for instance \"systemctl start docker\"), or select another engine with \

@@ -5,6 +5,7 @@ use std::net::{IpAddr, UdpSocket};
 
 use quorate_client::Object;
 use quorate_compose::translate::{CONTROL_PLANE_LABEL, SERVICE_LABEL, Workload, WorkloadKind};
+use quorate_objects::node::NFTABLES_FAILED;
 use quorate_objects::node_features::{self, Feature};
 use serde_json::Value;
 
@@ -116,8 +117,7 @@ pub fn without_virtual_ips(nodes: &[Object]) -> Vec<&str> {
         let mut conditions = list(&node.value, "/status/conditions").iter();
         label(&node.value, HOLLOW_LABEL).is_none()
             && (!supports(node, Feature::AllPorts)
-                || conditions
-                    .any(|one| text(one, "/message").contains("failed to program nftables")))
+                || conditions.any(|one| text(one, "/message").contains(NFTABLES_FAILED)))
     };
     nodes.iter().filter(lacks).map(|node| node.name.as_str()).collect()
 }
