@@ -168,6 +168,7 @@ impl ServedKind {
         loop {
             left -= 1;
             let value = self.patched(key, &old, how, &patch)?;
+            let value = options.decode_patched(value, self.requested())?;
             let value = self.for_storage(registry, value, Some(part), options.field_validation);
             match Box::pin(registry.replace(value.await?, part, options)).await {
                 Err(error) if error.is_conflict() && left > 0 => {

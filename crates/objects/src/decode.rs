@@ -13,6 +13,8 @@ pub enum FieldValidation {
     /// An error that names each.
     #[default]
     Strict,
+    /// They are dropped, and the caller of the decoder warns about each.
+    Warn,
     /// They are dropped.
     Ignore,
 }

@@ -9,7 +9,9 @@ use std::time::Duration;
 use k8s_openapi::api::authentication::v1::UserInfo;
 use quorate_encryption::Keys;
 use quorate_objects::net::Ipv4Net;
-use quorate_objects::{FieldSelector, FieldValidation, Kind, Selector};
+use quorate_objects::{
+    FieldErrorKind, FieldSelector, FieldValidation, Invalid, Kind, Selector, decode_with,
+};
 use quorate_store::Term;
 use serde_json::Value;
 
@@ -146,6 +148,24 @@ impl fmt::Debug for Admission {
 }
 
 impl WriteOptions {
+    /// Decodes the result of a patch. Under [`FieldValidation::Warn`], adds a warning for each
+    /// unknown field.
+    ///
+    /// # Errors
+    /// The same as [`decode_with`].
+    pub fn decode_patched(&self, value: Value, kind: &Kind) -> Result<Value, Invalid> {
+        if self.field_validation == FieldValidation::Warn {
+            let errors = match decode_with(value.clone(), kind, FieldValidation::Strict) {
+                Ok(known) => return Ok(known),
+                Err(invalid) => invalid.errors,
+            };
+            for error in errors.iter().filter(|error| error.kind == FieldErrorKind::UnknownField) {
+                self.warnings.add(&error.to_string());
+            }
+        }
+        decode_with(value, kind, self.field_validation)
+    }
+
     /// Options for a write by the leader of `term`.
     #[must_use]
     pub fn fenced(term: Term) -> Self {

@@ -315,6 +315,25 @@ async fn field_validation_rejects_warns_or_ignores() {
 }
 
 #[tokio::test]
+async fn patch_warns_about_unknown_fields() {
+    let master = Master::start().await;
+    let http = Http::new(&master);
+    master.add(config_map("a", "1")).await;
+    let warning = Some("299 - \"unknown field \\\"dta\\\"\"");
+    let merge = ("application/merge-patch+json", r#"{"dta": "x"}"#);
+    let list = ("application/json-patch+json", r#"[{"op": "add", "path": "/dta", "value": "x"}]"#);
+    for ((media_type, body), validation, wanted) in
+        [(merge, "Warn", warning), (list, "Warn", warning), (merge, "Ignore", None)]
+    {
+        let path = format!("{MAPS}/a?fieldValidation={validation}");
+        let request = http.request(Method::PATCH, &path, &[("content-type", media_type)], body);
+        let (head, patched) = http.answer(request).await;
+        assert_eq!((head.status, patched.get("dta")), (StatusCode::OK, None));
+        assert_eq!(head.headers.get("warning").map(|text| text.to_str().unwrap()), wanted);
+    }
+}
+
+#[tokio::test]
 async fn replication_controller_has_scale_subresource() {
     let master = Master::start().await;
     let http = Http::new(&master);

@@ -5,7 +5,7 @@ mod strategic;
 
 use std::sync::Arc;
 
-use quorate_objects::{FieldError, Invalid, Kind, decode_with};
+use quorate_objects::{FieldError, Invalid, Kind};
 use serde_json::Value;
 
 use crate::error::RegistryError;
@@ -45,7 +45,7 @@ impl Registry {
             if precondition::revision(&key, &patched)?.is_some_and(|given| given != old.revision) {
                 return Err(key.conflict(MODIFIED_MESSAGE));
             }
-            Ok(Some(decode_with(patched, kind, options.field_validation)?.into()))
+            Ok(Some(options.decode_patched(patched, kind)?.into()))
         })
         .await
     }

@@ -5,13 +5,13 @@ use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
+use quorate_objects::FieldValidation;
 use quorate_objects::{count, manifest};
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use quorate_serve::limits::MAX_REQUEST_BYTES;
 use serde_json::{Map, Value};
 
 use super::accept::MediaType;
-use super::query::Validation;
 use crate::offload::Size;
 use crate::protobuf::{self, MEDIA_TYPE as PROTOBUF};
 
@@ -55,8 +55,8 @@ pub(crate) fn size(headers: &HeaderMap, body: &[u8]) -> Size {
 ///
 /// # Errors
 /// 415 for an unknown media type, 400 for a malformed body.
-pub(crate) fn decode(media_type: &str, body: &[u8], validation: Validation) -> Result<Value> {
-    let strict = validation == Validation::Strict;
+pub(crate) fn decode(media_type: &str, body: &[u8], validation: FieldValidation) -> Result<Value> {
+    let strict = validation == FieldValidation::Strict;
     let value = match media_type {
         // The Python client sends no `Content-Type`.
         "" | "application/json" if strict => manifest::parse_json(body).map_err(broken)?,
@@ -81,7 +81,7 @@ pub(crate) fn decode_optional(media_type: &str, body: &[u8]) -> Result<Value> {
     if body.is_empty() {
         return Ok(Value::Object(Map::new()));
     }
-    decode(media_type, body, Validation::Ignore)
+    decode(media_type, body, FieldValidation::Ignore)
 }
 
 fn broken(error: impl std::fmt::Display) -> StatusError {

@@ -11,22 +11,6 @@ use quorate_serve::kubernetes_status::{Result, StatusError};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Query(Vec<(String, String)>);
 
-/// The `fieldValidation` parameter: how unknown fields are handled.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Validation {
-    Strict,
-    /// Unknown fields are dropped and reported in `Warning` headers.
-    Warn,
-    Ignore,
-}
-
-impl Validation {
-    /// The registry's equivalent. `Warn` maps to `Ignore`, because the handler adds the warnings.
-    pub fn of_registry(self) -> FieldValidation {
-        if self == Self::Strict { FieldValidation::Strict } else { FieldValidation::Ignore }
-    }
-}
-
 impl Query {
     pub fn of(uri: &Uri) -> Self {
         let text = uri.query().unwrap_or_default().as_bytes();
@@ -103,11 +87,11 @@ impl Query {
 
     /// # Errors
     /// If `fieldValidation` is not `Ignore`, `Warn` or `Strict`.
-    pub fn validation(&self) -> Result<Validation> {
+    pub fn validation(&self) -> Result<FieldValidation> {
         match self.get("fieldValidation") {
-            None | Some("Warn") => Ok(Validation::Warn),
-            Some("Strict") => Ok(Validation::Strict),
-            Some("Ignore") => Ok(Validation::Ignore),
+            None | Some("Warn") => Ok(FieldValidation::Warn),
+            Some("Strict") => Ok(FieldValidation::Strict),
+            Some("Ignore") => Ok(FieldValidation::Ignore),
             Some(other) => {
                 let supported = ["Ignore", "Warn", "Strict"];
                 let error = FieldError::not_supported("fieldValidation", other, &supported);

@@ -29,5 +29,5 @@ fn errors_name_the_invalid_parameter() {
 #[test]
 fn dry_run_and_validation_have_defaults() {
     assert!(!query("").dry_run("x").unwrap() && query("dryRun=All").dry_run("x").unwrap());
-    assert_eq!(query("").validation().unwrap(), Validation::Warn);
+    assert_eq!(query("").validation().unwrap(), FieldValidation::Warn);
 }

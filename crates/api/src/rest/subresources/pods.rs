@@ -5,6 +5,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
+use quorate_objects::FieldValidation;
 use quorate_objects::kinds;
 use quorate_registry::{Subresource, WriteOptions};
 use quorate_serve::kubernetes_status::{Result, StatusError};
@@ -12,7 +13,6 @@ use serde_json::json;
 
 use crate::rest::Call;
 use crate::rest::request::body::{decode, media_type};
-use crate::rest::request::query::Validation;
 use crate::rest::response::render::respond;
 use crate::rest::verbs::delete::parse_options;
 
@@ -57,7 +57,7 @@ impl Call {
     }
 
     async fn bind(&self, body: &Bytes) -> Result<Response> {
-        let binding = decode(media_type(&self.headers), body, Validation::Ignore)?;
+        let binding = decode(media_type(&self.headers), body, FieldValidation::Ignore)?;
         let node = binding["target"]["name"].as_str().unwrap_or_default();
         if node.is_empty() {
             let error = quorate_objects::FieldError::required("target.name", "");
@@ -70,7 +70,7 @@ impl Call {
     }
 
     async fn evict(&self, body: &Bytes) -> Result<Response> {
-        let eviction = decode(media_type(&self.headers), body, Validation::Ignore)?;
+        let eviction = decode(media_type(&self.headers), body, FieldValidation::Ignore)?;
         let mut options = parse_options(&eviction["deleteOptions"])?;
         options.dry_run |= self.query.dry_run(CREATE_OPTIONS)?;
         self.writer(WriteOptions::default()).evict(options).await?;

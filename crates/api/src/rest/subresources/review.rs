@@ -7,6 +7,7 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
+use quorate_objects::FieldValidation;
 use quorate_objects::time;
 use quorate_serve::auth::issue_token;
 use quorate_serve::auth::{Review, TokenError, TokenRequest, User};
@@ -18,7 +19,6 @@ use crate::rest::request::accept::Accept;
 use crate::rest::request::body;
 use crate::rest::request::body::{decode, media_type};
 use crate::rest::request::path::ResourceRequest;
-use crate::rest::request::query::Validation;
 use crate::rest::response::render::respond;
 use crate::rest::{Call, Rest};
 
@@ -36,7 +36,7 @@ impl Rest {
         }
         let body = crate::rest::within("nothing was changed", body::read(body)).await?;
         let answer = async {
-            let value = decode(media_type(&parts.headers), &body, Validation::Ignore)?;
+            let value = decode(media_type(&parts.headers), &body, FieldValidation::Ignore)?;
             self.auth
                 .review(review, user, &request.namespace, value)
                 .map_err(StatusError::bad_request)
@@ -53,7 +53,7 @@ impl Call {
         if self.request.verb != "create" {
             return Err(StatusError::method_not_allowed());
         }
-        let mut value = decode(media_type(&self.headers), body, Validation::Ignore)?;
+        let mut value = decode(media_type(&self.headers), body, FieldValidation::Ignore)?;
         if !matches!(value["spec"], Value::Object(_) | Value::Null) {
             return Err(StatusError::bad_request("spec is not an object"));
         }

@@ -6,6 +6,7 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
+use quorate_objects::FieldValidation;
 use quorate_objects::{FieldError, ScalePaths, Selector};
 use quorate_registry::{Object, PatchKind, apply_patch};
 use quorate_serve::kubernetes_status::{Result, StatusError};
@@ -13,7 +14,6 @@ use serde_json::{Value, json};
 
 use crate::rest::Call;
 use crate::rest::request::body::{decode, media_type};
-use crate::rest::request::query::Validation;
 use crate::rest::response::render::respond;
 use crate::writes::Writer;
 
@@ -53,7 +53,7 @@ impl Call {
     /// The Scale that the client requests. It has a resourceVersion only if the client sent one.
     fn wanted_scale(&self, object: &Object, paths: ScalePaths, body: &Bytes) -> Result<Value> {
         match self.request.verb {
-            "update" => decode(media_type(&self.headers), body, Validation::Ignore),
+            "update" => decode(media_type(&self.headers), body, FieldValidation::Ignore),
             "patch" => {
                 let patch: Value = serde_json::from_slice(body).map_err(|error| {
                     StatusError::bad_request(format!("the patch is not valid JSON: {error}"))

@@ -15,7 +15,6 @@ use serde_json::Value;
 
 use crate::rest::Call;
 use crate::rest::request::body::{decode, media_type};
-use crate::rest::request::query::Validation;
 use crate::writes::{self, Writer};
 
 /// The media type of server-side apply.
@@ -172,7 +171,7 @@ impl Call {
 
     /// Warnings for the object's unknown fields. Empty unless `fieldValidation` is `Warn`.
     fn unknown_fields(&self, value: &Value) -> Result<Vec<String>> {
-        if self.query.validation()? != Validation::Warn {
+        if self.query.validation()? != FieldValidation::Warn {
             return Ok(Vec::new());
         }
         let kind = self.requested_kind();
@@ -198,7 +197,7 @@ impl Call {
     pub(in crate::rest) fn object_writer(&self, kind: &str) -> Result<Writer<'_>> {
         Ok(self.writer(WriteOptions {
             dry_run: self.query.dry_run(kind)?,
-            field_validation: self.query.validation()?.of_registry(),
+            field_validation: self.query.validation()?,
             field_manager: Some(self.field_manager()?),
             ..WriteOptions::default()
         }))
