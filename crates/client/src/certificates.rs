@@ -74,11 +74,6 @@ pub(crate) fn explain_rejection(problem: &str) -> Option<String> {
     Some(format!("{REJECTED}the client certificate {why}"))
 }
 
-/// Whether [`explain_rejection`] wrote this.
-pub(crate) fn is_rejection(problem: &str) -> bool {
-    problem.starts_with(REJECTED)
-}
-
 #[cfg(test)]
 #[path = "certificates_test.rs"]
 mod tests;

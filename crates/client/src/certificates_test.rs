@@ -73,7 +73,7 @@ async fn a_refused_call_is_repeated_when_the_files_have_been_replaced() {
 
 #[test]
 fn other_transport_errors_are_not_rejections() {
-    assert!(is_rejection(&explain_rejection("invalid peer certificate: unknownissuer").unwrap()));
+    assert!(explain_rejection("invalid peer certificate: unknownissuer").is_some());
     assert_eq!(explain_rejection("received fatal alert: badrecordmac"), None);
     assert_eq!(explain_rejection("connection refused"), None);
 }

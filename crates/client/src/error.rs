@@ -8,7 +8,7 @@ use quorate_net_util::never_sent;
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use crate::certificates::{REMEDY, explain_rejection, is_rejection};
+use crate::certificates::{REMEDY, explain_rejection};
 
 /// The reason of a call whose handshakes failed because of either side's certificate.
 pub(crate) const CERTIFICATE_REJECTED: &str = "CertificateRejected";
@@ -29,6 +29,8 @@ pub struct Attempt {
     pub endpoint: String,
     /// Did it take the connection?
     pub reached: bool,
+    /// Whether the TLS handshake failed because of either side's certificate.
+    pub rejected: bool,
     /// What happened there last.
     pub problem: String,
 }
@@ -185,6 +187,8 @@ pub(crate) enum Outcome {
     Unavailable(ClientError),
     /// The request was never put on a connection; nothing was done.
     NotSent(String),
+    /// The handshake failed because of either side's certificate; nothing was done.
+    Rejected(String),
     /// The connection broke after the request may have been sent.
     Interrupted(String),
 }
@@ -199,11 +203,12 @@ pub(crate) fn classify(status: Status) -> Outcome {
     }
     if let Some(problem) = never_sent(&status) {
         let problem = innermost(problem);
-        return Outcome::NotSent(explain_rejection(&problem).unwrap_or(problem));
+        return explain_rejection(&problem).map_or(Outcome::NotSent(problem), Outcome::Rejected);
     }
     if status.source().is_some() || status.code() == Code::Unavailable {
         let problem = innermost(&status);
-        return explain_rejection(&problem).map_or(Outcome::Interrupted(problem), Outcome::NotSent);
+        return explain_rejection(&problem)
+            .map_or(Outcome::Interrupted(problem), Outcome::Rejected);
     }
     Outcome::Final(ClientError::from(status))
 }
@@ -235,8 +240,8 @@ pub(crate) fn all_masters_failed(
     let total = masters().count();
     let reached = masters().filter(|attempt| attempt.reached).count();
     let majority = total / 2 + 1;
-    let rejected = masters().filter(|attempt| is_rejection(&attempt.problem)).count() >= majority
-        || (reached == 0 && tried.iter().any(|attempt| is_rejection(&attempt.problem)));
+    let rejected = masters().filter(|attempt| attempt.rejected).count() >= majority
+        || (reached == 0 && tried.iter().any(|attempt| attempt.rejected));
     let mut message = if rejected {
         format!("{what}: the TLS handshake with the masters failed:")
     } else if reached == 0 {

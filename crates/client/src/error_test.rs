@@ -5,6 +5,7 @@ fn attempts(reached: usize, total: usize) -> Vec<Attempt> {
         .map(|i| Attempt {
             endpoint: format!("http://127.0.0.1:700{i}"),
             reached: i < reached,
+            rejected: false,
             problem: if i < reached { "no leader".into() } else { "connection refused".into() },
         })
         .collect()

@@ -24,7 +24,9 @@ fn unavailable(text: &str) -> ClientError {
 fn stream_error(status: tonic::Status) -> ClientError {
     match classify(status) {
         Outcome::Final(error) | Outcome::Unavailable(error) => error,
-        Outcome::NotSent(text) | Outcome::Interrupted(text) => unavailable(&text),
+        Outcome::NotSent(text) | Outcome::Rejected(text) | Outcome::Interrupted(text) => {
+            unavailable(&text)
+        }
     }
 }
 

@@ -35,7 +35,9 @@ impl Client {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => Err(match classify(status) {
                     Outcome::Final(error) | Outcome::Unavailable(error) => error,
-                    Outcome::NotSent(text) | Outcome::Interrupted(text) => unavailable(text),
+                    Outcome::NotSent(text)
+                    | Outcome::Rejected(text)
+                    | Outcome::Interrupted(text) => unavailable(text),
                 }),
                 Err(_) => Err(unavailable("request timed out".to_owned())),
             };

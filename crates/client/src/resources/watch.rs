@@ -173,7 +173,9 @@ impl Watch {
                         return Err(error);
                     }
                     Outcome::Unavailable(error) => self.lost(error.message).await?,
-                    Outcome::NotSent(text) | Outcome::Interrupted(text) => self.lost(text).await?,
+                    Outcome::NotSent(text)
+                    | Outcome::Rejected(text)
+                    | Outcome::Interrupted(text) => self.lost(text).await?,
                 },
                 Ok(None) => self.lost(HOST_UNREACHABLE.into()).await?,
                 Err(_) => self.lost("timed out waiting for an event or bookmark".into()).await?,
@@ -189,6 +191,7 @@ impl Watch {
         let opened = objects.watch(Request::new(request));
         let opened =
             self.client.pool.wait_or_probe(self.next_master, PROBE_AFTER, Verdict::Stalled, opened);
+        let mut rejected = false;
         let (reached, problem) = match timeout(OPEN_TIMEOUT, opened).await {
             Ok(Some(Ok(response))) => {
                 self.stream = Some(response.into_inner());
@@ -199,12 +202,16 @@ impl Watch {
                 Outcome::Final(error) => return Err(error),
                 Outcome::Unavailable(error) => (true, error.message),
                 Outcome::NotSent(problem) => (false, problem),
+                Outcome::Rejected(problem) => {
+                    rejected = true;
+                    (false, problem)
+                }
                 Outcome::Interrupted(problem) => (true, problem),
             },
             Ok(None) => (false, HOST_UNREACHABLE.into()),
             Err(_) => (true, "request timed out".into()),
         };
-        self.fail_over(reached, problem).await
+        self.fail_over(reached, rejected, problem).await
     }
 
     async fn lost(&mut self, problem: String) -> Result<(), ClientError> {
@@ -216,15 +223,20 @@ impl Watch {
             return Err(ClientError::new(Code::OutOfRange, "Expired", text));
         }
         tracing::debug!(%problem, revision = self.cursor.complete, "lost the watch stream");
-        self.fail_over(true, problem).await
+        self.fail_over(true, false, problem).await
     }
 
     /// Turns to the next master; pauses when all have been tried.
-    async fn fail_over(&mut self, reached: bool, problem: String) -> Result<(), ClientError> {
+    async fn fail_over(
+        &mut self,
+        reached: bool,
+        rejected: bool,
+        problem: String,
+    ) -> Result<(), ClientError> {
         let pool = &self.client.pool;
         let index = self.next_master % pool.len();
         let endpoint = pool.get(index).url.clone();
-        self.problems[index] = Some(Attempt { endpoint, reached, problem });
+        self.problems[index] = Some(Attempt { endpoint, reached, rejected, problem });
         self.next_master = (index + 1) % pool.len();
         let since = *self.failing.get_or_insert_with(Instant::now);
         if since.elapsed() >= self.retry_timeout {

@@ -18,7 +18,7 @@ use tonic::{Code, Request, Response, Status};
 use super::attempt::AttemptChannel;
 use super::pool::{HOST_UNREACHABLE, PROBE_AFTER, Pool};
 use super::probe::Verdict;
-use crate::certificates::{Certificates, is_rejection};
+use crate::certificates::Certificates;
 use crate::error::{Attempt, Outcome, all_masters_failed, classify};
 use crate::{ClientError, ClientOptions};
 
@@ -82,7 +82,7 @@ impl<'a> CallState<'a> {
 
     /// Whether waiting is pointless, because most masters fail the handshake over a certificate.
     fn is_rejected(&mut self) -> bool {
-        let rejected = self.attempts.iter().flatten().filter(|one| is_rejection(&one.problem));
+        let rejected = self.attempts.iter().flatten().filter(|one| one.rejected);
         rejected.count() > self.attempts.len() / 2 && !self.has_new_certificates()
     }
 
@@ -97,7 +97,7 @@ impl<'a> CallState<'a> {
 
     fn note(&mut self, index: usize, reached: bool, problem: String) {
         let endpoint = self.pool.get(index).url.clone();
-        self.attempts[index] = Some(Attempt { endpoint, reached, problem });
+        self.attempts[index] = Some(Attempt { endpoint, reached, rejected: false, problem });
     }
 
     fn reached(&self) -> usize {
@@ -123,6 +123,7 @@ impl<'a> CallState<'a> {
             attempt.unwrap_or_else(|| Attempt {
                 endpoint: pool.get(index).url.clone(),
                 reached: false,
+                rejected: false,
                 problem: "not tried before the deadline".into(),
             })
         };
@@ -167,7 +168,8 @@ where
                     Ok(Ok(true)) => {}
                     Ok(Ok(false)) => return Err(tries.into_error()),
                     Ok(Err(outcome)) => {
-                        let reached = !matches!(outcome, Outcome::NotSent(_));
+                        let reached =
+                            !matches!(outcome, Outcome::NotSent(_) | Outcome::Rejected(_));
                         tries.note(index, reached, "failed to get its status".into());
                         continue;
                     }
@@ -250,7 +252,7 @@ fn handle_outcome(
     outcome: Outcome,
 ) -> Option<ClientError> {
     let endpoint = tries.pool.get(index).url.clone();
-    if matches!(outcome, Outcome::NotSent(_) | Outcome::Interrupted(_))
+    if matches!(outcome, Outcome::NotSent(_) | Outcome::Rejected(_) | Outcome::Interrupted(_))
         && let Some(mut error) = tries.expiry_error()
     {
         if retry_policy != RetryPolicy::Safe && matches!(outcome, Outcome::Interrupted(_)) {
@@ -289,6 +291,10 @@ fn handle_outcome(
             tries.note(index, true, error.message);
         }
         Outcome::NotSent(problem) => tries.note(index, false, problem),
+        Outcome::Rejected(problem) => {
+            tries.attempts[index] =
+                Some(Attempt { endpoint, reached: false, rejected: true, problem });
+        }
         Outcome::Interrupted(problem) if retry_policy == RetryPolicy::Unsafe => {
             tries.pool.prefer(index + 1);
             return Some(ClientError::outcome_unknown_at(&endpoint, tries.what, &problem));

@@ -54,7 +54,10 @@ impl Target {
     /// Whether it responds at all; a refusal is a response too.
     async fn responds(&self) -> bool {
         let failure = self.members().await.err().map(classify);
-        !matches!(failure, Some(Outcome::NotSent(_) | Outcome::Interrupted(_)))
+        !matches!(
+            failure,
+            Some(Outcome::NotSent(_) | Outcome::Rejected(_) | Outcome::Interrupted(_))
+        )
     }
 }
 
