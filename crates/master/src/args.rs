@@ -15,10 +15,10 @@ use quorate_registry::{PodSecurityDefaults, RegistryOptions};
 use quorate_scheduler::score::Weights;
 use quorate_scheduler::{Explainer, Policy, SchedulerOptions};
 
-use super::audit::AuditArgs;
-use super::backup::BackupArgs;
-use super::credentials::CredentialArgs;
-use super::encryption::EncryptionArgs;
+use crate::audit::AuditArgs;
+use crate::backup::BackupArgs;
+use crate::credentials::CredentialArgs;
+use crate::encryption::EncryptionArgs;
 use crate::founding::Founding;
 use crate::members::InitialMaster;
 
@@ -28,109 +28,107 @@ use crate::members::InitialMaster;
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// Runs a master in the foreground.
+/// The flags of a master.
 #[derive(Args, Debug)]
 // `quorate join` writes options into `machine.env`, and operators append theirs.
 #[command(args_override_self = true)]
 pub struct MasterArgs {
     /// Name of this master, as listed in --initial-masters
     #[arg(long)]
-    pub(super) name: String,
+    pub(crate) name: String,
     /// Directory for the Raft log and the state
     #[arg(long)]
-    pub(super) data_dir: PathBuf,
+    pub data_dir: PathBuf,
     /// Address for clients and agents
     #[arg(long, default_value = "127.0.0.1:7001")]
-    pub(super) listen: SocketAddr,
+    pub listen: SocketAddr,
     /// Address for the other masters
     #[arg(long, default_value = "127.0.0.1:7101")]
-    pub(super) peer_listen: SocketAddr,
+    pub peer_listen: SocketAddr,
     /// Floating IP address for the API, kept on a healthy master that has an agent; the same on all
     /// masters
     #[arg(long, value_name = "IP", value_parser = api_address::parse, conflicts_with = "insecure")]
-    pub(super) api_address: Option<Ipv4Addr>,
+    pub(crate) api_address: Option<Ipv4Addr>,
     /// Cluster ID, the same on all masters and nodes
     #[arg(long)]
-    pub(super) cluster_id: String,
+    pub(crate) cluster_id: String,
     /// All masters of a new cluster: NAME=CLIENT_URL,PEER_URL;NAME=…  (the same on each; quote
     /// it: it contains `;`)
     #[arg(long, value_delimiter = ';', required = true)]
-    pub(super) initial_masters: Vec<InitialMaster>,
+    pub(crate) initial_masters: Vec<InitialMaster>,
     /// Never bootstrap a cluster. With an empty --data-dir this master joins as a new member
     /// (`quorate members add`); --initial-masters lists the existing masters and this one
     #[arg(long)]
-    pub(super) join: bool,
+    pub(crate) join: bool,
     /// Replace this master's state with a copy from a peer before starting (after a CORRUPT alarm)
     #[arg(long)]
-    pub(super) rebuild: bool,
+    pub(crate) rebuild: bool,
     /// Storage quota in MiB. At this size only writes that free space or keep workloads running are
     /// accepted
     #[arg(long, default_value_t = 8192, value_parser = clap::value_parser!(u64).range(16..))]
-    pub(super) size_budget_mb: u64,
+    pub(crate) size_budget_mb: u64,
     /// Minutes of history that are kept for watches and old reads; 0: everything
     #[arg(long, default_value_t = 10)]
-    pub(super) history_minutes: u64,
+    pub(crate) history_minutes: u64,
     /// Pod CIDR; each node gets a /24 of it
     #[arg(long, default_value = "10.144.0.0/16")]
-    pub(super) pod_cidr: Ipv4Net,
+    pub(crate) pod_cidr: Ipv4Net,
     /// CIDR of ClusterIPs
     #[arg(long, default_value = "10.208.0.0/16")]
-    pub(super) service_cidr: Ipv4Net,
+    pub(crate) service_cidr: Ipv4Net,
     /// How much each score counts when the scheduler chooses a node: NAME=NUMBER,… with the names
     /// that `quorate why` shows; the same on all masters
     #[arg(long, default_value = "", value_name = "WEIGHTS")]
-    pub(super) score_weights: Weights,
+    pub(crate) score_weights: Weights,
     /// Directory with ca.crt, master.crt and master.key
     #[arg(long, required_unless_present = "insecure", conflicts_with = "insecure")]
-    pub(super) tls_dir: Option<PathBuf>,
+    pub(crate) tls_dir: Option<PathBuf>,
     /// Use plain HTTP; loopback addresses only
     #[arg(long)]
-    pub(super) insecure: bool,
+    pub insecure: bool,
     /// Treat every client of the etcd API as a cluster admin, who may change the cluster's objects
     #[arg(long, requires = "insecure")]
-    pub(super) etcd_admin: bool,
+    pub(crate) etcd_admin: bool,
     /// Maximum number of pods that are moved at once to rebalance after nodes return or join;
     /// 0 disables rebalancing
     #[arg(long, default_value_t = 0)]
-    pub(super) rebalance_max_moves: usize,
+    pub(crate) rebalance_max_moves: usize,
     /// Interval of the leader's heartbeats, in milliseconds; at least the round trip between masters
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(10..=5_000))]
-    pub(super) heartbeat_ms: u64,
+    pub(crate) heartbeat_ms: u64,
     /// Election timeout in milliseconds (plus up to 20% jitter; a quarter of it when the leader
     /// is frozen or unreachable)
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(50..=60_000))]
-    pub(super) election_ms: u64,
+    pub(crate) election_ms: u64,
     /// Seconds without a heartbeat after which a node is NotReady; agents send one every 0.5 s
     #[arg(long, value_name = "SECONDS", default_value_t = LeaderOptions::default().node_grace.as_secs(),
           value_parser = clap::value_parser!(u64).range(2..=3_600))]
-    pub(super) node_grace_seconds: u64,
+    pub(crate) node_grace_seconds: u64,
     /// Evict every pod without a toleration of its own after this many seconds on an unreachable
     /// node; at least 300 for pods of StatefulSets [default: replace stateless replicas at once, keep
     /// pods that can run nowhere else, and evict others after 300]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=86_400))]
-    pub(super) default_unreachable_toleration_seconds: Option<u64>,
+    pub(crate) default_unreachable_toleration_seconds: Option<u64>,
     /// Pod Security level (privileged, baseline or restricted) that is enforced in namespaces without
     /// an enforce label, except kube-system; the same on all masters
     #[arg(long, value_name = "LEVEL", default_value = "privileged")]
-    pub(super) pod_security_default: PodSecurityDefaults,
+    pub(crate) pod_security_default: PodSecurityDefaults,
     /// Refuse new externalIPs on Services, like Kubernetes' DenyServiceExternalIPs; the same on all
     /// masters
     #[arg(long)]
-    pub(super) deny_service_external_ips: bool,
+    pub(crate) deny_service_external_ips: bool,
     /// Remove a master that has been unreachable for this long, such as 30m, once a replacement is a
     /// voter; 0 never removes one
     #[arg(long, value_name = "DURATION", default_value = "0", value_parser = parse_autopilot)]
-    pub(super) autopilot_remove_after: Duration,
+    pub(crate) autopilot_remove_after: Duration,
     #[command(flatten)]
-    pub(super) credentials: CredentialArgs,
+    pub(crate) credentials: CredentialArgs,
     #[command(flatten)]
-    pub(super) encryption: EncryptionArgs,
+    pub(crate) encryption: EncryptionArgs,
     #[command(flatten)]
-    pub(super) backup: BackupArgs,
+    pub(crate) backup: BackupArgs,
     #[command(flatten)]
-    pub(super) audit: AuditArgs,
-    #[command(flatten)]
-    pub log: crate::logging::LogArgs,
+    pub(crate) audit: AuditArgs,
 }
 
 fn parse_autopilot(text: &str) -> Result<Duration, String> {
@@ -141,7 +139,7 @@ fn parse_autopilot(text: &str) -> Result<Duration, String> {
     Ok(after)
 }
 
-pub(super) fn check_api_address(args: &MasterArgs) -> Result<(), api_address::Unusable> {
+pub(crate) fn check_api_address(args: &MasterArgs) -> Result<(), api_address::Unusable> {
     let Some(address) = args.api_address else { return Ok(()) };
     if args.listen.ip() == address {
         return Err(api_address::Unusable {
@@ -152,12 +150,8 @@ pub(super) fn check_api_address(args: &MasterArgs) -> Result<(), api_address::Un
     api_address::check(address, args.pod_cidr, args.service_cidr)
 }
 
-pub(super) fn store_options(args: &MasterArgs, founding: &Founding, tls: Option<Gate>) -> Options {
-    let members = args.initial_masters.iter().map(|master| InitialMember {
-        name: master.name.clone(),
-        peer_url: master.peer_url.clone(),
-        client_url: master.client_url.clone(),
-    });
+pub(crate) fn store_options(args: &MasterArgs, founding: &Founding, tls: Option<Gate>) -> Options {
+    let members = args.initial_masters.iter().cloned().map(InitialMember::from);
     Options {
         request_timeout: STORE_TIMEOUT,
         heartbeat: Duration::from_millis(args.heartbeat_ms),
@@ -180,7 +174,7 @@ pub(super) fn store_options(args: &MasterArgs, founding: &Founding, tls: Option<
     }
 }
 
-pub(super) fn registry_options(args: &MasterArgs, keys: Keys) -> RegistryOptions {
+pub(crate) fn registry_options(args: &MasterArgs, keys: Keys) -> RegistryOptions {
     RegistryOptions {
         service_cidr: args.service_cidr,
         request_timeout: REGISTRY_TIMEOUT,
@@ -191,7 +185,7 @@ pub(super) fn registry_options(args: &MasterArgs, keys: Keys) -> RegistryOptions
     }
 }
 
-pub(super) fn leader_options(
+pub(crate) fn leader_options(
     args: &MasterArgs,
     explainer: Explainer,
     api: Option<ApiAccess>,
@@ -213,7 +207,7 @@ pub(super) fn leader_options(
 
 /// The common flags that a joining master writes into its settings. Defaults are left out, so that a
 /// later release can change them; the CIDRs belong to the cluster.
-pub(super) fn join_options(args: &MasterArgs) -> Vec<String> {
+pub(crate) fn join_options(args: &MasterArgs) -> Vec<String> {
     let command = MasterArgs::augment_args(clap::Command::new("master"));
     let default = |flag: &clap::Arg| {
         let name = flag.get_long().filter(|name| !name.ends_with("-cidr"))?;
@@ -224,7 +218,7 @@ pub(super) fn join_options(args: &MasterArgs) -> Vec<String> {
 }
 
 /// The flags that should be equal on all masters.
-pub(super) fn common_options(args: &MasterArgs) -> Vec<String> {
+pub(crate) fn common_options(args: &MasterArgs) -> Vec<String> {
     let mut options = vec![
         format!("--pod-cidr={}", args.pod_cidr),
         format!("--service-cidr={}", args.service_cidr),

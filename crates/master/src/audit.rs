@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::Args;
 use quorate_api::{AuditFileOptions, AuditLog};
+
+use crate::error::MasterError;
 
 const DEFAULT_MAX_MIB: u32 = 100;
 const DEFAULT_MAX_BACKUPS: u32 = 10;
@@ -34,14 +35,13 @@ impl AuditArgs {
     ///
     /// # Errors
     /// When the file cannot be written, or standard output is to be rotated.
-    pub fn open(&self) -> anyhow::Result<Option<AuditLog>> {
+    pub fn open(&self) -> Result<Option<AuditLog>, MasterError> {
         let Some(path) = &self.path else { return Ok(None) };
         if path.as_os_str() == "-" {
-            anyhow::ensure!(
-                self.max_mib.or(self.max_backups).or(self.max_days).is_none(),
-                "--audit-log-path=-: standard output is not rotated; remove the --audit-log-max flags"
-            );
-            return Ok(Some(AuditLog::to_stdout().context("failed to start the audit log")?));
+            if self.max_mib.or(self.max_backups).or(self.max_days).is_some() {
+                return Err(MasterError::AuditStdoutRotation);
+            }
+            return AuditLog::to_stdout().map(Some).map_err(MasterError::AuditStdout);
         }
         let days = self.max_days.filter(|days| *days > 0);
         let options = AuditFileOptions {
@@ -50,13 +50,8 @@ impl AuditArgs {
             max_backups: self.max_backups.unwrap_or(DEFAULT_MAX_BACKUPS),
             max_age: days.map(|days| Duration::from_secs(u64::from(days) * 86_400)),
         };
-        let context = || {
-            format!(
-                "failed to open --audit-log-path {}; under systemd, make its directory writable \
-                 with LogsDirectory= in `systemctl edit quorate-master`",
-                path.display()
-            )
-        };
-        Ok(Some(AuditLog::to_file(options).with_context(context)?))
+        AuditLog::to_file(options)
+            .map(Some)
+            .map_err(|source| MasterError::AuditFile { path: path.clone(), source })
     }
 }

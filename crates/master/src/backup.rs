@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
 use clap::Args;
 use quorate_encryption::{Keys, is_protected};
 use quorate_operations::backup::{BackupOptions, Bucket, Verifier};
 use quorate_raftstore::Options;
+
+use crate::error::MasterError;
 
 const DEFAULT_INTERVAL: Duration = Duration::from_secs(6 * 3_600);
 const MAX_INTERVAL: Duration = Duration::from_secs(365 * 86_400);
@@ -39,10 +40,10 @@ impl BackupArgs {
     ///
     /// # Errors
     /// When `--backup-url` is malformed or lacks credentials, or there is no default directory.
-    pub fn options(&self, store: &Options, keys: Keys) -> anyhow::Result<BackupOptions> {
+    pub fn options(&self, store: &Options, keys: Keys) -> Result<BackupOptions, MasterError> {
         let bucket = self.backup_url.as_deref().map(Bucket::from_environment).transpose();
         let directory = match &self.backup_dir {
-            Some(directory) => std::path::absolute(directory).context("invalid --backup-dir")?,
+            Some(directory) => std::path::absolute(directory).map_err(MasterError::BackupDir)?,
             None => default_directory(&store.data_dir)?,
         };
         Ok(BackupOptions {
@@ -51,7 +52,7 @@ impl BackupArgs {
             interval: self.backup_interval,
             keep: self.backup_keep.into(),
             disk_reserve: store.disk_reserve,
-            bucket: bucket.context("cannot use --backup-url")?,
+            bucket: bucket.map_err(MasterError::BackupUrl)?,
             verifier: verifier(keys),
         })
     }
@@ -80,9 +81,9 @@ fn parse_interval(text: &str) -> Result<Duration, String> {
 }
 
 /// A sibling of the data directory, so that wiping a master's data leaves its backups.
-fn default_directory(data_dir: &Path) -> anyhow::Result<PathBuf> {
-    let data_dir = std::path::absolute(data_dir).context("invalid --data-dir")?;
-    let name = data_dir.file_name().context("--data-dir has no name; set --backup-dir")?;
+fn default_directory(data_dir: &Path) -> Result<PathBuf, MasterError> {
+    let data_dir = std::path::absolute(data_dir).map_err(MasterError::DataDir)?;
+    let name = data_dir.file_name().ok_or(MasterError::UnnamedDataDir)?;
     let mut name = name.to_owned();
     name.push("-backups");
     Ok(data_dir.with_file_name(name))

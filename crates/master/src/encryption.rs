@@ -2,9 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::ensure;
 use clap::Args;
 use quorate_encryption::{KEY_FILE, KeySource, Keys};
+
+use crate::error::MasterError;
 
 /// Where a master's encryption keys come from.
 #[derive(Args, Debug)]
@@ -28,32 +29,31 @@ impl EncryptionArgs {
     ///
     /// # Errors
     /// When the flags conflict, or the source that they name cannot be read or has no key.
-    pub async fn load(&self, tls_dir: Option<&Path>, data_dir: &Path) -> anyhow::Result<Keys> {
+    pub async fn load(&self, tls_dir: Option<&Path>, data_dir: &Path) -> Result<Keys, MasterError> {
         // An environment file may define the variable as empty.
         let command = self.encryption_key_command.clone().filter(|command| !command.is_empty());
         let keys = match (&self.encryption_key_file, command, tls_dir) {
             (Some(file), command, _) => {
-                ensure!(
-                    command.is_none(),
-                    "--encryption-key-file cannot be used with --encryption-key-command or \
-                     QUORATE_ENCRYPTION_KEY_COMMAND; remove one"
-                );
-                ensure!(
-                    !is_inside(file, data_dir),
-                    "--encryption-key-file {} is inside --data-dir, so every copy of the data \
-                     would include its key; move it elsewhere",
-                    file.display()
-                );
-                Keys::load(KeySource::File(std::path::absolute(file)?)).await?
+                if command.is_some() {
+                    return Err(MasterError::ConflictingKeySources);
+                }
+                if is_inside(file, data_dir) {
+                    return Err(MasterError::KeyFileInDataDir { path: file.clone() });
+                }
+                Keys::load(KeySource::File(absolute(file)?)).await?
             }
             (None, Some(command), _) => Keys::load(KeySource::Command(command)).await?,
             (None, None, Some(directory)) => {
-                Keys::load_optional(std::path::absolute(directory.join(KEY_FILE))?).await?
+                Keys::load_optional(absolute(&directory.join(KEY_FILE))?).await?
             }
             (None, None, None) => Keys::default(),
         };
         Ok(keys)
     }
+}
+
+fn absolute(file: &Path) -> Result<PathBuf, MasterError> {
+    std::path::absolute(file).map_err(MasterError::KeyFilePath)
 }
 
 fn is_inside(file: &Path, directory: &Path) -> bool {

@@ -1,143 +1,95 @@
-//! `quorate master`: startup and shutdown of a master (store, registry, controllers and API server).
+//! Startup and shutdown of a master (store, registry, controllers and API server).
 
-mod args;
-mod audit;
-mod backup;
-mod credentials;
-mod encryption;
-mod operations;
-mod raft_thread;
-
-use std::io;
+use std::error::Error;
 use std::net::TcpListener;
-use std::os::unix::process::CommandExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Context as _;
-use quorate_api::{ApiOptions, AuditLog, Server};
+use quorate_api::{ApiOptions, Server};
 use quorate_controllers::{ApiAccess, ApiAddressHealth, lead};
 use quorate_objects::net::Ipv4Net;
-use quorate_operations::backup::BackupOptions;
 use quorate_pki::Gate;
 use quorate_raftstore::RaftStore;
 use quorate_registry::Registry;
 use quorate_scheduler::Explainer;
 use quorate_store::SharedStore;
-use tokio::runtime::Handle;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 
+use crate::args::{MasterArgs, common_options, join_options, leader_options, registry_options};
+use crate::error::MasterError;
 use crate::explain::explain;
 use crate::founding::Founding;
-use crate::listen::{bind, check_insecure};
-use crate::stall::Stall;
-use crate::{members, shutdown, systemd};
-pub use args::MasterArgs;
-use args::{common_options, join_options, leader_options, registry_options, store_options};
-use operations::Secrets;
-use raft_thread::RaftThread;
+use crate::options::{MasterOptions, Prepared};
+use crate::{SHUTDOWN_TIMEOUT, operations};
 
-/// How long a task may take to stop.
-pub const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+type TaskResult = Result<(), Box<dyn Error + Send + Sync>>;
+type Task = JoinHandle<TaskResult>;
 
-type Task = JoinHandle<anyhow::Result<()>>;
-
-/// Runs until a signal, or until a part that the master cannot live without has failed. Then
-/// the process exits and its supervisor starts it again: nothing limps on half dead.
-///
-/// # Errors
-/// What failed, in words for an operator.
-pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
-    let signal = shutdown::on_signal()?;
-    #[cfg(feature = "fault-injection")]
-    crate::fault_injection::from_environment(&args.data_dir)?;
-    let raft = RaftThread::start().context("failed to start the Raft thread")?;
-    let stall = Stall::start().context("failed to start the stall detector")?;
-    stall.watch(&Handle::current(), "main");
-    stall.watch(&raft.handle, "raft");
-    check_insecure("--listen", args.listen, args.insecure)?;
-    check_insecure("--peer-listen", args.peer_listen, args.insecure)?;
-    members::check(&args.initial_masters, &args.name)?;
-    args::check_api_address(&args)?;
-    let secrets = Secrets::load(&args).await?;
-    let founding =
-        Founding::examine(&args.data_dir, args.tls_dir.as_deref(), &args.cluster_id, args.join);
-    let mut options = store_options(&args, &founding, secrets.gate());
-    let backup = args.backup.options(&options, secrets.keys.clone())?;
-    let audit = args.audit.open()?;
-    systemd::status("waiting for free disk space");
-    // With its ports closed, so that nobody counts on a master that waits.
-    match signal.run_until_cancelled(quorate_raftstore::wait_for_disk_space(&options)).await {
-        Some(waited) => waited.context("failed to start the store")?,
-        None => return Ok(()),
-    }
-    systemd::status("opening the store; a new master waits for the other masters");
-    let listener = bind("--listen", args.listen)?;
-    options.peer_listen = bind("--peer-listen", args.peer_listen)?.into();
-
-    // Calls that are being carried out need the store and the caches to their end, so these end
-    // after what serves the calls.
-    let base = CancellationToken::new();
-    if args.rebuild {
-        let rebuilt = quorate_raftstore::rebuild(&options).await;
-        let rebuilt = rebuilt.context("failed to rebuild the state")?;
-        tracing::info!(rebuilt.revision, "rebuilt local state from a peer");
-    }
-    let mut start = raft.handle.spawn(RaftStore::start(options, base.clone()));
-    let store = tokio::select! {
-        started = &mut start => {
-            started.context("starting the store")?.context("failed to start the store")?
-        }
-        // It may wait for a cluster that it is to join.
-        () = signal.cancelled() => {
-            start.abort();
-            return Ok(());
-        }
-    };
-    let prepared = Prepared { listener, secrets, backup, audit, founding };
-    let end = Box::pin(serve(&args, &store, prepared, &signal, base)).await?;
-    drop((store, stall, raft));
-    match end {
-        End::Signal => Ok(()),
-        End::StepAside => Err(restart()).context("failed to restart"),
-    }
+/// A master's bound sockets.
+#[derive(Debug)]
+pub struct Listeners {
+    /// For clients and agents.
+    pub api: TcpListener,
+    /// For the other masters.
+    pub peer: TcpListener,
 }
 
-/// What was set up before the store started, for [`serve`].
-struct Prepared {
-    listener: TcpListener,
-    secrets: Secrets,
-    backup: BackupOptions,
-    audit: Option<AuditLog>,
-    founding: Founding,
-}
-
-/// Why a master has stopped serving without a failure.
-enum End {
-    Signal,
-    /// Its disk is nearly full.
+/// Why a master has stopped without a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum End {
+    /// The token was cancelled.
+    Cancelled,
+    /// Its disk is nearly full. Start it again, with [`MasterOptions::wait_for_disk_space`].
     StepAside,
 }
 
-/// Replaces this process by a new one with the same arguments, which waits for disk space. Returns
-/// only on failure.
-fn restart() -> io::Error {
-    // The binary may have been replaced on disk by one that the operator has not started yet.
-    let own = std::env::current_exe().ok().filter(|path| path.exists());
-    let mut args = std::env::args_os();
-    let mut command = std::process::Command::new(own.unwrap_or_else(|| "/proc/self/exe".into()));
-    command.arg0(args.next().unwrap_or_default()).args(args).exec()
+/// Runs a master until `cancel` is cancelled, its disk is nearly full, or an essential part fails.
+/// In each case it shuts all parts down. Needs a multi-threaded runtime.
+///
+/// # Errors
+/// What failed, in words for an operator.
+pub async fn run(
+    options: MasterOptions,
+    listeners: Listeners,
+    cancel: CancellationToken,
+) -> Result<End, MasterError> {
+    let MasterOptions { raft, args, mut store_options, prepared } = options;
+    let Listeners { api, peer } = listeners;
+    store_options.peer_listen = peer.into();
+
+    // In-flight calls need the store and the caches, so these stop after the API server.
+    let base = CancellationToken::new();
+    if args.rebuild {
+        let rebuilt = quorate_raftstore::rebuild(&store_options).await;
+        let rebuilt = rebuilt.map_err(MasterError::Rebuild)?;
+        tracing::info!(rebuilt.revision, "rebuilt local state from a peer");
+    }
+    let mut start = raft.handle.spawn(RaftStore::start(store_options, base.clone()));
+    let store = tokio::select! {
+        started = &mut start => {
+            started.map_err(MasterError::StoreStartPanicked)?.map_err(MasterError::StoreStart)?
+        }
+        // It may wait for a cluster that it is to join.
+        () = cancel.cancelled() => {
+            start.abort();
+            return Ok(End::Cancelled);
+        }
+    };
+    let end = Box::pin(serve(&args, &store, prepared, api, &cancel, base)).await;
+    drop((store, raft));
+    end
 }
 
 /// Serves clients and agents, and leads when it is this master's turn; then shuts the store down.
 async fn serve(
     args: &MasterArgs,
     store: &Arc<RaftStore>,
-    Prepared { listener, secrets, backup, audit, founding }: Prepared,
-    signal: &CancellationToken,
+    Prepared { secrets, backup, audit, founding, on_ready }: Prepared,
+    listener: TcpListener,
+    shutdown: &CancellationToken,
     base: CancellationToken,
-) -> anyhow::Result<End> {
+) -> Result<End, MasterError> {
     let serving = CancellationToken::new();
     let shared: SharedStore = store.clone();
     let options = registry_options(args, secrets.keys.clone());
@@ -175,19 +127,19 @@ async fn serve(
     };
     let server = Server::new(registry.clone(), shared.clone(), api_options);
     tracing::info!(name = args.name, listen = %args.listen, "master started");
-    systemd::ready();
+    on_ready();
 
-    // Task "api" and task "lead": the end of either ends the process.
+    // Task "api" and task "lead": the end of either stops the master.
     let cancel = serving.clone();
     let mut api: Task = tokio::spawn(async move { Ok(server.run(cancel).await?) });
     let (leadership, led, cancel) = (shared.leadership(), registry.clone(), serving.clone());
     let mut lead: Task =
         tokio::spawn(async move { Ok(lead(leadership, led, options, cancel).await?) });
     let end = tokio::select! {
-        () = signal.cancelled() => Ok(End::Signal),
+        () = shutdown.cancelled() => Ok(End::Cancelled),
         () = store.should_step_aside() => Ok(End::StepAside),
-        reason = store.fatal() => Err(anyhow::anyhow!("the store stopped: {reason}")),
-        reason = registry.failed() => Err(anyhow::anyhow!(reason)),
+        reason = store.fatal() => Err(MasterError::StoreStopped(reason)),
+        reason = registry.failed() => Err(MasterError::RegistryFailed(reason)),
         ended = &mut api => Err(ended_early("the API server", ended)),
         ended = &mut lead => Err(ended_early("the controller manager", ended)),
     };
@@ -198,7 +150,7 @@ async fn serve(
     wait_ended([("API server", api), ("controller manager", lead)]).await;
     base.cancel();
     store.shutdown().await;
-    end.map(|end| if signal.is_cancelled() { End::Signal } else { end })
+    end.map(|end| if shutdown.is_cancelled() { End::Cancelled } else { end })
 }
 
 /// Task "settle": what a master does once, when it first knows a leader. It notes that the cluster is
@@ -229,11 +181,11 @@ async fn wait_ended(parts: [(&str, Task); 2]) {
     }
 }
 
-fn ended_early(name: &str, ended: Result<anyhow::Result<()>, JoinError>) -> anyhow::Error {
+fn ended_early(task: &'static str, ended: Result<TaskResult, JoinError>) -> MasterError {
     match ended {
-        Ok(Ok(())) => anyhow::anyhow!("{name} exited unexpectedly"),
-        Ok(Err(error)) => error.context(format!("{name} failed")),
-        Err(panic) => anyhow::Error::new(panic).context(format!("{name} panicked")),
+        Ok(Ok(())) => MasterError::TaskExited { task },
+        Ok(Err(source)) => MasterError::TaskFailed { task, source },
+        Err(source) => MasterError::TaskPanicked { task, source },
     }
 }
 

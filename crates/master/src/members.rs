@@ -2,6 +2,10 @@
 
 use std::str::FromStr;
 
+use quorate_raftstore::InitialMember;
+
+use crate::error::MasterError;
+
 /// One entry of `--initial-masters`: `NAME=CLIENT_URL,PEER_URL`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialMaster {
@@ -28,18 +32,24 @@ impl FromStr for InitialMaster {
     }
 }
 
+impl From<InitialMaster> for InitialMember {
+    fn from(InitialMaster { name, client_url, peer_url }: InitialMaster) -> Self {
+        Self { name, peer_url, client_url }
+    }
+}
+
 /// Checks that the list names this master, and nobody twice.
 ///
 /// # Errors
 /// What is wrong with the list.
-pub fn check(masters: &[InitialMaster], name: &str) -> anyhow::Result<()> {
+pub fn check_initial_masters(masters: &[InitialMaster], name: &str) -> Result<(), MasterError> {
     for (position, master) in masters.iter().enumerate() {
         if masters[..position].iter().any(|earlier| earlier.name == master.name) {
-            anyhow::bail!("--initial-masters names {:?} twice", master.name);
+            return Err(MasterError::DuplicateMaster(master.name.clone()));
         }
     }
     if !masters.iter().any(|master| master.name == name) {
-        anyhow::bail!("--initial-masters does not name this master, {name:?} (see --name)");
+        return Err(MasterError::NotAnInitialMaster(name.to_owned()));
     }
     Ok(())
 }
@@ -67,7 +77,7 @@ mod tests {
     #[test]
     fn refuses_a_list_without_this_master_and_one_with_a_name_twice() {
         let one: InitialMaster = "m1=http://a:1,http://a:2".parse().unwrap();
-        assert!(check(std::slice::from_ref(&one), "m2").is_err());
-        assert!(check(&[one.clone(), one], "m1").is_err());
+        assert!(check_initial_masters(std::slice::from_ref(&one), "m2").is_err());
+        assert!(check_initial_masters(&[one.clone(), one], "m1").is_err());
     }
 }

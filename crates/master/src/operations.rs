@@ -19,17 +19,18 @@ use quorate_registry::Registry;
 use quorate_store::SharedStore;
 use tokio_util::sync::CancellationToken;
 
-use super::MasterArgs;
+use crate::args::MasterArgs;
+use crate::error::MasterError;
 
 /// A master's certificates and encryption keys, which it needs before its ports open.
-pub(super) struct Secrets {
+pub(crate) struct Secrets {
     tls: Option<(Gate, CredentialOptions)>,
     pub keys: Keys,
 }
 
 impl Secrets {
     /// Renews the certificates first, so that a master that was off past their expiry can return.
-    pub async fn load(args: &MasterArgs) -> anyhow::Result<Self> {
+    pub async fn load(args: &MasterArgs) -> Result<Self, MasterError> {
         let mut tls = None;
         if let Some(dir) = &args.tls_dir {
             let service = args.service_cidr.nth(1).map(IpAddr::from);
@@ -37,8 +38,8 @@ impl Secrets {
                 args.credentials.options(dir, &args.data_dir, &args.cluster_id, service);
             options.extra_hosts.extend(args.api_address.map(|address| address.to_string()));
             renew_local(&options);
-            let gate = Gate::new(LiveTls::load(dir, "master")?);
-            gate.validate()?;
+            let gate = Gate::new(LiveTls::load(dir, "master").map_err(MasterError::Certificates)?);
+            gate.validate().map_err(MasterError::Certificates)?;
             gate.set_revocations(stored_revocations(&args.data_dir));
             tls = Some((gate, options));
         }
@@ -53,7 +54,7 @@ impl Secrets {
 }
 
 /// Spawns the tasks, which end with `cancel`. `pause` must be the controller manager's.
-pub(super) fn start(
+pub(crate) fn start(
     args: &MasterArgs,
     (store, registry): (&SharedStore, &Registry),
     (Secrets { tls, keys }, backup): (Secrets, BackupOptions),

@@ -5,18 +5,23 @@ use std::{io, thread};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
-use super::SHUTDOWN_TIMEOUT;
+use crate::SHUTDOWN_TIMEOUT;
 
 /// The thread on which the store's tasks run: Raft, its connections, and nothing else. What clients,
 /// nodes and the leader's work keep the other threads busy with delays no heartbeat and no vote. One
 /// thread wakes nobody to pass something on; what may take long is done beside it.
-pub(super) struct RaftThread {
+pub struct RaftThread {
+    /// The runtime on the thread.
     pub handle: Handle,
     /// Taken when it ends: dropping the sender ends the thread.
     running: Option<(oneshot::Sender<()>, thread::JoinHandle<()>)>,
 }
 
 impl RaftThread {
+    /// Starts the thread. Dropping the value stops it, and blocks until then.
+    ///
+    /// # Errors
+    /// When the thread or its runtime cannot be created.
     pub fn start() -> io::Result<Self> {
         // The name is that of the threads beside it.
         let mut builder = tokio::runtime::Builder::new_current_thread();

@@ -3,8 +3,7 @@
 
 use std::path::Path;
 
-use anyhow::{Context as _, bail};
-use quorate_raftstore::Defect;
+use anyhow::Context as _;
 
 /// Names a file beside the data directory that holds the clock's skew in seconds.
 const CLOCK_FILE: &str = "QUORATE_CLOCK_FILE";
@@ -23,16 +22,7 @@ pub fn from_environment(data_dir: &Path) -> anyhow::Result<()> {
         quorate_clock::enable_skew(path).context(CLOCK_FILE)?;
     }
     if let Some(name) = variable(DEFECT) {
-        let defect = match name.as_str() {
-            "skip-sync" => Defect::SkipSync,
-            "early-acknowledgement" => Defect::EarlyAcknowledgement,
-            "ignore-fence" => Defect::IgnoreFence,
-            _ => {
-                bail!("{DEFECT}={name}: expected skip-sync, early-acknowledgement or ignore-fence")
-            }
-        };
-        tracing::error!(?defect, "FAULT INJECTION: the store is broken on purpose");
-        defect.inject();
+        quorate_master::inject_defect(&name).with_context(|| format!("{DEFECT}={name}"))?;
     }
     Ok(())
 }

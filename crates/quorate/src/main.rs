@@ -3,14 +3,11 @@
 mod agent;
 mod dns;
 mod endpoint;
-mod explain;
 #[cfg(feature = "fault-injection")]
 mod fault_injection;
-mod founding;
 mod listen;
 mod logging;
 mod master;
-mod members;
 mod node_shutdown;
 mod recover;
 mod rlimit;
@@ -42,7 +39,7 @@ struct Cli {
 #[derive(Subcommand)]
 enum Command {
     /// Run a master in the foreground
-    Master(Box<master::MasterArgs>),
+    Master(Box<master::MasterCommand>),
     /// Run a node's agent in the foreground
     Agent(Box<agent::AgentArgs>),
     /// Run a node's DNS server; the agent starts it
@@ -81,7 +78,7 @@ fn main() -> ExitCode {
     let is_agent = matches!(cli.command, Command::Agent(_));
     let code = runtime.block_on(async {
         match cli.command {
-            Command::Master(args) => daemon(args.log, master::run(*args)).await,
+            Command::Master(args) => daemon(args.log, master::run(args.master)).await,
             Command::Agent(args) => daemon(args.log, agent::run(*args)).await,
             Command::Dns(_) => unreachable!("it has its own runtime"),
             Command::Endpoint(args) => daemon(args.log, endpoint::run(*args)).await,
@@ -98,7 +95,7 @@ fn main() -> ExitCode {
         runtime.shutdown_background();
     } else {
         // A master may be verifying a large backup; its next start removes the leftovers.
-        runtime.shutdown_timeout(master::SHUTDOWN_TIMEOUT);
+        runtime.shutdown_timeout(quorate_master::SHUTDOWN_TIMEOUT);
     }
     code
 }

@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 
 use quorate_cli::{RestoreRequest, SnapshotSummary};
 use quorate_encryption::Keys;
+use quorate_master::{InitialMaster, check_initial_masters};
 use quorate_operations::restore::SnapshotContents;
 use quorate_raftstore::{InitialMember, Options, SnapshotInfo};
-
-use crate::members::{self, InitialMaster};
 
 /// Checks a snapshot file, and says what it holds and which encryption keys it needs. With `keys`,
 /// also checks that they open it.
@@ -82,18 +81,14 @@ fn read(path: &Path, keys: Option<&Keys>) -> Result<SnapshotContents, String> {
 pub async fn restore(request: RestoreRequest) -> Result<String, String> {
     let masters = request.initial_masters.iter().map(|text| text.parse::<InitialMaster>());
     let masters: Vec<_> = masters.collect::<Result<_, _>>()?;
-    members::check(&masters, &request.name).map_err(|error| error.to_string())?;
+    check_initial_masters(&masters, &request.name).map_err(|error| error.to_string())?;
     let (info, contents) = check(request.file.clone(), Some(request.keys.clone())).await?;
     if request.dry_run {
         return Ok(format!("{} can be restored: {}", request.file.display(), describe(info)));
     }
     let tls = masters.iter().any(|master| master.peer_url.starts_with("https://"));
     let names = masters.iter().map(|master| master.name.as_str()).collect::<Vec<_>>().join(", ");
-    let members = masters.into_iter().map(|master| InitialMember {
-        name: master.name,
-        peer_url: master.peer_url,
-        client_url: master.client_url,
-    });
+    let members = masters.into_iter().map(InitialMember::from);
     // Nothing listens: the address only completes the options.
     let nowhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let RestoreRequest { data_dir, cluster_id, name, .. } = &request;

@@ -1,0 +1,24 @@
+//! Deliberate defects of the store. Compiled only with the cargo feature `fault-injection`.
+
+use quorate_raftstore::Defect;
+
+/// A name that [`inject_defect`] does not know.
+#[derive(Debug, thiserror::Error)]
+#[error("expected skip-sync, early-acknowledgement or ignore-fence")]
+pub struct UnknownDefect;
+
+/// Breaks the store of every master in this process.
+///
+/// # Errors
+/// When no defect has that name.
+pub fn inject_defect(name: &str) -> Result<(), UnknownDefect> {
+    let defect = match name {
+        "skip-sync" => Defect::SkipSync,
+        "early-acknowledgement" => Defect::EarlyAcknowledgement,
+        "ignore-fence" => Defect::IgnoreFence,
+        _ => return Err(UnknownDefect),
+    };
+    tracing::error!(?defect, "FAULT INJECTION: the store is broken on purpose");
+    defect.inject();
+    Ok(())
+}

@@ -1,0 +1,63 @@
+//! The options of a master: its validated flags, and what it loads before its ports open.
+
+use quorate_api::AuditLog;
+use quorate_operations::backup::BackupOptions;
+use quorate_raftstore::Options;
+
+use crate::args::{MasterArgs, check_api_address, store_options};
+use crate::error::MasterError;
+use crate::founding::Founding;
+use crate::members::check_initial_masters;
+use crate::operations::Secrets;
+use crate::raft_thread::RaftThread;
+
+/// What [`run`](crate::run) needs, apart from the sockets.
+pub struct MasterOptions {
+    pub(crate) args: MasterArgs,
+    pub(crate) store_options: Options,
+    pub(crate) prepared: Prepared,
+    pub(crate) raft: RaftThread,
+}
+
+/// The options that are used once the store has started.
+pub(crate) struct Prepared {
+    pub secrets: Secrets,
+    pub backup: BackupOptions,
+    pub audit: Option<AuditLog>,
+    pub founding: Founding,
+    pub on_ready: Box<dyn FnOnce() + Send + Sync>,
+}
+
+impl MasterOptions {
+    /// Validates the flags, loads certificates and encryption keys, and opens the audit log. The
+    /// master will call `on_ready` when it starts to serve; the cluster may have no leader yet.
+    ///
+    /// # Errors
+    /// When a flag, or a file that it names, cannot be used.
+    pub async fn load(
+        args: MasterArgs,
+        raft: RaftThread,
+        on_ready: impl FnOnce() + Send + Sync + 'static,
+    ) -> Result<Self, MasterError> {
+        check_initial_masters(&args.initial_masters, &args.name)?;
+        check_api_address(&args)?;
+        let secrets = Secrets::load(&args).await?;
+        let founding =
+            Founding::examine(&args.data_dir, args.tls_dir.as_deref(), &args.cluster_id, args.join);
+        let store_options = store_options(&args, &founding, secrets.gate());
+        let backup = args.backup.options(&store_options, secrets.keys.clone())?;
+        let audit = args.audit.open()?;
+        let prepared = Prepared { secrets, backup, audit, founding, on_ready: Box::new(on_ready) };
+        Ok(Self { args, store_options, prepared, raft })
+    }
+
+    /// Waits while the disk is nearly full and the other masters have a quorum without this one.
+    /// Call it before binding the ports, so that nobody counts on a master that waits.
+    ///
+    /// # Errors
+    /// When the data directory cannot be read.
+    pub async fn wait_for_disk_space(&self) -> Result<(), MasterError> {
+        let waited = quorate_raftstore::wait_for_disk_space(&self.store_options).await;
+        waited.map_err(MasterError::StoreStart)
+    }
+}
