@@ -144,16 +144,16 @@ fix: ## Formats, and applies what clippy can fix by itself
 	cargo fmt --all
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-# Comparisons with other systems measure the release profile, without fault injection.
-BENCH_BUILD := QUORATE_FAULT_INJECTION=0 $(CARGO) build --workspace --release --bin quorate \
-    --bin quorate-bench --bin quorate-bench-control-plane
-BENCH_BIN := $(CARGO_TARGET_DIR)/release
+# Benchmarks measure the release profile, without fault injection.
+BENCH_CARGO := QUORATE_FAULT_INJECTION=0 $(CARGO)
+BENCH_BUILD := $(BENCH_CARGO) build --workspace --release --bin quorate --bin quorate-bench
+BENCH_RUN := $(CARGO_TARGET_DIR)/release/quorate-bench
 
 bench: ## The store against etcd 3.5, three members each; BENCH=... for its options
 	deploy/install-deps.sh --build
 	deploy/install-etcd.sh
 	$(BENCH_BUILD)
-	$(BENCH_BIN)/quorate-bench --out $(CARGO_TARGET_DIR)/bench $(BENCH)
+	$(BENCH_RUN) store --out $(CARGO_TARGET_DIR)/bench $(BENCH)
 
 bench-control-plane: ## Pod throughput, memory and failover against Kubernetes and Nomad; CONTROL_PLANE=... for its options
 	deploy/install-deps.sh --build
@@ -161,22 +161,22 @@ bench-control-plane: ## Pod throughput, memory and failover against Kubernetes a
 	deploy/install-kube-apiserver.sh
 	deploy/install-nomad.sh
 	$(BENCH_BUILD)
-	$(BENCH_BIN)/quorate-bench-control-plane --json $(CARGO_TARGET_DIR)/bench-control-plane.json $(CONTROL_PLANE)
+	$(BENCH_RUN) control-plane --json $(CARGO_TARGET_DIR)/bench-control-plane.json $(CONTROL_PLANE)
 
 bench-scheduler: ## Pods decided about per second, by size of the cluster (about a minute)
-	$(CARGO) bench --profile dev --workspace --bench scheduler --bench binding -- --json $(CARGO_TARGET_DIR)/bench-scheduler.json
+	$(BENCH_CARGO) bench --workspace --bench scheduler --bench binding -- --json $(CARGO_TARGET_DIR)/bench-scheduler.json
 
 bench-scale: ## Three masters, many hollow nodes, 30 pods each; SCALE="--nodes 5000" for the largest step
-	$(CARGO_BUILD)
-	$(BIN)/quorate-bench-scale --json $(CARGO_TARGET_DIR)/bench-scale.json $(SCALE)
+	$(BENCH_BUILD)
+	$(BENCH_RUN) scale --json $(CARGO_TARGET_DIR)/bench-scale.json $(SCALE)
 
 bench-network: deps ## Services against direct connections, and floating addresses; NETWORK=... for its options
-	$(CARGO_BUILD)
-	$(BIN)/quorate-bench-network --json $(CARGO_TARGET_DIR)/bench-network.json $(NETWORK)
+	$(BENCH_BUILD)
+	$(BENCH_RUN) network --json $(CARGO_TARGET_DIR)/bench-network.json $(NETWORK)
 
 bench-node: deps ## Pod start latency against docker run, and an idle agent; BENCH_NODE=... for its options
-	$(CARGO_BUILD)
-	$(BIN)/quorate-bench-node --json $(CARGO_TARGET_DIR)/bench-node.json $(BENCH_NODE)
+	$(BENCH_BUILD)
+	$(BENCH_RUN) node --json $(CARGO_TARGET_DIR)/bench-node.json $(BENCH_NODE)
 
 build: ## Builds the binary
 	deploy/install-deps.sh --build
