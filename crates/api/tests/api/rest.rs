@@ -238,13 +238,11 @@ async fn watch_on_named_object_keeps_field_selector() {
     master.add(config_map("a", "1")).await;
     let path =
         |fields: &str| format!("{MAPS}/a?watch=true&timeoutSeconds=1&fieldSelector={fields}");
-    for fields in ["", "metadata.name%3Da,metadata.namespace%3Ddefault"] {
+    for fields in ["", "metadata.name%3Da", "metadata.namespace%3Ddefault"] {
         assert_eq!(http.watch(&path(fields)).await.event().await, ("ADDED".into(), "a".into()));
     }
-    let mut none = http.watch(&path("metadata.name%3Da,metadata.namespace!%3Ddefault")).await;
-    assert!(none.next().await.is_none());
-    for fields in ["metadata.name%3Db", "metadata.namespace%3Ddefault"] {
-        assert_eq!(http.get(&path(fields)).await.0, StatusCode::BAD_REQUEST, "{fields}");
+    for fields in ["metadata.name%3Db", "metadata.namespace!%3Ddefault"] {
+        assert!(http.watch(&path(fields)).await.next().await.is_none(), "{fields}");
     }
 }
 

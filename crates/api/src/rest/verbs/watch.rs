@@ -59,14 +59,10 @@ impl Call {
         self.check_field_selector()?;
         let (labels, mut fields) = self.query.selectors()?;
         let name = self.request.name.as_str();
-        // As in Kubernetes, a field selector on a single named object must select that name.
-        if !name.is_empty() && fields.required("metadata.name") != Some(name) {
-            if !fields.is_everything() {
-                return Err(StatusError::bad_request(
-                    "fieldSelector metadata.name doesn't match requested name",
-                ));
-            }
-            fields = FieldSelector::parse(&format!("metadata.name={name}"))
+        if !name.is_empty() {
+            // A watch on a single named object.
+            let given = self.query.get("fieldSelector").unwrap_or_default();
+            fields = FieldSelector::parse(&format!("metadata.name={name},{given}"))
                 .map_err(RegistryError::from)?;
         }
         let bookmarks = self.query.flag("allowWatchBookmarks")?;
