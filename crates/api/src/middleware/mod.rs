@@ -98,7 +98,8 @@ impl RequestClass {
         let kind = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
         let grpc =
             is_method(path) && kind.is_some_and(|kind| kind.starts_with(b"application/grpc"));
-        let stream = if grpc { is_stream(path) } else { rest::is_stream(request.uri()) };
+        let stream =
+            if grpc { is_stream(path) } else { rest::is_stream(request.method(), request.uri()) };
         Self { grpc, stream, public: !grpc && rest::is_public(path) }
     }
 

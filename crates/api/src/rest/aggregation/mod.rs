@@ -158,7 +158,11 @@ impl Rest {
         let user = parts.extensions.get::<Arc<User>>().cloned().unwrap_or_default();
         let headers =
             headers::for_backend(&parts.headers, &user).map_err(StatusError::bad_request)?;
-        let limit = if path::is_stream(&parts.uri) { Duration::MAX } else { RESPONSE_TIMEOUT };
+        let limit = if path::is_stream(&parts.method, &parts.uri) {
+            Duration::MAX
+        } else {
+            RESPONSE_TIMEOUT
+        };
         let uri = parts.uri.path_and_query().map_or("/", PathAndQuery::as_str).to_owned();
         let method = parts.method;
         let exchange = async {

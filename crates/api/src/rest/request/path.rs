@@ -162,7 +162,7 @@ fn resource(
 }
 
 /// Whether the request is long-running: a watch, followed log, pod connection or proxy request.
-pub(crate) fn is_stream(uri: &Uri) -> bool {
+pub(crate) fn is_stream(method: &Method, uri: &Uri) -> bool {
     let path = uri.path();
     if !path.starts_with("/api") {
         return false;
@@ -176,7 +176,7 @@ pub(crate) fn is_stream(uri: &Uri) -> bool {
     ((CONNECT_SUBRESOURCES.contains(&last) || (last == "log" && on("follow"))) && is_subresource())
         // Matches `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy`.
         || (path.starts_with("/api/") && path.split('/').nth(7) == Some(PROXY))
-        || on("watch")
+        || (method == Method::GET && on("watch"))
 }
 
 /// Whether this is an exec, attach or port-forward request. The last path segment rules out most

@@ -131,8 +131,9 @@ fn classifies_streaming_and_public_paths() {
         ("/api/v1/namespaces/attach", false),
         ("/api/v1/namespaces/a/configmaps/log?follow=true", false),
     ] {
-        assert_eq!(is_stream(&path.parse().unwrap()), stream, "{path}");
+        assert_eq!(is_stream(&Method::GET, &path.parse().unwrap()), stream, "{path}");
     }
+    assert!(!is_stream(&Method::POST, &"/api/v1/namespaces?watch=true".parse().unwrap()));
     assert!(is_public("/readyz/leader") && is_public("/version"));
     assert!(!is_public("/api/v1") && !is_public("/versions") && !is_public("/openapi/v3"));
 }
