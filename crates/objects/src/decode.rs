@@ -55,7 +55,7 @@ pub struct Defaulted {
     pub value: Value,
     /// What [`Kind::validate`] says of that.
     pub verdict: Result<(), Invalid>,
-    /// The same as its type; objects of custom kinds have none.
+    /// The same as its type; custom resources have none.
     pub decoded: Option<Decoded>,
 }
 

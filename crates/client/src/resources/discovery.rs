@@ -64,7 +64,7 @@ impl Client {
         Ok(known_resource(name))
     }
 
-    /// Adds the cluster's custom kinds to [`quorate_objects::kinds()`].
+    /// Adds the cluster's custom resources to [`quorate_objects::kinds()`].
     ///
     /// # Errors
     /// Those of every call.
@@ -87,13 +87,15 @@ impl Client {
             let mut references = versions.iter().filter_map(|info| info.kind.as_ref());
             if references.any(|one| known_kind(&one.api_version, &one.kind).is_none()) {
                 let definition = CustomResourceDefinition::from_value(&definition(versions));
-                custom::register(&definition.map_err(|error| malformed("a custom kind", error))?);
+                custom::register(
+                    &definition.map_err(|error| malformed("a custom resource", error))?,
+                );
             }
         }
         Ok(served)
     }
 
-    /// For masters without `Discover`, which serve a custom kind only in its storage version.
+    /// For masters without `Discover`, which serve a custom resource only in its storage version.
     async fn load_definitions(&self) -> Result<(), ClientError> {
         let options = ListOptions { stale: true, ..ListOptions::default() };
         let definitions = match self.list_as::<CustomResourceDefinition>(&options).await {

@@ -36,7 +36,7 @@ use crate::values::time;
 pub(crate) use schema::Schema;
 pub(crate) use structural::{SchemaBudget, check};
 
-/// What only custom kinds have.
+/// What only custom resources have.
 pub(crate) struct Custom {
     schema: RwLock<Arc<Schema>>,
     columns: Vec<PrinterColumn>,
@@ -60,7 +60,7 @@ struct PrinterColumn {
 /// reused.
 type CrdIdentity = String;
 
-/// A version of a custom kind beside the one in which its objects are stored.
+/// A version of a custom resource beside the one in which its objects are stored.
 #[derive(Clone, Copy, Debug)]
 pub struct OtherVersion {
     /// The kind in this version.
@@ -126,12 +126,12 @@ fn leak_all(texts: Option<&Vec<String>>) -> &'static [&'static str] {
     Box::leak(texts.into_boxed_slice())
 }
 
-/// The custom kinds that are served now.
+/// The custom resources that are served now.
 pub(crate) fn served() -> Vec<&'static Kind> {
     TABLE.read().unwrap_or_else(PoisonError::into_inner).served.clone()
 }
 
-/// The first custom kind for which this is true.
+/// The first custom resource for which this is true.
 pub(crate) fn find(fits: impl Fn(&Kind) -> bool) -> Option<&'static Kind> {
     let table = TABLE.read().unwrap_or_else(PoisonError::into_inner);
     table.served.iter().copied().find(|kind| fits(kind))

@@ -19,7 +19,7 @@ const MAX_DEFAULT_BYTES: usize = 2 << 20;
 /// Top-level fields that are checked for every object, independently of its schema.
 pub(super) const COMMON_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
-/// The schema of one version of a custom kind, ready for use.
+/// The schema of one version of a custom resource, ready for use.
 #[derive(Debug, Default)]
 pub(crate) struct Schema {
     pub root: Arc<Value>,

@@ -331,7 +331,7 @@ impl Kind {
         self.custom().is_none_or(|custom| custom.served)
     }
 
-    /// The structural schema of a custom kind, in OpenAPI's words.
+    /// The structural schema of a custom resource, in OpenAPI's words.
     #[must_use]
     pub fn structure(&self) -> Option<Arc<Value>> {
         self.custom().map(|custom| Arc::clone(&custom.schema().root))
