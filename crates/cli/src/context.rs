@@ -11,9 +11,8 @@ use futures::future::BoxFuture;
 use quorate_client::{Client, ClientOptions, ClusterFile, ClusterFileError, ListOptions, Object};
 use quorate_encryption::Keys;
 use quorate_objects::net::Ipv4Net;
-use quorate_objects::{Kind, Selector};
+use quorate_objects::{Kind, Selector, duration};
 
-use crate::duration;
 use crate::error::{CliError, Result};
 
 const CLUSTER_VARIABLE: &str = "QUORATE_CLUSTER";

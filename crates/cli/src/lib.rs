@@ -8,7 +8,6 @@ mod output;
 
 mod commands;
 mod context;
-mod duration;
 mod error;
 mod json;
 pub mod local;
@@ -29,7 +28,6 @@ pub use context::{
     Globals, Hooks, PurgeHook, Purged, RestoreRequest, RestoreSnapshotHook, SnapshotSummary,
     VerifySnapshotHook,
 };
-pub use duration::parse as parse_duration;
 pub use error::CliError;
 pub use machine::{FOUNDING_PERMIT, has_installed_master, is_installed};
 pub use output::escape::line as escape_line;

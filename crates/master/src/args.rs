@@ -132,7 +132,7 @@ pub struct MasterArgs {
 }
 
 fn parse_autopilot(text: &str) -> Result<Duration, String> {
-    let after = quorate_cli::parse_duration(text)?;
+    let after = quorate_objects::duration::parse(text)?;
     if !after.is_zero() && after < Duration::from_secs(5) {
         return Err("must be 0, or at least 5s".to_owned());
     }

@@ -73,7 +73,7 @@ impl BackupArgs {
 }
 
 fn parse_interval(text: &str) -> Result<Duration, String> {
-    let interval = quorate_cli::parse_duration(text)?;
+    let interval = quorate_objects::duration::parse(text)?;
     if interval.subsec_nanos() != 0 || interval > MAX_INTERVAL {
         return Err("must be a whole number of seconds, at most 365d".to_owned());
     }

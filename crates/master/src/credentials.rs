@@ -63,7 +63,7 @@ fn parse_host(text: &str) -> Result<String, String> {
 }
 
 fn parse_lifetime(text: &str) -> Result<Duration, String> {
-    let lifetime = quorate_cli::parse_duration(text)?;
+    let lifetime = quorate_objects::duration::parse(text)?;
     if !(MIN_LIFETIME..=MAX_LIFETIME).contains(&lifetime) {
         return Err("must be between 10s and 3650d".to_owned());
     }

@@ -34,7 +34,7 @@ pub use selector::{FieldSelector, Selector, SelectorError};
 pub use validation::replicas::MAX_REPLICAS;
 pub use validation::{fields, names, rbac, size};
 pub use values::hash::fnv;
-pub use values::{net, quantity, schedule, time};
+pub use values::{duration, net, quantity, schedule, time};
 
 pub use k8s_openapi;
 

@@ -136,7 +136,7 @@ const HOLLOW_CPU_MILLIS: i64 = 8_000;
 const HOLLOW_MEMORY_BYTES: i64 = 32 << 30;
 
 fn parse_shutdown_grace_period(text: &str) -> Result<Duration, String> {
-    let period = quorate_cli::parse_duration(text)?;
+    let period = quorate_objects::duration::parse(text)?;
     if period < Duration::from_secs(1) || period > Duration::from_mins(20) {
         return Err("must be between 1s and 20m; systemd forces a reboot after 30m".to_owned());
     }

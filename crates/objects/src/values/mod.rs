@@ -1,5 +1,6 @@
-//! Value types of object fields: quantities, timestamps, CIDRs, cron schedules and a stable hash.
+//! Value types of object fields: quantities, timestamps, durations, CIDRs, cron schedules and a stable hash.
 
+pub mod duration;
 pub(crate) mod hash;
 pub mod net;
 pub mod quantity;

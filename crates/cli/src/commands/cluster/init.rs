@@ -9,13 +9,13 @@ use std::time::Duration;
 use clap::Args;
 use quorate_encryption::{KEY_FILE, KeySource, Keys};
 use quorate_objects::api_address::{self, Unusable};
+use quorate_objects::duration;
 use quorate_objects::net::Ipv4Net;
 use quorate_pki::{NODE_LIFETIME, Profile};
 
 use crate::commands::cluster::doctor::{Preflight, check_wireguard, preflight};
 use crate::commands::cluster::network::setup;
 use crate::context::{Context, RestoreRequest, SnapshotSummary};
-use crate::duration;
 use crate::error::{CliError, Result};
 use crate::machine::keys::{self, key_error};
 use crate::machine::{

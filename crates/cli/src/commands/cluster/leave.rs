@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::{Client, ClusterFile, Code, v1};
+use quorate_objects::duration;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::cluster::purge::purge_node;
 use crate::context::Context;
-use crate::duration;
 use crate::error::{CliError, Result, is_revoked};
 use crate::local::file::{FILE, write_atomically};
 use crate::machine::{

@@ -8,11 +8,10 @@ use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::{DeleteOptions, JoinToken, ListOptions, WriteOptions};
 use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::k8s_openapi::api::core::v1::Secret;
-use quorate_objects::{kinds, time};
+use quorate_objects::{duration, kinds, time};
 use tokio::time::{Instant, sleep};
 
 use crate::context::{Context, list_all};
-use crate::duration;
 use crate::error::{CliError, Result};
 use crate::output::{print, table};
 

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::{ClusterFile, v1};
+use quorate_objects::duration;
 use quorate_pki::{CertificateInfo, Tls};
 use serde_json::{Value, json};
 
 use super::ca::{ADMIN, PKI, explain, format_time};
 use crate::context::Context;
-use crate::duration;
 use crate::error::{CliError, Result};
 use crate::local::file::write_atomically;
 use crate::local::kubeconfig::{self, Identity, KUBECONFIG};

@@ -9,6 +9,7 @@ use quorate_compose::Project;
 use quorate_compose::translate::{
     DEPENDS_ON_ANNOTATION, PROJECT_LABEL, SERVICE_LABEL, service_label,
 };
+use quorate_objects::duration;
 use tokio::time::{Instant, sleep};
 
 use super::claims;
@@ -20,9 +21,9 @@ use super::project::ProjectArgs;
 use super::volumes::{self, Kept};
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::json;
 use crate::output::print;
 use crate::output::progress::Progress;
-use crate::{duration, json};
 
 /// How long pods and volumes may take to go, beyond the pods' grace periods.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(120);

@@ -11,14 +11,15 @@ use futures::stream::FuturesUnordered;
 use jiff::Timestamp;
 use quorate_client::Object;
 use quorate_client::v1::LogOptions;
+use quorate_objects::duration;
 use tokio::time::sleep;
 
 use super::deployed::{Deployed, check_services, is_workload, pods_of, service_name};
 use super::project::ProjectArgs;
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::json;
 use crate::output::print;
-use crate::{duration, json};
 
 /// How often to look for new pods, and to reopen a log that has ended.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);

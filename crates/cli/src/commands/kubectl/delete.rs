@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::Args;
 use quorate_client::{Client, DeleteOptions, Event, WatchOptions};
 use quorate_objects::Kind;
+use quorate_objects::duration;
 use tokio::time::{Instant, timeout_at};
 
 use crate::commands::compose;
@@ -15,7 +16,7 @@ use crate::context::{Context, Selectors, list_all};
 use crate::error::{CliError, Result};
 use crate::manifests::{self, Input, Item, Items};
 use crate::output::print;
-use crate::{duration, json, resource};
+use crate::{json, resource};
 
 /// Used in place of a timeout of 0, so that nothing waits forever.
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::{Client, DeleteOptions, ListOptions, Object};
+use quorate_objects::duration;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
@@ -13,7 +14,7 @@ use crate::context::{Context, list_all};
 use crate::error::{CliError, Result};
 use crate::json::{list, text};
 use crate::output::print;
-use crate::{duration, resource};
+use crate::resource;
 
 /// Between attempts to evict a pod that a disruption budget keeps.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::v1::{AttachOptions, ExecOptions};
+use quorate_objects::duration;
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::terminal::{self, StreamOptions};
-use crate::{duration, json, pods};
+use crate::{json, pods};
 
 /// Which container, and how our side is joined to it.
 #[derive(Args, Debug)]

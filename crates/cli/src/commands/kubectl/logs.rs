@@ -7,11 +7,12 @@ use clap::Args;
 use futures::StreamExt as _;
 use quorate_client::Object;
 use quorate_client::v1::LogOptions;
+use quorate_objects::duration;
 
 use crate::context::{Context, Selectors, list_all};
 use crate::error::{CliError, Result};
 use crate::output::print;
-use crate::{duration, pods, resource};
+use crate::{pods, resource};
 
 /// Default for --tail when a selector is given.
 const SELECTOR_DEFAULT_TAIL: i64 = 10;

@@ -10,6 +10,7 @@ use clap::Args;
 use quorate_client::v1::PortForwardOptions;
 use quorate_client::v1::output::Data;
 use quorate_client::{Client, Object, PodStream};
+use quorate_objects::duration;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -18,7 +19,7 @@ use tokio::sync::Semaphore;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::print;
-use crate::{duration, json, pods, resource};
+use crate::{json, pods, resource};
 
 /// Maximum number of concurrent connections.
 const MAX_CONNECTIONS: usize = 512;

@@ -5,13 +5,14 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::{Client, PatchOptions, PatchType};
+use quorate_objects::duration;
 use serde_json::json;
 
 use crate::context::{Context, Selectors, list_all};
 use crate::error::{CliError, Result};
+use crate::json;
 use crate::output::print;
 use crate::resource::{self, reference};
-use crate::{duration, json};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 

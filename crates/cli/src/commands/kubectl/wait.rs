@@ -7,14 +7,15 @@ use std::time::Duration;
 use clap::Args;
 use quorate_client::{Client, Event, Object, WatchOptions};
 use quorate_objects::Kind;
+use quorate_objects::duration;
 use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use crate::context::{Context, Selectors, list_all};
 use crate::error::{CliError, Result};
+use crate::json;
 use crate::output::print;
 use crate::resource::{self, reference};
-use crate::{duration, json};
 use quorate_objects::jsonpath::JsonPath;
 
 /// As kubectl, which waits so long when it is told less than nothing.

@@ -11,10 +11,10 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::{Client, ListOptions};
+use quorate_objects::duration;
 use quorate_objects::k8s_openapi::api::core::v1::Node;
 
 use crate::context::Context;
-use crate::duration;
 use crate::error::Result;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);

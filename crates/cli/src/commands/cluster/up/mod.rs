@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_client::{Client, ClientOptions, ClusterFile};
+use quorate_objects::duration;
 use quorate_objects::net::Ipv4Net;
 
 use crate::context::{Context, SubnetsHook};
-use crate::duration;
 use crate::error::{CliError, Result};
 use crate::local::kubeconfig::{self, KUBECONFIG};
 use crate::local::layout::{self, ClusterOptions};

@@ -19,13 +19,13 @@ use clap::Args;
 use quorate_client::Object;
 use quorate_compose::translate::{Application, TranslateOptions, Workload};
 use quorate_compose::{Diagnostic, Location, Project};
+use quorate_objects::duration;
 
 use super::deployed::{Deployed, KINDS, pods_of};
 use super::ports::{Unserved, reachable, unserved};
 use super::printable;
 use super::project::{ProjectArgs, print_warnings};
 use crate::context::Context;
-use crate::duration;
 use crate::error::Result;
 use crate::output::{print, table};
 use build::BuildPolicy;

@@ -8,11 +8,11 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate_client::{Client, Event, ListOptions, Object, PatchOptions, PatchType, WatchOptions};
 use quorate_objects::Kind;
+use quorate_objects::duration;
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::context::{Context, list_all};
-use crate::duration;
 use crate::error::{CliError, Result};
 use crate::json::{list, text};
 use crate::output::{print, table};
