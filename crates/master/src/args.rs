@@ -51,7 +51,7 @@ pub struct MasterArgs {
     pub(crate) api_address: Option<Ipv4Addr>,
     /// Cluster ID, the same on all masters and nodes
     #[arg(long)]
-    pub(crate) cluster_id: String,
+    pub cluster_id: String,
     /// All masters of a new cluster: NAME=CLIENT_URL,PEER_URL;NAME=…  (the same on each; quote
     /// it: it contains `;`)
     #[arg(long, value_delimiter = ';', required = true)]
@@ -82,7 +82,7 @@ pub struct MasterArgs {
     pub(crate) score_weights: Weights,
     /// Directory with ca.crt, master.crt and master.key
     #[arg(long, required_unless_present = "insecure", conflicts_with = "insecure")]
-    pub(crate) tls_dir: Option<PathBuf>,
+    pub tls_dir: Option<PathBuf>,
     /// Use plain HTTP; loopback addresses only
     #[arg(long)]
     pub insecure: bool,

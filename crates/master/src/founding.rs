@@ -4,7 +4,14 @@
 
 use std::path::{Path, PathBuf};
 
-use quorate_cli::{FOUNDING_PERMIT, is_installed};
+/// What the installer has left on a master's machine.
+#[derive(Clone, Debug)]
+pub struct Installation {
+    /// The file that `quorate init` writes to let the master found its cluster, once.
+    pub founding_permit: PathBuf,
+    /// Whether `quorate init` or `quorate join` has set the machine up for this cluster.
+    pub managed: bool,
+}
 
 /// The evidence for and against founding.
 #[derive(Debug)]
@@ -22,10 +29,15 @@ pub struct Founding {
 
 impl Founding {
     /// Looks at a master's directories. `join` is the flag that says that the cluster exists.
-    pub fn examine(data_dir: &Path, tls_dir: Option<&Path>, cluster_id: &str, join: bool) -> Self {
-        let permit = data_dir.join(FOUNDING_PERMIT);
+    pub fn examine(
+        installation: Installation,
+        tls_dir: Option<&Path>,
+        cluster_id: &str,
+        join: bool,
+    ) -> Self {
+        let permit = installation.founding_permit;
         let permitted = permit.exists();
-        let managed = join || tls_dir.is_some_and(|pki| is_installed(pki, cluster_id));
+        let managed = join || installation.managed;
         let name = format!("founded-{}", cluster_id.replace('/', "%2F"));
         let record = tls_dir.filter(|_| !managed).map(|pki| pki.join(name));
         let founded = managed || record.as_ref().is_some_and(|record| record.exists());
@@ -62,10 +74,11 @@ mod tests {
     fn only_the_first_start_may_found() {
         let dir = std::env::temp_dir().join(format!("quorate-founding-{}", std::process::id()));
         std::fs::create_dir_all(&dir).unwrap();
-        let start = |id, join| Founding::examine(&dir, Some(&dir), id, join);
+        let installation = Installation { founding_permit: dir.join("permit"), managed: false };
+        let start = |id, join| Founding::examine(installation.clone(), Some(&dir), id, join);
 
         assert!(!start("by-init", true).may_found);
-        std::fs::write(dir.join(FOUNDING_PERMIT), "").unwrap();
+        std::fs::write(&installation.founding_permit, "").unwrap();
         assert!(start("by-init", true).may_found);
         start("by-init", true).complete();
         assert!(!start("by-init", true).may_found);

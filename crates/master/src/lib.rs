@@ -24,6 +24,7 @@ pub use args::MasterArgs;
 pub use error::MasterError;
 #[cfg(feature = "fault-injection")]
 pub use fault_injection::{UnknownDefect, inject_defect};
+pub use founding::Installation;
 pub use lifecycle::{End, Listeners, run};
 pub use members::{InitialMaster, check_initial_masters};
 pub use options::MasterOptions;

@@ -6,7 +6,7 @@ use quorate_raftstore::Options;
 
 use crate::args::{MasterArgs, check_api_address, store_options};
 use crate::error::MasterError;
-use crate::founding::Founding;
+use crate::founding::{Founding, Installation};
 use crate::members::check_initial_masters;
 use crate::operations::Secrets;
 use crate::raft_thread::RaftThread;
@@ -36,6 +36,7 @@ impl MasterOptions {
     /// When a flag, or a file that it names, cannot be used.
     pub async fn load(
         args: MasterArgs,
+        installation: Installation,
         raft: RaftThread,
         on_ready: impl FnOnce() + Send + Sync + 'static,
     ) -> Result<Self, MasterError> {
@@ -43,7 +44,7 @@ impl MasterOptions {
         check_api_address(&args)?;
         let secrets = Secrets::load(&args).await?;
         let founding =
-            Founding::examine(&args.data_dir, args.tls_dir.as_deref(), &args.cluster_id, args.join);
+            Founding::examine(installation, args.tls_dir.as_deref(), &args.cluster_id, args.join);
         let store_options = store_options(&args, &founding, secrets.gate());
         let backup = args.backup.options(&store_options, secrets.keys.clone())?;
         let audit = args.audit.open()?;

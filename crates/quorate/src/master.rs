@@ -5,7 +5,8 @@ use std::os::unix::process::CommandExt as _;
 
 use anyhow::Context as _;
 use clap::Args;
-use quorate_master::{End, Listeners, MasterArgs, MasterOptions, RaftThread};
+use quorate_cli::{FOUNDING_PERMIT, is_installed};
+use quorate_master::{End, Installation, Listeners, MasterArgs, MasterOptions, RaftThread};
 use tokio::runtime::Handle;
 
 use crate::listen::{bind, check_insecure};
@@ -37,7 +38,11 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
     let (listen, peer_listen) = (args.listen, args.peer_listen);
     check_insecure("--listen", listen, args.insecure)?;
     check_insecure("--peer-listen", peer_listen, args.insecure)?;
-    let options = MasterOptions::load(args, raft, systemd::ready).await?;
+    let installation = Installation {
+        founding_permit: args.data_dir.join(FOUNDING_PERMIT),
+        managed: args.tls_dir.as_deref().is_some_and(|pki| is_installed(pki, &args.cluster_id)),
+    };
+    let options = MasterOptions::load(args, installation, raft, systemd::ready).await?;
     systemd::status("waiting for free disk space");
     match signal.run_until_cancelled(options.wait_for_disk_space()).await {
         Some(waited) => waited?,
