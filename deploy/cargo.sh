@@ -30,7 +30,8 @@ arguments=()
 for argument in "$@"; do
     arguments+=("$argument")
     if [ "$argument" = --workspace ] && [ "${QUORATE_FAULT_INJECTION:-1}" = 1 ]; then
-        arguments+=(--features quorate/fault-injection)
+        # Tests enable `testing`; without it here, all that depends on serve would be built twice.
+        arguments+=(--features quorate/fault-injection --features quorate-serve/testing)
     fi
 done
 exec cargo "${arguments[@]}"
