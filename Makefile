@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-binaries test-upgrade test-failover test-guards test-outages test-hosts test-network-faults test-cgroup2 chaos-encrypted reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-network-faults test-cgroup2 chaos-encrypted reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -67,6 +67,10 @@ test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while
 	@deploy/install-helm.sh >/dev/null
 	$(CARGO_BUILD)
 	$(SLOW_TESTS) masters::unnoticed:: chaos::ordinary_clients
+
+test-slow: clients ## The Ansible role, and the chaos tests of hung Docker daemons and of a leader that no node reaches
+	$(CARGO_BUILD)
+	$(SLOW_TESTS) the_ansible_role chaos::daemons_that_die chaos::a_deaf_leader
 
 test-guards: deps ## Objects of every kind near their limits, and a flood of requests; GUARDS_SEED=... repeats a run
 	$(CARGO_BUILD)

@@ -102,6 +102,7 @@ async fn power_cuts_and_new_members_keep_every_promise() -> Result<()> {
 
 /// Nodes on hosts of their own, whose Docker daemons die and hang.
 #[tokio::test]
+#[ignore = "takes minutes: run `make test-slow`"]
 async fn daemons_that_die_and_hang_keep_every_promise() -> Result<()> {
     let promises = [
         "no pod on two nodes",
@@ -135,6 +136,7 @@ async fn ordinary_clients_notice_no_master_failure() -> Result<()> {
 /// A leader that no node reaches, though the other masters hear them: it judges nobody, and gives
 /// way to one that hears them.
 #[tokio::test]
+#[ignore = "takes minutes: run `make test-slow`"]
 async fn a_deaf_leader_keeps_every_promise() -> Result<()> {
     let promises = [
         "no container notices a master's death",

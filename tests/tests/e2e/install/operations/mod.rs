@@ -24,6 +24,7 @@ async fn the_manual_works_as_written() -> Result<()> {
 }
 
 #[tokio::test]
+#[ignore = "takes minutes: run `make test-slow`"]
 async fn the_ansible_role_builds_a_cluster_changes_nothing_and_reboots() -> Result<()> {
     let lab = Box::pin(Lab::start()).await?;
     lab.boot(&MACHINES).await?;
