@@ -15,7 +15,7 @@ if [ ! -x "$dir/quorate" ]; then
     # With today's profiles, which are the end of the manifest.
     sed -i '/^\[profile\./,$d' "$dir/source/Cargo.toml"
     sed -n '/^\[profile\./,$p' "$root/Cargo.toml" >>"$dir/source/Cargo.toml"
-    (cd "$dir/source" && CARGO_INCREMENTAL=0 QUORATE_FAULT_INJECTION=0 \
+    (cd "$dir/source" && CARGO_INCREMENTAL=0 QUORATE_FAULT_INJECTION=0 QUORATE_UNOPTIMIZED=1 \
         "$root/deploy/cargo.sh" build --locked --workspace --bin quorate) >&2
     # The next build of the checkout puts its own binary back.
     mv "$CARGO_TARGET_DIR/debug/quorate" "$dir/quorate"
