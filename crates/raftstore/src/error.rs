@@ -64,8 +64,9 @@ pub enum RaftStoreError {
     #[error(
         "data directory {} is empty, but the cluster of master {name:?} was already bootstrapped; \
          refusing to bootstrap a second one. If the disk is not mounted, mount it. If the data is \
-         lost, run `quorate members remove {name}` against another master and rejoin under a new \
-         name; if it was the only master, use `quorate snapshot restore`",
+         lost, run `quorate join` with a master token on this machine, or `quorate members \
+         replace {name} NEW_NAME` if you start masters yourself. If it was the only master, \
+         restore a backup with `quorate init --from-snapshot` or `quorate snapshot restore`",
         path.display()
     )]
     AlreadyBootstrapped { name: String, path: PathBuf },

@@ -202,8 +202,8 @@ impl Init {
         let settings = machine.config.join(SETTINGS_FILE);
         if settings.exists() {
             return Err(CliError::local(format!(
-                "this machine already belongs to a cluster: {} exists. To remove it from that \
-                 cluster, run `{}`",
+                "this machine already belongs to a cluster: {} exists. `quorate status` shows that \
+                 cluster. To leave it, and delete this machine's containers and data, run `{}`",
                 settings.display(),
                 machine.local_command("leave")
             )));
