@@ -7,6 +7,7 @@
 //! restarted agent recognizes its own routes by it.
 
 pub mod wireguard;
+mod wireguard_state;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,8 +1,6 @@
 //! WireGuard device of the encrypted overlay. It uses the kernel module, and falls back to a
 //! `wireguard-go` process that outlives the agent. `wg` configures both.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write as _;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
@@ -12,6 +10,7 @@ use quorate_objects::pod_network::WIREGUARD_PORT;
 use tracing::info;
 
 use super::Remote;
+use super::wireguard_state::{DeviceState, is_key};
 use crate::data_dir::PRIVATE_FILE_MODE;
 use crate::network::command::{run, run_with};
 use crate::network::{links, netlink};
@@ -23,17 +22,12 @@ pub const DEVICE_PREFIX: &str = "qr-w";
 /// Keepalive interval while encryption is being prepared. It triggers handshakes before there is
 /// any traffic.
 const KEEPALIVE_SECONDS: u32 = 25;
+/// Keeps the command line of `wg set` short.
+const PEERS_PER_COMMAND: usize = 500;
 
 /// Name prefix of one cluster's WireGuard devices.
 pub fn cluster_prefix(cluster: &str) -> String {
     format!("{DEVICE_PREFIX}{:06x}", fnv(cluster.as_bytes()) & 0xff_ffff)
-}
-
-/// Whether `text` is 32 bytes in base64. `wg` would refuse the whole configuration for one bad key.
-fn is_key(text: &str) -> bool {
-    let is_digit = |byte: &u8| byte.is_ascii_alphanumeric() || b"+/".contains(byte);
-    matches!(text.as_bytes(), [digits @ .., last, b'=']
-        if digits.len() == 42 && digits.iter().all(is_digit) && b"AEIMQUYcgkosw048".contains(last))
 }
 
 /// A node's WireGuard device.
@@ -42,14 +36,12 @@ pub struct WireGuard {
     key_file: PathBuf,
     /// The private and the public key.
     keys: Option<(String, String)>,
-    /// The device's index and the last applied configuration.
-    applied: Option<(u32, String)>,
 }
 
 impl WireGuard {
     pub fn new(cluster: &str, node: &str, key_file: PathBuf) -> Self {
         let device = format!("{}{:05x}", cluster_prefix(cluster), fnv(node.as_bytes()) & 0xf_ffff);
-        Self { device, key_file, keys: None, applied: None }
+        Self { device, key_file, keys: None }
     }
 
     pub fn public_key(&self) -> Option<String> {
@@ -69,22 +61,29 @@ impl WireGuard {
             self.create().await?;
         }
         let index = links::ensure_up(&self.device, mtu).await?.index;
-        let wanted = (index, configuration(&private, remotes, keepalive));
-        let handshakes = self.handshakes().await?;
-        let keys: BTreeSet<&String> =
-            remotes.iter().map(|remote| &remote.public_key).filter(|key| is_key(key)).collect();
-        if self.applied.as_ref() != Some(&wanted) || !handshakes.keys().eq(keys) {
-            // Unlike `setconf`, `syncconf` keeps the sessions of unchanged peers.
-            run_with("wg", &["syncconf", &self.device, "/proc/self/fd/0"], &wanted.1).await?;
-            self.applied = Some(wanted);
+        // Only differences are set. `wg syncconf` makes wireguard-go reopen its socket, which loses
+        // packets.
+        let state = DeviceState::parse(&run("wg", &["show", &self.device, "dump"]).await?);
+        if state.private_key != private {
+            let set = ["set", &self.device, "private-key", "/proc/self/fd/0"];
+            run_with("wg", &set, &private).await?;
         }
-        let waiting = remotes.iter().filter(|one| handshakes.get(&one.public_key) != Some(&true));
+        let port = WIREGUARD_PORT.to_string();
+        if state.port != port {
+            run("wg", &["set", &self.device, "listen-port", &port]).await?;
+        }
+        let changes = state.peer_changes(remotes, if keepalive { KEEPALIVE_SECONDS } else { 0 });
+        for peers in changes.chunks(PEERS_PER_COMMAND) {
+            let words = peers.iter().flatten().map(String::as_str);
+            run("wg", &Vec::from_iter(["set", &self.device].into_iter().chain(words))).await?;
+        }
+        let waiting = remotes.iter().filter(|one| !state.has_handshake(&one.public_key));
         Ok((index, waiting.map(|remote| remote.node.clone()).collect()))
     }
 
     /// Deletes the device, which also ends its `wireguard-go`.
     pub async fn remove(&mut self) -> Result<(), String> {
-        (self.keys, self.applied) = (None, None);
+        self.keys = None;
         match netlink::link_index(&self.device) {
             Some(link) => netlink::delete_link(link).await,
             None => Ok(()),
@@ -119,47 +118,5 @@ impl WireGuard {
         }
         self.keys = Some((private.clone(), public));
         Ok(private)
-    }
-
-    /// The device's peers by key, and whether each has completed a handshake.
-    async fn handshakes(&self) -> Result<BTreeMap<String, bool>, String> {
-        let text = run("wg", &["show", &self.device, "latest-handshakes"]).await?;
-        let lines = text.lines().filter_map(|line| line.split_once('\t'));
-        Ok(lines.map(|(key, time)| (key.to_owned(), time != "0")).collect())
-    }
-}
-
-fn configuration(private_key: &str, remotes: &[Remote], keepalive: bool) -> String {
-    let mut text =
-        format!("[Interface]\nPrivateKey = {private_key}\nListenPort = {WIREGUARD_PORT}\n");
-    let seconds = if keepalive { KEEPALIVE_SECONDS } else { 0 };
-    for Remote { public_key, address, cidr, .. } in remotes {
-        if is_key(public_key) {
-            // Writing to a String cannot fail.
-            let _ = writeln!(
-                text,
-                "[Peer]\nPublicKey = {public_key}\nEndpoint = {address}:{WIREGUARD_PORT}\n\
-                 AllowedIPs = {cidr}\nPersistentKeepalive = {seconds}"
-            );
-        }
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn invalid_key_skips_only_that_peer() -> Result<(), Box<dyn std::error::Error>> {
-        let (address, cidr) = ("192.0.2.2".parse()?, "10.144.2.0/24".parse()?);
-        let good = format!("{}=", "A".repeat(43));
-        let keys = [&good, "", &format!("{}=", "B".repeat(43)), &format!("{good}\n[Peer]")];
-        let remotes =
-            keys.map(|key| Remote { node: "n".into(), address, cidr, public_key: key.into() });
-        let text = configuration("private", &remotes, false);
-        assert_eq!(text.matches("[Peer]").count(), 1, "{text}");
-        assert!(text.contains("192.0.2.2:7202\nAllowedIPs = 10.144.2.0/24\n"), "{text}");
-        Ok(())
     }
 }
