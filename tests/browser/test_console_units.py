@@ -1,4 +1,4 @@
-"""Unit tests of the terminal emulator and the log cursor. They run in the browser, as the code does."""
+"""Unit tests of the terminal emulator and the log reader. They run in the browser, as the code does."""
 
 import pytest
 
@@ -98,3 +98,32 @@ def test_a_resumed_log_neither_loses_nor_repeats_lines(module_host):
 
     for responses, shown in RESPONSES:
         assert module_host.evaluate(RESUME, [body(lines) for lines in responses]) == shown, responses
+
+
+FOLLOW = """async ([phase, lineTime]) => {
+    const { LogStream } = await import("/ui/console/log_stream.js");
+    const terminated = { exitCode: 3, containerID: "a", finishedAt: "2026-01-01T00:00:00Z" };
+    const status = { name: "app", restartCount: 0, containerID: "a", state: { terminated } };
+    const pod = {
+        metadata: { uid: "1" },
+        spec: { containers: [{ name: "app" }] },
+        status: { phase, containerStatuses: [status] },
+    };
+    const realFetch = window.fetch;
+    window.fetch = async (url) =>
+        url.includes("/log?") ? new Response(`2026-01-01T00:00:${lineTime}Z last`) : Response.json(pod);
+    const events = [];
+    const stop = new AbortController();
+    const listener = { line: () => {}, event: (text) => events.push(text), status: () => stop.abort() };
+    await new LogStream("pod", "app", listener, stop.signal).follow().catch(() => {});
+    window.fetch = realFetch;
+    return events;
+}"""
+
+
+@pytest.mark.parametrize(
+    ("phase", "line_time", "reported"),
+    [("Running", "01.002", True), ("Running", "09.000", False), ("Failed", "09.000", True)],
+)
+def test_an_exit_is_reported_unless_a_later_run_was_shown(module_host, phase, line_time, reported):
+    assert module_host.evaluate(FOLLOW, [phase, line_time]) == ["Container exited with code 3"] * reported

@@ -21,6 +21,11 @@ import { LogCursor, readLines } from "./log_cursor.js";
 /** Lines from before the log was opened. */
 const TAIL_LINES = 1000;
 const POLL_MS = 1000;
+/**
+ * How long after a run's `finishedAt` its own lines may be dated. That time is rounded down to the
+ * second, and Docker dates a line when it reads it: a last one without a newline, after the exit.
+ */
+const LATE_LINE_MS = 2000;
 const RESTARTED = "Container restarted";
 const GAP = "Lines may be missing here: the node no longer has them";
 
@@ -107,7 +112,7 @@ export class LogStream {
       // In both cases the status may be older than what was read.
       if (restarted || status.state?.running) return false;
       if (exitOf(status)?.containerID === status.containerID) this.#drained = status;
-      this.#reportExit(status);
+      this.#reportExit(status, last);
     }
     if (!last) this.#listener.status(`Waiting: ${status?.state?.waiting?.reason ?? "not running"}`);
     return last;
@@ -185,14 +190,15 @@ export class LogStream {
   }
 
   /**
-   * Reports the latest exit once, unless lines from after it have been shown.
+   * Reports the latest exit once, unless lines of a later run have been shown.
    * @param {Status | undefined} status
+   * @param {boolean} last Whether the container will not run again.
    */
-  #reportExit(status) {
+  #reportExit(status, last = false) {
     const exit = exitOf(status);
     if (!exit?.containerID || exit.containerID === this.#reportedId) return;
     this.#reportedId = exit.containerID;
-    if (exit.finishedAt && toSecond(exit.finishedAt) < toSecond(this.#cursor.latest)) return;
+    if (!last && Date.parse(this.#cursor.latest) >= Date.parse(exit.finishedAt ?? "") + LATE_LINE_MS) return;
     this.#listener.event(`Container exited with code ${exit.exitCode}${exit.reason ? ` (${exit.reason})` : ""}`);
   }
 
