@@ -68,9 +68,9 @@ test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while
 	$(CARGO_BUILD)
 	$(SLOW_TESTS) masters::unnoticed:: chaos::ordinary_clients
 
-test-slow: clients ## The Ansible role, and the chaos tests of hung Docker daemons and of a leader that no node reaches
+test-slow: clients ## The Ansible role, and the chaos tests that take minutes
 	$(CARGO_BUILD)
-	$(SLOW_TESTS) the_ansible_role chaos::daemons_that_die chaos::a_deaf_leader
+	$(SLOW_TESTS) the_ansible_role chaos::power_cuts chaos::service_flows chaos::daemons_that_die chaos::a_deaf_leader
 
 test-guards: deps ## Objects of every kind near their limits, and a flood of requests; GUARDS_SEED=... repeats a run
 	$(CARGO_BUILD)

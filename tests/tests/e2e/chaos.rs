@@ -87,6 +87,7 @@ async fn keeps(args: &[&str], faults: usize, promises: &[&str]) -> Result<Value>
 
 /// Masters on disks that lose what was not synced, and masters that are replaced.
 #[tokio::test]
+#[ignore = "takes minutes: run `make test-slow`"]
 async fn power_cuts_and_new_members_keep_every_promise() -> Result<()> {
     for (scenario, faults) in [("power", 3), ("members", 7)] {
         let (output, report) = chaos(&["--scenario", scenario, "--seed", "1"], None).await?;
@@ -115,6 +116,7 @@ async fn daemons_that_die_and_hang_keep_every_promise() -> Result<()> {
 
 /// TCP, UDP and DNS traffic from a pod continues while agents and masters are restarted and killed.
 #[tokio::test]
+#[ignore = "takes minutes: run `make test-slow`"]
 async fn service_flows_survive_agent_and_master_restarts() -> Result<()> {
     let args = ["--scenario", "network", "--nodes", "2", "--clients", "3", "--seed", "1"];
     keeps(&args, 11, &["service flows survive restarts"]).await.map(drop)
