@@ -21,7 +21,8 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
-use clap::{ArgAction, CommandFactory, Parser};
+use clap::{ArgAction, Parser};
+use futures::future::LocalBoxFuture;
 
 pub use commands::Command;
 pub use context::{
@@ -70,9 +71,19 @@ fn with_values(command: clap::Command) -> clap::Command {
     command.mut_args(flag).mut_subcommands(with_values)
 }
 
-/// Runs one command. `T` is the binary's whole command line, for shell completion.
-pub async fn run<T: CommandFactory>(command: Command, globals: Globals, hooks: Hooks) -> ExitCode {
-    let context = Context::new(globals, hooks, T::command());
+/// Runs one command. `cli` is the binary's whole command line, for shell completion.
+///
+/// The future is boxed so that all commands are compiled in this crate, and not in the caller's.
+pub fn run(
+    command: Command,
+    globals: Globals,
+    hooks: Hooks,
+    cli: clap::Command,
+) -> LocalBoxFuture<'static, ExitCode> {
+    Box::pin(run_in(Context::new(globals, hooks, cli), command))
+}
+
+async fn run_in(context: Context, command: Command) -> ExitCode {
     match command.run(&context).await {
         Ok(code) => {
             Box::pin(context.refresh_cluster_file()).await;

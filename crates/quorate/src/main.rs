@@ -18,7 +18,7 @@ mod systemd;
 
 use std::process::ExitCode;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use quorate_cli::{Globals, Hooks, Purged};
 
 /// A fifth of a loaded master's time was glibc's malloc; with many small messages of many sizes
@@ -86,7 +86,9 @@ fn main() -> ExitCode {
                 exit_code(node_shutdown::run(args).await.map(|report| println!("{report}")))
             }
             Command::Recover(args) => exit_code(recover::run(args).await),
-            Command::User(command) => quorate_cli::run::<Cli>(*command, cli.globals, hooks()).await,
+            Command::User(command) => {
+                quorate_cli::run(*command, cli.globals, hooks(), Cli::command()).await
+            }
         }
     });
     if is_agent {
