@@ -327,7 +327,8 @@ impl Registry {
         Ok(List { revision, items, continue_token, remaining })
     }
 
-    /// Starts a watch; see [`WatchOptions`].
+    /// Starts a watch for a part of this master; see [`WatchOptions`]. If the cache has to relist, the
+    /// watch delivers the differences.
     ///
     /// # Errors
     /// [`RegistryError::Gone`] if the revision is too old; [`RegistryError::Unavailable`] if the
@@ -347,9 +348,11 @@ impl Registry {
             fields: FieldSelector::everything(),
             from_revision,
         })
+        .map(ObjectWatcher::following_relists)
     }
 
-    /// [`Self::watch`] with a field selector.
+    /// Starts a watch for an API client. It delivers every change, and ends with
+    /// [`RegistryError::Gone`] if the cache has to relist.
     ///
     /// # Errors
     /// The same as [`Self::watch`].

@@ -26,7 +26,8 @@ async fn relist_emits_delete_for_recreated_object() {
     cache.begin(3, list(&[("gone", "u1", 1), ("kept", "u2", 2), ("new", "u3", 3)]), 0, Vec::new());
     let kind = Some(&kinds::CONFIG_MAP);
     let options = WatchOptions { kind, from_revision: 3, ..WatchOptions::default() };
-    let mut watcher = ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT).unwrap();
+    let watcher = ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT).unwrap();
+    let mut watcher = watcher.following_relists();
     cache.reset(9, list(&[("kept", "u2", 5), ("new", "u4", 7)]));
     let mut seen = Vec::new();
     for _ in 0..4 {
@@ -47,6 +48,31 @@ async fn relist_emits_delete_for_recreated_object() {
     };
     assert_eq!(uids(Some(3)), ["u1", "u2", "u3"]);
     assert_eq!(uids(None), ["u2", "u4"]);
+}
+
+/// The watch at 6 comes from a master that was ahead. It may have seen an object that this cache never
+/// had, and no difference would tell it of the deletion.
+#[tokio::test]
+async fn relist_ends_client_watches_and_refuses_skipped_revisions() {
+    let cache = Arc::new(Cache::new(16));
+    cache.begin(3, list(&[("kept", "u1", 2)]), 0, Vec::new());
+    let start = |from_revision| {
+        let kind = Some(&kinds::CONFIG_MAP);
+        let options = WatchOptions { kind, from_revision, ..WatchOptions::default() };
+        ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT)
+    };
+    let behind = [start(3).unwrap(), start(6).unwrap(), start(6).unwrap().following_relists()];
+    let mut ahead = start(9).unwrap();
+    cache.reset(9, list(&[("kept", "u1", 5)]));
+    for mut watcher in behind {
+        assert!(matches!(watcher.next().await, Err(RegistryError::Gone { oldest: 9, .. })));
+    }
+    assert!(matches!(start(6), Err(RegistryError::Gone { .. })));
+    let listed = cache.objects_at(&kinds::CONFIG_MAP, None, Some(6));
+    assert!(matches!(listed, Err(RegistryError::Gone { .. })));
+
+    cache.apply(10, list(&[("kept", "u1", 10)]).into_iter().map(|(key, it)| (key, 10, Some(it))));
+    assert_eq!(ahead.next().await.unwrap().revision, 10);
 }
 
 #[test]

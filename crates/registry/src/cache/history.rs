@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use quorate_objects::Kind;
 
+use crate::error::RegistryError;
 use crate::object::Object;
 
 /// Memory limit for the replaced and deleted objects that the history retains.
@@ -68,12 +69,25 @@ pub(super) struct History {
     pub seq: u64,
     /// Maximum number of changes per kind.
     pub capacity: usize,
+    /// From the revision before the first relist to that of the last. A relist merges all changes into
+    /// its own revision, so the state at the revisions in between is unknown.
+    pub relisted: Option<(u64, u64)>,
     bytes: usize,
 }
 
 impl History {
     pub fn new(capacity: usize) -> Self {
-        Self { rings: HashMap::new(), seq: 0, capacity, bytes: 0 }
+        Self { rings: HashMap::new(), seq: 0, capacity, relisted: None, bytes: 0 }
+    }
+
+    /// Fails if a relist has skipped `revision`.
+    pub fn check_known(&self, revision: u64) -> Result<(), RegistryError> {
+        match self.relisted {
+            Some((before, oldest)) if before < revision && revision < oldest => {
+                Err(RegistryError::Gone { requested: revision, oldest })
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Appends a change. Over [`MAX_BYTES`], the kind that uses the most memory loses its oldest

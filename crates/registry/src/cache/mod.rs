@@ -88,6 +88,11 @@ impl Cache {
         self.state.read().view.get(kind, namespace, name).cloned()
     }
 
+    /// The revision of the last relist, or 0.
+    pub(crate) fn last_relist(&self) -> u64 {
+        self.state.read().history.relisted.map_or(0, |(_, revision)| revision)
+    }
+
     /// All objects of a kind, optionally in one namespace, sorted by namespace and name.
     #[must_use]
     pub fn list(&self, kind: &'static Kind, namespace: Option<&str>) -> Vec<Arc<Object>> {
@@ -214,10 +219,12 @@ impl Cache {
         self.revision.send_replace(revision);
     }
 
-    /// Replaces the contents with a relist at `revision`; watchers see the differences. An object
-    /// that was recreated under the same name yields a deletion and a creation.
+    /// Replaces the contents with a relist at `revision`, and records the differences as changes of
+    /// that revision. An object that was recreated under the same name yields a deletion and a creation.
     pub(crate) fn reset(&self, revision: u64, list: BTreeMap<ObjectKey, Arc<Object>>) {
         let mut state = self.state.write();
+        let before = state.history.relisted.map_or(state.view.revision, |(before, _)| before);
+        state.history.relisted = Some((before, revision));
         let gone: Vec<_> =
             state.view.keys().into_iter().filter(|key| !list.contains_key(key)).collect();
         for key in gone {
@@ -249,6 +256,7 @@ impl Cache {
         let state = self.state.read();
         let newest = state.view.revision;
         let revision = revision.unwrap_or(newest);
+        state.history.check_known(revision)?;
         let mut before = BTreeMap::new();
         if let Some(ring) = state.history.rings.get(kind) {
             if revision < ring.floor {
@@ -307,6 +315,9 @@ impl Cache {
         limit: usize,
     ) -> Result<(Vec<Change>, u64, u64), RegistryError> {
         let state = self.state.read();
+        if let Cursor::After(revision) = cursor {
+            state.history.check_known(revision)?;
+        }
         let mut found = Vec::new();
         for (ring_kind, ring) in &state.history.rings {
             if kind.is_some_and(|kind| kind != *ring_kind) {

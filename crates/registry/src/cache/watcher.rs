@@ -66,6 +66,7 @@ pub struct ObjectWatcher {
     bookmark_interval: Duration,
     /// A bookmark is due when the watch has reached this revision without an event.
     bookmark_revision: u64,
+    follows_relists: bool,
 }
 
 impl ObjectWatcher {
@@ -86,6 +87,7 @@ impl ObjectWatcher {
             position,
             pending: VecDeque::new(),
             bookmark_interval,
+            follows_relists: false,
         };
         if watcher.options.from_revision == 0 {
             watcher.begin_with_list();
@@ -94,6 +96,13 @@ impl ObjectWatcher {
             watcher.cache.changes(watcher.options.kind, cursor, 1)?;
         }
         Ok(watcher)
+    }
+
+    /// Makes the watch deliver the differences that a relist of the cache has found, instead of ending
+    /// with `Gone`. That suits a consumer that needs only the latest state. An API client needs every
+    /// change, in the order of the objects' revisions.
+    pub(crate) fn following_relists(self) -> Self {
+        Self { follows_relists: true, ..self }
     }
 
     fn begin_with_list(&mut self) {
@@ -225,6 +234,10 @@ impl ObjectWatcher {
         }
         let (changes, seq, revision) =
             self.cache.changes(self.options.kind, self.cursor, MAX_CHANGES_PER_READ)?;
+        if !self.follows_relists && self.progress() < self.cache.last_relist() {
+            let (requested, oldest) = (self.progress(), self.cache.last_relist());
+            return Err(RegistryError::Gone { requested, oldest });
+        }
         let events: Vec<_> = changes.iter().filter_map(|change| self.event(change)).collect();
         self.pending.extend(events);
         let revision = revision.max(self.progress());
