@@ -6,11 +6,12 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use quorate_client::{Client, ClientError, Event, ListOptions, Object, WatchOptions};
+use quorate_proto::etcd::etcdserverpb::WatchResponse;
 use quorate_proto::etcd::mvccpb;
 use tokio_util::sync::CancellationToken;
 
 use super::{History, LABEL, NAMESPACE, OBJECTS, TRANSACTIONS, config_map_kind, lock, value_of};
-use crate::etcd::{Etcd, text};
+use crate::etcd::{Etcd, WatchStream, text};
 use crate::evidence::{WatchItem, WatchLog};
 
 /// Delay before a watch that failed to open is retried on another master.
@@ -18,6 +19,9 @@ const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Minimum interval between the progress requests of an etcd watcher.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+
+/// How long an etcd watcher waits for a response before it sends a progress request.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Watches until cancelled. A watch that ends with an error (its history is compacted, or
 /// nobody answers) is one log; the next begins with a new list.
@@ -112,7 +116,7 @@ pub(super) async fn run_etcd(
             log.items.push(WatchItem::Resumed(complete));
         }
         let mut ask = tokio::time::interval(PROGRESS_INTERVAL);
-        while let Some(Ok(response)) = cancel.run_until_cancelled(stream.next()).await {
+        while let Some(Ok(response)) = cancel.run_until_cancelled(next(&mut stream)).await {
             if response.compact_revision > 0 {
                 complete = complete.max(response.compact_revision.cast_unsigned() - 1);
                 lock(&history.watches).push(std::mem::replace(&mut log, log_after(complete)));
@@ -141,6 +145,16 @@ pub(super) async fn run_etcd(
         client.move_on();
     }
     lock(&history.watches).push(log);
+}
+
+/// The next response. The client sends no keepalives, so only a request reveals a half-open connection.
+async fn next(stream: &mut WatchStream) -> anyhow::Result<WatchResponse> {
+    loop {
+        match tokio::time::timeout(IDLE_INTERVAL, stream.next()).await {
+            Ok(response) => return response,
+            Err(_) => stream.ask_progress(),
+        }
+    }
 }
 
 fn etcd_item(event: &mvccpb::Event) -> Option<WatchItem> {
