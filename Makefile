@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-network-faults test-cgroup2 chaos-encrypted reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-network-faults test-cgroup2 chaos-encrypted simulate reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -68,9 +68,10 @@ test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while
 	$(CARGO_BUILD)
 	$(SLOW_TESTS) masters::unnoticed:: chaos::ordinary_clients
 
-test-slow: clients ## The Ansible role, and the chaos tests that take minutes
+test-slow: clients ## The Ansible role, the chaos tests that take minutes, and the simulator's search for defects
 	$(CARGO_BUILD)
 	$(SLOW_TESTS) the_ansible_role chaos::power_cuts chaos::service_flows chaos::daemons_that_die chaos::a_deaf_leader
+	$(NEXTEST) --test simulator --run-ignored only --no-capture
 
 test-guards: deps ## Objects of every kind near their limits, and a flood of requests; GUARDS_SEED=... repeats a run
 	$(CARGO_BUILD)
@@ -82,6 +83,11 @@ reference: deps ## Regenerates docs/reference from the binary
 
 fuzz: ## Fuzzes the parsers of untrusted input for ten minutes
 	fuzz/run
+
+simulate: ## Simulates clusters under faults on all cores, for a minute; SIMULATE="--seconds 600" for its options
+	@deploy/install-deps.sh --build
+	$(CARGO) build --workspace --bin quorate-simulator
+	$(BIN)/quorate-simulator campaign $(SIMULATE)
 
 # Fixed seeds, so that a build is comparable with the one before, and a fresh one, which is
 # printed. About ten minutes; each run leaves its folder in $(CHAOS_OUT).

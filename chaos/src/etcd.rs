@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use quorate_host::Dial as _;
 use quorate_net_util::never_sent;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::kv_client::KvClient;
@@ -277,7 +278,7 @@ fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Channel> {
     if let Some(tls) = tls {
         endpoint = endpoint.tls_config(tls.clone())?;
     }
-    Ok(endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).connect_lazy())
+    Ok(endpoint.connect_timeout(CONNECT_TIMEOUT).tcp_nodelay(true).dial_lazy())
 }
 
 /// What a server says, or what has happened to the connection.

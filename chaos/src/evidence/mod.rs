@@ -312,6 +312,8 @@ pub enum CheckKind {
     Settings,
     /// A backup is current, or fails.
     Backup,
+    /// A master refuses what an admission policy forbids.
+    Admission,
 }
 
 /// A write of leader work that a master applied.

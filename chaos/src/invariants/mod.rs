@@ -181,6 +181,7 @@ const INVARIANTS: &[Invariant] = &[
     cluster::operators::NAMES,
     cluster::operators::SETTINGS,
     cluster::operators::BACKUP,
+    cluster::operators::ADMISSION,
     cluster::one_leader::INVARIANT,
     cluster::elections::INVARIANT,
     cluster::monotonic::INVARIANT,

@@ -11,6 +11,7 @@ use quorate_client::ListOptions;
 use quorate_objects::Kind;
 use quorate_objects::kinds::kinds;
 use quorate_testkit::wait_for;
+use tonic::transport::ClientTlsConfig;
 
 use super::observer;
 use super::{Window, pods};
@@ -20,7 +21,7 @@ use crate::target::Target;
 use crate::workload::{LOCKS, RunningClients};
 
 /// Timeout of each convergence goal, once all faults are healed.
-const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
+pub const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of the remaining goals after one has been missed.
 const TIMEOUT_AFTER_MISS: Duration = Duration::from_secs(2);
 
@@ -134,7 +135,7 @@ impl Window<'_> {
 }
 
 /// Waits for something that must come about, and records how long it took.
-pub(super) async fn goal(
+pub async fn goal(
     evidence: &mut Evidence,
     what: &str,
     timeout: Duration,
@@ -160,20 +161,32 @@ pub(super) fn has_missed_goal(evidence: &Evidence) -> bool {
 /// A hash of all keys of every member, whoever wrote them, at one revision. Empty without a client
 /// of etcd's API, and in somebody else's cluster, whose store may be too large to be read in passing.
 async fn hashes(target: &Target) -> Result<Vec<MemberContents>> {
-    let mut all = Vec::new();
     if !target.is_ours() || target.etcd(0)?.is_none() {
-        return Ok(all);
+        return Ok(Vec::new());
     }
-    let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
-    let mut revision = 0;
     let file = target.cluster().file_behind_links()?;
     let tls = file.tls()?.map(|tls| tls.client());
-    for master in file.masters {
-        let answer = Etcd::hash_kv(&master.url, tls.as_ref(), revision).await?;
+    let masters: Vec<_> =
+        file.masters.into_iter().map(|master| (master.name, master.url)).collect();
+    hashes_of(&masters, tls.as_ref()).await
+}
+
+/// A hash of all keys of each of these masters, given by name and URL, at one revision.
+///
+/// # Errors
+/// If one does not answer, or has not reached the revision of the first.
+pub async fn hashes_of(
+    masters: &[(String, String)],
+    tls: Option<&ClientTlsConfig>,
+) -> Result<Vec<MemberContents>> {
+    let unsigned = |number: i64| u64::try_from(number).unwrap_or(0);
+    let (mut all, mut revision) = (Vec::new(), 0);
+    for (name, url) in masters {
+        let answer = Etcd::hash_kv(url, tls, revision).await?;
         // The next one is asked for the same, and refuses as long as it has not come so far.
         revision = answer.hash_revision;
         let (at, compacted) = (unsigned(revision), unsigned(answer.compact_revision));
-        all.push(MemberContents::of_hash(&master.name, at, compacted, answer.hash));
+        all.push(MemberContents::of_hash(name, at, compacted, answer.hash));
     }
     Ok(all)
 }

@@ -1,13 +1,13 @@
 //! Test runner: starts a cluster and clients, injects the plan's faults and checks the invariants.
 //! A long run is checked in windows of a few steps, which bounds its memory and disk use.
 
-mod converge;
+pub mod converge;
 mod cron;
 mod flows;
 pub mod logs;
 pub mod machines;
 pub mod observer;
-mod pods;
+pub mod pods;
 pub mod progress;
 mod stalls;
 mod window;
@@ -17,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result};
 use quorate_testkit::Options;
+pub use quorate_testkit::wait_for;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;

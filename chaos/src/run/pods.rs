@@ -40,7 +40,7 @@ const JOB_SELECTOR: &str = "chaos=job";
 ///
 /// # Errors
 /// When nobody answers.
-pub(super) async fn offers(client: &Client) -> Result<BTreeMap<String, Resources>> {
+pub async fn offers(client: &Client) -> Result<BTreeMap<String, Resources>> {
     let nodes: Vec<Node> = client.list_as(&ListOptions::default()).await?;
     let offer = |node: Node| {
         let allocatable = node.status.and_then(|status| status.allocatable).unwrap_or_default();
@@ -67,6 +67,15 @@ fn large(nodes: &BTreeMap<String, Resources>) -> (u64, u32) {
     (each, u32::try_from(room.min(MAX_LARGE_PODS)).unwrap_or(0))
 }
 
+/// The manifests of the Deployments for these nodes, and how many of the large pods fit. `placement`
+/// restricts the steady pods; see [`deployment`].
+#[must_use]
+pub fn deployments(nodes: &BTreeMap<String, Resources>, placement: &str) -> ([String; 2], u32) {
+    let (each, room) = large(nodes);
+    let steady = deployment(STEADY.0, WEB_IMAGE, STEADY.1, SMALL_POD_MILLICPU, placement);
+    ([steady, deployment(CHURN, WEB_IMAGE, 1, each, "")], room)
+}
+
 /// Makes everything, and waits until it is there. Does nothing to what is there already. Returns how
 /// many of the large pods fit.
 ///
@@ -74,13 +83,12 @@ fn large(nodes: &BTreeMap<String, Resources>) -> (u64, u32) {
 /// When it does not come up.
 pub(super) async fn deploy(target: &Target) -> Result<u32> {
     let cluster = target.cluster();
-    let (each, room) = large(&offers(&target.client(0)?).await?);
     // Beside real nodes, hollow ones get what nobody asks anything of.
     let placement = if target.docker { WITH_CONTAINERS } else { "" };
-    cluster
-        .apply(&deployment(STEADY.0, WEB_IMAGE, STEADY.1, SMALL_POD_MILLICPU, placement))
-        .await?;
-    cluster.apply(&deployment(CHURN, WEB_IMAGE, 1, each, "")).await?;
+    let (manifests, room) = deployments(&offers(&target.client(0)?).await?, placement);
+    for manifest in &manifests {
+        cluster.apply(manifest).await?;
+    }
     if target.docker {
         cluster.build_web_image(WEB_IMAGE).await?;
         cluster.apply(&service(STEADY.0, PORT)).await?;
@@ -143,7 +151,11 @@ pub(super) async fn churn(target: &Target, random: &mut StdRng, room: u32, name:
     }
 }
 
-async fn scale(client: &Client, replicas: u32) -> Result<()> {
+/// Sets the number of large pods.
+///
+/// # Errors
+/// If the write fails.
+pub async fn scale(client: &Client, replicas: u32) -> Result<()> {
     let patch = serde_json::json!({"spec": {"replicas": replicas}});
     let (kind, options) = (<Deployment as Typed>::kind(), PatchOptions::default());
     client.patch(kind, "default", CHURN, PatchType::Merge, &patch, &options).await?;
@@ -158,12 +170,19 @@ pub(super) async fn fit(target: &Target, room: u32) -> Result<()> {
     if target.nodes.is_empty() || !target.is_ours() {
         return Ok(());
     }
-    let client = target.client(0)?;
+    shrink_to_fit(&target.client(0)?, room).await
+}
+
+/// Scales the large pods down to `room`, if there are more.
+///
+/// # Errors
+/// If a request fails.
+pub async fn shrink_to_fit(client: &Client, room: u32) -> Result<()> {
     let churn: Deployment = client.get_as("default", CHURN).await?;
     let asked = churn.spec.replicas.unwrap_or(0);
     // What was asked for during the faults stays where it can.
     if i64::from(asked) > i64::from(room) {
-        scale(&client, room).await?;
+        scale(client, room).await?;
     }
     Ok(())
 }
@@ -177,16 +196,33 @@ pub(super) async fn settled(target: &Target) -> Result<()> {
         return Ok(());
     }
     let client = target.client(0)?;
-    let deployments: Vec<Deployment> = client.list_as(&ListOptions::default()).await?;
-    let stateful: Vec<StatefulSet> = client.list_as(&ListOptions::default()).await?;
-    let deployed = deployments.iter().filter_map(|d| d.spec.replicas);
-    let named = stateful.iter().filter_map(|s| s.spec.replicas);
     if !target.is_ours() {
+        let deployments: Vec<Deployment> = client.list_as(&ListOptions::default()).await?;
         let short = deployments.iter().find(|d| d.status.as_ref().is_none_or(is_short));
         let name = short.and_then(|d| d.metadata.name.as_deref()).unwrap_or_default();
         ensure!(short.is_none(), "the Deployment {name} has unavailable replicas");
         return Ok(());
     }
+    let all = replicas_ready(&client).await?;
+    if !target.docker {
+        return Ok(());
+    }
+    let containers = observer::all_containers(target).await?;
+    let alive = |c: &&Container| all.iter().any(|p| p.metadata.uid.as_ref() == Some(&c.pod_uid));
+    let strangers = containers.iter().filter(|container| !alive(container)).count();
+    ensure!(strangers == 0, "{strangers} containers belong to deleted pods");
+    Ok(())
+}
+
+/// Checks that Deployments and StatefulSets have exactly their replicas, all ready. Returns all pods.
+///
+/// # Errors
+/// If pods are missing, unready or left over.
+pub async fn replicas_ready(client: &Client) -> Result<Vec<Pod>> {
+    let deployments: Vec<Deployment> = client.list_as(&ListOptions::default()).await?;
+    let stateful: Vec<StatefulSet> = client.list_as(&ListOptions::default()).await?;
+    let deployed = deployments.iter().filter_map(|d| d.spec.replicas);
+    let named = stateful.iter().filter_map(|s| s.spec.replicas);
     let wanted = usize::try_from(deployed.chain(named).sum::<i32>()).unwrap_or(0);
     let all: Vec<Pod> = client.list_as(&ListOptions::default()).await?;
     // The pods of Jobs and of the Service flows have this label, and are not replicas.
@@ -198,14 +234,7 @@ pub(super) async fn settled(target: &Target) -> Result<()> {
         "{ready} of {} pods are ready; expected {wanted}",
         pods.len()
     );
-    if !target.docker {
-        return Ok(());
-    }
-    let containers = observer::all_containers(target).await?;
-    let alive = |c: &&Container| all.iter().any(|p| p.metadata.uid.as_ref() == Some(&c.pod_uid));
-    let strangers = containers.iter().filter(|container| !alive(container)).count();
-    ensure!(strangers == 0, "{strangers} containers belong to deleted pods");
-    Ok(())
+    Ok(all)
 }
 
 fn is_short(status: &DeploymentStatus) -> bool {

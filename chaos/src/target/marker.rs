@@ -54,8 +54,7 @@ impl Target {
 
     /// Creates the marker.
     pub(crate) async fn create_marker(&self) -> Result<()> {
-        let metadata = json!({"name": MARKER, "namespace": "default"});
-        let marker = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata});
+        let marker = marker();
         let create = async || match self.observer()?.create(&marker, &WriteOptions::default()).await
         {
             Err(error) if !error.is_already_exists() => Err(error.into()),
@@ -105,8 +104,15 @@ impl Target {
     }
 }
 
+/// The marker's manifest.
+#[must_use]
+pub fn marker() -> serde_json::Value {
+    let metadata = json!({"name": MARKER, "namespace": "default"});
+    json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})
+}
+
 /// Does a linearizable read find the marker? `None` when it gets no answer.
-pub(crate) async fn has_marker(client: &Client) -> Option<bool> {
+pub async fn has_marker(client: &Client) -> Option<bool> {
     let read = client.get(<ConfigMap as Typed>::kind(), "default", MARKER);
     match timeout(ATTEMPT_TIMEOUT, read).await.ok()? {
         Ok(_) => Some(true),

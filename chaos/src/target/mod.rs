@@ -22,7 +22,7 @@ use crate::etcd::Etcd;
 use crate::plan::{Capabilities, Capability, Selector};
 use disks::Disks;
 use marker::FaultState;
-pub(crate) use marker::has_marker;
+pub use marker::{has_marker, marker};
 
 /// Timeout of a client's request, retries included.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);

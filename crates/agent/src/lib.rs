@@ -28,6 +28,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Taint;
 use quorate_objects::net::Ipv4Net;
 use tokio::sync::mpsc;
@@ -191,7 +192,15 @@ impl AgentOptions {
 ///
 /// # Errors
 /// If the agent cannot start, or another agent for the same node replaces it.
-pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(), AgentError> {
+pub fn run(
+    options: AgentOptions,
+    cancel: CancellationToken,
+) -> BoxFuture<'static, Result<(), AgentError>> {
+    // Boxed for the same reason as `run_hollow`.
+    Box::pin(run_on_docker(options, cancel))
+}
+
+async fn run_on_docker(options: AgentOptions, cancel: CancellationToken) -> Result<(), AgentError> {
     options.check()?;
     let (docker, name) = (options.docker.clone(), options.node_name.clone());
     // Connect before the cluster id is known, to describe the node and to fail fast if Docker is
@@ -247,7 +256,17 @@ pub async fn run(options: AgentOptions, cancel: CancellationToken) -> Result<(),
 ///
 /// # Errors
 /// If the nodes cannot start, or another process replaces them.
-pub async fn run_hollow(
+pub fn run_hollow(
+    options: AgentOptions,
+    data_dir: Option<PathBuf>,
+    count: usize,
+    cancel: CancellationToken,
+) -> BoxFuture<'static, Result<(), AgentError>> {
+    // Boxed, so that the agent is compiled in this crate, and not in each program that runs one.
+    Box::pin(run_hollow_nodes(options, data_dir, count, cancel))
+}
+
+async fn run_hollow_nodes(
     options: AgentOptions,
     data_dir: Option<PathBuf>,
     count: usize,

@@ -60,7 +60,7 @@ impl LogLinks {
         }
         let links = directory.links(pod, &logging);
         let (directory, pod_dir) = (directory.clone(), directory.pod_dir(pod));
-        let written = tokio::task::spawn_blocking(move || directory.write(&pod_dir, &links)).await;
+        let written = quorate_host::spawn_blocking(move || directory.write(&pod_dir, &links)).await;
         if self.is_settled(pod, written.unwrap_or_else(|error| Err(io::Error::other(error)))) {
             self.linked.lock().insert(pod.uid.clone(), ids);
         }

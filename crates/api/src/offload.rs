@@ -9,6 +9,7 @@ use std::pin::Pin;
 use std::time::Duration;
 
 use quorate_objects::{Kind, count, kinds};
+use quorate_process_local::ProcessLocal;
 use quorate_registry::{Registry, RegistryError};
 use quorate_serve::concurrency::USER_BUCKETS;
 use tokio::runtime::{Handle, RuntimeFlavor};
@@ -28,9 +29,11 @@ const QUEUE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A small write that may be waiting for a webhook releases its permit after this long.
 const RELEASE_AFTER: Duration = Duration::from_secs(1);
 
-static WRITE_PERMITS: Semaphore = Semaphore::const_new(PERMITS as usize);
+static WRITE_PERMITS: ProcessLocal<Semaphore> =
+    ProcessLocal::new(|| Semaphore::new(PERMITS as usize));
 /// Per-user queues, so that only one write per user bucket waits for [`WRITE_PERMITS`] at a time.
-static USER_QUEUES: [Mutex<()>; USER_BUCKETS] = [const { Mutex::const_new(()) }; USER_BUCKETS];
+static USER_QUEUES: ProcessLocal<[Mutex<()>; USER_BUCKETS]> =
+    ProcessLocal::new(|| [const { Mutex::const_new(()) }; USER_BUCKETS]);
 
 tokio::task_local! {
     static USER_BUCKET: usize;
@@ -153,9 +156,9 @@ impl Cost {
             return Ok(work.await);
         }
         let acquire = async {
-            let _turn =
-                USER_QUEUES[USER_BUCKET.try_with(|bucket| *bucket).unwrap_or(0)].lock().await;
-            WRITE_PERMITS.acquire_many(self.permits).await
+            let bucket = USER_BUCKET.try_with(|bucket| *bucket).unwrap_or(0);
+            let _turn = USER_QUEUES.get()[bucket].lock().await;
+            WRITE_PERMITS.get().acquire_many(self.permits).await
         };
         let permits = tokio::time::timeout(QUEUE_TIMEOUT, acquire).await.map_err(|_| Overloaded)?;
         let threaded = Handle::current().runtime_flavor() == RuntimeFlavor::MultiThread;

@@ -1,6 +1,5 @@
 //! API server: assembles all services and middleware on one port.
 
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +11,7 @@ use quorate_dashboard::Dashboard;
 use quorate_dispatcher::NodesService;
 use quorate_etcd_api as etcd;
 use quorate_etcd_api::{Etcd, EtcdOptions, GatewayLayer};
+use quorate_host::Bound;
 use quorate_metrics::Collect;
 use quorate_operations::Operations;
 use quorate_pki::Gate;
@@ -89,7 +89,7 @@ pub enum ApiError {
 
 pub struct ApiOptions {
     /// Already bound, so that a taken port is reported before anything else starts.
-    pub listen: TcpListener,
+    pub listen: Bound,
     /// `None` serves plain HTTP, which is allowed only on loopback addresses.
     pub tls: Option<Gate>,
     /// Version of the binary.
@@ -116,9 +116,9 @@ pub struct ApiOptions {
 impl ApiOptions {
     /// Default options, with plain HTTP.
     #[must_use]
-    pub fn new(listen: TcpListener, cluster_id: impl Into<String>) -> Self {
+    pub fn new(listen: impl Into<Bound>, cluster_id: impl Into<String>) -> Self {
         Self {
-            listen,
+            listen: listen.into(),
             tls: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_id: cluster_id.into(),
@@ -210,9 +210,8 @@ impl Server {
         let service = GatewayLayer.layer(filter.layer(routes));
         // Use the listener itself, not a duplicate: dropping it must close the port, or new clients
         // would hang on a master that is shutting down.
-        self.options.listen.set_nonblocking(true)?;
-        socket2::SockRef::from(&self.options.listen).listen(BACKLOG)?;
-        let listener = tokio::net::TcpListener::from_std(self.options.listen)?;
+        self.options.listen.set_backlog(BACKLOG)?;
+        let listener = self.options.listen.register()?;
         tracing::info!(%address, tls = tls.is_some(), "API server started");
         let serve = connections::serve(
             listener,

@@ -10,6 +10,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{OnceLock, PoisonError, RwLock};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use quorate_process_local::ProcessLocal;
+
 /// Milliseconds between two reads of the skew file.
 const POLL_INTERVAL_MS: u64 = 50;
 
@@ -19,12 +21,13 @@ static SKEW: OnceLock<SkewedClock> = OnceLock::new();
 pub const TOLERANCE: Duration = Duration::from_secs(10);
 
 /// A time that a majority of the masters agreed on, and when that was.
-static REFERENCE: RwLock<Option<(SystemTime, Instant)>> = RwLock::new(None);
+static REFERENCE: ProcessLocal<RwLock<Option<(SystemTime, Instant)>>> =
+    ProcessLocal::new(RwLock::default);
 
 /// The present: the machine's time, unless that disagrees with the reference.
 #[must_use]
 pub fn now() -> SystemTime {
-    let reference = *REFERENCE.read().unwrap_or_else(PoisonError::into_inner);
+    let reference = *REFERENCE.get().read().unwrap_or_else(PoisonError::into_inner);
     checked(machine_time(), reference.and_then(|(time, at)| time.checked_add(at.elapsed())))
 }
 
@@ -36,7 +39,7 @@ fn checked(machine: SystemTime, expected: Option<SystemTime>) -> SystemTime {
 /// Sets the time that [`now`] checks the machine's clock against. It advances with the monotonic
 /// clock, so a jump of the machine's clock has no effect until a new reference confirms it.
 pub fn set_reference(reference: Option<(SystemTime, Instant)>) {
-    *REFERENCE.write().unwrap_or_else(PoisonError::into_inner) = reference;
+    *REFERENCE.get().write().unwrap_or_else(PoisonError::into_inner) = reference;
 }
 
 /// What the machine's clock says, right or wrong.

@@ -129,7 +129,7 @@ impl Keys {
                 Ok(text)
             })
         };
-        let written = tokio::task::spawn_blocking(write).await;
+        let written = quorate_host::spawn_blocking(write).await;
         written.map_err(|_| EncryptionError::Crypto("update the encryption key file"))??;
         self.reload().await
     }

@@ -69,9 +69,13 @@ impl KeySource {
 }
 
 async fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    tokio::fs::File::open(path).await?.take(READ_LIMIT).read_to_end(&mut bytes).await?;
-    Ok(bytes)
+    let path = path.to_owned();
+    let read = move || {
+        let mut bytes = Vec::new();
+        File::open(path)?.take(READ_LIMIT).read_to_end(&mut bytes)?;
+        Ok(bytes)
+    };
+    quorate_host::spawn_blocking(read).await?
 }
 
 /// Returns the command's output. Its standard error is the caller's.
@@ -135,7 +139,7 @@ fn lock(path: &Path) -> io::Result<File> {
         let file = options.read(true).append(true).create(true).mode(FILE_MODE).open(path)?;
         match file.try_lock() {
             Ok(()) if file.metadata()?.ino() == fs::metadata(path)?.ino() => return Ok(file),
-            Ok(()) | Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_POLL_INTERVAL),
+            Ok(()) | Err(TryLockError::WouldBlock) => quorate_host::sleep(LOCK_POLL_INTERVAL),
             Err(TryLockError::Error(error)) => return Err(error),
         }
     }

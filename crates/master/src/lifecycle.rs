@@ -1,15 +1,16 @@
 //! Startup and shutdown of a master (store, registry, controllers and API server).
 
 use std::error::Error;
-use std::net::TcpListener;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_api::{ApiOptions, Server};
 use quorate_controllers::{ApiAccess, ApiAddressHealth, lead};
+use quorate_host::Bound;
 use quorate_objects::net::Ipv4Net;
 use quorate_pki::Gate;
-use quorate_raftstore::RaftStore;
+use quorate_raftstore::{PeerListen, RaftStore};
 use quorate_registry::Registry;
 use quorate_scheduler::Explainer;
 use quorate_store::SharedStore;
@@ -30,9 +31,9 @@ type Task = JoinHandle<TaskResult>;
 #[derive(Debug)]
 pub struct Listeners {
     /// For clients and agents.
-    pub api: TcpListener,
+    pub api: Bound,
     /// For the other masters.
-    pub peer: TcpListener,
+    pub peer: Bound,
 }
 
 /// Why a master has stopped without a failure.
@@ -45,18 +46,27 @@ pub enum End {
 }
 
 /// Runs a master until `cancel` is cancelled, its disk is nearly full, or an essential part fails.
-/// In each case it shuts all parts down. Needs a multi-threaded runtime.
+/// In each case it shuts all parts down. Needs a multi-threaded runtime if the [`RaftThread`](crate::RaftThread) is a real one.
 ///
 /// # Errors
 /// What failed, in words for an operator.
-pub async fn run(
+pub fn run(
+    options: MasterOptions,
+    listeners: Listeners,
+    cancel: CancellationToken,
+) -> BoxFuture<'static, Result<End, MasterError>> {
+    // Boxed, so that a master is compiled once, and not in each program that runs one.
+    Box::pin(start_and_serve(options, listeners, cancel))
+}
+
+async fn start_and_serve(
     options: MasterOptions,
     listeners: Listeners,
     cancel: CancellationToken,
 ) -> Result<End, MasterError> {
     let MasterOptions { raft, args, mut store_options, prepared } = options;
     let Listeners { api, peer } = listeners;
-    store_options.peer_listen = peer.into();
+    store_options.peer_listen = PeerListen::Socket(peer);
 
     // In-flight calls need the store and the caches, so these stop after the API server.
     let base = CancellationToken::new();
@@ -86,7 +96,7 @@ async fn serve(
     args: &MasterArgs,
     store: &Arc<RaftStore>,
     Prepared { secrets, backup, audit, founding, on_ready }: Prepared,
-    listener: TcpListener,
+    listener: Bound,
     shutdown: &CancellationToken,
     base: CancellationToken,
 ) -> Result<End, MasterError> {

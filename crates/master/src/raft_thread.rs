@@ -38,6 +38,12 @@ impl RaftThread {
         })?;
         Ok(Self { handle, running: Some((sender, thread)) })
     }
+
+    /// Stands for a runtime that the caller drives, as the simulator does.
+    #[must_use]
+    pub fn driven_by(handle: Handle) -> Self {
+        Self { handle, running: None }
+    }
 }
 
 impl Drop for RaftThread {

@@ -4,7 +4,7 @@
 use std::io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable};
 use std::time::Duration;
 
-use tokio::net::TcpStream;
+use quorate_host::Stream;
 use tonic::transport::Uri;
 
 /// What comes of a handshake.
@@ -24,7 +24,7 @@ impl ProbeResult {
     /// Connects to the host and port of `url`, and hangs up. Takes `timeout` at most.
     pub async fn probe(url: &Uri, timeout: Duration) -> Self {
         let (Some(host), Some(port)) = (url.host(), url.port_u16()) else { return Self::Unknown };
-        let connect = TcpStream::connect(format!("{host}:{port}"));
+        let connect = Stream::connect(host, port);
         let connected = tokio::time::timeout(timeout, connect).await;
         match connected.map(|stream| stream.map_err(|error| error.kind())) {
             Ok(Ok(_)) => Self::Open,

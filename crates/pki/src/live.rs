@@ -93,7 +93,7 @@ impl LiveTls {
         loop {
             tokio::time::sleep(RELOAD_INTERVAL).await;
             let live = self.clone();
-            let reloaded = tokio::task::spawn_blocking(move || live.reload()).await;
+            let reloaded = quorate_host::spawn_blocking(move || live.reload()).await;
             let reloaded = reloaded.unwrap_or_else(|error| Err(io::Error::other(error)));
             match &reloaded {
                 Ok(true) => tracing::info!(name = self.name(), "reloaded certificates"),

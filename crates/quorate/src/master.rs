@@ -49,9 +49,11 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
         None => return Ok(()),
     }
     systemd::status("opening the store; a new master waits for the other masters");
-    let listeners =
-        Listeners { api: bind("--listen", listen)?, peer: bind("--peer-listen", peer_listen)? };
-    match Box::pin(quorate_master::run(options, listeners, signal)).await? {
+    let listeners = Listeners {
+        api: bind("--listen", listen)?.into(),
+        peer: bind("--peer-listen", peer_listen)?.into(),
+    };
+    match quorate_master::run(options, listeners, signal).await? {
         End::Cancelled => Ok(()),
         End::StepAside => Err(restart()).context("failed to restart"),
     }

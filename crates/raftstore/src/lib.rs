@@ -16,8 +16,6 @@ mod peer;
 mod raft;
 mod reads;
 mod recovery;
-#[cfg(test)]
-mod simulation;
 mod state;
 mod store;
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_host::Bound;
 use quorate_pki::Gate;
 use quorate_store::MemberId;
 
@@ -18,7 +19,7 @@ pub enum PeerListen {
     /// Bind this address.
     Address(SocketAddr),
     /// Use this already bound socket.
-    Socket(TcpListener),
+    Socket(Bound),
 }
 
 impl From<SocketAddr> for PeerListen {
@@ -29,7 +30,7 @@ impl From<SocketAddr> for PeerListen {
 
 impl From<TcpListener> for PeerListen {
     fn from(listener: TcpListener) -> Self {
-        Self::Socket(listener)
+        Self::Socket(listener.into())
     }
 }
 

@@ -1,6 +1,7 @@
 //! The workspace's layout: which crate may depend on which.
 
 mod cycles;
+mod seams;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,11 +11,15 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 const LAYERS: &[(&str, &[&str])] = &[
     // Put in the place of openraft's histograms; nobody of ours uses it.
     ("base2histogram", &[]),
+    // Stands in for turmoil below mad-turmoil.
+    ("turmoil", &[]),
     ("quorate-clock", &[]),
     ("quorate-encryption", &[]),
     ("quorate-fs-util", &[]),
+    ("quorate-host", &[]),
     ("quorate-metrics", &[]),
     ("quorate-net-util", &[]),
+    ("quorate-process-local", &[]),
     ("quorate-yaml", &[]),
     ("quorate-compose", &["quorate-yaml"]),
     ("quorate-objects", &["quorate-clock", "quorate-yaml"]),
@@ -145,6 +150,19 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     ("quorate-testkit", &["quorate-client", "quorate-objects", "quorate-proto"]),
     ("quorate-chaos", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
+    (
+        "quorate-simulator",
+        &[
+            "quorate-agent",
+            "quorate-chaos",
+            "quorate-client",
+            "quorate-encryption",
+            "quorate-master",
+            "quorate-objects",
+            "quorate-pki",
+            "turmoil",
+        ],
+    ),
     ("quorate-fuzz", &["quorate-api", "quorate-compose", "quorate-objects", "quorate-registry"]),
     ("quorate-tools", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
     ("quorate-tests", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
@@ -168,8 +186,14 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Crates of ours that depend on no other, and that any may use.
-const UTILITIES: &[&str] = &["quorate-fs-util", "quorate-metrics", "quorate-net-util"];
+/// Crates of ours that any may use.
+const UTILITIES: &[&str] = &[
+    "quorate-fs-util",
+    "quorate-host",
+    "quorate-metrics",
+    "quorate-net-util",
+    "quorate-process-local",
+];
 
 /// What tests inside a crate may use beyond that.
 const TESTS_ONLY: &[(&str, &str)] = &[("quorate-api", "quorate-client")];
@@ -179,6 +203,8 @@ const RESERVED: &[(&str, &[&str])] = &[
     ("openraft", &["quorate-raftstore"]),
     ("rocksdb", &["quorate-raftstore"]),
     ("bollard", &["quorate-agent"]),
+    // It replaces the clocks and the random numbers of any program that links it.
+    ("mad-turmoil", &["quorate-simulator"]),
     (
         "axum",
         &[
@@ -215,6 +241,7 @@ const RESERVED: &[(&str, &[&str])] = &[
             "quorate-tests",
             "quorate-tools",
             "quorate-net-util",
+            "quorate-host",
         ],
     ),
 ];

@@ -30,6 +30,12 @@ pub(in crate::invariants) const BACKUP: Invariant = Invariant {
     check: |evidence| check(evidence, CheckKind::Backup),
 };
 
+pub(in crate::invariants) const ADMISSION: Invariant = Invariant {
+    name: "admission is never skipped",
+    description: "no master admits what a policy forbids, not even right after it has started",
+    check: |evidence| check(evidence, CheckKind::Admission),
+};
+
 fn check(evidence: &Evidence, kind: CheckKind) -> Findings {
     let mut findings = Findings::default();
     for check in evidence.checks.iter().filter(|check| check.kind == kind) {

@@ -9,6 +9,7 @@ fn each_invariant_reports_its_own_failed_checks() {
         (NAMES, CheckKind::Names),
         (SETTINGS, CheckKind::Settings),
         (BACKUP, CheckKind::Backup),
+        (ADMISSION, CheckKind::Admission),
     ];
     let both = |(_, kind): &(Invariant, CheckKind)| {
         [None, Some(format!("{kind:?}"))].map(|failure| Check { kind: *kind, failure })

@@ -38,7 +38,7 @@ pub(crate) fn save_masters(
         while named.changed().await.is_ok() {
             let (urls, folder) = (named.borrow_and_update().clone(), data_dir.clone());
             let write = move || crate::data_dir::save_masters(&folder, &urls);
-            let written = tokio::task::spawn_blocking(write).await;
+            let written = quorate_host::spawn_blocking(write).await;
             if let Err(error) = written.unwrap_or_else(|e| Err(std::io::Error::other(e))) {
                 // Not fatal: the next start still has the URLs on its command line.
                 warn!(%error, "failed to save the master URLs");
@@ -209,7 +209,7 @@ pub(crate) fn save(
         loop {
             dirty.notified().await;
             let (copy, path) = (shared.read().clone(), file.clone());
-            let saved = tokio::task::spawn_blocking(move || copy.save(&path)).await;
+            let saved = quorate_host::spawn_blocking(move || copy.save(&path)).await;
             if let Ok(Err(error)) = saved {
                 error!(%error, "failed to save assignments; retrying");
                 tokio::time::sleep(RETRY_DELAY).await;

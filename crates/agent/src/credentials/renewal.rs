@@ -134,7 +134,7 @@ impl Renewal {
             change(dir, name)?;
             tls.reload().map(drop)
         };
-        tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+        quorate_host::spawn_blocking(work).await.map_err(io::Error::other)?
     }
 }
 

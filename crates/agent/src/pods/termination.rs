@@ -47,7 +47,7 @@ pub fn prepare(data_dir: &Path, uid: &str, container: &str, attempt: u32) -> io:
 pub async fn message(context: &Context, container: &Container, record: &ContainerInfo) -> String {
     let Some(folder) = &context.data_dir else { return String::new() };
     let path = file(folder, &record.pod.uid, &record.container, record.attempt);
-    let said = tokio::task::spawn_blocking(move || read(&path)).await.unwrap_or_default();
+    let said = quorate_host::spawn_blocking(move || read(&path)).await.unwrap_or_default();
     let fallback = container.termination_message_policy.as_deref() == Some("FallbackToLogsOnError");
     if !said.is_empty() || !fallback || record.exit_code == 0 {
         return said;

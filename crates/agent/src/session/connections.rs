@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
+use quorate_host::Dial as _;
 use quorate_pki::{LiveTls, Tls};
 use tokio::sync::Semaphore;
 use tonic::transport::{Channel, Endpoint};
@@ -98,7 +99,7 @@ impl Connections {
             return Err(tonic::Status::unavailable(why.clone()));
         }
         let endpoint = endpoint(url, tls.as_deref())?;
-        let connected = tokio::time::timeout(CONNECT_TIMEOUT, endpoint.connect()).await;
+        let connected = tokio::time::timeout(CONNECT_TIMEOUT, endpoint.dial()).await;
         let connected = connected
             .map_err(|_| "connection timed out".to_owned())
             .and_then(|result| result.map_err(|e| root_cause(&e)));

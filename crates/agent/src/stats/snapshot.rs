@@ -113,7 +113,7 @@ pub async fn take(context: &Arc<Context>, detail: Detail) -> Result<Snapshot, Ru
     snapshot.node.capacity = context.resources.capacity;
     if context.runtime.runs_processes() {
         let context = Arc::clone(context);
-        let read = tokio::task::spawn_blocking(move || {
+        let read = quorate_host::spawn_blocking(move || {
             read_node(&context, &mut snapshot.node, detail);
             for pod in &mut snapshot.pods {
                 read_pod(&context, pod, detail);

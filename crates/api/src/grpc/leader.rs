@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use quorate_host::Dial as _;
 use quorate_pki::Gate;
 use quorate_registry::RegistryError;
 use quorate_serve::error::{registry_status, status};
@@ -98,7 +99,7 @@ impl Leader {
         if let Some(gate) = &self.tls {
             endpoint = endpoint.tls_config(gate.tls().current().client())?;
         }
-        endpoint.connect().await
+        endpoint.dial().await
     }
 }
 

@@ -19,7 +19,6 @@ use quorate_net_util::http1::{self, ConnectionGuard, SendRequest};
 use quorate_proto::v1;
 use quorate_registry::Registry;
 use quorate_registry::remote::{Remote, Target};
-use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -46,7 +45,7 @@ const MAX_IDLE: usize = 64;
 const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A verified TLS connection.
-pub(crate) type Connection = TlsStream<Either<TcpStream, Tunnel>>;
+pub(crate) type Connection = TlsStream<Either<quorate_host::Stream, Tunnel>>;
 
 /// The outbound HTTPS client. Clones share the idle connection pool.
 #[derive(Clone)]
@@ -119,8 +118,7 @@ impl Outbound {
     ) -> Result<Connection, String> {
         match endpoint {
             Endpoint::Host { host, port } => {
-                let stream = TcpStream::connect((host.as_str(), *port)).await.map_err(text)?;
-                stream.set_nodelay(true).map_err(text)?;
+                let stream = quorate_host::Stream::connect(host, *port).await.map_err(text)?;
                 tls.connect(server, Either::Left(stream)).await.map_err(handshake_error)
             }
             Endpoint::Pod { namespace, name, port } => {

@@ -29,7 +29,7 @@ pub(super) async fn answer(registry: Registry) -> Response {
     }
     // Scanning all pods is slow, so run it on a blocking thread.
     let text = move || render(registry.cache(), registry.metrics());
-    match tokio::task::spawn_blocking(text).await {
+    match quorate_host::spawn_blocking(text).await {
         Ok(text) => ([(CONTENT_TYPE, FORMAT)], text).into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }

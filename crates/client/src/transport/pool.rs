@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use quorate_host::Dial as _;
 use quorate_pki::{LiveTls, Tls};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
@@ -60,7 +61,7 @@ impl Master {
             && !used.as_ref().is_some_and(|used| Arc::ptr_eq(used, &tls))
         {
             match endpoint(&self.url, Some(&tls.client())) {
-                Ok(endpoint) => *channel = endpoint.connect_lazy(),
+                Ok(endpoint) => *channel = endpoint.dial_lazy(),
                 Err(error) => tracing::warn!(%error, "failed to use the new certificates"),
             }
             *used = Some(tls);
@@ -226,7 +227,7 @@ fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientErr
     let endpoint = endpoint(url, tls)?;
     Ok(Master {
         url: url.to_owned(),
-        channel: std::sync::Mutex::new((endpoint.connect_lazy(), None)),
+        channel: std::sync::Mutex::new((endpoint.dial_lazy(), None)),
         certificates: None,
         uri: endpoint.uri().clone(),
         probes: Default::default(),

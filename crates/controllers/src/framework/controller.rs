@@ -172,7 +172,7 @@ pub(crate) async fn resync_loop(
         };
         // Scanning every object would block the async runtime for too long.
         let controller = Arc::clone(&controller);
-        let keys = tokio::task::spawn_blocking(move || controller.all_keys()).await;
+        let keys = quorate_host::spawn_blocking(move || controller.all_keys()).await;
         drop(turn);
         match keys {
             Ok(keys) => keys.into_iter().for_each(|key| queue.add(key)),

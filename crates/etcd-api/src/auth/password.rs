@@ -93,7 +93,7 @@ impl Hasher {
         let permit = permit.map_err(|_| error::stopped())?;
         // Task "password hash": a failure fails the request. The permit is held until hashing
         // finishes, even if the request is cancelled.
-        tokio::task::spawn_blocking(move || {
+        quorate_host::spawn_blocking(move || {
             let done = work();
             drop(permit);
             done

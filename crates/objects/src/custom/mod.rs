@@ -25,6 +25,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     WebhookConversion,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use quorate_process_local::ProcessLocal;
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
@@ -110,12 +111,7 @@ impl Table {
     }
 }
 
-static TABLE: RwLock<Table> = RwLock::new(Table {
-    served: Vec::new(),
-    others: Vec::new(),
-    webhooks: Vec::new(),
-    known: Vec::new(),
-});
+static TABLE: ProcessLocal<RwLock<Table>> = ProcessLocal::new(RwLock::default);
 
 fn leak(text: &str) -> &'static str {
     Box::leak(text.to_owned().into_boxed_str())
@@ -128,25 +124,25 @@ fn leak_all(texts: Option<&Vec<String>>) -> &'static [&'static str] {
 
 /// The custom resources that are served now.
 pub(crate) fn served() -> Vec<&'static Kind> {
-    TABLE.read().unwrap_or_else(PoisonError::into_inner).served.clone()
+    TABLE.get().read().unwrap_or_else(PoisonError::into_inner).served.clone()
 }
 
 /// The first custom resource for which this is true.
 pub(crate) fn find(fits: impl Fn(&Kind) -> bool) -> Option<&'static Kind> {
-    let table = TABLE.read().unwrap_or_else(PoisonError::into_inner);
+    let table = TABLE.get().read().unwrap_or_else(PoisonError::into_inner);
     table.served.iter().copied().find(|kind| fits(kind))
 }
 
 /// The versions beside the stored ones that are served now.
 #[must_use]
 pub fn other_versions() -> Vec<OtherVersion> {
-    TABLE.read().unwrap_or_else(PoisonError::into_inner).others.clone()
+    TABLE.get().read().unwrap_or_else(PoisonError::into_inner).others.clone()
 }
 
 /// Serves what a definition defines, in place of what was defined under its name before. Nothing
 /// as long as its names are not accepted.
 pub fn register(definition: &CustomResourceDefinition) {
-    let mut table = TABLE.write().unwrap_or_else(PoisonError::into_inner);
+    let mut table = TABLE.get().write().unwrap_or_else(PoisonError::into_inner);
     table.forget(&resource(definition));
     let versions = &definition.spec.versions;
     let Some(storage) = versions.iter().find(|version| version.storage) else { return };
@@ -185,7 +181,7 @@ pub fn converts_by_webhook(kind: &Kind) -> bool {
 /// The conversion webhook that the kind's CRD has now.
 #[must_use]
 pub fn conversion_webhook(kind: &Kind) -> Option<Arc<WebhookConversion>> {
-    let table = TABLE.read().unwrap_or_else(PoisonError::into_inner);
+    let table = TABLE.get().read().unwrap_or_else(PoisonError::into_inner);
     let found = table.webhooks.iter().find(|(stored, _)| *stored == kind);
     found.map(|(_, webhook)| Arc::clone(webhook))
 }
@@ -236,7 +232,7 @@ pub fn validate_converted_metadata(value: &Value) -> Vec<FieldError> {
 
 /// Serves a definition's kind no longer. `name`: `PLURAL.GROUP`, the definition's name.
 pub fn unregister(name: &str) {
-    TABLE.write().unwrap_or_else(PoisonError::into_inner).forget(name);
+    TABLE.get().write().unwrap_or_else(PoisonError::into_inner).forget(name);
 }
 
 /// Are its names accepted, so that its objects can be made?

@@ -66,7 +66,7 @@ impl Backups {
                 workspace: self.directory.workspace()?,
                 _lock: Arc::clone(&lock),
             };
-            let done = tokio::task::spawn_blocking(move || job.run(snapshot, live, name)).await;
+            let done = quorate_host::spawn_blocking(move || job.run(snapshot, live, name)).await;
             if let Some(stored) = done.map_err(|error| error.to_string())?? {
                 self.local.lock().succeed(&stored.name);
                 self.prune()?;
@@ -137,7 +137,7 @@ impl Job {
         let unusable = |error| self.directory.unusable(&error);
         let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
         let (mut file, mut bytes) = (file.map_err(unusable)?, 0);
-        while let Some(chunk) = snapshot.chunks.blocking_recv() {
+        while let Some(chunk) = quorate_host::blocking_recv(&mut snapshot.chunks) {
             let chunk = chunk.map_err(|error| error.to_string())?;
             bytes += chunk.len() as u64;
             // The scratch store will be at most about as large as the file.

@@ -84,7 +84,7 @@ async fn receive(bucket: &Bucket, name: &str, mut file: File, path: &Path) -> Re
     let path = path.to_owned();
     let check =
         move || read_snapshot_file(BufReader::new(std::fs::File::open(path)?), |_, _, _| Ok(()));
-    let checked = tokio::task::spawn_blocking(check).await.map_err(|error| error.to_string())?;
+    let checked = quorate_host::spawn_blocking(check).await.map_err(|error| error.to_string())?;
     let url = bucket.url_of(&name);
     checked.map_err(|error| format!("cannot use {url}: {error}; try an older backup"))?;
     Ok(bytes)

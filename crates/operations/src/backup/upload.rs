@@ -84,5 +84,5 @@ async fn check_file(path: std::path::PathBuf) -> std::io::Result<()> {
         let file = std::io::BufReader::new(std::fs::File::open(path)?);
         quorate_store::read_snapshot_file(file, |_, _, _| Ok(()))
     };
-    tokio::task::spawn_blocking(check).await?
+    quorate_host::spawn_blocking(check).await?
 }

@@ -265,7 +265,7 @@ fn lock(dir: &Path) -> io::Result<File> {
         match file.try_lock() {
             Ok(()) => return Ok(file),
             Err(TryLockError::WouldBlock) if Instant::now() < deadline => {
-                std::thread::sleep(LOCK_POLL_INTERVAL);
+                quorate_host::sleep(LOCK_POLL_INTERVAL);
             }
             Err(TryLockError::WouldBlock) => {
                 return Err(io::Error::other(format!("another process holds {LOCK_FILE}")));

@@ -176,5 +176,5 @@ fn now() -> i64 {
 
 /// Runs file operations off the async threads.
 async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(failed)
+    quorate_host::spawn_blocking(work).await.map_err(failed)
 }

@@ -70,7 +70,7 @@ pub(super) async fn has_stale_values(store: &dyn Store, id: &str) -> Result<bool
         });
         read.map(|()| found)
     };
-    let scanned = tokio::task::spawn_blocking(scan).await.unwrap_or_else(|e| Err(e.into()));
+    let scanned = quorate_host::spawn_blocking(scan).await.unwrap_or_else(|e| Err(e.into()));
     scanned.map_err(|error| OperationsError::Failed(format!("failed to read the state: {error}")))
 }
 
@@ -93,7 +93,7 @@ struct SnapshotReader {
 impl Read for SnapshotReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.chunk.is_empty() {
-            let Some(chunk) = self.chunks.blocking_recv() else { return Ok(0) };
+            let Some(chunk) = quorate_host::blocking_recv(&mut self.chunks) else { return Ok(0) };
             self.chunk = chunk.map_err(io::Error::other)?;
         }
         let length = buffer.len().min(self.chunk.len());

@@ -103,7 +103,7 @@ impl Restore {
             }
             Ok(plan)
         };
-        tokio::task::spawn_blocking(compute).await.map_err(task_failed)?
+        quorate_host::spawn_blocking(compute).await.map_err(task_failed)?
     }
 
     /// Stores the changes, and returns their checksum.

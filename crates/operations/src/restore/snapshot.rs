@@ -97,7 +97,7 @@ fn scan(
 pub(super) async fn receive(mut upload: Upload, keys: &Keys) -> Result<Snapshot> {
     let (sender, chunks) = mpsc::channel(4);
     let reader = ChunkReader { chunks, current: Bytes::new() };
-    let reading = tokio::task::spawn_blocking(move || read(reader));
+    let reading = quorate_host::spawn_blocking(move || read(reader));
     let deadline = Instant::now() + UPLOAD_TIMEOUT;
     loop {
         let next = timeout_at(deadline.min(Instant::now() + STALL_TIMEOUT), upload.next()).await;
@@ -128,7 +128,7 @@ pub(super) async fn receive(mut upload: Upload, keys: &Keys) -> Result<Snapshot>
         }
         Ok(snapshot)
     };
-    tokio::task::spawn_blocking(decrypt).await.map_err(task_failed)?
+    quorate_host::spawn_blocking(decrypt).await.map_err(task_failed)?
 }
 
 fn read(from: impl Read) -> Result<Snapshot> {
@@ -164,7 +164,7 @@ struct ChunkReader {
 impl Read for ChunkReader {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         while self.current.is_empty() {
-            let Some(chunk) = self.chunks.blocking_recv() else { return Ok(0) };
+            let Some(chunk) = quorate_host::blocking_recv(&mut self.chunks) else { return Ok(0) };
             self.current = chunk;
         }
         let length = buffer.len().min(self.current.len());

@@ -67,7 +67,7 @@ pub(crate) struct LogReader {
 }
 
 /// Handle of the writer thread, which exits when the [`LogStore`] is dropped.
-pub(crate) struct WriterThread(std::thread::JoinHandle<()>);
+pub(crate) struct WriterThread(quorate_host::Thread);
 
 impl WriterThread {
     /// Waits until all queued writes are on disk and the thread has exited.
@@ -101,15 +101,13 @@ impl LogStore {
             broken: std::sync::atomic::AtomicBool::new(false),
         });
         let (queue, jobs) = mpsc::channel(QUEUE_CAPACITY);
-        let thread = std::thread::Builder::new()
-            .name("raft-log-writer".into())
-            .spawn({
-                let shared = Arc::clone(&shared);
-                move || writer::run(&shared, jobs, &fatal)
-            })
-            .map_err(|error| {
-                RaftStoreError::io("cannot start the log writer thread for", directory, error)
-            })?;
+        let write = {
+            let shared = Arc::clone(&shared);
+            move || writer::run(&shared, jobs, &fatal)
+        };
+        let thread = quorate_host::spawn_thread("raft-log-writer", write).map_err(|error| {
+            RaftStoreError::io("cannot start the log writer thread for", directory, error)
+        })?;
         Ok((Self { shared, queue }, WriterThread(thread)))
     }
 

@@ -66,9 +66,7 @@ impl Change {
 /// Runs until the queue is closed or a write fails.
 pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal) {
     let mut group = Vec::new();
-    let mut synced = WriteOptions::default();
-    synced.set_sync(!Defect::SkipSync.is_present());
-    while let Some(first) = jobs.blocking_recv() {
+    while let Some(first) = quorate_host::blocking_recv(&mut jobs) {
         let mut batch = WriteBatch::default();
         first.change.put(&mut batch);
         group.push(first);
@@ -81,11 +79,11 @@ pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal)
         let (before, after) = failpoints(&group);
         if Defect::EarlyAcknowledgement.is_present() {
             report(shared, group.drain(..));
-            std::thread::sleep(DEFECT_DELAY);
+            quorate_host::sleep(DEFECT_DELAY);
         }
         let begin = Instant::now();
         failpoint::pass(before);
-        match write(shared, batch, &synced) {
+        match write(shared, batch) {
             Ok(()) => {
                 failpoint::pass(after);
                 shared.metrics.log_sync.observe(begin.elapsed());
@@ -97,7 +95,7 @@ pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal)
     }
     let mut batch = WriteBatch::default();
     if put_committed(shared, &mut batch)
-        && let Err(error) = shared.db.write_opt(batch, &synced)
+        && let Err(error) = write(shared, batch)
     {
         tracing::warn!(%error, "failed to save the commit index; the next start replays more");
     }
@@ -113,15 +111,21 @@ fn failpoints(group: &[Job]) -> (&'static str, &'static str) {
     }
 }
 
-fn write(shared: &Shared, batch: WriteBatch, options: &WriteOptions) -> io::Result<()> {
+fn write(shared: &Shared, batch: WriteBatch) -> io::Result<()> {
     #[cfg(test)]
     if shared.broken.load(Relaxed) {
         return Err(io::Error::other("a broken disk"));
     }
+    let sync = !Defect::SkipSync.is_present();
+    let mut options = WriteOptions::default();
+    options.set_sync(sync);
     shared.write_steps.fetch_add(1, Relaxed);
-    let written = shared.db.write_opt(batch, options);
+    let mut written = shared.db.write_opt(batch, &options).map_err(io::Error::other);
+    if sync && written.is_ok() {
+        written = quorate_host::synced(shared.db.path());
+    }
     shared.write_steps.fetch_add(1, Relaxed);
-    written.map_err(io::Error::other)
+    written
 }
 
 fn put_committed(shared: &Shared, batch: &mut WriteBatch) -> bool {

@@ -24,7 +24,7 @@ pub(crate) async fn run(state: Arc<State>, fatal: Fatal, cancel: CancellationTok
     let mut due = async || drop(compaction.wait_for(|now| !now.is_swept()).await);
     while cancel.run_until_cancelled(due()).await.is_some() {
         let (state, cancel) = (Arc::clone(&state), cancel.clone());
-        let reason = match tokio::task::spawn_blocking(move || sweep(&state, &cancel)).await {
+        let reason = match quorate_host::spawn_blocking(move || sweep(&state, &cancel)).await {
             Ok(Ok(())) => continue,
             Ok(Err(error)) => error.to_string(),
             Err(panic) => panic.to_string(),
@@ -48,7 +48,7 @@ fn sweep(state: &State, cancel: &CancellationToken) -> Result<(), BackendError> 
                 break;
             }
             Sweep::More if now != seen => {
-                std::thread::sleep((step.elapsed() * THROTTLE_FACTOR).min(MAX_THROTTLE_SLEEP))
+                quorate_host::sleep((step.elapsed() * THROTTLE_FACTOR).min(MAX_THROTTLE_SLEEP))
             }
             // Do not throttle: no client is writing, or garbage collection is falling behind.
             Sweep::More | Sweep::Behind => {}

@@ -80,7 +80,7 @@ pub(crate) async fn record(store: Arc<RaftStore>, mut stored: Identity) {
         store.peers.credentials.set(store.id, identity.cluster());
         if identity != stored {
             let (file, directory) = (identity.clone(), store.data_dir.clone());
-            match tokio::task::spawn_blocking(move || file.write_to(&directory)).await {
+            match quorate_host::spawn_blocking(move || file.write_to(&directory)).await {
                 Ok(Err(error)) => return store.fatal.signal(error.to_string()),
                 Err(error) => {
                     return store.fatal.signal(format!("failed to write identity.json: {error}"));

@@ -6,13 +6,12 @@
 //! first byte is [`BEACON`], which never starts an HTTP/2 connection in either direction. A master
 //! that predates beacons closes the connection.
 
+use std::io;
 use std::time::Duration;
-use std::{io, thread};
 
 use futures::Stream;
 use quorate_net_util::Backoff;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -41,9 +40,7 @@ impl BeaconSender {
         let (sender, subscribers) = mpsc::channel(MAX_SUBSCRIBERS);
         // The sockets stay registered with the runtime that accepted them. A write needs that
         // runtime only after the send buffer was full.
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build()?;
-        let run = move || runtime.block_on(serve(subscribers));
-        thread::Builder::new().name("beacon".into()).spawn(run)?;
+        quorate_host::spawn_event_loop("beacon", serve(subscribers))?;
         Ok(Self(sender))
     }
 
@@ -113,8 +110,7 @@ async fn subscribe(peers: &Peers, leader: &Peer) -> io::Result<Box<dyn Io>> {
     let url = leader.channels.endpoint.uri();
     let host = url.host().unwrap_or_default().trim_matches(['[', ']']);
     let port = url.port_u16().unwrap_or(if peers.tls.is_some() { 443 } else { 80 });
-    let stream = TcpStream::connect((host, port)).await?;
-    stream.set_nodelay(true)?;
+    let stream = quorate_host::Stream::connect(host, port).await?;
     let mut connection: Box<dyn Io> = match &peers.tls {
         Some(gate) => Box::new(gate.tls().current().connect_http1(host, stream).await?),
         None => Box::new(stream),

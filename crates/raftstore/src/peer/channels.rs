@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_host::Dial as _;
 use quorate_pki::{LiveTls, Tls};
 use tokio::runtime::Handle;
 use tonic::transport::{Channel, Endpoint, Error};
@@ -66,6 +67,6 @@ fn open(
         None => endpoint.clone(),
     };
     let _carrier = runtime.enter();
-    let (bulk, urgent) = (endpoint.connect_lazy(), endpoint.connect_lazy());
+    let (bulk, urgent) = (endpoint.dial_lazy(), endpoint.dial_lazy());
     Ok(Arc::new(Channels { generation, endpoint, bulk, urgent }))
 }

@@ -8,11 +8,10 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
+use quorate_host::Listener;
 use quorate_net_util::Severable;
 use quorate_pki::{Gate, MASTERS, Presented};
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, BufReader, ReadBuf};
-use tokio::net::{TcpListener, TcpStream};
-use tokio_stream::wrappers::TcpListenerStream;
 use tonic::transport::server::Connected;
 use tonic::{Request, Status};
 
@@ -35,15 +34,16 @@ pub(super) struct Connection {
 
 /// A stream of the gRPC connections that complete their handshake.
 pub(super) fn incoming(
-    listener: TcpListener,
+    listener: Listener,
     gate: Option<Gate>,
     beacons: BeaconSender,
 ) -> impl Stream<Item = io::Result<Connection>> {
-    let handshakes = TcpListenerStream::new(listener).map(move |stream| {
+    let accepted = futures::stream::poll_fn(move |context| listener.poll_accept(context).map(Some));
+    let handshakes = accepted.map(move |stream| {
         let (gate, beacons) = (gate.clone(), beacons.clone());
         async move {
             let stream = match stream {
-                Ok(stream) => stream,
+                Ok((stream, _)) => stream,
                 Err(error) => return Some(Err(error)),
             };
             let routed = tokio::time::timeout(HANDSHAKE_TIMEOUT, route(stream, gate, &beacons));
@@ -59,11 +59,11 @@ pub(super) fn incoming(
 
 /// Returns a gRPC connection, or `None` for one that went to the beacon thread.
 async fn route(
-    stream: TcpStream,
+    stream: quorate_host::Stream,
     gate: Option<Gate>,
     beacons: &BeaconSender,
 ) -> io::Result<Option<Connection>> {
-    stream.set_nodelay(true)?;
+    stream.configure(|socket| socket.set_nodelay(true))?;
     let Some(gate) = gate else {
         let (is_subscriber, stream) = sniff(stream).await?;
         if is_subscriber {

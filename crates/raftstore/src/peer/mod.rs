@@ -25,6 +25,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use parking_lot::Mutex;
+use quorate_host::Dial as _;
 use quorate_net_util::ProbeResult;
 use quorate_pki::{Gate, Refusal};
 use quorate_proto::peer::peer_client::PeerClient;
@@ -101,7 +102,7 @@ impl Peer {
 
     /// A client on a new connection, for a snapshot transfer.
     pub(crate) fn separate(&self) -> Client {
-        self.client(self.channels.current().endpoint.connect_lazy())
+        self.client(self.channels.current().endpoint.dial_lazy())
     }
 
     /// The generation of the connections that new calls use.

@@ -10,7 +10,6 @@ use futures::{Stream, StreamExt as _};
 use quorate_proto::peer as pb;
 use quorate_proto::peer::peer_server::{Peer, PeerServer as Service};
 use quorate_store::NEWEST_VERSION;
-use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -62,7 +61,7 @@ pub(crate) struct PeerServer;
 
 impl PeerServer {
     /// Serves until `handlers.cancel` fires.
-    pub(crate) async fn run(handlers: Handlers, socket: TcpListener) -> io::Result<()> {
+    pub(crate) async fn run(handlers: Handlers, socket: quorate_host::Listener) -> io::Result<()> {
         let (peers, cancel) = (Arc::clone(&handlers.members.peers), handlers.cancel.clone());
         let service = Service::new(handlers)
             .max_decoding_message_size(usize::MAX)

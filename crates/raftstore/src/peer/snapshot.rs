@@ -76,7 +76,7 @@ pub(super) async fn send(
     let (report, progress) = watch::channel(Progress::default());
     // The task exits when the checkpoint is fully read or the call is dropped. On failure the
     // stream ends without a trailer, which the receiver rejects.
-    tokio::task::spawn_blocking(move || {
+    quorate_host::spawn_blocking(move || {
         if let Err(error) = read(vote, &snapshot, compress, &chunks, &report) {
             tracing::error!(%error, "failed to read the snapshot");
         }
@@ -110,7 +110,8 @@ fn read(
     chunks: &mpsc::Sender<pb::SnapshotChunk>,
     progress: &watch::Sender<Progress>,
 ) -> std::io::Result<()> {
-    let send = |part| chunks.blocking_send(pb::SnapshotChunk { part: Some(part) }).is_ok();
+    let send =
+        |part| quorate_host::blocking_send(chunks, pb::SnapshotChunk { part: Some(part) }).is_ok();
     let header = pb::SnapshotHeader {
         vote: Some(codec::vote_to(&vote)),
         last: snapshot.meta.last_log_id.map(codec::log_id_to),

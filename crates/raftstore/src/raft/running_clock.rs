@@ -9,17 +9,17 @@
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
 use std::pin::Pin;
-use std::sync::LazyLock;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
 use openraft::Instant as _;
 use parking_lot::Mutex;
+use quorate_process_local::ProcessLocal;
 
 const STEP: Duration = Duration::from_millis(50);
 
-static LAST_READING: LazyLock<Mutex<RunningInstant>> = LazyLock::new(|| {
+static LAST_READING: ProcessLocal<Mutex<RunningInstant>> = ProcessLocal::new(|| {
     let now = Instant::now();
     Mutex::new(RunningInstant { running: now, real: now })
 });
@@ -48,7 +48,7 @@ impl RunningInstant {
 
 impl openraft::Instant for RunningInstant {
     fn now() -> Self {
-        let mut last = LAST_READING.lock();
+        let mut last = LAST_READING.get().lock();
         *last = last.next(Instant::now());
         *last
     }

@@ -8,34 +8,17 @@
 
 use std::collections::BTreeSet;
 
+use openraft::ServerState;
 use openraft::errors::Fatal;
-use openraft::impls::leader_id_std::LeaderId;
-use openraft::storage::RaftStateMachine;
-use openraft::{Raft, RaftTypeConfig, ServerState};
 use quorate_proto::peer::Confirmation;
 use quorate_store::MemberId;
 
-use crate::raft::types::{MemberNode, Membership, Vote};
-
-/// The openraft configuration shared by real masters and the simulation.
-pub(crate) trait Config:
-    RaftTypeConfig<
-        NodeId = MemberId,
-        Node = MemberNode,
-        Term = u64,
-        LeaderId = LeaderId<u64, MemberId>,
-        Vote = Vote,
-    >
-{
-}
-
-impl Config for crate::raft::types::TypeConfig {}
+use crate::raft::Raft;
+use crate::raft::types::{Membership, TypeConfig, Vote};
 
 /// This member's ID and current term. Queries Raft directly, because its metrics may lag behind a
 /// vote that it has already sent.
-pub(crate) async fn confirmation<C: Config>(
-    raft: &Raft<C, impl RaftStateMachine<C>>,
-) -> Result<Confirmation, Fatal<C>> {
+pub(crate) async fn confirmation(raft: &Raft) -> Result<Confirmation, Fatal<TypeConfig>> {
     let term = raft.with_raft_state(|state| state.vote_ref().leader_id.term).await?;
     Ok(Confirmation { member: *raft.node_id(), term })
 }
@@ -43,10 +26,7 @@ pub(crate) async fn confirmation<C: Config>(
 /// The read index for reads that arrived before `other` was generated. `None` if this member is not
 /// the leader of that term, has committed nothing in it yet, or does not form a quorum with the
 /// sender.
-pub(crate) async fn confirmed_index<C: Config>(
-    raft: &Raft<C, impl RaftStateMachine<C>>,
-    other: Confirmation,
-) -> Option<u64> {
+pub(crate) async fn confirmed_index(raft: &Raft, other: Confirmation) -> Option<u64> {
     let pair = [*raft.node_id(), other.member];
     let index = raft.with_raft_state(move |state| {
         let leads = state.server_state == ServerState::Leader

@@ -165,7 +165,7 @@ pub(crate) async fn with_log<T>(
     let (mut log, writer) = LogStore::open(&directory, &cache, Arc::default(), Fatal::new())?;
     let done = work(&mut log).await;
     drop(log);
-    let ended = tokio::task::spawn_blocking(move || writer.join()).await;
+    let ended = quorate_host::spawn_blocking(move || writer.join()).await;
     let done = ended.map_err(io::Error::other).and(done);
     done.map_err(|error| RaftStoreError::io("cannot use the log in", &directory, error))
 }

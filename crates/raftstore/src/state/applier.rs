@@ -17,8 +17,8 @@ impl Applier {
     pub fn start() -> io::Result<Self> {
         let (sender, mut queue) = mpsc::channel::<Work>(1);
         // If the thread panics, `run` returns an error, which is fatal for the process.
-        std::thread::Builder::new().name("raft-apply".into()).spawn(move || {
-            while let Some(work) = queue.blocking_recv() {
+        quorate_host::spawn_thread("raft-apply", move || {
+            while let Some(work) = quorate_host::blocking_recv(&mut queue) {
                 work();
             }
         })?;

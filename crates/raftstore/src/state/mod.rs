@@ -122,13 +122,13 @@ impl State {
         let (begin, begun) = oneshot::channel();
         let state = Arc::clone(self);
         // The task exits early if the reader drops the stream.
-        tokio::task::spawn_blocking(move || {
-            let send = |chunk| sender.blocking_send(Ok(chunk)).is_ok();
+        quorate_host::spawn_blocking(move || {
+            let send = |chunk| quorate_host::blocking_send(&sender, Ok(chunk)).is_ok();
             let begin = |revision| {
                 let _ = begin.send(revision);
             };
             if let Err(error) = state.machine.image(begin, send) {
-                let _ = sender.blocking_send(Err(error.into()));
+                let _ = quorate_host::blocking_send(&sender, Err(error.into()));
             }
         });
         let failed = |_| StoreError::Internal("failed to read the state".into());
@@ -282,7 +282,7 @@ pub(crate) struct ReplicatedState(pub Arc<State>);
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
+    quorate_host::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
 impl RaftStateMachine<TypeConfig> for ReplicatedState {

@@ -147,6 +147,7 @@ impl Snapshots {
     ) -> io::Result<(SnapshotMeta, Arc<CheckpointDir>)> {
         let building = self.name("building");
         backend.checkpoint(&building).map_err(io::Error::other)?;
+        quorate_host::synced(&building)?;
         // Read the metadata from the checkpoint itself, since more entries may have been applied
         // meanwhile.
         let state = {

@@ -188,7 +188,7 @@ impl RaftStore {
         }
         let writer = self.writer.lock().take();
         let state = Arc::clone(&self.state);
-        let flushed = tokio::task::spawn_blocking(move || {
+        let flushed = quorate_host::spawn_blocking(move || {
             if let Some(writer) = writer {
                 writer.join();
             }
@@ -464,7 +464,7 @@ impl RaftStore {
         work: impl FnOnce(&State) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let state = Arc::clone(&self.state);
-        let done = tokio::task::spawn_blocking(move || work(&state)).await;
+        let done = quorate_host::spawn_blocking(move || work(&state)).await;
         done.map_err(|error| StoreError::Internal(error.to_string()))?
     }
 

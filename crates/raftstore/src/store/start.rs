@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
+use quorate_host::{Bound, Listener};
 use quorate_store::{Leadership, MemberId, Term};
-use tokio::net::TcpListener;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -112,7 +112,6 @@ impl RaftStore {
             ends: ends.subscribe(),
             changing: Arc::default(),
         };
-        let processors = std::thread::available_parallelism().map_or(1, usize::from);
         let leadership = Leadership { term: opened.term, leader: None, ready: None };
         Self {
             id,
@@ -126,7 +125,7 @@ impl RaftStore {
             peers,
             proposer,
             reads,
-            scans: Arc::new(Semaphore::new(processors)),
+            scans: Arc::new(Semaphore::new(quorate_host::parallelism())),
             leases,
             members,
             answers: QueryHandler::default(),
@@ -157,7 +156,7 @@ impl RaftStore {
         }
     }
 
-    fn spawn_peer_service(&self, listener: TcpListener) {
+    fn spawn_peer_service(&self, listener: Listener) {
         let handlers = Handlers {
             raft: self.raft.clone(),
             state: Arc::clone(&self.state),
@@ -376,16 +375,13 @@ fn nodes_around(id: MemberId, options: &Options) -> BTreeMap<MemberId, MemberNod
     others
 }
 
-fn listen(listen: &PeerListen) -> Result<TcpListener, RaftStoreError> {
+fn listen(listen: &PeerListen) -> Result<Listener, RaftStoreError> {
     let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
     let (address, socket) = match listen {
-        PeerListen::Address(address) => (*address, std::net::TcpListener::bind(address)),
+        PeerListen::Address(address) => {
+            (*address, std::net::TcpListener::bind(address).map(Bound::from))
+        }
         PeerListen::Socket(socket) => (socket.local_addr().unwrap_or(unknown), socket.try_clone()),
     };
-    socket
-        .and_then(|socket| {
-            socket.set_nonblocking(true)?;
-            TcpListener::from_std(socket)
-        })
-        .map_err(|source| RaftStoreError::Listen { address, source })
+    socket.and_then(Bound::register).map_err(|source| RaftStoreError::Listen { address, source })
 }

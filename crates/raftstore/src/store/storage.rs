@@ -52,7 +52,7 @@ pub(crate) async fn open_storage(
         sync_names(&data_dir)?;
         Ok(Storage { reader: log.reader(), log, writer, state })
     };
-    let opened: Result<Storage, RaftStoreError> = tokio::task::spawn_blocking(open)
+    let opened: Result<Storage, RaftStoreError> = quorate_host::spawn_blocking(open)
         .await
         .map_err(|error| RaftStoreError::Raft(format!("failed to open the databases: {error}")))?;
     let mut storage = opened?;
@@ -75,7 +75,7 @@ async fn drop_contradicted_entries(storage: &mut Storage) -> io::Result<()> {
     tracing::warn!(index, "dropping log entries that conflict with the applied state");
     let state = Arc::clone(&storage.state);
     let build = move || state.snapshots.build(&state.backend);
-    tokio::task::spawn_blocking(build).await.map_err(io::Error::other)??;
+    quorate_host::spawn_blocking(build).await.map_err(io::Error::other)??;
     storage.log.truncate_after(Some(applied)).await?;
     storage.log.purge(applied).await
 }

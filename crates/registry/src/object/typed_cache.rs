@@ -8,9 +8,11 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 use quorate_objects::Decoded;
+use quorate_process_local::ProcessLocal;
 
 /// The budget shared by the whole process: about 15,000 pods, or a cluster of 500 nodes.
-static PROCESS_BUDGET: MemoryBudget = MemoryBudget::new(32 * 1024 * 1024);
+static PROCESS_BUDGET: ProcessLocal<MemoryBudget> =
+    ProcessLocal::new(|| MemoryBudget::new(32 * 1024 * 1024));
 /// Stale queue entries that are tolerated before the queue is swept.
 const MAX_DEAD_ENTRIES: usize = 64 * 1024;
 
@@ -124,7 +126,7 @@ pub(crate) struct LazyTyped(Arc<Slot>);
 impl LazyTyped {
     /// `size` is the length of the object's JSON, in bytes.
     pub fn new(size: usize) -> Self {
-        Self::within(&PROCESS_BUDGET, size)
+        Self::within(PROCESS_BUDGET.get(), size)
     }
 
     fn within(budget: &'static MemoryBudget, size: usize) -> Self {

@@ -1,7 +1,10 @@
+use std::net::SocketAddr;
+
 use axum::http::StatusCode;
 use hyper::client::conn::http2;
 use hyper_util::rt::TokioExecutor;
 use tokio::io::{AsyncWriteExt as _, DuplexStream};
+use tokio::net::TcpListener;
 use tokio::task::JoinHandle;
 
 use super::*;
@@ -96,7 +99,14 @@ async fn small_server() -> (SocketAddr, tokio_util::sync::DropGuard) {
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (address, cancel) = (listener.local_addr().unwrap(), CancellationToken::new());
-    tokio::spawn(serve(listener, None, service, Arc::default(), 16, cancel.clone()));
+    tokio::spawn(serve(
+        Listener::Real(listener),
+        None,
+        service,
+        Arc::default(),
+        16,
+        cancel.clone(),
+    ));
     (address, cancel.drop_guard())
 }
 

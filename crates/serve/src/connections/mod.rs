@@ -8,7 +8,6 @@ mod slots;
 mod yield_first;
 
 use std::convert::Infallible;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,11 +16,12 @@ use axum::http::{Request, Response, Version};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
+use quorate_host::{Listener, Stream};
 use quorate_net_util::Severable;
 use quorate_pki::Gate;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::TcpStream;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -74,7 +74,7 @@ pub fn is_etcd_kv(path: &str) -> bool {
 /// Serves until `cancel` fires, then stops accepting connections and briefly drains in-flight
 /// requests.
 pub async fn serve<S>(
-    listener: TcpListener,
+    listener: Listener,
     tls: Option<Gate>,
     service: S,
     metrics: Arc<Metrics>,
@@ -88,7 +88,7 @@ pub async fn serve<S>(
     S::Future: Send + 'static,
 {
     let (slots, tasks) = (Slots::new(max_connections), TaskTracker::new());
-    let start = |stream: TcpStream, slot: Option<Slot>, service: S| {
+    let start = |stream: Stream, slot: Option<Slot>, service: S| {
         let Some(slot) = slot else { return };
         let (cancel, tls) = (cancel.clone(), tls.clone());
         let (metrics, calls) = (Arc::clone(&metrics), InlineExecutor::default());
@@ -132,7 +132,7 @@ pub async fn serve<S>(
     }
     // Serve the connections in the accept queue too: they may have sent a request, and closing the
     // listener would reset them.
-    for (stream, address) in waiting(listener, max_connections) {
+    for (stream, address) in listener.drain(max_connections) {
         start(stream, slots.take(address).await, service.clone());
     }
     tasks.close();
@@ -141,23 +141,10 @@ pub async fn serve<S>(
     }
 }
 
-/// Drains the kernel's accept queue, including connections that the runtime has not noticed yet,
-/// and closes the listener.
-fn waiting(listener: TcpListener, most: usize) -> Vec<(TcpStream, SocketAddr)> {
-    let Ok(listener) = listener.into_std() else { return Vec::new() };
-    let accept = || {
-        // The listener is non-blocking, so iteration stops when the queue is empty.
-        let (stream, address) = listener.accept().ok()?;
-        stream.set_nonblocking(true).ok()?;
-        Some((TcpStream::from_std(stream).ok()?, address))
-    };
-    std::iter::from_fn(accept).take(most).collect()
-}
-
 type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
 
 async fn connection<S>(
-    stream: TcpStream,
+    stream: Stream,
     tls: Option<Gate>,
     service: S,
     calls: InlineExecutor,
@@ -170,7 +157,7 @@ where
         + 'static,
     S::Future: Send + 'static,
 {
-    prepare(&stream)?;
+    stream.configure(prepare)?;
     let first_request = Instant::now() + FIRST_REQUEST_GRACE;
     let end = async move {
         cancel.cancelled().await;

@@ -89,7 +89,7 @@ fn spawn(cancel: &CancellationToken, task: impl Future<Output = ()> + Send + 'st
 
 /// Runs `work` on the blocking thread pool. Returns the default value if it panics.
 async fn blocking<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    tokio::task::spawn_blocking(work).await.unwrap_or_default()
+    quorate_host::spawn_blocking(work).await.unwrap_or_default()
 }
 
 fn uid(object: &Pod) -> &str {

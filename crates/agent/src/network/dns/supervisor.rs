@@ -170,7 +170,7 @@ impl Supervisor {
             }
             Ok(content)
         };
-        let content = tokio::task::spawn_blocking(write).await.map_err(io::Error::other)??;
+        let content = quorate_host::spawn_blocking(write).await.map_err(io::Error::other)??;
         self.written = Some(content);
         Ok(())
     }

@@ -29,7 +29,7 @@ pub struct HostAddress {
 
 /// Lists the IPv4 addresses of this machine.
 pub async fn host_addresses() -> Result<Vec<HostAddress>, String> {
-    let listed = tokio::task::spawn_blocking(list).await.map_err(|panic| panic.to_string())?;
+    let listed = quorate_host::spawn_blocking(list).await.map_err(|panic| panic.to_string())?;
     listed.map_err(|error| format!("failed to list the network interfaces: {error}"))
 }
 

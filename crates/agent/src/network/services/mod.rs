@@ -310,7 +310,7 @@ async fn apply(applied: &mut Applied, ruleset: Ruleset, table: &Arc<Table>) -> R
     if !changed.is_empty() {
         let table = Arc::clone(table);
         let deleted =
-            tokio::task::spawn_blocking(move || conntrack::delete_stale(&table, &changed)).await;
+            quorate_host::spawn_blocking(move || conntrack::delete_stale(&table, &changed)).await;
         match deleted.unwrap_or_else(|panic| Err(panic.into())) {
             Ok(flows) => debug!(flows, "deleted stale conntrack entries"),
             Err(error) => warn!(%error, "failed to delete stale conntrack entries"),

@@ -195,7 +195,7 @@ async fn start_container(
     let (role, attempt, failures) = (params.role, params.attempt, params.failures);
     let sandbox = params.sandbox.to_owned();
     // This writes the volumes, and so blocks on disk I/O.
-    let resolved = tokio::task::spawn_blocking(move || {
+    let resolved = quorate_host::spawn_blocking(move || {
         let lookup = SharedLookup(shared.objects.clone());
         let params = CreateParams { role, attempt, failures, sandbox: &sandbox };
         let volumes = shared.data_dir.as_deref().map(|folder| VolumeInputs {

@@ -20,7 +20,7 @@ pub(super) async fn enable(context: &Context, spec: &ContainerSpec) {
     let set = move || Cgroup::of_process(pid).and_then(|cgroup| cgroup.set_oom_group(&id));
     // Two errors are expected: the container may have exited, and a non-root agent has already
     // warned at startup.
-    if let Ok(Err(error)) = tokio::task::spawn_blocking(set).await
+    if let Ok(Err(error)) = quorate_host::spawn_blocking(set).await
         && !matches!(error.kind(), ErrorKind::NotFound | ErrorKind::PermissionDenied)
     {
         warn!(%error, pod = %spec.pod, container = %spec.name, "failed to set memory.oom.group");

@@ -66,7 +66,7 @@ pub async fn mount_sources(
             } else {
                 let (pod, folder) = (pod.clone(), place.path().to_owned());
                 let apply = move || disk::apply_fs_group(&pod, &folder);
-                if let Ok(Err(error)) = tokio::task::spawn_blocking(apply).await {
+                if let Ok(Err(error)) = quorate_host::spawn_blocking(apply).await {
                     return Err(volume_error(&volume, format!("failed to apply fsGroup: {error}")));
                 }
             }
@@ -94,7 +94,7 @@ async fn provide(
             Ok(MountSource::Volume { name: spec.name, folder })
         }
         Source::Directory { path, kind } => {
-            let made = tokio::task::spawn_blocking(move || host_path(&path, &kind)).await;
+            let made = quorate_host::spawn_blocking(move || host_path(&path, &kind)).await;
             let made = made.unwrap_or_else(|e| Err(e.to_string()));
             made.map(MountSource::Path).map_err(|e| volume_error(volume, e))
         }

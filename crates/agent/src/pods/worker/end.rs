@@ -145,7 +145,7 @@ impl Worker {
     async fn release_volumes(&self, pod: &Arc<Pod>) -> bool {
         let Some(folder) = self.context.data_dir.clone() else { return true };
         let pod = volumes::service_account::complete(pod);
-        let released = tokio::task::spawn_blocking(move || volumes::release(&folder, &pod)).await;
+        let released = quorate_host::spawn_blocking(move || volumes::release(&folder, &pod)).await;
         let Err(error) = released.unwrap_or_else(|e| Err(e.into())) else { return true };
         warn!(pod = %self.pod, %error, "failed to free the volumes of an ended pod");
         error.kind() == io::ErrorKind::PermissionDenied
@@ -188,7 +188,7 @@ impl Worker {
     async fn remove_volumes(&self) -> bool {
         let Some(folder) = self.context.data_dir.clone() else { return true };
         let uid = self.pod.uid.clone();
-        let removed = tokio::task::spawn_blocking(move || volumes::remove(&folder, &uid)).await;
+        let removed = quorate_host::spawn_blocking(move || volumes::remove(&folder, &uid)).await;
         let Err(error) = removed.unwrap_or_else(|e| Err(e.into())) else { return true };
         warn!(pod = %self.pod, %error, "failed to remove pod volumes");
         error.kind() == io::ErrorKind::PermissionDenied

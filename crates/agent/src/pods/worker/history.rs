@@ -80,7 +80,7 @@ impl History {
         let Some(folder) = context.data_dir.as_deref().filter(|_| !self.loaded) else { return };
         let owner = pod_ref(pod);
         let path = pod_dir(folder, &owner.uid).join(FILE);
-        let read = tokio::task::spawn_blocking(move || read(&path)).await;
+        let read = quorate_host::spawn_blocking(move || read(&path)).await;
         self.saved = read.unwrap_or_else(|e| Err(e.into())).unwrap_or_else(|error| {
             warn!(pod = %owner, %error, "failed to read container history; using the pod's status");
             Saved::default()
@@ -148,7 +148,7 @@ impl History {
         }
         let folder = pod_dir(folder, &pod.uid);
         let written =
-            tokio::task::spawn_blocking(move || write(&folder, &content).map(|()| content));
+            quorate_host::spawn_blocking(move || write(&folder, &content).map(|()| content));
         match written.await.unwrap_or_else(|e| Err(e.into())) {
             Ok(content) => (self.saved, self.save_failed) = (content, false),
             Err(error) => {

@@ -342,7 +342,7 @@ impl Worker {
         let tokens = self.context.tokens.of_pod(&folder, &pod).await;
         let context = self.context.clone();
         let values = node_values(&context, self.status.as_ref());
-        let refreshed = tokio::task::spawn_blocking(move || {
+        let refreshed = quorate_host::spawn_blocking(move || {
             let lookup = SharedLookup(context.objects.clone());
             volumes::refresh(&folder, &pod, &lookup, &values, &tokens)
         });

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use quorate_host::spawn_blocking;
 use quorate_objects::pod::qos_class;
-use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
 use super::cgroup::{Cgroup, Limits};

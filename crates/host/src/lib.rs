@@ -1,0 +1,66 @@
+//! Sockets, threads and disk waits of a process.
+//!
+//! They come from the operating system, unless a [`Simulator`] is installed. Masters, agents' sessions
+//! and the client library get them here, so that the simulator runs the code that users run. Clocks and
+//! random numbers need no such seam: the simulator replaces them below the standard library.
+
+mod grpc;
+mod listener;
+mod stream;
+mod thread;
+
+use std::io;
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::OnceLock;
+
+use futures::future::BoxFuture;
+use tokio::runtime::Handle;
+
+pub use grpc::Dial;
+pub use listener::{Accept, Bound, Listener};
+pub use stream::{Io, Stream};
+pub use thread::{
+    Thread, blocking_recv, blocking_send, parallelism, sleep, spawn_blocking, spawn_event_loop,
+    spawn_thread,
+};
+
+static SIMULATOR: OnceLock<Box<dyn Simulator>> = OnceLock::new();
+
+/// A simulated operating system. Each call is on behalf of the simulated process that is running.
+pub trait Simulator: Send + Sync {
+    fn connect(&self, host: &str, port: u16) -> BoxFuture<'static, io::Result<Box<dyn Io>>>;
+
+    /// The runtime that stands for the process's auxiliary threads.
+    fn background(&self) -> Handle;
+
+    /// Starts a thread, which may wait only through [`Self::block_on`].
+    fn spawn_thread(&self, work: Box<dyn FnOnce() + Send>);
+
+    /// Blocks a thread of [`Self::spawn_thread`] while the rest of the simulation runs.
+    fn block_on(&self, future: Pin<&mut dyn Future<Output = ()>>);
+
+    /// Blocks such a thread until the files in `directory` are durable.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    fn sync(&self, directory: &Path) -> io::Result<()>;
+}
+
+/// Replaces the operating system for the rest of this process. Only the first call has an effect.
+pub fn install(simulator: Box<dyn Simulator>) {
+    SIMULATOR.get_or_init(|| simulator);
+}
+
+fn simulator() -> Option<&'static dyn Simulator> {
+    SIMULATOR.get().map(Box::as_ref)
+}
+
+/// Declares that the caller has synced files in `directory`. On a simulated disk this is the call that
+/// takes time, hangs or fails; on a real one it does nothing. Must not be called with a lock held.
+///
+/// # Errors
+/// If a simulated disk fails.
+pub fn synced(directory: &Path) -> io::Result<()> {
+    simulator().map_or(Ok(()), |simulator| simulator.sync(directory))
+}

@@ -1,0 +1,122 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
+#![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
+
+mod campaign;
+mod cluster;
+mod plan;
+mod run;
+mod world;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context as _, Result, anyhow};
+use clap::{Args, Parser};
+use mad_turmoil_rand::SeedableRng as _;
+
+use plan::Plan;
+use run::Report;
+
+/// Unoptimized futures are large.
+const STACK_BYTES: usize = 64 << 20;
+
+/// Runs whole clusters on a simulated network, disk and clock, deterministically from a seed.
+#[derive(Parser)]
+#[command(name = "quorate-simulator", max_term_width = 100)]
+enum Command {
+    /// Run one seed, and print its timeline
+    Run(RunArgs),
+    /// Run many seeds on all cores, and shrink the first that fails
+    Campaign(campaign::CampaignArgs),
+}
+
+/// The options that a campaign passes on to its runs.
+#[derive(Args, Clone, Debug)]
+struct Common {
+    /// Break the masters on purpose: skip-sync, early-acknowledgement or ignore-fence
+    #[arg(long)]
+    defect: Option<String>,
+    /// Directory for the machines' files; should be in memory, with 1 GiB free
+    #[arg(long, value_name = "DIR", default_value = "/dev/shm")]
+    scratch: PathBuf,
+    /// Real seconds after which a run is killed
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    timeout: u32,
+}
+
+#[derive(Args, Debug)]
+struct RunArgs {
+    seed: u64,
+    /// Inject only the faults with these numbers; none if no number follows
+    #[arg(long, value_name = "NUMBER,...", value_delimiter = ',', num_args = 0..=1)]
+    only: Option<Vec<usize>>,
+    /// Print the processes' logs, such as `info` or `warn,quorate_raftstore=debug`
+    #[arg(long, value_name = "FILTER")]
+    log: Option<String>,
+    /// Print the report as JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    common: Common,
+}
+
+fn main() -> ExitCode {
+    let passed = match Command::parse() {
+        Command::Run(args) => run_seed(args),
+        Command::Campaign(args) => campaign::run(&args),
+    };
+    match passed {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+fn run_seed(RunArgs { seed, only, log, json, common }: RunArgs) -> Result<bool> {
+    // A task that never yields would stop the simulated clock.
+    nix::unistd::alarm::set(common.timeout.max(1));
+    if let Some(defect) = &common.defect {
+        quorate_master::inject_defect(defect).context("--defect")?;
+    }
+    let scratch = tempfile::tempdir_in(&common.scratch).context("--scratch")?;
+    let mut plan = Plan::new(seed);
+    if let Some(numbers) = &only {
+        plan.keep_only(numbers);
+    }
+    let Plan { masters, nodes, founding, clients, physics, .. } = plan;
+    mad_turmoil::rand::set_rng(mad_turmoil_rand::rngs::StdRng::seed_from_u64(seed));
+    let _clocks = mad_turmoil::time::SimClocksGuard::init();
+    let directory = scratch.path().to_owned();
+    // A new thread takes the keys of its hash maps from the seeded generator.
+    let world = std::thread::Builder::new()
+        .stack_size(STACK_BYTES)
+        .spawn(move || run::run(seed, plan, &directory, log.as_deref()))?;
+    let report = world.join().map_err(|_| anyhow!("the simulator panicked"))??;
+    if json {
+        println!("{}", serde_json::to_string(&report)?);
+    } else {
+        println!("{masters} masters ({founding:?}), {nodes} nodes, {clients} clients, {physics:?}");
+        print_report(&report);
+    }
+    Ok(report.violations.is_empty())
+}
+
+fn print_report(report: &Report) {
+    for line in &report.timeline {
+        println!("{line}");
+    }
+    for (invariant, checked) in &report.held {
+        println!("held      {invariant} ({checked} checked)");
+    }
+    for violation in &report.violations {
+        println!("VIOLATED  {}", violation.invariant);
+        for detail in &violation.details {
+            println!("          {detail}");
+        }
+    }
+    println!("seed {}: trace {:016x}", report.seed, report.trace_hash);
+}

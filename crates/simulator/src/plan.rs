@@ -1,0 +1,214 @@
+//! The plan of a run: everything that a seed decides before the world starts.
+
+use rand::rngs::StdRng;
+use rand::seq::IndexedRandom as _;
+use rand::{Rng as _, SeedableRng as _};
+
+use crate::world::{Direction, DiskFault, LinkFault, Physics, Stop, Threads};
+
+/// The length of the safety phase.
+const SAFETY_PHASE_MS: u64 = 20_000;
+/// After this long without a fault, no earlier one can still cause an election.
+pub const CALM_MS: u64 = 3_000;
+
+/// Whom a link fault separates its victim from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Peers {
+    Everybody,
+    Masters,
+    OneMaster,
+    Clients,
+}
+
+/// What an operator does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    TransferLeadership,
+    /// Adds a new master, then removes the victim.
+    Replace,
+    RotateKey,
+    Backup,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    Stop(Stop),
+    Freeze(Threads),
+    Link(LinkFault, Direction, Peers),
+    Disk(DiskFault),
+    EmptyDisk,
+    Clock { seconds: i64 },
+    Operator(Action),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Victim {
+    Leader,
+    Follower,
+    AllMasters,
+    Node,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Fault {
+    /// Its position in the whole plan, by which `--only` selects it.
+    pub number: usize,
+    pub kind: Kind,
+    pub victim: Victim,
+    /// Chooses among the machines that fit.
+    pub choice: usize,
+    /// From the start of its step.
+    pub delay_ms: u64,
+    pub hold_ms: u64,
+}
+
+impl Fault {
+    /// Whether the leader keeps running and reaching a quorum, so that it must not be deposed.
+    pub fn spares_leader(&self) -> bool {
+        let is_minor = matches!(self.victim, Victim::Follower | Victim::Node);
+        match self.kind {
+            Kind::Operator(_) => false,
+            Kind::Clock { .. } | Kind::Freeze(Threads::Main) => true,
+            _ => is_minor,
+        }
+    }
+}
+
+/// Faults that overlap, followed by a time without any.
+#[derive(Clone, Debug)]
+pub struct Step {
+    pub faults: Vec<Fault>,
+    /// The whole step, whichever of its faults are injected.
+    pub length_ms: u64,
+}
+
+/// How the cluster is created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Founding {
+    /// All masters start with the same `--initial-masters`.
+    List,
+    /// As `quorate init` and `quorate join` do it: one master founds it, and the others join.
+    Init,
+}
+
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub masters: usize,
+    pub nodes: usize,
+    pub founding: Founding,
+    pub clients: u32,
+    /// A client's pause between two requests.
+    pub pause_ms: u64,
+    pub physics: Physics,
+    pub steps: Vec<Step>,
+}
+
+impl Plan {
+    pub fn new(seed: u64) -> Self {
+        let random = &mut StdRng::seed_from_u64(seed);
+        Self {
+            masters: pick(random, [3, 3, 3, 5]),
+            nodes: pick(random, [1, 2, 3]),
+            founding: pick(random, [Founding::List, Founding::Init]),
+            clients: pick(random, [3, 3, 6]),
+            pause_ms: pick(random, [30, 100, 100]),
+            physics: Physics {
+                tick_ms: pick(random, [1, 2, 4, 4]),
+                jitter_ms: pick(random, [0, 4, 10]),
+                sync_ms: pick(random, [0, 4, 20]),
+            },
+            steps: steps(random),
+        }
+    }
+
+    /// Drops all faults but these. The others keep their times.
+    pub fn keep_only(&mut self, numbers: &[usize]) {
+        for step in &mut self.steps {
+            step.faults.retain(|fault| numbers.contains(&fault.number));
+        }
+    }
+
+    pub fn faults(&self) -> impl Iterator<Item = &Fault> {
+        self.steps.iter().flat_map(|step| &step.faults)
+    }
+}
+
+fn pick<T: Copy, const N: usize>(random: &mut StdRng, choices: [T; N]) -> T {
+    choices[random.random_range(0..N)]
+}
+
+fn steps(random: &mut StdRng) -> Vec<Step> {
+    // The faults in one step, the longest fault and the longest rest.
+    let (overlap, max_hold_ms, max_rest_ms) =
+        pick(random, [(1, 3_000, 0), (2, 2_500, 1_500), (3, 600, 600), (4, 1_200, 300)]);
+    // A run with few kinds of fault combines them in more ways than one with all.
+    let share = pick(random, [0.2, 0.5, 1.0]);
+    let mut kinds: Vec<Kind> =
+        kinds(random).into_iter().filter(|_| random.random_bool(share)).collect();
+    kinds.push(Kind::Stop(pick(random, [Stop::Kill, Stop::PowerLoss])));
+    let (mut steps, mut number, mut total_ms) = (Vec::new(), 0, 0);
+    while total_ms < SAFETY_PHASE_MS {
+        let mut faults = Vec::new();
+        for _ in 0..random.random_range(1..=overlap) {
+            let Some(&kind) = kinds.choose(random) else { continue };
+            faults.push(Fault {
+                number,
+                kind,
+                victim: victim(random, kind),
+                choice: random.random_range(0..60),
+                delay_ms: random.random_range(0..=max_hold_ms / 4),
+                hold_ms: random.random_range(10..=max_hold_ms),
+            });
+            number += 1;
+        }
+        let end_ms = faults.iter().map(|fault| fault.delay_ms + fault.hold_ms).max().unwrap_or(0);
+        let rest_ms = if overlap == 1 { CALM_MS } else { random.random_range(0..=max_rest_ms) };
+        steps.push(Step { faults, length_ms: end_ms + rest_ms });
+        total_ms += end_ms + rest_ms;
+    }
+    steps
+}
+
+fn kinds(random: &mut StdRng) -> Vec<Kind> {
+    use Direction::{Both, Inbound, Outbound};
+    use LinkFault::{Cut, Delay, Reject};
+    vec![
+        Kind::Stop(Stop::Terminate),
+        Kind::Stop(Stop::Kill),
+        Kind::Stop(Stop::PowerLoss),
+        Kind::Freeze(Threads::All),
+        Kind::Freeze(Threads::Main),
+        Kind::Freeze(Threads::Raft),
+        Kind::Link(Cut, Both, Peers::Everybody),
+        Kind::Link(Cut, Both, Peers::Masters),
+        Kind::Link(Cut, Inbound, Peers::Masters),
+        Kind::Link(Cut, Outbound, Peers::Masters),
+        Kind::Link(Cut, Both, Peers::OneMaster),
+        Kind::Link(Cut, Outbound, Peers::Clients),
+        Kind::Link(Reject, Both, Peers::Masters),
+        Kind::Link(Reject, Outbound, Peers::Clients),
+        Kind::Link(Delay { ms: random.random_range(20..400) }, Both, Peers::Everybody),
+        Kind::Disk(DiskFault::Slow { ms: random.random_range(20..300) }),
+        Kind::Disk(DiskFault::Hung),
+        Kind::Disk(DiskFault::Failing),
+        Kind::EmptyDisk,
+        Kind::Clock { seconds: pick(random, [-86_400, -600, -5, 5, 600, 86_400]) },
+        Kind::Operator(Action::TransferLeadership),
+        Kind::Operator(Action::Replace),
+        Kind::Operator(Action::RotateKey),
+        Kind::Operator(Action::Backup),
+    ]
+}
+
+fn victim(random: &mut StdRng, kind: Kind) -> Victim {
+    use Victim::{AllMasters, Follower, Leader, Node};
+    match kind {
+        Kind::Stop(_) | Kind::Freeze(Threads::All) => {
+            pick(random, [Leader, Leader, Leader, Follower, Follower, AllMasters, Node])
+        }
+        Kind::Link(_, _, Peers::Everybody | Peers::Masters) => {
+            pick(random, [Leader, Leader, Follower, Follower, Node])
+        }
+        _ => pick(random, [Leader, Follower]),
+    }
+}

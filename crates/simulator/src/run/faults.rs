@@ -1,0 +1,153 @@
+//! The safety phase: injects and heals the faults of a plan.
+
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Result;
+use futures::future::join_all;
+use quorate_chaos::evidence::{Compaction, DiskSwap, QuietStep};
+use tokio::task::{JoinHandle, spawn_local};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::Record;
+use super::observer::Observer;
+use crate::cluster::{Cluster, operator};
+use crate::plan::{Action, CALM_MS, Fault, Kind, Peers, Plan, Victim};
+use crate::world::{Condition, Machine, trace};
+
+/// How long after its end a master may still answer from the empty disk.
+const DISK_SWAP_MARGIN_NANOS: u64 = 1_000_000_000;
+
+struct Injector<'a> {
+    cluster: &'a Rc<Cluster>,
+    observer: &'a Observer,
+    record: RefCell<&'a mut Record>,
+    /// The operator's latest action. There is one at a time.
+    operator: RefCell<JoinHandle<Result<()>>>,
+    /// Until then, an election may be due to an earlier fault.
+    disturbed_until: RefCell<Instant>,
+}
+
+/// Returns when all faults are healed, with the operator's action that may still be running.
+pub(super) async fn inject_all(
+    cluster: &Rc<Cluster>,
+    observer: &Observer,
+    plan: &Plan,
+    record: &mut Record,
+) -> JoinHandle<Result<()>> {
+    let injector = Injector {
+        cluster,
+        observer,
+        record: RefCell::new(record),
+        operator: RefCell::new(spawn_local(async { Ok(()) })),
+        disturbed_until: RefCell::new(Instant::now()),
+    };
+    sleep(Duration::from_secs(1)).await;
+    for step in &plan.steps {
+        let start = Instant::now();
+        let is_calm =
+            start >= *injector.disturbed_until.borrow() && injector.operator.borrow().is_finished();
+        let before = observer.unanimous_term(cluster).filter(|_| is_calm);
+        join_all(step.faults.iter().map(|fault| injector.inject(fault))).await;
+        sleep_until(start + Duration::from_millis(step.length_ms)).await;
+        if let (Some(before), [fault]) = (before, &step.faults[..])
+            && fault.spares_leader()
+        {
+            let faults = format!("fault {}, {:?}", fault.number, fault.kind);
+            let step = QuietStep { faults, before, after: observer.term(), late_ms: 0 };
+            injector.record.borrow_mut().evidence.quiet.push(step);
+        }
+    }
+    injector.operator.into_inner()
+}
+
+impl Injector<'_> {
+    async fn inject(&self, fault: &Fault) {
+        sleep(Duration::from_millis(fault.delay_ms)).await;
+        let victims = self.victims(fault);
+        let is_operator_busy =
+            matches!(fault.kind, Kind::Operator(_)) && !self.operator.borrow().is_finished();
+        if victims.is_empty() || is_operator_busy {
+            return;
+        }
+        let names: Vec<&str> = victims.iter().map(|victim| victim.name.as_str()).collect();
+        let who = format!("fault {}", fault.number);
+        trace::event(&who, &format!("{:?} on {}", fault.kind, names.join(", ")));
+        self.record.borrow_mut().faults.push(fault.number);
+        let from = self.observer.clock.now();
+        let mut imposed = Vec::new();
+        for victim in &victims {
+            imposed.extend(self.condition(fault, victim).map(|condition| victim.impose(condition)));
+        }
+        sleep(Duration::from_millis(fault.hold_ms)).await;
+        if !imposed.is_empty() {
+            trace::event(&who, "healed");
+        }
+        *self.disturbed_until.borrow_mut() = Instant::now() + Duration::from_millis(CALM_MS - 100);
+        if fault.kind == Kind::EmptyDisk {
+            let until = self.observer.clock.now() + DISK_SWAP_MARGIN_NANOS;
+            let swap = |master: &str| DiskSwap { master: master.to_owned(), from, until };
+            self.record.borrow_mut().evidence.disk_swaps.extend(names.into_iter().map(swap));
+        }
+    }
+
+    /// The leader is the one that was seen last, whether or not it still leads.
+    fn victims(&self, fault: &Fault) -> Vec<Arc<Machine>> {
+        let (mut candidates, leader) = (self.cluster.masters(), self.observer.leader());
+        match fault.victim {
+            Victim::AllMasters => return candidates,
+            Victim::Leader => candidates.retain(|master| master.name == leader),
+            Victim::Follower => candidates.retain(|master| master.name != leader),
+            Victim::Node => candidates.clone_from(&self.cluster.nodes),
+        }
+        choose(candidates, fault.choice)
+    }
+
+    /// What `fault` does to `victim`. An operator's action is started instead.
+    fn condition(&self, fault: &Fault, victim: &Arc<Machine>) -> Option<Condition> {
+        Some(match fault.kind {
+            Kind::Stop(stop) => Condition::Down(stop),
+            Kind::Freeze(threads) => Condition::Frozen(threads),
+            Kind::Disk(fault) => Condition::Disk(fault),
+            Kind::EmptyDisk => Condition::EmptyDisk,
+            Kind::Clock { seconds } => Condition::ClockOffset { seconds },
+            Kind::Link(link, direction, peers) => {
+                let peers = self.peers(peers, victim, fault.choice);
+                Condition::Link { peers, direction, fault: link }
+            }
+            Kind::Operator(action) => {
+                if action == Action::RotateKey {
+                    // It compacts the history at a revision that the operator is not told.
+                    let sent = self.observer.clock.now();
+                    let compaction = Compaction { sent, acknowledged: None, revision: u64::MAX };
+                    self.record.borrow_mut().evidence.compactions.push(compaction);
+                }
+                let (cluster, victim) = (Rc::clone(self.cluster), Arc::clone(victim));
+                *self.operator.borrow_mut() =
+                    spawn_local(async move { operator::act(&cluster, action, &victim).await });
+                return None;
+            }
+        })
+    }
+
+    fn peers(&self, peers: Peers, victim: &Machine, choice: usize) -> Vec<IpAddr> {
+        let others = |machines: &[Arc<Machine>]| -> Vec<IpAddr> {
+            machines.iter().map(|it| it.address).filter(|it| *it != victim.address).collect()
+        };
+        match peers {
+            Peers::Everybody => others(&self.cluster.machines),
+            Peers::Masters => others(&self.cluster.master_machines),
+            Peers::OneMaster => choose(others(&self.cluster.masters()), choice / 4),
+            Peers::Clients => self.cluster.clients_address().into_iter().collect(),
+        }
+    }
+}
+
+/// One of the candidates, if there are any.
+fn choose<T>(mut candidates: Vec<T>, choice: usize) -> Vec<T> {
+    let index = choice.checked_rem(candidates.len());
+    index.map(|index| candidates.swap_remove(index)).into_iter().collect()
+}

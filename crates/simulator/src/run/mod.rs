@@ -1,0 +1,149 @@
+//! One run: starts a cluster and its clients, injects the plan's faults, lets the cluster recover, and
+//! hands the evidence to the chaos harness's checkers.
+
+mod faults;
+mod liveness;
+mod logs;
+mod observer;
+mod workloads;
+
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result};
+use quorate_chaos::evidence::{Evidence, StepExits};
+use quorate_chaos::history::Clock;
+use quorate_chaos::invariants::{self, Outcome, Verdict};
+use quorate_chaos::meter::Meter;
+use quorate_chaos::workload::{History, RunningClients, WorkloadOptions};
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::{self, Cluster};
+use crate::plan::Plan;
+use crate::world::{self, Machine, World, trace};
+use observer::Observer;
+
+/// Stands for an invariant if the run itself could not be completed.
+const INCOMPLETE: &str = "the run is completed";
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Violation {
+    pub invariant: String,
+    pub details: Vec<String>,
+}
+
+/// The result of a run.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Report {
+    pub seed: u64,
+    /// Covers every packet, the timeline and the clients' histories.
+    pub trace_hash: u64,
+    pub simulated_seconds: f64,
+    /// The numbers of the faults that were injected.
+    pub faults: Vec<usize>,
+    pub violations: Vec<Violation>,
+    /// The invariants that held, each with the number of facts that it was checked on.
+    pub held: Vec<(String, usize)>,
+    pub timeline: Vec<String>,
+}
+
+impl Report {
+    /// The report of a run that ended without one.
+    pub fn incomplete(seed: u64, reason: String) -> Self {
+        let violation = Violation { invariant: INCOMPLETE.to_owned(), details: vec![reason] };
+        Self { seed, violations: vec![violation], ..Self::default() }
+    }
+}
+
+/// Runs `plan`, with the machines' files below `directory`. Call it once per process, on a thread that
+/// has not used random numbers or hash maps yet. `log` is a filter in the syntax of `QUORATE_LOG`.
+pub fn run(seed: u64, plan: Plan, directory: &Path, log: Option<&str>) -> Result<Report> {
+    logs::install(log)?;
+    let world = World::new(seed, plan.physics, &cluster::machine_names(&plan), directory)?;
+    let machines = world.machines();
+    let script = {
+        let machines = machines.clone();
+        async move {
+            let mut record = Record::default();
+            let completed = Box::pin(script(seed, &plan, machines, &mut record)).await;
+            (record, completed, trace::finish())
+        }
+    };
+    let (Record { mut evidence, faults }, completed, (trace_hash, timeline)) =
+        world.run(script).with_context(|| format!("the run panicked: {:?}", logs::panics()))?;
+    logs::move_into(&mut evidence);
+    evidence.ends = machines.iter().map(|machine| exits(machine)).collect();
+    let mut report = match completed {
+        Ok(()) => Report { seed, ..Report::default() },
+        Err(error) => Report::incomplete(seed, format!("{error:#}")),
+    };
+    for Verdict { name, outcome, checked, .. } in invariants::check(&evidence) {
+        match outcome {
+            Outcome::Violated(details) => {
+                report.violations.push(Violation { invariant: name, details })
+            }
+            Outcome::Held => report.held.push((name, checked)),
+            Outcome::NotDecided(_) | Outcome::NotChecked => {}
+        }
+    }
+    let simulated_seconds = world::elapsed().as_secs_f64();
+    Ok(Report { trace_hash, simulated_seconds, faults, timeline, ..report })
+}
+
+fn exits(machine: &Machine) -> StepExits {
+    let reasons = machine.unexpected_exits();
+    let ended = reasons.first().map(|_| machine.name.clone());
+    StepExits { faults: reasons.join("; "), ended: ended.into_iter().collect() }
+}
+
+#[derive(Default)]
+struct Record {
+    evidence: Evidence,
+    faults: Vec<usize>,
+}
+
+async fn script(
+    seed: u64,
+    plan: &Plan,
+    machines: Vec<Arc<Machine>>,
+    record: &mut Record,
+) -> Result<()> {
+    let clock = Clock::start();
+    let cluster = Rc::new(Cluster::create(plan, machines).await?);
+    let room = workloads::prepare(&cluster).await?;
+    let history = History::new(clock, Meter::shared(), 0);
+    let options = WorkloadOptions {
+        clients: plan.clients,
+        watchers: 1,
+        pause: Duration::from_millis(plan.pause_ms),
+        pods: true,
+        compact: true,
+    };
+    let (client, etcd) = (|n| cluster.client(n), |n| cluster.etcd(n).map(Some));
+    let mut clients = RunningClients::start(options, seed, &history, client, etcd).await?;
+    let observer = Observer::start(&cluster, clock)?;
+    let churn = tokio::spawn(workloads::churn(cluster.client(2)?, room));
+
+    trace::event("run", "safety phase");
+    let operator = faults::inject_all(&cluster, &observer, plan, record).await;
+    churn.abort();
+
+    trace::event("run", "liveness phase");
+    let evidence = &mut record.evidence;
+    let recovered = async {
+        operator.await??;
+        liveness::check(&cluster, &history, &mut clients, room, evidence).await
+    };
+    let recovered = Box::pin(recovered).await;
+    clients.stop().await;
+    observer.move_into(evidence);
+    let operators = std::mem::take(&mut evidence.compactions);
+    history.move_into(evidence);
+    evidence.compactions.extend(operators);
+    let histories = (&evidence.registers, &evidence.transactions, &evidence.sets, &evidence.lists);
+    trace::mix(serde_json::to_string(&histories)?);
+    recovered
+}

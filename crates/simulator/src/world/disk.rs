@@ -1,0 +1,152 @@
+//! A simulated disk: real files in memory, with simulated timing and durability.
+//!
+//! A process that is killed loses what RocksDB holds in memory, which includes all state that was
+//! applied since the last snapshot. A power loss also tears or drops the writes to the Raft log whose
+//! sync has not returned. All other files count as durable once written; the chaos harness's FUSE disks
+//! check that they are.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+use std::{fs, io};
+
+use rand::Rng as _;
+use rand::rngs::StdRng;
+
+use super::machine::{Condition, Machine};
+
+/// The Raft log, below a machine's directory.
+const LOG: &str = "data/log";
+const COPY_ATTEMPTS: usize = 1000;
+const HANG_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum DiskFault {
+    /// Each sync takes this much longer.
+    Slow {
+        ms: u64,
+    },
+    Hung,
+    Failing,
+}
+
+pub(super) struct Disk {
+    root: PathBuf,
+    /// The number of the directory that holds the files.
+    generation: u32,
+    /// The synced length of each write-ahead log file.
+    durable: BTreeMap<OsString, u64>,
+}
+
+impl Disk {
+    pub(super) fn new(root: PathBuf) -> io::Result<Self> {
+        let disk = Self { root, generation: 0, durable: BTreeMap::new() };
+        fs::create_dir_all(disk.directory())?;
+        Ok(disk)
+    }
+
+    pub(super) fn directory(&self) -> PathBuf {
+        self.root.join(self.generation.to_string())
+    }
+
+    /// Continues on a copy of the files as they are now. Returns the old directory.
+    pub(super) fn fork(&mut self) -> io::Result<PathBuf> {
+        let old = self.directory();
+        self.generation += 1;
+        let new = self.directory();
+        // RocksDB may be compacting. It only appends, so unchanged lengths mean a consistent copy.
+        for _ in 0..COPY_ATTEMPTS {
+            if let Ok(before) = tree(&old)
+                && copy(&old, &new, &before).is_ok()
+                && tree(&old).is_ok_and(|after| after == before)
+            {
+                return Ok(old);
+            }
+            drop(fs::remove_dir_all(&new));
+        }
+        Err(io::Error::other(format!("failed to copy {}; is it full?", old.display())))
+    }
+
+    /// Makes everything durable.
+    pub(super) fn flush(&mut self) -> io::Result<()> {
+        self.durable = wal_lengths(&self.directory().join(LOG))?;
+        Ok(())
+    }
+
+    /// Keeps none, half or all of each file's unsynced bytes.
+    pub(super) fn lose_unsynced(&mut self, random: &mut StdRng) -> io::Result<()> {
+        let (log, halves) = (self.directory().join(LOG), random.random_range(0..=2));
+        for (name, length) in wal_lengths(&log)? {
+            let durable = self.durable.get(&name).copied().unwrap_or(0).min(length);
+            let kept = durable + (length - durable) * halves / 2;
+            fs::OpenOptions::new().write(true).open(log.join(name))?.set_len(kept)?;
+        }
+        self.flush()
+    }
+}
+
+/// Blocks the calling thread for one sync of `directory`.
+pub(super) fn sync(machine: &Machine, directory: &Path, latency: Duration) -> io::Result<()> {
+    let is_log = directory == machine.directory().join(LOG);
+    let written = if is_log { wal_lengths(directory)? } else { BTreeMap::new() };
+    let slower = machine.find(|condition| match condition {
+        Condition::Disk(DiskFault::Slow { ms }) => Some(Duration::from_millis(*ms)),
+        _ => None,
+    });
+    let latency = latency + slower.unwrap_or_default();
+    if !latency.is_zero() {
+        quorate_host::sleep(latency);
+    }
+    while machine.has(&Condition::Disk(DiskFault::Hung)) {
+        quorate_host::sleep(HANG_POLL_INTERVAL);
+    }
+    if machine.has(&Condition::Disk(DiskFault::Failing)) {
+        return Err(nix::errno::Errno::EIO.into());
+    }
+    machine.disk().durable.extend(written);
+    Ok(())
+}
+
+/// The paths below a directory, relative to it, with the length of each file.
+type Tree = BTreeMap<PathBuf, Option<u64>>;
+
+fn tree(root: &Path) -> io::Result<Tree> {
+    let (mut tree, mut directories) = (Tree::new(), vec![PathBuf::new()]);
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(root.join(&directory))? {
+            let entry = entry?;
+            let (path, metadata) = (directory.join(entry.file_name()), entry.metadata()?);
+            directories.extend(metadata.is_dir().then(|| path.clone()));
+            tree.insert(path, metadata.is_file().then_some(metadata.len()));
+        }
+    }
+    Ok(tree)
+}
+
+fn copy(from: &Path, to: &Path, tree: &Tree) -> io::Result<()> {
+    fs::create_dir(to)?;
+    tree.iter().try_for_each(|(path, length)| match length {
+        Some(_) => fs::copy(from.join(path), to.join(path)).map(drop),
+        None => fs::create_dir(to.join(path)),
+    })
+}
+
+/// The lengths of RocksDB's write-ahead log files in `directory`, which need not exist.
+fn wal_lengths(directory: &Path) -> io::Result<BTreeMap<OsString, u64>> {
+    let mut lengths = BTreeMap::new();
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(lengths),
+        entries => entries?,
+    };
+    for entry in entries {
+        let entry = entry?;
+        // RocksDB deletes old files in the background.
+        if entry.path().extension().is_some_and(|extension| extension == "log")
+            && let Ok(metadata) = entry.metadata()
+        {
+            lengths.insert(entry.file_name(), metadata.len());
+        }
+    }
+    Ok(lengths)
+}

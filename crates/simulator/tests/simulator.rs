@@ -1,0 +1,65 @@
+//! Tests of the simulator's binary.
+
+use std::process::Command;
+
+use anyhow::{Context as _, Result, ensure};
+
+/// Runs the simulator, checks its exit code, and returns what it printed.
+fn simulator(arguments: &str, code: i32) -> Result<String> {
+    // Not `CARGO_BIN_EXE_…`: a shell that wraps rustc drops variables with a hyphen in their names.
+    let test = std::env::current_exe()?;
+    let program = test.ancestors().nth(2).context("no target directory")?.join("quorate-simulator");
+    let output = Command::new(program).args(arguments.split_whitespace()).output()?;
+    let text = [output.stdout, output.stderr].concat();
+    let text = String::from_utf8_lossy(&text).into_owned();
+    ensure!(output.status.code() == Some(code), "{arguments}: {}\n{text}", output.status);
+    Ok(text)
+}
+
+/// Seed 125 has found a watch that repeated events after a relist.
+#[test]
+fn a_seed_that_once_failed_passes_and_repeats_its_run() -> Result<()> {
+    let first = simulator("run 125", 0)?;
+    for invariant in ["linearizable registers", "watch: ordered", "members agree"] {
+        ensure!(first.contains(&format!("held      {invariant}")), "{first}");
+    }
+    let second = simulator("run 125", 0)?;
+    let trace = |text: &str| text.lines().find(|it| it.starts_with("seed 125:")).map(str::to_owned);
+    ensure!(trace(&first).is_some() && trace(&first) == trace(&second), "{first}\n{second}");
+    Ok(())
+}
+
+#[test]
+fn an_unknown_defect_is_refused() -> Result<()> {
+    let text = simulator("campaign --defect none", 2)?;
+    ensure!(text.contains("--defect: expected skip-sync"), "{text}");
+    Ok(())
+}
+
+#[test]
+#[ignore = "searches seeds: run `make test-slow`"]
+fn lost_writes_are_found() -> Result<()> {
+    for defect in ["skip-sync", "early-acknowledgement"] {
+        let campaign = format!("campaign --from 1 --seconds 600 --shrink-runs 0 --defect {defect}");
+        let text = simulator(&campaign, 1)?;
+        let is_violated = |invariant: &&str| text.contains(&format!("VIOLATED  {invariant}"));
+        ensure!(
+            ["no lost acknowledged write", "nothing goes back"].iter().any(is_violated),
+            "{text}"
+        );
+    }
+    Ok(())
+}
+
+#[test]
+#[ignore = "searches seeds: run `make test-slow`"]
+fn a_failure_is_shrunk_to_a_command_that_repeats_it() -> Result<()> {
+    let violation = "VIOLATED  deposed leaders decide nothing";
+    let campaign = "campaign --from 1 --seconds 600 --shrink-runs 5 --defect ignore-fence";
+    let text = simulator(campaign, 1)?;
+    let command = text.lines().find_map(|line| line.strip_prefix("To repeat it: "));
+    let (_, arguments) = command.and_then(|it| it.split_once(" run ")).context(text.clone())?;
+    let repeated = simulator(&format!("run {arguments}"), 1)?;
+    ensure!(text.contains(violation) && repeated.contains(violation), "{text}\n{repeated}");
+    Ok(())
+}
