@@ -36,9 +36,10 @@ test: deps ## All tests; those of real processes last
 test-binaries:
 	$(CARGO_BUILD) --tests
 
+# More threads than CI has cores: the slowest tests wait for Raft's timers.
 unit: ## Tests inside the crates; they need neither root nor Docker
 	@deploy/install-deps.sh --build
-	$(CARGO) test --workspace --lib --bins
+	$(CARGO) test --workspace --lib --bins -- --test-threads 4
 
 e2e: clients ## Tests of the real binary: real processes, real Docker. TESTS="network:: grpc" selects
 	$(CARGO) build --workspace --bin quorate --bin quorate-chaos
@@ -70,7 +71,8 @@ test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while
 
 test-slow: clients ## The Ansible role, the chaos tests that take minutes, and the simulator's search for defects
 	$(CARGO_BUILD)
-	$(SLOW_TESTS) the_ansible_role chaos::power_cuts chaos::service_flows chaos::daemons_that_die chaos::a_deaf_leader
+	$(SLOW_TESTS) the_ansible_role chaos::power_cuts chaos::service_flows chaos::daemons_that_die chaos::a_deaf_leader \
+	    chaos::fault_injection::
 	$(NEXTEST) --test simulator --run-ignored only --no-capture
 
 test-guards: deps ## Objects of every kind near their limits, and a flood of requests; GUARDS_SEED=... repeats a run

@@ -248,6 +248,7 @@ mod fault_injection {
     }
 
     #[tokio::test]
+    #[ignore = "may take minutes: run `make test-slow`"]
     async fn an_early_acknowledgement_is_caught() -> Result<()> {
         // Whenever the power fails, something has been acknowledged that is not on a disk yet.
         let plan = ["--scenario", "power"];
@@ -255,11 +256,13 @@ mod fault_injection {
     }
 
     #[tokio::test]
+    #[ignore = "may take minutes: run `make test-slow`"]
     async fn a_log_that_is_not_synced_is_caught() -> Result<()> {
         is_caught("skip-sync", &["--scenario", "power"], "no lost acknowledged write").await
     }
 
     #[tokio::test]
+    #[ignore = "may take minutes: run `make test-slow`"]
     async fn an_ignored_fence_is_caught() -> Result<()> {
         let plan = ["--scenario", "transfers", "--nodes", "1"];
         is_caught("ignore-fence", &plan, "deposed leaders decide nothing").await
