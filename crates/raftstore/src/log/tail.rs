@@ -98,6 +98,19 @@ impl Tail {
                 entry.log_id.index
             )));
         }
+        let index = entry.log_id.index;
+        if let Some(newest) = self.cached.back() {
+            assert_eq!(
+                index,
+                newest.entry.log_id.index + 1,
+                "cached log entries must be contiguous"
+            );
+        }
+        assert!(
+            ticket > self.durable_ticket,
+            "new entry {index} must not be durable yet: ticket {ticket}, durable ticket {}",
+            self.durable_ticket
+        );
         self.last = Some(entry.log_id);
         self.sizes.append(entry.log_id.index, size);
         self.bytes += size;
@@ -107,6 +120,12 @@ impl Tail {
 
     /// Marks all appends up to `ticket` as durable, and evicts durable entries over the size limit.
     pub(super) fn durable(&mut self, ticket: u64) {
+        assert!(
+            self.durable_ticket < ticket && ticket < self.next_ticket,
+            "appends must become durable once and in order: ticket {ticket}, durable {}, next {}",
+            self.durable_ticket,
+            self.next_ticket
+        );
         self.durable_ticket = self.durable_ticket.max(ticket);
         while self.bytes > self.limit {
             match self.cached.front() {
@@ -117,6 +136,7 @@ impl Tail {
                 _ => break,
             }
         }
+        self.assert_no_leaked_bytes();
     }
 
     pub(super) fn truncate(&mut self, last: Option<LogId>) {
@@ -129,6 +149,7 @@ impl Tail {
             self.bytes -= newest.size;
             self.cached.pop_back();
         }
+        self.assert_no_leaked_bytes();
         self.last = self.last.min(last).max(self.purged);
     }
 
@@ -140,9 +161,18 @@ impl Tail {
             self.bytes -= oldest.size;
             self.cached.pop_front();
         }
+        self.assert_no_leaked_bytes();
         self.sizes.purge(upto.index);
         self.purged = self.purged.max(Some(upto));
         self.last = self.last.max(self.purged);
+    }
+
+    fn assert_no_leaked_bytes(&self) {
+        assert!(
+            !self.cached.is_empty() || self.bytes == 0,
+            "an empty log cache must count 0 bytes, not {}",
+            self.bytes
+        );
     }
 
     /// Clamps `[start, end)` to the indexes that the log may contain.
@@ -164,6 +194,8 @@ impl Tail {
         let mut entries = Vec::new();
         let mut size = 0;
         for cached in self.cached.range(from.min(to)..to) {
+            let index = cached.entry.log_id.index;
+            assert!(range.contains(&index), "a read of {range:?} must not return entry {index}");
             entries.push(cached.entry.clone());
             size += cached.size;
             if size >= bytes {

@@ -180,6 +180,7 @@ impl State {
         let ApplyBatch { items, mut entries, counts } = group;
         let Some((last, _)) = items.last() else { return Ok(()) };
         let mut meta = self.meta.lock().clone();
+        assert_apply_order(meta.applied, &items);
         meta.applied = Some(last.log_id);
         let mut membership_changed = false;
         for (entry, _) in &items {
@@ -199,6 +200,11 @@ impl State {
         failpoint::pass("apply-before-commit");
         let results = self.machine.apply(&entries, changes).map_err(io::Error::other)?;
         failpoint::pass("apply-after-commit");
+        assert_eq!(
+            results.len(),
+            counts.iter().sum::<usize>(),
+            "each applied command must have one result, or clients get each other's results"
+        );
         self.metrics.apply.observe(begin.elapsed());
         trace_fences(&entries, &fences, &results, before);
         let applied = meta.applied.into();
@@ -242,6 +248,19 @@ impl State {
     fn fatal(&self, what: &str, error: io::Error) -> io::Error {
         self.fatal.signal(format!("{what}: {error}"));
         error
+    }
+}
+
+/// Gaps are not asserted: a damaged log can have them, and openraft's storage suite applies them.
+fn assert_apply_order(applied: Option<LogId>, items: &[EntryResponder<TypeConfig>]) {
+    let mut previous = applied.map(|id| id.index);
+    for (entry, _) in items {
+        let index = entry.log_id.index;
+        assert!(
+            previous < Some(index),
+            "log entries must be applied once and in order: {index} follows {previous:?}"
+        );
+        previous = Some(index);
     }
 }
 
