@@ -112,10 +112,14 @@ impl WatchHub {
 
     /// Publishes all events of these revisions, in order, waking watchers once. The state must be
     /// readable already.
+    ///
+    /// # Panics
+    /// If a revision is not newer than all before it, has no events, or has another's event.
     pub fn publish(&self, group: Vec<(Revision, Vec<Event>)>) {
         let changes: Vec<_> =
             group.into_iter().map(|(at, events)| Change::new(at, events)).collect();
         let Some(newest) = changes.last().map(|change| change.revision) else { return };
+        assert_publishable(*self.applied.borrow(), &changes);
         {
             let mut ring = self.ring.write();
             changes.iter().cloned().for_each(|change| ring.push(change));
@@ -182,6 +186,24 @@ impl WatchHub {
     }
 }
 
+fn assert_publishable(mut previous: Revision, changes: &[Arc<Change>]) {
+    for change in changes {
+        let revision = change.revision;
+        assert!(
+            revision > previous,
+            "revisions must be published once and in order: {revision} follows {previous}"
+        );
+        assert!(!change.events.is_empty(), "published revision {revision} must have events");
+        for event in &change.events {
+            assert_eq!(
+                event.kv.mod_revision, revision,
+                "an event must be published in its own revision"
+            );
+        }
+        previous = revision;
+    }
+}
+
 impl Change {
     fn new(revision: Revision, mut events: Vec<Event>) -> Arc<Self> {
         events.shrink_to_fit();
@@ -215,6 +237,12 @@ impl Ring {
 
     fn trim(&mut self, capacity: usize) {
         while self.events > capacity || self.bytes > RING_BYTES {
+            assert!(
+                !self.changes.is_empty(),
+                "an empty watch ring buffer must count nothing, not {} events and {} bytes",
+                self.events,
+                self.bytes
+            );
             let Some(oldest) = self.changes.pop_front() else { return };
             self.events -= oldest.events.len();
             self.bytes -= oldest.bytes;
@@ -231,6 +259,9 @@ impl Ring {
     fn from(&self, from: Revision) -> Option<Vec<Arc<Change>>> {
         let first = self.changes.front()?.revision;
         let skip = usize::try_from(from.checked_sub(first)?).ok()?;
+        if let Some(change) = self.changes.get(skip) {
+            assert_eq!(change.revision, from, "the watch ring buffer must have no gaps");
+        }
         Some(self.changes.iter().skip(skip).take(BATCH_REVISIONS).cloned().collect())
     }
 }
@@ -328,6 +359,7 @@ impl Watcher {
         &mut self,
         hand_out: impl Fn(&Change, usize, bool) -> E,
     ) -> Result<Option<WatchBatch<E>>, StoreError> {
+        let unseen = self.next;
         let (recent, now) = {
             let ring = self.hub.ring.read();
             if ring.closed {
@@ -353,6 +385,10 @@ impl Watcher {
             Some(changes) if !changes.is_empty() => self.select(&changes, hand_out),
             _ => self.select(&self.recall(now)?, hand_out),
         };
+        assert!(
+            revision >= unseen,
+            "a watcher must advance: its batch ends at revision {revision}, before {unseen}"
+        );
         self.next = revision + 1;
         self.progress = revision;
         let compact_revision = self.hub.history.compact_revision();

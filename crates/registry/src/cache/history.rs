@@ -111,6 +111,12 @@ impl History {
         while self.bytes > MAX_BYTES
             && let Some(largest) = self.rings.values_mut().max_by_key(|ring| ring.bytes)
         {
+            // Otherwise this loop would never end, and it holds the cache's write lock.
+            assert!(
+                !largest.changes.is_empty(),
+                "the history counts {} bytes, so its largest ring buffer must not be empty",
+                self.bytes
+            );
             self.bytes -= largest.evict();
         }
     }

@@ -185,14 +185,25 @@ impl Cache {
         history: Vec<HistoricChange>,
     ) {
         let mut state = self.state.write();
+        assert!(
+            !state.synced,
+            "the initial list must be loaded only once: got revision {revision}, cache at {}",
+            state.view.revision
+        );
         for kind in kinds() {
             state.history.rings.entry(kind).or_default().floor = floor;
         }
         for (key, object) in list {
             state.view.replace(&key, Some(object));
         }
-        for HistoricChange { kind, revision, old, new } in history {
-            state.history.record(kind, revision, old, new);
+        let mut earliest = floor + 1;
+        for HistoricChange { kind, revision: at, old, new } in history {
+            assert!(
+                (earliest..=revision).contains(&at),
+                "loaded history must be in order: {at} is not in {earliest}..={revision}"
+            );
+            earliest = at;
+            state.history.record(kind, at, old, new);
         }
         state.synced = true;
         state.view.revision = revision;
@@ -207,7 +218,13 @@ impl Cache {
         changes: impl IntoIterator<Item = (ObjectKey, u64, Option<Arc<Object>>)>,
     ) {
         let mut state = self.state.write();
+        let mut earliest = state.view.revision + 1;
         for (key, at, new) in changes {
+            assert!(
+                (earliest..=revision).contains(&at),
+                "changes must be applied once and in order: {at} is not in {earliest}..={revision}"
+            );
+            earliest = at;
             state.apply_one(&key, at, new);
             if *key.kind == kinds::CUSTOM_RESOURCE_DEFINITION {
                 state.view.refresh_custom_resources(&key.name);
@@ -317,6 +334,10 @@ impl Cache {
         let state = self.state.read();
         if let Cursor::After(revision) = cursor {
             state.history.check_known(revision)?;
+        }
+        if let Cursor::Seq(seq, _) = cursor {
+            let latest = state.history.seq;
+            assert!(seq <= latest, "cursor {seq} must not be past the latest change, {latest}");
         }
         let mut found = Vec::new();
         for (ring_kind, ring) in &state.history.rings {
