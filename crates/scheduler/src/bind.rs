@@ -84,6 +84,7 @@ pub(crate) async fn commit(registry: Registry, term: Term, attempts: Vec<Attempt
         }
     }
     let results = registry.write_batch(writes, Some(term)).await;
+    assert_eq!(results.len(), written.len(), "each written decision must have one result");
     for (attempt, result) in written.into_iter().zip(results) {
         let verdict = verdict(&attempt, result.err().as_ref());
         if let Some(event) = event(&attempt, verdict, term) {

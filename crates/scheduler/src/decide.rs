@@ -209,6 +209,10 @@ impl<'a> Search<'a> {
             Some(slot) if self.check_node(slot).is_ok() => vec![slot],
             _ => self.search(),
         };
+        for slot in &feasible {
+            let node = &self.snapshot.nodes()[*slot];
+            assert!(node.exists, "feasible node {:?} in slot {slot} must exist", node.name);
+        }
         self.trace.feasible = feasible.len();
         let mut refused = std::mem::take(&mut self.refused);
         let known = std::mem::take(&mut self.known).into_iter().enumerate();

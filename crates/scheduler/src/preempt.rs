@@ -50,6 +50,14 @@ impl PreemptionSearch<'_> {
         };
         let candidates = slots.filter(lower).filter_map(|slot| self.on(slot));
         let best = candidates.take(most.max(1)).min_by_key(|candidate| self.cost(candidate))?;
+        for id in &best.victims {
+            let victim = self.snapshot.pod(*id).map(|pod| (pod.slot, pod.class.needs().priority));
+            assert!(
+                victim.is_some_and(|(slot, theirs)| slot == best.slot && theirs < priority),
+                "a victim must be in slot {} and below priority {priority}, but is at {victim:?}",
+                best.slot
+            );
+        }
         let keys = best.victims.iter().filter_map(|id| self.snapshot.pod(*id));
         Some(Preemption {
             node: self.snapshot.nodes()[best.slot].name.to_string(),

@@ -184,8 +184,13 @@ impl Queue {
 
     /// Dequeues the next active pod, by priority and then FIFO. It stays in flight until
     /// [`Queue::failed`], [`Queue::unschedulable`] or [`Queue::remove`].
+    ///
+    /// # Panics
+    /// If the queue's indexes are inconsistent, which is a bug.
     pub fn pop(&mut self) -> Option<(PodKey, QueuedPod)> {
-        let (_, key) = self.active.pop_first()?;
+        let (rank, key) = self.active.pop_first()?;
+        let state = self.entries.get(&key).map(|(_, place)| *place);
+        assert_eq!(state, Some(QueueState::Active(rank)), "dequeued pod {key:?} must be active");
         let (waiting, place) = self.entries.get_mut(&key)?;
         *place = QueueState::InFlight(self.wakes);
         Some((key, waiting.clone()))
@@ -293,6 +298,10 @@ impl Queue {
     /// Moves an in-flight pod to state `to`; the inverse of [`Self::leave_state`].
     fn enter(&mut self, key: &PodKey, to: QueueState) {
         let Some((waiting, place)) = self.entries.get_mut(key) else { return };
+        assert!(
+            matches!(*place, QueueState::InFlight(_)),
+            "pod {key:?} must leave {place:?} before it enters {to:?}"
+        );
         *place = to;
         match to {
             QueueState::Active(rank) => {
@@ -328,19 +337,27 @@ impl Queue {
         }
         match left {
             QueueState::Active(rank) => {
-                self.active.remove(&rank);
+                let removed = self.active.remove(&rank);
+                assert_eq!(removed.as_ref(), Some(key), "an active pod must be queued at its rank");
             }
             QueueState::BackOff(until, sequence) => {
-                self.back_off.remove(&(until, sequence));
+                let removed = self.back_off.remove(&(until, sequence));
+                assert_eq!(
+                    removed.as_ref(),
+                    Some(key),
+                    "a pod in backoff must be in the backoff queue"
+                );
             }
             QueueState::Unschedulable(_) => {
                 let set = waiting.refused_by;
+                let mut removed = false;
                 if let Some(keys) = self.unschedulable.get_mut(&set) {
-                    keys.remove(key);
+                    removed = keys.remove(key);
                     if keys.is_empty() {
                         self.unschedulable.remove(&set);
                     }
                 }
+                assert!(removed, "unschedulable pod {key:?} must be listed under {set:?}");
             }
             QueueState::InFlight(_) => {}
         }

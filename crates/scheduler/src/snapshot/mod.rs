@@ -379,6 +379,11 @@ impl ClusterSnapshot {
             self.pods.push(None);
             PodId::try_from(self.pods.len() - 1).unwrap_or(PodId::MAX)
         });
+        assert!(
+            self.pods[id as usize].is_none(),
+            "pod ID {id} must be unused before it is given to {:?}",
+            placed.key
+        );
         self.nodes[placed.slot].add(id, placed.class.needs());
         *self.priorities.entry(placed.class.needs.priority).or_default() += 1;
         self.topology.count(&placed, 1);
@@ -391,6 +396,8 @@ impl ClusterSnapshot {
 
     fn take(&mut self, key: &PodKey) -> Option<AssignedPod> {
         let id = self.by_key.remove(key)?;
+        let holder = self.pod(id).map(|placed| &placed.key);
+        assert_eq!(holder, Some(key), "pod ID {id} must belong to the pod that is indexed to it");
         let placed = self.pods[id as usize].take()?;
         self.unused_pods.push(id);
         self.nodes[placed.slot].remove(id, placed.class.needs());
@@ -446,6 +453,12 @@ impl ClusterSnapshot {
             self.changed.push(0);
             self.nodes.len() - 1
         });
+        let old = &self.nodes[slot];
+        assert!(
+            !old.exists && old.pods.is_empty(),
+            "slot {slot} must be vacant before node {name} gets it, but it holds {}",
+            old.name
+        );
         self.nodes[slot] = node;
         self.index.insert(name, slot);
         self.touch(slot);

@@ -158,9 +158,19 @@ impl NodeInfo {
                 self.priorities.remove(&needs.priority);
             }
         }
-        if let Some(at) = self.pods.iter().position(|pod| *pod == id) {
+        let at = self.pods.iter().position(|pod| *pod == id);
+        assert!(at.is_some(), "pod {id} must be on node {} to be subtracted from it", self.name);
+        if let Some(at) = at {
             self.pods.swap_remove(at);
         }
+        // Resource totals are not checked: they saturate, so huge requests leave a remainder.
+        assert!(
+            !self.pods.is_empty() || (self.priorities.is_empty() && self.groups.is_empty()),
+            "node {} has no pods, so it must count none: priorities {:?}, {} groups",
+            self.name,
+            self.priorities,
+            self.groups.len()
+        );
     }
 }
 
