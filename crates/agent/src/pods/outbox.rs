@@ -184,6 +184,9 @@ impl Outbox {
 
     /// Marks a batch as stored by the leader, except for the pods and volumes whose uids are in
     /// `retry`.
+    ///
+    /// # Panics
+    /// If the batch has Events that this outbox never queued.
     pub fn acknowledge(&self, batch: &Batch, retry: &[String]) {
         let mut removed = self.removed.lock();
         for volume in batch.removed.iter().filter(|volume| !retry.contains(&volume.uid)) {
@@ -191,6 +194,12 @@ impl Outbox {
         }
         drop(removed);
         let mut events = self.events.lock();
+        let queued = events.gone + events.waiting.len() as u64;
+        assert!(
+            batch.events_until <= queued,
+            "only queued Events can be acknowledged: the batch ends at {}, the queue at {queued}",
+            batch.events_until
+        );
         while events.gone < batch.events_until && events.waiting.pop_front().is_some() {
             events.gone += 1;
         }

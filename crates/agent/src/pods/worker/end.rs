@@ -14,7 +14,7 @@ use super::{Desired, RESYNC_INTERVAL, Synced, Worker};
 use crate::pods::plan::{Step, Termination, deadline, is_over, plan_end};
 use crate::pods::steps::{FailedProbes, MIN_GRACE, stop_all};
 use crate::pods::{resolve, volumes};
-use crate::runtime::{ContainerInfo, Role, RuntimeError};
+use crate::runtime::{ContainerInfo, Role, RunState, RuntimeError};
 
 /// Grace period of orphaned containers that carry none in their labels.
 const ORPHAN_GRACE_SECONDS: u32 = 10;
@@ -69,7 +69,15 @@ impl Worker {
                 }
                 Ok(None)
             }
-            _ => self.finish(assigned).await,
+            _ => {
+                assert!(
+                    present.is_empty(),
+                    "the files of pod {} must outlive its containers, but {} remain",
+                    self.pod,
+                    present.len()
+                );
+                self.finish(assigned).await
+            }
         }
     }
 
@@ -124,6 +132,12 @@ impl Worker {
             return Ok(false);
         }
         if over && !self.released {
+            let running = present.iter().find(|r| r.state == RunState::Running).map(|r| &r.id);
+            assert!(
+                running.is_none(),
+                "the volumes of pod {} must not be freed while {running:?} runs",
+                self.pod
+            );
             self.context.cgroups.remove(&self.pod.uid).await;
             self.context.tokens.forget(&self.pod.uid);
             self.released = self.release_volumes(pod).await;

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
-use quorate_objects::pod::is_deleting;
+use quorate_objects::pod::{is_deleting, is_terminal};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -32,7 +32,7 @@ use super::volumes::{self, service_account};
 use crate::assignments::SharedLookup;
 use crate::eviction::Eviction;
 use crate::network::bridge::NetworkState;
-use crate::runtime::{ContainerInfo, PodRef, RuntimeError};
+use crate::runtime::{ContainerInfo, PodRef, Role, RunState, RuntimeError};
 use crate::shutdown::Phase;
 
 /// Interval of the periodic resync, in case an event was lost.
@@ -204,6 +204,7 @@ impl Worker {
 
     /// Executes a step for a pod that is not terminating.
     async fn run_step(&mut self, pod: &Arc<Pod>, records: &[ContainerInfo], step: &Step) -> Synced {
+        self.assert_may_run(pod, records, step);
         debug!(pod = %self.pod, ?step, "running sync step");
         if let Step::Start { name, .. } = step {
             self.resize.mark_applied(pod, name);
@@ -225,6 +226,42 @@ impl Worker {
                 self.note(step, result)
             }
             None => Ok(None),
+        }
+    }
+
+    /// Checks a step against the inputs that it was planned from. The planner guarantees these
+    /// conditions for any pod and any `records`.
+    fn assert_may_run(&self, pod: &Pod, records: &[ContainerInfo], step: &Step) {
+        let owner = &self.pod;
+        if matches!(step, Step::StartSandbox { .. } | Step::Start { .. }) {
+            assert!(
+                self.memory.termination.is_none() && !is_terminal(pod),
+                "pod {owner} is terminated, so nothing may start in it: {step:?}"
+            );
+        }
+        let mut running = records.iter().filter(|r| r.state == RunState::Running);
+        match step {
+            Step::StartSandbox { .. } => {
+                let id = running.next().map(|r| &r.id);
+                assert!(id.is_none(), "pod {owner} must not get a new sandbox while {id:?} runs");
+            }
+            Step::Start { role, name, attempt, sandbox, .. } => {
+                assert!(
+                    running.any(|r| r.role == Role::Sandbox && r.id == *sandbox),
+                    "container {name} of pod {owner} must join a running sandbox, not {sandbox}"
+                );
+                let same = records.iter().filter(|r| r.role == *role && r.container == *name);
+                let latest = same.map(|r| r.attempt).max();
+                assert!(
+                    latest < Some(*attempt),
+                    "attempt {attempt} of container {name} in pod {owner} must be after {latest:?}"
+                );
+            }
+            Step::Stop(ids) | Step::Remove(ids) => {
+                // The worker would repeat an empty step forever, without waiting.
+                assert!(!ids.is_empty(), "a step of pod {owner} must name a container: {step:?}");
+            }
+            Step::Idle | Step::Gone => {}
         }
     }
 

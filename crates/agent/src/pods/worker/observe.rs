@@ -23,6 +23,8 @@ impl Worker {
     pub(super) fn latest(&mut self) -> Option<Arc<Pod>> {
         let desired = self.desired.borrow_and_update().clone();
         let Desired::Assigned(pod) = desired else { return None };
+        let uid = pod.metadata.uid.as_deref().unwrap_or_default();
+        assert_eq!(uid, self.pod.uid.as_str(), "a worker must be assigned only its own pod");
         let before = self.object.replace(pod.clone());
         if let Some(before) = before.filter(|before| !Arc::ptr_eq(before, &pod)) {
             // A changed image clears the backoff caused by the previous one.
