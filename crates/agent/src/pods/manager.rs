@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use tokio::sync::{Notify, watch};
@@ -14,6 +15,9 @@ use super::resolve::pod_ref;
 use super::worker::{Allocations, Desired, Worker};
 use crate::data_dir;
 use crate::runtime::{ContainerInfo, PodRef};
+
+/// Delay before a crashed worker is restarted, so that one that always crashes starves no other.
+const CRASH_DELAY: Duration = Duration::from_secs(1);
 
 struct Handle {
     pod: PodRef,
@@ -94,6 +98,10 @@ impl Manager {
             });
             return;
         }
+        self.start(pod, desired, None);
+    }
+
+    fn start(&mut self, pod: PodRef, desired: Desired, delay: Option<Duration>) {
         let (sender, receiver) = watch::channel(desired);
         let wake = Arc::new(Notify::new());
         let worker = Worker::new(
@@ -104,7 +112,13 @@ impl Manager {
             self.allocations.clone(),
         );
         let span = info_span!("pod worker", pod = %pod);
-        let task = self.tasks.spawn(worker.run().instrument(span)).id();
+        let run = async move {
+            if let Some(delay) = delay {
+                tokio::time::sleep(delay).await;
+            }
+            worker.run().await;
+        };
+        let task = self.tasks.spawn(run.instrument(span)).id();
         self.workers.insert(pod.uid.clone(), Handle { pod, desired: sender, wake, task });
     }
 
@@ -139,7 +153,7 @@ impl Manager {
         // Restart the worker if it crashed, or if the pod was reassigned while the worker was
         // exiting.
         if died || matches!(desired, Desired::Assigned(_)) {
-            self.want(handle.pod, desired);
+            self.start(handle.pod, desired, died.then_some(CRASH_DELAY));
         }
     }
 

@@ -2,6 +2,7 @@
 //! ones are overwritten), deleted volumes, and Events.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use k8s_openapi::api::core::v1::PodStatus;
@@ -24,7 +25,7 @@ struct Entry {
     pod: PodRef,
     status: PodStatus,
     terminated: bool,
-    /// Incremented on every change. An acknowledgement covers only the version that was sent.
+    /// Grows with every change. An acknowledgement covers only the version that was sent.
     version: u64,
     /// The latest version that the leader has acknowledged.
     acked: u64,
@@ -45,6 +46,8 @@ pub struct Batch {
 #[derive(Default)]
 pub struct Outbox {
     entries: Mutex<BTreeMap<String, Entry>>,
+    /// The latest version of any entry, so that a pod that is forgotten and returns repeats none.
+    last_version: AtomicU64,
     removed: Mutex<BTreeMap<String, v1::RemovedVolume>>,
     events: Mutex<Events>,
     changed: Notify,
@@ -75,7 +78,7 @@ impl Outbox {
         }
         entry.status = status.clone();
         entry.terminated = terminated;
-        entry.version += 1;
+        entry.version = self.last_version.fetch_add(1, Ordering::Relaxed) + 1;
         drop(entries);
         self.changed.notify_one();
     }

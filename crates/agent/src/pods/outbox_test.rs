@@ -34,6 +34,18 @@ fn resends_status_until_acknowledged() {
 }
 
 #[test]
+fn late_acknowledgement_does_not_cover_a_reassigned_pod() {
+    let outbox = Outbox::default();
+    outbox.put(&pod("1"), &status("Pending"), false);
+    let in_flight = outbox.batch().unwrap();
+    outbox.forget("1");
+    outbox.put(&pod("1"), &status("Running"), false);
+    outbox.acknowledge(&in_flight, &[]);
+    assert!(!outbox.is_acknowledged("1"));
+    assert_eq!(outbox.batch().unwrap().pods.len(), 1);
+}
+
+#[test]
 fn resends_events_and_volumes_until_acknowledged() {
     let outbox = Outbox::default();
     let event = |reason: &str| v1::PodEvent { reason: reason.into(), ..Default::default() };
