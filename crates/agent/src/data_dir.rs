@@ -189,8 +189,7 @@ impl DataDir {
     /// # Errors
     /// If the lock file's metadata cannot be read.
     pub fn lock_id(&self) -> io::Result<String> {
-        let lock = self.lock.metadata()?;
-        Ok(format!("{}:{}", lock.dev(), lock.ino()))
+        quorate_host::file_id(&self.lock)
     }
 
     #[must_use]

@@ -208,7 +208,7 @@ async fn run_on_docker(options: AgentOptions, cancel: CancellationToken) -> Resu
     let info = Docker::connect(&docker, "", &name).await?.describe().await?;
     let data_dir = DataDir::open(&options.data_dir)?;
     let known = data_dir.cluster(&name, options.cluster_id.as_deref())?;
-    let id = Arc::new(MachineId::open(&data_dir, &node::boot_id())?);
+    let id = Arc::new(MachineId::open(&data_dir, &quorate_host::boot_id())?);
     let cgroups = Cgroups::below(options.cgroup_root.as_deref()).map_err(AgentError::Options)?;
     let budget = node::budget(&options, &cgroups, Some(data_dir.path()))?;
     host_files::record(data_dir.path(), &options);
@@ -282,7 +282,7 @@ async fn run_hollow_nodes(
         }
     }
     let id = Arc::new(match &data_dir {
-        Some(data_dir) => MachineId::open(data_dir, &node::boot_id())?,
+        Some(data_dir) => MachineId::open(data_dir, &quorate_host::boot_id())?,
         None => MachineId::ephemeral(),
     });
     let incarnation = incarnation();

@@ -1,7 +1,6 @@
 //! Node object that the agent registers: labels, taints, capacity, system info and conditions.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -12,6 +11,7 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use quorate_host::{boot_id, system_file};
 use quorate_objects::node_features::{self, Feature};
 use quorate_objects::{names, node, pod_network, quantity, runtime_handler};
 
@@ -125,16 +125,6 @@ pub fn budget(
     Budget::new(options, machine, signed(usage.max_pids)).map_err(AgentError::Options)
 }
 
-/// The kernel's boot id, which changes at every boot.
-#[must_use]
-pub fn boot_id() -> String {
-    line("/proc/sys/kernel/random/boot_id")
-}
-
-fn line(path: &str) -> String {
-    fs::read_to_string(path).unwrap_or_default().trim().to_owned()
-}
-
 /// The node's `containerRuntimeVersion`.
 #[must_use]
 pub fn runtime_version(runtime: &RuntimeInfo) -> String {
@@ -143,7 +133,7 @@ pub fn runtime_version(runtime: &RuntimeInfo) -> String {
 
 fn info(container_runtime_version: String) -> NodeSystemInfo {
     let version = format!("quorate-{}", env!("CARGO_PKG_VERSION"));
-    let release = fs::read_to_string("/etc/os-release").unwrap_or_default();
+    let release = system_file("/etc/os-release");
     let os_image = release
         .lines()
         .find_map(|l| l.strip_prefix("PRETTY_NAME="))
@@ -152,9 +142,9 @@ fn info(container_runtime_version: String) -> NodeSystemInfo {
         architecture: architecture().to_owned(),
         boot_id: boot_id(),
         container_runtime_version,
-        kernel_version: line("/proc/sys/kernel/osrelease"),
+        kernel_version: system_file("/proc/sys/kernel/osrelease"),
         kubelet_version: version,
-        machine_id: line("/etc/machine-id"),
+        machine_id: system_file("/etc/machine-id"),
         operating_system: "linux".to_owned(),
         os_image,
         ..Default::default()

@@ -1,10 +1,11 @@
-//! Sockets, threads and disk waits of a process.
+//! Sockets, threads and disk waits of a process, and the identity of its machine.
 //!
 //! They come from the operating system, unless a [`Simulator`] is installed. Masters, agents' sessions
 //! and the client library get them here, so that the simulator runs the code that users run. Clocks and
 //! random numbers need no such seam: the simulator replaces them below the standard library.
 
 mod grpc;
+mod identity;
 mod listener;
 mod stream;
 mod thread;
@@ -18,6 +19,7 @@ use futures::future::BoxFuture;
 use tokio::runtime::Handle;
 
 pub use grpc::Dial;
+pub use identity::{boot_id, file_id, system_file};
 pub use listener::{Accept, Bound, Listener};
 pub use stream::{Io, Stream};
 pub use thread::{
@@ -45,6 +47,8 @@ pub trait Simulator: Send + Sync {
     /// # Errors
     /// If the disk fails.
     fn sync(&self, directory: &Path) -> io::Result<()>;
+
+    fn boot_id(&self) -> String;
 }
 
 /// Replaces the operating system for the rest of this process. Only the first call has an effect.
