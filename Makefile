@@ -30,7 +30,7 @@ demo: deps ## Three masters, two nodes, a web application; kills the leader, the
 
 test: deps ## All tests; those of real processes last
 	$(MAKE) --no-print-directory -j2 test-binaries clients
-	$(MAKE) --no-print-directory unit e2e
+	$(MAKE) --no-print-directory unit simulate e2e
 
 # One call, so that cargo can keep all cores busy.
 test-binaries:
@@ -88,8 +88,8 @@ fuzz: ## Fuzzes the parsers of untrusted input for ten minutes
 
 simulate: ## Simulates clusters under faults on all cores, for a minute; SIMULATE="--seconds 600" for its options
 	@deploy/install-deps.sh --build
-	$(CARGO) build --workspace --bin quorate-simulator
-	$(BIN)/quorate-simulator campaign $(SIMULATE)
+	$(CARGO) build --workspace --bin quorate-simulator $(if $(RELEASE),--release)
+	$(CARGO_TARGET_DIR)/$(if $(RELEASE),release,debug)/quorate-simulator campaign $(SIMULATE)
 
 # Fixed seeds, so that a build is comparable with the one before, and a fresh one, which is
 # printed. About ten minutes; each run leaves its folder in $(CHAOS_OUT).
@@ -156,9 +156,10 @@ fix: ## Formats, and applies what clippy can fix by itself
 	cargo fmt --all
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
-# Benchmarks measure the release profile, without fault injection.
+# Benchmarks measure the release profile, without fault injection or the simulator's features.
 BENCH_CARGO := QUORATE_FAULT_INJECTION=0 $(CARGO)
-BENCH_BUILD := $(BENCH_CARGO) build --workspace --release --bin quorate --bin quorate-bench
+BENCH_PACKAGES := --workspace --exclude quorate-simulator
+BENCH_BUILD := $(BENCH_CARGO) build $(BENCH_PACKAGES) --release --bin quorate --bin quorate-bench
 BENCH_RUN := $(CARGO_TARGET_DIR)/release/quorate-bench
 
 bench: ## The store against etcd 3.5, three members each; BENCH=... for its options
@@ -176,7 +177,7 @@ bench-control-plane: ## Pod throughput, memory and failover against Kubernetes a
 	$(BENCH_RUN) control-plane --json $(CARGO_TARGET_DIR)/bench-control-plane.json $(CONTROL_PLANE)
 
 bench-scheduler: ## Pods decided about per second, by size of the cluster (about a minute)
-	$(BENCH_CARGO) bench --workspace --bench scheduler --bench binding -- --json $(CARGO_TARGET_DIR)/bench-scheduler.json
+	$(BENCH_CARGO) bench $(BENCH_PACKAGES) --bench scheduler --bench binding -- --json $(CARGO_TARGET_DIR)/bench-scheduler.json
 
 bench-scale: ## Three masters, many hollow nodes, 30 pods each; SCALE="--nodes 5000" for the largest step
 	$(BENCH_BUILD)

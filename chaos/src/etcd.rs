@@ -12,7 +12,7 @@ use quorate_proto::etcd::etcdserverpb::lease_client::LeaseClient;
 use quorate_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_proto::etcd::etcdserverpb::watch_client::WatchClient;
 use quorate_proto::etcd::mvccpb;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
@@ -43,7 +43,8 @@ pub enum CallOutcome<T> {
 /// write twice.
 #[derive(Clone, Debug)]
 pub struct Etcd {
-    channels: Vec<Channel>,
+    /// Shared by all clones.
+    channels: watch::Sender<Vec<Channel>>,
     current: usize,
     request_timeout: Duration,
 }
@@ -60,18 +61,31 @@ impl Etcd {
         first: usize,
         request_timeout: Duration,
     ) -> Result<Self> {
-        ensure!(!urls.is_empty(), "no etcd endpoint given");
-        let channels = urls.iter().map(|url| connect(url, tls)).collect::<Result<_>>()?;
+        let channels = watch::Sender::new(connect_all(urls, tls)?);
         Ok(Self { channels, current: first % urls.len(), request_timeout })
     }
 
+    /// Makes later requests of this client and its clones use new connections, for new certificates.
+    ///
+    /// # Errors
+    /// When a URL is malformed.
+    pub fn reconnect(&self, urls: &[String], tls: Option<&ClientTlsConfig>) -> Result<()> {
+        self.channels.send_replace(connect_all(urls, tls)?);
+        Ok(())
+    }
+
+    fn endpoints(&self) -> usize {
+        self.channels.borrow().len()
+    }
+
     fn channel(&self) -> Channel {
-        self.channels[self.current].clone()
+        let channels = self.channels.borrow();
+        channels[self.current % channels.len()].clone()
     }
 
     /// Turns to the next endpoint.
     pub fn move_on(&mut self) {
-        self.current = (self.current + 1) % self.channels.len();
+        self.current = (self.current + 1) % self.endpoints();
     }
 
     async fn ended<T>(
@@ -99,7 +113,7 @@ impl Etcd {
     /// the other endpoints in turn, as every client with several endpoints does.
     pub async fn put(&mut self, key: &str, value: &str) -> CallOutcome<i64> {
         let mut ended = self.put_once(key, value).await;
-        for _ in 1..self.channels.len() {
+        for _ in 1..self.endpoints() {
             if !matches!(ended, CallOutcome::Refused(_)) {
                 break;
             }
@@ -271,6 +285,11 @@ impl Etcd {
             timeout(HASH_TIMEOUT, maintenance.hash_kv(pb::HashKvRequest { revision })).await??;
         Ok(hash.into_inner())
     }
+}
+
+fn connect_all(urls: &[String], tls: Option<&ClientTlsConfig>) -> Result<Vec<Channel>> {
+    ensure!(!urls.is_empty(), "no etcd endpoint given");
+    urls.iter().map(|url| connect(url, tls)).collect()
 }
 
 fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Channel> {

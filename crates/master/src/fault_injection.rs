@@ -1,6 +1,16 @@
-//! Deliberate defects of the store. Compiled only with the cargo feature `fault-injection`.
+//! Deliberate defects of the store, and access to its options. Compiled only with the cargo feature
+//! `fault-injection`.
 
-use quorate_raftstore::Defect;
+use quorate_raftstore::{Defect, Options};
+
+use crate::MasterOptions;
+
+impl MasterOptions {
+    /// For options that have no flag, so that a short test can reach what is rare in production.
+    pub fn store_options(&mut self) -> &mut Options {
+        &mut self.store_options
+    }
+}
 
 /// A name that [`inject_defect`] does not know.
 #[derive(Debug, thiserror::Error)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use quorate_host::Bound;
 use quorate_pki::Gate;
-use quorate_store::MemberId;
+use quorate_store::{ClusterVersion, MemberId, NEWEST_VERSION};
 
 use crate::error::RaftStoreError;
 use crate::raft::timers::{DEFAULT_HEARTBEAT, Timers};
@@ -106,6 +106,8 @@ pub struct Options {
     /// Whether this start may bootstrap the cluster if no initial member has data. False for a
     /// master that is known to have run before.
     pub may_found: bool,
+    /// The version of a cluster that this member founds, unless a peer supports only an older one.
+    pub founding_version: ClusterVersion,
     /// TLS for peer connections, whose URLs must then use `https`. `None` means plaintext, which is
     /// for loopback only.
     pub tls: Option<Gate>,
@@ -143,6 +145,7 @@ impl Options {
             scrub_every: Duration::from_secs(3600),
             join: false,
             may_found: true,
+            founding_version: NEWEST_VERSION,
             tls: None,
         }
     }

@@ -101,11 +101,10 @@ fn work(args: &CampaignArgs, common: &Common, progress: &Mutex<Progress>, end: f
             progress.seeds.next().filter(|_| go_on)
         };
         let Some(seed) = next else { break };
-        let mut report = run_child(seed, None, common)?;
-        if args.twice && run_child(seed, None, common)?.trace_hash != report.trace_hash {
-            let invariant = "a seed repeats its run".to_owned();
-            report.violations.push(Violation { invariant, details: Vec::new() });
-        }
+        let report = match args.twice {
+            true => run_twice(seed, common)?,
+            false => run_child(arguments(seed, None, common), seed, common)?,
+        };
         let violated: Vec<&str> = report.violations.iter().map(|it| &*it.invariant).collect();
         let verdict = match violated.is_empty() {
             true => "ok".to_owned(),
@@ -116,6 +115,9 @@ fn work(args: &CampaignArgs, common: &Common, progress: &Mutex<Progress>, end: f
             report.faults.len(),
             report.trace_hash
         );
+        for detail in report.violations.iter().filter_map(|violation| violation.details.first()) {
+            println!("    {detail:.400}");
+        }
         let mut progress = progress.lock();
         progress.runs += 1;
         progress.faults += report.faults.len();
@@ -125,6 +127,24 @@ fn work(args: &CampaignArgs, common: &Common, progress: &Mutex<Progress>, end: f
         }
     }
     Ok(())
+}
+
+/// The first run's report, with a violation if the second one differs.
+fn run_twice(seed: u64, common: &Common) -> Result<Report> {
+    let run = || -> Result<(Report, String)> {
+        let trace = tempfile::NamedTempFile::new_in(&common.scratch)?;
+        let mut arguments = arguments(seed, None, common);
+        arguments.push(format!("--trace={}", trace.path().display()));
+        Ok((run_child(arguments, seed, common)?, std::fs::read_to_string(&trace)?))
+    };
+    let ((mut report, first), (repeated, second)) = (run()?, run()?);
+    if repeated.trace_hash != report.trace_hash {
+        let differences = first.lines().zip(second.lines()).filter(|(one, other)| one != other);
+        let details = differences.take(1).map(|(one, other)| format!("{one:.200} or {other:.200}"));
+        let invariant = "a seed repeats its run".to_owned();
+        report.violations.push(Violation { invariant, details: details.collect() });
+    }
+    Ok(report)
 }
 
 /// Keeps this thread and its children on one CPU. A run's threads take turns, which is slow across CPUs.
@@ -152,7 +172,7 @@ fn explain(mut failure: Report, max_runs: usize, common: &Common) -> Result<()> 
         while end > 0 && runs < max_runs {
             let start = end.saturating_sub(size);
             let fewer = [&faults[..start], &faults[end..]].concat();
-            let report = run_child(seed, Some(&fewer), common)?;
+            let report = run_child(arguments(seed, Some(&fewer), common), seed, common)?;
             if report.violations.iter().any(|it| Some(&it.invariant) == invariant.as_ref()) {
                 (faults, failure) = (fewer, report);
             }
@@ -179,9 +199,9 @@ fn arguments(seed: u64, only: Option<&[usize]>, common: &Common) -> Vec<String> 
     arguments
 }
 
-fn run_child(seed: u64, only: Option<&[usize]>, common: &Common) -> Result<Report> {
+fn run_child(arguments: Vec<String>, seed: u64, common: &Common) -> Result<Report> {
     let output = Command::new(std::env::current_exe()?)
-        .args(arguments(seed, only, common))
+        .args(arguments)
         .args(["--json", "--timeout", &common.timeout.to_string(), "--scratch"])
         .arg(&common.scratch)
         .stdin(Stdio::null())

@@ -8,7 +8,7 @@ mod plan;
 mod run;
 mod world;
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context as _, Result, anyhow};
@@ -54,6 +54,9 @@ struct RunArgs {
     /// Print the processes' logs, such as `info` or `warn,quorate_raftstore=debug`
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
+    /// Write every packet and event to a file, to see where two runs differ
+    #[arg(long, value_name = "FILE")]
+    trace: Option<PathBuf>,
     /// Print the report as JSON
     #[arg(long)]
     json: bool,
@@ -76,7 +79,7 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_seed(RunArgs { seed, only, log, json, common }: RunArgs) -> Result<bool> {
+fn run_seed(RunArgs { seed, only, log, trace, json, common }: RunArgs) -> Result<bool> {
     // A task that never yields would stop the simulated clock.
     nix::unistd::alarm::set(common.timeout.max(1));
     if let Some(defect) = &common.defect {
@@ -85,21 +88,27 @@ fn run_seed(RunArgs { seed, only, log, json, common }: RunArgs) -> Result<bool> 
     let scratch = tempfile::tempdir_in(&common.scratch).context("--scratch")?;
     let mut plan = Plan::new(seed);
     if let Some(numbers) = &only {
-        plan.keep_only(numbers);
+        plan.keep_only(numbers).context("--only")?;
     }
-    let Plan { masters, nodes, founding, clients, physics, .. } = plan;
+    if let Some(path) = trace {
+        world::trace::copy_to(std::fs::File::create(path).context("--trace")?);
+    }
+    let Plan { masters, nodes, founding, store, clients, physics, .. } = plan;
     mad_turmoil::rand::set_rng(mad_turmoil_rand::rngs::StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
-    let directory = scratch.path().to_owned();
+    // Paths occur in messages, so they must be the same in each run.
+    std::env::set_current_dir(scratch.path())?;
+    let directory = Path::new("/proc/self/cwd");
     // A new thread takes the keys of its hash maps from the seeded generator.
     let world = std::thread::Builder::new()
         .stack_size(STACK_BYTES)
-        .spawn(move || run::run(seed, plan, &directory, log.as_deref()))?;
+        .spawn(move || run::run(seed, plan, directory, log.as_deref()))?;
     let report = world.join().map_err(|_| anyhow!("the simulator panicked"))??;
     if json {
         println!("{}", serde_json::to_string(&report)?);
     } else {
-        println!("{masters} masters ({founding:?}), {nodes} nodes, {clients} clients, {physics:?}");
+        println!("{masters} masters ({founding:?}), {nodes} nodes, {clients} clients");
+        println!("{physics:?}, {store:?}");
         print_report(&report);
     }
     Ok(report.violations.is_empty())

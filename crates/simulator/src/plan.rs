@@ -1,5 +1,6 @@
 //! The plan of a run: everything that a seed decides before the world starts.
 
+use anyhow::{Result, bail};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
@@ -7,7 +8,7 @@ use rand::{Rng as _, SeedableRng as _};
 use crate::world::{Direction, DiskFault, LinkFault, Physics, Stop, Threads};
 
 /// The length of the safety phase.
-const SAFETY_PHASE_MS: u64 = 20_000;
+pub const SAFETY_PHASE_MS: u64 = 20_000;
 /// After this long without a fault, no earlier one can still cause an election.
 pub const CALM_MS: u64 = 3_000;
 
@@ -27,7 +28,12 @@ pub enum Action {
     /// Adds a new master, then removes the victim.
     Replace,
     RotateKey,
+    RotateCa,
     Backup,
+    /// Changes a namespace, and restores it from a snapshot.
+    Restore,
+    /// Raises the cluster version. Rotations and restores need that, and begin with it.
+    Finalize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -91,11 +97,21 @@ pub enum Founding {
     Init,
 }
 
+/// What makes a short run reach code that is rare in production.
+#[derive(Clone, Copy, Debug)]
+pub struct StoreSettings {
+    /// The log entries between two snapshots, if not the default.
+    pub snapshot_every: Option<u64>,
+    /// The cluster version at the start, if not the newest.
+    pub older_version: Option<u32>,
+}
+
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub masters: usize,
     pub nodes: usize,
     pub founding: Founding,
+    pub store: StoreSettings,
     pub clients: u32,
     /// A client's pause between two requests.
     pub pause_ms: u64,
@@ -110,6 +126,10 @@ impl Plan {
             masters: pick(random, [3, 3, 3, 5]),
             nodes: pick(random, [1, 2, 3]),
             founding: pick(random, [Founding::List, Founding::Init]),
+            store: StoreSettings {
+                snapshot_every: pick(random, [None, None, Some(60), Some(300)]),
+                older_version: pick(random, [None, None, Some(1), Some(2)]),
+            },
             clients: pick(random, [3, 3, 6]),
             pause_ms: pick(random, [30, 100, 100]),
             physics: Physics {
@@ -122,10 +142,18 @@ impl Plan {
     }
 
     /// Drops all faults but these. The others keep their times.
-    pub fn keep_only(&mut self, numbers: &[usize]) {
+    ///
+    /// # Errors
+    /// If the plan has no fault with one of the numbers.
+    pub fn keep_only(&mut self, numbers: &[usize]) -> Result<()> {
+        let count = self.faults().count();
+        if let Some(number) = numbers.iter().find(|number| **number >= count) {
+            bail!("this seed has no fault {number}; its faults are 0 to {}", count - 1);
+        }
         for step in &mut self.steps {
             step.faults.retain(|fault| numbers.contains(&fault.number));
         }
+        Ok(())
     }
 
     pub fn faults(&self) -> impl Iterator<Item = &Fault> {
@@ -139,8 +167,17 @@ fn pick<T: Copy, const N: usize>(random: &mut StdRng, choices: [T; N]) -> T {
 
 fn steps(random: &mut StdRng) -> Vec<Step> {
     // The faults in one step, the longest fault and the longest rest.
-    let (overlap, max_hold_ms, max_rest_ms) =
-        pick(random, [(1, 3_000, 0), (2, 2_500, 1_500), (3, 600, 600), (4, 1_200, 300)]);
+    let (overlap, max_hold_ms, max_rest_ms) = pick(
+        random,
+        [
+            (1, 3_000, 0),
+            (2, 2_500, 1_500),
+            (3, 600, 600),
+            (4, 1_200, 300),
+            (5, 400, 200),
+            (8, 300, 300),
+        ],
+    );
     // A run with few kinds of fault combines them in more ways than one with all.
     let share = pick(random, [0.2, 0.5, 1.0]);
     let mut kinds: Vec<Kind> =
@@ -196,7 +233,10 @@ fn kinds(random: &mut StdRng) -> Vec<Kind> {
         Kind::Operator(Action::TransferLeadership),
         Kind::Operator(Action::Replace),
         Kind::Operator(Action::RotateKey),
+        Kind::Operator(Action::RotateCa),
         Kind::Operator(Action::Backup),
+        Kind::Operator(Action::Restore),
+        Kind::Operator(Action::Finalize),
     ]
 }
 
@@ -206,7 +246,7 @@ fn victim(random: &mut StdRng, kind: Kind) -> Victim {
         Kind::Stop(_) | Kind::Freeze(Threads::All) => {
             pick(random, [Leader, Leader, Leader, Follower, Follower, AllMasters, Node])
         }
-        Kind::Link(_, _, Peers::Everybody | Peers::Masters) => {
+        Kind::Link(_, _, Peers::Everybody | Peers::Masters) | Kind::Clock { .. } => {
             pick(random, [Leader, Leader, Follower, Follower, Node])
         }
         _ => pick(random, [Leader, Follower]),

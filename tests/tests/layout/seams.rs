@@ -46,7 +46,6 @@ const BANNED: &[&str] = &[
 /// Files that the simulator does not run, or whose thread it replaces. Prefer a seam to a new entry.
 const EXEMPT: &[&str] = &[
     "api/src/middleware/audit/sink.rs",
-    "client/src/admin/restore.rs",
     "client/src/testing.rs",
     "master/src/raft_thread.rs",
     "operations/src/backup/download.rs",

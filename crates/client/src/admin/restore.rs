@@ -1,12 +1,11 @@
 //! Restore in place: uploads a snapshot file to the leader.
 
+use std::fs::File;
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
-use bytes::BytesMut;
 use quorate_proto::v1;
 use quorate_proto::v1::restore_client::RestoreClient;
-use tokio::fs::File;
-use tokio::io::AsyncReadExt as _;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
@@ -14,7 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::transport::call::{RetryPolicy, call};
 use crate::{Client, ClientError};
 
-const CHUNK_BYTES: usize = 256 << 10;
+const CHUNK_BYTES: u64 = 256 << 10;
 
 impl Client {
     /// Rolls the cluster back to the snapshot in `file`, or with `dry_run` reports what that would
@@ -70,28 +69,28 @@ impl Client {
 
 fn chunks(path: PathBuf, dry_run: bool) -> ReceiverStream<v1::RestoreChunk> {
     let (sender, receiver) = mpsc::channel(2);
-    // Task "snapshot upload": ends with the file or the call. After a failure the master finds the
-    // file incomplete.
-    tokio::spawn(async move {
-        if let Err(error) = send_file(&path, dry_run, sender).await {
+    // Ends with the file or the call. After a failure the master finds the file incomplete.
+    quorate_host::spawn_blocking(move || {
+        if let Err(error) = send_file(&path, dry_run, &sender) {
             tracing::error!(path = %path.display(), %error, "failed to read the snapshot file");
         }
     });
     ReceiverStream::new(receiver)
 }
 
-async fn send_file(
+fn send_file(
     path: &Path,
     dry_run: bool,
-    sender: mpsc::Sender<v1::RestoreChunk>,
+    sender: &mpsc::Sender<v1::RestoreChunk>,
 ) -> std::io::Result<()> {
-    let mut file = File::open(path).await?;
+    let file = File::open(path)?;
     loop {
-        let mut data = BytesMut::with_capacity(CHUNK_BYTES);
-        if file.read_buf(&mut data).await? == 0 {
+        let mut data = Vec::new();
+        if (&file).take(CHUNK_BYTES).read_to_end(&mut data)? == 0 {
             return Ok(());
         }
-        if sender.send(v1::RestoreChunk { dry_run, data: data.freeze() }).await.is_err() {
+        let chunk = v1::RestoreChunk { dry_run, data: data.into() };
+        if quorate_host::blocking_send(sender, chunk).is_err() {
             return Ok(());
         }
     }

@@ -17,8 +17,8 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver as _;
 use quorate_proto::peer as pb;
 use quorate_store::{
-    ClusterVersion, Command, CommandKind, MemberId, NEWEST_VERSION, NewMember, RegisterRequest,
-    Store as _, StoreError,
+    ClusterVersion, Command, CommandKind, MemberId, NewMember, RegisterRequest, Store as _,
+    StoreError,
 };
 use tokio::time::Instant;
 
@@ -163,15 +163,20 @@ fn own_id(name: &str, own_url: &str, mut replies: Vec<pb::StateReply>) -> Option
 }
 
 /// Background task for a master with an empty directory. Lets it join Raft once that is safe, and
-/// bootstraps the cluster if none exists and this is the first initial member.
-pub(crate) async fn admit(store: Arc<RaftStore>, nodes: BTreeMap<MemberId, MemberNode>) {
+/// bootstraps the cluster if none exists and this is the first initial member. Its version is then
+/// at most `newest`.
+pub(crate) async fn admit(
+    store: Arc<RaftStore>,
+    nodes: BTreeMap<MemberId, MemberNode>,
+    newest: ClusterVersion,
+) {
     let begin = Instant::now();
     let first = nodes.first_key_value().is_some_and(|(id, _)| *id == store.id);
     let name = nodes.get(&store.id).map(|info| info.name.clone()).unwrap_or_default();
     let mut told = false;
     loop {
         let replies = query_states(&store.peers, store.id, &nodes).await;
-        let version = replies.iter().map(newest_version).fold(NEWEST_VERSION, ClusterVersion::min);
+        let version = replies.iter().map(newest_version).fold(newest, ClusterVersion::min);
         let answers: Vec<_> = replies.into_iter().map(PeerState::new).collect();
         let late = begin.elapsed() >= BOOTSTRAP_WAIT;
         match judge(store.id, nodes.len(), store.joins, &answers) {

@@ -86,7 +86,7 @@ impl RaftStore {
         store.spawn_tasks(&options, reader);
         if pristine {
             let nodes = nodes_around(store.id, &options);
-            store.spawn_while_running(admit(Arc::clone(&store), nodes));
+            store.spawn_while_running(admit(Arc::clone(&store), nodes, options.founding_version));
         }
         store.spawn_shutdown(cancel);
         Ok(store)

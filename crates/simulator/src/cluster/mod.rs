@@ -13,14 +13,16 @@ use quorate_chaos::etcd::Etcd;
 use quorate_client::{Client, ClientOptions};
 use quorate_encryption::{KEY_FILE, Keys};
 use quorate_objects::net::Ipv4Net;
-use quorate_pki::{CertificateAuthority, Profile, Tls};
+use quorate_pki::{CertificateAuthority, LiveTls, Profile, Tls};
 
-use crate::plan::{Founding, Plan};
+use crate::plan::{Founding, Plan, StoreSettings};
 use crate::world::Machine;
 use programs::{Bootstrap, client_url};
 
 /// Machines that can replace a master.
 const SPARES: usize = 2;
+/// The name of the clients' certificate.
+const ADMIN: &str = "admin";
 /// The masters' default.
 const SERVICE_CIDR: &str = "10.208.0.0/16";
 /// Timeouts of a client's request, and of one attempt; those of the chaos harness.
@@ -34,16 +36,26 @@ pub fn machine_names(plan: &Plan) -> Vec<String> {
     masters.chain(nodes).chain(["clients".to_owned()]).collect()
 }
 
+/// The name of the Node of a hollow agent, which numbers its nodes.
+fn node_name(machine: &Machine) -> String {
+    format!("{}-0", machine.name)
+}
+
 pub struct Cluster {
     pub machines: Vec<Arc<Machine>>,
     /// Every machine that is a master, was one, or may become one.
     pub master_machines: Vec<Arc<Machine>>,
     pub nodes: Vec<Arc<Machine>>,
+    /// The machine of the clients and the operator.
+    pub workstation: Arc<Machine>,
     /// The masters that run, as far as no fault stops them.
     masters: RefCell<Vec<Arc<Machine>>>,
     spares: RefCell<Vec<Arc<Machine>>>,
-    authority: CertificateAuthority,
-    admin: Tls,
+    store: StoreSettings,
+    authority: RefCell<CertificateAuthority>,
+    admin: LiveTls,
+    /// The etcd clients, which do not follow the files of `admin`.
+    etcd_clients: RefCell<Vec<Etcd>>,
     /// The operator's copy of the encryption keys, which new masters get.
     keys: RefCell<String>,
 }
@@ -54,13 +66,19 @@ impl Cluster {
         let (master_machines, others) = machines.split_at(plan.masters + SPARES);
         let (initial, spares) = master_machines.split_at(plan.masters);
         let authority = CertificateAuthority::new()?;
+        let workstation = Arc::clone(&others[plan.nodes]);
+        quorate_pki::save_bundle(&workstation.directory(), authority.bundle())?;
+        authority.issue(&Profile::admin())?.save(&workstation.directory(), ADMIN)?;
         let cluster = Self {
             master_machines: master_machines.to_vec(),
             nodes: others[..plan.nodes].to_vec(),
             masters: RefCell::default(),
             spares: RefCell::new(spares.iter().rev().cloned().collect()),
-            admin: authority.issue(&Profile::admin())?,
-            authority,
+            store: plan.store,
+            admin: LiveTls::load(&workstation.directory(), ADMIN)?,
+            authority: RefCell::new(authority),
+            etcd_clients: RefCell::default(),
+            workstation,
             keys: RefCell::new(Keys::generate()?),
             machines: machines.clone(),
         };
@@ -78,7 +96,7 @@ impl Cluster {
             }
         }
         for node in &cluster.nodes {
-            cluster.write_certificates(node, "node", &Profile::hollow_nodes(&node.name))?;
+            cluster.write_certificates(node, "node", &Profile::node(&node_name(node)))?;
             node.install(programs::agent(node, initial));
         }
         Ok(cluster)
@@ -86,11 +104,6 @@ impl Cluster {
 
     pub fn masters(&self) -> Vec<Arc<Machine>> {
         self.masters.borrow().clone()
-    }
-
-    /// The address of the clients' machine.
-    pub fn clients_address(&self) -> Option<IpAddr> {
-        self.machines.last().map(|machine| machine.address)
     }
 
     /// A client of all masters, present and future, that begins with the `first`-th.
@@ -106,13 +119,25 @@ impl Cluster {
 
     /// Like [`Self::client`], for the etcd API.
     pub fn etcd(&self, first: u32) -> Result<Etcd> {
-        Etcd::new(&self.urls(), Some(&self.admin.client()), first as usize, ATTEMPT_TIMEOUT)
+        let tls = self.admin.current().client();
+        let etcd = Etcd::new(&self.urls(), Some(&tls), first as usize, ATTEMPT_TIMEOUT)?;
+        self.etcd_clients.borrow_mut().push(etcd.clone());
+        Ok(etcd)
     }
 
     /// The name and the URL of each master, and the certificates to reach them with.
-    pub fn endpoints(&self) -> (Vec<(String, String)>, &Tls) {
+    pub fn endpoints(&self) -> (Vec<(String, String)>, Arc<Tls>) {
         let endpoint = |master: &Arc<Machine>| (master.name.clone(), client_url(master));
-        (self.masters().iter().map(endpoint).collect(), &self.admin)
+        (self.masters().iter().map(endpoint).collect(), self.admin.current())
+    }
+
+    /// Replaces the certificates of all clients.
+    fn set_admin(&self, tls: &Tls) -> Result<()> {
+        quorate_pki::save_bundle(&self.workstation.directory(), &tls.ca)?;
+        tls.save(&self.workstation.directory(), ADMIN)?;
+        self.admin.reload()?;
+        let (urls, tls) = (self.urls(), tls.client());
+        self.etcd_clients.borrow().iter().try_for_each(|etcd| etcd.reconnect(&urls, Some(&tls)))
     }
 
     fn urls(&self) -> Vec<String> {
@@ -123,7 +148,7 @@ impl Cluster {
         let options = ClientOptions {
             timeout: CALL_TIMEOUT,
             attempt_timeout: ATTEMPT_TIMEOUT,
-            tls: Some(self.admin.clone()),
+            live_tls: Some(self.admin.clone()),
             ..ClientOptions::default()
         };
         Ok(Client::new(urls, options)?)
@@ -139,9 +164,9 @@ impl Cluster {
         let profile = Profile::master(&[machine.address.to_string()], service.map(IpAddr::from));
         self.write_certificates(machine, "master", &profile)?;
         let pki = machine.directory().join(programs::PKI);
-        std::fs::write(pki.join("ca.key"), self.authority.key())?;
+        std::fs::write(pki.join("ca.key"), self.authority.borrow().key())?;
         std::fs::write(pki.join(KEY_FILE), &*self.keys.borrow())?;
-        machine.install(programs::master(machine, members, bootstrap)?);
+        machine.install(programs::master(machine, members, bootstrap, self.store)?);
         self.masters.borrow_mut().push(Arc::clone(machine));
         Ok(())
     }
@@ -149,8 +174,9 @@ impl Cluster {
     fn write_certificates(&self, machine: &Machine, name: &str, profile: &Profile) -> Result<()> {
         let pki = machine.directory().join(programs::PKI);
         std::fs::create_dir_all(&pki)?;
-        quorate_pki::save_bundle(&pki, self.authority.bundle())?;
-        let saved = self.authority.issue(profile)?.save(&pki, name);
+        let authority = self.authority.borrow();
+        quorate_pki::save_bundle(&pki, authority.bundle())?;
+        let saved = authority.issue(profile)?.save(&pki, name);
         saved.with_context(|| format!("failed to install {}", machine.name))
     }
 }

@@ -4,6 +4,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
@@ -11,6 +12,7 @@ use quorate_agent::AgentOptions;
 use quorate_master::{Installation, Listeners, MasterArgs, MasterOptions, RaftThread};
 use quorate_pki::LiveTls;
 
+use crate::plan::StoreSettings;
 use crate::world::{Launch, Machine, Program, listen};
 
 /// The directory of the certificates and keys, which are not on the data disk.
@@ -19,6 +21,7 @@ const CLUSTER_ID: &str = "simulated";
 const CLIENT_PORT: u16 = 7001;
 const PEER_PORT: u16 = 7101;
 const FOUNDING_PERMIT: &str = "founding-permit";
+const SCRUB_INTERVAL: Duration = Duration::from_secs(7);
 const NODE_CPU_MILLIS: i64 = 2_000;
 const NODE_MEMORY_BYTES: i64 = 4 << 30;
 
@@ -48,6 +51,7 @@ pub(super) fn master(
     machine: &Machine,
     members: &[Arc<Machine>],
     bootstrap: Bootstrap,
+    store: StoreSettings,
 ) -> io::Result<Program> {
     let entry = |it: &Arc<Machine>| format!("{}={},{}", it.name, client_url(it), peer_url(it));
     let members: Vec<String> = members.iter().map(entry).collect();
@@ -68,10 +72,15 @@ pub(super) fn master(
             std::fs::write(data.join(FOUNDING_PERMIT), "")?;
         }
     }
-    Ok(Arc::new(move |launch| Box::pin(run_master(flags.clone(), bootstrap, launch))))
+    Ok(Arc::new(move |launch| Box::pin(run_master(flags.clone(), bootstrap, store, launch))))
 }
 
-async fn run_master(mut flags: Vec<String>, bootstrap: Bootstrap, launch: Launch) -> Result<()> {
+async fn run_master(
+    mut flags: Vec<String>,
+    bootstrap: Bootstrap,
+    store: StoreSettings,
+    launch: Launch,
+) -> Result<()> {
     let data = launch.directory.join(if launch.empty_disk { "mount-point" } else { "data" });
     flags.push(format!("--data-dir={}", data.display()));
     flags.push(format!("--tls-dir={}", launch.directory.join(PKI).display()));
@@ -80,7 +89,15 @@ async fn run_master(mut flags: Vec<String>, bootstrap: Bootstrap, launch: Launch
     let managed = bootstrap != Bootstrap::List;
     let installation = Installation { founding_permit: data.join(FOUNDING_PERMIT), managed };
     let raft = RaftThread::driven_by(launch.raft);
-    let options = MasterOptions::load(args, installation, raft, || {}).await?;
+    let mut options = MasterOptions::load(args, installation, raft, || {}).await?;
+    let unusual = options.store_options();
+    if let Some(entries) = store.snapshot_every {
+        (unusual.snapshot_every, unusual.log_keep) = (entries, entries / 4);
+    }
+    if let Some(version) = store.older_version {
+        unusual.founding_version = version;
+    }
+    unusual.scrub_every = SCRUB_INTERVAL;
     let listeners = Listeners { api: listen(api).await?, peer: listen(peer).await? };
     quorate_master::run(options, listeners, launch.terminate).await?;
     Ok(())

@@ -42,7 +42,7 @@ pub(super) async fn inject_all(
         cluster,
         observer,
         record: RefCell::new(record),
-        operator: RefCell::new(spawn_local(async { Ok(()) })),
+        operator: RefCell::new(idle()),
         disturbed_until: RefCell::new(Instant::now()),
     };
     sleep(Duration::from_secs(1)).await;
@@ -62,6 +62,10 @@ pub(super) async fn inject_all(
         }
     }
     injector.operator.into_inner()
+}
+
+fn idle() -> JoinHandle<Result<()>> {
+    spawn_local(async { Ok(()) })
 }
 
 impl Injector<'_> {
@@ -126,8 +130,12 @@ impl Injector<'_> {
                     self.record.borrow_mut().evidence.compactions.push(compaction);
                 }
                 let (cluster, victim) = (Rc::clone(self.cluster), Arc::clone(victim));
-                *self.operator.borrow_mut() =
-                    spawn_local(async move { operator::act(&cluster, action, &victim).await });
+                let (number, earlier) = (fault.number, self.operator.replace(idle()));
+                self.operator.replace(spawn_local(async move {
+                    // After a failure, the run is to report that one.
+                    earlier.await??;
+                    Box::pin(operator::act(&cluster, action, &victim, number)).await
+                }));
                 return None;
             }
         })
@@ -141,7 +149,7 @@ impl Injector<'_> {
             Peers::Everybody => others(&self.cluster.machines),
             Peers::Masters => others(&self.cluster.master_machines),
             Peers::OneMaster => choose(others(&self.cluster.masters()), choice / 4),
-            Peers::Clients => self.cluster.clients_address().into_iter().collect(),
+            Peers::Clients => vec![self.cluster.workstation.address],
         }
     }
 }

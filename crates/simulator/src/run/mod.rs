@@ -86,7 +86,11 @@ pub fn run(seed: u64, plan: Plan, directory: &Path, log: Option<&str>) -> Result
                 report.violations.push(Violation { invariant: name, details })
             }
             Outcome::Held => report.held.push((name, checked)),
-            Outcome::NotDecided(_) | Outcome::NotChecked => {}
+            Outcome::NotDecided(details) => {
+                let invariant = format!("{name} (undecided)");
+                report.violations.push(Violation { invariant, details });
+            }
+            Outcome::NotChecked => {}
         }
     }
     let simulated_seconds = world::elapsed().as_secs_f64();

@@ -35,19 +35,24 @@ pub(super) struct Disk {
     root: PathBuf,
     /// The number of the directory that holds the files.
     generation: u32,
+    power_losses: u32,
     /// The synced length of each write-ahead log file.
     durable: BTreeMap<OsString, u64>,
 }
 
 impl Disk {
     pub(super) fn new(root: PathBuf) -> io::Result<Self> {
-        let disk = Self { root, generation: 0, durable: BTreeMap::new() };
+        let disk = Self { root, generation: 0, power_losses: 0, durable: BTreeMap::new() };
         fs::create_dir_all(disk.directory())?;
         Ok(disk)
     }
 
     pub(super) fn directory(&self) -> PathBuf {
         self.root.join(self.generation.to_string())
+    }
+
+    pub(super) fn power_losses(&self) -> u32 {
+        self.power_losses
     }
 
     /// Continues on a copy of the files as they are now. Returns the old directory.
@@ -76,6 +81,7 @@ impl Disk {
 
     /// Keeps none, half or all of each file's unsynced bytes.
     pub(super) fn lose_unsynced(&mut self, random: &mut StdRng) -> io::Result<()> {
+        self.power_losses += 1;
         let (log, halves) = (self.directory().join(LOG), random.random_range(0..=2));
         for (name, length) in wal_lengths(&log)? {
             let durable = self.durable.get(&name).copied().unwrap_or(0).min(length);

@@ -59,8 +59,7 @@ impl Network {
                 SocketAddr::new(packet.src, segment.src_port),
                 SocketAddr::new(packet.dst, segment.dst_port),
             );
-            // Not the length: signatures come from a generator that cannot be seeded, and vary in size.
-            trace::mix((now, flow, segment.payload.is_empty()));
+            trace::mix((now, flow, segment.payload.len()));
             let delay = match fault(&self.machines, from.ip(), to.ip()) {
                 Some(LinkFault::Reject) => {
                     if !segment.flags.rst {

@@ -103,4 +103,9 @@ impl Simulator for System {
         let latency = self.random.lock().random_range(0..=self.physics.sync_ms);
         disk::sync(&Self::running().0, directory, Duration::from_millis(latency))
     }
+
+    fn boot_id(&self) -> String {
+        let machine = Self::running().0;
+        format!("{}-{}", machine.name, machine.disk().power_losses())
+    }
 }

@@ -1,11 +1,11 @@
 //! Simulated threads. Blocking code needs a stack of its own, so each is a real thread, but it runs
 //! only while the task that stands for it is being polled.
 
-use std::cell::OnceCell;
+use std::cell::RefCell;
 use std::pin::Pin;
+use std::sync::mpsc::{self, Sender};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::task::{Context, Poll, Waker};
-use std::thread::{self, JoinHandle};
 
 use tokio::runtime::Handle;
 
@@ -57,27 +57,46 @@ impl Drop for Exit {
 }
 
 thread_local! {
-    static TURN: OnceCell<Arc<Turn>> = const { OnceCell::new() };
+    static TURN: RefCell<Option<Arc<Turn>>> = const { RefCell::new(None) };
+}
+
+type Job = Box<dyn FnOnce() + Send>;
+
+/// Real threads that wait for a job. Most jobs are shorter than the creation of a thread.
+static IDLE: parking_lot::Mutex<Vec<Sender<Job>>> = parking_lot::Mutex::new(Vec::new());
+
+fn idle_thread() -> Sender<Job> {
+    let idle = IDLE.lock().pop();
+    idle.unwrap_or_else(|| {
+        let (sender, jobs) = mpsc::channel::<Job>();
+        std::thread::spawn(move || jobs.into_iter().for_each(|job| job()));
+        sender
+    })
 }
 
 /// A thread as a future. Each poll runs it until it blocks or exits; dropping it unwinds it.
 pub(super) struct Coroutine {
     turn: Arc<Turn>,
-    thread: Option<JoinHandle<()>>,
 }
 
 impl Coroutine {
-    pub(super) fn start(work: Box<dyn FnOnce() + Send>) -> Self {
-        let turn = Arc::new(Turn::default());
-        let (exit, runtime) = (Exit(Arc::clone(&turn)), Handle::current());
-        let thread = thread::spawn(move || {
+    pub(super) fn start(work: Job) -> Self {
+        let (turn, thread) = (Arc::new(Turn::default()), idle_thread());
+        let (exit, runtime, own) = (Exit(Arc::clone(&turn)), Handle::current(), thread.clone());
+        // Cannot fail: a thread that has unwound is never idle.
+        drop(thread.send(Box::new(move || {
+            // Declared first, so that all else is dropped during the thread's last turn.
             let exit = exit;
+            let runtime = runtime;
             // The simulated clock is that of the current runtime.
-            let _runtime = runtime.enter();
-            TURN.with(|turn| turn.get_or_init(|| Arc::clone(&exit.0)).wait_for_poll());
+            let _entered = runtime.enter();
+            let work = work;
+            TURN.set(Some(Arc::clone(&exit.0)));
+            exit.0.wait_for_poll();
             work();
-        });
-        Self { turn, thread: Some(thread) }
+            IDLE.lock().push(own);
+        })));
+        Self { turn }
     }
 }
 
@@ -95,17 +114,16 @@ impl Future for Coroutine {
 
 impl Drop for Coroutine {
     fn drop(&mut self) {
-        self.turn.set(State::Killed);
-        // The panic hook has recorded a panic, if there was one.
-        drop(self.thread.take().map(JoinHandle::join));
+        if !matches!(self.turn.wait_while(|_| false), State::Exited) {
+            self.turn.set(State::Killed);
+            self.turn.wait_while(|state| !matches!(state, State::Exited));
+        }
     }
 }
 
 /// Polls `future` on the calling [`Coroutine`], and lets the simulation run while it is pending.
 pub(super) fn block_on(mut future: Pin<&mut dyn Future<Output = ()>>) {
-    let Some(turn) = TURN.with(|turn| turn.get().cloned()) else {
-        panic!("a task blocked its runtime")
-    };
+    let Some(turn) = TURN.with_borrow(Clone::clone) else { panic!("a task blocked its runtime") };
     while future.as_mut().poll(&mut Context::from_waker(&turn.wait_for_poll())).is_pending() {
         turn.set(State::Paused);
     }

@@ -1,6 +1,9 @@
 //! The trace of a run: a timeline for people, and a hash that differs if two runs did.
 
+use std::fmt::Debug;
+use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
+use std::io::{LineWriter, Write as _};
 use std::sync::LazyLock;
 
 use parking_lot::Mutex;
@@ -11,13 +14,24 @@ use super::system;
 struct Trace {
     hasher: DefaultHasher,
     timeline: Vec<String>,
+    file: Option<LineWriter<File>>,
 }
 
 static TRACE: LazyLock<Mutex<Trace>> = LazyLock::new(Mutex::default);
 
+/// Also writes all that is hashed to `file`, so that two runs can be compared.
+pub fn copy_to(file: File) {
+    TRACE.lock().file = Some(LineWriter::new(file));
+}
+
 /// Adds to the hash only.
-pub fn mix(value: impl Hash) {
-    value.hash(&mut TRACE.lock().hasher);
+pub fn mix(value: impl Hash + Debug) {
+    let mut trace = TRACE.lock();
+    value.hash(&mut trace.hasher);
+    if let Some(Err(error)) = trace.file.as_mut().map(|file| writeln!(file, "{value:?}")) {
+        eprintln!("error: failed to write the trace: {error}");
+        trace.file = None;
+    }
 }
 
 /// Adds to the timeline and the hash.
