@@ -49,6 +49,7 @@ const LISTS: &[ListRule] = &[
     list("webhooks", "", "name", &["name"]),
     list("matchConditions", "webhooks", "name", &["name"]),
     list("variables", "spec", "name", &["name"]),
+    list("drivers", "spec", "name", &["name"]),
     list("podCIDRs", "", "", &[]),
     list("finalizers", "", "", &[]),
     list("ownerReferences", "", "uid", &["uid"]),

@@ -38,6 +38,8 @@ impl<'a> Comparison<'a> {
                 Some(field) => self.field(&format!("{path}.{name}"), field, property),
                 // These are in the envelope.
                 None if name == "apiVersion" || name == "kind" => {}
+                // Kubernetes 1.34 has no such status, and Quorate stores none.
+                None if path == "CSINode" && name == "status" => {}
                 None => drop(self.differences.insert(format!("{path}.{name} is missing"))),
             }
         }

@@ -102,7 +102,7 @@ impl Route {
                     "lastTransitionTime": "2026-01-01T00:00:00Z",
                 }],
                 "observedGeneration": 7, "phase": "Failed", "used": {"pods": "1"},
-                "lastScheduleTime": "2026-01-01T00:00:00Z",
+                "lastScheduleTime": "2026-01-01T00:00:00Z", "attached": true,
                 "loadBalancer": {"ingress": [{"ip": "192.0.2.1"}]},
             }}),
             "scale" => json!({"spec": {"replicas": 7}}),

@@ -54,3 +54,7 @@ PriorityClass: {value: 1}
 RuntimeClass: {handler: sample}
 Service: {spec: {ports: [{port: 80}]}}
 StorageClass: {provisioner: example.com/sample}
+CSIStorageCapacity: {storageClassName: sample}
+VolumeAttachment:
+  spec: {attacher: sample.example.com, nodeName: sample, source: {persistentVolumeName: sample}}
+VolumeAttributesClass: {driverName: sample.example.com, parameters: {iops: "500"}}

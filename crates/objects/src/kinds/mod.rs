@@ -34,6 +34,11 @@ kinds! {
     persistent_volume_claim => PERSISTENT_VOLUME_CLAIM,
     persistent_volume => PERSISTENT_VOLUME,
     storage_class => STORAGE_CLASS,
+    volume_attributes_class => VOLUME_ATTRIBUTES_CLASS,
+    volume_attachment => VOLUME_ATTACHMENT,
+    csi_driver => CSI_DRIVER,
+    csi_node => CSI_NODE,
+    csi_storage_capacity => CSI_STORAGE_CAPACITY,
     priority_class => PRIORITY_CLASS,
     runtime_class => RUNTIME_CLASS,
     endpoints => ENDPOINTS,
@@ -60,6 +65,8 @@ kinds! {
 
 pub use custom_resource_definition::CLEANUP_FINALIZER;
 
+#[cfg(test)]
+mod csi_test;
 #[cfg(test)]
 mod rules_test;
 

@@ -98,17 +98,22 @@ fn validate_ratcheted(class: &StorageClass, errors: &mut Errors) {
     {
         errors.invalid("provisioner", &class.provisioner, message);
     }
-    let parameters = || class.parameters.iter().flatten();
+    validate_parameters(class.parameters.as_ref(), errors);
+    for (key, message) in storage::parameter_errors(class) {
+        errors.push(FieldError::forbidden(format!("parameters[{key}]"), message));
+    }
+    validate_topologies(class, errors);
+}
+
+/// Checks the parameters that a class passes to its driver.
+pub(super) fn validate_parameters(all: Option<&BTreeMap<String, String>>, errors: &mut Errors) {
+    let parameters = || all.into_iter().flatten();
     errors.at_most("parameters", parameters().count(), MAX_PARAMETERS);
     let size = parameters().map(|(key, value)| key.len() + value.len()).sum();
     errors.max_bytes("parameters", size, MAX_PARAMETER_BYTES);
     if parameters().any(|(key, _)| key.is_empty()) {
         errors.invalid("parameters", "", "a key must not be empty");
     }
-    for (key, message) in storage::parameter_errors(class) {
-        errors.push(FieldError::forbidden(format!("parameters[{key}]"), message));
-    }
-    validate_topologies(class, errors);
 }
 
 fn validate_topologies(class: &StorageClass, errors: &mut Errors) {

@@ -145,6 +145,9 @@ impl Admitter<'_> {
                 warnings.add(&text);
             }
         }
+        if let Some(text) = super::no_effect::warning(object) {
+            warnings.add(&text);
+        }
         network::warn(self.cache, object, warnings);
     }
 

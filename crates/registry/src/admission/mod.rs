@@ -14,6 +14,7 @@ pub(crate) mod external_ips;
 pub(crate) mod locks;
 pub(crate) mod matching;
 mod network;
+mod no_effect;
 pub(crate) mod pod_security;
 pub(crate) mod policy;
 pub mod quota;

@@ -109,3 +109,12 @@ async fn rejects_ipv6_cluster_ip() {
     let error = registry.create(service, &by_client()).await.unwrap_err().to_string();
     assert!(error.contains("spec.clusterIPs[0]"), "{error}");
 }
+
+#[tokio::test]
+async fn objects_without_effect_get_a_warning() {
+    let (registry, _stop) = start().await;
+    for kind in ["CSIDriver", "CSINode"] {
+        let (_, warnings) = create(&registry, object("storage.k8s.io/v1", kind, json!({}))).await;
+        assert!(warnings.contains("has no effect"), "{kind}: {warnings}");
+    }
+}

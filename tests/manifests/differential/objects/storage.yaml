@@ -74,3 +74,30 @@
   allowVolumeExpansion: true
   mountOptions: [noatime]
   allowedTopologies: [{matchLabelExpressions: [{key: zone, values: [a]}]}]
+- apiVersion: storage.k8s.io/v1
+  kind: CSIDriver
+  metadata: {name: disks.example.com}
+  spec:
+    attachRequired: false
+    podInfoOnMount: true
+    fsGroupPolicy: File
+    volumeLifecycleModes: [Persistent, Ephemeral]
+    tokenRequests: [{audience: vault, expirationSeconds: 3600}]
+- apiVersion: storage.k8s.io/v1
+  kind: CSINode
+  metadata: {name: worker}
+  spec: {drivers: [{name: disks.example.com, nodeID: worker, topologyKeys: [zone]}]}
+- apiVersion: storage.k8s.io/v1
+  kind: CSIStorageCapacity
+  metadata: {name: zone-a, namespace: test}
+  storageClassName: slow
+  capacity: 10Gi
+- apiVersion: storage.k8s.io/v1
+  kind: VolumeAttachment
+  metadata: {name: disk}
+  spec: {attacher: disks.example.com, nodeName: worker, source: {persistentVolumeName: host}}
+- apiVersion: storage.k8s.io/v1
+  kind: VolumeAttributesClass
+  metadata: {name: gold}
+  driverName: disks.example.com
+  parameters: {iops: "500"}

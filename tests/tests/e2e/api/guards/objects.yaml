@@ -278,5 +278,24 @@ spec:
         type: object
         properties: {x0: {type: string, description: a, pattern: x0, enum: [x0]}}
 ---
+apiVersion: storage.k8s.io/v1
+kind: CSIDriver
+spec: {tokenRequests: [{audience: x0}], volumeLifecycleModes: [Persistent]}
+---
+apiVersion: storage.k8s.io/v1
+kind: CSINode
+spec: {drivers: [{name: x0, nodeID: a, topologyKeys: [x0]}]}
+---
+apiVersion: storage.k8s.io/v1
+kind: CSIStorageCapacity
+storageClassName: a
+nodeTopology: {matchLabels: {x0: a}}
+---
+apiVersion: storage.k8s.io/v1
+kind: VolumeAttachment
+spec: {attacher: a, nodeName: a, source: {persistentVolumeName: a}}
+---
+{apiVersion: storage.k8s.io/v1, kind: VolumeAttributesClass, driverName: a, parameters: {x0: a}}
+---
 # A custom resource; growth.rs has its CRD.
 {apiVersion: guards.example.com/v1, kind: Blob, spec: {nested: {}, list: [{x0: a}], numbers: [1024]}}

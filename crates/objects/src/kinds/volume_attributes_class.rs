@@ -1,0 +1,63 @@
+//! VolumeAttributesClass kind: validation and table columns.
+
+use jiff::Timestamp;
+use k8s_openapi::api::storage::v1::VolumeAttributesClass;
+
+use super::storage_class::validate_parameters;
+use crate::error::{Errors, FieldError};
+use crate::kind::{Column, Kind, Ops, Typed};
+use crate::validation::names;
+use crate::values::time;
+
+/// VolumeAttributesClass.
+pub static KIND: Kind = Kind {
+    group: "storage.k8s.io",
+    version: "v1",
+    kind: "VolumeAttributesClass",
+    plural: "volumeattributesclasses",
+    singular: "volumeattributesclass",
+    short_names: &["vac"],
+    categories: &[],
+    namespaced: false,
+    has_status: false,
+    selectable: &[],
+    columns: &[Column::new("NAME"), Column::new("DRIVERNAME"), Column::new("AGE")],
+    ops: Ops::of::<VolumeAttributesClass>(),
+};
+
+impl Typed for VolumeAttributesClass {
+    fn kind() -> &'static Kind {
+        &KIND
+    }
+
+    fn validate(&self, errors: &mut Errors) {
+        if self.driver_name.is_empty() {
+            errors.required("driverName", "");
+        } else if let Err(message) = names::label_key(&self.driver_name.to_ascii_lowercase()) {
+            errors.invalid("driverName", &self.driver_name, message);
+        }
+        if self.parameters.iter().flatten().next().is_none() {
+            errors.required("parameters", "must contain at least one key/value pair");
+        }
+        validate_parameters(self.parameters.as_ref(), errors);
+    }
+
+    fn validate_update(&self, old: &Self, errors: &mut Errors) {
+        for (field, changed) in [
+            ("driverName", self.driver_name != old.driver_name),
+            ("parameters", self.parameters != old.parameters),
+        ] {
+            if changed {
+                errors.push(FieldError::forbidden(field, "updates to this field are forbidden"));
+            }
+        }
+    }
+
+    fn cells(&self, now: Timestamp) -> Vec<String> {
+        vec![
+            self.metadata.name.clone().unwrap_or_default(),
+            self.driver_name.clone(),
+            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
+        ]
+    }
+}

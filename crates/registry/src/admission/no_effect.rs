@@ -1,0 +1,23 @@
+//! Warnings about objects that are stored, but that nothing in the cluster acts on.
+
+use quorate_objects::kinds;
+
+use crate::object::Object;
+
+/// The warning for an object that a client has written, if it has no effect.
+pub(super) fn warning(object: &Object) -> Option<String> {
+    let kind = object.kind;
+    let csi = [
+        &kinds::CSI_DRIVER,
+        &kinds::CSI_NODE,
+        &kinds::CSI_STORAGE_CAPACITY,
+        &kinds::VOLUME_ATTACHMENT,
+        &kinds::VOLUME_ATTRIBUTES_CLASS,
+    ];
+    let reason = if csi.contains(&kind) {
+        "Quorate does not call CSI drivers; use a StorageClass with a Docker volume driver"
+    } else {
+        return None;
+    };
+    Some(format!("this {kind} is stored but has no effect: {reason}"))
+}
