@@ -69,10 +69,10 @@ test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while
 	$(CARGO_BUILD)
 	$(SLOW_TESTS) masters::unnoticed:: chaos::ordinary_clients
 
-test-slow: clients ## The Ansible role, the chaos tests that take minutes, and the simulator's search for defects
+test-slow: clients ## The Ansible role, the Puppet module, the chaos tests that take minutes, and the simulator's search for defects
 	$(CARGO_BUILD)
-	$(SLOW_TESTS) the_ansible_role chaos::power_cuts chaos::service_flows chaos::daemons_that_die chaos::a_deaf_leader \
-	    chaos::fault_injection::
+	$(SLOW_TESTS) the_ansible_role the_puppet_module chaos::power_cuts chaos::service_flows chaos::daemons_that_die \
+	    chaos::a_deaf_leader chaos::fault_injection::
 	$(NEXTEST) --test simulator --run-ignored only --no-capture
 
 test-guards: deps ## Objects of every kind near their limits, and a flood of requests; GUARDS_SEED=... repeats a run

@@ -80,6 +80,11 @@ impl Lab {
         self.script(&["libraries", &program.to_string_lossy()]).await?.ok().map(drop)
     }
 
+    /// Lays the `usr` and `etc` of a directory over this system's, on a machine that has not booted yet.
+    pub async fn add_layer(&self, machine: &str, layer: &Path) -> Result<()> {
+        self.script(&["system", machine, &format!("{}:/", layer.display())]).await?.ok().map(drop)
+    }
+
     async fn each(&self, verb: &str, machines: &[&str]) -> Result<()> {
         let calls =
             machines.iter().map(|&name| async move { self.script(&[verb, name]).await?.ok() });

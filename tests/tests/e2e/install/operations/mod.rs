@@ -1,7 +1,9 @@
-//! Follows the manual, and runs the Ansible role, on machines with real systemd and Docker.
+//! Follows the manual, and runs the Ansible role and the Puppet module, on machines with real systemd
+//! and Docker.
 
 mod lab;
 mod manual;
+mod puppet;
 mod walk;
 
 use std::ffi::OsStr;
