@@ -1,6 +1,7 @@
 //! Garbage collector: deletes objects whose owners no longer exist, and processes the
 //! `foregroundDeletion` and `orphan` finalizers.
 
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -40,18 +41,36 @@ impl GarbageCollector {
     }
 
     /// Looks up the owner. An object with the same name but another UID does not count.
-    fn owner(&self, object: &Object, reference: &OwnerReference) -> Owner {
-        let Some(Key { kind, namespace, name }) = owner_key(object, reference) else {
-            return Owner::Alive;
-        };
+    fn find_owner(&self, object: &Object, reference: &OwnerReference) -> Option<Arc<Object>> {
+        let Key { kind, namespace, name } = owner_key(object, reference)?;
         let found = self.context.registry().cache().get(kind, &namespace, &name);
-        match found.filter(|owner| owner.uid() == reference.uid) {
-            None => Owner::Gone,
-            Some(owner) if is_deleting(&owner) && has_finalizer(&owner, FOREGROUND) => {
-                Owner::Waiting
-            }
-            Some(_) => Owner::Alive,
+        found.filter(|owner| owner.uid() == reference.uid)
+    }
+
+    fn owner(&self, object: &Object, reference: &OwnerReference) -> Owner {
+        match self.find_owner(object, reference) {
+            Some(owner) if is_waiting(&owner) => Owner::Waiting,
+            None if owner_key(object, reference).is_some() => Owner::Gone,
+            _ => Owner::Alive,
         }
+    }
+
+    /// The UIDs of the objects whose foreground deletion waits for `object`, directly or not.
+    fn waiting_for(&self, object: &Arc<Object>) -> HashSet<String> {
+        let mut found = HashSet::new();
+        let mut open = vec![Arc::clone(object)];
+        while let Some(next) = open.pop() {
+            let references = next.meta.owner_references.iter().flatten();
+            for reference in references.filter(|r| r.block_owner_deletion == Some(true)) {
+                if let Some(owner) = self.find_owner(&next, reference)
+                    && is_waiting(&owner)
+                    && found.insert(owner.uid().to_owned())
+                {
+                    open.push(owner);
+                }
+            }
+        }
+        found
     }
 
     fn dependents(&self, object: &Object) -> Vec<Arc<Object>> {
@@ -118,12 +137,14 @@ impl GarbageCollector {
             return Ok(Requeue::Done);
         }
         let place = Some(key_of(object));
+        // A dependent that waits for this object is in an ownership cycle, and must not block it.
+        let cycle = self.waiting_for(object);
         let blocks = |dependent: &Arc<Object>| {
             let references = dependent.meta.owner_references.iter().flatten();
             // A reference that does not resolve to this owner would block its deletion forever.
             let mut ours =
                 references.filter(|r| r.uid == object.uid() && owner_key(dependent, r) == place);
-            ours.any(|r| r.block_owner_deletion == Some(true))
+            !cycle.contains(dependent.uid()) && ours.any(|r| r.block_owner_deletion == Some(true))
         };
         let dependents = self.dependents(object);
         if dependents.iter().any(blocks) {
@@ -165,6 +186,11 @@ impl GarbageCollector {
 
 fn is_deleting(object: &Object) -> bool {
     object.meta.deletion_timestamp.is_some()
+}
+
+/// Whether the object is in foreground deletion.
+fn is_waiting(object: &Object) -> bool {
+    is_deleting(object) && has_finalizer(object, FOREGROUND)
 }
 
 fn has_finalizer(object: &Object, name: &str) -> bool {

@@ -1,5 +1,5 @@
-//! Tests of owner reference scope: a reference is valid within its namespace, or to a
-//! cluster-scoped owner.
+//! Tests of owner references: their scope (the same namespace, or a cluster-scoped owner), and
+//! cycles.
 #![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
@@ -62,4 +62,33 @@ async fn cluster_scoped_owner_spans_namespaces() {
     cluster.until("the role is gone", |c| c.get(&kinds::CLUSTER_ROLE, "owner").is_none()).await;
     let orphaned = stored_guest(&cluster).unwrap();
     assert_eq!(orphaned.meta.owner_references.iter().flatten().count(), 0);
+}
+
+/// Also with all members in foreground deletion before the garbage collector sees any of them.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn foreground_deletion_breaks_ownership_cycle() {
+    let kind = &kinds::CONFIG_MAP;
+    for (size, deleted) in [(1, 1), (3, 1), (3, 3)] {
+        let cluster = Cluster::new(0).await;
+        let mut ring = Vec::new();
+        for number in 0..size {
+            let meta = json!({"name": format!("ring-{number}"), "namespace": "default"});
+            let value = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta});
+            ring.push(cluster.create(value).await);
+        }
+        for (member, owner) in ring.iter().zip(ring.iter().cycle().skip(1)) {
+            let references = json!([{"apiVersion": "v1", "kind": "ConfigMap",
+                "name": owner.name(), "uid": owner.uid(), "blockOwnerDeletion": true}]);
+            let own = |value: &mut Value| value["metadata"]["ownerReferences"] = references.clone();
+            cluster.change(kind, member.name(), own).await;
+        }
+        for member in &ring[..deleted] {
+            let propagation = Propagation::Foreground;
+            let foreground = DeleteOptions { propagation, ..DeleteOptions::default() };
+            cluster.delete(kind, member.name(), foreground).await;
+        }
+        let _leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+        let gone = |c: &Cluster| ring.iter().all(|member| c.get(kind, member.name()).is_none());
+        cluster.until("the ring is gone", gone).await;
+    }
 }
