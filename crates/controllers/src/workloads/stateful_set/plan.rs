@@ -111,20 +111,21 @@ fn fill(state: &State<'_>, plan: &mut Plan) -> bool {
 }
 
 /// Plans the deletion of excess pods, highest ordinal first. Returns whether planning may continue.
+/// With `OrderedReady`, an unavailable pod is deleted only if no other pod is unavailable.
 fn shrink(state: &State<'_>, plan: &mut Plan) -> bool {
     let wanted = ordinals(state.set);
-    for (ordinal, object) in state.pods.iter().rev() {
-        if wanted.contains(ordinal) {
-            continue;
-        }
-        if !pod::is_deleting(object) {
-            plan.delete.push(Arc::clone(object));
-        }
-        if state.is_ordered() {
-            return false;
-        }
+    let excess = state.pods.iter().rev().filter(|(ordinal, _)| !wanted.contains(*ordinal));
+    let mut excess = excess.map(|(_, object)| object);
+    if !state.is_ordered() {
+        plan.delete.extend(excess.filter(|object| !pod::is_deleting(object)).cloned());
+        return true;
     }
-    true
+    let Some(highest) = excess.next() else { return true };
+    let safe = state.is_available(highest) || excess.all(|object| state.is_available(object));
+    if safe && !pod::is_deleting(highest) {
+        plan.delete.push(Arc::clone(highest));
+    }
+    false
 }
 
 /// Plans the deletion of outdated pods, highest ordinal first. An available pod is deleted only

@@ -59,6 +59,19 @@ fn ordered_ready_scales_one_at_a_time() {
 }
 
 #[test]
+fn ordered_scale_down_halts_while_members_are_unready() {
+    let set = set(|spec| spec["replicas"] = json!(1));
+    let deleted = |states: [&str; 3]| {
+        let pods = (0..).zip(states).map(|(n, state)| (n, "new", state));
+        planned(&set, &pods.collect::<Vec<_>>()).1
+    };
+    assert_eq!(deleted(["ready", "unready", "unready"]), [""; 0]);
+    assert_eq!(deleted(["unready", "ready", "ready"]), [""; 0]);
+    assert_eq!(deleted(["ready", "ready", "unready"]), ["db-2"], "it is the only unready one");
+    assert_eq!(deleted(["ready", "unready", "ready"]), ["db-2"]);
+}
+
+#[test]
 fn terminating_or_failed_pod_holds_its_name() {
     let set = set(|_| {});
     assert_eq!(planned(&set, &[(0, "new", "going")]), (vec![], vec![]), "never two db-0");
