@@ -41,7 +41,7 @@ fn huge_requests_do_not_overflow() {
         |name: &str| json!({"name": name, "resources": {"requests": {"memory": "5Ei"}}});
     let value = json!({"metadata": {"name": "p", "uid": "p"},
         "spec": {"containers": [container("a"), container("b")]},
-        "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+        "status": {"phase": "Running"}});
     let object: Arc<Pod> = Arc::new(serde_json::from_value(value).unwrap());
     let used = Usage { memory_bytes: u64::MAX, ..Usage::default() };
     let usage = PodUsage {
@@ -52,8 +52,36 @@ fn huge_requests_do_not_overflow() {
     let metric: MetricSpec = serde_json::from_value(json!({"type": "Resource", "resource":
         {"name": "memory", "target": {"type": "Utilization", "averageUtilization": 50}}}))
     .unwrap();
+    let usage = Measurement { usage, since_ms: 0 };
     let pods = [(Arc::clone(&object), Some(usage.clone())), (object, Some(usage))];
-    assert_eq!(one(&metric, 2, &pods, Tolerance::of(None)).unwrap().average, i64::MAX / 2);
+    let proposal = one(&metric, 2, &pods, Tolerance::of(None), Timestamp::UNIX_EPOCH).unwrap();
+    assert_eq!(proposal.average, i64::MAX / 2);
+}
+
+#[test]
+fn cpu_from_before_readiness_is_ignored() {
+    let at = |second: i64| Timestamp::from_second(second).unwrap();
+    // The replicas proposed for one busy pod that started at second 0. `None` if it is ignored.
+    let proposed = |resource: &str, ready: &str, changed: i64, since: i64| {
+        let value = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c"}]},
+            "status": {"phase": "Running", "startTime": Time(at(0)), "conditions": [
+                {"type": "Ready", "status": ready, "lastTransitionTime": Time(at(changed))}]}});
+        let object: Arc<Pod> = Arc::new(serde_json::from_value(value).unwrap());
+        let used = Usage { cpu_nanocores: 3_000_000_000, memory_bytes: 3 };
+        let usage = PodUsage { containers: vec![("c".to_owned(), used)], ..PodUsage::default() };
+        let pods = [(object, Some(Measurement { usage, since_ms: since * 1000 }))];
+        let metric: MetricSpec = serde_json::from_value(json!({"type": "Resource", "resource":
+            {"name": resource, "target": {"type": "AverageValue", "averageValue": "1"}}}))
+        .unwrap();
+        let proposal = one(&metric, 1, &pods, Tolerance::of(None), at(since + 10));
+        proposal.ok().map(|proposal| proposal.replicas)
+    };
+    assert_eq!(proposed("cpu", "False", 0, 5), None, "it is starting");
+    assert_eq!(proposed("cpu", "True", 20, 15), None, "the window began before it was ready");
+    assert_eq!(proposed("cpu", "True", 20, 25), Some(3));
+    assert_eq!(proposed("cpu", "False", 0, 600), None, "it has never been ready");
+    assert_eq!(proposed("cpu", "False", 590, 600), Some(3), "load has made it unready");
+    assert_eq!(proposed("memory", "False", 0, 5), Some(3));
 }
 
 #[test]

@@ -4,6 +4,7 @@
 mod adapter;
 mod behavior;
 mod proposal;
+mod warm_up;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -42,7 +43,15 @@ pub struct Autoscalers {
     memory: Mutex<HashMap<Key, ScalingHistory>>,
 }
 
-type PodWithUsage = (Arc<Pod>, Option<PodUsage>);
+type PodWithUsage = (Arc<Pod>, Option<Measurement>);
+
+/// A pod's last reported usage.
+#[derive(Clone)]
+struct Measurement {
+    usage: PodUsage,
+    /// Unix time at which the window of its CPU usage began, in milliseconds.
+    since_ms: i64,
+}
 
 /// The object that an HPA scales.
 struct ScaleTarget {
@@ -111,9 +120,12 @@ impl Autoscalers {
             let name = object.metadata.name.as_deref().unwrap_or_default();
             let usage = registry.metrics().pod(namespace, name);
             // Ignore usage reported for another pod of the same name.
-            let usage = usage.map(|(usage, _)| usage);
-            let usage = usage.filter(|usage| Some(&usage.uid) == object.metadata.uid.as_ref());
-            (object, usage)
+            let usage = usage.filter(|(usage, _)| Some(&usage.uid) == object.metadata.uid.as_ref());
+            let measurement = usage.map(|(usage, node)| {
+                let since_ms = node.time_ms.saturating_sub(u64::from(node.window_ms));
+                Measurement { usage, since_ms: i64::try_from(since_ms).unwrap_or(i64::MAX) }
+            });
+            (object, measurement)
         });
         with_usage.collect()
     }
@@ -306,7 +318,8 @@ async fn measure(metric: &MetricSpec, adapter: &Adapter<'_>) -> Measured {
         ("Object", _, Some(source), _) => adapter.object_metric(source).await,
         ("External", .., Some(source)) => adapter.external_metric(source).await,
         _ => {
-            let proposal = one(metric, adapter.replicas, adapter.pods, adapter.tolerance)?;
+            let now = quorate_objects::time::timestamp();
+            let proposal = one(metric, adapter.replicas, adapter.pods, adapter.tolerance, now)?;
             Ok((proposal.replicas, status_of(metric, proposal)))
         }
     }
@@ -318,6 +331,7 @@ fn one(
     current: i32,
     pods: &[PodWithUsage],
     tolerance: Tolerance,
+    now: Timestamp,
 ) -> Result<Proposal, String> {
     let (name, target, container) = source(metric).ok_or("unknown metric source")?;
     let memory = name == "memory";
@@ -329,8 +343,8 @@ fn one(
             if memory { usage.memory_bytes } else { usage.cpu_nanocores.div_ceil(NANOS_PER_MILLI) };
         i64::try_from(value).unwrap_or(i64::MAX)
     };
-    let sample = |(object, usage): &PodWithUsage| {
-        let used = usage.as_ref().and_then(|usage| {
+    let sample = |(object, measurement): &PodWithUsage| {
+        let used = measurement.as_ref().and_then(|Measurement { usage, .. }| {
             let wanted = |name: &str| container.is_none_or(|wanted| wanted == name);
             let figures: Vec<i64> = usage
                 .containers
@@ -345,7 +359,9 @@ fn one(
         let requests: Vec<i64> = counted.map(|one| request(one, memory)).collect();
         // The pod's utilization is undefined if any container has no request.
         let request = if requests.contains(&0) { 0 } else { proposal::total(requests) };
-        Sample { usage: used, request, ready: pod::is_ready(object) }
+        let starting = !memory
+            && measurement.as_ref().is_some_and(|one| warm_up::overlaps(object, one.since_ms, now));
+        Sample { usage: used, request, ready: pod::phase(object) == "Running" && !starting }
     };
     let samples: Vec<Sample> = pods.iter().map(sample).collect();
     let wanted = match (target.average_utilization, &target.average_value) {

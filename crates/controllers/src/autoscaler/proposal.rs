@@ -40,6 +40,7 @@ pub(super) struct Sample {
     pub usage: Option<i64>,
     /// The pod's resource request, in the same unit as `usage`.
     pub request: i64,
+    /// Whether the pod has finished starting, so that its usage says something about the load.
     pub ready: bool,
 }
 
