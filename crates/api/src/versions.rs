@@ -149,6 +149,64 @@ fn take(value: &mut Value, part: &str, field: &str) -> Option<Value> {
     value.get_mut(part)?.as_object_mut()?.remove(field)
 }
 
+/// Keeps a field that `autoscaling/v1` lacks in an annotation, unless it is an empty list.
+fn keep(value: &mut Value, field: &str, content: Option<Value>) {
+    let Some(content) = content.filter(|content| !content.as_array().is_some_and(Vec::is_empty))
+    else {
+        return;
+    };
+    let metadata = &mut value["metadata"];
+    if !metadata["annotations"].is_object() {
+        metadata["annotations"] = Value::Object(Map::new());
+    }
+    metadata["annotations"][format!("{ROUND_TRIP_PREFIX}{field}")] = content.to_string().into();
+}
+
+/// The inverse of [`keep`].
+fn take_kept(value: &mut Value, field: &str) -> Option<Value> {
+    let metadata = value.get_mut("metadata")?.as_object_mut()?;
+    let annotations = metadata.get_mut("annotations")?.as_object_mut()?;
+    let text = annotations.remove(&format!("{ROUND_TRIP_PREFIX}{field}"))?;
+    if annotations.is_empty() {
+        metadata.remove("annotations");
+    }
+    serde_json::from_str(text.as_str()?).ok()
+}
+
+fn status_to_v2(value: &mut Value) {
+    let cpu = take(value, "status", "currentCPUUtilizationPercentage").map(|percent| {
+        let current = json!({"averageUtilization": percent});
+        json!([{"type": "Resource", "resource": {"name": "cpu", "current": current}}])
+    });
+    let metrics = take_kept(value, "current-metrics").or(cpu);
+    let conditions = take_kept(value, "conditions");
+    let Some(status) = value.get_mut("status").and_then(Value::as_object_mut) else { return };
+    for (field, content) in [("currentMetrics", metrics), ("conditions", conditions)] {
+        if let Some(content) = content {
+            status.insert(field.into(), content);
+        }
+    }
+}
+
+fn status_to_v1(value: &mut Value) {
+    let metrics = take(value, "status", "currentMetrics");
+    let conditions = take(value, "status", "conditions");
+    let mut all = metrics.as_ref().and_then(Value::as_array).into_iter().flatten();
+    let cpu = all.find(|one| one["type"] == "Resource" && one["resource"]["name"] == "cpu");
+    let percent = cpu.and_then(|cpu| cpu["resource"]["current"]["averageUtilization"].as_i64());
+    if let Some(percent) = percent {
+        value["status"]["currentCPUUtilizationPercentage"] = percent.into();
+    }
+    // Both are required in this version, and generated clients reject an object without them.
+    for field in ["currentReplicas", "desiredReplicas"] {
+        if value["status"][field].is_null() {
+            value["status"][field] = json!(0);
+        }
+    }
+    keep(value, "current-metrics", metrics);
+    keep(value, "conditions", conditions);
+}
+
 fn autoscaler_to_v2(value: &mut Value) {
     let mut metrics = Vec::new();
     if let Some(percent) = take(value, "spec", "targetCPUUtilizationPercentage") {
@@ -157,12 +215,8 @@ fn autoscaler_to_v2(value: &mut Value) {
             "type": "Resource", "resource": {"name": "cpu", "target": target},
         }));
     }
-    let mut kept = |field: &str| {
-        let annotations = value.get_mut("metadata")?.get_mut("annotations")?.as_object_mut()?;
-        let text = annotations.remove(&format!("{ROUND_TRIP_PREFIX}{field}"))?;
-        serde_json::from_str::<Value>(text.as_str()?).ok()
-    };
-    let (others, behavior) = (kept("metrics"), kept("behavior"));
+    status_to_v2(value);
+    let (others, behavior) = (take_kept(value, "metrics"), take_kept(value, "behavior"));
     metrics.extend(others.as_ref().and_then(Value::as_array).into_iter().flatten().cloned());
     // A `spec` that is not an object is rejected later, during decoding.
     let Some(spec) = value.get_mut("spec").and_then(Value::as_object_mut) else { return };
@@ -189,29 +243,9 @@ fn autoscaler_to_v1(value: &mut Value) {
     if let Some(percent) = percent {
         value["spec"]["targetCPUUtilizationPercentage"] = percent;
     }
-    let others =
-        Some(Value::from(others)).filter(|others| others.as_array().is_some_and(|o| !o.is_empty()));
-    for (field, content) in [("metrics", others), ("behavior", behavior)] {
-        if let Some(content) = content {
-            let metadata = &mut value["metadata"];
-            if !metadata["annotations"].is_object() {
-                metadata["annotations"] = Value::Object(Map::new());
-            }
-            metadata["annotations"][format!("{ROUND_TRIP_PREFIX}{field}")] =
-                content.to_string().into();
-        }
-    }
-    let current = take(value, "status", "currentMetrics");
-    let current = current.as_ref().and_then(Value::as_array).into_iter().flatten();
-    let mut current =
-        current.filter(|one| one["type"] == "Resource" && one["resource"]["name"] == "cpu");
-    if let Some(cpu) = current.next() {
-        let percent = cpu["resource"]["current"]["averageUtilization"].clone();
-        if !percent.is_null() {
-            value["status"]["currentCPUUtilizationPercentage"] = percent;
-        }
-    }
-    take(value, "status", "conditions");
+    keep(value, "metrics", Some(Value::from(others)));
+    keep(value, "behavior", behavior);
+    status_to_v1(value);
 }
 
 #[cfg(test)]

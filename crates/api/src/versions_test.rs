@@ -14,14 +14,35 @@ fn hpa_round_trips_through_v1() {
         "apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
         "metadata": {"name": "web", "annotations": {"a": "b"}},
         "spec": {"maxReplicas": 5, "metrics": [cpu, memory], "behavior": {"scaleUp": {}}},
+        "status": {
+            "currentReplicas": 2, "desiredReplicas": 3,
+            "conditions": [{"type": "AbleToScale", "status": "True"}],
+            "currentMetrics": [{"type": "Resource", "resource":
+                {"name": "cpu", "current": {"averageUtilization": 90, "averageValue": "90m"}}}],
+        },
     });
     let version = Version::find("autoscaling", "v1", "horizontalpodautoscalers").unwrap();
     let mut value = stored.clone();
     version.serve(&mut value);
     assert_eq!(value["apiVersion"], "autoscaling/v1");
     assert_eq!(value["spec"], json!({"maxReplicas": 5, "targetCPUUtilizationPercentage": 60}));
+    assert_eq!(
+        value["status"],
+        json!({"currentReplicas": 2, "desiredReplicas": 3, "currentCPUUtilizationPercentage": 90})
+    );
     version.store(&mut value);
     assert_eq!(value, stored);
+}
+
+#[test]
+fn hpa_v1_status_has_its_required_fields() {
+    let version = Version::find("autoscaling", "v1", "horizontalpodautoscalers").unwrap();
+    for status in [Value::Null, json!({"desiredReplicas": 0})] {
+        let mut value =
+            json!({"metadata": {"name": "web"}, "spec": {"maxReplicas": 5}, "status": status});
+        version.serve(&mut value);
+        assert_eq!(value["status"], json!({"currentReplicas": 0, "desiredReplicas": 0}));
+    }
 }
 
 #[test]
