@@ -7,7 +7,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use quorate_objects::FieldValidation;
 use quorate_objects::kinds;
-use quorate_registry::{Subresource, WriteOptions};
+use quorate_registry::{Propagation, Subresource, WriteOptions};
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::json;
 
@@ -71,7 +71,7 @@ impl Call {
 
     async fn evict(&self, body: &Bytes) -> Result<Response> {
         let eviction = decode(media_type(&self.headers), body, FieldValidation::Ignore)?;
-        let mut options = parse_options(&eviction["deleteOptions"])?;
+        let mut options = parse_options(&eviction["deleteOptions"], Propagation::Background)?;
         options.dry_run |= self.query.dry_run(CREATE_OPTIONS)?;
         self.writer(WriteOptions::default()).evict(options).await?;
         self.done(StatusCode::CREATED)

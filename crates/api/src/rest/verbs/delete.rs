@@ -69,14 +69,16 @@ impl Call {
     /// Combines the delete options from the body and the query.
     pub(in crate::rest) fn delete_options(&self, body: &[u8]) -> Result<DeleteOptions> {
         let value = decode_optional(media_type(&self.headers), body)?;
-        let mut options = parse_options(&value)?;
+        let orphan = self.query.maybe_flag("orphanDependents")?;
+        let default = orphan.map_or(default_propagation(self.kind), |_| Propagation::Background);
+        let mut options = parse_options(&value, default)?;
         if options.grace_seconds.is_none() {
             options.grace_seconds = self.query.parse("gracePeriodSeconds", "number of seconds")?;
         }
         if let Some(text) = self.query.get("propagationPolicy") {
             options.propagation = propagation(text)?;
         }
-        if self.query.flag("orphanDependents")? {
+        if orphan == Some(true) {
             options.propagation = Propagation::Orphan;
         }
         options.dry_run |= self.query.dry_run(OPTIONS)?;
@@ -107,8 +109,17 @@ fn returns_object(kind: &quorate_objects::Kind) -> bool {
                 .contains(&kind.plural))
 }
 
-/// Parses a `DeleteOptions` object.
-pub(in crate::rest) fn parse_options(value: &Value) -> Result<DeleteOptions> {
+/// The policy of a deletion that names none.
+fn default_propagation(kind: &quorate_objects::Kind) -> Propagation {
+    if *kind == kinds::REPLICATION_CONTROLLER {
+        Propagation::Orphan
+    } else {
+        Propagation::Background
+    }
+}
+
+/// Parses a `DeleteOptions` object. `default` applies if it names no propagation policy.
+pub(in crate::rest) fn parse_options(value: &Value, default: Propagation) -> Result<DeleteOptions> {
     let text = |value: &Value| value.as_str().filter(|text| !text.is_empty()).map(str::to_owned);
     let preconditions = &value["preconditions"];
     let revision = text(&preconditions["resourceVersion"]);
@@ -126,11 +137,12 @@ pub(in crate::rest) fn parse_options(value: &Value) -> Result<DeleteOptions> {
             return Err(StatusError::invalid(OPTIONS, "", error));
         }
     };
-    let orphan = value["orphanDependents"].as_bool() == Some(true);
-    let propagation = match text(&value["propagationPolicy"]) {
-        Some(text) => propagation(&text)?,
-        None if orphan => Propagation::Orphan,
-        None => Propagation::default(),
+    let orphan = value["orphanDependents"].as_bool();
+    let propagation = match (text(&value["propagationPolicy"]), orphan) {
+        (Some(text), _) => propagation(&text)?,
+        (None, Some(true)) => Propagation::Orphan,
+        (None, Some(false)) => Propagation::Background,
+        (None, None) => default,
     };
     let dry: Vec<&str> =
         value["dryRun"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();

@@ -141,7 +141,8 @@ impl Test {
         Box::pin(self.canary(round)).await?;
         for sample in &samples {
             self.ok(Method::GET, &sample.collection, "").await?;
-            self.ok(Method::DELETE, &sample.path, "").await?;
+            let path = format!("{}?propagationPolicy=Background", sample.path);
+            self.ok(Method::DELETE, &path, "").await?;
         }
         self.check_memory().map(drop)
     }
