@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_objects::kinds;
-use quorate_registry::{EventKind, ObjectEvent};
+use quorate_registry::{EventKind, Object, ObjectEvent};
 
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
@@ -27,6 +27,14 @@ impl Namespaces {
     }
 }
 
+/// Whether the namespace is polled already. Reacting to its changing conditions would be a busy
+/// loop.
+fn is_being_emptied(namespace: &Object) -> bool {
+    let value = namespace.value();
+    let conditions = value["status"]["conditions"].as_array();
+    conditions.is_some_and(|all| all.iter().any(|one| one["type"] == "NamespaceContentRemaining"))
+}
+
 #[async_trait]
 impl Controller for Namespaces {
     fn name(&self) -> &'static str {
@@ -35,8 +43,8 @@ impl Controller for Namespaces {
 
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let object = event.object.as_ref().filter(|object| *object.kind == kinds::NAMESPACE);
-        let ending = |meta: &quorate_registry::Object| meta.meta.deletion_timestamp.is_some();
-        let object = object.filter(|object| event.kind != EventKind::Deleted && ending(object));
+        let begins = |object: &Object| object.is_deleting() && !is_being_emptied(object);
+        let object = object.filter(|object| event.kind != EventKind::Deleted && begins(object));
         object.map(|object| key_of(object)).into_iter().collect()
     }
 
@@ -45,11 +53,10 @@ impl Controller for Namespaces {
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let registry = self.context.registry();
-        let found = registry.cache().get(&kinds::NAMESPACE, "", &key.name);
-        if found.is_none_or(|namespace| namespace.meta.deletion_timestamp.is_none()) {
+        if !self.context.is_terminating(&key.name) {
             return Ok(Requeue::Done);
         }
+        let registry = self.context.registry();
         let gone = registry.purge_namespace(&key.name, Some(self.context.term())).await?;
         Ok(if gone { Requeue::Done } else { Requeue::After(POLL_INTERVAL) })
     }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ObjectReference, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use quorate_objects::{Kind, Typed, pod};
+use quorate_objects::{Kind, Typed, kinds, pod};
 use quorate_registry::{
     Consistency, DeleteOptions, EventRecord, EventType, Object, Propagation, Registry,
     RegistryError, WriteOptions,
@@ -102,6 +102,13 @@ impl Context {
             pod::set_condition(Arc::make_mut(object), "Ready", "Unknown", None, None);
         }
         pods
+    }
+
+    /// Whether a namespace is being deleted, so that nothing can be created in it.
+    #[must_use]
+    pub fn is_terminating(&self, namespace: &str) -> bool {
+        let found = self.registry.cache().get(&kinds::NAMESPACE, "", namespace);
+        found.is_some_and(|namespace| namespace.is_deleting())
     }
 
     /// The keys of all objects of a kind.

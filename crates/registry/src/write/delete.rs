@@ -1,17 +1,16 @@
-//! Object deletion: grace periods, finalizers, propagation policies and namespace cleanup.
+//! Object deletion: grace periods, finalizers and propagation policies.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
-use quorate_objects::{Kind, kinds};
+use quorate_objects::Kind;
 use serde_json::Value;
 
 use crate::admission::Operation;
 use crate::error::RegistryError;
 use crate::object::precondition::uid_mismatch;
 use crate::object::{Object, ObjectKey, metadata_mut};
-use crate::options::{DeleteOptions, Propagation, Subresource, WriteOptions};
+use crate::options::{DeleteOptions, Propagation};
 use crate::registry::Registry;
 use crate::txn::{Loaded, Outcome, TxnBuilder, encode};
 use crate::write::prepare::can_delete;
@@ -19,8 +18,6 @@ use crate::write::request_id::WriteEffect;
 use crate::write::strategy;
 
 const MAX_ATTEMPTS: usize = 32;
-/// The finalizer that keeps a namespace until its contents are deleted.
-const NAMESPACE_FINALIZER: &str = "kubernetes";
 
 /// The result of a deletion.
 #[derive(Clone, Debug)]
@@ -130,58 +127,6 @@ impl Registry {
                 Ok(Ok(Arc::new(Object::from_value(key.kind, new, revision)?)))
             }
             Outcome::Failed(found) => found.object(key).map(Err),
-        }
-    }
-
-    /// Deletes the contents of a terminating namespace, and then the namespace. Returns whether it
-    /// is gone. If not, for example while pods terminate, call again later.
-    ///
-    /// # Errors
-    /// The same as [`Self::delete`].
-    pub async fn purge_namespace(
-        &self,
-        name: &str,
-        fence: Option<u64>,
-    ) -> Result<bool, RegistryError> {
-        let key = ObjectKey::new(&kinds::NAMESPACE, "", name);
-        let namespace = match self.reload(&key).await {
-            Ok(loaded) => loaded.object,
-            Err(error) if error.is_not_found() => return Ok(true),
-            Err(error) => return Err(error),
-        };
-        if !namespace.is_deleting() {
-            return Ok(false);
-        }
-        // Nothing is created in a terminating namespace, so a cache at its revision has all its
-        // objects.
-        let timeout: Duration = self.inner.options.request_timeout;
-        self.inner.cache.wait(namespace.revision, timeout).await?;
-        let mut left = false;
-        for kind in kinds().into_iter().filter(|kind| kind.namespaced) {
-            for object in self.inner.cache.list(kind, Some(name)) {
-                let options = DeleteOptions { fence, ..DeleteOptions::default() };
-                match self.delete(kind, name, object.name(), &options).await {
-                    Ok(deleted) => left |= !deleted.gone,
-                    Err(error) if error.is_not_found() => {}
-                    Err(error) => return Err(error),
-                }
-            }
-        }
-        if left {
-            return Ok(false);
-        }
-        // Remove only the `kubernetes` finalizer; others may still hold the namespace.
-        let options = WriteOptions { origin: fence.into(), ..WriteOptions::default() };
-        let mut finalize = |old: &Object| {
-            let mut new = old.value();
-            let list = new["spec"]["finalizers"].as_array_mut();
-            list.into_iter().for_each(|list| list.retain(|one| one != NAMESPACE_FINALIZER));
-            Ok(Some(new.into()))
-        };
-        match self.edit(&key, Subresource::Finalize, &options, &mut finalize).await {
-            Ok(namespace) => Ok(can_delete(key.kind, &namespace.value())),
-            Err(error) if error.is_not_found() => Ok(true),
-            Err(error) => Err(error),
         }
     }
 }

@@ -1,11 +1,12 @@
 #![allow(clippy::unwrap_used)]
 
+use quorate_objects::kinds;
 use quorate_store::{Alarm, AlarmKind, MemoryStore, Store as _};
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::RegistryOptions;
+use crate::{RegistryOptions, WriteOptions};
 
 #[tokio::test]
 async fn full_store_accepts_essential_writes() {

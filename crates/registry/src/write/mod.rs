@@ -9,6 +9,7 @@ pub(crate) mod delete;
 pub(crate) mod events;
 mod evict;
 mod prepare;
+mod purge;
 pub(crate) mod request_id;
 mod resize;
 pub(crate) mod revocation;
