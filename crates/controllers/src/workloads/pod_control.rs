@@ -91,23 +91,45 @@ impl<T: Typed> Workload<'_, T> {
         &self,
         fits: impl Fn(&Pod) -> bool,
     ) -> Result<Vec<Arc<Pod>>, ControllerError> {
+        Ok(self.context.as_known(self.claim_stored(fits, None).await?))
+    }
+
+    /// [`Workload::claim`], but returns the pods as they are stored. Adopted pods get `finalizer`.
+    ///
+    /// # Errors
+    /// If a write fails.
+    pub async fn claim_stored(
+        &self,
+        fits: impl Fn(&Pod) -> bool,
+        finalizer: Option<&str>,
+    ) -> Result<Vec<Arc<Pod>>, ControllerError> {
         let claim = claim(self.owner, &self.selector, self.candidates(), fits);
         let mut owned = claim.owned;
         for object in &claim.release {
             self.release(object).await?;
         }
         for object in &claim.adopt {
-            let adopted = self.adopt(object).await?;
+            let adopted = self.adopt(object, finalizer).await?;
             let name = &object.metadata.name;
             if let Some(place) = owned.iter_mut().find(|pod| pod.metadata.name == *name) {
                 *place = adopted;
             }
         }
-        Ok(self.context.as_known(owned))
+        Ok(owned)
     }
 
-    async fn adopt(&self, object: &Pod) -> Result<Arc<Pod>, ControllerError> {
+    async fn adopt(
+        &self,
+        object: &Pod,
+        finalizer: Option<&str>,
+    ) -> Result<Arc<Pod>, ControllerError> {
         let mut adopted = object.clone();
+        if let Some(finalizer) = finalizer {
+            let finalizers = adopted.metadata.finalizers.get_or_insert_default();
+            if finalizers.iter().all(|one| one != finalizer) {
+                finalizers.push(finalizer.to_owned());
+            }
+        }
         let owners = adopted.metadata.owner_references.get_or_insert_default();
         owners.push(pod::controller_reference(self.owner));
         Ok(self.context.update(&adopted).await?.typed::<Pod>()?)
@@ -136,6 +158,11 @@ impl<T: Typed> Workload<'_, T> {
     /// # Errors
     /// If a create fails. Later batches are not attempted.
     pub async fn create(&self, pods: &[Pod]) -> Result<(), ControllerError> {
+        let namespace = self.owner.metadata().namespace.as_deref().unwrap_or_default();
+        if !pods.is_empty() && self.context.is_terminating(namespace) {
+            // A namespace loses its pods before their owners, so this is no failure to report.
+            return Err(ControllerError::Conflict(format!("namespace {namespace} is terminating")));
+        }
         let (mut left, mut round) = (pods, SLOW_START);
         while !left.is_empty() {
             let (now, rest) = left.split_at(left.len().min(round));

@@ -3,6 +3,7 @@
 //! A revision's data is a patch that restores the template. It uses Kubernetes' format because
 //! clients apply it unchanged for `rollout undo`.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
@@ -74,6 +75,9 @@ pub(crate) async fn sync<T: Typed>(
     labels: &BTreeMap<String, String>,
 ) -> Result<History, ControllerError> {
     let mut all = context.owned::<ControllerRevision>(owner.metadata());
+    if all.is_empty() {
+        all = adopt(context, owner, labels).await?;
+    }
     all.sort_by_key(|one| (one.revision.unwrap_or_default(), one.metadata.name.clone()));
     let data = data_of(template)?;
     let highest = all.last().and_then(|last| last.revision).unwrap_or_default();
@@ -100,6 +104,35 @@ pub(crate) async fn sync<T: Typed>(
         }
     };
     Ok(History { all, update })
+}
+
+/// Adopts the revisions that an earlier owner of the same name orphaned, latest first. Its pods
+/// carry their names, and would otherwise all be replaced.
+async fn adopt<T: Typed>(
+    context: &Context,
+    owner: &T,
+    labels: &BTreeMap<String, String>,
+) -> Result<Vec<Arc<ControllerRevision>>, ControllerError> {
+    let meta = owner.metadata();
+    let owner_name = meta.name.as_deref().unwrap_or_default();
+    let mut orphans = context.list::<ControllerRevision>(meta.namespace.as_deref());
+    orphans.retain(|one| {
+        let Some(present) = &one.metadata.labels else { return false };
+        let hash = present.get(HASH_LABEL);
+        pod::controller_of(&one.metadata).is_none()
+            && one.metadata.deletion_timestamp.is_none()
+            && hash.is_some_and(|hash| name(one) == format!("{owner_name}-{hash}"))
+            && labels.iter().all(|(key, value)| present.get(key) == Some(value))
+    });
+    orphans.sort_by_key(|one| Reverse(one.revision));
+    let mut all = Vec::new();
+    for orphan in orphans {
+        let mut adopted = ControllerRevision::clone(&orphan);
+        let owners = adopted.metadata.owner_references.get_or_insert_default();
+        owners.push(pod::controller_reference(owner));
+        all.push(context.update(&adopted).await?.typed::<ControllerRevision>()?);
+    }
+    Ok(all)
 }
 
 async fn create<T: Typed>(

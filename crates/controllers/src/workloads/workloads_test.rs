@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::{kinds, pod};
-use quorate_registry::{DeleteOptions, Object};
+use quorate_registry::{DeleteOptions, Object, Propagation};
 use serde_json::{Value, json};
 
 use crate::fake::{Cluster, daemon_set, job, options, stateful_set};
@@ -447,5 +447,100 @@ async fn oversized_stored_workloads_get_no_pods() {
         cluster.change(object.kind, object.name(), |value| value["spec"][field] = json!(1)).await;
     }
     cluster.until("one pod each", |c| c.active().len() == 4).await;
+    leader.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn job_adopts_and_releases_pods() {
+    let cluster = Cluster::new(1).await;
+    let leader = start(&cluster).await;
+    cluster.create(job("sum", "a", &json!({}))).await;
+    cluster.until("it runs", |c| c.ready() == 1).await;
+    let name = ready_names(&cluster).remove(0);
+    // The numbers of the pod's owners and finalizers.
+    let ties = |c: &Cluster| {
+        let object = c.get(&kinds::POD, &name).unwrap();
+        ["ownerReferences", "finalizers"]
+            .map(|field| object["metadata"][field].as_array().map_or(0, Vec::len))
+    };
+    let orphan = |value: &mut Value| {
+        value["metadata"]["ownerReferences"] = json!([]);
+        value["metadata"]["finalizers"] = json!([]);
+    };
+    cluster.change(&kinds::POD, &name, orphan).await;
+    cluster.settle().await;
+    cluster.until("it is adopted and tracked", |c| ties(c) == [1, 1]).await;
+    cluster.change(&kinds::POD, &name, |value| value["metadata"]["labels"] = json!({})).await;
+    cluster.until("it is released and replaced", |c| ties(c) == [0, 0] && c.ready() == 2).await;
+    leader.stop().await.unwrap();
+}
+
+/// The deleted pod would keep its finalizer until it has a replacement, which cannot be created.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn job_pod_does_not_block_namespace_deletion() {
+    let cluster = Cluster::new(1).await;
+    let leader = start(&cluster).await;
+    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "n"}});
+    cluster.create(namespace).await;
+    let spec = json!({"completions": 1, "completionMode": "Indexed", "backoffLimitPerIndex": 3});
+    let mut indexed = job("sum", "a", &spec);
+    indexed["metadata"]["namespace"] = json!("n");
+    cluster.create(indexed).await;
+    cluster.until("it runs", |c| c.ready() == 1).await;
+    let kind = &kinds::NAMESPACE;
+    cluster.registry.delete(kind, "", "n", &DeleteOptions::default()).await.unwrap();
+    cluster.until("it is gone", |c| c.registry.cache().get(kind, "", "n").is_none()).await;
+    leader.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recreated_stateful_set_keeps_orphaned_pods() {
+    let cluster = Cluster::new(1).await;
+    let leader = start(&cluster).await;
+    let kind = &kinds::STATEFUL_SET;
+    let updated = |c: &Cluster| {
+        let status = c.get(kind, "db").unwrap()["status"].clone();
+        status["updatedReplicas"] == 1 && status["readyReplicas"] == 1
+    };
+    let uid = |c: &Cluster| c.get(&kinds::POD, "db-0").unwrap()["metadata"]["uid"].clone();
+    cluster.create(stateful_set("db", 1, "a")).await;
+    cluster.until("it runs", updated).await;
+    let before = uid(&cluster);
+    let orphan = DeleteOptions { propagation: Propagation::Orphan, ..DeleteOptions::default() };
+    cluster.delete(kind, "db", orphan).await;
+    cluster.until("the set is gone", |c| c.get(kind, "db").is_none()).await;
+    cluster.create(stateful_set("db", 1, "a")).await;
+    cluster.until("the pod is its own", updated).await;
+    assert_eq!(uid(&cluster), before);
+    assert_eq!(cluster.list(&kinds::CONTROLLER_REVISION).len(), 1);
+    leader.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn daemon_set_continues_a_history_that_users_edited() {
+    let cluster = Cluster::new(0).await;
+    let leader = start(&cluster).await;
+    let kind = &kinds::CONTROLLER_REVISION;
+    let numbers = |c: &Cluster| {
+        let all = c.list(kind);
+        let mut numbers: Vec<i64> = all.iter().filter_map(|one| one["revision"].as_i64()).collect();
+        numbers.sort_unstable();
+        numbers
+    };
+    cluster.create(daemon_set("log", "a")).await;
+    cluster.until("the first revision", |c| numbers(c) == [1]).await;
+    let first = cluster.list(kind).remove(0);
+    let meta = &first["metadata"];
+    let copy = json!({"apiVersion": "apps/v1", "kind": "ControllerRevision",
+        "metadata": {"name": "log-copy", "namespace": "default", "labels": meta["labels"],
+            "ownerReferences": meta["ownerReferences"]},
+        "data": first["data"], "revision": 2});
+    cluster.create(copy).await;
+    cluster.delete(kind, meta["name"].as_str().unwrap(), DeleteOptions::default()).await;
+    let update = |value: &mut Value| {
+        value["spec"]["template"]["spec"]["terminationGracePeriodSeconds"] = json!(1);
+    };
+    cluster.change(&kinds::DAEMON_SET, "log", update).await;
+    cluster.until("the third revision", |c| numbers(c) == [2, 3]).await;
     leader.stop().await.unwrap();
 }

@@ -164,11 +164,10 @@ impl Controller for Jobs {
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
         let gone = event.kind == EventKind::Deleted;
+        let mut keys = pod_control::keys_for_event::<Job>(&self.context, event, selector_of);
         if *object.kind == kinds::POD && !gone && self.is_left_behind(&object.meta) {
-            return vec![key_of(object)];
+            keys.push(key_of(object));
         }
-        // Orphans are never adopted, because they may already have been counted.
-        let mut keys = pod_control::keys_for_event::<Job>(&self.context, event, |_| None);
         if *object.kind == kinds::JOB && gone {
             let theirs = self.context.registry().cache().by_owner(object.namespace(), object.uid());
             keys.extend(self.left_behind(&theirs));
@@ -196,18 +195,22 @@ impl Controller for Jobs {
         let (Some(spec), Some(selector)) = (&job.spec, selector_of(&job)) else {
             return Err(ControllerError::Other("invalid spec.selector".into()));
         };
-        let uid = job.metadata.uid.as_deref().unwrap_or_default();
-        let mut pods = self.context.owned::<Pod>(&job.metadata);
-        pods.retain(|p| pod::controller_of(&p.metadata).is_some_and(|owner| owner.uid == uid));
-        if job.metadata.deletion_timestamp.is_some() {
-            // The Job is being deleted, so its counts no longer matter.
+        if job.metadata.deletion_timestamp.is_some() || self.context.is_terminating(&key.namespace)
+        {
+            // The counts no longer matter, and a pod that awaits a replacement would never get one.
+            let uid = job.metadata.uid.as_deref().unwrap_or_default();
+            let mut pods = self.context.owned::<Pod>(&job.metadata);
+            pods.retain(|p| pod::controller_of(&p.metadata).is_some_and(|owner| owner.uid == uid));
             self.untrack(&pods).await?;
             return Ok(Requeue::Done);
         }
-        let now = quorate_objects::time::timestamp();
         let workload = Workload { context: &self.context, owner: &*job, selector };
+        let finished = job::is_finished(&job);
+        // Only active orphans are adopted, so none has been counted yet.
+        let pods = workload.claim_stored(|_| !finished, Some(plan::TRACKING)).await?;
+        let now = quorate_objects::time::timestamp();
         let state = State { job: &job, spec, pods: &pods, now, back_off: self.back_off };
-        if !job::is_finished(&job) {
+        if !finished {
             return self.apply(&workload, spec, &plan::plan(&state)).await;
         }
         let requeue = self.apply(&workload, spec, &plan::after_end(&state)).await?;

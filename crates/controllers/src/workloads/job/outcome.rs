@@ -1,7 +1,7 @@
 //! Job completion: decides whether a Job has succeeded or failed. Does no I/O.
 //!
 //! The outcome is recorded first (SuccessCriteriaMet or FailureTarget), while pods are being
-//! stopped. Complete or Failed follows once no pod is running and all completions are counted.
+//! stopped. Complete or Failed follows once no pod is running and all are counted.
 
 use std::time::Duration;
 
@@ -115,9 +115,8 @@ pub(super) fn finish(state: &State<'_>, tally: &Tally, plan: &mut Plan, end: &Ou
     if !job::has_condition(state.job, end.early()) {
         set(&mut plan.status, end.early(), "True", &end.reason, &end.message, state.now);
     }
-    // A client that sees Complete must also see all completions in `status.succeeded`.
-    let uncounted = end.condition == COMPLETE && tally.has_uncounted_successes();
-    if uncounted || !state.pods.iter().all(|pod| pod::is_terminal(pod)) {
+    // A client that sees Complete or Failed must also see the final counts.
+    if tally.has_uncounted() || !state.pods.iter().all(|pod| pod::is_terminal(pod)) {
         return;
     }
     set(&mut plan.status, end.condition, "True", &end.reason, &end.message, state.now);

@@ -191,9 +191,9 @@ impl Tally {
         tally
     }
 
-    /// Whether any succeeded pods are still in `uncountedTerminatedPods`.
-    pub(super) fn has_uncounted_successes(&self) -> bool {
-        self.uncounted().0 > 0
+    /// Whether any terminated pods are not in `status.succeeded` or `status.failed` yet.
+    pub(super) fn has_uncounted(&self) -> bool {
+        self.uncounted() != (0, 0) || self.deferred > 0
     }
 
     fn uncounted(&self) -> (usize, usize) {

@@ -199,9 +199,13 @@ fn applies_pod_failure_policy() {
     let with_code = |code| pod("a", "Failed", |v| v["status"]["containerStatuses"] = exited(code));
     let fatal = job(&rule("FailJob", codes.clone()), &json!({}));
     let plan = planned(&fatal, &[with_code(42)]);
-    assert_eq!(reason(&plan, FAILED).as_deref(), Some("PodFailurePolicy"));
+    assert_eq!(reason(&plan, FAILURE_TARGET).as_deref(), Some("PodFailurePolicy"));
     let plan = planned(&fatal, &[with_code(1)]);
-    assert_eq!(reason(&plan, FAILED).as_deref(), Some("BackoffLimitExceeded"), "no rule matches");
+    assert_eq!(
+        reason(&plan, FAILURE_TARGET).as_deref(),
+        Some("BackoffLimitExceeded"),
+        "no rule matches"
+    );
     let ignored = planned(&job(&rule("Ignore", codes), &json!({})), &[with_code(42)]);
     assert_eq!((ignored.status.failed, ignored.create.len()), (Some(0), 1));
     assert_eq!((ignored.status.uncounted_terminated_pods, ignored.untrack.len()), (None, 1));
@@ -258,7 +262,7 @@ fn terminal_condition_waits_for_running_pods() {
     let stopping = planned(&job(&spec, &status), &[pods[0].clone(), pod("b", "Running", going)]);
     assert_eq!((stopping.create.len(), reason(&stopping, COMPLETE)), (0, None));
     assert_eq!(stopping.status.conditions, met.status.conditions, "nothing new is written");
-    let failed = pod("b", "Failed", index(1));
+    let failed = pod("b", "Failed", going);
     for pods in [vec![pods[0].clone()], vec![pods[0].clone(), failed]] {
         let end = planned(&job(&spec, &status), &pods);
         assert_eq!(reason(&end, COMPLETE).as_deref(), Some("SuccessPolicy"));
@@ -288,6 +292,31 @@ fn complete_waits_for_counted_successes() {
 }
 
 #[test]
+fn failed_waits_for_counted_failures() {
+    let spec = json!({"completions": 1, "backoffLimit": 0});
+    let first = planned(&job(&spec, &json!({})), &[pod("a", "Failed", |_| {})]);
+    assert_eq!((first.status.failed, reason(&first, FAILED)), (Some(0), None));
+    let free = pod("a", "Failed", |value| value["metadata"]["finalizers"] = json!([]));
+    let counted = planned(&job(&spec, &json!(first.status)), &[free]);
+    assert_eq!(counted.status.failed, Some(1));
+    assert_eq!(reason(&counted, FAILED).as_deref(), Some("BackoffLimitExceeded"));
+}
+
+#[test]
+fn deleting_a_failed_pod_keeps_the_count_of_its_index() {
+    let spec = json!({"completions": 1, "completionMode": "Indexed", "backoffLimitPerIndex": 3});
+    let deleted = pod("a", "Failed", |value| {
+        index(0)(value);
+        value["metadata"]["annotations"][FAILURES] = json!("2");
+        value["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+        value["metadata"]["deletionGracePeriodSeconds"] = json!(0);
+    });
+    let plan = planned(&job(&spec, &json!({})), &[deleted]);
+    assert!(plan.untrack.is_empty());
+    assert_eq!(plan.create, [NewPod { index: Some(0), failures: 3 }]);
+}
+
+#[test]
 fn applies_backoff_limit_per_index() {
     let spec = json!({"completions": 3, "parallelism": 3, "completionMode": "Indexed",
         "backoffLimitPerIndex": 1, "backoffLimit": 100, "maxFailedIndexes": 1});
@@ -306,7 +335,7 @@ fn applies_backoff_limit_per_index() {
     let end = planned(&job(&spec, &status), &[]);
     assert_eq!(reason(&end, FAILED).as_deref(), Some("FailedIndexes"));
     let many = planned(&job(&spec, &json!({"failedIndexes": "0"})), &[failed("a", 1, 1)]);
-    assert_eq!(reason(&many, FAILED).as_deref(), Some("MaxFailedIndexesExceeded"));
+    assert_eq!(reason(&many, FAILURE_TARGET).as_deref(), Some("MaxFailedIndexesExceeded"));
 }
 
 #[test]
@@ -330,7 +359,7 @@ fn failed_pod_is_kept_until_its_index_has_a_replacement() {
 
     // The kept pod counts towards `backoffLimit`, and is released once the Job has failed.
     let over = planned(&job(&spec, &json!({"failed": 6})), &pods[..1]);
-    assert_eq!(reason(&over, FAILED).as_deref(), Some("BackoffLimitExceeded"));
+    assert_eq!(reason(&over, FAILURE_TARGET).as_deref(), Some("BackoffLimitExceeded"));
     assert_eq!(planned(&job(&spec, &json!(over.status)), &pods[..1]).untrack, pods[..1]);
 
     // An ignored failure passes the count on unchanged.
