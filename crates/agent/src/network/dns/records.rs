@@ -24,6 +24,10 @@ const MAX_ALIAS_BYTES: usize = 253;
 /// the alias `db.prod.svc.cluster` in a namespace `local` would hijack another namespace's Service.
 const MAX_ALIAS_LABELS: usize = 2;
 
+/// The Service of the DNS server in Kubernetes, whose name many configurations contain.
+const SERVER_NAME: &str = "kube-dns";
+const SERVER_NAMESPACE: &str = "kube-system";
+
 /// Everything that the DNS server knows about the cluster.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Records {
@@ -37,6 +41,22 @@ pub struct Records {
     /// The namespace of each pod of the node that resolves names without search domains.
     #[serde(default)]
     pub bare_name_clients: BTreeMap<Ipv4Addr, String>,
+}
+
+impl Records {
+    /// Gives the node's DNS server its usual name, unless a Service or an alias has that name.
+    pub fn name_server(&mut self, services: &[Arc<Service>], address: Ipv4Addr) {
+        let key = format!("{SERVER_NAME}.{SERVER_NAMESPACE}");
+        let taken = services.iter().any(|service| {
+            service.metadata.name.as_deref() == Some(SERVER_NAME)
+                && service.metadata.namespace.as_deref() == Some(SERVER_NAMESPACE)
+        });
+        if !taken && !self.aliases.contains_key(&key) {
+            let ports = [("dns", "udp"), ("dns-tcp", "tcp")]
+                .map(|(name, protocol)| (name.to_owned(), protocol.to_owned(), super::PORT));
+            self.services.insert(key, Entry::ClusterIp(address, ports.into()));
+        }
+    }
 }
 
 /// The DNS data of one Service.

@@ -159,8 +159,12 @@ impl Supervisor {
                     compose::bare_name_clients(all.pods()),
                 )
             };
+            let server = own.as_deref().and_then(super::address);
             let pod_cidrs = routes.into_values().map(|route| route.range).chain(own).collect();
-            let records = records::build(&services, &slices, pod_cidrs);
+            let mut records = records::build(&services, &slices, pod_cidrs);
+            if let Some(server) = server {
+                records.name_server(&services, server);
+            }
             let content = serde_json::to_vec(&records::Records { bare_name_clients, ..records })?;
             if written.is_none() {
                 files::prepare(&data_dir)?;

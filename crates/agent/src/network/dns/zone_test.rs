@@ -211,3 +211,20 @@ fn bare_names_resolve_only_in_client_namespace() {
         assert_eq!(zone.look_up_for(client, name, RecordType::A), Answer::OutOfZone, "{name}");
     }
 }
+
+#[test]
+fn server_has_usual_name_unless_a_service_has_it() {
+    let answer = |services: &[Arc<Service>]| {
+        let mut records = build(services, &[], BTreeSet::new());
+        records.name_server(services, Ipv4Addr::new(10, 2, 0, 1));
+        Zone::new(records).look_up("kube-dns.kube-system.svc.cluster.local", RecordType::A)
+    };
+    let own = |ip: &str| {
+        let mut own = Service::clone(&service("kube-dns", json!({"clusterIP": ip})));
+        own.metadata.namespace = Some("kube-system".into());
+        [Arc::new(own)]
+    };
+    assert_eq!(answer(&[]), Answer::Addresses(ips(&[[10, 2, 0, 1]])));
+    assert_eq!(answer(&own("10.1.0.10")), Answer::Addresses(ips(&[[10, 1, 0, 10]])));
+    assert_eq!(answer(&own("None")), Answer::NxDomain);
+}
