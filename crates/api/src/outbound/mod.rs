@@ -6,6 +6,7 @@ mod tls;
 mod tunnel;
 
 use std::future::pending;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -210,6 +211,18 @@ async fn read_limited(body: hyper::body::Incoming) -> Result<Vec<u8>, String> {
 
 fn text(error: impl std::fmt::Display) -> String {
     error.to_string()
+}
+
+/// Starts TLS with a pod behind the `proxy` subresource. As in Kubernetes its certificate is not
+/// checked: the tunnel ends in that pod, and no credential is sent.
+pub(crate) async fn connect_unverified(tunnel: Tunnel) -> Result<TlsStream<Tunnel>, String> {
+    // An address as the name means that no server name is sent.
+    let name = ServerName::from(IpAddr::from(Ipv4Addr::UNSPECIFIED));
+    let handshake = tls::unverified()?.connect(name, tunnel);
+    match timeout(CONNECT_TIMEOUT, handshake).await {
+        Ok(connection) => connection.map_err(|error| error.to_string()),
+        Err(_) => Err("the TLS handshake timed out".to_owned()),
+    }
 }
 
 /// Formats a handshake error, adding a hint on how to fix certificate errors.

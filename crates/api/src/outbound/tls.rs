@@ -1,4 +1,4 @@
-//! TLS client configuration for webhooks and aggregated API servers.
+//! TLS client configuration for webhooks, aggregated API servers and proxied pods.
 
 use std::sync::{Arc, LazyLock};
 
@@ -30,8 +30,6 @@ pub(super) fn connector(
     target: &Target,
     identity: Option<Arc<CertifiedKey>>,
 ) -> Result<TlsConnector, String> {
-    let provider = ring::default_provider();
-    let algorithms = provider.signature_verification_algorithms;
     let bundle: Vec<CertificateDer<'static>> =
         CertificateDer::pem_slice_iter(&target.ca_bundle).filter_map(Result::ok).collect();
     let roots = if target.insecure_skip_verify {
@@ -46,6 +44,21 @@ pub(super) fn connector(
         }
         Some(Arc::new(roots))
     };
+    with_trust(roots, bundle, identity)
+}
+
+/// A connector that accepts any certificate, and presents none.
+pub(super) fn unverified() -> Result<TlsConnector, String> {
+    with_trust(None, Vec::new(), None)
+}
+
+fn with_trust(
+    roots: Option<Arc<RootCertStore>>,
+    bundle: Vec<CertificateDer<'static>>,
+    identity: Option<Arc<CertifiedKey>>,
+) -> Result<TlsConnector, String> {
+    let provider = ring::default_provider();
+    let algorithms = provider.signature_verification_algorithms;
     let builder = ClientConfig::builder_with_provider(Arc::new(provider))
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?

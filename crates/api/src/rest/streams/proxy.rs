@@ -5,8 +5,8 @@ use std::future::pending;
 
 use axum::body::Body;
 use axum::http::header::{
-    AUTHORIZATION, CONNECTION, CONTENT_SECURITY_POLICY, COOKIE, HOST, LOCATION,
-    SEC_WEBSOCKET_PROTOCOL,
+    ACCEPT_ENCODING, AUTHORIZATION, CONNECTION, CONTENT_ENCODING, CONTENT_LENGTH,
+    CONTENT_SECURITY_POLICY, CONTENT_TYPE, COOKIE, HOST, LOCATION, SEC_WEBSOCKET_PROTOCOL,
 };
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri, Version};
@@ -18,9 +18,11 @@ use quorate_pod_streams::PodStream;
 use quorate_registry::Consistency;
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use quorate_serve::response_body;
+use tokio_util::either::Either;
 
-use super::hold;
-use crate::outbound::{Endpoint, Tunnel, ready_endpoints};
+use super::{hold, html};
+use crate::outbound::{Endpoint, Tunnel, connect_unverified, ready_endpoints};
+use crate::rest::request::accept::{MediaType, is_browser};
 use crate::rest::{Call, within};
 
 /// Hop-by-hop headers (RFC 9110, 7.6.1), in addition to any listed in `Connection`.
@@ -72,8 +74,7 @@ impl Call {
     }
 
     /// Opens a stream to the pod and port that the request targets.
-    async fn pod_port(&self) -> Result<PodStream> {
-        let (name, port) = name_and_port(&self.request.name)?;
+    async fn pod_port(&self, name: &str, port: &str) -> Result<PodStream> {
         let (pod, port) = if self.kind == &kinds::POD {
             (name.to_owned(), self.port_of_pod(name, port).await?)
         } else {
@@ -127,20 +128,33 @@ impl Call {
 
     /// Sends the request on a dedicated connection, which closes with the response body.
     async fn forward_request(&self, request: Request<Body>, base: &str) -> Result<Response> {
+        let (tls, name, port) = parse_target(&self.request.name)?;
         let (permit, cancel) = (self.session_permit()?, self.rest.cancel.clone());
-        let pod = within("nothing was changed", self.pod_port()).await?;
+        let pod = within("nothing was changed", self.pod_port(name, port)).await?;
         let (tunnel, mut failed) = Tunnel::new(pod);
+        let mut explain = |error: String| {
+            let reason = failed.try_recv().unwrap_or(error);
+            unavailable(format!("error trying to reach service: {reason}"))
+        };
+        let stream = if tls {
+            Either::Left(Box::pin(connect_unverified(tunnel)).await.map_err(&mut explain)?)
+        } else {
+            Either::Right(tunnel)
+        };
         let stop = hold(permit, cancel, pending());
         let (mut sender, guard) =
-            http1::connect_until(tunnel, stop).await.map_err(StatusError::internal)?;
-        let answer = sender.send_request(request).await.map_err(|error| {
-            let reason = failed.try_recv().unwrap_or_else(|_| error.to_string());
-            unavailable(format!("error trying to reach service: {reason}"))
-        })?;
+            Box::pin(http1::connect_until(stream, stop)).await.map_err(StatusError::internal)?;
+        let answer = sender.send_request(request).await;
+        let answer = answer.map_err(|error| explain(error.to_string()))?;
         let (mut head, body) = answer.into_parts();
         head.version = Version::default();
         for_client(&mut head.headers, base);
-        Ok(response_body::attach_guard(Response::from_parts(head, Body::new(body)), guard))
+        let mut body = Body::new(body);
+        if head.status != StatusCode::PARTIAL_CONTENT && is_plain_html(&head.headers) {
+            head.headers.remove(CONTENT_LENGTH);
+            body = html::rewrite(body, base);
+        }
+        Ok(response_body::attach_guard(Response::from_parts(head, body), guard))
     }
 }
 
@@ -149,16 +163,24 @@ fn unavailable(text: String) -> StatusError {
     StatusError::new(StatusCode::SERVICE_UNAVAILABLE, "ServiceUnavailable", text)
 }
 
-/// Parses `NAME`, `NAME:PORT` or `http:NAME:PORT`. The port may be empty.
-fn name_and_port(text: &str) -> Result<(&str, &str)> {
+/// Parses `NAME`, `NAME:PORT` or `SCHEME:NAME:PORT` into whether to use TLS, the name and the port,
+/// which may be empty.
+fn parse_target(text: &str) -> Result<(bool, &str, &str)> {
     match text.split(':').collect::<Vec<_>>().as_slice() {
-        [name] => Ok((*name, "")),
-        [name, port] | ["" | "http", name, port] => Ok((*name, *port)),
+        [name] => Ok((false, *name, "")),
+        [name, port] | ["" | "http", name, port] => Ok((false, *name, *port)),
+        ["https", name, port] => Ok((true, *name, *port)),
         _ => Err(StatusError::bad_request(format!(
-            "invalid proxy target {text:?}: must be NAME, NAME:PORT or http:NAME:PORT; other \
-             schemes are not supported"
+            "invalid proxy target {text:?}: must be NAME, NAME:PORT, http:NAME:PORT or \
+             https:NAME:PORT; other schemes are not supported"
         ))),
     }
+}
+
+fn is_plain_html(headers: &HeaderMap) -> bool {
+    let media = headers.get(CONTENT_TYPE).and_then(|value| value.to_str().ok());
+    media.is_some_and(|media| MediaType::parse(media).essence.eq_ignore_ascii_case("text/html"))
+        && !headers.contains_key(CONTENT_ENCODING)
 }
 
 /// The headers to forward to a pod, with the caller's credentials removed.
@@ -169,6 +191,10 @@ fn for_pod(mut headers: HeaderMap, uri: &Uri) -> HeaderMap {
         [AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL].contains(name)
             || name.as_str().starts_with("impersonate-")
     });
+    if is_browser(&headers) {
+        // The links of a compressed page would not be rewritten.
+        headers.remove(ACCEPT_ENCODING);
+    }
     // HTTP/2 may split cookies across several headers; HTTP/1.1 must not (RFC 9113, 8.2.3).
     let cookies: Vec<&[u8]> = headers.get_all(COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if cookies.len() > 1
@@ -213,7 +239,7 @@ fn remove(headers: &mut HeaderMap, these: impl Fn(&HeaderName) -> bool) {
 /// Prefixes a redirect's absolute path with the proxy's base path, which the pod does not know.
 fn rewrite_location(headers: &mut HeaderMap, base: &str) {
     let location = headers.get(LOCATION).and_then(|value| value.to_str().ok());
-    let path = location.filter(|text| text.starts_with('/') && !text.starts_with("//"));
+    let path = location.filter(|text| html::needs_base(text.as_bytes(), base));
     if let Some(here) = path.and_then(|path| HeaderValue::from_str(&format!("{base}{path}")).ok()) {
         headers.insert(LOCATION, here);
     }

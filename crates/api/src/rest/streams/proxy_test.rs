@@ -5,14 +5,15 @@ use super::*;
 #[test]
 fn parses_target_name_and_optional_port() {
     for (text, wanted) in [
-        ("web", Some(("web", ""))),
-        ("web:80", Some(("web", "80"))),
-        (":web:http", Some(("web", "http"))),
-        ("http:web:", Some(("web", ""))),
-        ("https:web:443", None),
+        ("web", Some((false, "web", ""))),
+        ("web:80", Some((false, "web", "80"))),
+        (":web:http", Some((false, "web", "http"))),
+        ("http:web:", Some((false, "web", ""))),
+        ("https:web:443", Some((true, "web", "443"))),
+        ("ftp:web:21", None),
         ("a:b:c:d", None),
     ] {
-        assert_eq!(name_and_port(text).ok(), wanted, "{text}");
+        assert_eq!(parse_target(text).ok(), wanted, "{text}");
     }
 }
 
