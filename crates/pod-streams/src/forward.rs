@@ -15,10 +15,11 @@ use tokio::task::JoinSet;
 use tonic::Status;
 
 use super::PING_INTERVAL;
-use super::remote::{MAX_INPUT, content, to_pod_input};
+use super::remote::{MAX_INPUT, to_pod_input};
 use super::session::{Session, SpdyStream};
 use crate::error::UpgradeError;
 use crate::stream::PodStream;
+use crate::websocket::Framing;
 
 /// Messages buffered for a WebSocket before the sender blocks.
 const MESSAGE_BUFFER: usize = 32;
@@ -133,7 +134,12 @@ async fn pass(target: &PortDialer, port: u16, stream: SpdyStream) -> Result<(), 
 
 /// Ports in the order of the query: port n has the channels 2n (data) and 2n+1 (error); the first
 /// message on each says which port it is.
-pub(super) async fn over_websocket(socket: WebSocket, target: Arc<PortDialer>, ports: Vec<u16>) {
+pub(super) async fn over_websocket(
+    socket: WebSocket,
+    framing: Framing,
+    target: Arc<PortDialer>,
+    ports: Vec<u16>,
+) {
     let (mut sink, mut source) = socket.split();
     let (messages, mut queue) = mpsc::channel::<Bytes>(MESSAGE_BUFFER);
     let mut inputs = Vec::new();
@@ -157,7 +163,7 @@ pub(super) async fn over_websocket(socket: WebSocket, target: Arc<PortDialer>, p
     let write = async {
         loop {
             let message = match tokio::time::timeout(PING_INTERVAL, queue.recv()).await {
-                Ok(Some(bytes)) => Message::Binary(bytes),
+                Ok(Some(bytes)) => framing.encode(bytes),
                 // All connections have ended.
                 Ok(None) => break,
                 Err(_) => Message::Ping(Bytes::new()),
@@ -170,7 +176,7 @@ pub(super) async fn over_websocket(socket: WebSocket, target: Arc<PortDialer>, p
     };
     let read = async {
         while let Some(Ok(one)) = source.next().await {
-            let Some(bytes) = content(one) else { continue };
+            let Some(bytes) = framing.decode(one) else { continue };
             let Some(channel) = bytes.first() else { continue };
             if channel % 2 == 0
                 && let Some(input) = inputs.get(usize::from(channel / 2))

@@ -17,6 +17,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::PING_INTERVAL;
 use super::session::{Session, SpdyStream, Writer};
 use crate::stream::PodStream;
+use crate::websocket::{CLOSE_TIMEOUT, Framing};
 
 /// Channels of a WebSocket.
 const STDIN: u8 = 0;
@@ -30,8 +31,6 @@ const CLOSE: u8 = 255;
 pub(super) const MAX_INPUT: usize = 64 * 1024;
 /// How long a client may take to open all its SPDY streams.
 const STREAM_OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Timeout of the WebSocket closing handshake.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The standard streams that the client requested.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,8 +44,13 @@ pub struct StdioOptions {
 
 /// Where the output goes.
 enum Client {
-    WebSocket(SplitSink<WebSocket, Message>),
-    Spdy { stdout: Option<Writer>, stderr: Option<Writer>, status: Writer },
+    /// With its subprotocol.
+    WebSocket(SplitSink<WebSocket, Message>, &'static str),
+    Spdy {
+        stdout: Option<Writer>,
+        stderr: Option<Writer>,
+        status: Writer,
+    },
 }
 
 /// The client has disconnected.
@@ -55,11 +59,12 @@ struct Disconnected;
 impl Client {
     async fn send(&mut self, channel: u8, data: &[u8]) -> Result<(), Disconnected> {
         match self {
-            Self::WebSocket(socket) => {
+            Self::WebSocket(socket, protocol) => {
                 let mut message = BytesMut::with_capacity(1 + data.len());
                 message.put_u8(channel);
                 message.extend_from_slice(data);
-                socket.send(Message::Binary(message.freeze())).await.map_err(|_| Disconnected)
+                let message = Framing::of(protocol).encode(message.freeze());
+                socket.send(message).await.map_err(|_| Disconnected)
             }
             Self::Spdy { stdout, stderr, status } => {
                 let writer = match channel {
@@ -75,10 +80,21 @@ impl Client {
         }
     }
 
+    /// Reports how the process has ended. Before version 4 only a failure is reported, as text.
+    async fn report(&mut self, status: &Value) -> Result<(), Disconnected> {
+        if !matches!(self, Self::WebSocket(_, protocol) if !protocol.starts_with('v')) {
+            return self.send(STATUS, status.to_string().as_bytes()).await;
+        }
+        match status["message"].as_str() {
+            Some(failure) => self.send(STATUS, failure.as_bytes()).await,
+            None => Ok(()),
+        }
+    }
+
     /// Shows whether the client is still there.
     async fn ping(&mut self) -> Result<(), Disconnected> {
         match self {
-            Self::WebSocket(socket) => {
+            Self::WebSocket(socket, _) => {
                 socket.send(Message::Ping(Bytes::new())).await.map_err(|_| Disconnected)
             }
             // Its session does that.
@@ -88,7 +104,7 @@ impl Client {
 
     async fn close(self) {
         match self {
-            Self::WebSocket(mut socket) => {
+            Self::WebSocket(mut socket, _) => {
                 let _ = tokio::time::timeout(CLOSE_TIMEOUT, async {
                     // Clients take any other code, and none, for a failure.
                     let frame = CloseFrame { code: close_code::NORMAL, reason: "".into() };
@@ -107,34 +123,30 @@ impl Client {
 }
 
 /// Serves a process over a WebSocket.
-pub(super) async fn over_websocket(socket: WebSocket, pod: PodStream, wanted: StdioOptions) {
+pub(super) async fn over_websocket(
+    socket: WebSocket,
+    protocol: &'static str,
+    pod: PodStream,
+    wanted: StdioOptions,
+) {
     let (sink, mut source) = socket.split();
     let input = pod.input.clone();
     // Task "exec input": ends with the client's side, or with the output below.
     let reader = AbortOnDropHandle::new(tokio::spawn(async move {
         while let Some(Ok(message)) = source.next().await {
-            let Some(data) = content(message) else { continue };
+            let Some(data) = Framing::of(protocol).decode(message) else { continue };
             if from_channel(&data, &input).await.is_err() {
                 return;
             }
         }
     }));
-    let mut client = Client::WebSocket(sink);
+    let mut client = Client::WebSocket(sink, protocol);
     // Tells the client that the connection stands, as kubelets do.
     let first = if wanted.stdout { STDOUT } else { STATUS };
     if wanted.stdout && client.send(first, &[]).await.is_err() {
         return;
     }
     serve(client, pod, wanted, reader).await;
-}
-
-/// What a message carries. The Python client sends text as text.
-pub(super) fn content(message: Message) -> Option<Bytes> {
-    match message {
-        Message::Binary(data) => Some(data),
-        Message::Text(text) => Some(text.into()),
-        _ => None,
-    }
 }
 
 /// Takes one message of a client.
@@ -281,7 +293,7 @@ async fn serve(
             next = output.next() => next,
             _ = &mut reader, if listening => {
                 listening = false;
-                if matches!(client, Client::WebSocket(_)) {
+                if matches!(client, Client::WebSocket(..)) {
                     return;
                 }
                 continue;
@@ -312,7 +324,7 @@ async fn serve(
         }
     }
     drop(input);
-    if client.send(STATUS, status.to_string().as_bytes()).await.is_ok() {
+    if client.report(&status).await.is_ok() {
         client.close().await;
     }
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use axum::extract::FromRequestParts as _;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
 use axum::http::header::{CONNECTION, UPGRADE};
 use axum::http::request::Parts;
@@ -19,17 +18,24 @@ use crate::forward::{self, PortDialer};
 use crate::remote::{self, StdioOptions};
 use crate::session::Session;
 use crate::stream::PodStream;
+use crate::websocket::{self, Framing, NO_PROTOCOL, is_websocket};
 
-/// Prefix of the WebSocket subprotocol that carries a token, in unpadded base64url.
-pub const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
-/// Subprotocols of exec and attach, newest first.
-const REMOTE_COMMAND_PROTOCOLS: &[&str] = &["v5.channel.k8s.io", "v4.channel.k8s.io"];
+/// WebSocket subprotocols of exec and attach, newest first.
+const COMMAND_PROTOCOLS: &[&str] = &[
+    "v5.channel.k8s.io",
+    "v4.channel.k8s.io",
+    "v4.base64.channel.k8s.io",
+    "channel.k8s.io",
+    "base64.channel.k8s.io",
+    NO_PROTOCOL,
+];
+const SPDY_COMMAND_PROTOCOL: &str = "v4.channel.k8s.io";
 const SPDY_TUNNEL_PROTOCOL: &str = "SPDY/3.1+portforward.k8s.io";
-const WEBSOCKET_FORWARD_PROTOCOL: &str = "v4.channel.k8s.io";
+/// WebSocket subprotocols of port-forward.
+const FORWARD_PROTOCOLS: &[&str] =
+    &[SPDY_TUNNEL_PROTOCOL, "v4.channel.k8s.io", "v4.base64.channel.k8s.io", NO_PROTOCOL];
 const SPDY_FORWARD_PROTOCOL: &str = "portforward.k8s.io";
 const STREAM_PROTOCOL: HeaderName = HeaderName::from_static("x-stream-protocol-version");
-/// Size limit of a WebSocket message.
-const MAX_MESSAGE: usize = 1 << 20;
 const SPDY: &str = "SPDY/3.1";
 
 /// A client's request for an upgrade, with the negotiated subprotocol.
@@ -46,7 +52,7 @@ impl Upgrade {
     /// # Errors
     /// When the client asks for no upgrade, or offers no supported subprotocol.
     pub async fn for_command(parts: &mut Parts) -> Result<Self, UpgradeError> {
-        Self::of(parts, REMOTE_COMMAND_PROTOCOLS, &REMOTE_COMMAND_PROTOCOLS[1..]).await
+        Self::of(parts, COMMAND_PROTOCOLS, &[SPDY_COMMAND_PROTOCOL]).await
     }
 
     /// Negotiates for port-forward.
@@ -54,8 +60,7 @@ impl Upgrade {
     /// # Errors
     /// As [`Self::for_command`].
     pub async fn for_ports(parts: &mut Parts) -> Result<Self, UpgradeError> {
-        let websocket = [SPDY_TUNNEL_PROTOCOL, WEBSOCKET_FORWARD_PROTOCOL];
-        Self::of(parts, &websocket, &[SPDY_FORWARD_PROTOCOL]).await
+        Self::of(parts, FORWARD_PROTOCOLS, &[SPDY_FORWARD_PROTOCOL]).await
     }
 
     /// Accepts the upgrade, and serves a process until it ends or `stop` resolves.
@@ -66,8 +71,9 @@ impl Upgrade {
         stop: impl Future<Output = ()> + Send + 'static,
     ) -> Response {
         match self {
-            Self::WebSocket(upgrade, _) => upgrade
-                .on_upgrade(move |socket| until(stop, remote::over_websocket(socket, pod, wanted))),
+            Self::WebSocket(upgrade, protocol) => upgrade.on_upgrade(move |socket| {
+                until(stop, remote::over_websocket(socket, protocol, pod, wanted))
+            }),
             Self::Spdy(upgrade, protocol) => spdy(upgrade, protocol, move |session| {
                 until(stop, remote::over_spdy(session, pod, wanted))
             }),
@@ -88,10 +94,10 @@ impl Upgrade {
             Self::WebSocket(upgrade, SPDY_TUNNEL_PROTOCOL) => {
                 upgrade.on_upgrade(|socket| until(stop, forward::over_spdy(tunnel(socket), dialer)))
             }
-            Self::WebSocket(upgrade, _) => {
-                let ports = ports?;
-                upgrade.on_upgrade(|socket| {
-                    until(stop, forward::over_websocket(socket, dialer, ports))
+            Self::WebSocket(upgrade, protocol) => {
+                let (ports, framing) = (ports?, Framing::of(protocol));
+                upgrade.on_upgrade(move |socket| {
+                    until(stop, forward::over_websocket(socket, framing, dialer, ports))
                 })
             }
             Self::Spdy(upgrade, protocol) => {
@@ -100,37 +106,17 @@ impl Upgrade {
         })
     }
 
-    /// `websocket` and `spdy` are the supported subprotocols, the preferred one first.
+    /// `sockets` and `spdy` are the supported subprotocols, the preferred one first.
     async fn of(
         parts: &mut Parts,
-        websocket: &[&'static str],
+        sockets: &[&'static str],
         spdy: &[&'static str],
     ) -> Result<Self, UpgradeError> {
-        let wanted = header(&parts.headers, &UPGRADE).to_ascii_lowercase();
-        let refuse = |offered: &[&str], wanted: &str| {
-            let text = format!(
-                "unable to upgrade: none of the protocols {wanted:?} is supported; supported \
-                 protocols: {}",
-                offered.join(", ")
-            );
-            UpgradeError::UnsupportedProtocol(text)
-        };
-        if wanted == "websocket" {
-            let upgrade = WebSocketUpgrade::from_request_parts(parts, &()).await;
-            let mut upgrade =
-                upgrade.map_err(|rejection| UpgradeError::BadRequest(rejection.body_text()))?;
-            let asked: Vec<String> = upgrade
-                .requested_protocols()
-                .filter_map(|value| Some(value.to_str().ok()?.trim().to_owned()))
-                // A token is not a protocol, and must not be quoted in the error.
-                .filter(|protocol| !protocol.starts_with(TOKEN_PROTOCOL_PREFIX))
-                .collect();
-            let chosen = websocket.iter().find(|ours| asked.iter().any(|one| one == **ours));
-            let chosen = chosen.ok_or_else(|| refuse(websocket, &asked.join(", ")))?;
-            upgrade.set_selected_protocol(HeaderValue::from_static(chosen));
-            let upgrade = upgrade.max_message_size(MAX_MESSAGE).max_frame_size(MAX_MESSAGE);
-            return Ok(Self::WebSocket(upgrade, chosen));
+        if is_websocket(&parts.headers) {
+            let chosen = choose(sockets, &websocket::offered(&parts.headers))?;
+            return Ok(Self::WebSocket(websocket::accept(parts, chosen).await?, chosen));
         }
+        let wanted = header(&parts.headers, &UPGRADE).to_ascii_lowercase();
         if wanted != "spdy/3.1" || spdy.is_empty() {
             return Err(UpgradeError::BadRequest(
                 "Upgrade request required: websocket or SPDY/3.1".into(),
@@ -143,14 +129,28 @@ impl Upgrade {
             .filter_map(|value| value.to_str().ok())
             .flat_map(|line| line.split(',').map(str::trim))
             .collect();
-        let chosen = spdy.iter().find(|ours| asked.contains(ours));
-        let chosen = *chosen.ok_or_else(|| refuse(spdy, &asked.join(", ")))?;
+        let chosen = choose(spdy, &asked)?;
         let upgrade = parts.extensions.remove::<OnUpgrade>();
         let upgrade = upgrade.ok_or_else(|| {
             UpgradeError::BadRequest("this connection cannot be upgraded: use HTTP/1.1".into())
         })?;
         Ok(Self::Spdy(upgrade, chosen))
     }
+}
+
+/// The first of the `supported` subprotocols that the client has `asked` for.
+pub(crate) fn choose(
+    supported: &[&'static str],
+    asked: &[&str],
+) -> Result<&'static str, UpgradeError> {
+    supported.iter().copied().find(|ours| asked.contains(ours)).ok_or_else(|| {
+        let named: Vec<&str> = supported.iter().copied().filter(|it| *it != NO_PROTOCOL).collect();
+        UpgradeError::UnsupportedProtocol(format!(
+            "unable to upgrade: none of the protocols {:?} is supported; supported protocols: {}",
+            asked.join(", "),
+            named.join(", ")
+        ))
+    })
 }
 
 fn header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> &'a str {

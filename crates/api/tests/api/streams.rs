@@ -5,19 +5,25 @@ use flate2::{Compress, Compression, FlushCompress};
 use quorate_client::v1::stream_request::Kind;
 use quorate_client::v1::{input, output};
 use quorate_registry::WriteOptions;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::master::{Master, soon};
+use crate::extension_server::ExtensionServer;
+use crate::master::{Master, config_map, soon};
 use crate::nodes::{Stream, with_pod};
 use crate::rest::Http;
 
 /// Sends an upgrade request for pod `p` and waits for the 101 response.
 async fn upgraded(master: &Master, path: &str, headers: &str) -> TcpStream {
+    upgraded_at(master, &format!("pods/p/{path}"), headers).await
+}
+
+/// Like [`upgraded`], for any path in the namespace.
+async fn upgraded_at(master: &Master, path: &str, headers: &str) -> TcpStream {
     let mut stream = TcpStream::connect(master.address).await.unwrap();
     let head = format!(
-        "GET /api/v1/namespaces/default/pods/p/{path} HTTP/1.1\r\nHost: {}\r\n\
+        "GET /api/v1/namespaces/default/{path} HTTP/1.1\r\nHost: {}\r\n\
          Connection: Upgrade\r\n{headers}\r\n\r\n",
         master.address
     );
@@ -36,6 +42,38 @@ async fn hear(stream: &mut TcpStream, wanted: &[u8]) {
     while !heard.windows(wanted.len()).any(|part| part == wanted) {
         let read = soon("more bytes", stream.read_buf(&mut heard)).await.unwrap();
         assert!(read > 0, "the master has ended the connection");
+    }
+}
+
+/// Opens a WebSocket. An empty `protocol` offers none.
+async fn websocket(master: &Master, path: &str, protocol: &str) -> TcpStream {
+    let headers = format!(
+        "Upgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+         Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\nSec-WebSocket-Protocol: {protocol}"
+    );
+    upgraded_at(master, path, &headers).await
+}
+
+/// The first bytes of whole WebSocket messages.
+const TEXT: u8 = 0x81;
+const BINARY: u8 = 0x82;
+const CLOSE: u8 = 0x88;
+const PING: u8 = 0x89;
+const NORMAL_CLOSURE: [u8; 2] = 1000_u16.to_be_bytes();
+
+/// The next message other than a ping. It must be shorter than 64 KiB.
+async fn message(stream: &mut TcpStream) -> (u8, Vec<u8>) {
+    loop {
+        let kind = soon("a message", stream.read_u8()).await.unwrap();
+        let length = match stream.read_u8().await.unwrap() {
+            126 => stream.read_u16().await.unwrap(),
+            short => u16::from(short),
+        };
+        let mut data = vec![0; usize::from(length)];
+        stream.read_exact(&mut data).await.unwrap();
+        if kind != PING {
+            return (kind, data);
+        }
     }
 }
 
@@ -125,6 +163,100 @@ async fn idle_websocket_is_pinged() {
     hear(&mut client, b"\x89\x00").await;
 }
 
+#[tokio::test]
+async fn watch_over_websocket_sends_one_text_message_per_event() {
+    let master = Master::start().await;
+    let mut client = websocket(&master, "configmaps?watch=1", "").await;
+    for name in ["a", "b"] {
+        master.add(config_map(name, "1")).await;
+        let (kind, data) = message(&mut client).await;
+        let event: Value = serde_json::from_slice(&data).unwrap();
+        assert_eq!((kind, &event["object"]["metadata"]["name"]), (TEXT, &json!(name)));
+    }
+    let mut client = websocket(&master, "secrets?watch=1&timeoutSeconds=1", "any").await;
+    assert_eq!(message(&mut client).await, (CLOSE, NORMAL_CLOSURE.to_vec()));
+}
+
+#[tokio::test]
+async fn log_over_websocket_is_binary_or_base64() {
+    let (master, mut session) = with_pod().await;
+    for (protocol, kind, data) in [
+        ("", BINARY, "hi"),
+        ("binary.k8s.io", BINARY, "hi"),
+        ("base64.binary.k8s.io", TEXT, "aGk="),
+    ] {
+        let client = websocket(&master, "pods/p/log?follow=true", protocol);
+        let (mut client, mut agent) = tokio::join!(client, Stream::open(&master, &mut session));
+        agent.say(output::Data::Stdout("hi".into())).await;
+        assert_eq!(message(&mut client).await, (kind, Vec::new()));
+        assert_eq!(message(&mut client).await, (kind, data.as_bytes().to_vec()));
+        drop(client);
+        assert_eq!(agent.hear().await, None, "the reader has gone");
+    }
+}
+
+#[tokio::test]
+async fn first_channel_protocol_does_not_report_success() {
+    let (master, mut session) = with_pod().await;
+    let client = websocket(&master, "pods/p/exec?command=echo&stdout=1", "channel.k8s.io");
+    let (mut client, agent) = tokio::join!(client, Stream::open(&master, &mut session));
+    agent.say(output::Data::Stdout("hi".into())).await;
+    assert_eq!(message(&mut client).await, (BINARY, vec![1]));
+    assert_eq!(message(&mut client).await, (BINARY, b"\x01hi".to_vec()));
+    drop(agent);
+    assert_eq!(message(&mut client).await, (CLOSE, NORMAL_CLOSURE.to_vec()));
+}
+
+#[tokio::test]
+async fn proxy_rewrites_links_whatever_the_method() {
+    let (master, mut session) = with_pod().await;
+    let http = Http::new(&master);
+    let base = "/api/v1/namespaces/default/pods/p/proxy";
+    for method in [Method::DELETE, Method::OPTIONS, Method::PATCH, Method::POST, Method::PUT] {
+        let request = http.request(method.clone(), base, &[], "");
+        let pod = async {
+            let mut stream = Stream::open(&master, &mut session).await;
+            let Some(input::Data::Stdin(head)) = stream.hear().await else { panic!("{method}") };
+            assert!(head.starts_with(format!("{method} / ").as_bytes()));
+            let answer = "HTTP/1.1 200 OK\r\nContent-Type: text/html; charset=utf-8\r\n\
+                          Content-Length: 11\r\n\r\n<a href=/x>";
+            stream.say(output::Data::Stdout(answer.into())).await;
+            stream
+        };
+        let (answer, _stream) = tokio::join!(http.send(request), pod);
+        assert_eq!(answer, (StatusCode::OK, json!(format!("<a href={base}/x>"))));
+    }
+}
+
+#[tokio::test]
+async fn proxy_reaches_https_with_any_certificate() {
+    let (master, mut session) = with_pod().await;
+    let server = ExtensionServer::start(None, |received| json!(received.uri)).await;
+    let pod = async {
+        let mut stream = Stream::open(&master, &mut session).await;
+        let mut port = TcpStream::connect(("127.0.0.1", server.port)).await.unwrap();
+        loop {
+            let mut read = Vec::new();
+            tokio::select! {
+                Some(input::Data::Stdin(data)) = stream.hear() => {
+                    port.write_all(&data).await.unwrap();
+                }
+                Ok(1..) = port.read_buf(&mut read) => {
+                    stream.say(output::Data::Stdout(read.into())).await;
+                }
+                else => std::future::pending::<()>().await,
+            }
+        }
+    };
+    let http = Http::new(&master);
+    tokio::select! {
+        answer = http.get("/api/v1/namespaces/default/pods/https:p:443/proxy/a") => {
+            assert_eq!(answer, (StatusCode::OK, json!("/a")));
+        }
+        () = pod => {}
+    }
+}
+
 /// Creates the Service `web`, whose port 80 (`http`) targets port 8080 of pod `p`, and the Service
 /// `lonely` with no endpoints.
 async fn services(master: &Master) {
@@ -202,7 +334,7 @@ async fn proxy_errors_explain_the_cause() {
     for (path, code, words) in [
         ("services/lonely/proxy/", 503, "no endpoints available for service \"lonely\""),
         ("services/web:81/proxy/", 503, "no service port \"81\" found"),
-        ("services/https:web:/proxy/", 400, "other schemes are not supported"),
+        ("services/ftp:web:/proxy/", 400, "other schemes are not supported"),
         ("pods/none/proxy/", 404, "pods \"none\" not found"),
         ("configmaps/a/proxy/", 404, "could not find the requested resource"),
     ] {

@@ -8,6 +8,7 @@ mod retry;
 mod route;
 mod upstream;
 mod watch;
+mod websocket;
 
 use std::convert::Infallible;
 use std::io;
@@ -17,6 +18,7 @@ use std::time::Duration;
 use axum::BoxError;
 use axum::body::Body;
 use axum::http::Request;
+use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 use hyper::body::Incoming;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -105,8 +107,20 @@ async fn http(
 }
 
 async fn handle(upstream: Arc<Upstream>, request: Request<Body>) -> Result<Response, ProxyError> {
-    let (parts, body) = request.into_parts();
-    let policy = match Route::of(&parts) {
+    let (mut parts, body) = request.into_parts();
+    let route = Route::of(&parts);
+    let socket = websocket::take(&mut parts, route).await?;
+    let response = Box::pin(forward(upstream, route, parts, body)).await?;
+    Ok(websocket::deliver(response, socket))
+}
+
+async fn forward(
+    upstream: Arc<Upstream>,
+    route: Route,
+    parts: Parts,
+    body: Body,
+) -> Result<Response, ProxyError> {
+    let policy = match route {
         Route::Grpc => return Err(ProxyError::Grpc),
         Route::Watch => return watch::serve(upstream, parts).await,
         Route::Pod(kind) => match pod_stream::serve(&upstream, &parts, kind).await? {

@@ -116,3 +116,25 @@ async fn an_older_master_gets_reads_again_but_writes_once() {
     assert!(status == StatusCode::GATEWAY_TIMEOUT && body.contains("may or may not"), "{body}");
     assert_eq!(seen.len(), 3);
 }
+
+#[tokio::test]
+async fn a_watch_over_websocket_is_a_resumable_watch_to_masters() {
+    const REPLIES: &[&str] = &["HTTP/1.1 200 OK\r\nquorate-watch-position: 1\r\n\r\n2 {}\n"];
+    let (ca, dir) = (CertificateAuthority::new().unwrap(), tempfile::tempdir().unwrap());
+    let (address, mut seen) = start(&ca, dir.path(), REPLIES).await;
+    let (tls, stream) = (caller(dir.path(), None), TcpStream::connect(&address).await.unwrap());
+    let mut stream = tls.connect_http1("127.0.0.1", stream).await.unwrap();
+    let handshake = "GET /api/v1/pods?watch=1 HTTP/1.1\r\nHost: 127.0.0.1\r\n\
+                     Connection: Upgrade\r\nUpgrade: websocket\r\nSec-WebSocket-Version: 13\r\n\
+                     Sec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\
+                     Sec-WebSocket-Protocol: base64url.bearer.authorization.k8s.io.dA, a\r\n\r\n";
+    stream.write_all(handshake.as_bytes()).await.unwrap();
+    stream.flush().await.unwrap();
+    let mut heard = Vec::new();
+    while !heard.ends_with(b"\r\n\r\n\x81\x03{}\n") {
+        heard.push(stream.read_u8().await.unwrap());
+    }
+    assert!(heard.starts_with(b"HTTP/1.1 101"));
+    let (_, head) = seen.recv().await.unwrap();
+    assert!(head.contains("Bearer t\r\n") && !head.contains("websocket"), "{head}");
+}

@@ -7,6 +7,7 @@ use axum::http::header::{CONTENT_TYPE, UPGRADE};
 use axum::http::request::Parts;
 use axum::http::{Method, Uri};
 use percent_encoding::percent_decode_str;
+use quorate_pod_streams::is_websocket;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Route {
@@ -53,10 +54,11 @@ impl Route {
         match resource {
             ["pods", _, "exec" | "attach"] if is_core => Self::Pod(PodRoute::Command),
             ["pods", _, "portforward"] if is_core => Self::Pod(PodRoute::PortForward),
-            _ if headers.contains_key(UPGRADE) => Self::Opaque,
+            _ if headers.contains_key(UPGRADE) && !is_websocket(headers) => Self::Opaque,
             ["pods", _, "log"] if is_core && method == Method::GET => Self::Pod(PodRoute::Log),
             [_, _, "proxy", ..] => Self::Opaque,
             _ if method == Method::GET && flag(uri, "watch") => Self::Watch,
+            _ if is_websocket(headers) => Self::Opaque,
             _ if method.is_safe() => Self::Read,
             [] => Self::Opaque,
             [_collection] if method == Method::DELETE => Self::Opaque,

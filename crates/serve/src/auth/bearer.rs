@@ -6,10 +6,8 @@
 use std::borrow::Cow;
 
 use axum::http::HeaderMap;
-use axum::http::header::{AUTHORIZATION, SEC_WEBSOCKET_PROTOCOL, UPGRADE};
-use base64::Engine as _;
-use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use quorate_pod_streams::TOKEN_PROTOCOL_PREFIX;
+use axum::http::header::{AUTHORIZATION, UPGRADE};
+use quorate_pod_streams::{is_websocket, protocol_token};
 use quorate_proto::failover::LINK_PROTOCOL;
 
 /// The token from the `Authorization` header, falling back to the WebSocket subprotocol.
@@ -25,17 +23,7 @@ fn from_authorization(headers: &HeaderMap) -> Option<&str> {
 
 fn from_subprotocol(headers: &HeaderMap) -> Option<String> {
     let upgrade = headers.get(UPGRADE)?;
-    if !upgrade.as_bytes().eq_ignore_ascii_case(b"websocket") && upgrade != LINK_PROTOCOL {
-        return None;
-    }
-    let mut tokens = headers
-        .get_all(SEC_WEBSOCKET_PROTOCOL)
-        .iter()
-        .filter_map(|value| value.to_str().ok())
-        .flat_map(|line| line.split(','))
-        .filter_map(|protocol| protocol.trim().strip_prefix(TOKEN_PROTOCOL_PREFIX));
-    let (Some(encoded), None) = (tokens.next(), tokens.next()) else { return None };
-    String::from_utf8(URL_SAFE_NO_PAD.decode(encoded).ok()?).ok()
+    if is_websocket(headers) || upgrade == LINK_PROTOCOL { protocol_token(headers) } else { None }
 }
 
 #[cfg(test)]

@@ -1,6 +1,10 @@
 #![allow(clippy::unwrap_used)]
 
+use axum::http::header::SEC_WEBSOCKET_PROTOCOL;
+
 use super::*;
+
+const TOKEN_PROTOCOL_PREFIX: &str = "base64url.bearer.authorization.k8s.io.";
 
 /// The headers of a WebSocket handshake that offers these encoded tokens.
 fn handshake(tokens: &[&str]) -> HeaderMap {

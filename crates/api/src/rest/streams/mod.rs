@@ -1,6 +1,7 @@
 //! Streaming subresources of pods: logs, exec, attach, port-forward and proxy. Bridges the
 //! protocols of Kubernetes clients to the agent streams in [`quorate_dispatcher`].
 
+mod html;
 mod link;
 mod node_proxy;
 mod proxy;
@@ -12,11 +13,12 @@ use axum::http::request::Parts;
 use axum::response::Response;
 use quorate_dispatcher::{connect, streams};
 use quorate_objects::{FieldError, kinds};
-use quorate_pod_streams::{PodStream, PortDialer, StdioOptions, Upgrade, parse_ports};
+use quorate_pod_streams::{BodySocket, PodStream, PortDialer, StdioOptions, Upgrade, parse_ports};
 use quorate_proto::v1;
 use quorate_proto::v1::stream_request::Kind as StreamKind;
 use quorate_registry::{ObjectKey, WriteOptions};
 use quorate_serve::kubernetes_status::{Result, StatusError};
+use quorate_serve::response_body::UpgradeGuards;
 use serde_json::json;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
@@ -66,7 +68,21 @@ impl Call {
         if self.wants_link() {
             return Box::pin(self.link(parts, Some(kind))).await;
         }
-        Ok(self.pod_stream(kind).await?.into_log_response().await?)
+        let socket = BodySocket::for_log(parts).await?;
+        Ok(self.deliver(self.pod_stream(kind).await?.into_log_response().await?, socket))
+    }
+
+    /// Moves the body of a watch or log to the client's WebSocket, if it has asked for one.
+    pub(super) fn deliver(&self, response: Response, socket: Option<BodySocket>) -> Response {
+        let Some(socket) = socket else { return response };
+        let (guards, cancel) = (UpgradeGuards::default(), self.rest.cancel.clone());
+        let held = guards.clone();
+        let mut response = socket.serve(response.into_body(), async move {
+            let _held = held;
+            cancel.cancelled().await;
+        });
+        response.extensions_mut().insert(guards);
+        response
     }
 
     fn log_options(&self) -> Result<v1::LogOptions> {
