@@ -67,7 +67,7 @@ async fn grpc_content_type_cannot_bypass_path_authorization() {
         let request = request.body(Body::empty()).unwrap();
         authenticate(&master.auth, &RequestClass::of(&request), &request, &mut None).is_ok()
     };
-    for path in ["/metrics", "/openapi/v3", "/nowhere"] {
+    for path in ["/metrics", "/openapi/v3", "/.well-known/openid-configuration", "/nowhere"] {
         for content_type in ["application/json", "application/grpc", "application/grpc+proto"] {
             assert!(!admitted(path, content_type), "{path} as {content_type}");
         }

@@ -72,9 +72,9 @@ const SERVED_BEFORE_SYNC: &[&str] = &[
 ];
 
 /// Whether the path is a gRPC method, `/package.Service/Method`. No other served path has a dot in
-/// its first segment.
+/// its first segment, except at the start (`/.well-known`).
 fn is_method(path: &str) -> bool {
-    path.split('/').nth(1).is_some_and(|service| service.contains('.'))
+    path.split('/').nth(1).is_some_and(|service| service.contains('.') && !service.starts_with('.'))
 }
 
 fn is_stream(path: &str) -> bool {

@@ -7,6 +7,7 @@
 mod aggregation;
 mod discovery;
 mod health;
+mod issuer;
 mod metrics;
 mod openapi;
 mod openapi_v2;
@@ -29,9 +30,12 @@ use quorate_dashboard as ui;
 use quorate_dispatcher as nodes;
 use quorate_etcd_api::ETCD_VERSION;
 use quorate_objects::{Kind, kinds};
+use quorate_pod_streams::BodySocket;
 use quorate_proto::failover::NO_RETRY;
 use quorate_registry::{Consistency, Registry, RequestId, Subresource, Warnings};
-use quorate_serve::auth::{Attributes, Auth, Review, User};
+use quorate_serve::auth::{
+    Attributes, Auth, ISSUER_CONFIGURATION_PATH, KEY_SET_PATH, Review, User,
+};
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use quorate_serve::limits::{REQUEST_TIMEOUT, admission_timeout};
 use quorate_store::SharedStore;
@@ -163,7 +167,7 @@ impl Rest {
         })
     }
 
-    /// Serves non-resource paths: the dashboard, OpenAPI, version and health.
+    /// Serves non-resource paths: the dashboard, OpenAPI, issuer discovery, version and health.
     async fn plain(&self, parts: &Parts, query: &Query) -> Result<Response> {
         if !matches!(parts.method, Method::GET | Method::HEAD) {
             return Err(StatusError::no_resource());
@@ -178,6 +182,8 @@ impl Rest {
         }
         match path {
             "/openapi/v2" => openapi::serve_v2(&parts.headers).await,
+            ISSUER_CONFIGURATION_PATH => Ok(issuer::configuration()),
+            KEY_SET_PATH => issuer::key_set(&self.auth).await,
             "/version" => self.version(&parts.headers),
             "" if accept::is_browser(&parts.headers) => Ok(ui::redirect("ui/")),
             "" => root(&parts.headers),
@@ -320,7 +326,10 @@ impl Call {
         match (self.request.verb, self.request.subresource.as_str()) {
             ("get", "") => self.get().await,
             ("list", "") => self.list().await,
-            ("watch", "") => self.watch().await,
+            ("watch", "") => {
+                let socket = BodySocket::for_watch(parts).await?;
+                Ok(self.deliver(self.watch().await?, socket))
+            }
             ("get", "status") if self.kind.has_status => self.get().await,
             ("get", "scale") => self.scale(&Bytes::new()).await,
             _ => self.read_pod(parts).await,
@@ -398,8 +407,8 @@ pub(crate) fn served_as(
 /// Serves `/`: the list of top-level paths.
 fn root(headers: &HeaderMap) -> Result<Response> {
     let paths = json!({"paths": [
-        "/api", "/api/v1", "/apis", "/healthz", "/livez", "/openapi/v2", "/openapi/v3", "/readyz",
-        "/version",
+        ISSUER_CONFIGURATION_PATH, "/api", "/api/v1", "/apis", "/healthz", "/livez", "/openapi/v2",
+        "/openapi/v3", KEY_SET_PATH, "/readyz", "/version",
     ]});
     respond(Accept::of(headers)?, StatusCode::OK, paths.to_string().into_bytes())
 }

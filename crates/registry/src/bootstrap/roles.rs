@@ -5,6 +5,7 @@ use quorate_objects::bootstrap_token;
 use serde_json::{Value, json};
 
 const GROUP: &str = "rbac.authorization.k8s.io/v1";
+const ISSUER_DISCOVERY: &str = "system:service-account-issuer-discovery";
 const READ: [&str; 3] = ["get", "list", "watch"];
 const WRITE: [&str; 5] = ["create", "delete", "deletecollection", "patch", "update"];
 
@@ -221,6 +222,12 @@ pub(crate) fn all() -> Vec<Value> {
         "/",
     ];
     let public = ["/healthz", "/livez", "/readyz", "/version", "/version/"];
+    let issuer = [
+        "/.well-known/openid-configuration",
+        "/.well-known/openid-configuration/",
+        "/openid/v1/jwks",
+        "/openid/v1/jwks/",
+    ];
     let join = |resources: &[&str]| {
         vec![json!({"apiGroups": ["quorate.dev"], "resources": resources, "verbs": ["join"]})]
     };
@@ -239,6 +246,8 @@ pub(crate) fn all() -> Vec<Value> {
         role("system:public-info-viewer", paths(&public), &[]),
         role("system:quorate:join-as-master", join(&["masters", "nodes"]), &[]),
         role("system:quorate:join-as-node", join(&["nodes"]), &[]),
+        role(ISSUER_DISCOVERY, paths(&issuer), &[]),
+        binding(ISSUER_DISCOVERY, ISSUER_DISCOVERY, &["system:serviceaccounts"]),
         binding("cluster-admin", "cluster-admin", &["system:masters"]),
         binding("system:basic-user", "system:basic-user", &["system:authenticated"]),
         binding("system:discovery", "system:discovery", &["system:authenticated"]),

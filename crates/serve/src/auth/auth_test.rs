@@ -327,6 +327,8 @@ async fn issues_and_validates_service_account_tokens() {
         ["system:serviceaccounts", "system:serviceaccounts:default", "system:authenticated"]
     );
     assert_eq!(user.extra["authentication.kubernetes.io/pod-name"], ["web"]);
+    assert_eq!(user.extra["authentication.kubernetes.io/node-name"], ["n1"]);
+    assert!(user.extra["authentication.kubernetes.io/credential-id"][0].starts_with("JTI="));
     // Another master on the same store also accepts the token.
     assert!(Auth::new(f.registry.clone()).tokens.authenticate(&issued.token).is_ok());
     // Changing one byte of the token invalidates it.

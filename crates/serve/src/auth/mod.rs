@@ -18,6 +18,7 @@ pub mod call;
 mod escalation;
 mod grpc;
 mod impersonate;
+mod issuer;
 mod node;
 mod peer;
 mod policy_params;
@@ -38,6 +39,7 @@ use quorate_pki::Subject;
 use quorate_registry::{Admission, Consistency, Registry, RegistryError};
 
 pub use grpc::GROUP;
+pub use issuer::{ISSUER_CONFIGURATION_PATH, KEY_SET_PATH, issuer_configuration};
 pub use peer::Peer;
 pub use quorate_pki::{MASTERS, NODE_PREFIX, NODES};
 pub use review::Review;

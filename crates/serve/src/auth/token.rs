@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use jsonwebtoken::{Algorithm, DecodingKey, EncodingKey, Header, Validation};
+use jsonwebtoken::{Algorithm, EncodingKey, Header, Validation};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
@@ -14,15 +14,15 @@ use quorate_objects::kinds;
 use quorate_objects::service_account::{KEY_FIELD, KEY_NAMESPACE, KEY_SECRET, PREVIOUS_KEY_FIELD};
 use quorate_operations::credentials::new_signing_key_secret;
 use quorate_registry::{DEFAULT_SERVICE_ACCOUNT, Object, Registry, RegistryError, WriteOptions};
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
+use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Serialize};
 
+use super::issuer::PublicKey;
 use super::{SERVICE_ACCOUNT_PREFIX, User};
 
 /// The default token audience.
 pub(crate) const AUDIENCE: &str = "https://kubernetes.default.svc";
-const ISSUER: &str = AUDIENCE;
+pub(super) const ISSUER: &str = AUDIENCE;
 /// The default token lifetime.
 const DEFAULT_SECONDS: i64 = 3600;
 /// Kubernetes' bounds on the requested lifetime; the maximum is 136 years.
@@ -56,6 +56,9 @@ struct Claims {
     iat: i64,
     nbf: i64,
     iss: String,
+    /// A random ID. Tokens of releases before 0.3 have none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    jti: Option<String>,
     sub: String,
     #[serde(rename = "kubernetes.io")]
     bound: Bound,
@@ -69,6 +72,9 @@ struct Bound {
     pod: Option<Reference>,
     #[serde(skip_serializing_if = "Option::is_none")]
     secret: Option<Reference>,
+    /// The pod's node, for whoever receives the token. The token does not depend on it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    node: Option<Reference>,
 }
 
 /// An object that a token is bound to. The token is valid only while the object exists.
@@ -144,9 +150,9 @@ struct Keys {
     /// Cached claims of the tokens verified with these keys.
     known: Mutex<HashMap<Digest, Arc<Claims>>>,
     signing: EncodingKey,
-    verifying: DecodingKey,
+    verifying: PublicKey,
     /// The previous key, still accepted during a rotation.
-    previous: Option<DecodingKey>,
+    previous: Option<PublicKey>,
 }
 
 pub(crate) struct Tokens {
@@ -231,7 +237,8 @@ impl Tokens {
         validation.set_issuer(&[ISSUER]);
         validation.validate_exp = false;
         validation.validate_aud = false;
-        let decode = |key: &DecodingKey| jsonwebtoken::decode::<Claims>(token, key, &validation);
+        let decode =
+            |key: &PublicKey| jsonwebtoken::decode::<Claims>(token, &key.decoding, &validation);
         let data = decode(&keys.verifying)
             .or_else(|error| keys.previous.as_ref().map_or(Err(error), decode))
             .map_err(|error| invalid(error.to_string()))?;
@@ -247,7 +254,7 @@ impl Tokens {
     /// Returns the token's user if its service account and bound objects still exist with the same
     /// UIDs.
     fn bound_user(&self, claims: &Claims) -> Result<User, TokenError> {
-        let Bound { namespace, serviceaccount: account, pod, secret } = &claims.bound;
+        let Bound { namespace, serviceaccount: account, pod, secret, node } = &claims.bound;
         let same = |kind, reference: &Reference| {
             let found = self.registry.cache().get(kind, namespace, &reference.name);
             found.is_some_and(|object| object.uid() == reference.uid)
@@ -266,12 +273,18 @@ impl Tokens {
             uid: account.uid.clone(),
             ..User::default()
         };
+        let mut extra = Vec::new();
+        if let Some(id) = &claims.jti {
+            extra.push(("credential-id", format!("JTI={id}")));
+        }
         if let Some(pod) = pod {
-            let extra = [("pod-name", &pod.name), ("pod-uid", &pod.uid)];
-            for (key, value) in extra {
-                user.extra
-                    .insert(format!("authentication.kubernetes.io/{key}"), vec![value.clone()]);
-            }
+            extra.extend([("pod-name", pod.name.clone()), ("pod-uid", pod.uid.clone())]);
+        }
+        if let Some(node) = node {
+            extra.extend([("node-name", node.name.clone()), ("node-uid", node.uid.clone())]);
+        }
+        for (key, value) in extra.into_iter().filter(|(_, value)| !value.is_empty()) {
+            user.extra.insert(format!("authentication.kubernetes.io/{key}"), vec![value]);
         }
         Ok(user.with_groups(account_groups(namespace)))
     }
@@ -316,7 +329,7 @@ impl Tokens {
         }
         let account =
             self.existing(&kinds::SERVICE_ACCOUNT, &wanted.namespace, &wanted.account).await?;
-        let pod = self.pod(wanted, node).await?;
+        let (pod, node) = self.pod(wanted, node).await?.unzip();
         let secret = match &wanted.secret {
             None => None,
             Some((name, uid)) => {
@@ -335,6 +348,7 @@ impl Tokens {
             iat: now,
             nbf: now,
             iss: ISSUER.into(),
+            jti: Some(random_id()?),
             sub: format!("{SERVICE_ACCOUNT_PREFIX}{}:{}", wanted.namespace, wanted.account),
             bound: Bound {
                 namespace: wanted.namespace.clone(),
@@ -344,22 +358,31 @@ impl Tokens {
                 },
                 pod,
                 secret,
+                node: node.flatten(),
             },
         };
         let keys = self.ensured_keys().await?;
-        let token = jsonwebtoken::encode(&Header::new(Algorithm::ES256), &claims, &keys.signing)
+        let mut header = Header::new(Algorithm::ES256);
+        header.kid = Some(keys.verifying.id.clone());
+        let token = jsonwebtoken::encode(&header, &claims, &keys.signing)
             .map_err(|error| TokenError::Key(error.to_string()))?;
         let expires = Timestamp::from_second(claims.exp)
             .map_err(|error| TokenError::Key(error.to_string()))?;
         Ok(IssuedToken { token, expires, audiences, seconds })
     }
 
-    /// Looks up and validates the pod that the token will be bound to.
+    /// The keys that verify tokens: the current one, and during a rotation the previous one.
+    pub(super) async fn public_keys(&self) -> Result<Vec<PublicKey>, TokenError> {
+        let keys = self.ensured_keys().await?;
+        Ok([&keys.verifying].into_iter().chain(&keys.previous).cloned().collect())
+    }
+
+    /// Looks up and validates the pod that the token will be bound to. Also returns its node.
     async fn pod(
         &self,
         wanted: &TokenRequest,
         node: Option<&str>,
-    ) -> Result<Option<Reference>, TokenError> {
+    ) -> Result<Option<(Reference, Option<Reference>)>, TokenError> {
         let Some((name, uid)) = &wanted.pod else {
             return match node {
                 Some(_) => Err(forbidden(wanted, "node requested token not bound to a pod")),
@@ -387,7 +410,12 @@ impl Tokens {
                 wanted.account
             ))));
         }
-        Ok(Some(reference))
+        let node = pod.field("spec.nodeName").filter(|name| !name.is_empty()).map(|name| {
+            let node = self.registry.cache().get(&kinds::NODE, "", name);
+            let uid = node.map(|node| node.uid().to_owned()).unwrap_or_default();
+            Reference { name: name.to_owned(), uid }
+        });
+        Ok(Some((reference, node)))
     }
 
     async fn existing(
@@ -419,8 +447,8 @@ impl Tokens {
             revision: object.revision,
             known: Mutex::default(),
             signing: EncodingKey::from_ec_der(&der.0),
-            verifying: public_key(&der.0)?,
-            previous: field(PREVIOUS_KEY_FIELD).map(|der| public_key(&der.0)).transpose()?,
+            verifying: PublicKey::of(&der.0)?,
+            previous: field(PREVIOUS_KEY_FIELD).map(|der| PublicKey::of(&der.0)).transpose()?,
         });
         *known = Some(Arc::clone(&keys));
         Ok(keys)
@@ -447,12 +475,10 @@ impl Tokens {
     }
 }
 
-/// Derives the public key from a PKCS #8 signing key.
-fn public_key(der: &[u8]) -> Result<DecodingKey, TokenError> {
-    let pair =
-        EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, der, &SystemRandom::new())
-            .map_err(|error| TokenError::Key(error.to_string()))?;
-    Ok(DecodingKey::from_ec_der(pair.public_key().as_ref()))
+fn random_id() -> Result<String, TokenError> {
+    let mut bytes = [0; 16];
+    SystemRandom::new().fill(&mut bytes).map_err(|error| TokenError::Key(error.to_string()))?;
+    Ok(format!("{:032x}", u128::from_be_bytes(bytes)))
 }
 
 /// The name of the service account that a pod runs with.
