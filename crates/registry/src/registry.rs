@@ -299,7 +299,7 @@ impl Registry {
         check_fields(Some(kind), &options.fields)?;
         let page = options.continue_token.as_deref().map(Page::parse).transpose()?;
         let exactly = match (&page, options.at) {
-            (Some(page), _) => Some(page.revision),
+            (Some(page), _) => Some(page.revision).filter(|revision| *revision != Page::NEWEST),
             (None, ListRevision::Exactly(revision)) => Some(revision),
             _ => None,
         };
@@ -428,14 +428,29 @@ struct Page {
     name: String,
 }
 
+impl ListOptions {
+    /// A token that continues at the same object as `continue_token`, but at the newest revision.
+    #[must_use]
+    pub fn inconsistent_token(&self) -> Option<String> {
+        let page = Page::parse(self.continue_token.as_deref()?).ok()?;
+        Some(Page { revision: Page::NEWEST, ..page }.token())
+    }
+}
+
 impl Page {
+    /// The revision of a page that is not tied to the pages before it.
+    const NEWEST: u64 = 0;
+
     fn after(last: &Object, revision: u64) -> Self {
         let (namespace, name) = (last.namespace().to_owned(), last.name().to_owned());
         Self { revision, namespace, name }
     }
 
     fn token(&self) -> String {
-        format!("{}:{}/{}", self.revision, self.namespace, self.name)
+        let Self { revision, namespace, name } = self;
+        // Without a number, so that masters of release 0.2 refuse it and do not list revision 0.
+        let revision = if *revision == Self::NEWEST { String::new() } else { revision.to_string() };
+        format!("{revision}:{namespace}/{name}")
     }
 
     fn parse(token: &str) -> Result<Self, RegistryError> {
@@ -443,7 +458,7 @@ impl Page {
             let (revision, place) = token.split_once(':')?;
             let (namespace, name) = place.split_once('/')?;
             Some(Self {
-                revision: revision.parse().ok()?,
+                revision: if revision.is_empty() { Self::NEWEST } else { revision.parse().ok()? },
                 namespace: namespace.to_owned(),
                 name: name.to_owned(),
             })

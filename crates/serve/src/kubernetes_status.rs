@@ -22,6 +22,8 @@ pub struct StatusError {
     pub message: String,
     /// `Status.details`; omitted if empty.
     pub details: Map<String, Value>,
+    /// `Status.metadata.continue`: where a list whose revision has expired can go on.
+    pub continue_token: Option<String>,
 }
 
 /// Response extension that marks a 503 with `Retry-After`. Holds the error message.
@@ -36,7 +38,8 @@ impl StatusError {
         reason: impl Into<Cow<'static, str>>,
         message: impl Into<String>,
     ) -> Self {
-        Self { code, reason: reason.into(), message: message.into(), details: Map::new() }
+        let (reason, message) = (reason.into(), message.into());
+        Self { code, reason, message, details: Map::new(), continue_token: None }
     }
 
     pub fn bad_request(message: impl Into<String>) -> Self {
@@ -115,6 +118,9 @@ impl StatusError {
             "kind": "Status", "apiVersion": "v1", "metadata": {}, "status": "Failure",
             "message": self.message, "reason": self.reason, "code": self.code.as_u16(),
         });
+        if let Some(token) = &self.continue_token {
+            status["metadata"]["continue"] = token.as_str().into();
+        }
         if !self.details.is_empty() {
             status["details"] = Value::Object(self.details.clone());
         }

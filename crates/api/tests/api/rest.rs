@@ -189,6 +189,39 @@ async fn paginated_list_stays_at_one_revision() {
     let young = Http::new(&forgetful);
     let (code, status) = young.get(&format!("{MAPS}?limit=5&continue=1:default/a")).await;
     assert_eq!((code, &status["reason"]), (StatusCode::GONE, &json!("Expired")));
+    // The error's token continues at the same object, at the newest revision.
+    let token = status["metadata"]["continue"].as_str().unwrap();
+    let (code, rest) = young.get(&format!("{MAPS}?continue={token}")).await;
+    assert_eq!(code, StatusCode::OK, "{rest}");
+    let (_, all) = young.get(MAPS).await;
+    assert_eq!(rest["items"].as_array().unwrap().last(), all["items"].as_array().unwrap().last());
+}
+
+#[tokio::test]
+async fn reviews_have_no_table() {
+    let master = Master::start().await;
+    let http = Http::new(&master);
+    let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
+    let only_table = "application/json;as=Table;v=v1;g=meta.k8s.io";
+    for (accept, code) in [(only_table, StatusCode::NOT_ACCEPTABLE), (TABLE, StatusCode::CREATED)] {
+        let request = http.request(Method::POST, path, &[("accept", accept)], "{}");
+        assert_eq!(http.send(request).await.0, code, "{accept}");
+    }
+}
+
+#[tokio::test]
+async fn only_service_accounts_may_discover_the_token_issuer() {
+    let master = Master::start().await;
+    let http = Http::new(&master);
+    let (_, configuration) = http.get("/.well-known/openid-configuration").await;
+    let text = |field: &str| configuration[field].as_str().unwrap();
+    let path = text("jwks_uri").strip_prefix(text("issuer")).unwrap();
+    // This also waits for the cache to have the default roles.
+    assert_eq!(http.get(path).await.1["keys"][0]["alg"], "ES256");
+    for (user, code) in [("system:serviceaccount:default:a", 200), ("jane", 403)] {
+        let request = http.request(Method::GET, path, &[("impersonate-user", user)], "");
+        assert_eq!(http.send(request).await.0.as_u16(), code, "{user}");
+    }
 }
 
 #[tokio::test]

@@ -57,11 +57,20 @@ impl Accept {
     /// # Errors
     /// 406 if no entry is supported.
     pub fn of(headers: &HeaderMap) -> Result<Self> {
+        Self::first(headers, |_| true)
+    }
+
+    /// Like [`Self::of`], for a response that has no table or metadata form.
+    pub fn of_whole_object(headers: &HeaderMap) -> Result<Self> {
+        Self::first(headers, |accept| accept.form == ResponseFormat::Object)
+    }
+
+    fn first(headers: &HeaderMap, is_offered: fn(&Self) -> bool) -> Result<Self> {
         let accepted = MediaType::accepted(headers);
         if accepted.is_empty() {
             return Ok(Self::default());
         }
-        accepted.iter().find_map(choose).ok_or_else(|| {
+        accepted.iter().filter_map(choose).find(is_offered).ok_or_else(|| {
             StatusError::new(
                 StatusCode::NOT_ACCEPTABLE,
                 "NotAcceptable",

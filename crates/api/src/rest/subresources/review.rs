@@ -42,7 +42,7 @@ impl Rest {
                 .map_err(StatusError::bad_request)
         };
         let answer = Cost::of_body(body::size(&parts.headers, &body))?.run(answer).await??;
-        let accept = Accept::of(&parts.headers)?;
+        let accept = Accept::of_whole_object(&parts.headers)?;
         respond(accept, StatusCode::CREATED, answer.to_string().into_bytes())
     }
 }
@@ -93,7 +93,7 @@ impl Call {
         value["status"] = json!({
             "token": issued.token, "expirationTimestamp": time::format(issued.expires),
         });
-        let accept = Accept::of(&self.headers)?;
+        let accept = Accept::of_whole_object(&self.headers)?;
         respond(accept, StatusCode::CREATED, value.to_string().into_bytes())
     }
 }

@@ -46,7 +46,7 @@ impl Call {
         }
         let list = self.rest.registry.list(self.kind, namespace, &options, consistency).await;
         let list = list.map_err(|error| match error {
-            RegistryError::Gone { .. } if options.continue_token.is_some() => expired(),
+            RegistryError::Gone { .. } if options.continue_token.is_some() => expired(&options),
             other => other.into(),
         })?;
         let meta = ListMeta {
@@ -79,13 +79,12 @@ impl Call {
     }
 }
 
-fn expired() -> StatusError {
-    StatusError::new(
-        StatusCode::GONE,
-        "Expired",
-        "The provided continue parameter is too old to display a consistent list result. You can \
-         start a new list without the continue parameter.",
-    )
+fn expired(options: &ListOptions) -> StatusError {
+    let text = "The provided continue parameter is too old to display a consistent list result. \
+                You can start a new list without the continue parameter, or read the remaining \
+                objects as they are now with the continue token in this response.";
+    let continue_token = options.inconsistent_token();
+    StatusError { continue_token, ..StatusError::new(StatusCode::GONE, "Expired", text) }
 }
 
 /// Parses the `resourceVersion` parameter. `0` and unset have different meanings.
