@@ -72,6 +72,7 @@ fn selectors_match_unset_fields() {
         let object = Object::from_value(kind, value, 1).unwrap();
         object.matches_fields(&FieldSelector::parse(selector).unwrap())
     };
+    assert!(matches(&kinds::EVENT, json!({"reportingComponent": "c"}), "source=c"));
     let done = json!({"status": {"succeeded": 1}});
     let placed = json!({"status": {"podIP": "10.1.0.2", "podIPs": [{"ip": "10.1.0.2"}],
         "nominatedNodeName": "n1"}});
