@@ -5,14 +5,33 @@
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, Pod, PodSpec};
-use quorate_objects::service_account::ROOT_CA;
+use quorate_objects::service_account::{ROOT_CA, is_token_volume};
 use quorate_objects::{Kind, kinds, storage};
 
 use crate::object::{Object, ObjectKey};
 
-/// A pod whose JSON has none of these fields references only the CA certificate's ConfigMap.
-const REFERENCE_FIELDS: [&str; 5] =
-    ["volumes", "imagePullSecrets", "envFrom", "valueFrom", "automountServiceAccountToken"];
+/// A pod whose JSON has none of these fields, and no ConfigMap volume but the token volume,
+/// references only the CA certificate's ConfigMap.
+const REFERENCE_FIELDS: [&str; 7] = [
+    "secret",
+    "persistentVolumeClaim",
+    "ephemeral",
+    "imagePullSecrets",
+    "envFrom",
+    "valueFrom",
+    "automountServiceAccountToken",
+];
+/// The ConfigMap source of the token volume, as it is stored.
+const TOKEN_VOLUME_SOURCE: &[u8] =
+    br#""configMap":{"items":[{"key":"ca.crt","path":"ca.crt"}],"name":"kube-root-ca.crt"}"#;
+
+/// Whether the pod must be decoded to find its references.
+fn may_have_references(object: &Object) -> bool {
+    let json: &[u8] = &object.json;
+    let mut config_maps = memchr::memmem::find_iter(json, b"\"configMap\"");
+    config_maps.any(|at| !json[at..].starts_with(TOKEN_VOLUME_SOURCE))
+        || REFERENCE_FIELDS.iter().any(|member| object.mentions(member))
+}
 
 /// The ConfigMaps, Secrets and PVCs that a pod needs on its node. Pods on a `hollow` node are
 /// simulated and never call the API, so they need no CA certificate.
@@ -26,7 +45,7 @@ pub fn references(object: &Object, hollow: bool) -> BTreeSet<ObjectKey> {
     };
     let certificate = ROOT_CA.to_owned();
     // A new leader calls this for every pod, so avoid decoding pods without references.
-    if !REFERENCE_FIELDS.iter().any(|member| object.mentions(member)) {
+    if !may_have_references(object) {
         if !hollow {
             add(&kinds::CONFIG_MAP, Some(&certificate));
         }
@@ -40,7 +59,7 @@ pub fn references(object: &Object, hollow: bool) -> BTreeSet<ObjectKey> {
         }
     };
     let Some(spec) = &pod.spec else { return found };
-    of_volumes(spec, &mut add);
+    of_volumes(spec, hollow, &mut add);
     if !hollow && spec.automount_service_account_token != Some(false) {
         add(&kinds::CONFIG_MAP, Some(&certificate));
     }
@@ -61,8 +80,8 @@ pub fn references(object: &Object, hollow: bool) -> BTreeSet<ObjectKey> {
 
 type Add<'a> = dyn FnMut(&'static Kind, Option<&String>) + 'a;
 
-fn of_volumes(spec: &PodSpec, add: &mut Add<'_>) {
-    for volume in spec.volumes.iter().flatten() {
+fn of_volumes(spec: &PodSpec, hollow: bool, add: &mut Add<'_>) {
+    for volume in spec.volumes.iter().flatten().filter(|one| !(hollow && is_token_volume(one))) {
         add(&kinds::CONFIG_MAP, volume.config_map.as_ref().map(|source| &source.name));
         add(&kinds::SECRET, volume.secret.as_ref().and_then(|source| source.secret_name.as_ref()));
         let projected = volume.projected.iter().filter_map(|p| p.sources.as_ref());

@@ -62,3 +62,15 @@ fn finds_every_type_of_reference() {
         assert_eq!(refers(&spec, true), [wanted], "{spec}");
     }
 }
+
+#[test]
+fn token_volume_needs_no_decoding() {
+    let source = &*quorate_objects::service_account::PROJECTION;
+    let mut spec = json!({"containers": [{"name": "a"}],
+        "volumes": [{"name": "kube-api-access-abcde", "projected": source}]});
+    let pod = json!({"apiVersion": "v1", "kind": "Pod", "spec": spec, "metadata": {"name": "p"}});
+    assert!(!may_have_references(&Object::from_value(&kinds::POD, pod, 1).unwrap()));
+    assert_eq!(refers(&spec, false), ["ConfigMap/kube-root-ca.crt"]);
+    spec["volumes"].as_array_mut().unwrap().push(json!({"name": "v", "configMap": {"name": "x"}}));
+    assert_eq!(refers(&spec, true), ["ConfigMap/x"]);
+}

@@ -71,6 +71,9 @@ impl Typed for Pod {
             spec.containers.shrink_to_fit();
             fit(&mut spec.init_containers);
             fit(&mut spec.volumes);
+            for container in &mut spec.containers {
+                fit(&mut container.volume_mounts);
+            }
         }
         if let Some(status) = &mut pod.status {
             fit(&mut status.conditions);

@@ -600,3 +600,26 @@ async fn priority_comes_only_from_priority_class() {
     let text = f.create(pod("b", None, Some(0), None)).await.unwrap_err().to_string();
     assert!(text.contains("computed 5"), "{text}");
 }
+
+#[tokio::test]
+async fn token_volume_is_added_unless_declined_and_survives_updates() {
+    let fixture = fixture().await;
+    let mut declining = pod_of("declining", json!({}));
+    declining["spec"]["automountServiceAccountToken"] = false.into();
+    assert!(fixture.create(declining).await.unwrap().value()["spec"]["volumes"].is_null());
+
+    let mut manifest = pod_of("web", json!({}));
+    manifest["spec"]["volumes"] = json!([{"name": "own", "emptyDir": {}}]);
+    let stored = fixture.create(manifest).await.unwrap().value();
+    let (spec, options) = (&stored["spec"], WriteOptions::default());
+    assert_eq!(spec["containers"][0]["volumeMounts"][0]["name"], spec["volumes"][1]["name"]);
+    let (mut dropped, mut moved, mut changed) = (stored.clone(), stored.clone(), stored.clone());
+    dropped["spec"]["volumes"].as_array_mut().unwrap().pop();
+    dropped["spec"]["containers"][0].as_object_mut().unwrap().remove("volumeMounts");
+    moved["spec"]["volumes"].as_array_mut().unwrap().reverse();
+    for update in [dropped, moved] {
+        assert_eq!(fixture.registry.update(update, &options).await.unwrap().value(), stored);
+    }
+    changed["spec"]["volumes"][1]["projected"]["defaultMode"] = 0o600.into();
+    assert!(fixture.registry.update(changed, &options).await.is_err());
+}

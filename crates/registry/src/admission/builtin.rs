@@ -14,7 +14,7 @@ use quorate_objects::quantity::{Quantity, parsed};
 use quorate_objects::{Kind, Typed, fields, kinds, pod, storage};
 use serde_json::{Value, json};
 
-use super::network;
+use super::{network, token_volume};
 use crate::cache::Cache;
 use crate::error::RegistryError;
 use crate::object::Object;
@@ -169,6 +169,7 @@ impl Admitter<'_> {
             inherit(&mut value["spec"], found);
         }
         if account == DEFAULT_SERVICE_ACCOUNT || found.is_some() {
+            token_volume::add(value);
             return Ok(());
         }
         Err(forbidden(

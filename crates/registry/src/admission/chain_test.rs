@@ -102,6 +102,21 @@ async fn mutated_pod_is_defaulted_again() {
 }
 
 #[tokio::test]
+async fn webhooks_see_token_volume_and_their_containers_get_it() {
+    let sidecar = json!({"name": "sidecar", "image": "proxy:1"});
+    let (registry, server, _stop) =
+        start(json!([{"op": "add", "path": "/spec/containers/-", "value": sidecar}])).await;
+    let stored = registry.create(pod("web"), &WriteOptions::default()).await.unwrap().value();
+    let seen = server.requests.lock()[0]["object"]["spec"].clone();
+    let (spec, mounts) = (&stored["spec"], &seen["containers"][0]["volumeMounts"]);
+    assert!(mounts[0]["name"].as_str().unwrap().starts_with("kube-api-access-"));
+    assert_eq!(spec["volumes"], seen["volumes"]);
+    assert_eq!(spec["volumes"][0]["name"], mounts[0]["name"]);
+    assert_eq!(spec["containers"][0]["volumeMounts"], *mounts);
+    assert_eq!(spec["containers"][1]["volumeMounts"], *mounts);
+}
+
+#[tokio::test]
 async fn rejects_invalid_webhook_mutations() {
     for (path, value, expected) in [
         ("/metadata/name", "other", "name"),

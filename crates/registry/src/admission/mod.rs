@@ -1,6 +1,6 @@
 //! Admission control. A request passes these steps in order:
 //!
-//! 1. defaults, then the built-in mutations (`builtin.rs`, `runtime_class.rs`);
+//! 1. defaults, then the built-in mutations (`builtin.rs`, `token_volume.rs`, `runtime_class.rs`);
 //! 2. mutating webhooks, and step 1 again if they changed the object;
 //! 3. the kind's validation, LimitRanges and the RBAC escalation check;
 //! 4. Pod Security, validating policies and validating webhooks;
@@ -20,6 +20,7 @@ pub(crate) mod policy;
 pub mod quota;
 pub(crate) mod request;
 pub(crate) mod runtime_class;
+pub(crate) mod token_volume;
 mod versioned;
 pub(crate) mod webhook;
 

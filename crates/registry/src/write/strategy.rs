@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::admit::Candidate;
 use super::allocation::{self, Allocations};
 use super::resize;
-use crate::admission::external_ips;
+use crate::admission::{external_ips, token_volume};
 use crate::error::RegistryError;
 use crate::object::Object;
 use crate::options::{DeleteOptions, Subresource};
@@ -90,6 +90,10 @@ impl Strategy for Generic {}
 struct Pods;
 
 impl Strategy for Pods {
+    fn keep(&self, new: &mut Value, old: &Value) {
+        token_volume::keep(new, old);
+    }
+
     fn check(&self, registry: &Registry, write: Candidate<'_>) -> Result<(), RegistryError> {
         match (write.subresource, write.old) {
             (Subresource::Resize, Some(old)) => {

@@ -79,7 +79,8 @@ pub(super) fn selinux_label(pod: &Pod, container: &Container) -> Vec<String> {
 }
 
 /// Whether the container's SELinux options confine it. A privileged container is never confined.
-fn needs_selinux(pod: &Pod, container: &Container) -> bool {
+#[must_use]
+pub fn needs_selinux(pod: &Pod, container: &Container) -> bool {
     let label = selinux_label(pod, container);
     let privileged = container.security_context.as_ref().and_then(|c| c.privileged) == Some(true);
     let unconfined = label.iter().any(|part| UNCONFINED_SELINUX_TYPES.contains(&part.as_str()));
@@ -134,11 +135,6 @@ pub(super) fn check_container(
             apparmor && !host.apparmor,
             "securityContext.appArmorProfile: AppArmor is not enabled on this node; select a node \
              that has it, or remove the field or the AppArmor annotation",
-        ),
-        (
-            !host.selinux && needs_selinux(pod, container),
-            "securityContext.seLinuxOptions: Docker on this node does not use SELinux; select a \
-             node where it does, or remove the options",
         ),
         (
             mounts().any(|mount| mount.bind_mount_options.as_ref().is_some_and(|o| !o.is_empty())),

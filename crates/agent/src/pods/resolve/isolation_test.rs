@@ -44,7 +44,6 @@ fn rejects_unsupported_settings_on_every_node() {
 fn isolation_features_require_node_support() {
     for (container, field) in [
         (context(json!({"appArmorProfile": {"type": "RuntimeDefault"}})), "appArmorProfile"),
-        (context(json!({"seLinuxOptions": {"level": "s0:c1"}})), "seLinuxOptions"),
         (mount("recursiveReadOnly", json!("Enabled")), "recursiveReadOnly"),
     ] {
         let pod = pod(json!({}), container);
@@ -64,6 +63,7 @@ fn unconfined_settings_run_on_any_node() {
         mount("recursiveReadOnly", json!("IfPossible")),
     ] {
         let pod = pod(json!({"hostUsers": true}), container);
+        assert!(!needs_selinux(&pod, &pod.spec.as_ref().unwrap().containers[0]));
         assert_eq!(check_supported(&pod, &HostInfo::default()), Ok(()));
     }
 }

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use quorate_objects::pod::is_sidecar;
 use quorate_objects::runtime_handler;
 
+pub use self::isolation::needs_selinux;
 pub use self::security::leaves_user_to_image;
 use super::budget::Budget;
 use super::env::{NodeValues, expand, variables};

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
 use quorate_objects::pod::controller_of;
+use quorate_objects::service_account::ROOT_CA;
 
 use self::image::ensure_image;
 pub use self::stop::{FailedProbes, MIN_GRACE, stop_all};
@@ -134,10 +135,8 @@ async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::TokenFi
     let waiting = |message| StepError::Failed { reason: CONTAINER_CREATING, message };
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let lookup = SharedLookup(context.objects.clone());
-    if service_account::is_completed(pod)
-        && lookup.config_map(namespace, service_account::ROOT_CA).is_none()
-    {
-        return Err(waiting(format!("configmap \"{}\" not found", service_account::ROOT_CA)));
+    if service_account::has_token_volume(pod) && lookup.config_map(namespace, ROOT_CA).is_none() {
+        return Err(waiting(format!("configmap \"{ROOT_CA}\" not found")));
     }
     let tokens = context.tokens.of_pod(folder, pod).await;
     match tokens.values().find_map(|token| token.as_ref().err()) {
@@ -189,6 +188,7 @@ async fn start_container(
         .map_or_else(|| values.host_ip.clone(), |address| address.to_string());
     let dns_server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
     let begun = container.clone();
+    let unlabelled = !context.host.selinux && resolve::needs_selinux(pod, &container);
     let target_container = ephemeral_target(pod, &container.name);
     let services = context.objects.read().services();
     let (shared, pod) = (context.clone(), dns::with_own_names(pod, &values.pod_ip, &services));
@@ -219,6 +219,11 @@ async fn start_container(
     let mounted = volumes::image::mount(&*context.runtime, &mut spec, &image.volumes).await;
     mounted.map_err(claims::failed)?;
     spec.cgroup_parent = context.cgroups.ensure(limits).await.map_err(config_error)?;
+    if unlabelled {
+        let message =
+            "seLinuxOptions are ignored, because Docker on this node does not use SELinux";
+        events.warning(Some((role, name)), "SELinuxOptionsIgnored", message.to_owned());
+    }
     Box::pin(launch(context, begun, &spec, &events)).await
 }
 

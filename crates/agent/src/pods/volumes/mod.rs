@@ -24,6 +24,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Once;
 
 use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume};
+use quorate_objects::service_account::is_token_volume;
 use tracing::warn;
 
 pub use self::empty_dir::disk_volumes;
@@ -203,7 +204,7 @@ fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, String
         }
         if let Some(source) = &source.service_account_token {
             let token = sources.tokens.get(&(volume.name.clone(), source.path.clone()));
-            if token.is_none() && service_account::is_automatic(volume) {
+            if token.is_none() && is_token_volume(volume) {
                 continue;
             }
             let token = token.ok_or("the service account token is not available yet")?;

@@ -2,8 +2,8 @@
 //! from `/var/run/secrets/kubernetes.io/serviceaccount`, and the cache that renews the tokens. The
 //! API server address is passed in environment variables.
 //!
-//! Kubernetes adds this volume to every Pod at admission. Here the agent adds it, so stored Pods do
-//! not contain it.
+//! Admission writes the volume and its mounts into a new pod. The agent adds them where they are
+//! missing: to pods that earlier releases stored, and to ephemeral containers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fs;
@@ -12,13 +12,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{
-    ConfigMapProjection, DownwardAPIProjection, DownwardAPIVolumeFile, KeyToPath,
-    ObjectFieldSelector, Pod, ProjectedVolumeSource, ServiceAccountTokenProjection, Volume,
-    VolumeMount, VolumeProjection,
-};
+use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, Volume, VolumeMount};
 use parking_lot::Mutex;
-pub use quorate_objects::service_account::ROOT_CA;
+use quorate_objects::service_account::{
+    AGENT_VOLUME, MOUNT_PATH, PROJECTION, is_mount_path, is_token_volume,
+};
 use quorate_proto::v1;
 use quorate_proto::v1::nodes_client::NodesClient;
 use tokio::sync::watch;
@@ -28,11 +26,7 @@ use tracing::warn;
 
 use super::{paths, safe_path};
 
-/// Path at which client libraries expect the volume.
-pub const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-const VOLUME_NAME: &str = "kube-api-access";
-/// Kubernetes' lifetime for this volume's token, and its default for other projected tokens.
-const TOKEN_TTL_SECONDS: i64 = 3607;
+/// Kubernetes' default lifetime of a projected token.
 const DEFAULT_TTL_SECONDS: i64 = 3600;
 /// A token is renewed after this percentage of its lifetime.
 const RENEW_PERCENT: u32 = 80;
@@ -44,29 +38,36 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// one.
 const KEY_CHANGE_DELAY: Duration = Duration::from_secs(2);
 
-/// Returns the pod with the service account volume and its mounts added, unless it already has a
+/// Returns the pod with a token volume for the containers that mount none, unless it already has a
 /// volume of that name or opts out with `automountServiceAccountToken`. Admission copies a
 /// ServiceAccount's opt-out into the pod.
 #[must_use]
 pub fn complete(pod: &Arc<Pod>) -> Arc<Pod> {
     let Some(spec) = &pod.spec else { return Arc::clone(pod) };
     let has = |mounts: &Option<Vec<VolumeMount>>| {
-        mounts.iter().flatten().any(|mount| mount.mount_path.trim_end_matches('/') == MOUNT_PATH)
+        mounts.iter().flatten().any(|mount| is_mount_path(&mount.mount_path))
     };
-    let taken = spec.volumes.iter().flatten().any(|volume| volume.name == VOLUME_NAME);
-    if spec.automount_service_account_token == Some(false) || taken {
+    let mut regular = spec.init_containers.iter().flatten().chain(&spec.containers);
+    let mounted = regular.all(|container| has(&container.volume_mounts))
+        && spec.ephemeral_containers.iter().flatten().all(|added| has(&added.volume_mounts));
+    let taken = spec.volumes.iter().flatten().any(|volume| volume.name == AGENT_VOLUME);
+    if mounted || taken || spec.automount_service_account_token == Some(false) {
         return Arc::clone(pod);
     }
     let mut pod = Pod::clone(pod);
     let spec = pod.spec.get_or_insert_default();
-    spec.volumes.get_or_insert_default().push(volume());
+    spec.volumes.get_or_insert_default().push(Volume {
+        name: AGENT_VOLUME.to_owned(),
+        projected: Some((*PROJECTION).clone()),
+        ..Volume::default()
+    });
     let inits = spec.init_containers.iter_mut().flatten();
     let all = inits.chain(&mut spec.containers).map(|container| &mut container.volume_mounts);
     let added = spec.ephemeral_containers.iter_mut().flatten();
     for mounts in all.chain(added.map(|container| &mut container.volume_mounts)) {
         if !has(mounts) {
             mounts.get_or_insert_default().push(VolumeMount {
-                name: VOLUME_NAME.to_owned(),
+                name: AGENT_VOLUME.to_owned(),
                 mount_path: MOUNT_PATH.to_owned(),
                 read_only: Some(true),
                 ..VolumeMount::default()
@@ -76,49 +77,10 @@ pub fn complete(pod: &Arc<Pod>) -> Arc<Pod> {
     Arc::new(pod)
 }
 
-fn volume() -> Volume {
-    let token = ServiceAccountTokenProjection {
-        expiration_seconds: Some(TOKEN_TTL_SECONDS),
-        path: "token".to_owned(),
-        ..ServiceAccountTokenProjection::default()
-    };
-    let (key, path) = ("ca.crt".to_owned(), "ca.crt".to_owned());
-    let key = KeyToPath { key, path, ..KeyToPath::default() };
-    let authority =
-        ConfigMapProjection { name: ROOT_CA.to_owned(), items: Some(vec![key]), optional: None };
-    let namespace = DownwardAPIVolumeFile {
-        path: "namespace".to_owned(),
-        field_ref: Some(ObjectFieldSelector {
-            api_version: None,
-            field_path: "metadata.namespace".to_owned(),
-        }),
-        ..DownwardAPIVolumeFile::default()
-    };
-    let sources = vec![
-        VolumeProjection { service_account_token: Some(token), ..VolumeProjection::default() },
-        VolumeProjection { config_map: Some(authority), ..VolumeProjection::default() },
-        VolumeProjection {
-            downward_api: Some(DownwardAPIProjection { items: Some(vec![namespace]) }),
-            ..VolumeProjection::default()
-        },
-    ];
-    Volume {
-        name: VOLUME_NAME.to_owned(),
-        projected: Some(ProjectedVolumeSource { sources: Some(sources), ..Default::default() }),
-        ..Volume::default()
-    }
-}
-
-/// Whether `candidate` is the volume that [`complete`] adds.
-pub(super) fn is_automatic(candidate: &Volume) -> bool {
-    candidate.name == VOLUME_NAME && *candidate == volume()
-}
-
-/// Whether the pod has a volume with the name that [`complete`] uses.
+/// Whether the pod has a token volume from admission or from [`complete`].
 #[must_use]
-pub fn is_completed(pod: &Pod) -> bool {
-    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
-    volumes.into_iter().any(|volume| volume.name == VOLUME_NAME)
+pub fn has_token_volume(pod: &Pod) -> bool {
+    super::volumes_of(pod).any(is_token_volume)
 }
 
 /// Each token, or the error requesting it, by volume name and path within the volume.
@@ -183,7 +145,7 @@ impl TokenCache {
             let kept = |error| written(data_dir, pod, &volume.name, &wanted.path).ok_or(error);
             let mut token = token.or_else(kept);
             if token.is_err()
-                && is_automatic(volume)
+                && is_token_volume(volume)
                 && paths::start_marker(data_dir, paths::uid_of(pod)).exists()
             {
                 if !self.connects_at_startup().await {

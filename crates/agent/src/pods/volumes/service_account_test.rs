@@ -21,12 +21,12 @@ fn mounts_token_unless_overridden_or_disabled() {
         let mounts = c.volume_mounts.iter().flatten();
         mounts.map(|mount| mount.name.clone()).collect::<Vec<_>>()
     };
-    assert_eq!(mounts(&spec.containers[0]), [VOLUME_NAME]);
+    assert_eq!(mounts(&spec.containers[0]), [AGENT_VOLUME]);
     assert_eq!(mounts(&spec.containers[1]), ["own"]);
-    assert_eq!(mounts(&spec.init_containers.as_ref().unwrap()[0]), [VOLUME_NAME]);
+    assert_eq!(mounts(&spec.init_containers.as_ref().unwrap()[0]), [AGENT_VOLUME]);
     assert_eq!(wanted(&completed).count(), 1);
     let declined = pod(&json!({"automountServiceAccountToken": false}));
-    assert!(!is_completed(&complete(&declined)));
+    assert!(!has_token_volume(&complete(&declined)));
     assert!(Arc::ptr_eq(&complete(&completed), &completed), "once is enough");
 }
 
@@ -36,10 +36,10 @@ async fn reuses_written_token_without_master() {
     let (_sender, channel) = watch::channel(None);
     let tokens = TokenCache::new(channel);
     let pod = complete(&pod(&json!({})));
-    let file = (VOLUME_NAME.to_owned(), "token".to_owned());
+    let file = (AGENT_VOLUME.to_owned(), "token".to_owned());
     let error = tokens.of_pod(folder.path(), &pod).await[&file].clone().unwrap_err();
     assert!(error.contains("no master"), "{error}");
-    let place = paths::pod_dir(folder.path(), "u").join("volumes").join(VOLUME_NAME);
+    let place = paths::pod_dir(folder.path(), "u").join("volumes").join(AGENT_VOLUME);
     fs::create_dir_all(&place).unwrap();
     fs::write(place.join("token"), "t1").unwrap();
     assert_eq!(tokens.of_pod(folder.path(), &pod).await[&file], Ok("t1".to_owned()));
@@ -73,4 +73,24 @@ async fn only_automatic_token_is_optional_after_reboot() {
     let files = tokens.of_pod(folder.path(), &pod).await;
     assert_eq!(files.len(), 1, "{files:?}");
     assert!(files[&("own".to_owned(), "t".to_owned())].is_err());
+}
+
+#[tokio::test(start_paused = true)]
+async fn stored_volume_is_used_and_optional_after_reboot() {
+    let name = "kube-api-access-abcde";
+    let mut spec = json!({
+        "volumes": [{"name": name, "projected": &*PROJECTION}], "initContainers": [],
+        "containers": [{"name": "a", "volumeMounts": [{"name": name, "mountPath": MOUNT_PATH}]}]});
+    let stored = pod(&spec);
+    assert!(has_token_volume(&stored) && Arc::ptr_eq(&complete(&stored), &stored));
+    let folder = tempfile::tempdir().unwrap();
+    let (_sender, channel) = watch::channel(None);
+    fs::create_dir_all(paths::start_marker(folder.path(), "u")).unwrap();
+    assert!(TokenCache::new(channel).of_pod(folder.path(), &stored).await.is_empty());
+
+    spec["ephemeralContainers"] = json!([{"name": "debug"}]);
+    let completed = serde_json::to_value(&*complete(&pod(&spec))).unwrap();
+    assert_eq!(completed["spec"]["containers"], spec["containers"]);
+    let mount = &completed["spec"]["ephemeralContainers"][0]["volumeMounts"][0];
+    assert_eq!(mount["name"], AGENT_VOLUME);
 }

@@ -158,7 +158,7 @@ impl Worker {
     /// Frees a finished pod's volumes. Returns false if that should be retried.
     async fn release_volumes(&self, pod: &Arc<Pod>) -> bool {
         let Some(folder) = self.context.data_dir.clone() else { return true };
-        let pod = volumes::service_account::complete(pod);
+        let pod = Arc::clone(pod);
         let released = quorate_host::spawn_blocking(move || volumes::release(&folder, &pod)).await;
         let Err(error) = released.unwrap_or_else(|e| Err(e.into())) else { return true };
         warn!(pod = %self.pod, %error, "failed to free the volumes of an ended pod");

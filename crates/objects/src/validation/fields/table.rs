@@ -16,8 +16,7 @@ const SELINUX: Rule = rule(
     "seLinuxOptions",
     Set,
     Conditional,
-    "needs a Docker that uses SELinux, unless the container is privileged or its type is spc_t or \
-     unconfined_t",
+    "applied if Docker uses SELinux; on other nodes the container starts with a Warning event",
 );
 const APPARMOR: Rule = rule(
     "appArmorProfile",
