@@ -12,8 +12,10 @@ pub use quorate_objects::pod::is_sidecar;
 use quorate_objects::pod::is_terminal;
 use serde::{Deserialize, Serialize};
 
-use self::restart::recent_failures;
-pub use self::restart::{Kill, outcome, restart_delay, restart_policy, restarts};
+pub use self::restart::{
+    Kill, mark_changed_images, outcome, restart_delay, restart_policy, restarts,
+};
+use self::restart::{has_new_image, recent_failures};
 use super::backoff;
 use super::probe::results::ProbeResults;
 use crate::runtime::{ContainerInfo, Role, RunState};
@@ -327,7 +329,10 @@ fn containers(
             // is lost with the old one.
             begun
                 || record.is_some_and(|r| {
-                    r.state == RunState::Exited && r.exit_code == 0 && r.sandbox == sandbox.id
+                    r.state == RunState::Exited
+                        && r.exit_code == 0
+                        && r.sandbox == sandbox.id
+                        && !restarts(pod, r, memory)
                 })
         };
         if passed && !is_sidecar(init) {
@@ -397,19 +402,18 @@ fn step_for(
     };
     let Some(record) = record else { return Ok(start(0, 0)) };
     if record.state == RunState::Running {
-        // The image is the only field whose change replaces a running container.
-        let changed = container.image.as_deref().is_some_and(|image| image != record.image);
-        return if changed { Ok(Step::Stop(vec![record.id.clone()])) } else { Err(None) };
+        return Err(None);
     }
     let again = restarts(pod, record, memory);
     // Completed app containers do not rerun in a new sandbox.
     let lost_sandbox = record.sandbox != sandbox.id && (again || role != Role::App);
-    let changed = container.image.as_deref().is_some_and(|image| image != record.image);
+    // A new image may fix a crash loop, so it skips the backoff.
+    let changed = again && has_new_image(container, record);
     let kill = memory.kills.get(&record.id);
     if kill == Some(&Kill::Shutdown) {
         return Ok(start(record.attempt + 1, 0));
     }
-    if lost_sandbox || changed || kill == Some(&Kill::Resize) {
+    if lost_sandbox || changed || kill == Some(&Kill::SpecChanged) {
         return Ok(start(record.attempt + 1, recent_failures(record)));
     }
     if !again {

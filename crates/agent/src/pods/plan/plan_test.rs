@@ -148,13 +148,31 @@ fn init_containers_run_first_in_order() {
 }
 
 #[test]
-fn image_change_replaces_container() {
-    let mut pod = pod("p", "Always", &["a"]);
-    pod.spec.as_mut().unwrap().containers[0].image = Some("img:2".into());
-    let old = record("p", Role::App, "a", 0);
-    assert_eq!(step(&pod, &[sandbox(), old.clone()]), Step::Stop(vec![old.id]));
-    let next = step(&pod, &[sandbox(), ended("a", 0, 143)]);
-    assert!(matches!(next, Step::Start { attempt: 1, .. }), "{next:?}");
+fn image_change_replaces_running_container() {
+    for (policy, code) in [("Always", 143), ("OnFailure", 0), ("Never", 0), ("Never", 143)] {
+        let mut pod = pod("p", policy, &["a"]);
+        pod.spec.as_mut().unwrap().containers[0].image = Some("img:2".into());
+        let mut memory = WorkerState::default();
+        let records = [sandbox(), record("p", Role::App, "a", 0)];
+        mark_changed_images(&pod, &records, &mut memory);
+        let stop = Step::Stop(vec![records[1].id.clone()]);
+        assert_eq!(plan(&pod, &records, &memory, now()).step, stop);
+        let next = plan(&pod, &[sandbox(), ended("a", 0, code)], &memory, now()).step;
+        assert!(matches!(next, Step::Start { attempt: 1, .. }), "{policy} {code}: {next:?}");
+    }
+}
+
+#[test]
+fn image_change_restarts_exited_container_only_by_policy() {
+    for (policy, restart) in [("Always", true), ("Never", false)] {
+        let mut pod = pod("p", policy, &["a", "b"]);
+        pod.spec.as_mut().unwrap().containers[0].image = Some("img:2".into());
+        let mut memory = WorkerState::default();
+        let records = [sandbox(), ended("a", 0, 1), record("p", Role::App, "b", 0)];
+        mark_changed_images(&pod, &records, &mut memory);
+        let next = plan(&pod, &records, &memory, now()).step;
+        assert_eq!(matches!(next, Step::Start { .. }), restart, "{policy}: {next:?}");
+    }
 }
 
 #[test]

@@ -7,18 +7,38 @@ use serde::{Deserialize, Serialize};
 
 use super::{WorkerState, is_sidecar, newest};
 use crate::pods::backoff;
-use crate::runtime::{ContainerInfo, Role};
+use crate::runtime::{ContainerInfo, Role, RunState};
 
 /// Why the agent stops a container of a running pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kill {
     /// A liveness or startup probe failed. This is a failure whatever the exit code is.
     Unhealthy,
-    /// The container's `resizePolicy` requires a restart. There is no backoff.
-    Resize,
+    /// The container's image has changed, or its `resizePolicy` requires a restart. It restarts
+    /// without backoff, whatever the restart policy. Stored under the name that older agents know.
+    #[serde(rename = "Resize")]
+    SpecChanged,
     /// The node is shutting down. The container restarts afterwards without backoff, whatever its
     /// exit code.
     Shutdown,
+}
+
+/// Marks the running containers whose image differs from the spec's for replacement. One that has
+/// already exited follows its restart policy, as under the kubelet.
+pub fn mark_changed_images(pod: &Pod, records: &[ContainerInfo], memory: &mut WorkerState) {
+    let Some(spec) = pod.spec.as_ref() else { return };
+    for record in records.iter().filter(|record| record.state == RunState::Running) {
+        let mut all = spec.init_containers.iter().flatten().chain(&spec.containers);
+        if all.any(|one| one.name == record.container && has_new_image(one, record))
+            && memory.kills.get(&record.id) != Some(&Kill::Shutdown)
+        {
+            memory.kills.insert(record.id.clone(), Kill::SpecChanged);
+        }
+    }
+}
+
+pub(super) fn has_new_image(container: &Container, record: &ContainerInfo) -> bool {
+    container.image.as_deref().is_some_and(|image| image != record.image)
 }
 
 /// Whether an exited container should be restarted.
@@ -33,7 +53,7 @@ pub fn restarts(pod: &Pod, record: &ContainerInfo, memory: &WorkerState) -> bool
     let list: &[Container] = if init { inits } else { &spec.containers };
     let Some(container) = list.iter().find(|c| c.name == record.container) else { return false };
     let kill = memory.kills.get(&record.id);
-    if (init && is_sidecar(container)) || matches!(kill, Some(Kill::Resize | Kill::Shutdown)) {
+    if (init && is_sidecar(container)) || matches!(kill, Some(Kill::SpecChanged | Kill::Shutdown)) {
         return true;
     }
     if init && !failed(record) {

@@ -8,11 +8,12 @@ use quorate_objects::pod::{AGENT_CONDITIONS, DISRUPTION_TARGET};
 use super::{Input, seconds};
 use crate::pods::plan::{SHUTDOWN_MESSAGE, TERMINATION_BY_NODE, Termination};
 
-/// Sets the conditions that follow from the state of the containers.
+/// Sets the conditions that follow from the state of the containers. `incomplete` names the init
+/// containers that hold up the others.
 pub(super) fn update(
     input: &Input<'_>,
     status: &mut PodStatus,
-    initialized: bool,
+    incomplete: &[&str],
     containers: &[&ContainerStatus],
 ) {
     let finished = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
@@ -21,8 +22,10 @@ pub(super) fn update(
     let reason = if finished { "PodCompleted" } else { "ContainersNotReady" };
     let message = format!("containers with unready status: [{}]", unready.join(" "));
     let not_ready = (!unready.is_empty()).then_some((reason, message));
-    let uninitialized = (!initialized)
-        .then(|| ("ContainersNotInitialized", "init containers have not all succeeded".to_owned()));
+    let uninitialized = (!incomplete.is_empty()).then(|| {
+        let message = format!("containers with incomplete status: [{}]", incomplete.join(" "));
+        ("ContainersNotInitialized", message)
+    });
     let mut list = status.conditions.take().unwrap_or_default();
     // The agent reports only its own conditions.
     list.retain(|condition| AGENT_CONDITIONS.contains(&condition.type_.as_str()));

@@ -14,6 +14,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_objects::node;
 use quorate_objects::pod::{is_terminal, qos_class};
 
+use super::context::CONTAINER_CREATING;
 use super::cut;
 use super::plan::{
     Kill, SHUTDOWN_MESSAGE, StepFailure, Termination, WorkerState, ephemeral, has_started, is_over,
@@ -63,15 +64,19 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
         .init_containers
         .iter()
         .flatten()
-        .map(|c| container_status(c, Role::Init, true))
+        .map(|c| container_status(c, Role::Init, false))
         .collect();
     let specs = spec.init_containers.iter().flatten();
     // Once the app containers have started, a sidecar's crash does not undo the initialization.
     let begun = input.records.iter().any(|record| record.role == Role::App);
-    let initialized = begun
-        || inits.iter().zip(specs).all(|(status, init)| {
-            if is_sidecar(init) { status.started == Some(true) } else { status.ready }
-        });
+    let passed = |status: &ContainerStatus, init: &Container| {
+        begun || if is_sidecar(init) { status.started == Some(true) } else { status.ready }
+    };
+    let incomplete: Vec<&str> = (inits.iter().zip(specs))
+        .filter(|(status, init)| !passed(status, init))
+        .map(|(status, _)| status.name.as_str())
+        .collect();
+    let initialized = incomplete.is_empty();
     let apps: Vec<ContainerStatus> =
         spec.containers.iter().map(|c| container_status(c, Role::App, initialized)).collect();
     let ephemeral: Vec<ContainerStatus> =
@@ -79,7 +84,7 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
     set_phase(input, &mut status, initialized, &apps);
     let besides = spec.init_containers.iter().flatten().zip(&inits);
     let besides = besides.filter(|(init, _)| is_sidecar(init)).map(|(_, status)| status);
-    conditions::update(input, &mut status, initialized, &besides.chain(&apps).collect::<Vec<_>>());
+    conditions::update(input, &mut status, &incomplete, &besides.chain(&apps).collect::<Vec<_>>());
     // A pod rejected at admission has no container statuses, so that kubectl shows the pod's
     // reason.
     let refused = input.records.is_empty() && status.reason.as_deref() == Some("Evicted");
@@ -170,7 +175,7 @@ fn container_status(
         ..Default::default()
     };
     let failure = input.memory.containers.get(name).filter(|_| !over);
-    let waiting = failure.map(|f| waiting_for(f, container, input.now));
+    let waiting = failure.map(|f| waiting_for(f, container, role, input.now));
     let Some(record) = record else {
         status.state = Some(waiting.unwrap_or_else(|| not_begun(input, initialized)));
         status.started = Some(false);
@@ -257,14 +262,21 @@ fn not_begun(input: &Input<'_>, initialized: bool) -> ContainerState {
 
 /// The waiting state for a failed step. A failed pull shows ErrImagePull for 1 s, then
 /// ImagePullBackOff.
-fn waiting_for(failure: &StepFailure, container: &Container, now: Timestamp) -> ContainerState {
+fn waiting_for(
+    failure: &StepFailure,
+    container: &Container,
+    role: Role,
+    now: Timestamp,
+) -> ContainerState {
     let shown = failure.at.saturating_add(SignedDuration::from_secs(1)).unwrap_or(now);
     if failure.reason == "ErrImagePull" && now >= shown {
         let image = container.image.as_deref().unwrap_or_default();
         let message = format!("Back-off pulling image \"{image}\": {}", failure.message);
         return waiting("ImagePullBackOff", Some(message));
     }
-    waiting(failure.reason, Some(failure.message.clone()))
+    let initializing = role == Role::Init && failure.reason == CONTAINER_CREATING;
+    let reason = if initializing { "PodInitializing" } else { failure.reason };
+    waiting(reason, Some(failure.message.clone()))
 }
 
 fn back_off(input: &Input<'_>, container: &Container, record: &ContainerInfo) -> ContainerState {
@@ -278,7 +290,7 @@ fn back_off(input: &Input<'_>, container: &Container, record: &ContainerInfo) ->
     if !record.start_failed() && !record.sandbox.is_empty() && !has_sandbox(&record.sandbox) {
         return not_begun(input, true);
     }
-    if kill == Some(&Kill::Resize) {
+    if kill == Some(&Kill::SpecChanged) {
         return waiting("ContainerCreating", None);
     }
     if record.start_failed() && record.failures == 0 {

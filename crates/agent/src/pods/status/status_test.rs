@@ -244,3 +244,24 @@ fn container_messages_share_pod_size_limit() {
     let waiting = failed.container_statuses.unwrap().remove(0).state.unwrap().waiting.unwrap();
     assert_eq!(waiting.message.unwrap().len(), MAX_POD_MESSAGE_BYTES - 1, "an engine may say much");
 }
+
+#[test]
+fn waiting_init_containers_are_reported_as_by_kubelet() {
+    let mut object = pod("p", "Never", &["a"]);
+    let inits = json!([{"name": "i", "image": "img:1"}, {"name": "j", "image": "img:1"}]);
+    object.spec.as_mut().unwrap().init_containers = serde_json::from_value(inits).unwrap();
+    let mut memory = WorkerState::default();
+    let failure =
+        StepFailure { reason: CONTAINER_CREATING, message: "why".into(), at: now(), before: 0 };
+    memory.containers.insert("i".into(), failure);
+    let waiting = status(&object, &[], &memory, now());
+    for init in waiting.init_container_statuses.iter().flatten() {
+        assert_eq!(reason(init.state.as_ref()), "PodInitializing");
+    }
+    let message = |status: &PodStatus| condition(status, "Initialized").message.unwrap();
+    assert_eq!(message(&waiting), "containers with incomplete status: [i j]");
+    let mut done = record("p", Role::Init, "i", 0);
+    (done.state, done.finished_at) = (RunState::Exited, Some(now()));
+    let later = status(&object, &[done], &WorkerState::default(), now());
+    assert_eq!(message(&later), "containers with incomplete status: [j]");
+}

@@ -10,7 +10,7 @@ use quorate_objects::pod::{is_ready, is_terminal};
 
 use super::resize::containers;
 use super::{Desired, Worker, time_until};
-use crate::pods::plan::{Kill, Step, deadline, is_over, sandbox_ip};
+use crate::pods::plan::{Kill, Step, deadline, is_over, mark_changed_images, sandbox_ip};
 use crate::pods::steps::find_container;
 use crate::pods::{status, termination, unenforced};
 use crate::runtime::{ContainerInfo, Role, RunState};
@@ -49,6 +49,7 @@ impl Worker {
         let records = self.history.merge(present, now);
         let pod = self.resize.allocate(&self.context, pod, present);
         self.probe(&pod, &records);
+        mark_changed_images(&pod, &records, &mut self.memory);
         self.read_termination_messages(&pod, &records).await;
         self.context.log_links.sync(&self.pod, present).await;
         (pod, records)

@@ -122,7 +122,7 @@ impl Resize {
                 && record.resources != wanted
             {
                 if needs_restart(old, new) {
-                    kills.insert(record.id.clone(), Kill::Resize);
+                    kills.insert(record.id.clone(), Kill::SpecChanged);
                     restarting = true;
                     continue;
                 }

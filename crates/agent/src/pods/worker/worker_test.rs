@@ -149,3 +149,40 @@ async fn reports_invalid_image_name_until_fixed() {
     fixture.assign(&named("img:1"));
     fixture.until_ready().await;
 }
+
+#[tokio::test]
+async fn changed_image_runs_to_completion_without_restart_policy() {
+    let mut fixture = fixture(Arc::default());
+    let named = |image: &str| {
+        with_spec(json!({"restartPolicy": "Never", "containers": [{"name": "a", "image": image}]}))
+    };
+    fixture.assign(&named("img:1"));
+    fixture.until_ready().await;
+    fixture.assign(&named("img:2"));
+    let replaced = |s: &Value| s["containerStatuses"][0]["restartCount"] == 1;
+    assert_eq!(fixture.until_status("replaced", replaced).await["phase"], "Running");
+    fixture.fake.exit("a", 0);
+    fixture.until_status("succeeded", |s| s["phase"] == "Succeeded").await;
+    assert_eq!(fixture.starts(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_interrupts_post_start_hook() {
+    let mut fixture = fixture(Arc::default());
+    fixture.fake.state.lock().exec_takes = Duration::from_secs(100_000);
+    fixture.assign(&with_spec(json!({"containers": [{"name": "a", "image": "img:1",
+        "lifecycle": {"postStart": {"exec": {"command": ["x"]}}}}]})));
+    fixture.until("in the hook", |fake, _| fake.state.lock().execs > 0).await;
+    fixture.manager.assign(&[]);
+    fixture.until("stopped", |fake, _| !running(fake, "a")).await;
+}
+
+#[tokio::test]
+async fn starts_without_selinux_and_warns() {
+    let mut fixture = fixture(Arc::default());
+    fixture.assign(&with_spec(json!({"securityContext": {"seLinuxOptions": {"level": "s0"}},
+        "containers": [{"name": "a", "image": "img:1"}]})));
+    fixture.until_ready().await;
+    let events = fixture.outbox.batch().unwrap().events;
+    assert!(events.iter().any(|one| one.warning && one.reason == "SELinuxOptionsIgnored"));
+}
