@@ -92,6 +92,7 @@ pub fn compute(input: &Input<'_>) -> PodStatus {
     status.container_statuses = (!refused).then_some(apps);
     status.ephemeral_container_statuses = (!ephemeral.is_empty()).then_some(ephemeral);
     status.qos_class.get_or_insert_with(|| qos_class(spec).to_owned());
+    status.observed_generation = input.pod.metadata.generation;
     status.host_ip = Some(input.host_ip.to_string());
     status.host_ips = Some(vec![HostIP { ip: input.host_ip.to_string() }]);
     let own = || sandbox_ip(input.records);

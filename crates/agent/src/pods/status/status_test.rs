@@ -265,3 +265,12 @@ fn waiting_init_containers_are_reported_as_by_kubelet() {
     let later = status(&object, &[done], &WorkerState::default(), now());
     assert_eq!(message(&later), "containers with incomplete status: [j]");
 }
+
+#[test]
+fn reports_observed_generation_and_host_ips() {
+    let mut object = pod("p", "Always", &["a"]);
+    object.metadata.generation = Some(3);
+    let status = status(&object, &[], &WorkerState::default(), now());
+    assert_eq!(status.observed_generation, Some(3));
+    assert_eq!(status.host_ips, Some(vec![HostIP { ip: "127.0.1.1".to_owned() }]));
+}

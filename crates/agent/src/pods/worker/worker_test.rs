@@ -186,3 +186,19 @@ async fn starts_without_selinux_and_warns() {
     let events = fixture.outbox.batch().unwrap().events;
     assert!(events.iter().any(|one| one.warning && one.reason == "SELinuxOptionsIgnored"));
 }
+
+#[tokio::test(start_paused = true)]
+async fn pre_stop_sleep_counts_against_grace_period() {
+    let mut fixture = fixture(Arc::default());
+    let mut object = with_spec(json!({"terminationGracePeriodSeconds": 30, "containers": [
+        {"name": "a", "image": "img:1", "lifecycle": {"preStop": {"sleep": {"seconds": 5}}}}]}));
+    fixture.assign(&object);
+    fixture.until_ready().await;
+    object.metadata.deletion_timestamp =
+        serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
+    object.metadata.deletion_grace_period_seconds = Some(30);
+    fixture.assign(&object);
+    fixture.until("stopped", |fake, _| !running(fake, "a")).await;
+    let left = fixture.fake.state.lock().graces[0].as_secs();
+    assert!((24..=25).contains(&left), "{left}");
+}
