@@ -70,6 +70,7 @@ pub(super) fn merge_update(
             let mut whole = old.clone();
             take_part(&mut whole, &mut new, subresource);
             new = whole;
+            quorate_objects::custom::fill_defaults(kind, &mut new);
         }
         Subresource::EphemeralContainers => {
             new = add_ephemeral(kind, &new, old)?;
@@ -122,7 +123,11 @@ pub(super) fn finish_update(
     let old_meta = &old["metadata"];
     let generation = old_meta["generation"].as_i64().unwrap_or(1);
     let changed = content(kind, &new) != content(kind, old);
-    let bump = i64::from(changed && matches!(subresource, Subresource::Main | Subresource::Resize));
+    let writes_spec = matches!(
+        subresource,
+        Subresource::Main | Subresource::Resize | Subresource::EphemeralContainers
+    );
+    let bump = i64::from(changed && writes_spec);
     let meta = metadata_mut(&mut new);
     meta.insert("generation".into(), (generation + bump).into());
     meta.insert("resourceVersion".into(), old_meta["resourceVersion"].clone());
