@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-network-faults test-cgroup2 chaos-encrypted simulate reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-network-faults test-cgroup2 conformance chaos-encrypted simulate reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -137,6 +137,10 @@ test-network-faults: deps ## Breaks a machine's network in many ways; each must 
 test-cgroup2: deps ## Limits, OOM kills and eviction on cgroup v2, in a virtual machine
 	$(CARGO_BUILD)
 	QUORATE_BIN=$(BIN)/quorate tests/hosts/cgroup2.sh
+
+conformance: deps ## Kubernetes' conformance suite on three machines; CONFORMANCE="regex" selects tests
+	$(CARGO_BUILD)
+	QUORATE_BIN=$(BIN)/quorate tests/conformance/run.sh "$${CONFORMANCE:-}"
 
 release-check: ## Everything that CI does not run, one line for each part; resumes. PARTS="chaos fuzz" selects
 	@tests/release-check.sh $(PARTS)
