@@ -26,6 +26,7 @@ pub use domain::{
 };
 pub use domain::{
     flow_control, network_policy, node_features, pod_network, runtime_handler, service_account,
+    signing_request,
 };
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};

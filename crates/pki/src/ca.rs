@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData as _,
+    KeyUsagePurpose, PublicKeyData as _, SubjectPublicKeyInfo,
 };
 
 use crate::bundle::first_der;
 use crate::credential_id::{hex, random};
 use crate::profile::{DAY_SECONDS, base_params};
-use crate::{FRONT_PROXY, Profile, Tls, split_bundle};
+use crate::{FRONT_PROXY, KeyUsages, Profile, SigningRequest, Tls, split_bundle};
 
 const CA_LIFETIME: Duration = Duration::from_secs(20 * 365 * DAY_SECONDS);
 
@@ -147,6 +147,28 @@ impl CertificateAuthority {
     pub fn sign(&self, profile: &Profile, request: &str) -> Result<String, CertificateError> {
         let request = CertificateSigningRequestParams::from_pem(request)?;
         Ok(profile.params()?.signed_by(&request.public_key, &self.issuer)?.pem())
+    }
+
+    /// Like [`Self::sign`], for the request of another tool, and with the given key usages.
+    ///
+    /// # Errors
+    /// When the request's key type or signature algorithm is not supported.
+    pub fn sign_with_usages(
+        &self,
+        profile: &Profile,
+        request: &SigningRequest,
+        usages: KeyUsages,
+    ) -> Result<String, CertificateError> {
+        let key = request.verified_key.as_deref();
+        let key = key.ok_or(rcgen::Error::UnsupportedSignatureAlgorithm)?;
+        let key = SubjectPublicKeyInfo::from_der(key)?;
+        let mut params = profile.params()?;
+        let purposes = [
+            usages.digital_signature.then_some(KeyUsagePurpose::DigitalSignature),
+            usages.key_encipherment.then_some(KeyUsagePurpose::KeyEncipherment),
+        ];
+        params.key_usages = purposes.into_iter().flatten().collect();
+        Ok(params.signed_by(&key, &self.issuer)?.pem())
     }
 }
 

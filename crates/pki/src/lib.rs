@@ -15,6 +15,7 @@ mod live;
 mod loopback;
 mod profile;
 mod revocations;
+mod signing_request;
 mod tls;
 
 pub use bundle::{fingerprint, issuer_in, save_bundle, split_bundle};
@@ -28,4 +29,5 @@ pub use live::LiveTls;
 pub use loopback::loopback_identity;
 pub use profile::{FRONT_PROXY, NODE_LIFETIME, NODE_PREFIX, NODES, Profile, USER_LIFETIME, USERS};
 pub use revocations::Revocations;
+pub use signing_request::{KeyUsages, SigningRequest, is_certificate_chain};
 pub use tls::{MASTERS, Subject, Tls};

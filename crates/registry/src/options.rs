@@ -126,16 +126,20 @@ impl From<Option<Term>> for Origin {
 /// An API group, and a version of it.
 pub type GroupVersion = (&'static str, &'static str);
 
-type Check = dyn Fn(&Value) -> Result<(), RegistryError> + Send + Sync;
+type Check = dyn Fn(Subresource, Option<&Value>, &Value) -> Result<(), RegistryError> + Send + Sync;
 
 /// A check that runs on the final object, after defaulting and validation.
 #[derive(Clone)]
 pub struct Admission(Arc<Check>);
 
 impl Admission {
-    /// `check` may run several times for one write.
+    /// `check` gets the subresource, the stored object of an update, and the new object. It may run
+    /// several times for one write.
     pub fn new(
-        check: impl Fn(&Value) -> Result<(), RegistryError> + Send + Sync + 'static,
+        check: impl Fn(Subresource, Option<&Value>, &Value) -> Result<(), RegistryError>
+        + Send
+        + Sync
+        + 'static,
     ) -> Self {
         Self(Arc::new(check))
     }
@@ -179,8 +183,13 @@ impl WriteOptions {
     }
 
     /// Runs the `admission` check, if any.
-    pub(crate) fn admit(&self, new: &Value) -> Result<(), RegistryError> {
-        self.admission.as_ref().map_or(Ok(()), |admission| (admission.0)(new))
+    pub(crate) fn admit(
+        &self,
+        subresource: Subresource,
+        old: Option<&Value>,
+        new: &Value,
+    ) -> Result<(), RegistryError> {
+        self.admission.as_ref().map_or(Ok(()), |admission| (admission.0)(subresource, old, new))
     }
 }
 
@@ -270,6 +279,8 @@ pub enum Subresource {
     Resize,
     /// A namespace's finalizers.
     Finalize,
+    /// The conditions of a CertificateSigningRequest, including `Approved` and `Denied`.
+    Approval,
     /// A pod's node name, and its status with the PodScheduled condition.
     #[doc(hidden)]
     Bind,

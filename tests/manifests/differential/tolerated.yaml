@@ -52,6 +52,8 @@
     - 'refused: Service create .spec.ports[].nodePort =70000'
 - documented: two variables of one name in a ValidatingAdmissionPolicy
   differences: ['refused: ValidatingAdmissionPolicy * .spec.variables[] duplicated']
+- documented: a change to the `spec` of a CertificateSigningRequest
+  differences: ['refused: CertificateSigningRequest update* .spec*']
 
 # Results.
 - documented: Every kind has `metadata.generation`

@@ -136,6 +136,9 @@ pub(super) fn served() -> Vec<ApiResource> {
         if kind.has_status {
             all.push(ApiResource::part(place, kind.namespaced, "status", own, UPDATE_VERBS));
         }
+        if *kind == kinds::CERTIFICATE_SIGNING_REQUEST {
+            all.push(ApiResource::part(place, kind.namespaced, "approval", own, UPDATE_VERBS));
+        }
         if kind.scale().is_some() {
             let scale = ("autoscaling", "v1", "Scale");
             all.push(ApiResource::part(place, kind.namespaced, "scale", scale, UPDATE_VERBS));

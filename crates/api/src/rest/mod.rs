@@ -331,6 +331,9 @@ impl Call {
                 Ok(self.deliver(self.watch().await?, socket))
             }
             ("get", "status") if self.kind.has_status => self.get().await,
+            ("get", "approval") if *self.kind == kinds::CERTIFICATE_SIGNING_REQUEST => {
+                self.get().await
+            }
             ("get", "scale") => self.scale(&Bytes::new()).await,
             _ => self.read_pod(parts).await,
         }
@@ -354,6 +357,7 @@ impl Call {
             "finalize" if self.kind == &kinds::NAMESPACE && verb == "update" => {
                 Subresource::Finalize
             }
+            "approval" if *self.kind == kinds::CERTIFICATE_SIGNING_REQUEST => Subresource::Approval,
             "scale" => return self.scale(body).await,
             "token" if *self.kind == kinds::SERVICE_ACCOUNT => {
                 return self.token(body).await;

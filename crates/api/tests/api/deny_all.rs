@@ -96,7 +96,7 @@ impl Route {
         match self.subresource.as_str() {
             "" => json!({"metadata": {"labels": {"changed": "yes"}}}),
             // Each kind has one of these fields, and ignores the others.
-            "status" => json!({"status": {
+            "status" | "approval" => json!({"status": {
                 "conditions": [{
                     "type": "Changed", "status": "True", "reason": "Test", "message": "",
                     "lastTransitionTime": "2026-01-01T00:00:00Z",

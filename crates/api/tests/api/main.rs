@@ -20,6 +20,7 @@ mod objects;
 mod permissions;
 mod resize;
 mod rest;
+mod signing_requests;
 mod streams;
 mod webhooks;
 mod writes;

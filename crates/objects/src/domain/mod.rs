@@ -15,5 +15,6 @@ pub mod pod;
 pub mod pod_network;
 pub mod runtime_handler;
 pub mod service_account;
+pub mod signing_request;
 pub mod storage;
 pub mod withheld;

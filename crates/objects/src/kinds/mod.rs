@@ -52,6 +52,7 @@ kinds! {
     role_binding => ROLE_BINDING,
     cluster_role => CLUSTER_ROLE,
     cluster_role_binding => CLUSTER_ROLE_BINDING,
+    certificate_signing_request => CERTIFICATE_SIGNING_REQUEST,
     lease => LEASE,
     api_service => API_SERVICE,
     validating_admission_policy => VALIDATING_ADMISSION_POLICY,

@@ -69,6 +69,7 @@ fn name_rule(kind: &Kind) -> fn(&str) -> Check {
         ("", "Event") | ("policy", "PodDisruptionBudget") | (crate::validation::rbac::GROUP, _) => {
             names::path_segment
         }
+        ("certificates.k8s.io", "CertificateSigningRequest") => names::path_segment,
         _ => names::dns1123_subdomain,
     }
 }

@@ -55,6 +55,8 @@ pub(super) fn kept() -> Vec<KeyRange> {
         KeyRange::prefix("/registry-alloc/cidr/"),
         all_of("nodes"),
         all_of("events"),
+        // An approved request that came back would be signed again, even for a revoked user.
+        all_of("certificatesigningrequests.certificates.k8s.io"),
         KeyRange::prefix("/registry/secrets/kube-system/bootstrap-token-"),
         KeyRange::single(format!("/registry/secrets/{KEY_NAMESPACE}/{KEY_SECRET}")),
         KeyRange::single(format!("/registry/secrets/{namespace}/{front_proxy}")),

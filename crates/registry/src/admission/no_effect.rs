@@ -1,6 +1,7 @@
 //! Warnings about objects that are stored, but that nothing in the cluster acts on.
 
 use quorate_objects::kinds;
+use quorate_objects::signing_request::CLIENT_SIGNER;
 
 use crate::object::Object;
 
@@ -16,6 +17,14 @@ pub(super) fn warning(object: &Object) -> Option<String> {
     ];
     let reason = if csi.contains(&kind) {
         "Quorate does not call CSI drivers; use a StorageClass with a Docker volume driver"
+    } else if *kind == kinds::CERTIFICATE_SIGNING_REQUEST {
+        let signer = object.field("spec.signerName")?;
+        return (signer.starts_with("kubernetes.io/") && signer != CLIENT_SIGNER).then(|| {
+            format!(
+                "spec.signerName: Quorate does not sign for {signer}, only for {CLIENT_SIGNER}; \
+                 nodes get their certificates from `quorate join`"
+            )
+        });
     } else {
         return None;
     };

@@ -133,6 +133,14 @@ fn role(name: &str, rules: Vec<Value>, labels: &[&str]) -> Value {
     value
 }
 
+fn client_certificate_approver() -> Value {
+    let rule = json!({
+        "apiGroups": ["certificates.k8s.io"], "resources": ["signers"], "verbs": ["approve"],
+        "resourceNames": [quorate_objects::signing_request::CLIENT_SIGNER],
+    });
+    role("system:certificates.k8s.io:kube-apiserver-client-approver", vec![rule], &[])
+}
+
 fn aggregate(name: &str, label: &str, labels: &[&str]) -> Value {
     let mut value = role(name, Vec::new(), labels);
     let selector = json!({"matchLabels": {format!("rbac.authorization.k8s.io/{label}"): "true"}});
@@ -241,6 +249,7 @@ pub(crate) fn all() -> Vec<Value> {
         role("system:aggregate-to-view", rules(VIEW_RESOURCES, &READ), &["aggregate-to-view"]),
         role("system:auth-delegator", delegated, &[]),
         role("system:basic-user", reviews, &[]),
+        client_certificate_approver(),
         role("system:discovery", paths(&discovery), &[]),
         role("system:monitoring", paths(&["/metrics", "/metrics/*"]), &[]),
         role("system:public-info-viewer", paths(&public), &[]),

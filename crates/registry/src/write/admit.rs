@@ -43,7 +43,7 @@ impl Registry {
         }
         strategy::of(kind).check(self, candidate)?;
         self.admitter().validate(kind, subresource, old, new)?;
-        options.admit(new)?;
+        options.admit(subresource, old, new)?;
         match chain.filter(|chain| chain.is_active()) {
             Some(chain) => Box::pin(chain.validate(name, old, Some(new))).await,
             None => Ok(()),
@@ -176,6 +176,7 @@ impl Registry {
             Subresource::EphemeralContainers => "ephemeralcontainers",
             Subresource::Resize => "resize",
             Subresource::Finalize => "finalize",
+            Subresource::Approval => "approval",
             // Admitted as the creation of a Binding.
             Subresource::Bind => return Ok(None),
         };

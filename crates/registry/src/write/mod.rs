@@ -13,6 +13,7 @@ mod purge;
 pub(crate) mod request_id;
 mod resize;
 pub(crate) mod revocation;
+mod signing_request;
 mod strategy;
 
 use std::sync::Arc;
@@ -204,8 +205,10 @@ impl Registry {
                 self.admit_update(chain.as_ref(), &base.object, edited, subresource, options).await;
             let new = match new {
                 Ok(Some(new)) => new,
-                // Storage migration relies on a no-op write storing the new version.
-                Ok(None) if migrates => Replacement::Object(base.object.value()),
+                // Storage migration relies on a no-op write storing the new version and defaults.
+                Ok(None) if migrates || base.object.has_unstored_defaults() => {
+                    Replacement::Object(base.object.value())
+                }
                 Ok(None) if base.verified => return Ok(done(base.object)),
                 Err(error) if base.verified => return Err(error),
                 _ => {

@@ -1,10 +1,10 @@
 //! Write preparation: sets server-managed fields on create, and preserves the fields that an update
 //! may not change.
 
-use quorate_objects::{FieldError, Invalid, Kind, count, semantic};
+use quorate_objects::{FieldError, Invalid, Kind, count, kinds, semantic};
 use serde_json::Value;
 
-use super::{resize, strategy};
+use super::{resize, signing_request, strategy};
 use crate::error::RegistryError;
 use crate::object::{metadata_mut, now_text};
 use crate::options::Subresource;
@@ -45,6 +45,7 @@ pub(super) fn is_plain_part(
 ) -> bool {
     matches!(subresource, Subresource::Status | Subresource::Bind)
         && !kind.is_custom()
+        && *kind != kinds::CERTIFICATE_SIGNING_REQUEST
         && manager.is_none()
         && new["metadata"]["managedFields"].is_null()
 }
@@ -66,6 +67,10 @@ pub(super) fn merge_update(
         kind.group == "apps" && new.pointer("/spec/template") == Some(*template)
     });
     match subresource {
+        Subresource::Status if *kind == kinds::CERTIFICATE_SIGNING_REQUEST => {
+            new = signing_request::merge(&new, old, subresource);
+        }
+        Subresource::Approval => new = signing_request::merge(&new, old, subresource),
         Subresource::Status | Subresource::Bind => {
             let mut whole = old.clone();
             take_part(&mut whole, &mut new, subresource);
@@ -143,7 +148,8 @@ pub(super) fn finish_update(
         }
         // Built-in kinds were checked during decoding; a custom resource needs its schema.
         Subresource::Status if kind.is_custom() => kind.validate_update(&new, old)?,
-        Subresource::Status | Subresource::Finalize | Subresource::Bind => {}
+        Subresource::Status | Subresource::Approval | Subresource::Finalize | Subresource::Bind => {
+        }
     }
     Ok(Some(new))
 }

@@ -1,12 +1,14 @@
 //! Write strategies: what a kind adds to the generic create, update and delete.
 
 use async_trait::async_trait;
+use k8s_openapi::api::authentication::v1::UserInfo;
 use quorate_objects::{Kind, kinds};
 use serde_json::Value;
 
 use super::admit::Candidate;
 use super::allocation::{self, Allocations};
 use super::resize;
+use super::signing_request::SigningRequests;
 use crate::admission::{external_ips, token_volume};
 use crate::error::RegistryError;
 use crate::object::Object;
@@ -21,6 +23,9 @@ const DEFAULT_GRACE_SECONDS: u64 = 30;
 /// The steps of a write that depend on the kind. By default each does nothing.
 #[async_trait]
 pub(super) trait Strategy: Sync {
+    /// Writes the client's identity into a new object, after mutating admission.
+    fn record_creator(&self, _new: &mut Value, _user: Option<&UserInfo>) {}
+
     /// Carries over the fields that an update of the main resource must not drop or change.
     fn keep(&self, _new: &mut Value, _old: &Value) {}
 
@@ -78,6 +83,8 @@ pub(super) fn of(kind: &Kind) -> &'static dyn Strategy {
         &Namespaces
     } else if *kind == kinds::NODE {
         &Nodes
+    } else if *kind == kinds::CERTIFICATE_SIGNING_REQUEST {
+        &SigningRequests
     } else {
         &Generic
     }

@@ -541,3 +541,59 @@ fn grpc_methods_map_to_rbac_resources() {
     assert_eq!(resource("/quorate.v1.Cluster/Status"), None);
     assert_eq!(resource("/quorate.v1.Objects/Get"), None);
 }
+
+/// A certificate request for the user `sample` in `system:masters`.
+const MASTERS_REQUEST: &str = "\
+-----BEGIN CERTIFICATE REQUEST-----
+MIGpMF0CAQAwKjEPMA0GA1UEAwwGc2FtcGxlMRcwFQYDVQQKDA5zeXN0ZW06bWFz
+dGVyczAqMAUGAytlcAMhACVOS+7lYcB862d+T6VzyOMM6Rz4L/24dgwlgjHcj/bx
+oAAwBQYDK2VwA0EAdZ+yV4J7g1FyByS2cIAaN5DJ1aq1relAo7bSduWVVi82Snpq
+fnCSo2Jfv1hxZBONiCA2NvdYpWeMQ4flAwOhAA==
+-----END CERTIFICATE REQUEST-----
+";
+
+#[tokio::test]
+async fn signing_requests_need_permissions_on_their_signer() {
+    use quorate_objects::signing_request::CLIENT_SIGNER;
+    use quorate_registry::Subresource::{Approval, Status};
+
+    let f = fixture().await;
+    let requester = Arc::new(user("jane", &[]));
+    let kind = &kinds::CERTIFICATE_SIGNING_REQUEST;
+    let admission = f.auth.admission(&requester, kind).await.unwrap();
+    let options = WriteOptions {
+        admission,
+        user: Some(requester.admission_info()),
+        ..WriteOptions::default()
+    };
+    let request = |signer: &str| {
+        let pem = k8s_openapi::ByteString(MASTERS_REQUEST.into());
+        json!({
+            "apiVersion": kind.api_version(), "kind": kind.kind, "metadata": {"name": "a"},
+            "spec": {"request": pem, "signerName": signer, "usages": ["client auth"], "username": "root"},
+        })
+    };
+    let error = f.registry.create(request(CLIENT_SIGNER), &options).await.unwrap_err();
+    assert!(error.to_string().contains("system:masters group is not allowed"), "{error}");
+    let created = f.registry.create(request("example.com/a"), &options).await.unwrap();
+    assert_eq!(created.value()["spec"]["username"], "jane");
+
+    for (subresource, verb, condition) in
+        [(Approval, "approve", "Approved"), (Status, "sign", "Failed")]
+    {
+        let mut changed = request("example.com/a");
+        changed["status"] = json!({"conditions": [{"type": condition, "status": "True"}]});
+        let error = f.registry.replace(changed.clone(), subresource, &options).await.unwrap_err();
+        assert!(error.to_string().contains(&format!("not permitted to {verb}")), "{error}");
+        let rule = json!({
+            "apiGroups": [kind.group], "resources": ["signers"], "verbs": [verb],
+            "resourceNames": ["example.com/*"],
+        });
+        let role = json!({
+            "apiVersion": RBAC, "kind": "ClusterRole", "metadata": {"name": verb}, "rules": [rule],
+        });
+        f.create(role).await;
+        f.bind(verb, None, jane()).await;
+        f.registry.replace(changed, subresource, &options).await.unwrap();
+    }
+}

@@ -24,6 +24,7 @@ mod peer;
 mod policy_params;
 mod rbac;
 mod review;
+mod signers;
 mod target;
 mod token;
 mod token_admission;
@@ -300,7 +301,8 @@ impl Auth {
     }
 
     /// The admission check that prevents privilege escalation through writing a role, an admission
-    /// policy or a binding of either. `None` for other kinds and for administrators.
+    /// policy or a binding of either. `None` for other kinds and for administrators. For
+    /// CertificateSigningRequests, it is the check of `signers.rs`, which applies to everybody.
     ///
     /// # Errors
     /// If the cache sync fails.
@@ -309,6 +311,12 @@ impl Auth {
         user: &Arc<User>,
         kind: &Kind,
     ) -> Result<Option<Admission>, RegistryError> {
+        if *kind == kinds::CERTIFICATE_SIGNING_REQUEST {
+            let (auth, user) = (Arc::clone(self), Arc::clone(user));
+            return Ok(Some(Admission::new(move |subresource, old, new| {
+                signers::check(&auth, &user, subresource, old, new)
+            })));
+        }
         let is_rbac = kind.group == quorate_objects::rbac::GROUP;
         if user.is_in(MASTERS) || !(is_rbac || policy_params::applies_to(kind)) {
             return Ok(None);
@@ -316,7 +324,7 @@ impl Auth {
         // Another master may have written a binding's role or policy a moment ago.
         self.registry.sync_cache(Consistency::Linearizable).await?;
         let (auth, user) = (Arc::clone(self), Arc::clone(user));
-        Ok(Some(Admission::new(move |new| {
+        Ok(Some(Admission::new(move |_, _, new| {
             if is_rbac {
                 escalation::check(&auth, &user, new)
             } else {

@@ -110,3 +110,11 @@
       - subjects: [{kind: ServiceAccount, serviceAccount: {namespace: test, name: reports}}]
         resourceRules: [{verbs: [list], apiGroups: [apps], resources: [deployments], namespaces: [test]}]
         nonResourceRules: [{verbs: [get], nonResourceURLs: [/metrics]}]
+- apiVersion: certificates.k8s.io/v1
+  kind: CertificateSigningRequest
+  metadata: {name: sample}
+  spec:
+    signerName: example.com/sample
+    expirationSeconds: 3600
+    usages: [client auth, digital signature]
+    request: LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0KTUlHUU1FUUNBUUF3RVRFUE1BMEdBMVVFQXd3R2MyRnRjR3hsTUNvd0JRWURLMlZ3QXlFQTFmcWVoTU9CeHJRdwo3T0psWmIrVDUwYnlVbkVoNkVTb2w2UFJUbkZON1gyZ0FEQUZCZ01yWlhBRFFRQ0hNenIvQ1RVcVVhZTI3N3EzClBUODltdUp6VXA2UjZKSlBIMHpyemVYMGZwNGgzYlRERThDa0ZhUU1NcUVaLzlRNFlnZ2p3dUFUeHVqUDZzczMKekFVQQotLS0tLUVORCBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0K

@@ -20,6 +20,7 @@ pub(super) const MAX_ROUTES: usize = 1000;
 const OTHER: &str = "other";
 const SUBRESOURCES: &[&str] = &[
     "",
+    "approval",
     "attach",
     "binding",
     "ephemeralcontainers",

@@ -169,6 +169,7 @@ impl Writer<'_> {
         match self.subresource {
             Subresource::Status => "status",
             Subresource::Resize => "resize",
+            Subresource::Approval => "approval",
             _ => "",
         }
     }
@@ -176,7 +177,7 @@ impl Writer<'_> {
     /// The subset of `set` that this write can own.
     fn owned(&self, mut set: FieldSet) -> FieldSet {
         let status = Element::field("status");
-        if self.subresource == Subresource::Status {
+        if matches!(self.subresource, Subresource::Status | Subresource::Approval) {
             set.children.retain(|element, _| *element == status);
         } else if self.has_status {
             set.children.remove(&status);
@@ -348,7 +349,7 @@ impl Applying {
 fn relevant(applied: &Value, writer: &Writer<'_>) -> Value {
     let mut applied = without_nulls(applied);
     let Some(map) = applied.as_object_mut() else { return applied };
-    if writer.subresource == Subresource::Status {
+    if matches!(writer.subresource, Subresource::Status | Subresource::Approval) {
         map.retain(|field, _| ["apiVersion", "kind", "status"].contains(&field.as_str()));
     } else if writer.has_status {
         map.remove("status");

@@ -297,5 +297,12 @@ spec: {attacher: a, nodeName: a, source: {persistentVolumeName: a}}
 ---
 {apiVersion: storage.k8s.io/v1, kind: VolumeAttributesClass, driverName: a, parameters: {x0: a}}
 ---
+apiVersion: certificates.k8s.io/v1
+kind: CertificateSigningRequest
+spec:
+  signerName: example.com/a
+  usages: [client auth]
+  request: LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0KTUlHUU1FUUNBUUF3RVRFUE1BMEdBMVVFQXd3R2MyRnRjR3hsTUNvd0JRWURLMlZ3QXlFQTFmcWVoTU9CeHJRdwo3T0psWmIrVDUwYnlVbkVoNkVTb2w2UFJUbkZON1gyZ0FEQUZCZ01yWlhBRFFRQ0hNenIvQ1RVcVVhZTI3N3EzClBUODltdUp6VXA2UjZKSlBIMHpyemVYMGZwNGgzYlRERThDa0ZhUU1NcUVaLzlRNFlnZ2p3dUFUeHVqUDZzczMKekFVQQotLS0tLUVORCBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0K
+---
 # A custom resource; growth.rs has its CRD.
 {apiVersion: guards.example.com/v1, kind: Blob, spec: {nested: {}, list: [{x0: a}], numbers: [1024]}}
