@@ -6,3 +6,4 @@ pub(crate) mod bootstrap_tokens;
 pub(crate) mod front_proxy;
 pub(crate) mod role_aggregation;
 pub(crate) mod service_accounts;
+pub(crate) mod signing_requests;

@@ -28,6 +28,7 @@ use crate::auth::bootstrap_tokens::BootstrapTokens;
 use crate::auth::front_proxy::FrontProxy;
 use crate::auth::role_aggregation::RoleAggregation;
 use crate::auth::service_accounts::ServiceAccounts;
+use crate::auth::signing_requests::SigningRequestCleaner;
 use crate::autoscaler::Autoscalers;
 use crate::custom_resources::CustomResources;
 use crate::disruption::DisruptionBudgets;
@@ -240,6 +241,7 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("resourcequota-controller", &|c| Arc::new(Quotas::new(c)));
     add("serviceaccount-controller", &|c| Arc::new(ServiceAccounts::new(c)));
     add("clusterrole-aggregation-controller", &|c| Arc::new(RoleAggregation::new(c)));
+    add("csr-cleaner", &|c| Arc::new(SigningRequestCleaner::new(c)));
     add("token-cleaner", &|c| Arc::new(BootstrapTokens::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(PvcBinder::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(Volumes::new(c)));

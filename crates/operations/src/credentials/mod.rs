@@ -11,6 +11,7 @@ mod records;
 mod report;
 mod rotation;
 mod run;
+mod signer;
 mod signing_key;
 #[cfg(test)]
 mod testing;

@@ -103,6 +103,8 @@ impl Credentials {
     fn expiring_users(&self) -> Option<String> {
         let records = self.records.borrow();
         let count = UserRecord::all(records.as_ref()?)
+            // Those without a role renew through CertificateSigningRequests, often at short notice.
+            .filter(|(_, user)| !user.role.is_empty())
             .filter(|(_, user)| user.expires > now() && is_near(user.issued, user.expires))
             .count();
         (count > 0).then(|| {

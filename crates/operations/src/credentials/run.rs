@@ -51,6 +51,7 @@ impl Credentials {
             () = Box::pin(self.store_revocations()) => {}
             () = Box::pin(self.maintain_records()) => {}
             () = Box::pin(self.maintain_files()) => {}
+            () = Box::pin(self.run_signer()) => {}
             () = Box::pin(self.gate.tls().clone().follow_files()) => {}
         }
     }

@@ -4,10 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_objects::{Kind, kinds, names};
-use quorate_pki::{CredentialId, Presented, Profile, USER_LIFETIME, fingerprint};
+use quorate_pki::{
+    CertificateAuthority, CredentialId, Presented, Profile, USER_LIFETIME, fingerprint,
+};
 use quorate_proto::v1;
 use quorate_registry::{Consistency, DeleteOptions, Issuance, Object, WriteOptions};
-use quorate_store::Feature;
+use quorate_store::{Feature, Term};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -27,7 +29,8 @@ const MAX_TTL: Duration = Duration::from_secs(3650 * 24 * 3600);
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct UserRecord {
-    role: String,
+    /// Empty if all its certificates come from CertificateSigningRequests.
+    pub role: String,
     namespace: String,
     /// Fingerprint of the CA of the newest certificate.
     issuer: String,
@@ -59,7 +62,7 @@ impl UserRecord {
     }
 }
 
-fn check_name(name: &str) -> Result<()> {
+pub(super) fn check_name(name: &str) -> Result<()> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || "._@+-".contains(c);
     let rule = if name.starts_with("system:") || name == Profile::admin().common_name {
         "is reserved for the cluster's own certificates; choose another"
@@ -97,6 +100,29 @@ impl Credentials {
         require_feature(&*self.store, Feature::Credentials, "add a user")?;
         self.require_trust().await?;
         self.check_role(role, namespace).await?;
+        let profile = Profile::user(name).valid_for(Some(ttl));
+        let issue = |profile: &Profile| sign(&authority, profile, signing_request);
+        let grant = Some((role.as_str(), namespace.as_str()));
+        let (certificate, previous) =
+            self.issue_user(&authority, &profile, grant, UNFENCED, issue).await?;
+        self.bind(name, role, namespace).await?;
+        let trust = self.publish();
+        let previous = previous.map(|previous| previous.describe(name, &trust));
+        Ok(v1::AddUserResponse { certificate, bundle: trust.bundle, previous })
+    }
+
+    /// Gives `profile` a new credential ID, has `issue` sign it with `authority`, and records the
+    /// user, so that it is listed and can be revoked. `grant` is the role and its namespace; `None`
+    /// keeps the recorded ones. Returns the certificate and the previous record.
+    pub(super) async fn issue_user(
+        &self,
+        authority: &CertificateAuthority,
+        profile: &Profile,
+        grant: Option<(&str, &str)>,
+        fence: Term,
+        issue: impl Fn(&Profile) -> Result<String>,
+    ) -> Result<(String, Option<UserRecord>)> {
+        let (name, ttl) = (&profile.common_name, profile.lifetime.unwrap_or(USER_LIFETIME));
         let issuer = fingerprint(authority.certificate()).unwrap_or_default();
         let (key, user_key) = (Issuance::key(name), format!("{USERS}{name}"));
         for _ in 0..MAX_ATTEMPTS {
@@ -104,13 +130,14 @@ impl Credentials {
             let previous = self.read_user(name).await?;
             let id = CredentialId::after(before.latest_ms()).map_err(failed)?;
             let after = Issuance { issued_ms: id.created_ms(), ..before };
-            let profile = Profile::user(name).valid_for(Some(ttl)).with_id(id);
-            let certificate = sign(&authority, &profile, signing_request)?;
+            let certificate = issue(&profile.clone().valid_for(Some(ttl)).with_id(id))?;
             let earlier = previous.as_ref().filter(|previous| previous.issuer == issuer);
             let expires = now().saturating_add_unsigned(ttl.as_secs());
+            let recorded = previous.as_ref().map(|it| (it.role.as_str(), it.namespace.as_str()));
+            let (role, namespace) = grant.or(recorded).unwrap_or_default();
             let record = UserRecord {
-                role: role.clone(),
-                namespace: namespace.clone(),
+                role: role.to_owned(),
+                namespace: namespace.to_owned(),
                 issuer: issuer.clone(),
                 issued: now(),
                 expires: earlier.map_or(expires, |earlier| earlier.expires.max(expires)),
@@ -119,11 +146,8 @@ impl Credentials {
                 .if_unchanged(key.clone(), revision)
                 .put(key.clone(), after.encode())
                 .put(user_key.clone(), serde_json::to_vec(&record).map_err(failed)?);
-            if self.commit(change, UNFENCED).await? {
-                self.bind(name, role, namespace).await?;
-                let trust = self.publish();
-                let previous = previous.map(|previous| previous.describe(name, &trust));
-                return Ok(v1::AddUserResponse { certificate, bundle: trust.bundle, previous });
+            if self.commit(change, fence).await? {
+                return Ok((certificate, previous));
             }
         }
         Err(contended())

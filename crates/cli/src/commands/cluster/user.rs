@@ -178,6 +178,7 @@ fn write_directory(dir: &Path, file: &ClusterFile, tls: &Tls, config: &str) -> R
 
 fn describe_role(role: &str, namespace: &str) -> String {
     match namespace {
+        _ if role.is_empty() => "no role".to_owned(),
         "" => format!("role {role} in the whole cluster"),
         namespace => format!("role {role} in namespace {namespace}"),
     }

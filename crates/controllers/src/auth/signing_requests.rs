@@ -1,0 +1,102 @@
+//! CertificateSigningRequest cleaner: deletes requests that are finished or abandoned.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use jiff::Timestamp;
+use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use quorate_objects::signing_request::{conditions, is_finished};
+use quorate_objects::{Kind, kinds, time};
+use quorate_registry::{ObjectEvent, Propagation};
+
+use crate::framework::context::{Context, key_of};
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
+
+static KIND: &Kind = &kinds::CERTIFICATE_SIGNING_REQUEST;
+/// How long an issued, denied or failed request is kept after its last condition was written.
+const KEEP_FINISHED: Duration = Duration::from_secs(3600);
+/// The same for a request that waits for an approver or a signer.
+const KEEP_WAITING: Duration = Duration::from_secs(24 * 3600);
+
+pub(crate) struct SigningRequestCleaner {
+    context: Arc<Context>,
+}
+
+impl SigningRequestCleaner {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        Self { context }
+    }
+}
+
+#[async_trait]
+impl Controller for SigningRequestCleaner {
+    fn name(&self) -> &'static str {
+        "csrcleaner"
+    }
+
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
+        event
+            .object
+            .iter()
+            .filter(|object| object.kind == KIND)
+            .map(|object| key_of(object))
+            .collect()
+    }
+
+    fn all_keys(&self) -> Vec<Key> {
+        self.context.keys(KIND)
+    }
+
+    async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
+        let found = self.context.get::<CertificateSigningRequest>("", &key.name);
+        let Some(request) = found.filter(|request| request.metadata.deletion_timestamp.is_none())
+        else {
+            return Ok(Requeue::Done);
+        };
+        let left = time_left(&request, time::timestamp());
+        if !left.is_zero() {
+            return Ok(Requeue::After(left));
+        }
+        self.context.delete(KIND, &request.metadata, None, Propagation::Background).await?;
+        Ok(Requeue::Done)
+    }
+}
+
+fn time_left(request: &CertificateSigningRequest, now: Timestamp) -> Duration {
+    let updates = conditions(request).iter().filter_map(|one| one.last_update_time.as_ref());
+    // Clients set the times of conditions. Allow for clock skew, but not for keeping it forever.
+    let times = updates.map(|time| time.0).filter(|time| time.duration_since(now).as_hours() < 24);
+    let last = times.chain(request.metadata.creation_timestamp.as_ref().map(|time| time.0)).max();
+    let age = last.and_then(|last| Duration::try_from(now.duration_since(last)).ok());
+    let keep = if is_finished(request) { KEEP_FINISHED } else { KEEP_WAITING };
+    keep.saturating_sub(age.unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_objects::Typed as _;
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn finished_requests_are_kept_for_an_hour_and_others_for_a_day() {
+        let now = time::parse("2026-01-01T12:00:00Z").unwrap();
+        for (condition, updated, minutes) in [
+            ("Denied", "2026-01-01T11:30:00Z", 30),
+            ("Failed", "2026-01-01T11:00:00Z", 0),
+            ("Denied", "2099-01-01T00:00:00Z", 0),
+            ("Approved", "2026-01-01T11:00:00Z", 23 * 60),
+        ] {
+            let value = json!({
+                "metadata": {"creationTimestamp": "2026-01-01T00:00:00Z"},
+                "status": {"conditions": [{"type": condition, "status": "True", "lastUpdateTime": updated}]},
+            });
+            let request = CertificateSigningRequest::from_value(&value).unwrap();
+            assert_eq!(time_left(&request, now).as_secs(), minutes * 60, "{condition} {updated}");
+        }
+    }
+}
