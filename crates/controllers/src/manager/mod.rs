@@ -30,6 +30,7 @@ use crate::auth::role_aggregation::RoleAggregation;
 use crate::auth::service_accounts::ServiceAccounts;
 use crate::auth::signing_requests::SigningRequestCleaner;
 use crate::autoscaler::Autoscalers;
+use crate::cluster_ips::{IpAddresses, ServiceCidrs};
 use crate::custom_resources::CustomResources;
 use crate::disruption::DisruptionBudgets;
 use crate::endpoints::Endpoints;
@@ -253,6 +254,8 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
         add("front-proxy-publisher", &|c| Arc::new(FrontProxy::new(c, access)));
         add("api-availability-controller", &|c| Arc::new(ApiAvailability::new(c)));
         add("flow-schema-controller", &|c| Arc::new(FlowSchemas::new(c)));
+        add("service-cidr-controller", &|c| Arc::new(ServiceCidrs::new(c)));
+        add("ip-address-controller", &|c| Arc::new(IpAddresses::new(c)));
         add("tokens-controller", &|c| Arc::new(AccountTokens::new(c, access.clone())));
     }
     if let Some(health) = &options.api_address {

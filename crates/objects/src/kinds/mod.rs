@@ -48,6 +48,8 @@ kinds! {
     ingress => INGRESS,
     ingress_class => INGRESS_CLASS,
     network_policy => NETWORK_POLICY,
+    service_cidr => SERVICE_CIDR,
+    ip_address => IP_ADDRESS,
     role => ROLE,
     role_binding => ROLE_BINDING,
     cluster_role => CLUSTER_ROLE,

@@ -70,7 +70,16 @@ fn name_rule(kind: &Kind) -> fn(&str) -> Check {
             names::path_segment
         }
         ("certificates.k8s.io", "CertificateSigningRequest") => names::path_segment,
+        ("networking.k8s.io", "IPAddress") => canonical_ip,
         _ => names::dns1123_subdomain,
+    }
+}
+
+fn canonical_ip(text: &str) -> Check {
+    match text.parse::<std::net::IpAddr>().map(|address| address.to_string()) {
+        Ok(canonical) if canonical == text => Ok(()),
+        Ok(canonical) => Err(format!("must be in canonical form ({canonical})")),
+        Err(_) => Err("must be a valid IP address, such as 10.9.8.7 or 2001:db8::ffff".into()),
     }
 }
 

@@ -61,6 +61,9 @@ pub(super) fn kept() -> Vec<KeyRange> {
         KeyRange::single(format!("/registry/secrets/{KEY_NAMESPACE}/{KEY_SECRET}")),
         KeyRange::single(format!("/registry/secrets/{namespace}/{front_proxy}")),
         KeyRange::single("/registry/configmaps/kube-system/extension-apiserver-authentication"),
+        // The leader derives these from the Services and the cluster's CIDR.
+        all_of("ipaddresses.networking.k8s.io"),
+        KeyRange::single("/registry/servicecidrs.networking.k8s.io/kubernetes"),
         KeyRange::single("/registry/endpoints/default/kubernetes"),
         KeyRange::single("/registry/endpointslices.discovery.k8s.io/default/kubernetes"),
     ]

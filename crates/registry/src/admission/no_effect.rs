@@ -17,6 +17,10 @@ pub(super) fn warning(object: &Object) -> Option<String> {
     ];
     let reason = if csi.contains(&kind) {
         "Quorate does not call CSI drivers; use a StorageClass with a Docker volume driver"
+    } else if *kind == kinds::SERVICE_CIDR {
+        "ClusterIPs come only from the --service-cidr that the cluster was created with"
+    } else if *kind == kinds::IP_ADDRESS {
+        "it reserves no address; to hold a ClusterIP, create a Service with it"
     } else if *kind == kinds::CERTIFICATE_SIGNING_REQUEST {
         let signer = object.field("spec.signerName")?;
         return (signer.starts_with("kubernetes.io/") && signer != CLIENT_SIGNER).then(|| {

@@ -84,3 +84,11 @@
     egress:
       - to: [{ipBlock: {cidr: 192.0.2.0/24, except: [192.0.2.128/25]}}]
         ports: [{protocol: UDP, port: 5000, endPort: 6000}]
+- apiVersion: networking.k8s.io/v1
+  kind: ServiceCIDR
+  metadata: {name: extra}
+  spec: {cidrs: [192.0.2.0/24]}
+- apiVersion: networking.k8s.io/v1
+  kind: IPAddress
+  metadata: {name: 198.51.100.1}
+  spec: {parentRef: {group: example.com, resource: gateways, namespace: test, name: edge}}

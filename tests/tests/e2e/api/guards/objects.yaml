@@ -304,5 +304,12 @@ spec:
   usages: [client auth]
   request: LS0tLS1CRUdJTiBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0KTUlHUU1FUUNBUUF3RVRFUE1BMEdBMVVFQXd3R2MyRnRjR3hsTUNvd0JRWURLMlZ3QXlFQTFmcWVoTU9CeHJRdwo3T0psWmIrVDUwYnlVbkVoNkVTb2w2UFJUbkZON1gyZ0FEQUZCZ01yWlhBRFFRQ0hNenIvQ1RVcVVhZTI3N3EzClBUODltdUp6VXA2UjZKSlBIMHpyemVYMGZwNGgzYlRERThDa0ZhUU1NcUVaLzlRNFlnZ2p3dUFUeHVqUDZzczMKekFVQQotLS0tLUVORCBDRVJUSUZJQ0FURSBSRVFVRVNULS0tLS0K
 ---
+{apiVersion: networking.k8s.io/v1, kind: ServiceCIDR, spec: {cidrs: [192.0.2.0/24]}}
+---
+apiVersion: networking.k8s.io/v1
+kind: IPAddress
+metadata: {name: 192.0.2.1}
+spec: {parentRef: {resource: a, name: a}}
+---
 # A custom resource; growth.rs has its CRD.
 {apiVersion: guards.example.com/v1, kind: Blob, spec: {nested: {}, list: [{x0: a}], numbers: [1024]}}

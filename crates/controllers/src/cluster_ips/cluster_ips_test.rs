@@ -1,0 +1,80 @@
+#![allow(clippy::unwrap_used)]
+
+use std::sync::Arc;
+
+use quorate_objects::{Kind, kinds};
+use quorate_registry::{Consistency, DeleteOptions};
+use serde_json::{Value, json};
+
+use super::{IpAddresses, ServiceCidrs};
+use crate::fake::Cluster;
+use crate::framework::context::Context;
+use crate::framework::controller::Controller;
+
+const NETWORKING: &str = "networking.k8s.io/v1";
+
+fn context(cluster: &Cluster) -> Arc<Context> {
+    Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"))
+}
+
+async fn resync(cluster: &Cluster, controller: &dyn Controller) {
+    cluster.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    for key in controller.all_keys() {
+        controller.reconcile(&key).await.unwrap();
+        cluster.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    }
+}
+
+fn get(cluster: &Cluster, kind: &'static Kind, name: &str) -> Value {
+    cluster.registry.cache().get(kind, "", name).map_or(Value::Null, |object| object.value())
+}
+
+#[tokio::test]
+async fn only_the_clusters_service_cidr_is_ready() {
+    let cluster = Cluster::new(0).await;
+    for name in ["kubernetes", "extra"] {
+        let cidr = json!({
+            "apiVersion": NETWORKING, "kind": "ServiceCIDR", "metadata": {"name": name},
+            "spec": {"cidrs": ["192.0.2.0/24"]},
+        });
+        cluster.create(cidr).await;
+    }
+    let controller = ServiceCidrs::new(context(&cluster));
+    for _ in 0..2 {
+        resync(&cluster, &controller).await;
+    }
+    let [own, extra] =
+        ["kubernetes", "extra"].map(|name| get(&cluster, &kinds::SERVICE_CIDR, name));
+    assert_eq!(own["spec"]["cidrs"], json!(["10.208.0.0/16"]));
+    assert_eq!(own["status"]["conditions"][0]["status"], "True");
+    assert_eq!(extra["status"]["conditions"][0]["reason"], "NotSupported");
+}
+
+#[tokio::test]
+async fn each_cluster_ip_has_an_ip_address_while_it_is_allocated() {
+    let cluster = Cluster::new(0).await;
+    let (allocated, foreign) = ("10.208.0.9", "192.0.2.1");
+    for ip in [allocated, foreign] {
+        let address = json!({
+            "apiVersion": NETWORKING, "kind": "IPAddress", "metadata": {"name": ip},
+            "spec": {"parentRef": {"resource": "things", "name": "mine"}},
+        });
+        cluster.create(address).await;
+    }
+    let service = json!({
+        "apiVersion": "v1", "kind": "Service", "metadata": {"namespace": "default", "name": "web"},
+        "spec": {"clusterIP": allocated, "ports": [{"port": 80}]},
+    });
+    cluster.create(service).await;
+    let controller = IpAddresses::new(context(&cluster));
+    let address = |ip: &str| get(&cluster, &kinds::IP_ADDRESS, ip);
+    resync(&cluster, &controller).await;
+    let published = address(allocated);
+    assert_eq!(published["spec"]["parentRef"]["name"], "web");
+    resync(&cluster, &controller).await;
+    assert_eq!(address(allocated), published);
+
+    cluster.delete(&kinds::SERVICE, "web", DeleteOptions::default()).await;
+    resync(&cluster, &controller).await;
+    assert!(address(allocated).is_null() && !address(foreign).is_null());
+}
