@@ -53,7 +53,7 @@ fn value(kind: Type, raw: Raw<'_>, is_list_item: bool, depth: usize) -> usize {
     // Schema indexes always refer to the schema's own messages.
     let message = &Schema::get().messages[index];
     match message.special {
-        None | Some(Special::Items) => {
+        None | Some(Special::Items | Special::Union) => {
             let own = count::of_map(is_list_item, bytes.is_empty());
             members(message, bytes, depth + 1).saturating_add(own)
         }

@@ -12,8 +12,8 @@ use super::wire::{Raw, Reader};
 pub const MEDIA_TYPE: &str = "application/vnd.kubernetes.protobuf";
 
 const MAGIC: &[u8] = b"k8s\0";
-/// Maximum message nesting depth. Kubernetes' deepest message is at 12.
-pub(super) const MAX_DEPTH: usize = 32;
+/// Maximum message nesting depth. Only the schemas of CRDs nest deeper than 12.
+pub(super) const MAX_DEPTH: usize = 64;
 
 /// Why a body cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -302,6 +302,9 @@ impl Decoder {
                 serde_json::from_slice(raw).map(Some).map_err(|error| {
                     self.broken(base, format!("the raw value is not valid JSON: {error}"))
                 })
+            }
+            Special::Union => {
+                Ok(["list", "schema", "allows"].into_iter().find_map(|field| inner.remove(field)))
             }
             Special::Items => {
                 Ok(Some(inner.remove("items").unwrap_or_else(|| Value::Array(Vec::new()))))

@@ -143,6 +143,57 @@ fn decodes_events_api_field_names() {
     assert_eq!(decoded, want);
 }
 
+/// A CRD with one version that has this schema.
+fn crd(schema: &[u8]) -> Vec<u8> {
+    let status = bytes(5, &bytes(1, b""));
+    let version = [bytes(1, b"v1"), int(2, 1), bytes(4, &bytes(1, schema)), status].concat();
+    body("apiextensions.k8s.io/v1", "CustomResourceDefinition", &bytes(2, &bytes(7, &version)))
+}
+
+fn property(name: &str, schema: &[u8]) -> Vec<u8> {
+    bytes(29, &[bytes(1, name.as_bytes()), bytes(2, schema)].concat())
+}
+
+#[test]
+fn decodes_crd_schemas() {
+    let text = bytes(5, b"string");
+    // default, enum with a null, minLength
+    let lid = [bytes(8, &bytes(1, b"\"a\"")), bytes(20, &bytes(1, b"\"a\"")), bytes(20, b"")];
+    let schema = [
+        property("lid", &[lid.concat(), int(14, 0)].concat()),
+        property("list", &[bytes(24, &bytes(1, &text)), bytes(42, b"set")].concat()),
+        property("map", &bytes(30, &[int(1, 1), bytes(2, &text)].concat())),
+        property("closed", &bytes(30, &int(1, 0))),
+        // Go writes `$schema` and `nullable` even if they are unset.
+        [bytes(2, b""), int(37, 0), int(38, 1), bytes(44, &bytes(1, b"true"))].concat(),
+    ];
+    let want = json!([{
+        "name": "v1", "served": true, "subresources": {"status": {}},
+        "schema": {"openAPIV3Schema": {
+            "properties": {
+                "lid": {"default": "a", "enum": ["a", null], "minLength": 0},
+                "list": {"items": {"type": "string"}, "x-kubernetes-list-type": "set"},
+                "map": {"additionalProperties": {"type": "string"}},
+                "closed": {"additionalProperties": false},
+            },
+            "x-kubernetes-preserve-unknown-fields": true,
+            "x-kubernetes-validations": [{"rule": "true"}],
+        }},
+    }]);
+    assert_eq!(decode(&crd(&schema.concat())).unwrap()["spec"]["versions"], want);
+}
+
+#[test]
+fn crd_schemas_are_limited_in_depth_and_counted() {
+    let nested = |depth: usize| crd(&(0..depth).fold(Vec::new(), |inner, _| property("a", &inner)));
+    assert!(decode(&nested(50)).is_ok());
+    let text = decode(&nested(70)).unwrap_err().to_string();
+    assert!(text.ends_with("messages are nested too deeply"), "{text}");
+    // items { schema { required, ... } }
+    let wide = crd(&bytes(24, &bytes(1, &bytes(23, b"a").repeat(1_000))));
+    assert!(super::count::of_body(&wide) > 1_000);
+}
+
 #[test]
 fn delete_options_decode_in_every_group() {
     let raw = [int(1, 0), bytes(4, b"Foreground")].concat();

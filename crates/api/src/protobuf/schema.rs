@@ -54,6 +54,8 @@ pub(crate) enum Special {
     IntOrString,
     Json,
     Items,
+    /// One of several alternatives in a CRD's schema.
+    Union,
 }
 
 #[derive(Debug, Default)]
@@ -144,7 +146,8 @@ impl Schema {
             }
             _ => return None,
         };
-        Some(Field { name: field.name().to_owned(), shape, kind })
+        let name = field.json_name.as_deref().unwrap_or(field.name());
+        Some(Field { name: name.to_owned(), shape, kind })
     }
 }
 
@@ -154,7 +157,10 @@ fn special(name: &str) -> Option<Special> {
         "MicroTime" => Special::MicroTime,
         "Quantity" => Special::Quantity,
         "IntOrString" => Special::IntOrString,
-        "RawExtension" | "FieldsV1" => Special::Json,
+        "RawExtension" | "FieldsV1" | "JSON" => Special::Json,
+        "JSONSchemaPropsOrArray" | "JSONSchemaPropsOrBool" | "JSONSchemaPropsOrStringArray" => {
+            Special::Union
+        }
         "ExtraValue" => Special::Items,
         _ => return None,
     })

@@ -19,6 +19,8 @@ struct Comparison<'a> {
     definitions: &'a Map<String, Value>,
     differences: BTreeSet<String>,
     fields: usize,
+    /// The messages around the current field. A CRD's schema contains itself.
+    open: Vec<usize>,
 }
 
 impl<'a> Comparison<'a> {
@@ -62,10 +64,12 @@ impl<'a> Comparison<'a> {
             Type::Double => "number",
             Type::Message(index) => {
                 let message = &Schema::get().messages[index];
-                if message.special.is_some() {
+                if message.special.is_some() || self.open.contains(&index) {
                     return;
                 }
+                self.open.push(index);
                 self.message(path, message, value);
+                self.open.pop();
                 "object"
             }
         };
@@ -112,12 +116,12 @@ fn schema_covers_all_k8s_openapi_fields() {
         root::<policy::v1::Eviction>(generator),
         ("v1".to_owned(), "DeleteOptions", generator.subschema_for::<DeleteOptions>().to_value()),
     ];
-    // CRDs are accepted as JSON or YAML only.
-    for kind in kinds::builtin().iter().filter(|kind| kind.kind != "CustomResourceDefinition") {
+    for kind in kinds::builtin() {
         roots.push((kind.api_version(), kind.kind, kind.schema(generator).to_value()));
     }
     let definitions = generator.definitions();
-    let mut comparison = Comparison { definitions, differences: BTreeSet::new(), fields: 0 };
+    let mut comparison =
+        Comparison { definitions, differences: BTreeSet::new(), fields: 0, open: Vec::new() };
     for (api_version, kind, schema) in &roots {
         match Schema::get().root(api_version, kind) {
             Some(message) => comparison.message(kind, message, schema),
