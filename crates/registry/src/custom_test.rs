@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use quorate_objects::{Kind, kinds};
+use quorate_objects::{Kind, Selector, kinds};
 use quorate_store::MemoryStore;
 use serde_json::{Value, json};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -157,6 +157,44 @@ async fn crd_update_redecodes_cached_objects() {
     let definition =
         f.registry.cache().get(&kinds::CUSTOM_RESOURCE_DEFINITION, "", "boxes.follow.example.com");
     assert_eq!(definition.unwrap().value()["status"]["storedVersions"], json!(["v1", "v2"]));
+}
+
+#[tokio::test]
+async fn reads_show_the_current_defaults() {
+    let f = fixture().await;
+    let group = "defaults.example.com";
+    let kind = f.define(group).await;
+    for name in ["read", "patched"] {
+        f.create(custom(group, name, 2)).await.unwrap();
+    }
+    let options = WriteOptions::default();
+    let set_schema = async |colour: Value| {
+        let mut changed = definition(group, "v1");
+        let schema = &mut changed["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+        schema["properties"]["spec"]["properties"]["colour"] = colour;
+        f.registry.update(changed, &options).await.unwrap();
+        f.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    };
+    let cached = |name: &str| f.registry.cache().get(kind, "default", name).unwrap();
+    let colour = |object: Arc<Object>| object.value()["spec"]["colour"].clone();
+
+    set_schema(json!({"type": "string", "default": "red"})).await;
+    assert_eq!(colour(cached("read")), "red");
+    let mut watch = f.registry.watch(Some(kind), None, Selector::default(), 0).unwrap();
+    assert_eq!(colour(watch.next().await.unwrap().object.unwrap()), "red");
+
+    // A change that leaves the defaults alone decodes nothing again.
+    let before = cached("read");
+    set_schema(json!({"type": "string", "default": "red", "description": "Paint."})).await;
+    assert!(Arc::ptr_eq(&before, &cached("read")));
+
+    // Any write stores the default, which is no change of the spec.
+    let (how, part) = (PatchKind::Merge, Subresource::Main);
+    let patched = f.registry.patch(kind, "default", "patched", how, b"{}", part, &options).await;
+    assert_eq!(patched.unwrap().meta.generation, Some(1));
+    set_schema(json!({"type": "string"})).await;
+    assert_eq!(colour(cached("read")), Value::Null);
+    assert_eq!(colour(cached("patched")), "red");
 }
 
 #[tokio::test]

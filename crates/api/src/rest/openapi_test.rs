@@ -80,3 +80,12 @@ fn swagger_2_drops_unsupported_keywords() {
     }});
     assert_eq!(openapi_v2::definitions(schemas.as_object().unwrap())["a"], expected);
 }
+
+#[test]
+fn swagger_2_omits_schemas_that_allow_any_field() {
+    let schemas = json!({"a": {
+        "type": "object", "description": "Anything.", "x-kubernetes-preserve-unknown-fields": true,
+    }});
+    let definitions = openapi_v2::definitions(schemas.as_object().unwrap());
+    assert_eq!(definitions["a"], json!({"type": "object"}));
+}

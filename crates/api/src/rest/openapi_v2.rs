@@ -37,6 +37,10 @@ pub(super) fn definitions(schemas: &Map<String, Value>) -> Map<String, Value> {
                 json!({"description": description, "type": "string", "format": "int-or-string"})
             }
             QUANTITY => json!({"description": description, "type": "string"}),
+            // A custom resource that may have any field is published without its schema.
+            _ if schema["x-kubernetes-preserve-unknown-fields"] == true => {
+                json!({"type": "object"})
+            }
             _ => convert(schema),
         };
         (name.clone(), converted)

@@ -165,7 +165,9 @@ async fn crds_appear_in_discovery_and_openapi() {
         "How large it is."
     );
     assert_eq!(schema["x-kubernetes-group-version-kind"][0]["kind"], "Box");
-    assert!(schema["properties"]["metadata"].is_object());
+    let about = |field: &str| schema["properties"][field]["description"].as_str().unwrap();
+    assert!(about("metadata").starts_with("Standard object's metadata"));
+    assert!(about("apiVersion").starts_with("APIVersion defines"));
     // A schema change gives the OpenAPI document a new URL.
     let mut changed = definition(group);
     let place = &mut changed["spec"]["versions"][0]["schema"]["openAPIV3Schema"];

@@ -199,6 +199,17 @@ pub fn prune(kind: &Kind, value: &mut Value) {
     }
 }
 
+/// Fills in this version's defaults. Returns whether the object lacked any.
+pub fn fill_defaults(kind: &Kind, value: &mut Value) -> bool {
+    custom_of(kind).is_some_and(|custom| custom.schema().default(value))
+}
+
+/// A hash that changes with this version's defaults; 0 if it has none. Not for storage.
+#[must_use]
+pub fn defaults_hash(kind: &Kind) -> u64 {
+    custom_of(kind).map_or(0, |custom| custom.schema().defaults_hash)
+}
+
 /// Checks a new or updated object against this version's schema and rules, but not its metadata.
 ///
 /// # Errors
@@ -333,13 +344,17 @@ impl Custom {
 
     /// Adds the schema that clients are shown to the generator's definitions, and refers to it.
     pub fn described(&self, kind: &Kind, generator: &mut SchemaGenerator) -> schemars::Schema {
-        let meta = generator.subschema_for::<ObjectMeta>().to_value();
+        // The conformance suite looks for the first words of these descriptions.
+        let mut meta = generator.subschema_for::<ObjectMeta>().to_value();
+        meta["description"] = "Standard object's metadata.".into();
         let mut root = Value::clone(&self.schema().root);
         if !root["properties"].is_object() {
             root["properties"] = Value::Object(Map::new());
         }
-        for (field, about) in [("apiVersion", "group and version"), ("kind", "kind")] {
-            let text = format!("The object's {about}.");
+        for (field, text) in [
+            ("apiVersion", "APIVersion defines the object's group and version."),
+            ("kind", "The object's kind."),
+        ] {
             root["properties"][field] = json!({"type": "string", "description": text});
         }
         root["properties"]["metadata"] = meta;

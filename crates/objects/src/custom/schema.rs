@@ -2,6 +2,7 @@
 //!
 //! The schema is kept as the JSON that the CRD contains.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use serde_json::Value;
@@ -23,11 +24,13 @@ pub(super) const COMMON_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 #[derive(Debug, Default)]
 pub(crate) struct Schema {
     pub root: Arc<Value>,
+    /// A hash of the defaults and their paths; 0 if there are none.
+    pub defaults_hash: u64,
 }
 
 impl Schema {
     pub fn new(root: Value) -> Self {
-        Self { root: Arc::new(root) }
+        Self { defaults_hash: hash_defaults(&root, 0), root: Arc::new(root) }
     }
 
     /// Removes what the schema does not know, and nulls that it does not allow.
@@ -41,9 +44,13 @@ impl Schema {
         }
     }
 
-    /// Fills in what was left out.
-    pub fn default(&self, object: &mut Value) {
-        default(object, &self.root, 0, &mut 0);
+    /// Fills in what was left out. Returns whether there was anything.
+    pub fn default(&self, object: &mut Value) -> bool {
+        let mut added = 0;
+        if self.defaults_hash != 0 {
+            default(object, &self.root, 0, &mut added);
+        }
+        added > 0
     }
 
     /// Checks everything but the metadata, which is checked alike for all kinds.
@@ -66,6 +73,25 @@ impl Schema {
             }
         }
     }
+}
+
+/// `path` is a hash of the schema's path.
+fn hash_defaults(schema: &Value, path: u64) -> u64 {
+    let below = |text: &str| {
+        let mut hasher = DefaultHasher::new();
+        (path, text).hash(&mut hasher);
+        hasher.finish()
+    };
+    let mut sum = schema.get("default").map_or(0, |given| below(&given.to_string()));
+    for (field, inner) in schema["properties"].as_object().into_iter().flatten() {
+        sum = sum.wrapping_add(hash_defaults(inner, below(field)));
+    }
+    for keyword in ["items", "additionalProperties"] {
+        if let Some(inner) = schema.get(keyword) {
+            sum = sum.wrapping_add(hash_defaults(inner, !below(keyword)));
+        }
+    }
+    sum
 }
 
 fn content(object: &Value) -> impl Iterator<Item = (&String, &Value)> {

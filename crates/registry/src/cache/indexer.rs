@@ -100,14 +100,18 @@ impl View {
         old
     }
 
-    /// Re-decodes the custom resources of a CRD that has changed.
+    /// Re-decodes the custom resources of a CRD whose identity or defaults have changed.
     pub(crate) fn refresh_custom_resources(&mut self, definition: &str) {
         let Some(kind) = kinds::find(|kind| kind.is_custom() && kind.resource() == definition)
         else {
             return;
         };
-        let old: Vec<_> = self.iter(kind, None).map(Arc::clone).collect();
-        for object in old.into_iter().filter(|object| !std::ptr::eq(object.kind, kind)) {
+        let stale: Vec<_> = self
+            .iter(kind, None)
+            .filter(|object| !std::ptr::eq(object.kind, kind) || object.has_stale_defaults())
+            .map(Arc::clone)
+            .collect();
+        for object in stale {
             match object.as_kind(kind) {
                 Ok(renewed) => drop(self.replace(&renewed.key(), Some(Arc::new(renewed)))),
                 Err(error) => {

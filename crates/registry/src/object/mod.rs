@@ -102,10 +102,15 @@ pub struct Object {
     typed: LazyTyped,
     /// The apiVersion in the store, if this is a custom resource of an earlier storage version.
     stored_as: Option<Box<str>>,
+    /// The [`custom::defaults_hash`] of the defaults that [`Self::from_value`] has applied.
+    defaults_hash: u64,
+    /// The JSON without those defaults, if they added anything: the CRD may drop them again.
+    undefaulted: Option<Box<[u8]>>,
 }
 
 impl Object {
-    /// Builds an object from JSON, and sets its resourceVersion to `revision`.
+    /// Builds an object from JSON, and sets its resourceVersion to `revision`. A custom resource
+    /// gets the defaults that its CRD has now, so that reads need not apply them.
     ///
     /// # Errors
     /// [`RegistryError::Internal`] if the metadata is invalid.
@@ -122,7 +127,17 @@ impl Object {
                 value["apiVersion"] = kind.api_version().into();
             }
         }
-        Ok(Self { stored_as, ..Self::of_text(kind, &without_revision(&mut value), revision)? })
+        // Read before the defaults, so that a concurrent change leaves the object marked as stale.
+        let defaults_hash = custom::defaults_hash(kind);
+        let mut text = without_revision(&mut value);
+        let mut undefaulted = None;
+        // An object that a webhook has yet to convert does not fit this version's schema.
+        let fits = stored_as.is_none() || !custom::converts_by_webhook(kind);
+        if fits && custom::fill_defaults(kind, &mut value) {
+            undefaulted = Some(Box::<[u8]>::from(&text[..]));
+            text = without_revision(&mut value);
+        }
+        Ok(Self { stored_as, defaults_hash, undefaulted, ..Self::of_text(kind, &text, revision)? })
     }
 
     /// Decodes a stored value, which has no resourceVersion.
@@ -191,7 +206,20 @@ impl Object {
         meta.resource_version = Some(number);
         let typed = LazyTyped::new(json.len());
         let json = json.freeze();
-        Self { kind, meta, revision, json, inside, behind, offsets, fields, typed, stored_as: None }
+        Self {
+            kind,
+            meta,
+            revision,
+            json,
+            inside,
+            behind,
+            offsets,
+            fields,
+            typed,
+            stored_as: None,
+            defaults_hash: 0,
+            undefaulted: None,
+        }
     }
 
     /// A copy with another revision, for deletion events, which carry the revision of the deletion.
@@ -204,7 +232,12 @@ impl Object {
         let offsets = FieldOffsets { managed_fields, ..FieldOffsets::default() };
         let object =
             Self::assemble(self.kind, meta, fields, offsets, (&text, self.inside), revision);
-        Self { stored_as: self.stored_as.clone(), ..object }
+        Self {
+            stored_as: self.stored_as.clone(),
+            defaults_hash: self.defaults_hash,
+            undefaulted: self.undefaulted.clone(),
+            ..object
+        }
     }
 
     /// The JSON of the status, if its offsets are known.
@@ -215,12 +248,27 @@ impl Object {
 
     /// Re-decodes a custom resource after its CRD has changed.
     pub(crate) fn as_kind(&self, kind: &'static Kind) -> Result<Self, RegistryError> {
-        Self::from_value(kind, self.stored_value(), self.revision)
+        let text: &[u8] = self.undefaulted.as_deref().unwrap_or(&self.json[..]);
+        let value = serde_json::from_slice(text).map_err(|e| broken(kind, &e))?;
+        Self::from_value(kind, self.with_stored_version(value), self.revision)
+    }
+
+    /// Whether the CRD's defaults have changed since this custom resource was decoded.
+    pub(crate) fn has_stale_defaults(&self) -> bool {
+        self.defaults_hash != custom::defaults_hash(self.kind)
+    }
+
+    /// Whether this custom resource shows defaults that are not in the store.
+    pub(crate) fn has_unstored_defaults(&self) -> bool {
+        self.undefaulted.is_some()
     }
 
     /// The complete JSON, with the apiVersion that it has in the store.
     fn stored_value(&self) -> Value {
-        let mut value = self.value();
+        self.with_stored_version(self.value())
+    }
+
+    fn with_stored_version(&self, mut value: Value) -> Value {
         if let Some(api_version) = self.stored_as.as_deref() {
             value["apiVersion"] = api_version.into();
         }
@@ -366,6 +414,11 @@ impl Object {
             "metadata.namespace" => Some(self.namespace()),
             _ => {
                 let found = self.fields.iter().find(|(p, _)| *p == path).map(|(_, v)| v.as_str());
+                let is_source = path == "source" && !self.kind.is_custom();
+                if is_source && found.is_none_or(str::is_empty) {
+                    // An event of `events.k8s.io` names its source only there.
+                    return self.field("reportingComponent");
+                }
                 found.or_else(|| partial_decode::unset(self.kind, path))
             }
         }
