@@ -74,13 +74,11 @@ run_tests serial 1 < <(grep -F '[Serial]' <<<"$selected")
 for n in "${nodes[@]}"; do on "$n" journalctl --no-pager --output short-precise >"$results/m$n.journal" || true; done
 rm -r "${results:?}/home"
 
-step "results, in $results"
-python3 tests/conformance/report.py judge "$results" | tee "$results/summary" && exit
-
-# The report and the journals take the place of lab.sh's diagnosis.
+# From here on, the report and the journals take the place of lab.sh's diagnosis.
 diagnose() {
     [ -n "${QUORATE_TEST_HOLD:-}" ] || return 0
     echo "The machines are still running. To test on them again, set QUORATE_TEST_LAB=$lab_id"
     sleep infinity
 }
-exit 1
+step "results, in $results"
+python3 tests/conformance/report.py judge "$results" | tee "$results/summary"
