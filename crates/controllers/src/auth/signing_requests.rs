@@ -6,7 +6,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
-use quorate_objects::signing_request::{conditions, is_finished};
+use quorate_objects::signing_request::{DENIED, FAILED, conditions, has};
 use quorate_objects::{Kind, kinds, time};
 use quorate_registry::{ObjectEvent, Propagation};
 
@@ -16,10 +16,11 @@ use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
 static KIND: &Kind = &kinds::CERTIFICATE_SIGNING_REQUEST;
-/// How long an issued, denied or failed request is kept after its last condition was written.
-const KEEP_FINISHED: Duration = Duration::from_secs(3600);
-/// The same for a request that waits for an approver or a signer.
-const KEEP_WAITING: Duration = Duration::from_secs(24 * 3600);
+/// How long a denied or failed request is kept after its last condition was written.
+const KEEP_REFUSED: Duration = Duration::from_secs(3600);
+/// The same for other requests. Nothing records when a certificate was issued, so with a shorter
+/// time that of a slow signer could be deleted before its requester has read it.
+const KEEP_OTHERS: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) struct SigningRequestCleaner {
     context: Arc<Context>,
@@ -71,7 +72,8 @@ fn time_left(request: &CertificateSigningRequest, now: Timestamp) -> Duration {
     let times = updates.map(|time| time.0).filter(|time| time.duration_since(now).as_hours() < 24);
     let last = times.chain(request.metadata.creation_timestamp.as_ref().map(|time| time.0)).max();
     let age = last.and_then(|last| Duration::try_from(now.duration_since(last)).ok());
-    let keep = if is_finished(request) { KEEP_FINISHED } else { KEEP_WAITING };
+    let keep =
+        if has(request, DENIED) || has(request, FAILED) { KEEP_REFUSED } else { KEEP_OTHERS };
     keep.saturating_sub(age.unwrap_or_default())
 }
 
@@ -83,7 +85,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn finished_requests_are_kept_for_an_hour_and_others_for_a_day() {
+    fn refused_requests_are_kept_for_an_hour_and_others_for_a_day() {
         let now = time::parse("2026-01-01T12:00:00Z").unwrap();
         for (condition, updated, minutes) in [
             ("Denied", "2026-01-01T11:30:00Z", 30),
