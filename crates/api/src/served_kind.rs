@@ -86,7 +86,7 @@ impl ServedKind {
         Box::pin(registry.convert_value(value, self.stored)).await
     }
 
-    /// [`Self::for_storage`] for an apply configuration. Fails if the CRD has a conversion webhook,
+    /// [`Self::for_storage`] for an apply configuration. Not for a CRD with a conversion webhook,
     /// which cannot be expected to convert a partial object.
     pub async fn applied_for_storage(
         &self,
@@ -95,14 +95,6 @@ impl ServedKind {
         validation: FieldValidation,
     ) -> Result<Value> {
         let Some(version) = self.custom_version() else { return Ok(applied) };
-        if custom::converts_by_webhook(self.stored) {
-            return Err(RegistryError::BadRequest(format!(
-                "server-side apply of {} is supported only in the storage version, because the CRD \
-                 has a conversion webhook; apply it as {}, or use client-side apply",
-                self.stored.resource(),
-                self.stored.api_version()
-            )));
-        }
         decode_with(applied.clone(), version, validation)?;
         custom::prune(version, &mut applied);
         Box::pin(registry.convert_value(applied, self.stored)).await

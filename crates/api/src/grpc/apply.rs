@@ -44,7 +44,7 @@ impl Apply<'_> {
 
     /// Reads, merges and writes the object, retrying if a concurrent write conflicts.
     async fn merge(&self) -> Result<Applied, RegistryError> {
-        let mut live = self.load().await?;
+        let mut live = self.writer.load().await?;
         let mut left = MAX_PATCH_ATTEMPTS;
         loop {
             left -= 1;
@@ -60,7 +60,7 @@ impl Apply<'_> {
                 ) if left > 0 => error,
                 done => return done,
             };
-            let newer = self.load().await?;
+            let newer = self.writer.load().await?;
             let revision = |object: &Option<Arc<Object>>| object.as_ref().map(|o| o.revision);
             if revision(&newer) == revision(&live) {
                 // The object is unchanged, so the error has another cause, such as a missing
@@ -68,13 +68,6 @@ impl Apply<'_> {
                 return Err(error);
             }
             live = newer;
-        }
-    }
-
-    async fn load(&self) -> Result<Option<Arc<Object>>, RegistryError> {
-        match self.writer.kind.load(self.writer.registry, &self.writer.key()).await {
-            Err(error) if error.is_not_found() => Ok(None),
-            found => found.map(Some),
         }
     }
 

@@ -6,13 +6,14 @@
 //! Invariant: a [`Writer`] requires a [`Grant`] and passes the grant's user to admission, so no
 //! route can skip authorization, policies or webhooks. `tests/api/deny_all.rs`.
 
+mod apply;
 mod grant;
 
 use std::sync::Arc;
 
 use quorate_registry::{
-    Applied, ApplyOptions, DeleteOptions, Deleted, Object, ObjectKey, PatchKind, Registry,
-    RegistryError, Subresource, WriteOptions,
+    DeleteOptions, Deleted, Object, ObjectKey, PatchKind, Registry, RegistryError, Subresource,
+    WriteOptions,
 };
 use quorate_serve::auth::{Auth, User};
 use serde_json::Value;
@@ -62,6 +63,14 @@ impl<'a> Writer<'a> {
         &self.options
     }
 
+    /// The current object in the client's API version, if it exists.
+    pub async fn load(&self) -> Result<Option<Arc<Object>>> {
+        match self.kind.load(self.registry, &self.key()).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            found => found.map(Some),
+        }
+    }
+
     pub async fn create(&self, value: Value) -> Result<Arc<Object>> {
         let value = self.for_storage(value, None).await?;
         let options = self.checked_options().await?;
@@ -90,23 +99,6 @@ impl<'a> Writer<'a> {
     ) -> Result<Arc<Object>> {
         let options = WriteOptions { revision, ..self.checked_options().await? };
         self.served(self.kind.patch(self.registry, &self.key(), patch, part, &options).await?).await
-    }
-
-    /// Server-side apply. The result is in the storage version.
-    pub async fn apply(
-        &self,
-        applied: Value,
-        part: Subresource,
-        manager: String,
-        force: bool,
-    ) -> Result<Applied> {
-        let validation = self.options.field_validation;
-        let applied = self.kind.applied_for_storage(self.registry, applied, validation).await?;
-        let deny_create = self.grant.require_create(self.auth).err();
-        let options =
-            ApplyOptions { manager, force, deny_create, write: self.checked_options().await? };
-        let ObjectKey { kind, namespace, name } = self.key();
-        self.registry.apply(kind, &namespace, &name, &applied, part, &options).await
     }
 
     /// Runs admission on a change to `object`'s Scale, then applies the merge patch that

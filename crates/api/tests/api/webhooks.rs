@@ -133,6 +133,67 @@ async fn conversion_webhook_serves_non_storage_versions() {
     assert_eq!(list["items"][0]["spec"]["size"], 50);
 }
 
+/// Converts between `v1` and `v1beta1`, where `spec.lid` is called `spec.cover`.
+fn rename_lid(received: &Received) -> Value {
+    let mut review = received.body.clone();
+    let mut request = review["request"].take();
+    let wanted = request["desiredAPIVersion"].as_str().unwrap().to_owned();
+    let (from, to) = if wanted.ends_with("/v1") { ("cover", "lid") } else { ("lid", "cover") };
+    for object in request["objects"].as_array_mut().unwrap() {
+        let spec = object["spec"].as_object_mut().unwrap();
+        assert!(spec.contains_key("size"), "only whole objects are converted");
+        if let Some(lid) = spec.remove(from) {
+            spec.insert(to.to_owned(), lid);
+        }
+        object["apiVersion"] = wanted.as_str().into();
+    }
+    review["response"] = json!({
+        "uid": request["uid"], "result": {"status": "Success"},
+        "convertedObjects": request["objects"],
+    });
+    review
+}
+
+#[tokio::test]
+async fn apply_works_in_every_converted_version() {
+    let group = "applied.example.com";
+    let master = Master::start().await;
+    let http = Http::new(&master);
+    let server = ExtensionServer::start(None, rename_lid).await;
+    let mut crd = definition(group);
+    let beta = &mut crd["spec"]["versions"][1]["schema"]["openAPIV3Schema"];
+    beta["properties"]["spec"]["properties"] =
+        json!({"size": {"type": "integer"}, "cover": {"type": "string"}});
+    crd["spec"]["conversion"] = json!({"strategy": "Webhook", "webhook": {
+        "conversionReviewVersions": ["v1"], "clientConfig": server.client_config("/convert"),
+    }});
+    establish(&http, &crd).await;
+    master.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    let apply = async |version: &str, manager: &str, spec: Value| {
+        let path =
+            format!("/apis/{group}/{version}/namespaces/default/boxes/a?fieldManager={manager}");
+        let body = json!({"spec": spec});
+        let (code, object) = http.patch(&path, "application/apply-patch+yaml", &body).await;
+        (code.as_u16(), object)
+    };
+
+    let spec = json!({"size": 1, "cover": "shut"});
+    let (code, created) = apply("v1beta1", "one", spec.clone()).await;
+    assert_eq!((code, &created["spec"]), (201, &spec), "{created}");
+    assert_eq!(created["metadata"]["managedFields"][0]["apiVersion"], format!("{group}/v1beta1"));
+    assert_eq!(apply("v1beta1", "one", spec.clone()).await, (200, created), "nothing changes");
+
+    // The field has one owner under both its names.
+    let (code, status) = apply("v1", "two", json!({"lid": "open"})).await;
+    assert_eq!((code, &status["details"]["causes"][0]["field"]), (409, &json!(".spec.cover")));
+    let (code, forced) = apply("v1", "two&force=true", json!({"lid": "open"})).await;
+    assert_eq!((code, &forced["spec"]), (200, &json!({"size": 1, "lid": "open"})), "{forced}");
+    let (code, status) = apply("v1beta1", "one", spec).await;
+    assert_eq!((code, &status["details"]["causes"][0]["field"]), (409, &json!(".spec.lid")));
+    let (code, resized) = apply("v1beta1", "one", json!({"size": 2})).await;
+    assert_eq!((code, &resized["spec"]), (200, &json!({"size": 2, "cover": "open"})), "{resized}");
+}
+
 #[tokio::test]
 async fn webhook_match_policy_uses_request_version() {
     let f = Fixture::start("matched.example.com").await;

@@ -3,7 +3,7 @@
 
 use serde_json::{Map, Value, json};
 
-use super::merge::{MergeError, compare, fields_of, merge, prune};
+use super::merge::{Difference, MergeError, compare, fields_of, merge, prune};
 use super::set::{Element, FieldSet};
 use super::shape::SchemaCursor;
 use super::{defaults, last_applied};
@@ -343,6 +343,41 @@ impl Applying {
         encode(&mut decoded, self.managers);
         Ok(decoded)
     }
+}
+
+/// Whether a manager owns fields of the object in this API version.
+pub(crate) fn has_version(object: &Value, api_version: &str) -> bool {
+    let mut entries = object["metadata"]["managedFields"].as_array().into_iter().flatten();
+    entries.any(|entry| entry["apiVersion"] == api_version)
+}
+
+/// Checks an apply for conflicts with the managers of another API version, in which it makes this
+/// `difference`. A removal conflicts too, because pruning does not recognize a field that has
+/// another path in that version.
+pub(crate) fn contest(
+    object: &mut Value,
+    api_version: &str,
+    difference: Difference,
+    force: bool,
+) -> Result<(), ApplyError> {
+    let Difference { changed: mut touched, removed } = difference;
+    touched.add(&removed);
+    // Metadata has the same paths in every version, so the merge has checked it.
+    touched.children.remove(&Element::field("metadata"));
+    let mut managers = decode(object);
+    let mut causes = Vec::new();
+    for other in managers.iter_mut().filter(|manager| manager.api_version == api_version) {
+        let contested = other.fields.intersection(&touched);
+        let message = format!("conflict with {}", other.shown());
+        let cause = |field| ConflictCause { message: message.clone(), field };
+        causes.extend(contested.paths().into_iter().map(cause));
+        other.fields = other.fields.difference(&contested);
+    }
+    if !force && !causes.is_empty() {
+        return Err(ApplyError::Conflicts(causes));
+    }
+    encode(object, managers);
+    Ok(())
 }
 
 /// The part of an applied configuration that this write can change, without nulls.

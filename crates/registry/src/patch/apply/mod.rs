@@ -9,8 +9,9 @@
 //!
 //! `set.rs`, `shape.rs`, `merge.rs` and `defaults.rs` are pure algorithms, `managed.rs` maintains
 //! managedFields, and `last_applied.rs` handles migration from client-side apply. This file
-//! performs the write.
+//! performs the write; `converted.rs` merges for CRDs with a conversion webhook.
 
+mod converted;
 mod defaults;
 mod last_applied;
 mod managed;
@@ -130,27 +131,15 @@ impl Registry {
         loop {
             let mut change = |live: &Object| {
                 precondition::same_uid(&key, &applied, live)?;
-                let merged = merged(&key, &live.value(), &applied, subresource, options)?;
+                let merged = merged(&key, kind, &live.value(), &applied, subresource, options)?;
                 Ok(Some(merged.into()))
             };
             match self.edit(&key, subresource, &write, &mut change).await {
                 Err(error) if error.is_not_found() && subresource == Subresource::Main => {}
                 other => return Ok(Applied { object: other?, created: write.has_created() }),
             }
-            if let Some(denied) = &options.deny_create {
-                return Err(denied.clone());
-            }
-            if write.revision.is_some() {
-                let text = "cannot apply to a given resourceVersion: the object does not exist";
-                return Err(key.conflict(text));
-            }
-            if let Some(uid) = precondition::uid(&applied) {
-                return Err(key.conflict(format!(
-                    "uid mismatch: the provided object specified uid {uid}, and no existing \
-                     object was found"
-                )));
-            }
-            let new = merged(&key, &Value::Null, &applied, subresource, options)?;
+            check_create(&key, &applied, write.revision, options)?;
+            let new = merged(&key, kind, &Value::Null, &applied, subresource, options)?;
             match self.create(new, &write).await {
                 // The object was created concurrently; retry as an update.
                 Err(RegistryError::AlreadyExists { .. }) if !write.dry_run => {}
@@ -196,31 +185,57 @@ fn check(key: &ObjectKey, applied: &Value, options: &ApplyOptions) -> Result<Val
     Ok(applied)
 }
 
-fn merged(
+/// Checks that the configuration may create its object. `revision` is the request's precondition.
+fn check_create(
     key: &ObjectKey,
-    live: &Value,
     applied: &Value,
-    subresource: Subresource,
+    revision: Option<u64>,
     options: &ApplyOptions,
-) -> Result<Value, RegistryError> {
-    let kind = key.kind;
-    let (now, api_version, structure) = (now_text(), kind.api_version(), kind.structure());
-    let writer = Writer {
-        manager: &options.manager,
-        apply: true,
-        api_version: &api_version,
-        subresource,
-        has_status: kind.has_status,
-        place: top(structure.as_deref()),
-        now: &now,
-    };
-    let failed = |error: ApplyError| match error {
+) -> Result<(), RegistryError> {
+    if let Some(denied) = &options.deny_create {
+        return Err(denied.clone());
+    }
+    if revision.is_some() {
+        let text = "cannot apply to a given resourceVersion: the object does not exist";
+        return Err(key.conflict(text));
+    }
+    if let Some(uid) = precondition::uid(applied) {
+        return Err(key.conflict(format!(
+            "uid mismatch: the provided object specified uid {uid}, and no existing object was found"
+        )));
+    }
+    Ok(())
+}
+
+fn failed(error: ApplyError) -> RegistryError {
+    match error {
         ApplyError::Merge(error) => RegistryError::BadRequest(format!(
             "failed to create manager for existing fields: {error}"
         )),
         ApplyError::Conflicts(causes) => {
             RegistryError::ApplyConflict { message: managed::conflict_text(&causes), causes }
         }
+    }
+}
+
+/// `kind` is the kind of `key` in the version of `live` and `applied`.
+fn merged(
+    key: &ObjectKey,
+    kind: &Kind,
+    live: &Value,
+    applied: &Value,
+    subresource: Subresource,
+    options: &ApplyOptions,
+) -> Result<Value, RegistryError> {
+    let (now, api_version, structure) = (now_text(), kind.api_version(), kind.structure());
+    let writer = Writer {
+        manager: &options.manager,
+        apply: true,
+        api_version: &api_version,
+        subresource,
+        has_status: key.kind.has_status,
+        place: top(structure.as_deref()),
+        now: &now,
     };
     let start = if live.is_null() { json!({}) } else { live.clone() };
     let applying = managed::begin(&start, applied, &writer).map_err(failed)?;
