@@ -10,6 +10,7 @@ mod dashboard;
 mod deny_all;
 mod extension_server;
 mod faults;
+mod field_validation;
 mod limits;
 mod master;
 mod native;

@@ -1,11 +1,13 @@
-//! JSON parser that rejects repeated keys.
+//! JSON parser that rejects or reports repeated keys.
 
+use std::cell::RefCell;
 use std::fmt;
 
-use serde::de::{self, Deserialize, MapAccess, SeqAccess, Visitor};
+use serde::de::{self, Deserialize, DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value};
 
 use super::Parsed;
+use crate::error::{Errors, FieldError, FieldErrorKind, MAX_ERRORS};
 
 /// Parses one JSON value, in which no object has the same key twice.
 ///
@@ -13,6 +15,23 @@ use super::Parsed;
 /// When it is not JSON, or a key is repeated.
 pub fn parse_json(text: &[u8]) -> Result<Value, serde_json::Error> {
     serde_json::from_slice(text).map(|Strict(value)| value)
+}
+
+/// Parses one JSON value, and names the first fields that it repeats. The last value of each counts.
+///
+/// # Errors
+/// When it is not JSON.
+pub fn parse_json_with_duplicates(
+    text: &[u8],
+) -> Result<(Value, Vec<FieldError>), serde_json::Error> {
+    let duplicates = RefCell::new(Errors::default());
+    let mut deserializer = serde_json::Deserializer::from_slice(text);
+    let visitor = ValueVisitor { path: &Path::Root, duplicates: Some(&duplicates) };
+    let value = visitor.deserialize(&mut deserializer)?;
+    deserializer.end()?;
+    let mut duplicates = duplicates.into_inner().0;
+    duplicates.dedup();
+    Ok((value, duplicates))
 }
 
 /// Parses values that follow each other, as `jq` prints them, up to the first error.
@@ -40,13 +59,43 @@ struct Strict(Value);
 
 impl<'de> Deserialize<'de> for Strict {
     fn deserialize<D: de::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(StrictVisitor).map(Self)
+        deserializer.deserialize_any(ValueVisitor { path: &Path::Root, duplicates: None }).map(Self)
     }
 }
 
-struct StrictVisitor;
+/// A field path that costs nothing until it is printed.
+enum Path<'a> {
+    Root,
+    Field(&'a Path<'a>, &'a str),
+    Item(&'a Path<'a>, usize),
+}
 
-impl<'de> Visitor<'de> for StrictVisitor {
+impl fmt::Display for Path<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Root => Ok(()),
+            Self::Field(Self::Root, name) => f.write_str(name),
+            Self::Field(parent, name) => write!(f, "{parent}.{name}"),
+            Self::Item(parent, index) => write!(f, "{parent}[{index}]"),
+        }
+    }
+}
+
+struct ValueVisitor<'a> {
+    path: &'a Path<'a>,
+    /// Collects repeated keys; without it, they are an error.
+    duplicates: Option<&'a RefCell<Errors>>,
+}
+
+impl<'de> DeserializeSeed<'de> for ValueVisitor<'_> {
+    type Value = Value;
+
+    fn deserialize<D: de::Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
+        deserializer.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for ValueVisitor<'_> {
     type Value = Value;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -79,7 +128,10 @@ impl<'de> Visitor<'de> for StrictVisitor {
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Value, A::Error> {
         let mut items = Vec::new();
-        while let Some(Strict(item)) = seq.next_element()? {
+        loop {
+            let path = Path::Item(self.path, items.len());
+            let visitor = ValueVisitor { path: &path, duplicates: self.duplicates };
+            let Some(item) = seq.next_element_seed(visitor)? else { break };
             items.push(item);
         }
         Ok(Value::Array(items))
@@ -88,10 +140,21 @@ impl<'de> Visitor<'de> for StrictVisitor {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let mut object = Map::new();
         while let Some(key) = map.next_key::<String>()? {
+            let path = Path::Field(self.path, &key);
             if object.contains_key(&key) {
-                return Err(de::Error::custom(format_args!("key \"{key}\" already set in map")));
+                let Some(duplicates) = self.duplicates else {
+                    return Err(de::Error::custom(format_args!(
+                        "key \"{key}\" already set in map"
+                    )));
+                };
+                let mut errors = duplicates.borrow_mut();
+                if errors.0.len() < MAX_ERRORS {
+                    let kind = FieldErrorKind::DuplicateField;
+                    errors.push(FieldError::new(kind, path.to_string(), None, ""));
+                }
             }
-            let Strict(value) = map.next_value()?;
+            let visitor = ValueVisitor { path: &path, duplicates: self.duplicates };
+            let value = map.next_value_seed(visitor)?;
             object.insert(key, value);
         }
         Ok(Value::Object(object))

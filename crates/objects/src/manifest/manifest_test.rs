@@ -245,3 +245,13 @@ fn a_request_body_is_one_document() {
     let error = parse_yaml(b"a: 1\n---\nb: 2\n").unwrap_err();
     assert_eq!(error.to_string(), "line 3, column 1: a request can hold only one document");
 }
+
+#[test]
+fn duplicate_json_fields_are_named_by_path() {
+    let text = br#"{"a": 1, "a": 2, "a": 3, "b": [{}, {"c": {"d": 1, "d": 2}}]}"#;
+    let (value, duplicates) = parse_json_with_duplicates(text).unwrap();
+    assert_eq!(value["a"], 3);
+    let paths: Vec<&str> = duplicates.iter().map(|error| error.path.as_str()).collect();
+    assert_eq!(paths, ["a", "b[1].c.d"]);
+    assert!(parse_json_with_duplicates(b"{} x").is_err());
+}

@@ -7,7 +7,7 @@ mod typing;
 use quorate_yaml::Dialect;
 use serde_json::Value;
 
-pub use self::json::parse_json;
+pub use self::json::{parse_json, parse_json_with_duplicates};
 use self::split::Part;
 use self::typing::{Typing, UnknownKinds};
 use crate::count;

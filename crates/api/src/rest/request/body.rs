@@ -5,8 +5,7 @@ use axum::http::HeaderMap;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use bytes::Bytes;
-use quorate_objects::FieldValidation;
-use quorate_objects::{count, manifest};
+use quorate_objects::{FieldError, count, manifest};
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use quorate_serve::limits::MAX_REQUEST_BYTES;
 use serde_json::{Map, Value};
@@ -55,14 +54,20 @@ pub(crate) fn size(headers: &HeaderMap, body: &[u8]) -> Size {
 ///
 /// # Errors
 /// 415 for an unknown media type, 400 for a malformed body.
-pub(crate) fn decode(media_type: &str, body: &[u8], validation: FieldValidation) -> Result<Value> {
-    let strict = validation == FieldValidation::Strict;
-    let value = match media_type {
+pub(crate) fn decode(media_type: &str, body: &[u8]) -> Result<Value> {
+    Ok(decode_with_duplicates(media_type, body)?.0)
+}
+
+/// Like [`decode`], but also returns the fields that a JSON body repeats. In YAML they are an error.
+pub(crate) fn decode_with_duplicates(
+    media_type: &str,
+    body: &[u8],
+) -> Result<(Value, Vec<FieldError>)> {
+    let (value, duplicates) = match media_type {
         // The Python client sends no `Content-Type`.
-        "" | "application/json" if strict => manifest::parse_json(body).map_err(broken)?,
-        "" | "application/json" => serde_json::from_slice(body).map_err(broken)?,
-        "application/yaml" => manifest::parse_yaml(body).map_err(broken)?,
-        PROTOBUF => protobuf::decode(body).map_err(broken)?,
+        "" | "application/json" => manifest::parse_json_with_duplicates(body).map_err(broken)?,
+        "application/yaml" => (decode_yaml(body)?, Vec::new()),
+        PROTOBUF => (protobuf::decode(body).map_err(broken)?, Vec::new()),
         other => {
             return Err(StatusError::media_type(format!(
                 "the body of the request was in an unknown format {other:?} - accepted media \
@@ -73,7 +78,17 @@ pub(crate) fn decode(media_type: &str, body: &[u8], validation: FieldValidation)
     if !value.is_object() {
         return Err(StatusError::bad_request("the request body is not an object"));
     }
-    Ok(value)
+    Ok((value, duplicates))
+}
+
+/// Decodes a YAML body. Errors begin with `line N: `, which clients match.
+pub(crate) fn decode_yaml(body: &[u8]) -> Result<Value> {
+    manifest::parse_yaml(body).map_err(|error| {
+        StatusError::bad_request(format!(
+            "error decoding YAML: line {}: {} (column {})",
+            error.line, error.message, error.column
+        ))
+    })
 }
 
 /// Like [`decode`], but decodes an empty body as an empty object.
@@ -81,7 +96,7 @@ pub(crate) fn decode_optional(media_type: &str, body: &[u8]) -> Result<Value> {
     if body.is_empty() {
         return Ok(Value::Object(Map::new()));
     }
-    decode(media_type, body, FieldValidation::Ignore)
+    decode(media_type, body)
 }
 
 fn broken(error: impl std::fmt::Display) -> StatusError {

@@ -5,7 +5,6 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
 use bytes::Bytes;
-use quorate_objects::FieldValidation;
 use quorate_objects::kinds;
 use quorate_registry::{Propagation, Subresource, WriteOptions};
 use quorate_serve::kubernetes_status::{Result, StatusError};
@@ -57,7 +56,7 @@ impl Call {
     }
 
     async fn bind(&self, body: &Bytes) -> Result<Response> {
-        let binding = decode(media_type(&self.headers), body, FieldValidation::Ignore)?;
+        let binding = decode(media_type(&self.headers), body)?;
         let node = binding["target"]["name"].as_str().unwrap_or_default();
         if node.is_empty() {
             let error = quorate_objects::FieldError::required("target.name", "");
@@ -70,7 +69,7 @@ impl Call {
     }
 
     async fn evict(&self, body: &Bytes) -> Result<Response> {
-        let eviction = decode(media_type(&self.headers), body, FieldValidation::Ignore)?;
+        let eviction = decode(media_type(&self.headers), body)?;
         let mut options = parse_options(&eviction["deleteOptions"], Propagation::Background)?;
         options.dry_run |= self.query.dry_run(CREATE_OPTIONS)?;
         self.writer(WriteOptions::default()).evict(options).await?;

@@ -7,7 +7,6 @@ use axum::body::Body;
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::Response;
-use quorate_objects::FieldValidation;
 use quorate_objects::time;
 use quorate_serve::auth::issue_token;
 use quorate_serve::auth::{Review, TokenError, TokenRequest, User};
@@ -36,7 +35,7 @@ impl Rest {
         }
         let body = crate::rest::within("nothing was changed", body::read(body)).await?;
         let answer = async {
-            let value = decode(media_type(&parts.headers), &body, FieldValidation::Ignore)?;
+            let value = decode(media_type(&parts.headers), &body)?;
             self.auth
                 .review(review, user, &request.namespace, value)
                 .map_err(StatusError::bad_request)
@@ -53,7 +52,7 @@ impl Call {
         if self.request.verb != "create" {
             return Err(StatusError::method_not_allowed());
         }
-        let mut value = decode(media_type(&self.headers), body, FieldValidation::Ignore)?;
+        let mut value = decode(media_type(&self.headers), body)?;
         if !matches!(value["spec"], Value::Object(_) | Value::Null) {
             return Err(StatusError::bad_request("spec is not an object"));
         }

@@ -6,7 +6,6 @@ use axum::http::StatusCode;
 use axum::response::Response;
 use bytes::Bytes;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
-use quorate_objects::FieldValidation;
 use quorate_objects::{FieldError, ScalePaths, Selector};
 use quorate_registry::{Object, PatchKind, apply_patch};
 use quorate_serve::kubernetes_status::{Result, StatusError};
@@ -53,7 +52,7 @@ impl Call {
     /// The Scale that the client requests. It has a resourceVersion only if the client sent one.
     fn wanted_scale(&self, object: &Object, paths: ScalePaths, body: &Bytes) -> Result<Value> {
         match self.request.verb {
-            "update" => decode(media_type(&self.headers), body, FieldValidation::Ignore),
+            "update" => decode(media_type(&self.headers), body),
             "patch" => {
                 let patch: Value = serde_json::from_slice(body).map_err(|error| {
                     StatusError::bad_request(format!("the patch is not valid JSON: {error}"))

@@ -6,15 +6,16 @@ use axum::http::StatusCode;
 use axum::http::header::USER_AGENT;
 use axum::response::Response;
 use bytes::Bytes;
-use quorate_objects::{FieldErrorKind, FieldValidation, Kind, decode_with, manifest, rbac};
+use quorate_objects::{Kind, rbac};
 use quorate_registry::{
     Object, PatchKind, RegistryError, Subresource, WriteOptions, check_manager,
 };
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::Value;
 
+use super::field_validation::apply_failure;
 use crate::rest::Call;
-use crate::rest::request::body::{decode, media_type};
+use crate::rest::request::body::{decode_with_duplicates, decode_yaml, media_type};
 use crate::writes::{self, Writer};
 
 /// The media type of server-side apply.
@@ -67,14 +68,14 @@ impl Call {
             return self.apply(body, part).await;
         }
         let how = self.patch_kind(body)?;
+        self.check_patch_duplicates(body)?;
         let writer = self.object_writer("PatchOptions.meta.k8s.io")?;
         self.written(StatusCode::OK, &*writer.patch((how, body), part, None).await?, &[])
     }
 
     /// Handles server-side apply.
     async fn apply(&self, body: &[u8], part: Subresource) -> Result<Response> {
-        let applied = manifest::parse_yaml(body)
-            .map_err(|error| StatusError::bad_request(format!("error decoding YAML: {error}")))?;
+        let applied = decode_yaml(body)?;
         if !applied.is_object() {
             return Err(StatusError::bad_request("the applied configuration is not an object"));
         }
@@ -83,7 +84,7 @@ impl Call {
         let manager = self.query.get("fieldManager").unwrap_or_default().to_owned();
         let force = self.query.flag("force")?;
         let writer = self.object_writer("PatchOptions.meta.k8s.io")?;
-        let done = writer.apply(applied, part, manager, force).await?;
+        let done = writer.apply(applied, part, manager, force).await.map_err(apply_failure)?;
         let code = if done.created { StatusCode::CREATED } else { StatusCode::OK };
         self.written(code, &done.object, &unknown)
     }
@@ -115,8 +116,10 @@ impl Call {
 
     /// Decodes the object in the body and passes it through [`Self::stored`].
     fn object(&self, body: &[u8]) -> Result<Value> {
-        let validation = self.query.validation()?;
-        self.stored(decode(media_type(&self.headers), body, validation)?)
+        let (value, duplicates) = decode_with_duplicates(media_type(&self.headers), body)?;
+        let value = self.stored(value)?;
+        self.check_duplicates(duplicates, Some(&value))?;
+        Ok(value)
     }
 
     /// Fills in apiVersion and kind, and converts a built-in kind to its storage version.
@@ -167,20 +170,6 @@ impl Call {
         Err(StatusError::bad_request(format!(
             "the name of the object ({given}) does not match the name on the URL ({name})"
         )))
-    }
-
-    /// Warnings for the object's unknown fields. Empty unless `fieldValidation` is `Warn`.
-    fn unknown_fields(&self, value: &Value) -> Result<Vec<String>> {
-        if self.query.validation()? != FieldValidation::Warn {
-            return Ok(Vec::new());
-        }
-        let kind = self.requested_kind();
-        let unknown = match decode_with(value.clone(), kind, FieldValidation::Strict) {
-            Ok(_) => Vec::new(),
-            Err(invalid) => invalid.errors,
-        };
-        let unknown = unknown.iter().filter(|error| error.kind == FieldErrorKind::UnknownField);
-        Ok(unknown.map(ToString::to_string).collect())
     }
 
     /// The field manager: the `fieldManager` parameter, or else the product name from `User-Agent`.
