@@ -230,7 +230,7 @@ fn validate_conditions(conditions: &[MatchCondition], path: &str, errors: &mut E
         if expression.trim().is_empty() {
             errors.required(at("expression"), "");
         } else if let Err(error) = cel::compile_with(expression, CONDITION_VARIABLES) {
-            errors.invalid(at("expression"), expression, error);
+            errors.invalid(at("expression"), expression, format!("compilation failed: {error}"));
         }
     }
 }

@@ -53,3 +53,11 @@ fn errors_name_the_field() {
         assert!(error.contains(&format!("webhooks[0].{field}")), "{error}");
     }
 }
+
+#[test]
+fn broken_match_condition_has_kubernetes_wording() {
+    let mut value = configuration();
+    value["webhooks"][0]["matchConditions"] = json!([{"name": "a", "expression": "... [] bad"}]);
+    let error = KIND.validate(&value).unwrap_err().to_string();
+    assert!(error.contains("compilation failed"), "{error}");
+}

@@ -24,7 +24,7 @@ const RETENTION: Duration = Duration::from_secs(300);
 /// one user acts for many, as the controllers do.
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub(super) struct Circuit {
-    /// The webhook's name and destination.
+    /// The webhook's name, destination and timeout. Raising the timeout resumes calls at once.
     pub webhook: String,
     pub user: String,
     pub namespace: String,

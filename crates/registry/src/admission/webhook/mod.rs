@@ -198,8 +198,9 @@ impl Webhooks {
     async fn post(&self, call: Call<'_>, body: Vec<u8>) -> Result<Vec<u8>, String> {
         let Call { hook, request, .. } = call;
         let remote = self.remote().ok_or("this master's API server is not running")?;
+        let (destination, timeout) = (&hook.target.destination, hook.timeout());
         let key = Circuit {
-            webhook: format!("{} {}", hook.spec.name, hook.target.destination),
+            webhook: format!("{} {destination} {timeout:?}", hook.spec.name),
             user: request.user.username.clone().unwrap_or_default(),
             namespace: request.namespace.to_owned(),
         };
@@ -207,11 +208,18 @@ impl Webhooks {
             let pause = breaker::PAUSE;
             return Err(format!("it keeps timing out, and is tried only every {pause:?}"));
         }
-        let (started, timeout) = (Instant::now(), hook.timeout());
+        let started = Instant::now();
         let result = remote.post_json(&hook.target, body, timeout).await;
-        let slow = started.elapsed() >= timeout.min(breaker::SLOW_FAILURE);
+        let elapsed = started.elapsed();
+        let slow = elapsed >= timeout.min(breaker::SLOW_FAILURE);
         self.breaker.record(&key, result.is_err() && slow);
-        result
+        match result {
+            // Clients recognize a timeout by Kubernetes' wording.
+            Err(reason) if elapsed >= timeout => Err(format!(
+                "{reason} ({destination}?timeout={timeout:?}: context deadline exceeded)"
+            )),
+            other => other,
+        }
     }
 }
 

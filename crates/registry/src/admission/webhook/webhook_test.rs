@@ -228,3 +228,20 @@ async fn circuit_breaker_is_per_user_and_namespace() {
         create(Some("bob"), "default", "quick").await.unwrap();
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn longer_timeout_resumes_a_suspended_webhook() {
+    let fixture = Fixture::start().await;
+    fixture.add("Validating", "picky", json!({"timeoutSeconds": 1})).await;
+    for _ in 0..2 {
+        let error = fixture.create(object("ConfigMap", "slow", "web")).await.unwrap_err();
+        assert!(error.contains("/picky?timeout=1s: context deadline exceeded"), "{error}");
+    }
+    fixture.create(object("ConfigMap", "quick", "web")).await.unwrap_err();
+    let stored = fixture.registry.cache().list(&kinds::VALIDATING_WEBHOOK_CONFIGURATION, None);
+    let mut configuration = stored[0].value();
+    configuration["webhooks"][0]["timeoutSeconds"] = 10.into();
+    fixture.registry.update(configuration, &WriteOptions::default()).await.unwrap();
+    fixture.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    fixture.create(object("ConfigMap", "quick", "web")).await.unwrap();
+}
