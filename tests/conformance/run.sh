@@ -23,11 +23,14 @@ results=$(mktemp -d "$suite/results/$(date -u +%Y%m%d-%H%M%S).XXX")
 echo "$selected" >"$results/selected"
 echo "Results and logs: $results"
 
+in_lab() { nsenter --target "$lab_id" --pid --mount --net "$@"; }
 load_images() { on "$1" docker load <"$suite/images.tar"; } # load_images MACHINE
 
 new_cluster() {
     local n
     start_lab
+    # For Ginkgo's workers and `kubectl proxy`.
+    in_lab ip link set lo up
     lab share "$binary" quorate
     lab libraries "$binary"
     for n in "${nodes[@]}"; do
@@ -55,13 +58,13 @@ run_tests() { # run_tests NAME WORKERS
     focus=$(sed 's/[][\\.*+?(){}|^$]/\\&/g; s/$/$/' | paste -sd '|')
     [ -n "$focus" ] || return 0
     step "$1 tests; the log is $results/$1.log"
-    nsenter --target "$lab_id" --pid --mount --net --wd="$results" \
-        env -i PATH="$PATH" HOME="$results/home" KUBE_TEST_REPO_LIST="$suite/registries.yaml" \
+    in_lab env -i --chdir "$results" PATH="$PATH" HOME="$results/home" KUBE_TEST_REPO_LIST="$suite/registries.yaml" \
         "$suite/bin/ginkgo" -nodes "$2" -noColor -timeout 80m -focus "$focus" "$suite/bin/e2e.test" -- \
         --provider skeleton --kubeconfig "$results/home/kubeconfig" --kubectl-path "$kubectl" \
         --repo-root "$suite/gopath/src/k8s.io/kubernetes" --report-dir "$results" --report-prefix "$1" \
         --disable-log-dump &>"$results/$1.log" </dev/null || true
     echo "took $((SECONDS - start)) s"
+    compgen -G "$results/junit_$1*" >/dev/null || tail -n 20 "$results/$1.log"
 }
 
 step "cluster"
