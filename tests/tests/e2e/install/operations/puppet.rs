@@ -1,4 +1,4 @@
-//! The Puppet module, and the guards and exit codes that the manual gives to other tools.
+//! The Puppet module, and the exit codes that the manual documents for other tools.
 
 use anyhow::{Result, ensure};
 use quorate_testkit::machines::address;
@@ -56,7 +56,8 @@ async fn boot_with_puppet(lab: &Lab) -> Result<()> {
     lab.sh("m1", "tar -xf /srv/shared/modules.tar -C /srv/shared").await.map(drop)
 }
 
-/// Applies the class with further `parameters`, at the most verbose log level.
+/// Applies the class with further `parameters`, at the most verbose log level, and like a service
+/// without `HOME`.
 async fn apply(lab: &Lab, machine: &str, parameters: &str, expected: i32) -> Result<Output> {
     let address = address(machine)?;
     let class = format!(
@@ -77,7 +78,7 @@ async fn repeated_commands_exit_as_documented(lab: &Lab) -> Result<()> {
         ("m1", "quorate init --address 192.0.2.1", 1),
         ("m2", "quorate join - --address 192.0.2.2 </srv/shared/token", 0),
         ("m2", "quorate join - --address 192.0.2.2 --name other </srv/shared/token", 1),
-        ("m1", "quorate --cluster /etc/quorate wait node/m3 --for condition=Ready", 0),
+        ("m1", "quorate wait node/m3 --for condition=Ready", 0),
         ("m3", "quorate leave", 0),
         ("m3", "quorate leave", 0),
     ] {

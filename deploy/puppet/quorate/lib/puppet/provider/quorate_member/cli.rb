@@ -1,6 +1,5 @@
 # frozen_string_literal: true
 
-require 'etc'
 require 'open3'
 
 Puppet::Type.type(:quorate_member).provide(:cli) do
@@ -32,8 +31,7 @@ Puppet::Type.type(:quorate_member).provide(:cli) do
 
   def quorate(verb, arguments, input)
     line = [command(:time_limit), '--kill-after=10', resource[:timeout].to_s, resource[:binary], verb, *arguments]
-    # The CLI records its default cluster under HOME, which a service does not have.
-    output, status = Open3.capture2e({ 'HOME' => Etc.getpwuid.dir }, *line, stdin_data: input)
+    output, status = Open3.capture2e(*line, stdin_data: input)
     output = output.force_encoding(Encoding::UTF_8).scrub.strip
     return output.split(/\n+/).each { |text| notice(text) } if status.success?
 
