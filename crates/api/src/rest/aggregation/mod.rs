@@ -149,12 +149,13 @@ impl Rest {
                 "a write to an aggregated API is not repeated; it may or may not take effect";
             return Err(StatusError::new(StatusCode::GATEWAY_TIMEOUT, "Timeout", text));
         }
-        if let Some(failure) = self.backends.failure(&backend.name) {
-            return Err(backend.unavailable(&failure));
-        }
         let permit = Arc::clone(&self.backends.permits).try_acquire_owned();
         let permit =
             permit.map_err(|_| StatusError::too_many("too many requests to aggregated APIs"))?;
+        Box::pin(self.probe_if_new(&backend.name)).await;
+        if let Some(failure) = self.backends.failure(&backend.name) {
+            return Err(backend.unavailable(&failure));
+        }
         let user = parts.extensions.get::<Arc<User>>().cloned().unwrap_or_default();
         let headers =
             headers::for_backend(&parts.headers, &user).map_err(StatusError::bad_request)?;

@@ -91,6 +91,18 @@ impl Rest {
         }
     }
 
+    /// Probes an APIService that no round has reached yet, so that discovery lists it once a request to
+    /// it has succeeded.
+    pub(super) async fn probe_if_new(&self, name: &str) {
+        if self.backends.probes.lock().contains_key(name) {
+            return;
+        }
+        let due = self.due_probes().into_iter().find(|(backend, _)| backend.name == name);
+        if let Some((backend, spec)) = due {
+            self.probe(backend, spec).await;
+        }
+    }
+
     /// Drops the results of APIServices that are no longer proxied, and returns the ones due for a
     /// probe.
     fn due_probes(&self) -> Vec<(Backend, APIServiceSpec)> {
