@@ -38,6 +38,7 @@ use crate::network::ipam::IpAllocator;
 use crate::network::manager::NetworkManager;
 use crate::node::NodeProblems;
 use crate::pods::context::Context;
+use crate::pods::host_ports::HostPorts;
 use crate::pods::manager::Manager;
 use crate::pods::outbox::Outbox;
 use crate::pods::volumes::service_account::TokenCache;
@@ -144,6 +145,7 @@ fn pod_context(
         None => (LogLinks::default(), PulledImages::default()),
     };
     Arc::new(Context {
+        host_ports: HostPorts::default(),
         runtime: Arc::clone(runtime),
         objects: Arc::clone(assignments),
         outbox: Arc::clone(outbox),

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use super::host_ports::HostPorts;
 use super::outbox::Outbox;
 use super::volumes::service_account::TokenCache;
 use crate::assignments::SharedAssignments;
@@ -64,6 +65,8 @@ pub struct Context {
     pub cgroups: Arc<PodCgroups>,
     /// Which pods must be evicted or refused.
     pub evictions: Arc<Evictions>,
+    /// Which pods hold their host ports.
+    pub host_ports: HostPorts,
     /// Progress of a graceful node shutdown.
     pub shutdown: Shutdown,
     /// Links to the containers' logs, for log shippers.

@@ -48,6 +48,7 @@ impl Manager {
     /// Sets the complete list of assigned pods. Workers of all other pods are told to remove them.
     pub fn assign(&mut self, pods: &[Arc<Pod>]) {
         self.context.metrics.pods.desired.set(pods.len() as i64);
+        self.context.host_ports.assign(pods, self.context.local_address);
         let mut assigned = BTreeSet::new();
         for pod in pods {
             let reference = pod_ref(pod);

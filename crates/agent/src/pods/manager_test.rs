@@ -63,6 +63,7 @@ fn fixture_in(fake: Arc<Fake>, folder: tempfile::TempDir) -> Fixture {
         resources: NodeResources { capacity: amounts, allocatable: amounts },
         cgroups: Arc::new(PodCgroups::disabled()),
         evictions: Arc::default(),
+        host_ports: crate::pods::host_ports::HostPorts::default(),
         shutdown: crate::shutdown::Shutdown::default(),
         log_links: LogLinks::default(),
         pulled: PulledImages::default(),

@@ -26,6 +26,8 @@ use crate::workloads::replicated::Replicated;
 /// The condition of a set that fails to create or delete pods.
 pub(crate) const REPLICA_FAILURE: &str = "ReplicaFailure";
 const FAILED_CREATE: &str = "FailedCreate";
+/// How many pods that were refused for a host port a set keeps. Each doubles the backoff.
+const REFUSED_KEPT: usize = 5;
 
 /// The controller of ReplicaSets or of ReplicationControllers.
 pub struct Replicas<T> {
@@ -70,6 +72,21 @@ pub fn plan<T: Replicated>(set: &T, owned: Vec<Arc<Pod>>) -> Plan {
     let superseded = replaced.len().saturating_sub(wanted.saturating_sub(ready));
     plan.delete.extend(rank(&replaced).into_iter().take(superseded));
     plan
+}
+
+/// For pods that their node refused for a host port: those to delete, and how long to create no
+/// more. With `nodeName` in the template, every replacement would be refused at once.
+fn refusals(owned: &[Arc<Pod>], now: Timestamp) -> (Vec<Arc<Pod>>, Option<Duration>) {
+    let created = |object: &Pod| object.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    let is_refused = |object: &Pod| pod::is_refused_for_ports(object) && !pod::is_deleting(object);
+    let mut refused: Vec<_> = owned.iter().filter(|object| is_refused(object)).cloned().collect();
+    refused.sort_by_key(|object| std::cmp::Reverse(created(object)));
+    let excess = refused.split_off(refused.len().min(REFUSED_KEPT));
+    let backoff = Duration::from_secs(1 << refused.len());
+    // The absolute age, so that a clock that was set back does not block the set.
+    let age = refused.first().and_then(|object| created(object)).map(|at| now.duration_since(at));
+    let left = age.map(|age| backoff.saturating_sub(age.unsigned_abs()));
+    (excess, left.filter(|left| !left.is_zero()))
 }
 
 /// Sorts pods into deletion order: unbound, not running, not ready, lower deletion cost, on a node
@@ -196,7 +213,13 @@ impl<T: Replicated> Controller for Replicas<T> {
             return Err(ControllerError::Other("invalid spec.selector".into()));
         };
         let workload = Workload { context: &self.context, owner: &*set, selector };
-        let plan = plan(&*set, workload.claim(|_| true).await?);
+        let owned = workload.claim(|_| true).await?;
+        let (refused, backoff) = refusals(&owned, quorate_objects::time::timestamp());
+        let mut plan = plan(&*set, owned);
+        plan.delete.extend(refused);
+        if backoff.is_some() {
+            plan.create = 0;
+        }
         let again = plan.create > BURST || plan.delete.len() > BURST;
         let scaled = scale(&workload, &plan).await;
         let now = quorate_objects::time::timestamp();
@@ -208,7 +231,7 @@ impl<T: Replicated> Controller for Replicas<T> {
             self.context.update_status(&updated).await?;
         }
         scaled?;
-        Ok(match wait {
+        Ok(match wait.into_iter().chain(backoff).min() {
             _ if again => Requeue::After(Duration::ZERO),
             Some(wait) => Requeue::After(wait),
             None => Requeue::Done,

@@ -134,3 +134,21 @@ fn old_pod_stays_until_replacement_is_ready() {
     assert_eq!((plan.create, names(&plan.delete)), (0, vec!["old"]));
     assert_eq!(names(&planned(0, vec![old()]).delete), ["old"]);
 }
+
+#[test]
+fn refused_pods_are_bounded_and_delay_replacements() {
+    let refused = |second: u32| {
+        pod(&format!("p{second}"), "mine", |v| {
+            v["metadata"]["creationTimestamp"] = json!(format!("2026-01-01T00:00:0{second}Z"));
+            v["status"] = json!({"phase": "Failed", "reason": "NodePorts"});
+        })
+    };
+    let at = |second: u32| format!("2026-01-01T00:00:{second:02}Z").parse::<Timestamp>().unwrap();
+    assert_eq!(refusals(&[pod("live", "mine", |_| {})], at(0)).1, None);
+    assert_eq!(refusals(&[refused(0)], at(0)).1, Some(Duration::from_secs(2)));
+    let many: Vec<_> = (0..7).map(refused).collect();
+    let (excess, backoff) = refusals(&many, at(6));
+    assert_eq!(names(&excess), ["p1", "p0"]);
+    assert_eq!(backoff, Some(Duration::from_secs(32)));
+    assert_eq!(refusals(&many, at(38)).1, None);
+}

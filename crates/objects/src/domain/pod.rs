@@ -53,6 +53,9 @@ impl Resources {
     }
 }
 
+/// `status.reason` of a pod that its node refused because another pod holds one of its host ports.
+pub const PORTS_TAKEN: &str = "NodePorts";
+
 /// The pod's phase; `Pending` when there is none.
 #[must_use]
 pub fn phase(pod: &Pod) -> &str {
@@ -63,6 +66,12 @@ pub fn phase(pod: &Pod) -> &str {
 #[must_use]
 pub fn is_terminal(pod: &Pod) -> bool {
     matches!(phase(pod), "Succeeded" | "Failed")
+}
+
+/// Has its node refused it because of [`PORTS_TAKEN`]?
+#[must_use]
+pub fn is_refused_for_ports(pod: &Pod) -> bool {
+    is_terminal(pod) && pod.status.as_ref().and_then(|s| s.reason.as_deref()) == Some(PORTS_TAKEN)
 }
 
 /// Is it being deleted?

@@ -65,17 +65,24 @@ pub enum Termination {
     DeadlineExceeded,
     /// A node shutdown interrupted a container that must not run again.
     Shutdown,
-    /// The pod is evicted, or was not admitted.
+    /// The pod is evicted, or was not admitted. Refusals share this variant because earlier
+    /// releases cannot read a saved history that has another.
     Evicted {
         /// The message for the pod's status.
         message: String,
-        /// True for node pressure; false if the pod exceeded one of its own limits.
+        /// True for node pressure; false if the pod exceeded one of its own limits, or its host
+        /// port is taken.
         node_pressure: bool,
     },
 }
 
 /// Kubernetes' message for [`Termination::Shutdown`].
 pub const SHUTDOWN_MESSAGE: &str = "Pod was terminated in response to imminent node shutdown.";
+
+/// The kubelet's message for a pod whose host port is taken. It identifies that refusal among the
+/// uses of [`Termination::Evicted`].
+pub const PORTS_TAKEN_MESSAGE: &str = "Pod was rejected: Predicate NodePorts failed: node(s) didn't \
+                                       have free ports for the requested pod ports";
 
 /// Worker state that cannot be recovered from the containers.
 #[derive(Debug, Default)]

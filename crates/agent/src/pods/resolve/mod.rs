@@ -72,7 +72,7 @@ pub fn check_supported(pod: &Pod, host: &HostInfo) -> Result<(), String> {
 }
 
 /// The ports that the pod publishes. A `hostPort` of 0 is the same as none.
-fn host_ports(spec: &PodSpec, node_ip: IpAddr) -> Vec<HostPort> {
+pub(super) fn host_ports(spec: &PodSpec, node_ip: IpAddr) -> Vec<HostPort> {
     let sidecars = spec.init_containers.iter().flatten().filter(|init| is_sidecar(init));
     let mut ports = Vec::new();
     for port in spec.containers.iter().chain(sidecars).flat_map(|c| c.ports.iter().flatten()) {

@@ -17,8 +17,9 @@ use quorate_objects::pod::{is_terminal, qos_class};
 use super::context::CONTAINER_CREATING;
 use super::cut;
 use super::plan::{
-    Kill, SHUTDOWN_MESSAGE, StepFailure, Termination, WorkerState, ephemeral, has_started, is_over,
-    is_sidecar, newest, outcome, previous, restart_delay, restarts, sandbox_ip,
+    Kill, PORTS_TAKEN_MESSAGE, SHUTDOWN_MESSAGE, StepFailure, Termination, WorkerState, ephemeral,
+    has_started, is_over, is_sidecar, newest, outcome, previous, restart_delay, restarts,
+    sandbox_ip,
 };
 use crate::runtime::{ContainerInfo, Role, RunState};
 
@@ -137,6 +138,9 @@ fn set_phase(
                     "Pod was active on the node longer than the specified deadline",
                 ),
                 Termination::Shutdown => ("Terminated", SHUTDOWN_MESSAGE),
+                Termination::Evicted { message, .. } if message == PORTS_TAKEN_MESSAGE => {
+                    (quorate_objects::pod::PORTS_TAKEN, PORTS_TAKEN_MESSAGE)
+                }
                 Termination::Evicted { message, .. } => ("Evicted", message.as_str()),
             };
             status.reason = Some(reason.to_owned());

@@ -6,44 +6,70 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
-use quorate_objects::pod::is_terminal;
+use quorate_objects::pod::{PORTS_TAKEN, is_terminal};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::{Desired, RESYNC_INTERVAL, Synced, Worker};
-use crate::pods::plan::{Step, Termination, deadline, is_over, plan_end};
+use super::{Desired, RESYNC_INTERVAL, RETRY_DELAY, Synced, Worker};
+use crate::pods::host_ports::Admission;
+use crate::pods::plan::{PORTS_TAKEN_MESSAGE, Step, Termination, deadline, is_over, plan_end};
 use crate::pods::steps::{FailedProbes, MIN_GRACE, stop_all};
 use crate::pods::{resolve, volumes};
 use crate::runtime::{ContainerInfo, Role, RunState, RuntimeError};
 
 /// Grace period of orphaned containers that carry none in their labels.
 const ORPHAN_GRACE_SECONDS: u32 = 10;
+/// How long a new pod waits for the workers of other pods that want its host port.
+const ADMISSION_RETRY: Duration = Duration::from_millis(100);
 
 impl Worker {
     /// Decides whether the node terminates the pod, because it is rejected at admission, evicted,
-    /// or past its deadline.
+    /// or past its deadline. If a new pod's admission is still open, returns when to ask again.
     pub(super) fn decide_termination(
         &mut self,
         pod: &Pod,
         records: &[ContainerInfo],
         now: Timestamp,
-    ) {
+    ) -> Option<Duration> {
         let stored = pod.status.as_ref().and_then(|status| status.start_time.as_ref());
         let started = self.memory.started_at.or(stored.map(|time| time.0));
-        self.memory.started_at = started.or(Some(now));
-        if is_over(pod, records, &self.memory) {
-            return;
+        if !is_over(pod, records, &self.memory) {
+            let new = started.is_none() && records.is_empty();
+            let refusal = if new { self.context.evictions.admit(pod).err() } else { None };
+            let verdict = self.verdict.as_ref().map(|v| (v.message.clone(), v.node_pressure));
+            if let Some((message, node_pressure)) = refusal.map(|why| (why, true)).or(verdict) {
+                info!(pod = %self.pod, reason = message, "evicting pod");
+                self.events.warning(None, "Evicted", message.clone());
+                self.memory.termination = Some(Termination::Evicted { message, node_pressure });
+            } else if deadline(pod, started.or(Some(now))).is_some_and(|due| due <= now) {
+                info!(pod = %self.pod, "pod exceeded its deadline");
+                self.memory.termination = Some(Termination::DeadlineExceeded);
+            } else if new && let Some(wait) = self.admit_host_ports() {
+                return Some(wait);
+            }
         }
-        let new = started.is_none() && records.is_empty();
-        let refusal = if new { self.context.evictions.admit(pod).err() } else { None };
-        let verdict = self.verdict.as_ref().map(|v| (v.message.clone(), v.node_pressure));
-        if let Some((message, node_pressure)) = refusal.map(|why| (why, true)).or(verdict) {
-            info!(pod = %self.pod, reason = message, "evicting pod");
-            self.events.warning(None, "Evicted", message.clone());
-            self.memory.termination = Some(Termination::Evicted { message, node_pressure });
-        } else if deadline(pod, self.memory.started_at).is_some_and(|due| due <= now) {
-            info!(pod = %self.pod, "pod exceeded its deadline");
-            self.memory.termination = Some(Termination::DeadlineExceeded);
+        self.memory.started_at = started.or(Some(now));
+        self.context.host_ports.set_live(&self.pod.uid, !is_over(pod, records, &self.memory));
+        None
+    }
+
+    /// Refuses a new pod if another one holds its host port. Returns when to ask again, if that
+    /// cannot be decided yet.
+    fn admit_host_ports(&mut self) -> Option<Duration> {
+        let confirmed = self.context.objects.read().is_confirmed();
+        match self.context.host_ports.admit(&self.pod.uid) {
+            Admission::Granted => None,
+            Admission::Undecided if confirmed => Some(ADMISSION_RETRY),
+            Admission::Taken if confirmed => {
+                info!(pod = %self.pod, "refusing pod: another pod holds its host port");
+                let message = PORTS_TAKEN_MESSAGE.to_owned();
+                self.events.warning(None, PORTS_TAKEN, message.clone());
+                self.memory.termination =
+                    Some(Termination::Evicted { message, node_pressure: false });
+                None
+            }
+            // Saved assignments may be stale: the holder may be deleted, or this pod may have run.
+            Admission::Undecided | Admission::Taken => Some(RETRY_DELAY),
         }
     }
 

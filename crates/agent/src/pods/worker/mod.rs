@@ -165,7 +165,9 @@ impl Worker {
             (self.status, self.ending, self.released) = (None, None, false);
         }
         let (pod, records) = self.observe(pod, &present, now).await;
-        self.decide_termination(&pod, &records, now);
+        if let Some(wait) = self.decide_termination(&pod, &records, now) {
+            return Ok(Some(wait));
+        }
         if its_turn {
             return self.suspend(&pod, &records, now).await;
         }

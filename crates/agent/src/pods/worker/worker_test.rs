@@ -202,3 +202,28 @@ async fn pre_stop_sleep_counts_against_grace_period() {
     let left = fixture.fake.state.lock().graces[0].as_secs();
     assert!((24..=25).contains(&left), "{left}");
 }
+
+#[tokio::test]
+async fn taken_host_port_fails_only_a_new_pod() {
+    let with_port = |uid: &str, revision: &str| {
+        let mut object = with_spec(json!({"containers": [{"name": uid, "image": "img:1",
+            "ports": [{"containerPort": 80, "hostPort": 8080}]}]}));
+        object.metadata.name = Some(uid.to_owned());
+        object.metadata.uid = Some(uid.to_owned());
+        object.metadata.resource_version = Some(revision.to_owned());
+        object
+    };
+    let mut fixture = fixture(Arc::default());
+    confirm(&fixture.objects, &[]);
+    let mut started = with_port("started", "3");
+    started.status = serde_json::from_value(json!({"startTime": "2026-01-01T00:00:00Z"})).unwrap();
+    fixture.manager.assign(&[with_port("new", "1"), started].map(Arc::new));
+    let refused = |outbox: &Outbox| {
+        outbox.batch().into_iter().flat_map(|batch| batch.pods).any(|one| {
+            let status: Value = serde_json::from_slice(&one.status_json).unwrap();
+            status["phase"] == "Failed" && status["reason"] == "NodePorts"
+        })
+    };
+    fixture.until("refused", |fake, outbox| running(fake, "started") && refused(outbox)).await;
+    assert_eq!(fixture.starts(), 1);
+}

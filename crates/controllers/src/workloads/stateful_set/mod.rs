@@ -90,7 +90,8 @@ impl Controller for StatefulSets {
         }
         let more = acted?;
         self.clean_up(&set, &history, &state).await?;
-        Ok(match wait {
+        let backoffs = state.pods.values().filter_map(|pod| state.backoff(pod));
+        Ok(match backoffs.chain(wait).min() {
             _ if more => Requeue::After(std::time::Duration::ZERO),
             Some(wait) => Requeue::After(wait),
             None => Requeue::Done,

@@ -17,6 +17,9 @@ use super::identity::ordinals;
 use crate::workloads::pod_control::{MAX_PLANNED_CREATES, count, share, until_available};
 use crate::workloads::revisions::hash_of;
 
+/// How long a pod that was refused for a host port is kept. Its replacement may be refused too.
+const REFUSED_POD_BACKOFF: Duration = Duration::from_secs(3);
+
 /// A StatefulSet with its pods.
 pub(super) struct State<'a> {
     pub set: &'a StatefulSet,
@@ -45,6 +48,13 @@ impl State<'_> {
     /// Time until the pod is available, or `None` if it is not ready.
     fn wait(&self, object: &Pod) -> Option<Duration> {
         until_available(object, self.set.spec.min_ready_seconds, self.now)
+    }
+
+    /// Time until a pod that was refused for a host port is replaced, if it must still wait.
+    pub(super) fn backoff(&self, object: &Pod) -> Option<Duration> {
+        let age = self.now.duration_since(object.metadata.creation_timestamp.as_ref()?.0);
+        let left = REFUSED_POD_BACKOFF.saturating_sub(age.unsigned_abs());
+        (pod::is_refused_for_ports(object) && !left.is_zero()).then_some(left)
     }
 
     fn is_available(&self, object: &Pod) -> bool {
@@ -95,6 +105,7 @@ fn fill(state: &State<'_>, plan: &mut Plan) -> bool {
         }
         match state.pods.get(&ordinal) {
             None => plan.create.push((ordinal, state.stays_behind(ordinal))),
+            Some(object) if state.backoff(object).is_some() => {}
             // StatefulSet pods must keep running, so delete a terminated pod to free its name for a
             // replacement.
             Some(object) if pod::is_terminal(object) && !pod::is_deleting(object) => {
