@@ -71,6 +71,8 @@ pub struct WriteOptions {
     /// The manager recorded in `metadata.managedFields` for the changed fields. `None` records no
     /// ownership, as for internal writes.
     pub field_manager: Option<String>,
+    /// Lets a status write also change labels and annotations, as far as its kind allows.
+    pub status_metadata: bool,
     /// An optional extra check that runs before the object is written.
     pub admission: Option<Admission>,
     /// Receives the warnings for the client.

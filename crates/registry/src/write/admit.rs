@@ -72,17 +72,17 @@ impl Registry {
         };
         let (kind, name, mut old) = (stored.kind, stored.name(), stored.value());
         let manager = options.field_manager.as_deref();
-        if chain.is_none() && is_plain_part(kind, &given, subresource, manager) {
+        if chain.is_none() && is_plain_part(kind, &given, subresource, options) {
             let changed = take_part(&mut old, &mut given, subresource);
             return Ok(changed.then_some(Replacement::Object(old)));
         }
-        let mut new = merge_update(kind, given, &old, subresource, manager)?;
+        let mut new = merge_update(kind, given, &old, subresource, manager, options)?;
         if let Some(chain) = chain.filter(|chain| chain.has_webhooks())
             && let Some(mutated) = Box::pin(mutate(chain, name, Some(&old), new.clone())).await?
         {
             let mutated = decode_with(mutated, kind, FieldValidation::Ignore).map_err(malformed)?;
             let before = new;
-            new = merge_update(kind, mutated, &old, subresource, None)?;
+            new = merge_update(kind, mutated, &old, subresource, None, options)?;
             keep_owners(&mut new, &before);
         }
         let Some(new) = finish_update(kind, new, &old, subresource)? else { return Ok(None) };

@@ -14,6 +14,7 @@ pub(crate) mod request_id;
 mod resize;
 pub(crate) mod revocation;
 mod signing_request;
+pub(crate) mod status_metadata;
 mod strategy;
 
 use std::sync::Arc;
@@ -70,7 +71,8 @@ impl Registry {
         self.replace(value, Subresource::Main, options).await
     }
 
-    /// Replaces an object's status, ignoring the rest of `value`.
+    /// Replaces an object's status, ignoring the rest of `value` unless
+    /// [`WriteOptions::status_metadata`] is set.
     ///
     /// # Errors
     /// The same as [`Self::update`].

@@ -4,10 +4,10 @@
 use quorate_objects::{FieldError, Invalid, Kind, count, kinds, semantic};
 use serde_json::Value;
 
-use super::{resize, signing_request, strategy};
+use super::{resize, signing_request, status_metadata, strategy};
 use crate::error::RegistryError;
 use crate::object::{metadata_mut, now_text};
-use crate::options::Subresource;
+use crate::options::{Subresource, WriteOptions};
 
 /// Sets the server-managed fields of a new object. Returns the name prefix if a name must be
 /// generated.
@@ -41,12 +41,13 @@ pub(super) fn is_plain_part(
     kind: &Kind,
     new: &Value,
     subresource: Subresource,
-    manager: Option<&str>,
+    options: &WriteOptions,
 ) -> bool {
     matches!(subresource, Subresource::Status | Subresource::Bind)
         && !kind.is_custom()
         && *kind != kinds::CERTIFICATE_SIGNING_REQUEST
-        && manager.is_none()
+        && options.field_manager.is_none()
+        && !options.status_metadata
         && new["metadata"]["managedFields"].is_null()
 }
 
@@ -58,6 +59,7 @@ pub(super) fn merge_update(
     old: &Value,
     subresource: Subresource,
     manager: Option<&str>,
+    options: &WriteOptions,
 ) -> Result<Value, RegistryError> {
     count::check_update(kind, &new, old)?;
     let managed = managed_fields(&new, old);
@@ -68,11 +70,14 @@ pub(super) fn merge_update(
     });
     match subresource {
         Subresource::Status if *kind == kinds::CERTIFICATE_SIGNING_REQUEST => {
-            new = signing_request::merge(&new, old, subresource);
+            new = signing_request::merge(&new, old, subresource, options);
         }
-        Subresource::Approval => new = signing_request::merge(&new, old, subresource),
+        Subresource::Approval => new = signing_request::merge(&new, old, subresource, options),
         Subresource::Status | Subresource::Bind => {
             let mut whole = old.clone();
+            if subresource == Subresource::Status && options.status_metadata {
+                status_metadata::take(kind, &mut whole, &new, &options.warnings);
+            }
             take_part(&mut whole, &mut new, subresource);
             new = whole;
             quorate_objects::custom::fill_defaults(kind, &mut new);
@@ -148,8 +153,8 @@ pub(super) fn finish_update(
         }
         // Built-in kinds were checked during decoding; a custom resource needs its schema.
         Subresource::Status if kind.is_custom() => kind.validate_update(&new, old)?,
-        Subresource::Status | Subresource::Approval | Subresource::Finalize | Subresource::Bind => {
-        }
+        Subresource::Status => status_metadata::validate(kind, &new, old)?,
+        Subresource::Approval | Subresource::Finalize | Subresource::Bind => {}
     }
     Ok(Some(new))
 }

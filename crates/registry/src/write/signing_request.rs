@@ -2,15 +2,17 @@
 //! `status` subresources may change.
 
 use k8s_openapi::api::authentication::v1::UserInfo;
+use quorate_objects::kinds;
 use quorate_objects::signing_request::{APPROVED, DENIED};
 use serde_json::{Value, json};
 
 use super::admit::Candidate;
 use super::prepare::set_or_remove;
+use super::status_metadata;
 use super::strategy::Strategy;
 use crate::error::RegistryError;
 use crate::object::now_text;
-use crate::options::Subresource;
+use crate::options::{Subresource, WriteOptions};
 use crate::registry::Registry;
 
 /// The fields of the spec, which are also those of a `UserInfo`, that name the requester.
@@ -38,11 +40,23 @@ impl Strategy for SigningRequests {
     }
 }
 
-/// `old` with the labels, annotations and conditions of `given`. Only `approval` changes the
-/// `Approved` and `Denied` conditions, and only `status` the certificate.
-pub(super) fn merge(given: &Value, old: &Value, subresource: Subresource) -> Value {
+/// `old` with the conditions of `given`, and a client's labels and annotations. Only `approval`
+/// changes the `Approved` and `Denied` conditions, and only `status` the certificate.
+pub(super) fn merge(
+    given: &Value,
+    old: &Value,
+    subresource: Subresource,
+    options: &WriteOptions,
+) -> Value {
     let (mut new, mut wanted, stored) = (old.clone(), conditions(given).to_vec(), conditions(old));
-    copy(&["labels", "annotations"], &given["metadata"], &mut new["metadata"]);
+    if options.status_metadata {
+        status_metadata::take(
+            &kinds::CERTIFICATE_SIGNING_REQUEST,
+            &mut new,
+            given,
+            &options.warnings,
+        );
+    }
     if subresource == Subresource::Status {
         copy(&["certificate"], &given["status"], &mut new["status"]);
         let is_decision = |one: &Value| one["type"] == APPROVED || one["type"] == DENIED;

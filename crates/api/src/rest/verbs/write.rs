@@ -188,6 +188,8 @@ impl Call {
             dry_run: self.query.dry_run(kind)?,
             field_validation: self.query.validation()?,
             field_manager: Some(self.field_manager()?),
+            // Labels decide what runs on a node and which traffic reaches its pods.
+            status_metadata: !self.grant.user().is_agent(),
             ..WriteOptions::default()
         }))
     }

@@ -178,7 +178,8 @@ impl Writer<'_> {
     fn owned(&self, mut set: FieldSet) -> FieldSet {
         let status = Element::field("status");
         if matches!(self.subresource, Subresource::Status | Subresource::Approval) {
-            set.children.retain(|element, _| *element == status);
+            let metadata = Element::field("metadata");
+            set.children.retain(|element, _| *element == status || *element == metadata);
         } else if self.has_status {
             set.children.remove(&status);
         }
@@ -385,7 +386,9 @@ fn relevant(applied: &Value, writer: &Writer<'_>) -> Value {
     let mut applied = without_nulls(applied);
     let Some(map) = applied.as_object_mut() else { return applied };
     if matches!(writer.subresource, Subresource::Status | Subresource::Approval) {
-        map.retain(|field, _| ["apiVersion", "kind", "status"].contains(&field.as_str()));
+        map.retain(|field, _| {
+            ["apiVersion", "kind", "metadata", "status"].contains(&field.as_str())
+        });
     } else if writer.has_status {
         map.remove("status");
     }

@@ -29,6 +29,7 @@ use crate::object::precondition;
 use crate::object::{Object, ObjectKey, metadata_mut, now_text};
 use crate::options::{Subresource, WriteOptions};
 use crate::registry::Registry;
+use crate::write::status_metadata;
 
 use managed::{ApplyError, Writer};
 use shape::SchemaCursor;
@@ -238,11 +239,21 @@ fn merged(
         now: &now,
     };
     let start = if live.is_null() { json!({}) } else { live.clone() };
+    let mut applied = applied;
+    let mut restricted;
+    let writes_status = matches!(subresource, Subresource::Status | Subresource::Approval);
+    if writes_status {
+        restricted = applied.clone();
+        status_metadata::restrict(key.kind, &mut restricted, options.write.status_metadata);
+        applied = &restricted;
+    }
     let applying = managed::begin(&start, applied, &writer).map_err(failed)?;
     let decoded =
         decode_with(applying.merged.clone(), kind, quorate_objects::FieldValidation::Ignore)?;
     let mut new = applying.finish(&start, decoded, &writer, options.force).map_err(failed)?;
-    last_applied::remember(&mut new, applied, &writer);
+    if !writes_status {
+        last_applied::remember(&mut new, applied, &writer);
+    }
     Ok(new)
 }
 
