@@ -314,7 +314,8 @@ fn tolerations(spec: &PodSpec) -> Vec<Toleration> {
 
 fn host_ports(spec: &PodSpec) -> Vec<HostPort> {
     let shares_node_network = spec.host_network == Some(true);
-    let ports = spec.containers.iter().flat_map(|c| c.ports.iter().flatten());
+    let sidecars = spec.init_containers.iter().flatten().filter(|init| pod::is_sidecar(init));
+    let ports = spec.containers.iter().chain(sidecars).flat_map(|c| c.ports.iter().flatten());
     ports
         .filter_map(|port| {
             let on_node = match port.host_port.filter(|p| *p > 0) {

@@ -167,6 +167,12 @@ fn rejects_conflicting_host_ports() {
         let view = NodeView::of(&snapshot, 0);
         assert_eq!(check(&needs, view, None).is_ok(), free, "{protocol} {ip}");
     }
+    let mut with_sidecar = pod("third", "0", "0");
+    let mut sidecar = first["spec"]["containers"][0].clone();
+    sidecar["restartPolicy"] = json!("Always");
+    with_sidecar["spec"]["initContainers"] = json!([sidecar]);
+    let needs = PodRequirements::of(&as_pod(&with_sidecar));
+    assert!(check(&needs, NodeView::of(&snapshot, 0), None).is_err());
 }
 
 #[test]
