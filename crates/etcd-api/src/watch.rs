@@ -137,8 +137,17 @@ struct ActiveWatch {
     watcher: Watcher,
     fragment: bool,
     progress_notify: bool,
+    start_revision: u64,
     /// Whether no event was sent since the last round of progress notifications.
     quiet: bool,
+}
+
+impl ActiveWatch {
+    /// Whether the client has seen more than this master, for example on another one. As in etcd, it
+    /// then gets no progress: it would resume from that older revision, and see events twice.
+    fn is_ahead(&self) -> bool {
+        self.watcher.progress() + 1 < self.start_revision
+    }
 }
 
 impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
@@ -315,6 +324,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
                 self.due.insert(id);
                 let watched = ActiveWatch {
                     watcher,
+                    start_revision: unsigned(r.start_revision),
                     fragment: r.fragment,
                     progress_notify: r.progress_notify,
                     quiet: true,
@@ -343,6 +353,9 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
     /// Answers progress requests with the slowest watch's revision, so that no undelivered event is
     /// at or before the reported revision.
     fn answer_progress(&mut self) {
+        if self.progress_wanted > 0 && self.watches.values().any(ActiveWatch::is_ahead) {
+            self.progress_wanted = 0;
+        }
         while self.progress_wanted > 0 {
             let slowest = self.watches.values().map(|watched| watched.watcher.progress()).min();
             let mut response = self.response(NO_WATCH);
@@ -359,7 +372,7 @@ impl<I: Stream<Item = Inbound> + Send + Unpin> Session<I> {
     fn notify_progress(&mut self) {
         let mut responses = Vec::new();
         for (id, watched) in &mut self.watches {
-            if watched.progress_notify && watched.quiet {
+            if watched.progress_notify && watched.quiet && !watched.is_ahead() {
                 let header = self.etcd.header(watched.watcher.progress());
                 responses.push(pb::WatchResponse { header, watch_id: *id, ..Default::default() });
             }

@@ -179,6 +179,21 @@ async fn progress_response_follows_pending_events() {
 }
 
 #[tokio::test]
+async fn no_progress_is_reported_before_the_start_revision() {
+    let etcd = etcd().await;
+    let mut client = Client::of(&etcd);
+    let seen_elsewhere = etcd.must_put("other", "").await + 2;
+    client.create(pb::WatchCreateRequest { start_revision: seen_elsewhere + 1, ..on("a") }).await;
+    let progress = || RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
+    client.ask(progress()).await;
+    client.create(on("b")).await;
+    etcd.must_put("other", "").await;
+    etcd.must_put("other", "").await;
+    client.ask(progress()).await;
+    assert_eq!(client.next().await.header.unwrap().revision, seen_elsewhere);
+}
+
+#[tokio::test]
 async fn idle_watches_get_periodic_progress_notifications() {
     let etcd = etcd_with(|options| options.progress_notify = Duration::from_millis(50)).await;
     let mut client = Client::of(&etcd);
