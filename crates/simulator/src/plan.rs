@@ -2,7 +2,6 @@
 
 use anyhow::{Result, bail};
 use rand::rngs::StdRng;
-use rand::seq::IndexedRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::world::{Direction, DiskFault, LinkFault, Physics, Stop, Threads};
@@ -165,41 +164,54 @@ fn pick<T: Copy, const N: usize>(random: &mut StdRng, choices: [T; N]) -> T {
     choices[random.random_range(0..N)]
 }
 
+/// How closely the faults of a run follow each other.
+#[derive(Clone, Copy)]
+struct Pace {
+    /// The most faults in one step.
+    overlap: usize,
+    max_hold_ms: u64,
+    max_rest_ms: u64,
+}
+
+const fn pace(overlap: usize, max_hold_ms: u64, max_rest_ms: u64) -> Pace {
+    Pace { overlap, max_hold_ms, max_rest_ms }
+}
+
+/// Single faults that must not depose the leader, each followed by [`CALM_MS`].
+const CALM: Pace = pace(1, 3_000, 0);
+const FAST: Pace = pace(5, 400, 200);
+const STORM: Pace = pace(8, 300, 300);
+const PACES: [Pace; 8] =
+    [CALM, pace(2, 2_500, 1_500), pace(3, 600, 600), pace(4, 1_200, 300), FAST, FAST, STORM, STORM];
+
 fn steps(random: &mut StdRng) -> Vec<Step> {
-    // The faults in one step, the longest fault and the longest rest.
-    let (overlap, max_hold_ms, max_rest_ms) = pick(
-        random,
-        [
-            (1, 3_000, 0),
-            (2, 2_500, 1_500),
-            (3, 600, 600),
-            (4, 1_200, 300),
-            (5, 400, 200),
-            (8, 300, 300),
-        ],
-    );
+    let Pace { overlap, max_hold_ms, max_rest_ms } = pick(random, PACES);
+    let is_calm = overlap == CALM.overlap;
     // A run with few kinds of fault combines them in more ways than one with all.
-    let share = pick(random, [0.2, 0.5, 1.0]);
+    let share = if is_calm { 1.0 } else { pick(random, [0.2, 0.5, 1.0]) };
     let mut kinds: Vec<Kind> =
         kinds(random).into_iter().filter(|_| random.random_bool(share)).collect();
     kinds.push(Kind::Stop(pick(random, [Stop::Kill, Stop::PowerLoss])));
     let (mut steps, mut number, mut total_ms) = (Vec::new(), 0, 0);
     while total_ms < SAFETY_PHASE_MS {
-        let mut faults = Vec::new();
-        for _ in 0..random.random_range(1..=overlap) {
-            let Some(&kind) = kinds.choose(random) else { continue };
-            faults.push(Fault {
+        let (mut faults, count) = (Vec::new(), random.random_range(1..=overlap));
+        while faults.len() < count {
+            let kind = kinds[random.random_range(0..kinds.len())];
+            let fault = Fault {
                 number,
                 kind,
                 victim: victim(random, kind),
                 choice: random.random_range(0..60),
                 delay_ms: random.random_range(0..=max_hold_ms / 4),
                 hold_ms: random.random_range(10..=max_hold_ms),
-            });
-            number += 1;
+            };
+            if !is_calm || fault.spares_leader() {
+                faults.push(fault);
+                number += 1;
+            }
         }
         let end_ms = faults.iter().map(|fault| fault.delay_ms + fault.hold_ms).max().unwrap_or(0);
-        let rest_ms = if overlap == 1 { CALM_MS } else { random.random_range(0..=max_rest_ms) };
+        let rest_ms = if is_calm { CALM_MS } else { random.random_range(0..=max_rest_ms) };
         steps.push(Step { faults, length_ms: end_ms + rest_ms });
         total_ms += end_ms + rest_ms;
     }
