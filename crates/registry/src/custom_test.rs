@@ -195,6 +195,9 @@ async fn reads_show_the_current_defaults() {
     set_schema(json!({"type": "string"})).await;
     assert_eq!(colour(cached("read")), Value::Null);
     assert_eq!(colour(cached("patched")), "red");
+
+    set_schema(json!({"type": "string", "default": "x".repeat(100_000)})).await;
+    assert_eq!(colour(cached("read")), Value::Null, "too large to add to every object");
 }
 
 #[tokio::test]

@@ -201,7 +201,14 @@ pub fn prune(kind: &Kind, value: &mut Value) {
 
 /// Fills in this version's defaults. Returns whether the object lacked any.
 pub fn fill_defaults(kind: &Kind, value: &mut Value) -> bool {
-    custom_of(kind).is_some_and(|custom| custom.schema().default(value))
+    let Some(custom) = custom_of(kind) else { return false };
+    // The schema of the metadata is not validated, so its defaults may be anything.
+    let metadata = value.get_mut("metadata").map(Value::take);
+    let added = custom.schema().default(value);
+    if let Some(metadata) = metadata {
+        value["metadata"] = metadata;
+    }
+    added
 }
 
 /// A hash that changes with this version's defaults; 0 if it has none. Not for storage.

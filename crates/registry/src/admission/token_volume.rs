@@ -18,19 +18,19 @@ static SOURCE: LazyLock<Value> = LazyLock::new(|| json!(&*PROJECTION));
 /// opts out. Idempotent. Fields of the wrong type are left for validation to report.
 pub(super) fn add(pod: &mut Value) {
     let spec = &pod["spec"];
+    if spec["automountServiceAccountToken"] == false {
+        return remove_own(pod);
+    }
     let present = items(&spec[VOLUMES]).iter().find(|volume| has_token_name(volume));
     // A pod at the limit gets the volume from its agent.
     let full = present.is_none() && items(&spec[VOLUMES]).len() >= MAX_VOLUMES;
-    if full || spec["automountServiceAccountToken"] == false {
+    if full {
         return;
     }
     let is_new = present.is_none();
     let name = match present.and_then(|volume| volume["name"].as_str()) {
         Some(name) => name.to_owned(),
-        None => {
-            let uid = pod["metadata"]["uid"].as_str().unwrap_or_default();
-            VOLUME_PREFIX.chars().chain(uid.chars().take(NAME_SUFFIX_LENGTH)).collect()
-        }
+        None => own_name(pod),
     };
     let Some(spec) = pod.get_mut("spec") else { return };
     let mut mounted = false;
@@ -50,6 +50,28 @@ pub(super) fn add(pod: &mut Value) {
         let mut volume = json!({"name": name});
         volume["projected"] = (*SOURCE).clone();
         volumes.push(volume);
+    }
+}
+
+fn own_name(pod: &Value) -> String {
+    let uid = pod["metadata"]["uid"].as_str().unwrap_or_default();
+    VOLUME_PREFIX.chars().chain(uid.chars().take(NAME_SUFFIX_LENGTH)).collect()
+}
+
+/// Undoes an earlier [`add`], for a pod that a webhook has opted out since.
+fn remove_own(pod: &mut Value) {
+    let name = own_name(pod);
+    let remove = |parent: &mut Value, field: &str| {
+        if let Some(list) = parent.get_mut(field).and_then(Value::as_array_mut) {
+            list.retain(|item| item["name"] != name.as_str());
+        }
+    };
+    let Some(spec) = pod.get_mut("spec") else { return };
+    remove(spec, VOLUMES);
+    for list in CONTAINER_LISTS {
+        for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
+            remove(container, MOUNTS);
+        }
     }
 }
 
@@ -99,4 +121,19 @@ fn list_mut<'a>(parent: &'a mut Value, field: &str) -> Option<&'a mut Vec<Value>
         *list = Value::Array(Vec::new());
     }
     list.as_array_mut()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_webhook_can_opt_a_pod_out() {
+        let mut pod = json!({"metadata": {"uid": "12345678"}, "spec": {"containers": [{}]}});
+        add(&mut pod);
+        assert!(pod.to_string().contains(VOLUME_PREFIX));
+        pod["spec"]["automountServiceAccountToken"] = false.into();
+        add(&mut pod);
+        assert!(!pod.to_string().contains(VOLUME_PREFIX), "{pod}");
+    }
 }

@@ -26,6 +26,9 @@ use self::partial_decode::{FieldOffsets, Fields, ScannedObject};
 use self::typed_cache::LazyTyped;
 use crate::error::RegistryError;
 
+/// How much defaults may add to a custom resource on reads, beyond its own size.
+const MAX_READ_DEFAULT_BYTES: usize = 16 << 10;
+
 /// The prefix of all objects' store keys.
 pub(crate) const PREFIX: &str = "/registry/";
 
@@ -134,8 +137,12 @@ impl Object {
         // An object that a webhook has yet to convert does not fit this version's schema.
         let fits = stored_as.is_none() || !custom::converts_by_webhook(kind);
         if fits && custom::fill_defaults(kind, &mut value) {
-            undefaulted = Some(Box::<[u8]>::from(&text[..]));
-            text = without_revision(&mut value);
+            let defaulted = without_revision(&mut value);
+            // No quota counts these bytes, and one change of a CRD adds them to all its objects.
+            if defaulted.len() <= 2 * text.len() + MAX_READ_DEFAULT_BYTES {
+                undefaulted = Some(Box::<[u8]>::from(&text[..]));
+                text = defaulted;
+            }
         }
         Ok(Self { stored_as, defaults_hash, undefaulted, ..Self::of_text(kind, &text, revision)? })
     }

@@ -1,5 +1,6 @@
 //! The labels and annotations that a client's write to the `status` subresource may change.
 
+use quorate_objects::load_balancer::SOURCE_RANGES;
 use quorate_objects::{Invalid, Kind, kinds};
 use serde_json::Value;
 
@@ -30,6 +31,7 @@ fn is_reserved(kind: &Kind, key: &str) -> bool {
     domain == "quorate.dev"
         || domain.ends_with(".quorate.dev")
         || (*kind == kinds::POD && domain == "container.apparmor.security.beta.kubernetes.io")
+        || (*kind == kinds::SERVICE && key == SOURCE_RANGES)
         || (*kind == kinds::NAMESPACE
             && (domain == "pod-security.kubernetes.io" || key == "kubernetes.io/metadata.name"))
 }
@@ -37,6 +39,10 @@ fn is_reserved(kind: &Kind, key: &str) -> bool {
 /// Gives `stored` the labels and annotations of `given`, as far as a status write may change them.
 pub(super) fn take(kind: &Kind, stored: &mut Value, given: &Value, warnings: &Warnings) {
     for field in FIELDS.into_iter().filter(|field| is_open(kind, field)) {
+        // Programs written against release 0.2 send a status without the metadata.
+        if given["metadata"][field].is_null() {
+            continue;
+        }
         let mut entries = stored["metadata"][field].as_object().cloned().unwrap_or_default();
         entries.retain(|key, _| is_reserved(kind, key));
         for (key, value) in given["metadata"][field].as_object().into_iter().flatten() {

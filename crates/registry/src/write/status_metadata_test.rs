@@ -50,3 +50,12 @@ fn deployment_status_takes_no_labels() {
     restrict(&kinds::DEPLOYMENT, &mut applied, true);
     assert_eq!(applied, expected);
 }
+
+#[test]
+fn omitted_labels_and_source_ranges_are_kept() {
+    let metadata = json!({"labels": {"a": "b"}, "annotations": {SOURCE_RANGES: "10.0.0.0/8"}});
+    let mut stored = json!({"metadata": metadata});
+    let given = json!({"metadata": {"annotations": {SOURCE_RANGES: "0.0.0.0/0"}}});
+    take(&kinds::SERVICE, &mut stored, &given, &Warnings::default());
+    assert_eq!(stored["metadata"], metadata);
+}

@@ -189,14 +189,15 @@ impl Controller for Jobs {
             return Ok(Requeue::Done);
         };
         let manager = job.spec.as_ref().and_then(|spec| spec.managed_by.as_deref());
-        if manager.is_some_and(|manager| manager != job::CONTROLLER) {
+        // Another controller may have run in the namespace that is being deleted.
+        let is_terminating = self.context.is_terminating(&key.namespace);
+        if manager.is_some_and(|manager| manager != job::CONTROLLER) && !is_terminating {
             return Ok(Requeue::Done);
         }
         let (Some(spec), Some(selector)) = (&job.spec, selector_of(&job)) else {
             return Err(ControllerError::Other("invalid spec.selector".into()));
         };
-        if job.metadata.deletion_timestamp.is_some() || self.context.is_terminating(&key.namespace)
-        {
+        if job.metadata.deletion_timestamp.is_some() || is_terminating {
             // The counts no longer matter, and a pod that awaits a replacement would never get one.
             let uid = job.metadata.uid.as_deref().unwrap_or_default();
             let mut pods = self.context.owned::<Pod>(&job.metadata);

@@ -132,7 +132,9 @@ fn shrink(state: &State<'_>, plan: &mut Plan) -> bool {
         return true;
     }
     let Some(highest) = excess.next() else { return true };
-    let safe = state.is_available(highest) || excess.all(|object| state.is_available(object));
+    // An excess pod that has ended will never be available again, and nothing else replaces it.
+    let is_settled = |object: &Arc<Pod>| pod::is_terminal(object) || state.is_available(object);
+    let safe = is_settled(highest) || excess.all(is_settled);
     if safe && !pod::is_deleting(highest) {
         plan.delete.push(Arc::clone(highest));
     }

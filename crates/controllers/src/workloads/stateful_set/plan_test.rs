@@ -69,6 +69,7 @@ fn ordered_scale_down_halts_while_members_are_unready() {
     assert_eq!(deleted(["unready", "ready", "ready"]), [""; 0]);
     assert_eq!(deleted(["ready", "ready", "unready"]), ["db-2"], "it is the only unready one");
     assert_eq!(deleted(["ready", "unready", "ready"]), ["db-2"]);
+    assert_eq!(deleted(["ready", "failed", "failed"]), ["db-2"]);
 }
 
 #[test]
