@@ -63,6 +63,10 @@
     - 'result: EndpointSlice update .metadata.generation: 2 vs 1'
     - 'result: PodTemplate update .metadata.generation: 2 vs 1'
     - 'result: *WebhookConfiguration update .metadata.generation: 2 vs 1'
+- documented: rises with every change of a CSIDriver's spec
+  differences: ['result: CSIDriver update .metadata.generation: 1 vs 2']
+- documented: A VolumeAttributesClass has no protection finalizer
+  differences: ['result: VolumeAttributesClass * .metadata.finalizers[]: "kubernetes.io/vac-protection" vs null']
 - documented: Some empty values that Kubernetes always prints are omitted
   differences:
     - 'result: *.metadata: {} vs null'

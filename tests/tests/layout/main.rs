@@ -11,8 +11,8 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 const LAYERS: &[(&str, &[&str])] = &[
     // Put in the place of openraft's histograms; nobody of ours uses it.
     ("base2histogram", &[]),
-    // Stands in for getrandom 0.2 below ring.
-    ("getrandom", &[]),
+    // Stands in for getrandom 0.2 below ring, and uses the real 0.3.
+    ("getrandom", &["getrandom"]),
     // Stands in for turmoil below mad-turmoil.
     ("turmoil", &[]),
     ("quorate-clock", &[]),

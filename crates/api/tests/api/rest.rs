@@ -212,6 +212,7 @@ async fn reviews_have_no_table() {
 #[tokio::test]
 async fn only_service_accounts_may_discover_the_token_issuer() {
     let master = Master::start().await;
+    master.registry.ensure_system_roles(None).await.unwrap();
     let http = Http::new(&master);
     let (_, configuration) = http.get("/.well-known/openid-configuration").await;
     let text = |field: &str| configuration[field].as_str().unwrap();

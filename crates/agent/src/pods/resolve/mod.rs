@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
-use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, Pod};
 use quorate_objects::pod::is_sidecar;
 use quorate_objects::runtime_handler;
 
@@ -17,13 +17,13 @@ pub use self::security::leaves_user_to_image;
 use super::budget::Budget;
 use super::env::{NodeValues, expand, variables};
 use super::volumes::{self, mounts, service_account};
-use super::{etc_files, termination};
+use super::{etc_files, host_ports, termination};
 use crate::assignments::lookup::Lookup;
 use crate::network::dns;
 use crate::resources::qos;
 use crate::runtime::{
-    Bind, ContainerSpec, Dns, HostInfo, HostPort, MountSource, PidNamespace, PodRef, PullPolicy,
-    Role, SandboxSpec, Security,
+    Bind, ContainerSpec, Dns, HostInfo, MountSource, PidNamespace, PodRef, PullPolicy, Role,
+    SandboxSpec, Security,
 };
 
 /// Kubernetes' default termination grace period.
@@ -71,34 +71,12 @@ pub fn check_supported(pod: &Pod, host: &HostInfo) -> Result<(), String> {
     etc_files::check_hostname(pod)
 }
 
-/// The ports that the pod publishes. A `hostPort` of 0 is the same as none.
-pub(super) fn host_ports(spec: &PodSpec, node_ip: IpAddr) -> Vec<HostPort> {
-    let sidecars = spec.init_containers.iter().flatten().filter(|init| is_sidecar(init));
-    let mut ports = Vec::new();
-    for port in spec.containers.iter().chain(sidecars).flat_map(|c| c.ports.iter().flatten()) {
-        let Some(host_port) = port.host_port.filter(|number| *number > 0) else { continue };
-        let number = |n: i32| u16::try_from(n).unwrap_or_default();
-        let host_ip = port.host_ip.clone().filter(|ip| !ip.is_empty());
-        let port = HostPort {
-            // Default to the node's own address, because several nodes may share a host.
-            host_ip: host_ip.unwrap_or_else(|| node_ip.to_string()),
-            host_port: number(host_port),
-            container_port: number(port.container_port),
-            protocol: port.protocol.as_deref().unwrap_or("TCP").to_lowercase(),
-        };
-        if !ports.contains(&port) {
-            ports.push(port);
-        }
-    }
-    ports
-}
-
 /// Builds the pod's sandbox spec. `server` is the node's cluster DNS server.
 #[must_use]
 pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr>) -> SandboxSpec {
     let spec = pod.spec.clone().unwrap_or_default();
     let host_network = spec.host_network == Some(true);
-    let ports = if host_network { Vec::new() } else { host_ports(&spec, host_ip) };
+    let ports = if host_network { Vec::new() } else { host_ports::published(&spec, host_ip) };
     let aliases = spec.host_aliases.iter().flatten();
     let extra_hosts = aliases
         .flat_map(|a| a.hostnames.iter().flatten().map(move |name| format!("{name}:{}", a.ip)))

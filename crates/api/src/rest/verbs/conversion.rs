@@ -36,12 +36,16 @@ impl Call {
     }
 
     /// Rejects an update without a resourceVersion for kinds that forbid unconditional updates:
-    /// custom resources and some built-in groups.
+    /// custom resources and some built-in kinds.
     pub(in crate::rest) async fn require_resource_version(&self, value: &Value) -> Result<()> {
         const GROUPS: [&str; 3] =
             ["admissionregistration.k8s.io", "apiregistration.k8s.io", "node.k8s.io"];
+        const KINDS: [&str; 4] = ["CSIDriver", "CSINode", "CSIStorageCapacity", "VolumeAttachment"];
         let given = value["metadata"]["resourceVersion"].as_str().unwrap_or_default();
-        if !given.is_empty() || !(self.kind.is_custom() || GROUPS.contains(&self.kind.group)) {
+        let is_required = self.kind.is_custom()
+            || GROUPS.contains(&self.kind.group)
+            || KINDS.contains(&self.kind.kind);
+        if !given.is_empty() || !is_required {
             return Ok(());
         }
         // If the object does not exist, create-on-update or NotFound takes precedence.
