@@ -88,8 +88,8 @@ fuzz: ## Fuzzes the parsers of untrusted input for ten minutes
 
 simulate: ## Simulates clusters under faults on all cores, for a minute; SIMULATE="--seconds 600" for its options
 	@deploy/install-deps.sh --build
-	$(CARGO) build --workspace --bin quorate-simulator $(if $(RELEASE),--release)
-	$(CARGO_TARGET_DIR)/$(if $(RELEASE),release,debug)/quorate-simulator campaign $(SIMULATE)
+	$(CARGO) build --workspace --bin quorate-simulator
+	$(BIN)/quorate-simulator campaign $(SIMULATE)
 
 # Fixed seeds, so that a build is comparable with the one before, and a fresh one, which is
 # printed. About ten minutes; each run leaves its folder in $(CHAOS_OUT).
