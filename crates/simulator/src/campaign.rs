@@ -15,6 +15,8 @@ use crate::{Common, print_report};
 
 /// Random seeds are below this, so that they are easy to read.
 const MAX_RANDOM_SEED: u64 = 1_000_000_000;
+/// Hardly any seed plans more.
+const MAX_MIN_FAULTS: i64 = 200;
 
 #[derive(Args, Debug)]
 pub struct CampaignArgs {
@@ -24,9 +26,13 @@ pub struct CampaignArgs {
     /// The first seed; the others follow it [default: a random one]
     #[arg(long, value_name = "SEED")]
     from: Option<u64>,
-    /// Run at most this many seeds
+    /// Try at most this many seeds
     #[arg(long)]
     count: Option<u64>,
+    /// Skip the seeds that plan fewer faults than this
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    #[arg(value_parser = clap::value_parser!(u8).range(..=MAX_MIN_FAULTS))]
+    min_faults: u8,
     /// Run each seed twice, and fail if the traces differ
     #[arg(long)]
     twice: bool,
@@ -101,6 +107,9 @@ fn work(args: &CampaignArgs, common: &Common, progress: &Mutex<Progress>, end: f
             progress.seeds.next().filter(|_| go_on)
         };
         let Some(seed) = next else { break };
+        if Plan::new(seed).faults().count() < usize::from(args.min_faults) {
+            continue;
+        }
         let report = match args.twice {
             true => run_twice(seed, common)?,
             false => run_child(arguments(seed, None, common), seed, common)?,
