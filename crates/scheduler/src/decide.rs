@@ -316,7 +316,8 @@ impl<'a> Search<'a> {
     }
 
     fn best(&mut self, feasible: &[usize]) -> Option<String> {
-        let scores = score::score(self.snapshot, self.class, &self.policy.weights, feasible);
+        let scores =
+            score::score(self.snapshot, self.class, &self.rules, &self.policy.weights, feasible);
         let nodes = self.snapshot.nodes();
         let mut ranked: Vec<(i64, u64, usize)> = feasible
             .iter()

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Taint;
 use quorate_objects::pod::tolerates;
 
+use crate::filter::PodRules;
 use crate::requirements::PodRequirements;
 use crate::snapshot::{
     Class, ClassState, ClusterSnapshot, NO_DOMAIN, NodeInfo, Term, matches_term,
@@ -178,6 +179,7 @@ impl Points {
 pub(crate) fn score(
     snapshot: &ClusterSnapshot,
     class: &Class,
+    rules: &PodRules<'_>,
     weights: &Weights,
     slots: &[usize],
 ) -> Vec<Points> {
@@ -216,7 +218,7 @@ pub(crate) fn score(
         add(raw, weights.pod_affinity, |score| &mut score.pod_affinity);
     }
     if !wishes.spread.is_empty() {
-        let raw = slots.iter().map(|slot| wishes.spread(snapshot, *slot)).collect();
+        let raw = slots.iter().map(|slot| wishes.spread(snapshot, rules, *slot)).collect();
         add(raw, weights.topology_spread, |score| &mut score.topology_spread);
     }
     if let Some(group) = needs.group {
@@ -302,9 +304,9 @@ struct PreferredAffinity<'a> {
     own: Vec<(i64, &'a Term)>,
     /// Other pods' terms that match this pod.
     others: Vec<&'a Term>,
-    /// Weight, `maxSkew` and term of each soft spread constraint. The weight is in thousandths and,
-    /// as in Kubernetes, grows with the logarithm of the number of domains.
-    spread: Vec<(i64, i64, &'a Term)>,
+    /// Index, weight, `maxSkew` and term of each soft spread constraint. The weight is in
+    /// thousandths and, as in Kubernetes, grows with the logarithm of the number of domains.
+    spread: Vec<(usize, i64, i64, &'a Term)>,
 }
 
 impl<'a> PreferredAffinity<'a> {
@@ -312,18 +314,18 @@ impl<'a> PreferredAffinity<'a> {
         let topology = snapshot.topology();
         let own = state.preferred.iter();
         let others = state.matched.iter().filter_map(|id| topology.term(*id));
-        let spread = state.needs.spread.iter().zip(&state.spread);
+        let spread = state.needs.spread.iter().zip(&state.spread).enumerate();
         Self {
             own: own.filter_map(|(weight, id)| Some((*weight, topology.term(*id)?))).collect(),
             others: others
                 .filter(|term| !term.wished.is_empty() || !term.attracted.is_empty())
                 .collect(),
             spread: spread
-                .filter(|(spread, _)| !spread.required)
-                .filter_map(|(spread, id)| {
+                .filter(|(_, (spread, _))| !spread.required)
+                .filter_map(|(index, (spread, id))| {
                     let term = topology.term(*id)?;
                     let domains = topology.keys[term.key].count();
-                    Some((thousandths_of_log(domains + 2), spread.max_skew, term))
+                    Some((index, thousandths_of_log(domains + 2), spread.max_skew, term))
                 })
                 .collect(),
         }
@@ -352,13 +354,13 @@ impl<'a> PreferredAffinity<'a> {
         points
     }
 
-    fn spread(&self, snapshot: &ClusterSnapshot, slot: usize) -> i64 {
+    fn spread(&self, snapshot: &ClusterSnapshot, rules: &PodRules<'_>, slot: usize) -> i64 {
         let topology = snapshot.topology();
-        let cost = |(weight, skew, term): &(i64, i64, &Term)| {
+        let cost = |(index, weight, skew, term): &(usize, i64, i64, &Term)| {
             match topology.domain(term, slot) {
                 // A node without the topology label ranks below all others.
                 NO_DOMAIN => i64::from(u32::MAX),
-                domain => crate::filter::staying(term, domain) * weight + skew - 1,
+                domain => rules.spread_count(*index, term, domain) * weight + skew - 1,
             }
         };
         -self.spread.iter().map(cost).sum::<i64>()

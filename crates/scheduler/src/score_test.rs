@@ -3,7 +3,7 @@ use serde_json::json;
 
 use super::*;
 use crate::fixtures::{as_node, as_pod, node, pod};
-use crate::snapshot::ClusterSnapshot;
+use crate::snapshot::{ClusterSnapshot, FilterCache};
 
 /// Scores the named nodes against each other.
 fn scored<const N: usize>(
@@ -13,7 +13,8 @@ fn scored<const N: usize>(
 ) -> [Points; N] {
     let class = snapshot.class_of(pod);
     let slots = names.map(|name| snapshot.slot_of(name).expect("the node exists"));
-    let scores = score(snapshot, &class, &Weights::default(), &slots);
+    let rules = PodRules::new(snapshot, &class, &mut FilterCache::default());
+    let scores = score(snapshot, &class, &rules, &Weights::default(), &slots);
     scores.try_into().expect("one for each")
 }
 
@@ -177,5 +178,33 @@ fn most_allocated_weight_packs_nodes() {
         let policy = crate::Policy { weights, ..crate::Policy::default() };
         let decision = crate::decide(&mut snapshot, &policy, &as_pod(&pod("p", "1", "1Gi")));
         assert_eq!(decision.node(), Some(chosen));
+    }
+}
+
+#[test]
+fn soft_spread_ignores_excluded_nodes() {
+    let mut snapshot = ClusterSnapshot::new();
+    for (name, zone) in [("a", "a"), ("tainted", "a"), ("b", "b")] {
+        let mut host = node(name, "4", "4Gi");
+        host["metadata"]["labels"]["zone"] = json!(zone);
+        if name == "tainted" {
+            host["spec"]["taints"] = json!([{"key": "gpu", "effect": "NoSchedule"}]);
+        }
+        snapshot.set_node(&as_node(&host));
+    }
+    for (name, on) in [("p1", "tainted"), ("p2", "tainted"), ("p3", "b")] {
+        let mut placed = pod(name, "0", "0");
+        placed["metadata"]["labels"] = json!({"app": "web"});
+        placed["spec"]["nodeName"] = json!(on);
+        snapshot.set_pod(&as_pod(&placed));
+    }
+    for (policy, prefers_a) in [("Honor", true), ("Ignore", false)] {
+        let mut p = pod("p", "0", "0");
+        p["spec"]["topologySpreadConstraints"] = json!([{
+            "topologyKey": "zone", "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway",
+            "labelSelector": {"matchLabels": {"app": "web"}}, "nodeTaintsPolicy": policy,
+        }]);
+        let [a, b] = scored(&mut snapshot, &as_pod(&p), ["a", "b"]);
+        assert_eq!(a.topology_spread > b.topology_spread, prefers_a, "{policy}");
     }
 }

@@ -2,13 +2,14 @@
 //! messages as kube-scheduler.
 
 mod pods;
+mod spread;
 
 use std::sync::LazyLock;
 
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 use quorate_objects::pod::{Resources, tolerates};
 
-pub(crate) use self::pods::{PodRules, staying};
+pub(crate) use self::pods::PodRules;
 use crate::reason::{InsufficientResource, Reason};
 use crate::requirements::PodRequirements;
 use crate::snapshot::{

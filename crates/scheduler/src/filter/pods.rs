@@ -3,16 +3,18 @@
 
 use std::sync::Arc;
 
-use super::{NodeView, matches_affinity, untolerated};
+use super::NodeView;
+use super::spread::{self, ExcludedPods};
 use crate::reason::Reason;
-use crate::requirements::{PodRequirements, Spread};
+use crate::requirements::Spread;
 use crate::snapshot::{
-    Class, ClassState, ClusterSnapshot, Counts, Domain, FilterCache, NO_DOMAIN, Term,
+    Class, ClassState, ClusterSnapshot, Counts, Domain, FilterCache, NO_DOMAIN, SpreadScope, Term,
 };
 
 /// A pod's inter-pod constraints, resolved once per decision.
 pub(crate) struct PodRules<'a> {
     spread: Vec<SpreadRule<'a>>,
+    excluded: ExcludedPods,
     affinity: Vec<&'a Term>,
     /// No pod matches the affinity terms yet, but this pod does, so it may be placed as the first.
     first: bool,
@@ -22,6 +24,8 @@ pub(crate) struct PodRules<'a> {
 }
 
 struct SpreadRule<'a> {
+    /// Index into the pod's spread constraints.
+    index: usize,
     rule: &'a Spread,
     term: &'a Term,
     /// The global minimum: matching pods in the eligible domain that has the fewest.
@@ -40,13 +44,21 @@ impl<'a> PodRules<'a> {
             && state.affinity.iter().all(|id| state.is_matched(*id));
         let mut repelling = find(&state.matched);
         repelling.retain(|term| !term.repelled.is_empty());
+        let scopes = spread::scopes(snapshot, state, memory);
+        let excluded = ExcludedPods::count(snapshot, &state.spread, scopes);
         Self {
-            spread: spread_rules(snapshot, class, memory),
+            spread: spread_rules(snapshot, state, scopes, &excluded),
+            excluded,
             affinity,
             first,
             anti_affinity: find(&state.anti_affinity),
             repelling,
         }
+    }
+
+    /// The pods in `domain` that count for the spread constraint at `index`, whose term is `term`.
+    pub fn spread_count(&self, index: usize, term: &Term, domain: Domain) -> i64 {
+        self.excluded.remaining(index, term, domain)
     }
 
     /// Checks a node against the inter-pod constraints.
@@ -60,7 +72,8 @@ impl<'a> PodRules<'a> {
             if domain == NO_DOMAIN {
                 return Err(Reason::SpreadLabel);
             }
-            let there = staying(rule.term, domain) - self.gone(view, rule.term, true);
+            let there =
+                self.spread_count(rule.index, rule.term, domain) - self.gone(view, rule.term, true);
             if there + rule.own - rule.fewest.min(there) > rule.rule.max_skew {
                 return Err(Reason::Spread);
             }
@@ -111,83 +124,33 @@ fn repelling_gone(view: NodeView<'_>, term: &Term) -> i64 {
     i64::try_from(repelling.count()).unwrap_or(i64::MAX)
 }
 
-/// Counts the non-terminating pods in `domain` that match `term`.
-pub(crate) fn staying(term: &Term, domain: Domain) -> i64 {
-    term.matching.get(domain) - term.leaving.get(domain)
-}
-
 fn spread_rules<'a>(
     snapshot: &'a ClusterSnapshot,
-    class: &'a Class,
-    memory: &mut FilterCache,
+    state: &'a ClassState,
+    scopes: &[SpreadScope],
+    excluded: &ExcludedPods,
 ) -> Vec<SpreadRule<'a>> {
-    let needs = class.needs();
-    if !needs.spread.iter().any(|spread| spread.required) {
-        return Vec::new();
-    }
-    let topology = snapshot.topology();
-    let state = topology.class(class);
-    let domains = domains(snapshot, needs, state, memory);
-    let rules = needs.spread.iter().zip(&state.spread).zip(domains.iter());
+    let rules = state.needs.spread.iter().zip(&state.spread).zip(scopes).enumerate();
     rules
-        .filter(|((rule, _), _)| rule.required)
-        .filter_map(|((rule, id), domains)| {
-            let term = topology.term(*id)?;
-            let enough = rule.min_domains.is_none_or(|wanted| domains.len() >= wanted);
-            let fewest = if enough { fewest(term, domains) } else { 0 };
-            Some(SpreadRule { rule, term, fewest, own: i64::from(state.is_matched(*id)) })
+        .filter(|(_, ((rule, _), _))| rule.required)
+        .filter_map(|(index, ((rule, id), scope))| {
+            let term = snapshot.topology().term(*id)?;
+            let enough = rule.min_domains.is_none_or(|wanted| scope.domains.len() >= wanted);
+            let counts =
+                scope.domains.iter().map(|domain| excluded.remaining(index, term, *domain));
+            let fewest = if enough { fewest(counts) } else { 0 };
+            Some(SpreadRule { index, rule, term, fewest, own: i64::from(state.is_matched(*id)) })
         })
         .collect()
 }
 
-fn fewest(term: &Term, domains: &[Domain]) -> i64 {
+fn fewest(counts: impl Iterator<Item = i64>) -> i64 {
     let mut fewest = i64::MAX;
-    for domain in domains {
-        fewest = fewest.min(staying(term, *domain));
+    for count in counts {
+        fewest = fewest.min(count);
         if fewest == 0 {
             break;
         }
     }
     if fewest == i64::MAX { 0 } else { fewest }
-}
-
-/// The eligible domains of each spread constraint: those of nodes that have the topology keys of
-/// all required constraints, and that the constraint's node policies do not exclude.
-fn domains(
-    snapshot: &ClusterSnapshot,
-    needs: &PodRequirements,
-    state: &ClassState,
-    memory: &mut FilterCache,
-) -> Arc<Vec<Vec<Domain>>> {
-    if let Some((at, domains)) = &memory.domains
-        && *at == snapshot.nodes_changed()
-    {
-        return Arc::clone(domains);
-    }
-    let topology = snapshot.topology();
-    let terms: Vec<_> = state.spread.iter().map(|id| topology.term(*id)).collect();
-    let mut found: Vec<Vec<Domain>> = vec![Vec::new(); terms.len()];
-    for (slot, node) in snapshot.nodes().iter().enumerate().filter(|(_, node)| node.exists) {
-        let domain =
-            |index: usize| terms[index].map_or(NO_DOMAIN, |term| topology.domain(term, slot));
-        let required = (0..terms.len()).filter(|index| needs.spread[*index].required);
-        if required.into_iter().any(|index| domain(index) == NO_DOMAIN) {
-            continue;
-        }
-        let fits = matches_affinity(needs, node);
-        let tolerates = untolerated(&needs.tolerations, &node.taints).is_none();
-        for (index, rule) in needs.spread.iter().enumerate() {
-            let counts = (fits || !rule.honor_affinity) && (tolerates || !rule.honor_taints);
-            if counts && domain(index) != NO_DOMAIN {
-                found[index].push(domain(index));
-            }
-        }
-    }
-    for domains in &mut found {
-        domains.sort_unstable();
-        domains.dedup();
-    }
-    let domains = Arc::new(found);
-    memory.domains = Some((snapshot.nodes_changed(), Arc::clone(&domains)));
-    domains
 }

@@ -1,8 +1,6 @@
 //! Filter result cache: records which nodes rejected a class of pods (pods with identical
 //! requirements). An entry is valid until its node changes.
 
-use std::sync::Arc;
-
 use super::topology::Domain;
 use crate::reason::Reason;
 
@@ -19,16 +17,34 @@ pub(crate) struct FilterCache {
     /// packed into one word because a search reads most entries.
     refused: Vec<u64>,
     reasons: Vec<Reason>,
-    /// The eligible domains of each spread constraint, and the `nodes_changed` value that they are
-    /// valid for.
-    pub domains: Option<(u64, Arc<Vec<Vec<Domain>>>)>,
+    /// The scope of each spread constraint, and the `nodes_changed` value that they are valid for.
+    pub scopes: Option<(u64, Vec<SpreadScope>)>,
     /// Whether the class is in the topology's list of cached classes.
     pub kept: bool,
 }
 
+/// The part of the cluster that a spread constraint covers.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SpreadScope {
+    /// The eligible domains, sorted.
+    pub domains: Vec<Domain>,
+    /// The nodes in those domains whose pods do not count.
+    pub excluded: Vec<ExcludedNode>,
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct ExcludedNode {
+    pub slot: usize,
+    pub domain: Domain,
+    /// Non-terminating pods that match the constraint.
+    pub pods: i64,
+    /// The node's change number when `pods` was counted; 0 before that.
+    pub counted_at: u64,
+}
+
 impl FilterCache {
     pub fn is_empty(&self) -> bool {
-        self.refused.is_empty() && self.domains.is_none()
+        self.refused.is_empty() && self.scopes.is_none()
     }
 
     /// Clears the cache if its reason table is full. Call it before each decision.

@@ -16,14 +16,14 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_objects::pod;
 
 pub(crate) use self::budgets::Budgets;
-pub(crate) use self::filter_cache::FilterCache;
+pub(crate) use self::filter_cache::{ExcludedNode, FilterCache, SpreadScope};
 pub use self::node::NodeInfo;
 pub(crate) use self::node::{Nominated, matches_selector, matches_term};
 use self::pods::since;
 pub(crate) use self::pods::{AssignedPod, PodId};
 pub use self::pods::{Class, PodKey};
 use self::topology::ClusterView;
-pub(crate) use self::topology::{ClassState, Counts, Domain, NO_DOMAIN, Term, Topology};
+pub(crate) use self::topology::{ClassState, Counts, Domain, NO_DOMAIN, Term, TermId, Topology};
 pub(crate) use self::volumes::{ClaimBinding, VolumeIndex, VolumeRule, assign};
 use crate::reason::{Filter, FilterSet};
 use crate::requirements::PodRequirements;

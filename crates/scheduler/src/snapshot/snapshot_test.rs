@@ -8,6 +8,8 @@ use crate::decide::{Policy, decide};
 use crate::fixtures::{as_node, as_pod, node, pod};
 
 const HOST: &str = "kubernetes.io/hostname";
+/// The nodes that have the label `pool`; at first, one in each zone.
+const POOL: [&str; 3] = ["n0", "n2", "n4"];
 
 /// A test pod's scheduling constraint, in addition to its resource requests.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -20,6 +22,8 @@ enum Ask {
     With(usize),
     /// Topology spread, by zone (true) or by host (false).
     Spread(bool),
+    /// Topology spread by zone, with a node selector for [`POOL`].
+    SpreadInPool,
     Zone(usize),
 }
 
@@ -30,6 +34,7 @@ fn ask() -> impl Strategy<Value = Ask> {
         (0..3_usize, any::<bool>()).prop_map(|(app, zone)| Ask::Apart(app, zone)),
         (0..3_usize).prop_map(Ask::With),
         any::<bool>().prop_map(Ask::Spread),
+        Just(Ask::SpreadInPool),
         (0..3_usize).prop_map(Ask::Zone),
     ]
 }
@@ -83,6 +88,10 @@ fn make_pod(number: usize, app: usize, cpu: i64, ask: Ask) -> Value {
             constraint["whenUnsatisfiable"] = json!("DoNotSchedule");
             p["spec"]["topologySpreadConstraints"] = json!([constraint]);
         }
+        Ask::SpreadInPool => {
+            p = make_pod(number, app, cpu, Ask::Spread(true));
+            p["spec"]["nodeSelector"] = json!({"pool": "a"});
+        }
         Ask::Zone(zone) => p["spec"]["nodeSelector"] = json!({"zone": format!("z{zone}")}),
     }
     p
@@ -106,16 +115,28 @@ impl Model {
     }
 
     /// Counts an app's pods per domain.
-    fn count(&self, app: usize, zone: bool, staying: bool) -> BTreeMap<String, i64> {
+    fn count(&self, app: usize, zone: bool) -> BTreeMap<String, i64> {
         let mut counts = BTreeMap::new();
-        for (_, other, _, node, leaving) in &self.pods {
-            if let Some(domain) = self.domain(node, zone).filter(|_| *other == app)
-                && !(staying && *leaving)
-            {
+        for (_, other, _, node, _) in &self.pods {
+            if let Some(domain) = self.domain(node, zone).filter(|_| *other == app) {
                 *counts.entry(domain).or_default() += 1;
             }
         }
         counts
+    }
+
+    /// Whether one more pod on `node` keeps the app's skew over the included nodes within 1.
+    fn spreads(&self, app: usize, zone: bool, node: &str, included: fn(&str) -> bool) -> bool {
+        let domain = |name: &str| self.domain(name, zone).filter(|_| included(name));
+        let mut counts: BTreeMap<String, i64> =
+            self.nodes.keys().filter_map(|name| Some((domain(name)?, 0))).collect();
+        for (_, other, _, on, leaving) in &self.pods {
+            if let Some(there) = domain(on).filter(|_| *other == app && !*leaving) {
+                *counts.entry(there).or_default() += 1;
+            }
+        }
+        let fewest = counts.values().copied().min();
+        domain(node).is_some_and(|here| counts.get(&here).copied() == fewest)
     }
 
     fn allows(&self, app: usize, ask: Ask, node: &str) -> Result<(), String> {
@@ -127,7 +148,7 @@ impl Model {
             }
         }
         let here = |app, zone| {
-            let counts = self.count(app, zone, false);
+            let counts = self.count(app, zone);
             at(zone).and_then(|domain| counts.get(&domain).copied()).unwrap_or_default()
         };
         let ok = match ask {
@@ -137,18 +158,12 @@ impl Model {
             }
             Ask::Apart(other, zone) => here(other, zone) == 0,
             Ask::With(other) => {
-                let first = other == app && self.count(other, true, false).is_empty();
+                let first = other == app && self.count(other, true).is_empty();
                 at(true).is_some() && (first || here(other, true) > 0)
             }
             Ask::Zone(zone) => at(true) == Some(format!("z{zone}")),
-            Ask::Spread(zone) => {
-                let counts = self.count(app, zone, true);
-                let domains: BTreeSet<String> =
-                    self.nodes.keys().filter_map(|node| self.domain(node, zone)).collect();
-                let of = |domain: &String| counts.get(domain).copied().unwrap_or_default();
-                let fewest = domains.iter().map(of).min().unwrap_or_default();
-                at(zone).is_some_and(|domain| of(&domain) + 1 - fewest <= 1)
-            }
+            Ask::Spread(zone) => self.spreads(app, zone, node, |_| true),
+            Ask::SpreadInPool => self.spreads(app, true, node, |name| POOL.contains(&name)),
         };
         if ok { Ok(()) } else { Err(format!("{ask:?} is not satisfied on {node}")) }
     }
@@ -161,6 +176,9 @@ fn make_node(number: usize, zone: usize) -> (Node, String, String) {
     let zone = if zone == 3 { String::new() } else { format!("z{zone}") };
     if !zone.is_empty() {
         value["metadata"]["labels"]["zone"] = json!(zone);
+    }
+    if POOL.contains(&name.as_str()) {
+        value["metadata"]["labels"]["pool"] = json!("a");
     }
     (as_node(&value), name, zone)
 }
@@ -279,6 +297,22 @@ proptest! {
         model.pods.iter().for_each(|(value, ..)| { scratch.set_pod(&as_pod(value)); });
         drop(classes);
         prop_assert_eq!(told(&snapshot), told(&scratch));
+    }
+}
+
+#[test]
+fn spread_ignores_excluded_nodes() {
+    let mut snapshot = ClusterSnapshot::new();
+    // Zone 0 has n0 and, outside the pool, n3. Zone 2 has n2.
+    for number in [0, 2, 3] {
+        snapshot.set_node(&make_node(number, number % 3).0);
+    }
+    let waiting = as_pod(&make_pod(0, 0, 1, Ask::SpreadInPool));
+    for (number, on) in [(1, "n2"), (2, "n3"), (3, "n3")] {
+        let mut placed = make_pod(number, 0, 1, Ask::Nothing);
+        placed["spec"]["nodeName"] = json!(on);
+        snapshot.set_pod(&as_pod(&placed));
+        assert_eq!(decide(&mut snapshot, &Policy::default(), &waiting).node(), Some("n0"));
     }
 }
 
