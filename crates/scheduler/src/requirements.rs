@@ -49,6 +49,8 @@ pub struct PodTerm {
     pub selector: Selector,
     /// The node label whose values define the topology domains.
     pub topology_key: String,
+    /// Further terms that a pod must match. Their topology keys are ignored.
+    pub also: Vec<Arc<PodTerm>>,
 }
 
 impl PodTerm {
@@ -65,6 +67,17 @@ impl PodTerm {
                 selector.is_everything() || selector.matches_labels(namespace_labels)
             });
         here && self.selector.matches(labels)
+            && self.also.iter().all(|term| term.matches(namespace, namespace_labels, labels))
+    }
+
+    /// For each topology key of `terms`, a term that selects the pods that match all of them.
+    pub(crate) fn intersect(terms: &[Arc<Self>]) -> Vec<Arc<Self>> {
+        let Some((first, rest)) = terms.split_first() else { return Vec::new() };
+        let keys: BTreeSet<&String> = terms.iter().map(|term| &term.topology_key).collect();
+        let with_key = |key: &String| {
+            Arc::new(Self { topology_key: key.clone(), also: rest.to_vec(), ..Self::clone(first) })
+        };
+        keys.into_iter().map(with_key).collect()
     }
 }
 
@@ -246,6 +259,7 @@ impl PodRequirements {
             namespace_selector: term.namespace_selector.as_ref().map(selector),
             selector: self.selector(term.label_selector.as_ref(), keys, others),
             topology_key: term.topology_key.clone(),
+            also: Vec::new(),
         }
     }
 
@@ -256,6 +270,7 @@ impl PodRequirements {
             namespace_selector: None,
             selector: self.selector(constraint.label_selector.as_ref(), keys, &[]),
             topology_key: constraint.topology_key.clone(),
+            also: Vec::new(),
         };
         let min_domains = constraint.min_domains.and_then(|count| usize::try_from(count).ok());
         Spread {

@@ -39,9 +39,9 @@ impl<'a> PodRules<'a> {
         let topology = snapshot.topology();
         let state = topology.class(class);
         let find = |ids: &[u32]| ids.iter().filter_map(|id| topology.term(*id)).collect::<Vec<_>>();
-        let affinity = find(&state.affinity);
+        let affinity = find(&state.joint_affinity);
         let first = affinity.iter().all(|term| term.matching.is_empty())
-            && state.affinity.iter().all(|id| state.is_matched(*id));
+            && state.joint_affinity.iter().all(|id| state.is_matched(*id));
         let mut repelling = find(&state.matched);
         repelling.retain(|term| !term.repelled.is_empty());
         let scopes = spread::scopes(snapshot, state, memory);

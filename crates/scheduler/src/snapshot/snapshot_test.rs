@@ -20,6 +20,8 @@ enum Ask {
     Apart(usize, bool),
     /// Affinity to an app, by zone.
     With(usize),
+    /// Two affinity terms: to one app by zone, and to another or the same by host.
+    WithBoth(usize, usize),
     /// Topology spread, by zone (true) or by host (false).
     Spread(bool),
     /// Topology spread by zone, with a node selector for [`POOL`].
@@ -33,6 +35,7 @@ fn ask() -> impl Strategy<Value = Ask> {
         Just(Ask::Port),
         (0..3_usize, any::<bool>()).prop_map(|(app, zone)| Ask::Apart(app, zone)),
         (0..3_usize).prop_map(Ask::With),
+        (0..3_usize, 0..3_usize).prop_map(|(one, other)| Ask::WithBoth(one, other)),
         any::<bool>().prop_map(Ask::Spread),
         Just(Ask::SpreadInPool),
         (0..3_usize).prop_map(Ask::Zone),
@@ -81,6 +84,10 @@ fn make_pod(number: usize, app: usize, cpu: i64, ask: Ask) -> Value {
         }
         Ask::With(other) => {
             p["spec"]["affinity"]["podAffinity"][required] = json!([term(other, true)]);
+        }
+        Ask::WithBoth(one, other) => {
+            let terms = json!([term(one, true), term(other, false)]);
+            p["spec"]["affinity"]["podAffinity"][required] = terms;
         }
         Ask::Spread(zone) => {
             let mut constraint = term(app, zone);
@@ -160,6 +167,11 @@ impl Model {
             Ask::With(other) => {
                 let first = other == app && self.count(other, true).is_empty();
                 at(true).is_some() && (first || here(other, true) > 0)
+            }
+            Ask::WithBoth(one, other) => {
+                // No pod belongs to two apps, and a pod on the same host is in the same zone.
+                let first = other == app && self.count(other, false).is_empty();
+                one == other && at(true).is_some() && (first || here(other, false) > 0)
             }
             Ask::Zone(zone) => at(true) == Some(format!("z{zone}")),
             Ask::Spread(zone) => self.spreads(app, zone, node, |_| true),
@@ -313,6 +325,26 @@ fn spread_ignores_excluded_nodes() {
         placed["spec"]["nodeName"] = json!(on);
         snapshot.set_pod(&as_pod(&placed));
         assert_eq!(decide(&mut snapshot, &Policy::default(), &waiting).node(), Some("n0"));
+    }
+}
+
+#[test]
+fn one_pod_must_match_all_affinity_terms() {
+    let mut snapshot = ClusterSnapshot::new();
+    snapshot.set_node(&make_node(0, 0).0);
+    let mut waiting = make_pod(0, 2, 1, Ask::WithBoth(0, 0));
+    let affinity = &mut waiting["spec"]["affinity"]["podAffinity"];
+    affinity["requiredDuringSchedulingIgnoredDuringExecution"][1]["labelSelector"] =
+        json!({"matchLabels": {"tier": "db"}});
+    let waiting = as_pod(&waiting);
+    for (number, app, tier, expected) in
+        [(1, 0, "web", None), (2, 1, "db", None), (3, 0, "db", Some("n0"))]
+    {
+        let mut placed = make_pod(number, app, 1, Ask::Nothing);
+        placed["metadata"]["labels"]["tier"] = json!(tier);
+        placed["spec"]["nodeName"] = json!("n0");
+        snapshot.set_pod(&as_pod(&placed));
+        assert_eq!(decide(&mut snapshot, &Policy::default(), &waiting).node(), expected);
     }
 }
 

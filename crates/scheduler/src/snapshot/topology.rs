@@ -139,7 +139,10 @@ pub(crate) struct Term {
 #[derive(Clone, Debug)]
 pub(crate) struct ClassState {
     pub needs: Arc<PodRequirements>,
+    /// The required affinity terms one by one, as they attract other pods.
     pub affinity: Vec<TermId>,
+    /// Their intersection, which the pod's own node must satisfy.
+    pub joint_affinity: Vec<TermId>,
     pub anti_affinity: Vec<TermId>,
     pub preferred: Vec<(i64, TermId)>,
     pub spread: Vec<TermId>,
@@ -156,7 +159,7 @@ impl ClassState {
     fn terms(&self) -> impl Iterator<Item = TermId> + '_ {
         let preferred = self.preferred.iter().map(|(_, term)| *term);
         let required = self.affinity.iter().chain(&self.anti_affinity).chain(&self.spread).copied();
-        required.chain(preferred)
+        required.chain(self.joint_affinity.iter().copied()).chain(preferred)
     }
 }
 
@@ -253,6 +256,7 @@ impl Topology {
         self.classes[id as usize] = Some(ClassState {
             needs: Arc::clone(&needs),
             affinity: Vec::new(),
+            joint_affinity: Vec::new(),
             anti_affinity: Vec::new(),
             preferred: Vec::new(),
             spread: Vec::new(),
@@ -262,12 +266,14 @@ impl Topology {
         self.by_needs.insert(Arc::clone(&needs), id);
         let mut number = |term: &Arc<PodTerm>| self.number(term, present);
         let affinity = needs.affinity.iter().map(&mut number).collect();
+        let joint_affinity = PodTerm::intersect(&needs.affinity).iter().map(&mut number).collect();
         let anti_affinity = needs.anti_affinity.iter().map(&mut number).collect();
         let preferred =
             needs.preferred_pods.iter().map(|(weight, term)| (*weight, number(term))).collect();
         let spread = needs.spread.iter().map(|spread| number(&spread.term)).collect();
         if let Some(state) = &mut self.classes[id as usize] {
             state.affinity = affinity;
+            state.joint_affinity = joint_affinity;
             state.anti_affinity = anti_affinity;
             state.preferred = preferred;
             state.spread = spread;
