@@ -7,7 +7,6 @@ use quorate_proto::v1::apply_response::Change;
 use quorate_registry::{Object, PatchKind, RegistryError, Subresource, WriteEffect};
 use serde_json::Value;
 
-use crate::served_kind::MAX_PATCH_ATTEMPTS;
 use crate::writes::Writer;
 
 /// The applied object in the client's API version, and whether it was created, changed or
@@ -24,7 +23,7 @@ impl Apply<'_> {
     /// Applies the manifest. A retry of a request that already succeeded returns the first result.
     pub async fn run(&self) -> Result<Applied, RegistryError> {
         let writer = self.writer;
-        let (mut object, change) = self.merge().await?;
+        let (mut object, change) = writer.retry_conflicts(|live| self.merge(live)).await?;
         let Some(id) = &writer.options().request_id else { return Ok((object, change)) };
         // An apply that changes nothing makes no write, so the request ID has not been looked up
         // yet.
@@ -42,32 +41,10 @@ impl Apply<'_> {
         Ok((object, change))
     }
 
-    /// Reads, merges and writes the object, retrying if a concurrent write conflicts.
-    async fn merge(&self) -> Result<Applied, RegistryError> {
-        let mut live = self.writer.load().await?;
-        let mut left = MAX_PATCH_ATTEMPTS;
-        loop {
-            left -= 1;
-            let result = match &live {
-                Some(live) => Box::pin(self.update(live)).await,
-                None => Box::pin(self.create()).await,
-            };
-            let error = match result {
-                Err(
-                    error @ (RegistryError::Conflict { .. }
-                    | RegistryError::AlreadyExists { .. }
-                    | RegistryError::NotFound { .. }),
-                ) if left > 0 => error,
-                done => return done,
-            };
-            let newer = self.writer.load().await?;
-            let revision = |object: &Option<Arc<Object>>| object.as_ref().map(|o| o.revision);
-            if revision(&newer) == revision(&live) {
-                // The object is unchanged, so the error has another cause, such as a missing
-                // namespace.
-                return Err(error);
-            }
-            live = newer;
+    async fn merge(&self, live: Option<Arc<Object>>) -> Result<Applied, RegistryError> {
+        match &live {
+            Some(live) => Box::pin(self.update(live)).await,
+            None => Box::pin(self.create()).await,
         }
     }
 

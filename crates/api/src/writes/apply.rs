@@ -1,13 +1,12 @@
 //! Server-side apply in the API version of a request.
 
+use std::sync::Arc;
+
 use quorate_objects::custom;
-use quorate_registry::{
-    Applied, ApplyOptions, Object, ObjectKey, RegistryError, Subresource, WriteOptions,
-};
+use quorate_registry::{Applied, ApplyOptions, Object, ObjectKey, Subresource, WriteOptions};
 use serde_json::Value;
 
 use super::{Result, Writer};
-use crate::served_kind::MAX_PATCH_ATTEMPTS;
 
 impl Writer<'_> {
     /// Applies a configuration, creating the object if it does not exist.
@@ -44,36 +43,17 @@ impl Writer<'_> {
             let created = self.options.has_created();
             return Ok(Applied { object: self.served(first).await?, created });
         }
-        let mut live = self.load().await?;
-        let mut left = MAX_PATCH_ATTEMPTS;
-        loop {
-            left -= 1;
-            let result = Box::pin(self.apply_once(live.as_deref(), applied, part, options)).await;
-            let error = match result {
-                Err(
-                    error @ (RegistryError::Conflict { .. }
-                    | RegistryError::AlreadyExists { .. }
-                    | RegistryError::NotFound { .. }),
-                ) if left > 0 => error,
-                done => return done,
-            };
-            let newer = self.load().await?;
-            if newer.as_ref().map(|it| it.revision) == live.as_ref().map(|it| it.revision) {
-                // There was no other writer, so the error has another cause.
-                return Err(error);
-            }
-            live = newer;
-        }
+        self.retry_conflicts(|live| self.apply_once(live, applied, part, options)).await
     }
 
     async fn apply_once(
         &self,
-        live: Option<&Object>,
+        live: Option<Arc<Object>>,
         applied: &Value,
         part: Subresource,
         options: &ApplyOptions,
     ) -> Result<Applied> {
-        let (key, version) = (self.key(), self.kind.requested());
+        let (key, version, live) = (self.key(), self.kind.requested(), live.as_deref());
         let value =
             self.registry.merge_applied(&key, version, live, applied, part, options).await?;
         // The merge has recorded the owners.

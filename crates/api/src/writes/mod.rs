@@ -19,7 +19,7 @@ use quorate_serve::auth::{Auth, User};
 use serde_json::Value;
 
 pub(crate) use self::grant::Grant;
-use crate::served_kind::ServedKind;
+use crate::served_kind::{MAX_PATCH_ATTEMPTS, ServedKind};
 
 type Result<T> = std::result::Result<T, RegistryError>;
 
@@ -68,6 +68,38 @@ impl<'a> Writer<'a> {
         match self.kind.load(self.registry, &self.key()).await {
             Err(error) if error.is_not_found() => Ok(None),
             found => found.map(Some),
+        }
+    }
+
+    /// Runs `attempt` on the current object, or on `None` if there is none. Repeats it if it fails
+    /// because another writer has changed, created or deleted the object.
+    pub async fn retry_conflicts<T, F>(
+        &self,
+        attempt: impl Fn(Option<Arc<Object>>) -> F,
+    ) -> Result<T>
+    where
+        F: Future<Output = Result<T>>,
+    {
+        let mut live = self.load().await?;
+        let mut left = MAX_PATCH_ATTEMPTS;
+        loop {
+            left -= 1;
+            let result = Box::pin(attempt(live.clone())).await;
+            let error = match result {
+                Err(
+                    error @ (RegistryError::Conflict { .. }
+                    | RegistryError::AlreadyExists { .. }
+                    | RegistryError::NotFound { .. }),
+                ) if left > 0 => error,
+                done => return done,
+            };
+            let newer = self.load().await?;
+            if newer.as_ref().map(|it| it.revision) == live.as_ref().map(|it| it.revision) {
+                // The object is unchanged, so the error has another cause, such as a missing
+                // namespace.
+                return Err(error);
+            }
+            live = newer;
         }
     }
 

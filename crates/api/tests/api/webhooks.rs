@@ -246,3 +246,16 @@ async fn policies_evaluate_objects_in_matched_version() {
         assert_eq!(f.create("v1", "large", 3).await.0, in_stable, "{match_policy}");
     }
 }
+
+#[tokio::test]
+async fn concurrent_converted_applies_all_succeed() {
+    let f = &Fixture::start("raced.example.com").await;
+    let applies = (0..4).map(|manager| async move {
+        let path = f.path("v1beta1", &format!("/a?fieldManager=m{manager}"));
+        let body = json!({"spec": {"size": 30}});
+        f.http.patch(&path, "application/apply-patch+yaml", &body).await.0.as_u16()
+    });
+    let mut codes = futures::future::join_all(applies).await;
+    codes.sort_unstable();
+    assert_eq!(codes, [200, 200, 200, 201]);
+}
