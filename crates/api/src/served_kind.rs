@@ -209,23 +209,6 @@ impl ServedKind {
         }
         Ok(value)
     }
-
-    /// Rejects non-metadata field selectors in a webhook-converted version: selectors match stored
-    /// objects, whose fields the webhook may move or change.
-    pub fn check_field_selector(&self, selector: &str) -> Result<()> {
-        if self.custom_version().is_none() || !custom::converts_by_webhook(self.stored) {
-            return Ok(());
-        }
-        if selector.split(',').all(|term| term.is_empty() || term.starts_with("metadata.")) {
-            return Ok(());
-        }
-        Err(RegistryError::BadRequest(format!(
-            "field selectors on {} are limited to metadata.name and metadata.namespace in this \
-             version, because the CRD has a conversion webhook; use {}",
-            self.stored.resource(),
-            self.stored.api_version()
-        )))
-    }
 }
 
 impl From<Version> for ServedKind {

@@ -25,7 +25,7 @@ async fn recounts_only_when_usage_may_drop() {
     cluster.settle().await;
     let wanted = |kind: EventKind, object: &Arc<Object>| {
         let (object, revision) = (Some(Arc::clone(object)), object.revision);
-        let keys = quotas.keys_for_event(&ObjectEvent { kind, object, revision });
+        let keys = quotas.keys_for_event(&ObjectEvent { kind, object, previous: None, revision });
         keys.into_iter().map(|key| key.name).collect::<Vec<_>>()
     };
     let pod = || cluster.registry.cache().get(&kinds::POD, "default", "a").unwrap();

@@ -322,6 +322,15 @@ impl FieldSelector {
         self.requirements.iter().map(|(path, _, _)| path.as_str())
     }
 
+    /// Removes the requirements whose path `moves` accepts, and returns them as a selector.
+    #[must_use]
+    pub fn split_off(&mut self, moves: impl Fn(&str) -> bool) -> Self {
+        let all = std::mem::take(&mut self.requirements).into_iter();
+        let (moved, kept): (Vec<_>, Vec<_>) = all.partition(|(path, _, _)| moves(path.as_str()));
+        self.requirements = kept;
+        Self { requirements: moved }
+    }
+
     /// The value that this field must have, when it must have one.
     #[must_use]
     pub fn required(&self, path: &str) -> Option<&str> {

@@ -410,7 +410,10 @@ impl Registry {
     }
 }
 
-fn check_fields(kind: Option<&Kind>, fields: &FieldSelector) -> Result<(), RegistryError> {
+pub(crate) fn check_fields(
+    kind: Option<&Kind>,
+    fields: &FieldSelector,
+) -> Result<(), RegistryError> {
     for path in fields.paths() {
         let known = matches!(path, "metadata.name" | "metadata.namespace")
             || kind.is_none_or(|kind| kind.selectable.contains(&path));

@@ -4,7 +4,9 @@ use bytes::Bytes;
 use prost_types::Struct;
 use quorate_objects::{FieldSelector, FieldValidation, Selector};
 use quorate_proto::v1;
-use quorate_registry::{Consistency, Object, PatchKind, Propagation, RegistryError, Subresource};
+use quorate_registry::{
+    Consistency, ConvertedSelector, Object, PatchKind, Propagation, RegistryError, Subresource,
+};
 use quorate_serve::error::{bad_request, registry_status};
 use quorate_serve::messages::{json, object};
 use serde_json::Value;
@@ -99,12 +101,17 @@ pub(crate) fn labels(text: &str) -> Result<Selector, Status> {
     Selector::parse(text).map_err(|e| registry_status(RegistryError::from(e)))
 }
 
-/// Parses a field selector and translates it to the storage version.
-pub(super) fn fields(kind: ServedKind, text: &str) -> Result<FieldSelector, Status> {
-    kind.check_field_selector(text).map_err(registry_status)?;
+/// Parses a field selector and splits it into the parts for stored and for converted objects.
+pub(super) fn fields(
+    kind: ServedKind,
+    text: &str,
+) -> Result<(FieldSelector, ConvertedSelector), Status> {
     let stored = kind.version.map(|version| version.field_selector(text));
-    FieldSelector::parse(stored.as_deref().unwrap_or(text))
-        .map_err(|e| registry_status(RegistryError::from(e)))
+    let mut fields = FieldSelector::parse(stored.as_deref().unwrap_or(text))
+        .map_err(|e| registry_status(RegistryError::from(e)))?;
+    let converted =
+        ConvertedSelector::take(kind.requested(), &mut fields).map_err(registry_status)?;
+    Ok((fields, converted))
 }
 
 pub(super) fn subresource(name: &str) -> Result<Subresource, Status> {

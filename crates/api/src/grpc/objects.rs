@@ -62,9 +62,10 @@ impl Objects for ObjectsService {
         let (metadata, _, r) = request.into_parts();
         let kind = self.kind(&metadata, r.kind.as_ref(), r.stale).await?;
         self.require(caller.as_deref(), kind, ["list", &r.namespace, "", ""])?;
+        let (fields, converted) = fields(kind, &r.field_selector)?;
         let options = ListOptions {
             labels: labels(&r.label_selector)?,
-            fields: fields(kind, &r.field_selector)?,
+            fields,
             limit: r.limit as usize,
             continue_token: some(r.continue_token),
             ..ListOptions::default()
@@ -73,7 +74,8 @@ impl Objects for ObjectsService {
             let registry = &self.registry;
             let list =
                 registry.list(kind.stored, Some(&r.namespace), &options, consistency(r.stale));
-            let mut list = list.await.map_err(registry_status)?;
+            let list = list.await.map_err(registry_status)?;
+            let mut list = converted.filter_list(registry, list).await.map_err(registry_status)?;
             let items = registry.convert_all(list.items, kind.requested());
             list.items = items.await.map_err(registry_status)?;
             objects_list::response(list, Encoder { kind, structured: r.structured }).await
@@ -91,15 +93,17 @@ impl Objects for ObjectsService {
         let (metadata, _, r) = request.into_parts();
         let kind = self.kind(&metadata, r.kind.as_ref(), false).await?;
         self.require(caller.as_deref(), kind, ["watch", &r.namespace, "", ""])?;
+        let (fields, converted) = fields(kind, &r.field_selector)?;
         let options = WatchOptions {
             kind: Some(kind.stored),
             namespace: some(r.namespace),
             labels: labels(&r.label_selector)?,
-            fields: fields(kind, &r.field_selector)?,
+            fields,
             from_revision: r.revision,
         };
         let events = objects_watch::Events {
             watcher: self.registry.watch_with(options).map_err(registry_status)?,
+            converted,
             registry: self.registry.clone(),
             encoder: Encoder { kind, structured: r.structured },
             cancel: self.cancel.clone(),

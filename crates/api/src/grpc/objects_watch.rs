@@ -3,7 +3,7 @@
 use futures::stream::BoxStream;
 use quorate_proto::v1;
 use quorate_proto::v1::watch_event::Type;
-use quorate_registry::{EventKind, ObjectWatcher, Registry, RegistryError};
+use quorate_registry::{ConvertedSelector, EventKind, ObjectWatcher, Registry, RegistryError};
 use quorate_serve::error::{registry_status, unavailable};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -13,6 +13,7 @@ use super::convert::Encoder;
 /// The state of one watch.
 pub(super) struct Events {
     pub watcher: ObjectWatcher,
+    pub converted: ConvertedSelector,
     pub registry: Registry,
     pub encoder: Encoder,
     /// Cancelled when the master shuts down.
@@ -31,9 +32,14 @@ impl Events {
     }
 
     async fn next(&mut self) -> Result<v1::WatchEvent, Status> {
-        let Self { watcher, registry, encoder, cancel } = self;
+        let Self { watcher, converted, registry, encoder, cancel } = self;
         let next = async {
-            let event = watcher.next().await?;
+            let event = loop {
+                let event = watcher.next().await?;
+                if let Some(event) = converted.filter_event(registry, event).await? {
+                    break event;
+                }
+            };
             let kind = match event.kind {
                 EventKind::Added => Type::Added,
                 EventKind::Modified => Type::Modified,

@@ -51,6 +51,9 @@ impl Fixture {
         let http = Http::new(&master);
         let server = ExtensionServer::start(None, webhook).await;
         let mut crd = definition(group);
+        for version in crd["spec"]["versions"].as_array_mut().unwrap() {
+            version["selectableFields"] = json!([{"jsonPath": ".spec.size"}]);
+        }
         crd["spec"]["conversion"] = json!({"strategy": "Webhook", "webhook": {
             "conversionReviewVersions": ["v1"], "clientConfig": server.client_config("/convert"),
         }});
@@ -192,6 +195,42 @@ async fn apply_works_in_every_converted_version() {
     assert_eq!((code, &status["details"]["causes"][0]["field"]), (409, &json!(".spec.lid")));
     let (code, resized) = apply("v1beta1", "one", json!({"size": 2})).await;
     assert_eq!((code, &resized["spec"]), (200, &json!({"size": 2, "cover": "open"})), "{resized}");
+}
+
+#[tokio::test]
+async fn field_selectors_match_converted_objects() {
+    let f = Fixture::start("selected.example.com").await;
+    for (name, size) in [("a", 3), ("b", 4)] {
+        assert_eq!(f.create("v1", name, size).await.0, 201);
+    }
+    let selected =
+        |version: &str, size: i64| f.path(version, &format!("?fieldSelector=spec.size%3D{size}"));
+    let names = |list: Value| -> Vec<Value> {
+        let items = list["items"].as_array().unwrap().iter();
+        items.map(|item| item["metadata"]["name"].clone()).collect()
+    };
+    assert_eq!(names(f.http.get(&selected("v1", 4)).await.1), ["b"]);
+    assert_eq!(names(f.http.get(&selected("v1beta1", 40)).await.1), ["b"]);
+    assert!(names(f.http.get(&selected("v1beta1", 4)).await.1).is_empty());
+    let unselectable = f.path("v1beta1", "?fieldSelector=spec.lid%3Dopen");
+    assert_eq!(f.http.get(&unselectable).await.0, StatusCode::BAD_REQUEST);
+
+    let mut watch = f.http.watch(&format!("{}&watch=true", selected("v1beta1", 40))).await;
+    assert_eq!(watch.event().await, ("ADDED".to_owned(), "b".to_owned()));
+    for (name, spec, event) in [
+        ("a", json!({"size": 4}), "ADDED"),
+        ("a", json!({"lid": "shut"}), "MODIFIED"),
+        ("b", json!({"size": 5}), "DELETED"),
+    ] {
+        let (path, change) = (f.path("v1", &format!("/{name}")), json!({"spec": spec}));
+        f.http.patch(&path, "application/merge-patch+json", &change).await;
+        assert_eq!(watch.event().await, (event.to_owned(), name.to_owned()));
+    }
+    assert_eq!(f.create("v1", "c", 6).await.0, 201);
+    let (_, deleted) = f.http.call(Method::DELETE, &selected("v1beta1", 40), &json!({})).await;
+    assert_eq!(names(deleted), ["a"]);
+    assert_eq!(watch.event().await, ("DELETED".to_owned(), "a".to_owned()));
+    assert_eq!(names(f.http.get(&f.path("v1", "")).await.1), ["b", "c"]);
 }
 
 #[tokio::test]

@@ -37,6 +37,8 @@ pub struct ObjectEvent {
     pub kind: EventKind,
     /// `None` only for bookmarks.
     pub object: Option<Arc<Object>>,
+    /// The object before the change, for [`EventKind::Modified`].
+    pub previous: Option<Arc<Object>>,
     /// The revision of the change, from which a watch can resume.
     pub revision: u64,
 }
@@ -123,6 +125,7 @@ impl ObjectWatcher {
             self.pending.push_back(ObjectEvent {
                 kind: EventKind::Added,
                 object: Some(object),
+                previous: None,
                 revision,
             });
         }
@@ -264,10 +267,11 @@ impl ObjectWatcher {
             (Some(_), Some(new)) => (EventKind::Modified, Arc::clone(new)),
             (Some(old), None) => (EventKind::Deleted, Arc::new(old.at_revision(change.revision))),
         };
-        Some(ObjectEvent { kind, object: Some(object), revision: change.revision })
+        let previous = new.and(old).cloned();
+        Some(ObjectEvent { kind, object: Some(object), previous, revision: change.revision })
     }
 }
 
 fn bookmark(revision: u64) -> ObjectEvent {
-    ObjectEvent { kind: EventKind::Bookmark, object: None, revision }
+    ObjectEvent { kind: EventKind::Bookmark, object: None, previous: None, revision }
 }

@@ -77,6 +77,7 @@ fn renders_watch_events_and_bookmarks() {
     let event = ObjectEvent {
         kind: EventKind::Modified,
         object: Some(std::sync::Arc::new(object("a"))),
+        previous: None,
         revision: 7,
     };
     let line = renderer(ResponseFormat::Object).event(&event, true).unwrap();

@@ -59,11 +59,6 @@ impl Call {
         Err(StatusError::invalid(&self.kind.resource(), &self.request.name, error))
     }
 
-    pub(in crate::rest) fn check_field_selector(&self) -> Result<()> {
-        let selector = self.query.get("fieldSelector").unwrap_or_default();
-        Ok(self.served_kind().check_field_selector(selector)?)
-    }
-
     /// Adds a warning if the requested CRD version is deprecated.
     pub(in crate::rest) fn warn_if_deprecated(&self) {
         if let Some(text) = custom::deprecation_warning(self.requested_kind()) {

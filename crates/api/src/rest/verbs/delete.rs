@@ -7,7 +7,7 @@ use axum::response::Response;
 use futures::StreamExt as _;
 use quorate_objects::{FieldError, kinds};
 use quorate_registry::{
-    Consistency, DeleteOptions, ListOptions, Object, Propagation, WriteOptions,
+    Consistency, ConvertedSelector, DeleteOptions, ListOptions, Object, Propagation, WriteOptions,
 };
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::{Value, json};
@@ -39,13 +39,14 @@ impl Call {
         if self.request_id.get().is_some() {
             self.warnings.add("Idempotency-Key has no effect on deletecollection");
         }
-        self.check_field_selector()?;
-        let (labels, fields) = self.query.selectors()?;
+        let (labels, mut fields) = self.query.selectors()?;
+        let converted = ConvertedSelector::take(self.requested_kind(), &mut fields)?;
         let selection = ListOptions { labels, fields, ..ListOptions::default() };
         let registry = &self.rest.registry;
         let namespace = Some(self.request.namespace.as_str());
         let fresh = Consistency::Linearizable;
         let list = registry.list(self.kind, namespace, &selection, fresh).await?;
+        let list = converted.filter_list(registry, list).await?;
         let writer = &self.writer(WriteOptions::default());
         let deletions = list
             .items

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use axum::http::StatusCode;
 use axum::response::Response;
 use quorate_objects::FieldError;
-use quorate_registry::{Consistency, ListOptions, ListRevision, Object, RegistryError};
+use quorate_registry::{
+    Consistency, ConvertedSelector, ListOptions, ListRevision, Object, RegistryError,
+};
 use quorate_serve::kubernetes_status::{Result, StatusError};
 
 use crate::rest::Call;
@@ -38,8 +40,8 @@ impl Call {
     }
 
     pub(in crate::rest) async fn list(&self) -> Result<Response> {
-        let (options, consistency) = list_options(&self.query)?;
-        self.check_field_selector()?;
+        let (mut options, consistency) = list_options(&self.query)?;
+        let converted = ConvertedSelector::take(self.requested_kind(), &mut options.fields)?;
         let namespace = Some(self.request.namespace.as_str());
         if let ListRevision::NotOlderThan(wanted) | ListRevision::Exactly(wanted) = options.at {
             self.reach(wanted).await?;
@@ -49,6 +51,7 @@ impl Call {
             RegistryError::Gone { .. } if options.continue_token.is_some() => expired(&options),
             other => other.into(),
         })?;
+        let list = converted.filter_list(&self.rest.registry, list).await?;
         let meta = ListMeta {
             revision: list.revision,
             continue_token: list.continue_token,

@@ -11,7 +11,8 @@ use futures::StreamExt as _;
 use quorate_objects::{FieldError, FieldSelector, Kind};
 use quorate_proto::failover::WATCH_POSITION;
 use quorate_registry::{
-    Consistency, EventKind, ObjectWatcher, Registry, RegistryError, WatchOptions, WatchPosition,
+    Consistency, ConvertedSelector, EventKind, ObjectWatcher, Registry, RegistryError,
+    WatchOptions, WatchPosition,
 };
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use tokio::time::Instant;
@@ -29,6 +30,7 @@ const NO_EVENT: Bytes = Bytes::from_static(b"\n");
 /// The state of a watch response stream.
 struct Stream {
     watcher: ObjectWatcher,
+    converted: ConvertedSelector,
     registry: Registry,
     /// The kind in the version that the client watches.
     requested: &'static Kind,
@@ -56,7 +58,6 @@ enum InitialEvents {
 
 impl Call {
     pub(in crate::rest) async fn watch(&self) -> Result<Response> {
-        self.check_field_selector()?;
         let (labels, mut fields) = self.query.selectors()?;
         let name = self.request.name.as_str();
         if !name.is_empty() {
@@ -65,6 +66,7 @@ impl Call {
             fields = FieldSelector::parse(&format!("metadata.name={name},{given}"))
                 .map_err(RegistryError::from)?;
         }
+        let converted = ConvertedSelector::take(self.requested_kind(), &mut fields)?;
         let bookmarks = self.query.flag("allowWatchBookmarks")?;
         let (mut from_revision, mut initial) = self.begin(bookmarks).await?;
         let resume = self.resume_position().await?;
@@ -96,6 +98,7 @@ impl Call {
         let state = Stream {
             positions,
             watcher,
+            converted,
             registry: self.rest.registry.clone(),
             requested: self.requested_kind(),
             renderer: self.renderer()?,
@@ -198,7 +201,7 @@ impl Stream {
                 () = tokio::time::sleep_until(self.until) => return None,
                 event = self.watcher.next() => event,
             };
-            let mut event = match event {
+            let event = match event {
                 Ok(event) => event,
                 // End the stream, so that the client resumes from its last revision on another
                 // master.
@@ -222,6 +225,11 @@ impl Stream {
                 let content = self.renderer.bookmark(event.revision, end);
                 return Some(Ok(frame("BOOKMARK", &content)));
             }
+            let mut event = match self.converted.filter_event(&self.registry, event).await {
+                Ok(Some(event)) => event,
+                Ok(None) => continue,
+                Err(error) => return Some(Err(error.into())),
+            };
             if let Some(object) = event.object.take() {
                 match self.registry.convert(object, self.requested).await {
                     Ok(object) => event.object = Some(object),
