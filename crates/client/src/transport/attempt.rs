@@ -36,6 +36,11 @@ impl AttemptChannel {
         self.channel
     }
 
+    /// Whether a connection has taken the request's message.
+    pub(crate) fn is_sent(&self) -> bool {
+        self.fate.get() == Some(&Fate::Sent)
+    }
+
     /// Whether the request's message has not been sent, in which case it never will be.
     pub(crate) fn withdraw(&self) -> bool {
         *self.fate.get_or_init(|| Fate::Withdrawn) == Fate::Withdrawn

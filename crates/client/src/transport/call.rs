@@ -61,6 +61,9 @@ struct CallState<'a> {
     pool: &'a Pool,
     what: &'a str,
     attempts: Vec<Option<Attempt>>,
+    /// Whether any attempt's request got onto a connection. An attempt that times out before that is
+    /// retried like one at a slow master, but the error does not call its master reachable.
+    connected: Vec<bool>,
     leader: Option<String>,
     /// A write that may have been carried out: where, and what happened there.
     in_doubt: Option<(String, String)>,
@@ -71,7 +74,8 @@ struct CallState<'a> {
 impl<'a> CallState<'a> {
     fn new(pool: &'a Pool, what: &'a str) -> Self {
         let tls = pool.certificates().map(Certificates::current);
-        Self { pool, what, attempts: vec![None; pool.len()], leader: None, in_doubt: None, tls }
+        let (attempts, connected) = (vec![None; pool.len()], vec![false; pool.len()]);
+        Self { pool, what, attempts, connected, leader: None, in_doubt: None, tls }
     }
 
     /// Whether the certificate files have been replaced, so that a refusal may not be repeated.
@@ -100,10 +104,6 @@ impl<'a> CallState<'a> {
         self.attempts[index] = Some(Attempt { endpoint, reached, rejected: false, problem });
     }
 
-    fn reached(&self) -> usize {
-        self.attempts.iter().flatten().filter(|attempt| attempt.reached).count()
-    }
-
     fn refused(&self) -> usize {
         self.attempts.iter().flatten().filter(|attempt| !attempt.reached).count()
     }
@@ -127,8 +127,11 @@ impl<'a> CallState<'a> {
                 problem: "not tried before the deadline".into(),
             })
         };
-        let reached = self.reached();
-        let tried: Vec<_> = self.attempts.into_iter().enumerate().map(attempt).collect();
+        let mut tried: Vec<_> = self.attempts.into_iter().enumerate().map(attempt).collect();
+        for (attempt, connected) in tried.iter_mut().zip(self.connected) {
+            attempt.reached &= connected;
+        }
+        let reached = tried.iter().filter(|attempt| attempt.reached).count();
         tracing::debug!(what = self.what, reached, "failed to complete the request on any master");
         all_masters_failed(self.what, tried, self.leader, pool.fallback.as_deref())
     }
@@ -212,6 +215,7 @@ where
                 Ok(None) => Outcome::Interrupted(HOST_UNREACHABLE.into()),
                 Ok(Some(Err(_))) | Err(_) => Outcome::Interrupted("request timed out".into()),
             };
+            tries.connected[index] |= channel.is_sent();
             if let Some(error) = handle_outcome(&mut tries, index, retry_policy, outcome) {
                 return Err(error);
             }

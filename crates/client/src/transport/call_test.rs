@@ -132,3 +132,27 @@ async fn a_write_that_was_never_sent_goes_to_the_next_master() {
     call(&pool, &options, "create", RetryPolicy::Unsafe, (), send).await.expect("the other one");
     assert_eq!(pool.preferred(), 1);
 }
+
+/// The error of a call to one master that never answers.
+async fn unanswered(retry_policy: RetryPolicy, connects: bool) -> ClientError {
+    let (_ports, urls) = crate::testing::ports([true, true]);
+    let pool = Pool::new(&urls[..1], None).expect("one master");
+    let options = ClientOptions { timeout: PROBE_AFTER / 2, ..ClientOptions::default() };
+    let send = |channel: AttemptChannel, _: Request<()>| {
+        if connects {
+            drop(channel.irrevocable());
+        }
+        std::future::pending::<Result<Response<()>, Status>>()
+    };
+    call(&pool, &options, "join", retry_policy, (), send).await.expect_err("it times out")
+}
+
+#[tokio::test]
+async fn a_timeout_before_connecting_is_unreachable() {
+    let error = unanswered(RetryPolicy::Safe, false).await;
+    assert!(error.message.starts_with("join: the master has not responded"), "{error}");
+    assert!(error.retryable(), "{error:?}");
+    let error = unanswered(RetryPolicy::Safe, true).await;
+    assert!(error.message.contains("are reachable but"), "{error}");
+    assert!(unanswered(RetryPolicy::Unsafe, false).await.outcome_unknown());
+}
