@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use serde_json::{Value, json};
 
-use super::{other_versions, register, unregister};
+use super::{fill_defaults, other_versions, register, unregister};
 use crate::kinds_test::{ready, with, wrong, wrong_update};
 use crate::{FieldValidation, Kind, decode, decode_with};
 
@@ -184,4 +184,21 @@ fn conversion_webhooks_are_checked() {
     assert_eq!(wrong(converted(json!({"service": {"namespace": "a", "name": "b"}}))), [""; 0]);
     assert!(wrong(converted(json!({})))[0].contains("exactly one of url or service"));
     assert!(wrong(converted(json!({"url": "http://a"})))[0].contains("must be https://"));
+}
+
+#[test]
+fn read_defaults_leave_metadata_alone() {
+    let group = "metadata-defaults.example.com";
+    let mut value = definition(group);
+    let schema = &mut value["spec"]["versions"][1]["schema"]["openAPIV3Schema"];
+    // Labels of this type would make every stored object undecodable.
+    schema["properties"]["metadata"] =
+        json!({"type": "object", "properties": {"labels": {"type": "integer", "default": 5}}});
+    serve(&value);
+    let kind = Kind::by_gvk(&format!("{group}/v1"), "CronTab").unwrap();
+    let mut object = tab(group);
+    assert!(fill_defaults(kind, &mut object));
+    assert_eq!(object["spec"]["replicas"], 1);
+    assert_eq!(object["metadata"], tab(group)["metadata"]);
+    assert!(!fill_defaults(kind, &mut object), "nothing else is missing");
 }
