@@ -493,6 +493,37 @@ async fn job_pod_does_not_block_namespace_deletion() {
     leader.stop().await.unwrap();
 }
 
+/// The Job's own controller may have run in the namespace, and would never release the pod.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn external_job_does_not_block_namespace_deletion() {
+    let cluster = Cluster::new(1).await;
+    let leader = start(&cluster).await;
+    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "n"}});
+    cluster.create(namespace).await;
+    let mut external = job("sum", "a", &json!({"managedBy": "example.com/queue"}));
+    external["metadata"]["namespace"] = json!("n");
+    let external = cluster.create(external).await;
+    let owner = json!({
+        "apiVersion": "batch/v1", "kind": "Job", "name": "sum", "uid": external.uid(),
+        "controller": true,
+    });
+    let template = external.value()["spec"]["template"].clone();
+    let tracked = json!({
+        "apiVersion": "v1", "kind": "Pod",
+        "metadata": {
+            "name": "sum-0", "namespace": "n", "labels": template["metadata"]["labels"],
+            "ownerReferences": [owner], "finalizers": ["batch.kubernetes.io/job-tracking"],
+        },
+        "spec": template["spec"],
+    });
+    cluster.create(tracked).await;
+    cluster.until("it runs", |c| c.ready() == 1).await;
+    let kind = &kinds::NAMESPACE;
+    cluster.registry.delete(kind, "", "n", &DeleteOptions::default()).await.unwrap();
+    cluster.until("it is gone", |c| c.registry.cache().get(kind, "", "n").is_none()).await;
+    leader.stop().await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recreated_stateful_set_keeps_orphaned_pods() {
     let cluster = Cluster::new(1).await;
