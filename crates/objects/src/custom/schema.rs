@@ -20,6 +20,25 @@ const MAX_DEFAULT_BYTES: usize = 2 << 20;
 /// Top-level fields that are checked for every object, independently of its schema.
 pub(super) const COMMON_FIELDS: [&str; 3] = ["apiVersion", "kind", "metadata"];
 
+/// The fields of ObjectMeta.
+const METADATA_FIELDS: [&str; 15] = [
+    "annotations",
+    "creationTimestamp",
+    "deletionGracePeriodSeconds",
+    "deletionTimestamp",
+    "finalizers",
+    "generateName",
+    "generation",
+    "labels",
+    "managedFields",
+    "name",
+    "namespace",
+    "ownerReferences",
+    "resourceVersion",
+    "selfLink",
+    "uid",
+];
+
 /// The schema of one version of a custom resource, ready for use.
 #[derive(Debug, Default)]
 pub(crate) struct Schema {
@@ -117,6 +136,9 @@ fn prune(value: &mut Value, schema: &Value, depth: usize) {
                     None => keep || more == Some(&Value::Bool(true)) || common(field),
                 }
             });
+            if embedded && let Some(Value::Object(metadata)) = map.get_mut("metadata") {
+                metadata.retain(|field, _| METADATA_FIELDS.contains(&field.as_str()));
+            }
             for (field, value) in map.iter_mut().filter(|(field, _)| !common(field)) {
                 if let Some(inner) = known(field).or(more.filter(|more| more.is_object())) {
                     prune(value, inner, depth + 1);
