@@ -5,6 +5,7 @@
 mod admission;
 mod agent;
 mod aggregation;
+mod conformance;
 mod custom;
 mod dashboard;
 mod deny_all;
