@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use quorate_objects::kinds;
 use quorate_registry::DeleteOptions;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{ApiAccess, subsets};
 use crate::fake::{Cluster, options, secret_token};
@@ -28,14 +28,19 @@ fn masters_are_grouped_by_port() {
     assert_eq!(found, [(7001, 2), (7002, 1)]);
 }
 
-#[tokio::test]
-async fn publishes_root_ca_and_kubernetes_service() {
+async fn start() -> (Cluster, ControllerManager) {
     let cluster = Cluster::new(0).await;
     let urls = Arc::new(urls);
     let ca_certificate = Arc::new(|| "PEM".to_owned());
     let api = ApiAccess { ca_certificate, urls, token: secret_token() };
     let options = LeaderOptions { api: Some(api), ..options() };
     let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options);
+    (cluster, leader)
+}
+
+#[tokio::test]
+async fn publishes_root_ca_and_kubernetes_service() {
+    let (cluster, leader) = start().await;
     let cache = cluster.registry.cache();
     let until = async |what: &str, is: &dyn Fn() -> bool| {
         for _ in 0..1000 {
@@ -88,5 +93,46 @@ async fn publishes_root_ca_and_kubernetes_service() {
         ["default", "late"].iter().all(|ns| data(ns).as_deref() == Some("PEM"))
     })
     .await;
+    leader.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn restores_modified_root_ca() {
+    let (cluster, leader) = start().await;
+    let (kind, name) = (&kinds::CONFIG_MAP, "kube-root-ca.crt");
+    let intact = |c: &Cluster| c.get(kind, name).is_some_and(|map| map["data"]["ca.crt"] == "PEM");
+    cluster.until("it is published", intact).await;
+    cluster.change(kind, name, |map| map["data"]["ca.crt"] = json!("")).await;
+    cluster.settle().await;
+    cluster.until("it is restored", intact).await;
+    leader.stop().await.unwrap();
+}
+
+/// The sorted `IP:PORT` pairs of subsets or slices. `ip` points into each item of their `list`.
+fn targets(groups: &[Value], list: &str, ip: &str) -> Vec<String> {
+    let mut all = Vec::new();
+    for group in groups {
+        for item in group[list].as_array().unwrap() {
+            let ip = item.pointer(ip).unwrap().as_str().unwrap();
+            let ports = group["ports"].as_array().unwrap();
+            all.extend(ports.iter().map(|port| format!("{ip}:{}", port["port"])));
+        }
+    }
+    all.sort();
+    all
+}
+
+#[tokio::test]
+async fn kubernetes_endpoints_and_slices_agree() {
+    let (cluster, leader) = start().await;
+    let masters = ["10.0.0.1:7001", "10.0.0.2:7001", "10.0.0.2:7002"];
+    let listed = |c: &Cluster| {
+        let mut slices = c.list(&kinds::ENDPOINT_SLICE);
+        slices.retain(|one| one["metadata"]["labels"][crate::SERVICE_NAME] == "kubernetes");
+        targets(&slices, "endpoints", "/addresses/0") == masters
+    };
+    cluster.until("the slices list the masters", listed).await;
+    let endpoints = cluster.get(&kinds::ENDPOINTS, "kubernetes").unwrap();
+    assert_eq!(targets(endpoints["subsets"].as_array().unwrap(), "addresses", "/ip"), masters);
     leader.stop().await.unwrap();
 }

@@ -1,9 +1,11 @@
 #![allow(clippy::unwrap_used)]
 
-use serde_json::json;
+use quorate_registry::{PatchKind, Subresource, WriteOptions};
+use serde_json::{Value, json};
 
 use super::*;
-use crate::fake::Cluster;
+use crate::fake::{Cluster, options};
+use crate::manager::ControllerManager;
 
 /// Creations are charged at admission, so only deletions and reductions need a recount.
 #[tokio::test]
@@ -57,4 +59,38 @@ async fn new_quota_is_recounted_after_delay() {
     assert_eq!(again, Requeue::After(QUOTA_PROPAGATION_DELAY));
     cluster.settle().await;
     assert_eq!(quotas.reconcile(&key_of(&few)).await.unwrap(), Requeue::Done);
+}
+
+/// Merge-patches one part of the quota `few`, and returns the result.
+async fn patch(cluster: &Cluster, part: Subresource, body: Value) -> Value {
+    let (kind, how) = (&kinds::RESOURCE_QUOTA, PatchKind::Merge);
+    let (body, write) = (body.to_string(), WriteOptions::default());
+    let patched =
+        cluster.registry.patch(kind, "default", "few", how, body.as_bytes(), part, &write);
+    let patched = Box::pin(patched).await.unwrap();
+    cluster.settle().await;
+    patched.value()
+}
+
+#[tokio::test]
+async fn written_status_returns_to_spec() {
+    let cluster = Cluster::new(0).await;
+    let [small, medium, large] = [("500m", "500Mi"), ("1", "1Gi"), ("2", "2Gi")]
+        .map(|(cpu, memory)| json!({"cpu": cpu, "memory": memory}));
+    let few = json!({"apiVersion": "v1", "kind": "ResourceQuota",
+        "metadata": {"name": "few", "namespace": "default"}, "spec": {"hard": small}});
+    let mut few = cluster.create(few).await.value();
+    few["status"] = json!({"hard": small});
+    let updated = cluster.registry.update_status(few, &WriteOptions::default()).await.unwrap();
+    assert_eq!(updated.value()["status"]["hard"], small);
+
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let follows =
+        |c: &Cluster| c.get(&kinds::RESOURCE_QUOTA, "few").unwrap()["status"]["hard"] == medium;
+    patch(&cluster, Subresource::Main, json!({"spec": {"hard": medium}})).await;
+    cluster.until("the status follows the spec", follows).await;
+    let patched = patch(&cluster, Subresource::Status, json!({"status": {"hard": large}})).await;
+    assert_eq!((&patched["spec"]["hard"], &patched["status"]["hard"]), (&medium, &large));
+    cluster.until("the status is restored", follows).await;
+    leader.stop().await.unwrap();
 }

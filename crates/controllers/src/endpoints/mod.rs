@@ -2,6 +2,8 @@
 //! Endpoints object from the slices. For a Service without a selector, it mirrors user-written
 //! Endpoints into slices.
 
+#[cfg(test)]
+mod lifecycle_test;
 mod mirror;
 mod readiness;
 

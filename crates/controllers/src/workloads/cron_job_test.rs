@@ -1,6 +1,10 @@
 #![allow(clippy::unwrap_used)]
 
+use quorate_registry::WriteOptions;
+use serde_json::json;
+
 use super::*;
+use crate::fake::{self, Cluster};
 
 fn at(text: &str) -> Timestamp {
     format!("2026-01-01T{text}Z").parse().unwrap()
@@ -40,7 +44,7 @@ fn tolerates_clock_moving_backwards() {
 
 #[test]
 fn job_is_named_after_scheduled_time() {
-    let mut owner: CronJob = serde_json::from_value(serde_json::json!({
+    let mut owner: CronJob = serde_json::from_value(json!({
         "metadata": {"name": "backup", "namespace": "default", "uid": "u"},
         "spec": {"schedule": "0 * * * *", "jobTemplate": {"metadata": {"labels": {"a": "b"}},
             "spec": {"template": {"spec": {"containers": []}}}}},
@@ -64,4 +68,61 @@ fn interval_starts_at_creation_or_last_run() {
     assert_eq!(times(None, "01:39:59"), (None, Some(at("01:40:00"))));
     assert_eq!(times(None, "01:40:00"), (Some(at("01:40:00")), Some(at("03:10:00"))));
     assert_eq!(times(Some("02:00:00"), "05:05:00"), (Some(at("05:00:00")), Some(at("06:30:00"))));
+}
+
+/// Lets two runs of a CronJob with `settings` come due while no Job finishes. Returns the names of
+/// its Jobs after each run, and checks that `status.active` lists exactly those.
+async fn two_runs(settings: serde_json::Value) -> [Vec<String>; 2] {
+    let cluster = Cluster::new(0).await;
+    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
+    let controller = CronJobs::new(Arc::clone(&context));
+    let mut owner = json!({"apiVersion": "batch/v1", "kind": "CronJob",
+        "metadata": {"name": "backup", "namespace": "default"}, "spec": settings});
+    owner["spec"]["schedule"] = json!("@every 1h");
+    owner["spec"]["jobTemplate"] = json!({"spec": fake::job("backup", "runs", &json!({}))["spec"]});
+    let created = cluster.create(owner).await;
+    let (key, options) = (key_of(&created), WriteOptions::default());
+    let mut runs = [Vec::new(), Vec::new()];
+    // Backdating the last run makes the next one due: 30 minutes ago, then 10 minutes ago.
+    for (minutes, names) in [90, 70].into_iter().zip(&mut runs) {
+        let last = time::timestamp() - SignedDuration::from_mins(minutes);
+        let backdate = |owner: &mut CronJob| {
+            owner.status.get_or_insert_default().last_schedule_time = Some(Time(last));
+            true
+        };
+        let kind = &kinds::CRON_JOB;
+        cluster
+            .registry
+            .modify_status(kind, "default", "backup", &options, backdate)
+            .await
+            .unwrap();
+        // The first pass starts the run, and the second lists its Job as active.
+        for _ in 0..2 {
+            cluster.settle().await;
+            controller.reconcile(&key).await.unwrap();
+        }
+        cluster.settle().await;
+        let owner = context.get::<CronJob>("default", "backup").unwrap();
+        names.extend(controller.jobs(&owner).iter().filter_map(|one| one.metadata.name.clone()));
+        let active = owner.status.clone().unwrap().active.unwrap_or_default();
+        let active: Vec<String> = active.into_iter().filter_map(|one| one.name).collect();
+        assert_eq!(active, *names);
+    }
+    runs
+}
+
+#[tokio::test]
+async fn suspended_cron_job_starts_nothing() {
+    let runs = two_runs(json!({"suspend": true})).await;
+    assert!(runs.iter().all(Vec::is_empty), "{runs:?}");
+}
+
+#[tokio::test]
+async fn overlapping_runs_follow_concurrency_policy() {
+    // The number of Jobs after the second run, and whether the first is among them.
+    for (policy, count, kept) in [("Allow", 2, true), ("Forbid", 1, true), ("Replace", 1, false)] {
+        let [first, second] = two_runs(json!({"concurrencyPolicy": policy})).await;
+        assert_eq!(first.len(), 1, "{policy}");
+        assert_eq!((second.len(), second.contains(&first[0])), (count, kept), "{policy}");
+    }
 }

@@ -1,5 +1,7 @@
 //! Job controller: runs pods until the required number have succeeded.
 
+#[cfg(test)]
+mod indexed_test;
 mod indexes;
 mod outcome;
 mod plan;

@@ -1,0 +1,59 @@
+//! Endpoints and EndpointSlices from creation to deletion, with the full controller manager.
+
+#![allow(clippy::unwrap_used)]
+
+use quorate_objects::kinds;
+use quorate_registry::DeleteOptions;
+use serde_json::{Value, json};
+
+use super::SERVICE_NAME;
+use crate::fake::{Cluster, options};
+use crate::manager::ControllerManager;
+
+/// Starts the controllers, and creates the Service `web`.
+async fn with_service(spec: Value) -> (Cluster, ControllerManager) {
+    let cluster = Cluster::new(0).await;
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let service = json!({"apiVersion": "v1", "kind": "Service",
+        "metadata": {"name": "web", "namespace": "default"}, "spec": spec});
+    cluster.create(service).await;
+    (cluster, leader)
+}
+
+/// The port numbers and the addresses of each slice of `web`.
+fn slices(cluster: &Cluster) -> Value {
+    let each = |list: &Value, field: &str| -> Value {
+        list.as_array().into_iter().flatten().map(|one| one[field].clone()).collect()
+    };
+    let all = cluster.list(&kinds::ENDPOINT_SLICE);
+    let own = all.iter().filter(|one| one["metadata"]["labels"][SERVICE_NAME] == "web");
+    own.map(|one| json!([each(&one["ports"], "port"), each(&one["endpoints"], "addresses")]))
+        .collect()
+}
+
+#[tokio::test]
+async fn empty_endpoints_come_and_go_with_service() {
+    let spec = json!({"selector": {"app": "none"}, "ports": [{"port": 80}]});
+    let (cluster, leader) = with_service(spec).await;
+    let endpoints = |c: &Cluster| c.get(&kinds::ENDPOINTS, "web");
+    cluster.until("both exist", |c| endpoints(c).is_some() && slices(c) == json!([[[], []]])).await;
+    assert!(endpoints(&cluster).unwrap()["subsets"][0].is_null());
+    cluster.delete(&kinds::SERVICE, "web", DeleteOptions::default()).await;
+    cluster.until("both are gone", |c| endpoints(c).is_none() && slices(c) == json!([])).await;
+    leader.stop().await.unwrap();
+}
+
+#[tokio::test]
+async fn mirror_follows_create_update_and_delete() {
+    let (cluster, leader) = with_service(json!({"ports": [{"name": "http", "port": 80}]})).await;
+    let subsets = |ip: &str| json!([{"addresses": [{"ip": ip}], "ports": [{"port": 80}]}]);
+    let endpoints = json!({"apiVersion": "v1", "kind": "Endpoints",
+        "metadata": {"name": "web", "namespace": "default"}, "subsets": subsets("10.1.2.3")});
+    cluster.create(endpoints).await;
+    cluster.until("it is mirrored", |c| slices(c) == json!([[[80], [["10.1.2.3"]]]])).await;
+    cluster.change(&kinds::ENDPOINTS, "web", |value| value["subsets"] = subsets("10.2.3.4")).await;
+    cluster.until("the slice follows", |c| slices(c) == json!([[[80], [["10.2.3.4"]]]])).await;
+    cluster.delete(&kinds::ENDPOINTS, "web", DeleteOptions::default()).await;
+    cluster.until("the slice is gone", |c| slices(c) == json!([])).await;
+    leader.stop().await.unwrap();
+}
