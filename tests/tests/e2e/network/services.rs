@@ -23,6 +23,8 @@ pub(super) fn cases() -> Vec<Case> {
         local_policies_keep_traffic_on_the_node,
         session_affinity_survives_a_change_of_endpoints,
         a_udp_flow_moves_when_its_endpoint_goes,
+        one_port_number_serves_tcp_and_udp,
+        each_port_follows_its_user_written_slice,
         a_load_balancer_is_served_on_the_nodes_addresses,
         a_flushed_table_is_restored,
         connections_outlive_the_agents,
@@ -177,18 +179,18 @@ async fn session_affinity_survives_a_change_of_endpoints(cluster: Arc<TestCluste
     Ok(())
 }
 
+/// The datagrams that have reached a pod. Nothing listens there, but its kernel counts them.
+async fn datagrams(cluster: &TestCluster, pod: &str) -> Result<u64> {
+    let args = ["exec", pod, "--", "busybox", "awk", "/^Udp: [0-9]/ {print $3}", "/proc/net/snmp"];
+    Ok(cluster.quorate(&args).await?.ok()?.trim().parse()?)
+}
+
 async fn a_udp_flow_moves_when_its_endpoint_goes(cluster: Arc<TestCluster>) -> Result<()> {
     servers(&cluster).await?;
     let node = cluster.node_addresses(30004)?[0];
     let socket = UdpSocket::bind((cluster.hosts().context("no hosts")?.gateway(), 0))?;
-    // Nothing listens in the pods; their kernels count the datagrams.
-    let arrived = async |pod: &str| -> Result<u64> {
-        let args =
-            ["exec", pod, "--", "busybox", "awk", "/^Udp: [0-9]/ {print $3}", "/proc/net/snmp"];
-        Ok(cluster.quorate(&args).await?.ok()?.trim().parse()?)
-    };
     for pod in ["a", "b"] {
-        let before = arrived(pod).await?;
+        let before = datagrams(&cluster, pod).await?;
         let ports = json!([{"port": 8125, "protocol": "UDP", "nodePort": 30004}]);
         service(
             &cluster,
@@ -199,12 +201,64 @@ async fn a_udp_flow_moves_when_its_endpoint_goes(cluster: Arc<TestCluster>) -> R
         // Every datagram refreshes the flow's conntrack entry, so it never just expires.
         let reaches = async || {
             socket.send_to(b"datagram", node)?;
-            ensure!(arrived(pod).await? > before, "nothing has arrived");
+            ensure!(datagrams(&cluster, pod).await? > before, "nothing has arrived");
             Ok(())
         };
         cluster.wait(&format!("the flow reaches {pod}"), reaches).await?;
     }
     Ok(())
+}
+
+async fn one_port_number_serves_tcp_and_udp(cluster: Arc<TestCluster>) -> Result<()> {
+    servers(&cluster).await?;
+    let tcp = json!({"name": "tcp", "protocol": "TCP", "port": 80, "targetPort": 8080});
+    let udp = json!({"name": "udp", "protocol": "UDP", "port": 80, "targetPort": 8080});
+    for (ports, over_udp, over_tcp) in [
+        (json!([tcp, udp]), "arrived: true", "a 10."),
+        (json!([tcp]), "arrived: false", "a 10."),
+        (json!([udp]), "arrived: true", "failed"),
+    ] {
+        let spec = json!({"selector": {"pod": "a"}, "ports": ports});
+        let ip = service(&cluster, "mixed", spec).await?;
+        // The write may fail while the Service has no UDP port.
+        let send = format!("bash -c 'echo datagram >/dev/udp/{ip}/80' || true");
+        let arrived = async || -> Result<String> {
+            let before = datagrams(&cluster, "a").await?;
+            on_host(&cluster, "n1", &send).await?;
+            Ok(format!("arrived: {}", datagrams(&cluster, "a").await? > before))
+        };
+        expect(&cluster, over_udp, arrived).await?;
+        expect(&cluster, over_tcp, async || from_pod(&cluster, "a", &ip).await).await?;
+    }
+    Ok(())
+}
+
+async fn each_port_follows_its_user_written_slice(cluster: Arc<TestCluster>) -> Result<()> {
+    let [a, b] = servers(&cluster).await?;
+    let ports = json!([{"name": "first", "port": 80}, {"name": "second", "port": 81}]);
+    let ip = service(&cluster, "manual", json!({"ports": ports})).await?;
+    let slice = |name: &str, address: &str, port: u16| {
+        let labels = json!({"kubernetes.io/service-name": "manual"});
+        let manifest = json!({
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "addressType": "IPv4",
+            "metadata": {"name": name, "labels": labels},
+            "endpoints": [{"addresses": [address]}], "ports": [{"name": name, "port": port}],
+        });
+        manifest.to_string()
+    };
+    // Two ports of one pod.
+    cluster.apply(&slice("first", &a, 8080)).await?;
+    cluster.apply(&slice("second", &a, 9000)).await?;
+    expect(&cluster, "a 10.", async || from_pod(&cluster, "b", &ip).await).await?;
+    // In capitals, because an error repeats the command.
+    let script = format!("echo hello | busybox timeout 3 nc {ip} 81 | tr a-z A-Z");
+    let echo = async || cluster.quorate(&["exec", "b", "--", "sh", "-c", &script]).await?.ok();
+    expect(&cluster, "HELLO", echo).await?;
+    // A pod for each port.
+    cluster.apply(&slice("second", &b, 8080)).await?;
+    let second = format!("{ip}:81");
+    expect(&cluster, "b 10.", async || from_pod(&cluster, "b", &second).await).await?;
+    expect(&cluster, "a 10.", async || from_pod(&cluster, "b", &ip).await).await
 }
 
 async fn a_load_balancer_is_served_on_the_nodes_addresses(cluster: Arc<TestCluster>) -> Result<()> {

@@ -4,6 +4,7 @@ mod eviction;
 mod node_failures;
 mod node_metrics;
 mod node_resources;
+mod pod_api;
 mod pod_status;
 mod pods;
 mod volumes;
@@ -33,7 +34,7 @@ fn node_metrics() -> Result<()> {
 fn pods() -> Result<()> {
     suite::run(
         Options { masters: 1, nodes: 1, ..Options::default() },
-        [pod_status::cases(), node_resources::cases(), pods::cases()],
+        [pod_status::cases(), node_resources::cases(), pod_api::cases(), pods::cases()],
     )
 }
 

@@ -5,7 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
+use tokio_stream::wrappers::TcpListenerStream;
 
 use super::*;
 use crate::pods::fake::Fake;
@@ -132,6 +133,28 @@ async fn probes_report_success_failure_and_timeout() {
     let http = probe(json!({"httpGet": {"port": silent}}));
     let late = bad(once(&to, &http, Duration::from_millis(50)).await);
     assert!(late.contains("timed out after"), "{late}");
+}
+
+#[tokio::test]
+async fn grpc_probe_follows_health_service() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let port = listener.local_addr().unwrap().port();
+    let (reporter, health) = tonic_health::server::health_reporter();
+    let serving = tonic::transport::Server::builder()
+        .add_service(health)
+        .serve_with_incoming(TcpListenerStream::new(listener));
+    tokio::spawn(serving);
+    let (_, to) = target(port);
+    let grpc = |port: u16| probe(json!({"grpc": {"port": port}}));
+    assert_eq!(once(&to, &grpc(port), TEST_TIMEOUT).await, Ok(()));
+    reporter.set_service_status("", tonic_health::ServingStatus::NotServing).await;
+    assert!(bad(once(&to, &grpc(port), TEST_TIMEOUT).await).contains("NOT_SERVING"));
+    // Bound but not listening, so that no other test can take the port.
+    let socket = TcpSocket::new_v4().unwrap();
+    socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+    let closed = grpc(socket.local_addr().unwrap().port());
+    let refused = bad(once(&to, &closed, TEST_TIMEOUT).await);
+    assert!(!refused.contains("timed out"), "{refused}");
 }
 
 #[tokio::test(start_paused = true)]
