@@ -36,7 +36,14 @@ const MAX_PROBLEMS: usize = 10;
 /// addresses cannot, because they share a machine.
 #[must_use]
 pub fn is_supported(node_address: IpAddr) -> bool {
-    node_address.is_ipv4() && !node_address.is_loopback() && nix::unistd::geteuid().is_root()
+    node_address.is_ipv4() && !node_address.is_loopback() && is_root()
+}
+
+/// Whether the effective user is root. Unlike `geteuid`, this hides the real user from a simulated agent.
+fn is_root() -> bool {
+    let status = quorate_host::system_file("/proc/self/status");
+    let ids = status.lines().find_map(|line| line.strip_prefix("Uid:"));
+    ids.and_then(|ids| ids.split_whitespace().nth(1)) == Some("0")
 }
 
 /// The floating addresses of one node.
