@@ -1,17 +1,19 @@
 //! A campaign: many seeds, each in a process of its own, and the shrinking of the first that fails.
 
 use std::ops::Range;
+use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result};
 use clap::Args;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
 
 use crate::plan::Plan;
-use crate::run::{Report, Violation};
-use crate::{Common, print_report};
+use crate::report::{Report, Violation};
+use crate::{Common, DEFAULT_TIMEOUT_SECONDS};
 
 /// Random seeds are below this, so that they are easy to read.
 const MAX_RANDOM_SEED: u64 = 1_000_000_000;
@@ -93,7 +95,8 @@ pub fn run(args: &CampaignArgs) -> Result<bool> {
         failures.len()
     );
     let passed = failures.is_empty();
-    if let Some(failure) = failures.into_iter().next() {
+    // A timeout depends on the real machine, so no command would repeat it.
+    if let Some(failure) = failures.into_iter().find(|failure| !failure.has_timed_out()) {
         explain(failure, args.shrink_runs, &common)?;
     }
     Ok(passed)
@@ -114,22 +117,14 @@ fn work(args: &CampaignArgs, common: &Common, progress: &Mutex<Progress>, end: f
             true => run_twice(seed, common)?,
             false => run_child(arguments(seed, None, common), seed, common)?,
         };
-        let violated: Vec<&str> = report.violations.iter().map(|it| &*it.invariant).collect();
-        let verdict = match violated.is_empty() {
-            true => "ok".to_owned(),
-            false => format!("FAILED: {}", violated.join(", ")),
-        };
-        println!(
-            "seed {seed}: {} faults, trace {:016x}, {verdict}",
-            report.faults.len(),
-            report.trace_hash
-        );
+        let (faults, verdict) = (report.faults.len(), report.verdict());
+        println!("seed {seed}: {faults} faults, trace {}, {verdict}", report.trace_hash);
         for detail in report.violations.iter().filter_map(|violation| violation.details.first()) {
             println!("    {detail:.400}");
         }
         let mut progress = progress.lock();
         progress.runs += 1;
-        progress.faults += report.faults.len();
+        progress.faults += faults;
         progress.simulated_seconds += report.simulated_seconds;
         if !report.violations.is_empty() {
             progress.failures.push(report);
@@ -147,6 +142,9 @@ fn run_twice(seed: u64, common: &Common) -> Result<Report> {
         Ok((run_child(arguments, seed, common)?, std::fs::read_to_string(&trace)?))
     };
     let ((mut report, first), (repeated, second)) = (run()?, run()?);
+    if report.has_timed_out() || repeated.has_timed_out() {
+        return Ok(if report.violations.is_empty() { repeated } else { report });
+    }
     if repeated.trace_hash != report.trace_hash {
         let differences = first.lines().zip(second.lines()).filter(|(one, other)| one != other);
         let details = differences.take(1).map(|(one, other)| format!("{one:.200} or {other:.200}"));
@@ -189,7 +187,7 @@ fn explain(mut failure: Report, max_runs: usize, common: &Common) -> Result<()> 
         }
         size /= 2;
     }
-    print_report(&failure);
+    failure.print();
     let program = std::env::current_exe()?;
     let only = (faults.len() < all).then_some(&faults[..]);
     let arguments = arguments(seed, only, common).join(" ");
@@ -200,6 +198,9 @@ fn explain(mut failure: Report, max_runs: usize, common: &Common) -> Result<()> 
 fn arguments(seed: u64, only: Option<&[usize]>, common: &Common) -> Vec<String> {
     let mut arguments = vec!["run".to_owned(), seed.to_string()];
     arguments.extend(common.defect.iter().map(|defect| format!("--defect={defect}")));
+    if common.timeout != DEFAULT_TIMEOUT_SECONDS {
+        arguments.push(format!("--timeout={}", common.timeout));
+    }
     if let Some(only) = only {
         let numbers: Vec<String> = only.iter().map(usize::to_string).collect();
         arguments.push("--only".to_owned());
@@ -211,12 +212,15 @@ fn arguments(seed: u64, only: Option<&[usize]>, common: &Common) -> Vec<String> 
 fn run_child(arguments: Vec<String>, seed: u64, common: &Common) -> Result<Report> {
     let output = Command::new(std::env::current_exe()?)
         .args(arguments)
-        .args(["--json", "--timeout", &common.timeout.to_string(), "--scratch"])
+        .args(["--json", "--scratch"])
         .arg(&common.scratch)
         .stdin(Stdio::null())
         .output()
         .context("failed to start a run")?;
     Ok(serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
+        if output.status.signal() == Some(Signal::SIGALRM as i32) {
+            return Report::timed_out(seed, common.timeout);
+        }
         let errors = String::from_utf8_lossy(&output.stderr);
         Report::incomplete(seed, format!("{}: {}", output.status, errors.trim()))
     }))

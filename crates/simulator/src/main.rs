@@ -5,6 +5,7 @@
 mod campaign;
 mod cluster;
 mod plan;
+mod report;
 mod run;
 mod world;
 
@@ -16,10 +17,10 @@ use clap::{Args, Parser};
 use mad_turmoil_rand::SeedableRng as _;
 
 use plan::Plan;
-use run::Report;
 
 /// Unoptimized futures are large.
 const STACK_BYTES: usize = 64 << 20;
+const DEFAULT_TIMEOUT_SECONDS: u32 = 300;
 
 /// Runs whole clusters on a simulated network, disk and clock, deterministically from a seed.
 #[derive(Parser)]
@@ -40,8 +41,9 @@ struct Common {
     /// Directory for the machines' files; should be in memory, with 1 GiB free
     #[arg(long, value_name = "DIR", default_value = "/dev/shm")]
     scratch: PathBuf,
-    /// Real seconds after which a run is killed
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    /// Real seconds after which a run is killed by SIGALRM
+    #[arg(long, value_name = "SECONDS", default_value_t = DEFAULT_TIMEOUT_SECONDS)]
+    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
     timeout: u32,
 }
 
@@ -81,7 +83,7 @@ fn main() -> ExitCode {
 
 fn run_seed(RunArgs { seed, only, log, trace, json, common }: RunArgs) -> Result<bool> {
     // A task that never yields would stop the simulated clock.
-    nix::unistd::alarm::set(common.timeout.max(1));
+    nix::unistd::alarm::set(common.timeout);
     if let Some(defect) = &common.defect {
         quorate_master::inject_defect(defect).context("--defect")?;
     }
@@ -93,7 +95,6 @@ fn run_seed(RunArgs { seed, only, log, trace, json, common }: RunArgs) -> Result
     if let Some(path) = trace {
         world::trace::copy_to(std::fs::File::create(path).context("--trace")?);
     }
-    let Plan { masters, nodes, founding, store, clients, physics, .. } = plan;
     mad_turmoil::rand::set_rng(mad_turmoil_rand::rngs::StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
     // Paths occur in messages, so they must be the same in each run.
@@ -107,25 +108,7 @@ fn run_seed(RunArgs { seed, only, log, trace, json, common }: RunArgs) -> Result
     if json {
         println!("{}", serde_json::to_string(&report)?);
     } else {
-        println!("{masters} masters ({founding:?}), {nodes} nodes, {clients} clients");
-        println!("{physics:?}, {store:?}");
-        print_report(&report);
+        report.print();
     }
     Ok(report.violations.is_empty())
-}
-
-fn print_report(report: &Report) {
-    for line in &report.timeline {
-        println!("{line}");
-    }
-    for (invariant, checked) in &report.held {
-        println!("held      {invariant} ({checked} checked)");
-    }
-    for violation in &report.violations {
-        println!("VIOLATED  {}", violation.invariant);
-        for detail in &violation.details {
-            println!("          {detail}");
-        }
-    }
-    println!("seed {}: trace {:016x}", report.seed, report.trace_hash);
 }

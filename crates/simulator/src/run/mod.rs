@@ -18,45 +18,12 @@ use quorate_chaos::history::Clock;
 use quorate_chaos::invariants::{self, Outcome, Verdict};
 use quorate_chaos::meter::Meter;
 use quorate_chaos::workload::{History, RunningClients, WorkloadOptions};
-use serde::{Deserialize, Serialize};
 
 use crate::cluster::{self, Cluster};
 use crate::plan::Plan;
+use crate::report::{Report, Violation};
 use crate::world::{self, Machine, World, trace};
 use observer::Observer;
-
-/// Stands for an invariant if the run itself could not be completed.
-const INCOMPLETE: &str = "the run is completed";
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Violation {
-    pub invariant: String,
-    pub details: Vec<String>,
-}
-
-/// The result of a run.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Report {
-    pub seed: u64,
-    /// Covers every packet, the timeline and the clients' histories.
-    pub trace_hash: u64,
-    pub simulated_seconds: f64,
-    /// The numbers of the faults that were injected.
-    pub faults: Vec<usize>,
-    pub violations: Vec<Violation>,
-    /// The invariants that held, each with the number of facts that it was checked on.
-    pub held: Vec<(String, usize)>,
-    pub timeline: Vec<String>,
-}
-
-impl Report {
-    /// The report of a run that ended without one.
-    pub fn incomplete(seed: u64, reason: String) -> Self {
-        let violation = Violation { invariant: INCOMPLETE.to_owned(), details: vec![reason] };
-        Self { seed, violations: vec![violation], ..Self::default() }
-    }
-}
 
 /// Runs `plan`, with the machines' files below `directory`. Call it once per process, on a thread that
 /// has not used random numbers or hash maps yet. `log` is a filter in the syntax of `QUORATE_LOG`.
@@ -94,6 +61,7 @@ pub fn run(seed: u64, plan: Plan, directory: &Path, log: Option<&str>) -> Result
         }
     }
     let simulated_seconds = world::elapsed().as_secs_f64();
+    let trace_hash = format!("{trace_hash:016x}");
     Ok(Report { trace_hash, simulated_seconds, faults, timeline, ..report })
 }
 
