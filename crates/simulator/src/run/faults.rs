@@ -79,7 +79,8 @@ impl Injector<'_> {
         }
         let names: Vec<&str> = victims.iter().map(|victim| victim.name.as_str()).collect();
         let who = format!("fault {}", fault.number);
-        trace::event(&who, &format!("{:?} on {}", fault.kind, names.join(", ")));
+        let what = format!("{:?} on {}", fault.kind, names.join(", "));
+        trace::event(&who, &what);
         self.record.borrow_mut().faults.push(fault.number);
         let from = self.observer.clock.now();
         let mut imposed = Vec::new();
@@ -88,7 +89,7 @@ impl Injector<'_> {
         }
         sleep(Duration::from_millis(fault.hold_ms)).await;
         if !imposed.is_empty() {
-            trace::event(&who, "healed");
+            trace::event_with_detail(&who, "healed", &what);
         }
         *self.disturbed_until.borrow_mut() = Instant::now() + Duration::from_millis(CALM_MS - 100);
         if fault.kind == Kind::EmptyDisk {

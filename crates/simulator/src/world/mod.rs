@@ -128,7 +128,13 @@ impl World {
         let slot = &mut self.slots[index];
         let signal = slot.machine.take_signal();
         match (&mut slot.process, signal) {
-            (_, Some(stop @ (Stop::Kill | Stop::PowerLoss))) => self.end(index, stop),
+            (process, Some(stop @ (Stop::Kill | Stop::PowerLoss))) => {
+                if process.is_some() {
+                    let what = if stop == Stop::Kill { "killed" } else { "lost power" };
+                    trace::note(&slot.machine.name, what);
+                }
+                self.end(index, stop);
+            }
             (Some(process), Some(Stop::Terminate)) => process.terminate(now),
             (Some(process), None) => {
                 if let Some(exit) = process.exit() {

@@ -41,9 +41,14 @@ pub fn event(who: &str, what: &str) {
 
 /// Like [`event`]. `detail` is not hashed, so it may hold paths and keys.
 pub fn event_with_detail(who: &str, what: &str, detail: &str) {
-    let now = system::now_ms();
-    mix((now, who, what));
+    mix((system::now_ms(), who, what));
     let text = if detail.is_empty() { what.to_owned() } else { format!("{what}: {detail}") };
+    note(who, &text);
+}
+
+/// Adds to the timeline only.
+pub fn note(who: &str, text: &str) {
+    let now = system::now_ms();
     tracing::info!(target: "quorate_simulator", "{who}: {text}");
     TRACE.lock().timeline.push(format!("{:3}.{:03} s  {who:8} {text}", now / 1000, now % 1000));
 }
