@@ -61,9 +61,7 @@ struct Progress {
 
 /// Returns whether all seeds passed.
 pub fn run(args: &CampaignArgs) -> Result<bool> {
-    if let Some(defect) = &args.common.defect {
-        quorate_master::inject_defect(defect).context("--defect")?;
-    }
+    args.common.inject_defect()?;
     // Also removes the files of runs that were killed.
     let scratch = tempfile::tempdir_in(&args.common.scratch).context("--scratch")?;
     let common = Common { scratch: scratch.path().to_owned(), ..args.common.clone() };

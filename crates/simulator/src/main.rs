@@ -47,6 +47,14 @@ struct Common {
     timeout: u32,
 }
 
+impl Common {
+    fn inject_defect(&self) -> Result<()> {
+        let Some(defect) = &self.defect else { return Ok(()) };
+        quorate_master::inject_defect(defect)
+            .map_err(|error| anyhow!("--defect: {error}, not {defect:?}"))
+    }
+}
+
 #[derive(Args, Debug)]
 struct RunArgs {
     seed: u64,
@@ -84,16 +92,15 @@ fn main() -> ExitCode {
 fn run_seed(RunArgs { seed, only, log, trace, json, common }: RunArgs) -> Result<bool> {
     // A task that never yields would stop the simulated clock.
     nix::unistd::alarm::set(common.timeout);
-    if let Some(defect) = &common.defect {
-        quorate_master::inject_defect(defect).context("--defect")?;
-    }
+    common.inject_defect()?;
     let scratch = tempfile::tempdir_in(&common.scratch).context("--scratch")?;
     let mut plan = Plan::new(seed);
     if let Some(numbers) = &only {
         plan.keep_only(numbers).context("--only")?;
     }
-    if let Some(path) = trace {
-        world::trace::copy_to(std::fs::File::create(path).context("--trace")?);
+    let trace_flag = |path: &Path| format!("--trace {}", path.display());
+    if let Some(path) = &trace {
+        world::trace::copy_to(std::fs::File::create(path).with_context(|| trace_flag(path))?);
     }
     mad_turmoil::rand::set_rng(mad_turmoil_rand::rngs::StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
@@ -109,6 +116,9 @@ fn run_seed(RunArgs { seed, only, log, trace, json, common }: RunArgs) -> Result
         println!("{}", serde_json::to_string(&report)?);
     } else {
         report.print();
+    }
+    if let Some(path) = &trace {
+        world::trace::close_copy().with_context(|| trace_flag(path))?;
     }
     Ok(report.violations.is_empty())
 }

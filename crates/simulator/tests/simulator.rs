@@ -33,6 +33,16 @@ fn a_seed_that_once_failed_passes_and_repeats_its_run() -> Result<()> {
 fn an_unknown_defect_is_refused() -> Result<()> {
     let text = simulator("campaign --defect none", 2)?;
     ensure!(text.contains("--defect: expected skip-sync"), "{text}");
+    ensure!(text.contains(r#"not "none""#), "{text}");
+    Ok(())
+}
+
+#[test]
+fn errors_name_the_flag_and_value() -> Result<()> {
+    for flag in ["--trace /dev/null/trace", "--log openraft=loud"] {
+        let text = simulator(&format!("run 1 {flag}"), 2)?;
+        ensure!(text.contains(&format!("error: {flag}: ")), "{text}");
+    }
     Ok(())
 }
 

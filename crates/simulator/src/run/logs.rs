@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use parking_lot::Mutex;
 use quorate_chaos::evidence::{Evidence, FencedWrite, Panics};
 use tracing::field::{Field, Visit};
@@ -25,7 +25,8 @@ pub(super) fn install(filter: Option<&str>) -> Result<()> {
     let prefix: fn(&mut Writer<'_>) -> fmt::Result =
         |to| write!(to, "{:7.3} {:7}", world::elapsed().as_secs_f64(), world::current_machine());
     let printer = format::layer().with_timer(prefix).with_ansi(false).with_writer(std::io::stderr);
-    let printed: Targets = filter.unwrap_or("off").parse()?;
+    let filter = filter.unwrap_or("off");
+    let printed = filter.parse::<Targets>().with_context(|| format!("--log {filter}"))?;
     tracing_subscriber::registry()
         .with(FenceLayer.with_filter(Targets::new().with_target(FENCE_TARGET, Level::DEBUG)))
         .with(printer.with_filter(printed))

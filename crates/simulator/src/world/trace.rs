@@ -3,7 +3,7 @@
 use std::fmt::Debug;
 use std::fs::File;
 use std::hash::{DefaultHasher, Hash, Hasher as _};
-use std::io::{LineWriter, Write as _};
+use std::io::{self, LineWriter, Write as _};
 use std::sync::LazyLock;
 
 use parking_lot::Mutex;
@@ -15,6 +15,8 @@ struct Trace {
     hasher: DefaultHasher,
     timeline: Vec<String>,
     file: Option<LineWriter<File>>,
+    /// Why `file` was given up.
+    error: Option<io::Error>,
 }
 
 static TRACE: LazyLock<Mutex<Trace>> = LazyLock::new(Mutex::default);
@@ -24,12 +26,22 @@ pub fn copy_to(file: File) {
     TRACE.lock().file = Some(LineWriter::new(file));
 }
 
+/// Closes the file of [`copy_to`].
+///
+/// # Errors
+/// If a write to it has failed.
+pub fn close_copy() -> io::Result<()> {
+    let mut trace = TRACE.lock();
+    trace.file = None;
+    trace.error.take().map_or(Ok(()), Err)
+}
+
 /// Adds to the hash only.
 pub fn mix(value: impl Hash + Debug) {
     let mut trace = TRACE.lock();
     value.hash(&mut trace.hasher);
     if let Some(Err(error)) = trace.file.as_mut().map(|file| writeln!(file, "{value:?}")) {
-        eprintln!("error: failed to write the trace: {error}");
+        trace.error = Some(error);
         trace.file = None;
     }
 }
