@@ -1,10 +1,9 @@
 //! A campaign: many seeds, each in a process of its own, and the shrinking of the first that fails.
 
-use std::ops::Range;
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::{Command, Stdio};
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::sys::signal::Signal;
@@ -17,19 +16,19 @@ use crate::{Common, DEFAULT_TIMEOUT_SECONDS};
 
 /// Random seeds are below this, so that they are easy to read.
 const MAX_RANDOM_SEED: u64 = 1_000_000_000;
-/// Hardly any seed plans more.
+/// About one seed in five plans this many, but hardly any plans 250.
 const MAX_MIN_FAULTS: i64 = 200;
 
 #[derive(Args, Debug)]
 pub struct CampaignArgs {
     /// Start no seed after this many real seconds
-    #[arg(long, default_value_t = 60)]
+    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..))]
     seconds: u32,
     /// The first seed; the others follow it [default: a random one]
     #[arg(long, value_name = "SEED")]
     from: Option<u64>,
-    /// Try at most this many seeds
-    #[arg(long)]
+    /// Run at most this many seeds; skipped ones do not count
+    #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
     /// Skip the seeds that plan fewer faults than this
     #[arg(long, value_name = "COUNT", default_value_t = 0)]
@@ -52,7 +51,8 @@ pub struct CampaignArgs {
 }
 
 struct Progress {
-    seeds: Range<u64>,
+    /// The seeds that are still to run.
+    seeds: Box<dyn Iterator<Item = u64> + Send>,
     runs: usize,
     faults: usize,
     simulated_seconds: f64,
@@ -66,9 +66,11 @@ pub fn run(args: &CampaignArgs) -> Result<bool> {
     let scratch = tempfile::tempdir_in(&args.common.scratch).context("--scratch")?;
     let common = Common { scratch: scratch.path().to_owned(), ..args.common.clone() };
     let first = args.from.unwrap_or_else(|| rand::random_range(0..MAX_RANDOM_SEED));
-    let seeds = first..first.saturating_add(args.count.unwrap_or(u64::MAX));
+    let min_faults = usize::from(args.min_faults);
+    let count = args.count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
+    let has_enough_faults = move |seed: &u64| Plan::new(*seed).faults().count() >= min_faults;
     let progress = Mutex::new(Progress {
-        seeds,
+        seeds: Box::new((first..u64::MAX).filter(has_enough_faults).take(count)),
         runs: 0,
         faults: 0,
         simulated_seconds: 0.0,
@@ -86,6 +88,7 @@ pub fn run(args: &CampaignArgs) -> Result<bool> {
         workers.into_iter().filter_map(|worker| worker.join().ok()).collect::<Result<()>>()
     })?;
     let Progress { runs, faults, simulated_seconds, failures, .. } = progress.into_inner();
+    ensure!(runs > 0, "no seed ran; lower --from or --min-faults, or raise --seconds");
     let seconds = uptime()? - start;
     println!(
         "{runs} seeds, {faults} faults, {} failed; {simulated_seconds:.0} simulated s in \
@@ -108,9 +111,6 @@ fn work(args: &CampaignArgs, common: &Common, progress: &Mutex<Progress>, end: f
             progress.seeds.next().filter(|_| go_on)
         };
         let Some(seed) = next else { break };
-        if Plan::new(seed).faults().count() < usize::from(args.min_faults) {
-            continue;
-        }
         let report = match args.twice {
             true => run_twice(seed, common)?,
             false => run_child(arguments(seed, None, common), seed, common)?,

@@ -47,6 +47,33 @@ fn errors_name_the_flag_and_value() -> Result<()> {
 }
 
 #[test]
+fn zero_limits_are_refused() -> Result<()> {
+    for command in
+        ["campaign --seconds", "campaign --count", "campaign --timeout", "run 1 --timeout"]
+    {
+        let text = simulator(&format!("{command} 0"), 2)?;
+        ensure!(text.contains("invalid value '0'"), "{text}");
+    }
+    Ok(())
+}
+
+#[test]
+fn a_campaign_without_runs_fails() -> Result<()> {
+    let text = simulator(&format!("campaign --from {}", u64::MAX), 2)?;
+    ensure!(text.contains("no seed ran"), "{text}");
+    Ok(())
+}
+
+/// Also shows that the largest `--min-faults` is reachable, and that skipped seeds do not count.
+#[test]
+fn a_timeout_is_explained_and_not_shrunk() -> Result<()> {
+    let text = simulator("campaign --from 1 --count 1 --min-faults 200 --timeout 1", 1)?;
+    ensure!(text.contains("killed after 1 s; raise --timeout"), "{text}");
+    ensure!(text.contains("1 seeds") && !text.contains("shrinking"), "{text}");
+    Ok(())
+}
+
+#[test]
 #[ignore = "searches seeds: run `make test-slow`"]
 fn lost_writes_are_found() -> Result<()> {
     for defect in ["skip-sync", "early-acknowledgement"] {
