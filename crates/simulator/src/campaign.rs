@@ -6,12 +6,14 @@ use std::process::{Command, Stdio};
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::Signal;
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getppid};
 use parking_lot::Mutex;
 
 use crate::plan::Plan;
 use crate::report::{Report, Violation};
+use crate::scratch::Scratch;
 use crate::{Common, DEFAULT_TIMEOUT_SECONDS};
 
 /// Random seeds are below this, so that they are easy to read.
@@ -63,7 +65,7 @@ struct Progress {
 pub fn run(args: &CampaignArgs) -> Result<bool> {
     args.common.inject_defect()?;
     // Also removes the files of runs that were killed.
-    let scratch = tempfile::tempdir_in(&args.common.scratch).context("--scratch")?;
+    let scratch = Scratch::create(&args.common.scratch)?;
     let common = Common { scratch: scratch.path().to_owned(), ..args.common.clone() };
     let first = args.from.unwrap_or_else(|| rand::random_range(0..MAX_RANDOM_SEED));
     let min_faults = usize::from(args.min_faults);
@@ -210,6 +212,7 @@ fn arguments(seed: u64, only: Option<&[usize]>, common: &Common) -> Vec<String> 
 fn run_child(arguments: Vec<String>, seed: u64, common: &Common) -> Result<Report> {
     let output = Command::new(std::env::current_exe()?)
         .args(arguments)
+        .arg(format!("--campaign-pid={}", std::process::id()))
         .args(["--json", "--scratch"])
         .arg(&common.scratch)
         .stdin(Stdio::null())
@@ -222,6 +225,14 @@ fn run_child(arguments: Vec<String>, seed: u64, common: &Common) -> Result<Repor
         let errors = String::from_utf8_lossy(&output.stderr);
         Report::incomplete(seed, format!("{}: {}", output.status, errors.trim()))
     }))
+}
+
+/// Has this run killed when the thread that started it ends. That thread waits for the run, so it ends
+/// earlier only if the campaign dies.
+pub fn die_with(campaign_pid: i32) -> Result<()> {
+    set_pdeathsig(Signal::SIGKILL)?;
+    ensure!(getppid().as_raw() == campaign_pid, "the campaign has ended");
+    Ok(())
 }
 
 /// Real seconds. The standard library's clocks stand still in this program, outside a simulation.

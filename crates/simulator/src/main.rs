@@ -7,6 +7,7 @@ mod cluster;
 mod plan;
 mod report;
 mod run;
+mod scratch;
 mod world;
 
 use std::path::{Path, PathBuf};
@@ -17,6 +18,7 @@ use clap::{Args, Parser};
 use mad_turmoil_rand::SeedableRng as _;
 
 use plan::Plan;
+use scratch::Scratch;
 
 /// Unoptimized futures are large.
 const STACK_BYTES: usize = 64 << 20;
@@ -70,6 +72,9 @@ struct RunArgs {
     /// Print the report as JSON
     #[arg(long)]
     json: bool,
+    /// The campaign that started this run
+    #[arg(long, hide = true)]
+    campaign_pid: Option<i32>,
     #[command(flatten)]
     common: Common,
 }
@@ -89,11 +94,15 @@ fn main() -> ExitCode {
     }
 }
 
-fn run_seed(RunArgs { seed, only, log, trace, json, common }: RunArgs) -> Result<bool> {
+fn run_seed(args: RunArgs) -> Result<bool> {
+    let RunArgs { seed, only, log, trace, json, campaign_pid, common } = args;
+    if let Some(pid) = campaign_pid {
+        campaign::die_with(pid)?;
+    }
     // A task that never yields would stop the simulated clock.
     nix::unistd::alarm::set(common.timeout);
     common.inject_defect()?;
-    let scratch = tempfile::tempdir_in(&common.scratch).context("--scratch")?;
+    let scratch = Scratch::create(&common.scratch)?;
     let mut plan = Plan::new(seed);
     if let Some(numbers) = &only {
         plan.keep_only(numbers).context("--only")?;

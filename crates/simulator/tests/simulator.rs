@@ -1,5 +1,6 @@
 //! Tests of the simulator's binary.
 
+use std::fs::{self, File};
 use std::process::Command;
 
 use anyhow::{Context as _, Result, ensure};
@@ -70,6 +71,23 @@ fn a_timeout_is_explained_and_not_shrunk() -> Result<()> {
     let text = simulator("campaign --from 1 --count 1 --min-faults 200 --timeout 1", 1)?;
     ensure!(text.contains("killed after 1 s; raise --timeout"), "{text}");
     ensure!(text.contains("1 seeds") && !text.contains("shrinking"), "{text}");
+    Ok(())
+}
+
+#[test]
+fn only_abandoned_directories_are_removed() -> Result<()> {
+    let parent = tempfile::tempdir()?;
+    let [abandoned, in_use, foreign] = ["quorate-simulator-1-a", "quorate-simulator-1-b", "other"]
+        .map(|it| parent.path().join(it));
+    for directory in [&abandoned, &in_use, &foreign] {
+        fs::create_dir(directory)?;
+        fs::write(directory.join("claimed"), "")?;
+    }
+    let lock = File::open(&in_use)?;
+    lock.lock()?;
+    simulator(&format!("run 1 --only 9999 --scratch {}", parent.path().display()), 2)?;
+    ensure!(!abandoned.exists() && in_use.exists() && foreign.exists());
+    ensure!(fs::read_dir(parent.path())?.count() == 2, "the run left its own directory");
     Ok(())
 }
 
