@@ -5,11 +5,13 @@
 mod campaign;
 mod cluster;
 mod plan;
+mod ranges;
 mod report;
 mod run;
 mod scratch;
 mod world;
 
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -60,9 +62,10 @@ impl Common {
 #[derive(Args, Debug)]
 struct RunArgs {
     seed: u64,
-    /// Inject only the faults with these numbers; none if no number follows
+    /// Inject only the faults with these numbers, such as `1-3,8`; none if no number follows
     #[arg(long, value_name = "NUMBER,...", value_delimiter = ',', num_args = 0..=1)]
-    only: Option<Vec<usize>>,
+    #[arg(value_parser = ranges::parse)]
+    only: Option<Vec<RangeInclusive<usize>>>,
     /// Print the processes' logs, such as `info` or `warn,quorate_raftstore=debug`
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
@@ -97,7 +100,7 @@ fn main() -> ExitCode {
 fn run_seed(args: RunArgs) -> Result<bool> {
     let RunArgs { seed, only, log, trace, json, campaign_pid, common } = args;
     if let Some(pid) = campaign_pid {
-        campaign::die_with(pid)?;
+        campaign::child::die_with(pid)?;
     }
     // A task that never yields would stop the simulated clock.
     nix::unistd::alarm::set(common.timeout);

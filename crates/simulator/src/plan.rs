@@ -1,5 +1,7 @@
 //! The plan of a run: everything that a seed decides before the world starts.
 
+use std::ops::RangeInclusive;
+
 use anyhow::{Result, bail};
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
@@ -144,13 +146,13 @@ impl Plan {
     ///
     /// # Errors
     /// If the plan has no fault with one of the numbers.
-    pub fn keep_only(&mut self, numbers: &[usize]) -> Result<()> {
+    pub fn keep_only(&mut self, ranges: &[RangeInclusive<usize>]) -> Result<()> {
         let count = self.faults().count();
-        if let Some(number) = numbers.iter().find(|number| **number >= count) {
+        if let Some(number) = ranges.iter().map(|range| *range.end()).find(|last| *last >= count) {
             bail!("this seed has no fault {number}; its faults are 0 to {}", count - 1);
         }
         for step in &mut self.steps {
-            step.faults.retain(|fault| numbers.contains(&fault.number));
+            step.faults.retain(|fault| ranges.iter().any(|range| range.contains(&fault.number)));
         }
         Ok(())
     }

@@ -92,6 +92,15 @@ fn only_abandoned_directories_are_removed() -> Result<()> {
 }
 
 #[test]
+fn fault_ranges_are_checked() -> Result<()> {
+    let text = simulator("run 1 --only 0,1-9999", 2)?;
+    ensure!(text.contains("this seed has no fault 9999"), "{text}");
+    let text = simulator("run 1 --only 3-1", 2)?;
+    ensure!(text.contains("an ascending range"), "{text}");
+    Ok(())
+}
+
+#[test]
 #[ignore = "searches seeds: run `make test-slow`"]
 fn lost_writes_are_found() -> Result<()> {
     for defect in ["skip-sync", "early-acknowledgement"] {

@@ -1,20 +1,18 @@
 //! A campaign: many seeds, each in a process of its own, and the shrinking of the first that fails.
 
-use std::os::unix::process::ExitStatusExt as _;
-use std::process::{Command, Stdio};
+pub mod child;
+mod shrink;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
-use nix::sys::prctl::set_pdeathsig;
-use nix::sys::signal::Signal;
-use nix::unistd::{Pid, getppid};
+use nix::unistd::Pid;
 use parking_lot::Mutex;
 
+use crate::Common;
 use crate::plan::Plan;
 use crate::report::{Report, Violation};
 use crate::scratch::Scratch;
-use crate::{Common, DEFAULT_TIMEOUT_SECONDS};
 
 /// Random seeds are below this, so that they are easy to read.
 const MAX_RANDOM_SEED: u64 = 1_000_000_000;
@@ -100,7 +98,8 @@ pub fn run(args: &CampaignArgs) -> Result<bool> {
     let passed = failures.is_empty();
     // A timeout depends on the real machine, so no command would repeat it.
     if let Some(failure) = failures.into_iter().find(|failure| !failure.has_timed_out()) {
-        explain(failure, args.shrink_runs, &common)?;
+        pin_to_cpu(0)?;
+        shrink::explain(failure, args.shrink_runs, &common)?;
     }
     Ok(passed)
 }
@@ -115,7 +114,7 @@ fn work(args: &CampaignArgs, common: &Common, progress: &Mutex<Progress>, end: f
         let Some(seed) = next else { break };
         let report = match args.twice {
             true => run_twice(seed, common)?,
-            false => run_child(arguments(seed, None, common), seed, common)?,
+            false => child::run(child::arguments(seed, None, common), seed, common)?,
         };
         let (faults, verdict) = (report.faults.len(), report.verdict());
         println!("seed {seed}: {faults} faults, trace {}, {verdict}", report.trace_hash);
@@ -137,9 +136,9 @@ fn work(args: &CampaignArgs, common: &Common, progress: &Mutex<Progress>, end: f
 fn run_twice(seed: u64, common: &Common) -> Result<Report> {
     let run = || -> Result<(Report, String)> {
         let trace = tempfile::NamedTempFile::new_in(&common.scratch)?;
-        let mut arguments = arguments(seed, None, common);
+        let mut arguments = child::arguments(seed, None, common);
         arguments.push(format!("--trace={}", trace.path().display()));
-        Ok((run_child(arguments, seed, common)?, std::fs::read_to_string(&trace)?))
+        Ok((child::run(arguments, seed, common)?, std::fs::read_to_string(&trace)?))
     };
     let ((mut report, first), (repeated, second)) = (run()?, run()?);
     if report.has_timed_out() || repeated.has_timed_out() {
@@ -162,77 +161,6 @@ fn pin_to_cpu(job: usize) -> Result<()> {
     let mut one = CpuSet::new();
     one.set(cpus.cycle().nth(job).context("no CPU is available")?)?;
     Ok(sched_setaffinity(this_thread, &one)?)
-}
-
-/// Shrinks a failure, and prints its timeline and the command that repeats it.
-fn explain(mut failure: Report, max_runs: usize, common: &Common) -> Result<()> {
-    let seed = failure.seed;
-    println!("shrinking seed {seed}");
-    pin_to_cpu(0)?;
-    let invariant = failure.violations.first().map(|it| it.invariant.clone());
-    let mut faults: Vec<usize> = Plan::new(seed).faults().map(|fault| fault.number).collect();
-    let all = faults.len();
-    // Leaves out ever smaller runs of faults, from the end, as long as the same invariant is violated.
-    let (mut size, mut runs) = (faults.len(), 0);
-    while size > 0 {
-        let mut end = faults.len();
-        while end > 0 && runs < max_runs {
-            let start = end.saturating_sub(size);
-            let fewer = [&faults[..start], &faults[end..]].concat();
-            let report = run_child(arguments(seed, Some(&fewer), common), seed, common)?;
-            if report.violations.iter().any(|it| Some(&it.invariant) == invariant.as_ref()) {
-                (faults, failure) = (fewer, report);
-            }
-            (end, runs) = (start, runs + 1);
-        }
-        size /= 2;
-    }
-    failure.print();
-    let program = std::env::current_exe()?;
-    let only = (faults.len() < all).then_some(&faults[..]);
-    let arguments = arguments(seed, only, common).join(" ");
-    println!("To repeat it: {} {arguments}", program.display());
-    Ok(())
-}
-
-fn arguments(seed: u64, only: Option<&[usize]>, common: &Common) -> Vec<String> {
-    let mut arguments = vec!["run".to_owned(), seed.to_string()];
-    arguments.extend(common.defect.iter().map(|defect| format!("--defect={defect}")));
-    if common.timeout != DEFAULT_TIMEOUT_SECONDS {
-        arguments.push(format!("--timeout={}", common.timeout));
-    }
-    if let Some(only) = only {
-        let numbers: Vec<String> = only.iter().map(usize::to_string).collect();
-        arguments.push("--only".to_owned());
-        arguments.extend((!only.is_empty()).then(|| numbers.join(",")));
-    }
-    arguments
-}
-
-fn run_child(arguments: Vec<String>, seed: u64, common: &Common) -> Result<Report> {
-    let output = Command::new(std::env::current_exe()?)
-        .args(arguments)
-        .arg(format!("--campaign-pid={}", std::process::id()))
-        .args(["--json", "--scratch"])
-        .arg(&common.scratch)
-        .stdin(Stdio::null())
-        .output()
-        .context("failed to start a run")?;
-    Ok(serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
-        if output.status.signal() == Some(Signal::SIGALRM as i32) {
-            return Report::timed_out(seed, common.timeout);
-        }
-        let errors = String::from_utf8_lossy(&output.stderr);
-        Report::incomplete(seed, format!("{}: {}", output.status, errors.trim()))
-    }))
-}
-
-/// Has this run killed when the thread that started it ends. That thread waits for the run, so it ends
-/// earlier only if the campaign dies.
-pub fn die_with(campaign_pid: i32) -> Result<()> {
-    set_pdeathsig(Signal::SIGKILL)?;
-    ensure!(getppid().as_raw() == campaign_pid, "the campaign has ended");
-    Ok(())
 }
 
 /// Real seconds. The standard library's clocks stand still in this program, outside a simulation.
