@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::error::{CliError, Result};
 use crate::local::file::write_atomically;
-use crate::local::layout;
+use crate::local::{layout, sec1};
 use crate::output::print;
 
 /// Name of the file beside `cluster.json`.
@@ -107,9 +107,8 @@ pub fn for_user(
     let user = tls.map_or_else(
         || json!({}),
         |tls| {
-            json!({
-                "client-certificate-data": encode(&tls.cert), "client-key-data": encode(&tls.key),
-            })
+            let key = encode(sec1::from_pkcs8(&tls.key).as_deref().unwrap_or(&tls.key));
+            json!({"client-certificate-data": encode(&tls.cert), "client-key-data": key})
         },
     );
     Ok(json!({

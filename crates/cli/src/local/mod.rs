@@ -7,6 +7,7 @@ pub mod kubeconfig;
 pub mod layout;
 pub mod pki;
 pub mod process;
+mod sec1;
 
 use std::path::{Path, PathBuf};
 use std::process::Child;
