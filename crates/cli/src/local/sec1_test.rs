@@ -1,4 +1,4 @@
-use quorate_pki::{CertificateAuthority, LiveTls, Profile, Tls};
+use quorate_pki::{CertificateAuthority, LiveTls, Profile};
 
 use super::from_pkcs8;
 
@@ -9,8 +9,11 @@ fn an_issued_key_still_matches_its_certificate() {
     assert!(key.starts_with("-----BEGIN EC PRIVATE KEY-----\n"), "{key}");
     let dir = tempfile::tempdir().unwrap();
     std::fs::write(dir.path().join("ca.crt"), &tls.ca).unwrap();
-    Tls { key, ..tls }.save(dir.path(), "alice").unwrap();
-    LiveTls::load(dir.path(), "alice").unwrap();
+    tls.save(dir.path(), "alice").unwrap();
+    let live = LiveTls::load(dir.path(), "alice").unwrap();
+    std::fs::write(dir.path().join("alice.key"), key).unwrap();
+    // A reload checks the key against the certificate.
+    assert!(live.reload().unwrap());
 }
 
 #[test]
