@@ -7,6 +7,8 @@
 //! object may differ from its next version in notation alone.
 //! That must never replace a pod.
 
+use std::collections::BTreeSet;
+
 use serde::Serialize;
 use serde_json::Value;
 
@@ -24,14 +26,59 @@ const ALWAYS_WRITTEN_FIELDS: [&str; 3] = ["metadata", "resources", "status"];
 /// Do both mean the same? They are parts of objects, with their defaults.
 #[must_use]
 pub fn same<T: PartialEq + Serialize>(one: &T, other: &T) -> bool {
-    let tree = |part: &T| -> Result<Value, serde_json::Error> {
-        serde_json::from_slice(&serde_json::to_vec(part)?)
-    };
     one == other
         || match (tree(one), tree(other)) {
             (Ok(one), Ok(other)) => alike(&one, &other, "", ""),
             _ => false,
         }
+}
+
+/// The first `limit` paths, starting with `root`, at which the two are not the [`same`]. A list
+/// whose length differs, and a map such as `nodeSelector`, is named as a whole.
+pub(crate) fn differences<T: Serialize>(
+    one: &T,
+    other: &T,
+    root: &str,
+    limit: usize,
+) -> Vec<String> {
+    let mut found = Differences { paths: Vec::new(), limit };
+    if let (Ok(one), Ok(other)) = (tree(one), tree(other)) {
+        found.collect(&one, &other, "", "", root);
+    }
+    found.paths
+}
+
+struct Differences {
+    paths: Vec<String>,
+    limit: usize,
+}
+
+impl Differences {
+    fn collect(&mut self, one: &Value, other: &Value, parent: &str, field: &str, path: &str) {
+        if self.paths.len() >= self.limit || alike(one, other, parent, field) {
+            return;
+        }
+        match (one, other) {
+            (Value::Object(members), Value::Object(others))
+                if empty_member(parent, field).is_none() =>
+            {
+                let names: BTreeSet<&String> = members.keys().chain(others.keys()).collect();
+                for name in names {
+                    self.collect(&one[name], &other[name], field, name, &format!("{path}.{name}"));
+                }
+            }
+            (Value::Array(items), Value::Array(others)) if items.len() == others.len() => {
+                for (index, (one, other)) in items.iter().zip(others).enumerate() {
+                    self.collect(one, other, parent, field, &format!("{path}[{index}]"));
+                }
+            }
+            _ => self.paths.push(path.to_owned()),
+        }
+    }
+}
+
+fn tree<T: Serialize>(part: &T) -> Result<Value, serde_json::Error> {
+    serde_json::from_slice(&serde_json::to_vec(part)?)
 }
 
 /// Both are the `field` of a `parent`, or items of such a list.

@@ -313,6 +313,26 @@ fn validation_speaks_kubernetes() {
 }
 
 #[test]
+fn refused_pod_update_names_paths() {
+    let changed = |new: Value, old: Value| {
+        let errors = wrong_update(new, old);
+        errors[0].split_once("; this update changes ").unwrap().1.to_owned()
+    };
+    let with_env = |count: usize, value: &str| {
+        let env: Value =
+            (0..count).map(|i| json!({"name": format!("V{i}"), "value": value})).collect();
+        with(pod(), "/spec/containers/0/env", env)
+    };
+    let old = with(with_env(1, "old"), "/spec/nodeName", json!("n1"));
+    let new = with(with_env(1, "new"), "/spec/containers/0/image", json!("web:2"));
+    assert_eq!(changed(new, old), "spec.containers[0].env[0].value, spec.nodeName");
+    assert_eq!(changed(with_env(1, "a"), with_env(2, "a")), "spec.containers[0].env");
+    let five = changed(with_env(5, "new"), with_env(5, "old"));
+    assert!(five.ends_with("env[4].value"), "{five}");
+    assert_eq!(changed(with_env(9, "new"), with_env(9, "old")), format!("{five} and more"));
+}
+
+#[test]
 fn what_updates_may_change() {
     let image = with(pod(), "/spec/containers/0/image", json!("web:2"));
     assert_eq!(wrong_update(image, pod()), Vec::<String>::new());

@@ -21,6 +21,8 @@ use crate::values::time;
 
 /// The reason of the PodScheduled condition of a pod that is created with scheduling gates.
 const GATED: &str = "SchedulingGated";
+/// How many of the fields that a refused update changes its error names.
+const MAX_PATHS_SHOWN: usize = 5;
 
 /// Pod.
 pub static KIND: Kind = Kind {
@@ -134,15 +136,7 @@ impl Typed for Pod {
         validate_deadline_update(new.active_deadline_seconds, old.active_deadline_seconds, errors);
         allowed.active_deadline_seconds = new.active_deadline_seconds;
         if !semantic::same(new, &allowed) {
-            errors.push(FieldError::forbidden(
-                "spec",
-                "pod updates may not change fields other than `spec.containers[*].image`, \
-                 `spec.initContainers[*].image`, `spec.activeDeadlineSeconds`, \
-                 `spec.schedulingGates` (only removals) or `spec.tolerations` (only additions to \
-                 existing tolerations); for a pod with scheduling gates, also `spec.nodeSelector` \
-                 and `spec.affinity.nodeAffinity` (only additional constraints); to change \
-                 the CPU or memory of containers, use the `resize` subresource",
-            ));
+            errors.push(forbidden_update(new, &allowed));
         }
     }
 
@@ -177,6 +171,23 @@ impl Typed for Pod {
 fn default_spec(spec: &mut PodSpec) {
     pod_spec::default_pod(spec);
     pod::default_pod_level_resources(spec);
+}
+
+/// Kubernetes' message, followed by the paths that differ. It has no values, which may be secret.
+fn forbidden_update(new: &PodSpec, allowed: &PodSpec) -> FieldError {
+    let mut paths = semantic::differences(new, allowed, "spec", MAX_PATHS_SHOWN + 1);
+    let more = if paths.len() > MAX_PATHS_SHOWN { " and more" } else { "" };
+    paths.truncate(MAX_PATHS_SHOWN);
+    let text = format!(
+        "pod updates may not change fields other than `spec.containers[*].image`, \
+         `spec.initContainers[*].image`, `spec.activeDeadlineSeconds`, \
+         `spec.schedulingGates` (only removals) or `spec.tolerations` (only additions to \
+         existing tolerations); for a pod with scheduling gates, also `spec.nodeSelector` \
+         and `spec.affinity.nodeAffinity` (only additional constraints); to change \
+         the CPU or memory of containers, use the `resize` subresource; this update changes {}{more}",
+        paths.join(", ")
+    );
+    FieldError::forbidden("spec", text)
 }
 
 /// A pod's deadline may be set or shortened, but not extended or removed.
