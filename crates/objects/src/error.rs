@@ -146,6 +146,8 @@ impl fmt::Display for FieldError {
 pub struct Invalid {
     /// `Pod`, `Deployment.apps`, …
     pub kind: String,
+    /// The version that it was checked against, without the group; empty if it has none.
+    pub version: &'static str,
     /// The object's name, when it has one.
     pub name: String,
     /// What is wrong, up to the first 100 errors; never empty.
@@ -156,7 +158,7 @@ impl Invalid {
     /// These `errors` of an object of `kind`.
     #[must_use]
     pub fn new(kind: &Kind, name: &str, errors: Vec<FieldError>) -> Self {
-        Self { kind: kind.qualified(), name: name.into(), errors }
+        Self { kind: kind.qualified(), version: kind.version, name: name.into(), errors }
     }
 }
 

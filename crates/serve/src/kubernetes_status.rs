@@ -5,7 +5,6 @@ use std::borrow::Cow;
 use axum::http::header::{CONTENT_TYPE, RETRY_AFTER};
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
-use quorate_objects::kinds;
 use quorate_objects::{FieldError, FieldErrorKind, Invalid};
 use quorate_pod_streams::UpgradeError;
 use quorate_registry::{Code, RegistryError};
@@ -85,7 +84,12 @@ impl StatusError {
     /// The error for one invalid field in a request's options or in an object that is not
     /// persisted.
     pub fn invalid(kind: &str, name: &str, error: FieldError) -> Self {
-        invalid(&Invalid { kind: kind.to_owned(), name: name.to_owned(), errors: vec![error] })
+        invalid(&Invalid {
+            kind: kind.to_owned(),
+            version: "",
+            name: name.to_owned(),
+            errors: vec![error],
+        })
     }
 
     /// Adds the object's name, group and kind to `Status.details`.
@@ -251,8 +255,9 @@ fn invalid(invalid: &Invalid) -> StatusError {
 /// A 400 worded like a Kubernetes decoding error.
 fn malformed(invalid: &Invalid) -> StatusError {
     let (kind, group) = invalid.kind.split_once('.').unwrap_or((&invalid.kind, ""));
-    let known = kinds::find(|known| known.kind == kind && known.group == group);
-    let api_version = known.map(|known| known.api_version()).unwrap_or_default();
+    let version = invalid.version;
+    let api_version =
+        if group.is_empty() { version.to_owned() } else { format!("{group}/{version}") };
     let head = format!("{kind} in version \"{api_version}\" cannot be handled as a {kind}");
     let strict: Vec<String> = invalid
         .errors

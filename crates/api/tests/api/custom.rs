@@ -140,6 +140,29 @@ async fn default_conversion_changes_only_api_version() {
 }
 
 #[tokio::test]
+async fn unknown_field_error_names_sent_version() {
+    let group = "strict.example.com";
+    let master = Master::start().await;
+    let http = Http::new(&master);
+    define(&http, group).await;
+    for version in ["v1", "v1beta1"] {
+        let boxes = format!("/apis/{group}/{version}/namespaces/default/boxes");
+        let mut value = custom(group, "a", 3);
+        value["apiVersion"] = format!("{group}/{version}").into();
+        value["spec"]["colour"] = "red".into();
+        let path = format!("{boxes}/a?fieldManager=test&fieldValidation=Strict");
+        let applied = http.patch(&path, "application/apply-patch+yaml", &value).await;
+        let path = format!("{boxes}?fieldValidation=Strict");
+        let created = http.call(Method::POST, &path, &value).await;
+        let head = format!("Box in version \"{group}/{version}\" cannot be handled");
+        for (code, status) in [applied, created] {
+            assert_eq!(code, StatusCode::BAD_REQUEST, "{status}");
+            assert!(status["message"].as_str().unwrap().starts_with(&head), "{status}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn crds_appear_in_discovery_and_openapi() {
     let group = "described.example.com";
     let master = Master::start().await;

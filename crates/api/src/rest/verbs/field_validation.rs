@@ -39,7 +39,7 @@ impl Call {
             FieldValidation::Strict if !duplicates.is_empty() => {
                 let mut errors = object.map(|value| self.find_unknown(value)).unwrap_or_default();
                 errors.extend(duplicates);
-                let invalid = Invalid::new(self.kind, &self.request.name, errors);
+                let invalid = Invalid::new(self.requested_kind(), &self.request.name, errors);
                 return Err(RegistryError::from(invalid).into());
             }
             FieldValidation::Warn => {
