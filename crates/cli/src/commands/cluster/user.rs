@@ -201,11 +201,17 @@ async fn list(context: &Context, output: Option<Format>) -> Result<()> {
     }
     let header = ["NAME", "ROLE", "NAMESPACE", "EXPIRES", "STATE"];
     let mut rows = vec![header.map(str::to_owned).to_vec()];
-    for user in users {
-        let namespace = if user.namespace.is_empty() { "<all>".to_owned() } else { user.namespace };
-        rows.push(vec![user.name, user.role, namespace, format_time(user.expires), user.state]);
-    }
+    rows.extend(users.into_iter().map(row));
     print::text(&table::render(&rows))
+}
+
+fn row(user: v1::UserCredential) -> Vec<String> {
+    let (role, namespace) = match (user.role.as_str(), user.namespace.as_str()) {
+        ("", _) => ("<none>", "<none>"),
+        (role, "") => (role, "<all>"),
+        both => both,
+    };
+    vec![user.name, role.to_owned(), namespace.to_owned(), format_time(user.expires), user.state]
 }
 
 #[cfg(test)]

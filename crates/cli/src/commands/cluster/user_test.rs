@@ -30,3 +30,16 @@ fn a_file_is_refused_and_a_failed_attempt_can_be_repeated() {
     prepare_directory(&dir, "alice").unwrap();
     prepare_directory(&dir, "alice").unwrap();
 }
+
+#[test]
+fn user_without_role_shows_none() {
+    for (role, namespace, shown) in [
+        ("", "", ["<none>", "<none>"]),
+        ("view", "", ["view", "<all>"]),
+        ("edit", "shop", ["edit", "shop"]),
+    ] {
+        let (role, namespace) = (role.to_owned(), namespace.to_owned());
+        let cells = row(v1::UserCredential { role, namespace, ..v1::UserCredential::default() });
+        assert_eq!(cells[1..3], shown);
+    }
+}
