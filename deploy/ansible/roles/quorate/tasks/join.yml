@@ -9,6 +9,9 @@
   changed_when: true
   no_log: true
 
+- name: Have the next run repeat a failed attempt
+  ansible.builtin.import_tasks: mark_unfinished.yml
+
 - name: Join the cluster
   ansible.builtin.command:
     argv: "{{ [quorate_binary, 'join', '-', '--address', quorate_address, '--name', quorate_name] + quorate_join_options }}"
@@ -22,6 +25,11 @@
   ansible.builtin.fail:
     msg: "{{ quorate_join.stderr | default('') | replace(quorate_token.stdout, 'TOKEN') }}"
   when: quorate_join.rc | default(1) != 0
+
+- name: Mark the setup as finished
+  ansible.builtin.file:
+    path: "{{ quorate_marker }}"
+    state: absent
 
 - name: Wait until the cluster is healthy
   ansible.builtin.import_tasks: healthy.yml

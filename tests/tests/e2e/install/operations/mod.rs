@@ -15,6 +15,12 @@ use lab::{Lab, TIMEOUT, source};
 
 const MACHINES: [&str; 3] = ["m1", "m2", "m3"];
 
+/// Makes a machine's master fail at every start, also if its unit is not installed yet.
+const BREAK_MASTER: &str = "cd /etc/systemd/system; mkdir quorate-master.service.d; \
+    printf '%s\\n' '[Service]' ExecStartPre=/bin/false >quorate-master.service.d/broken.conf";
+const REPAIR_MASTER: &str =
+    "rm -r /etc/systemd/system/quorate-master.service.d; systemctl daemon-reload";
+
 #[tokio::test]
 async fn the_manual_works_as_written() -> Result<()> {
     let lab = Box::pin(Lab::start()).await?;
@@ -30,6 +36,15 @@ async fn the_manual_works_as_written() -> Result<()> {
 async fn the_ansible_role_builds_a_cluster_changes_nothing_and_reboots() -> Result<()> {
     let lab = Box::pin(Lab::start()).await?;
     lab.boot(&MACHINES).await?;
+    lab.sh("m3", BREAK_MASTER).await?;
+    for _ in 0..2 {
+        let failed = playbook(&lab, "site.yml").await?;
+        let reported = failed.stdout.contains("quorate-master fails to start");
+        ensure!(failed.code != Some(0) && reported, "{failed}");
+        ensure!(!failed.stdout.contains("quorate-join-"), "a join token was logged: {failed}");
+    }
+    lab.sh("m3", REPAIR_MASTER).await?;
+    lab.sh("m2", "systemctl stop quorate-agent").await?;
     let first = playbook(&lab, "site.yml").await?.ok()?;
     ensure!(!first.contains("quorate-join-"), "a join token was logged:\n{first}");
     lab.healthy(&MACHINES).await?;
