@@ -1,4 +1,4 @@
-# @summary Installs Quorate, and creates or joins a cluster unless the machine belongs to one.
+# @summary Installs Quorate, creates or joins a cluster unless the machine belongs to one, and starts stopped services.
 #
 # @param package The .deb or the tarball, as the `source` of a file.
 # @param address The IP address at which the other machines reach this one.
@@ -7,7 +7,7 @@
 # @param machine_name Name of the master and the node, instead of the hostname.
 # @param init_options More arguments for `quorate init`.
 # @param join_options More arguments for `quorate join`.
-# @param timeout Seconds that `init` or `join` may take.
+# @param timeout Seconds that `init`, `join` or starting the services may take.
 class quorate (
   Pattern[/\.(deb|tar|tar\.gz)\z/]     $package,
   Pattern[/\A\d{1,3}(\.\d{1,3}){3}\z/] $address,
@@ -27,6 +27,7 @@ class quorate (
 
   quorate_member { 'this machine':
     ensure       => present,
+    services     => running,
     binary       => $quorate::install::binary,
     bootstrap    => $bootstrap,
     join_token   => $join_token,

@@ -4,8 +4,8 @@ use anyhow::{Result, ensure};
 use quorate_testkit::machines::address;
 use quorate_testkit::process::{self, Output};
 
-use super::MACHINES;
 use super::lab::{self, Lab, TARBALL, source};
+use super::{BREAK_MASTER, MACHINES, REPAIR_MASTER};
 
 /// Exit codes of `puppet apply --detailed-exitcodes`.
 const UNCHANGED: i32 = 0;
@@ -20,12 +20,12 @@ const JOIN: &str = "join_token => Sensitive(file('/srv/shared/token'))";
 async fn the_puppet_module_builds_a_cluster_and_changes_nothing() -> Result<()> {
     let lab = Box::pin(Lab::start()).await?;
     Box::pin(boot_with_puppet(&lab)).await?;
-    apply(&lab, "m1", BOOTSTRAP, CHANGED).await?;
+    Box::pin(failed_init_fails_until_repaired(&lab)).await?;
     let refused = apply(&lab, "m2", "", CHANGED | FAILED).await?;
     ensure!(refused.stderr.contains("set join_token"), "{refused}");
 
     lab.sh("m1", "quorate token create --role master >/srv/shared/token").await?;
-    apply(&lab, "m2", JOIN, CHANGED).await?;
+    Box::pin(failed_join_is_repeated(&lab)).await?;
     // As on a reinstalled first machine, the token takes precedence.
     apply(&lab, "m3", &format!("{BOOTSTRAP}, {JOIN}"), CHANGED).await?;
     lab.healthy(&MACHINES).await?;
@@ -38,7 +38,35 @@ async fn the_puppet_module_builds_a_cluster_and_changes_nothing() -> Result<()> 
     apply(&lab, "m1", BOOTSTRAP, UNCHANGED).await?;
     apply(&lab, "m2", JOIN, UNCHANGED).await?;
     apply(&lab, "m3", "", UNCHANGED).await?;
+
+    lab.sh("m3", "systemctl stop quorate-agent quorate-master").await?;
+    apply(&lab, "m3", "", CHANGED).await?;
+    lab.sh("m3", "systemctl is-active quorate-master; systemctl is-active quorate-agent").await?;
+    lab.healthy(&MACHINES).await?;
     Box::pin(repeated_commands_exit_as_documented(&lab)).await
+}
+
+async fn failed_init_fails_until_repaired(lab: &Lab) -> Result<()> {
+    lab.sh("m1", BREAK_MASTER).await?;
+    // The first run also installs the tarball.
+    for expected in [CHANGED | FAILED, FAILED] {
+        let failed = apply(lab, "m1", BOOTSTRAP, expected).await?;
+        ensure!(failed.stderr.contains("quorate-master fails to start"), "{failed}");
+    }
+    // The master now creates the cluster, so `init` cannot be repeated.
+    lab.sh("m1", REPAIR_MASTER).await?;
+    lab.until("m1", "quorate status").await?;
+    apply(lab, "m1", BOOTSTRAP, CHANGED).await.map(drop)
+}
+
+async fn failed_join_is_repeated(lab: &Lab) -> Result<()> {
+    lab.sh("m2", BREAK_MASTER).await?;
+    for _ in 0..2 {
+        let failed = apply(lab, "m2", JOIN, FAILED).await?;
+        ensure!(failed.stderr.contains("quorate-master fails to start"), "{failed}");
+    }
+    lab.sh("m2", REPAIR_MASTER).await?;
+    apply(lab, "m2", JOIN, CHANGED).await.map(drop)
 }
 
 async fn boot_with_puppet(lab: &Lab) -> Result<()> {

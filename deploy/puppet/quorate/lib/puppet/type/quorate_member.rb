@@ -12,6 +12,11 @@ Puppet::Type.newtype(:quorate_member) do
     newvalue(:present) { provider.create }
   end
 
+  newproperty(:services) do
+    desc 'The state of those of `quorate-master` and `quorate-agent` that are enabled.'
+    newvalue(:running) { provider.start_services }
+  end
+
   newparam(:name, namevar: true) { desc 'Any title.' }
   newparam(:binary) { desc 'The path of `quorate`.' }
   newparam(:bootstrap, boolean: true, parent: Puppet::Parameter::Boolean) do
@@ -20,7 +25,7 @@ Puppet::Type.newtype(:quorate_member) do
   newparam(:join_token) { desc 'The standard input of `quorate join -`.' }
   newparam(:init_options) { desc 'The arguments of `quorate init`.' }
   newparam(:join_options) { desc 'The arguments of `quorate join -`.' }
-  newparam(:timeout) { desc 'Seconds that either command may take.' }
+  newparam(:timeout) { desc 'Seconds that a command may take.' }
 
   private
 
