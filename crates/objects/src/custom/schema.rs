@@ -57,7 +57,7 @@ impl Schema {
         let Some(map) = object.as_object_mut() else { return };
         let kept: Vec<(String, Value)> =
             COMMON_FIELDS.into_iter().filter_map(|field| map.remove_entry(field)).collect();
-        prune(object, &self.root, 0);
+        prune(object, &self.root, false, 0);
         if let Some(map) = object.as_object_mut() {
             map.extend(kept);
         }
@@ -118,13 +118,14 @@ fn content(object: &Value) -> impl Iterator<Item = (&String, &Value)> {
     fields.filter(|(field, _)| !COMMON_FIELDS.contains(&field.as_str()))
 }
 
-fn prune(value: &mut Value, schema: &Value, depth: usize) {
+/// `in_preserved_list` passes `x-kubernetes-preserve-unknown-fields` from a list to its items.
+fn prune(value: &mut Value, schema: &Value, in_preserved_list: bool, depth: usize) {
     if depth > MAX_DEPTH {
         return;
     }
+    let keep = in_preserved_list || schema["x-kubernetes-preserve-unknown-fields"] == true;
     match value {
         Value::Object(map) => {
-            let keep = schema["x-kubernetes-preserve-unknown-fields"] == true;
             let embedded = schema["x-kubernetes-embedded-resource"] == true;
             let more = schema.get("additionalProperties");
             let known = |field: &str| schema["properties"].get(field);
@@ -141,13 +142,13 @@ fn prune(value: &mut Value, schema: &Value, depth: usize) {
             }
             for (field, value) in map.iter_mut().filter(|(field, _)| !common(field)) {
                 if let Some(inner) = known(field).or(more.filter(|more| more.is_object())) {
-                    prune(value, inner, depth + 1);
+                    prune(value, inner, false, depth + 1);
                 }
             }
         }
         Value::Array(items) => {
             for item in items {
-                prune(item, &schema["items"], depth + 1);
+                prune(item, &schema["items"], keep, depth + 1);
             }
         }
         _ => {}

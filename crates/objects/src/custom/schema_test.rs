@@ -242,3 +242,20 @@ fn embedded_resources_keep_their_metadata_and_need_a_kind() {
     schema.validate(&object, &mut errors);
     assert_eq!(errors.0[0].path, "spec.kind");
 }
+
+#[test]
+fn preserved_lists_keep_the_fields_of_their_items() {
+    let item = json!({"type": "object", "properties": {"closed": {"type": "object"}}});
+    let schema = Schema::new(json!({"type": "object", "properties": {
+        "any": {"x-kubernetes-preserve-unknown-fields": true},
+        "open": {"type": "array", "x-kubernetes-preserve-unknown-fields": true, "items": item},
+        "strict": {"type": "array", "items": item},
+    }}));
+    let items = json!([{"a": 1, "closed": {"b": 2}}]);
+    let any = json!([{"a": 1}, [{"b": [{"c": 2}]}]]);
+    let mut object = json!({"any": any, "open": items, "strict": items});
+    schema.prune(&mut object);
+    let expected =
+        json!({"any": any, "open": [{"a": 1, "closed": {}}], "strict": [{"closed": {}}]});
+    assert_eq!(object, expected);
+}
