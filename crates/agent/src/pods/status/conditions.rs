@@ -16,10 +16,13 @@ pub(super) fn update(
     incomplete: &[&str],
     containers: &[&ContainerStatus],
 ) {
-    let finished = matches!(status.phase.as_deref(), Some("Succeeded" | "Failed"));
     let unready: Vec<&str> =
         containers.iter().filter(|s| !s.ready).map(|s| s.name.as_str()).collect();
-    let reason = if finished { "PodCompleted" } else { "ContainersNotReady" };
+    let reason = match status.phase.as_deref() {
+        Some("Succeeded") => "PodCompleted",
+        Some("Failed") => "PodFailed",
+        _ => "ContainersNotReady",
+    };
     let message = format!("containers with unready status: [{}]", unready.join(" "));
     let not_ready = (!unready.is_empty()).then_some((reason, message));
     let uninitialized = (!incomplete.is_empty()).then(|| {

@@ -45,6 +45,8 @@ fn exit_reasons_match_kubernetes() {
         (ended.exit_code, ended.oom_killed, ended.finished_at) = (code, oom, Some(now()));
         let status = status(&object, &[ended], &WorkerState::default(), now());
         assert_eq!(status.phase.as_deref(), Some(phase));
+        let not_ready = if code == 0 { "PodCompleted" } else { "PodFailed" };
+        assert_eq!(condition(&status, "Ready").reason.as_deref(), Some(not_ready));
         let container = &status.container_statuses.unwrap()[0];
         assert_eq!(reason(container.state.as_ref()), word);
         assert!(!container.ready);
