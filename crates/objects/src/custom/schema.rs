@@ -5,7 +5,7 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use serde_json::Value;
+use serde_json::{Map, Value};
 
 use super::validator::Validator;
 use crate::error::Errors;
@@ -63,7 +63,8 @@ impl Schema {
         }
     }
 
-    /// Fills in what was left out. Returns whether there was anything.
+    /// Fills in what was left out, or is null without being nullable. Returns whether there was
+    /// anything.
     pub fn default(&self, object: &mut Value) -> bool {
         let mut added = 0;
         if self.defaults_hash != 0 {
@@ -133,12 +134,16 @@ fn prune(value: &mut Value, schema: &Value, in_preserved_list: bool, depth: usiz
             map.retain(|field, value| {
                 let inner = known(field).or(more.filter(|more| more.is_object()));
                 match inner {
-                    Some(inner) => !value.is_null() || inner["nullable"] == true,
+                    Some(inner) => {
+                        // A map's key would not come back with the default, as a property does.
+                        let awaits_default = || known(field).is_none() && has_default(inner);
+                        !value.is_null() || inner["nullable"] == true || awaits_default()
+                    }
                     None => keep || more == Some(&Value::Bool(true)) || common(field),
                 }
             });
             if embedded && let Some(Value::Object(metadata)) = map.get_mut("metadata") {
-                metadata.retain(|field, _| METADATA_FIELDS.contains(&field.as_str()));
+                normalize_metadata(metadata);
             }
             for (field, value) in map.iter_mut().filter(|(field, _)| !common(field)) {
                 if let Some(inner) = known(field).or(more.filter(|more| more.is_object())) {
@@ -155,9 +160,29 @@ fn prune(value: &mut Value, schema: &Value, in_preserved_list: bool, depth: usiz
     }
 }
 
+/// Treats an embedded resource's metadata as ObjectMeta: unknown and null fields are dropped, and
+/// a null label or annotation is empty.
+fn normalize_metadata(metadata: &mut Map<String, Value>) {
+    metadata.retain(|field, value| !value.is_null() && METADATA_FIELDS.contains(&field.as_str()));
+    for field in ["annotations", "labels"] {
+        let Some(Value::Object(texts)) = metadata.get_mut(field) else { continue };
+        for text in texts.values_mut().filter(|text| text.is_null()) {
+            *text = "".into();
+        }
+    }
+}
+
+fn has_default(schema: &Value) -> bool {
+    !schema["default"].is_null()
+}
+
 fn default(value: &mut Value, schema: &Value, depth: usize, added: &mut usize) {
     if depth > MAX_DEPTH || *added > MAX_DEFAULT_BYTES {
         return;
+    }
+    if value.is_null() && schema["nullable"] != true && has_default(schema) {
+        value.clone_from(&schema["default"]);
+        *added += value.to_string().len();
     }
     match value {
         Value::Object(map) => {
@@ -168,6 +193,10 @@ fn default(value: &mut Value, schema: &Value, depth: usize, added: &mut usize) {
                 }
             }
             for (field, value) in map {
+                // `fill_defaults` puts a null in place of the metadata, to keep defaults out of it.
+                if depth == 0 && field == "metadata" && value.is_null() {
+                    continue;
+                }
                 let own = schema["properties"].get(field);
                 let inner = own.or_else(|| schema.get("additionalProperties"));
                 if let Some(inner) = inner.filter(|inner| inner.is_object()) {

@@ -259,3 +259,40 @@ fn preserved_lists_keep_the_fields_of_their_items() {
         json!({"any": any, "open": [{"a": 1, "closed": {}}], "strict": [{"closed": {}}]});
     assert_eq!(object, expected);
 }
+
+#[test]
+fn nulls_in_lists_and_maps_take_the_default_unless_nullable() {
+    let port = json!({"type": "integer", "default": 80});
+    let nullable = json!({"type": "integer", "default": 80, "nullable": true});
+    let nested = json!({"type": "object", "default": {}, "properties": {"port": port}});
+    for (schema, spec, expected) in [
+        (json!({"items": port}), json!([1, null]), json!([1, 80])),
+        (json!({"items": nullable}), json!([null]), json!([null])),
+        (json!({"items": nested}), json!([null]), json!([{"port": 80}])),
+        (json!({"additionalProperties": port}), json!({"web": null}), json!({"web": 80})),
+        (json!({"additionalProperties": nullable}), json!({"web": null}), json!({"web": null})),
+        (json!({"additionalProperties": {"type": "integer"}}), json!({"web": null}), json!({})),
+    ] {
+        let schema = of_spec(schema);
+        let mut object = json!({"spec": spec});
+        schema.prune(&mut object);
+        schema.default(&mut object);
+        assert_eq!(object["spec"], expected);
+    }
+}
+
+#[test]
+fn embedded_metadata_keeps_no_nulls() {
+    let fields = json!({"creationTimestamp": {"type": "string"}, "labels": {"type": "object"}});
+    let schema = of_spec(json!({
+        "type": "object", "x-kubernetes-embedded-resource": true,
+        "properties": {"metadata": {"type": "object", "properties": fields}},
+    }));
+    let metadata = json!({"annotations": {"a": null}, "creationTimestamp": null, "labels": null});
+    let mut object = json!({"spec": {"apiVersion": "v1", "kind": "Pod", "metadata": metadata}});
+    schema.prune(&mut object);
+    assert_eq!(object["spec"]["metadata"], json!({"annotations": {"a": ""}}));
+    let mut errors = Errors::default();
+    schema.validate(&object, &mut errors);
+    assert_eq!(errors.0, []);
+}
