@@ -4,7 +4,7 @@ use super::from_pkcs8;
 
 #[test]
 fn an_issued_key_still_matches_its_certificate() {
-    let tls = CertificateAuthority::new().unwrap().issue(&Profile::new("alice", "")).unwrap();
+    let tls = CertificateAuthority::new().unwrap().issue(&Profile::user("alice")).unwrap();
     let key = from_pkcs8(&tls.key).unwrap();
     assert!(key.starts_with("-----BEGIN EC PRIVATE KEY-----\n"), "{key}");
     let dir = tempfile::tempdir().unwrap();
