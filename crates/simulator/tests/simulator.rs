@@ -30,6 +30,14 @@ fn a_seed_that_once_failed_passes_and_repeats_its_run() -> Result<()> {
     Ok(())
 }
 
+/// In this seed, power losses undo an addition that a master has listed but never acknowledged.
+#[test]
+fn a_master_whose_addition_was_lost_is_added_again() -> Result<()> {
+    let text = simulator("run 701740", 0)?;
+    ensure!(text.contains("m4 has joined"), "{text}");
+    Ok(())
+}
+
 #[test]
 fn an_unknown_defect_is_refused() -> Result<()> {
     let text = simulator("campaign --defect none", 2)?;

@@ -164,6 +164,12 @@ impl Machine {
         self.state.lock().unexpected_exits.clone()
     }
 
+    /// Forgets the unexpected exits whose reason contains `text`. Returns whether there were any.
+    pub fn excuse_exits(&self, text: &str) -> bool {
+        let mut state = self.state.lock();
+        state.unexpected_exits.extract_if(.., |reason| reason.contains(text)).count() > 0
+    }
+
     pub(super) fn disk(&self) -> MutexGuard<'_, Disk> {
         self.disk.lock()
     }

@@ -10,6 +10,9 @@ use crate::cluster::Cluster;
 use crate::cluster::programs::{Bootstrap, client_url, peer_url};
 use crate::world::{Machine, trace};
 
+/// In the error of a master that is started without having been added.
+const NOT_A_MEMBER: &str = "is not a member of its cluster";
+
 /// Adds a master, starts it, and waits until it votes.
 pub(in crate::cluster) async fn join(cluster: &Cluster, machine: &Arc<Machine>) -> Result<()> {
     let (client, name) = (cluster.client(0)?, &machine.name);
@@ -23,21 +26,28 @@ pub(in crate::cluster) async fn join(cluster: &Cluster, machine: &Arc<Machine>) 
         let members = client.members().await?;
         members.into_iter().find(|member| member.name == *name).context("it is not a member")
     };
-    repeat(&format!("{name} is added"), async || {
-        match client.add_member(request.clone()).await {
-            Ok(added) => Ok(added),
-            // An earlier attempt may have succeeded.
-            Err(error) => member().await.context(error),
-        }
-    })
-    .await?;
+    // Returns whether the cluster has acknowledged the addition.
+    let add = async || match client.add_member(request.clone()).await {
+        Ok(_) => Ok(true),
+        // An earlier attempt may have succeeded.
+        Err(error) => member().await.map(|_| false).context(error),
+    };
+    let is_acknowledged = repeat(&format!("{name} is added"), async || add().await).await?;
+    // A master also lists a member whose addition is not committed, and may yet be lost. The new
+    // master then exits, and tells the operator to add it.
+    let was_refused = || !is_acknowledged && machine.excuse_exits(NOT_A_MEMBER);
     let members = [cluster.masters(), vec![Arc::clone(machine)]].concat();
     cluster.install_master(machine, &members, Bootstrap::Joiner)?;
     repeat(&format!("{name} is promoted"), async || {
+        if was_refused() {
+            add().await?;
+        }
         ensure!(!member().await?.learner, "it is a learner");
         Ok(())
     })
     .await?;
+    // It may have been refused once more while it was being added.
+    was_refused();
     trace::event("operator", &format!("{name} has joined"));
     Ok(())
 }
