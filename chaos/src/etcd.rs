@@ -15,6 +15,7 @@ use quorate_proto::etcd::mvccpb;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::metadata::MetadataValue;
 use tonic::transport::{Channel, ClientTlsConfig, Endpoint};
 use tonic::{Code, Status, Streaming};
 
@@ -250,7 +251,10 @@ impl Etcd {
         let (requests, outgoing) = mpsc::channel(1);
         requests.send(request).await.context("the watch stream is closed")?;
         let mut watch = WatchClient::new(self.channel());
-        let incoming = watch.watch(ReceiverStream::new(outgoing)).await?.into_inner();
+        let mut request = tonic::Request::new(ReceiverStream::new(outgoing));
+        // Without this, a watch on a server that is cut off stays open and silent.
+        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        let incoming = watch.watch(request).await?.into_inner();
         let mut stream = WatchStream { requests, incoming };
         let created = stream.next().await?;
         ensure!(

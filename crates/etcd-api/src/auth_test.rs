@@ -15,7 +15,7 @@ use quorate_proto::etcd::etcdserverpb::lease_server::Lease as _;
 use quorate_proto::etcd::etcdserverpb::maintenance_server::Maintenance as _;
 use quorate_proto::etcd::v3electionpb::election_server::Election as _;
 use quorate_proto::etcd::v3electionpb::{CampaignRequest, LeaderRequest};
-use quorate_registry::{Registry, RegistryOptions};
+use quorate_registry::{LeaderLossSignal, Registry, RegistryOptions};
 use quorate_serve::auth::User;
 use quorate_serve::faulty_store::FaultyStore;
 use quorate_store::MemoryStore;
@@ -26,7 +26,6 @@ use tonic::{Code, Request, Status};
 
 use crate::Etcd;
 use crate::access::EtcdCaller;
-use crate::require_leader::LeaderLossSignal;
 use crate::testing::{etcd, on, put_of, said, soon};
 
 /// Builds a request with an auth token, or without one if `token` is empty.

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use futures::Stream;
 use quorate_proto::etcd::v3electionpb as pb;
 use quorate_proto::etcd::v3electionpb::election_server::Election;
+use quorate_registry::LeaderLossSignal;
 use quorate_store::{
     EventType, KeyRange, KeyValue, Op, PutRequest, Revision, StoreError, TxnRequest, WatchRequest,
 };
@@ -20,7 +21,6 @@ use crate::access::AccessGuard;
 use crate::convert::{key_value, signed, unsigned};
 use crate::error::store_status;
 use crate::queue::{created_at, prefix};
-use crate::require_leader::LeaderLossSignal;
 use crate::{Etcd, error};
 
 /// Responses buffered for a slow observer.

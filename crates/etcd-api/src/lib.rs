@@ -37,7 +37,7 @@ use quorate_proto::etcd::etcdserverpb::maintenance_server::MaintenanceServer;
 use quorate_proto::etcd::etcdserverpb::watch_server::WatchServer;
 use quorate_proto::etcd::v3electionpb::election_server::ElectionServer;
 use quorate_proto::etcd::v3lockpb::lock_server::LockServer;
-use quorate_registry::Sealer;
+use quorate_registry::{LeaderMonitor, Sealer};
 use quorate_serve::auth::Auth;
 use quorate_serve::limits::{MAX_REQUEST_BYTES, deadline};
 use quorate_store::{Leadership, MemberId, Revision, SharedStore};
@@ -74,7 +74,6 @@ use auth::{AuthCache, Hasher};
 pub use error::{too_large, too_many_requests};
 pub use gateway::{GatewayLayer, http_code};
 pub use maintenance::ETCD_VERSION;
-pub use require_leader::has_leader;
 
 #[derive(Clone)]
 pub struct EtcdOptions {
@@ -116,7 +115,7 @@ pub struct Etcd {
     member_id: MemberId,
     leadership: channel::Receiver<Leadership>,
     /// Signals leader loss to the streams that require a leader.
-    leader_lost: Arc<channel::Sender<()>>,
+    leader_monitor: LeaderMonitor,
     auth: AuthCache,
     hasher: Hasher,
     cancel: CancellationToken,
@@ -140,16 +139,15 @@ impl Etcd {
             member_id: store.status().id,
             leadership: store.leadership(),
             sealer: Sealer::new(Arc::clone(&store), options.keys.clone()),
+            leader_monitor: LeaderMonitor::start(Arc::clone(&store), cancel.clone()),
             store,
             options: Arc::new(options),
-            leader_lost: Arc::new(channel::Sender::new(())),
             auth: AuthCache::default(),
             hasher: Hasher::default(),
             cancel,
         };
         etcd.read_users().await?;
         tokio::spawn(etcd.clone().watch_users());
-        tokio::spawn(etcd.clone().monitor_leader());
         Ok(etcd)
     }
 

@@ -8,16 +8,17 @@ use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::alarm_request::AlarmAction;
 use quorate_proto::etcd::etcdserverpb::downgrade_request::DowngradeAction;
 use quorate_proto::etcd::etcdserverpb::maintenance_server::Maintenance;
+use quorate_registry::has_leader;
 use quorate_serve::messages::alarm_name;
 use quorate_store::{Alarm, AlarmKind, Role, Snapshot};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
+use crate::Etcd;
 use crate::convert::{signed, unsigned};
 use crate::error;
 use crate::error::store_status;
-use crate::{Etcd, has_leader};
 
 /// The etcd version that this API emulates. Clients use it for feature detection.
 pub const ETCD_VERSION: &str = "3.5.21";

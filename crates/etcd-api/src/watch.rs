@@ -14,6 +14,7 @@ use futures::{Stream, StreamExt as _};
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::watch_request::RequestUnion;
 use quorate_proto::etcd::etcdserverpb::watch_server::Watch;
+use quorate_registry::LeaderLossSignal;
 use quorate_store::{
     EncodedEvent, KeyRange, Notifier, Revision, StoreError, WatchBatch, WatchRequest, Watcher,
 };
@@ -23,7 +24,6 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::access::EtcdCaller;
 use crate::convert::{signed, unsigned};
-use crate::require_leader::LeaderLossSignal;
 use crate::{Etcd, error};
 
 /// Responses prepared ahead of the connection; slightly more if one batch yields several.

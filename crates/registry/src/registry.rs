@@ -22,6 +22,7 @@ use crate::cidrs::{Cidrs, resolve};
 use crate::error::RegistryError;
 use crate::events::EventRecorder;
 use crate::heartbeats::Heartbeats;
+use crate::leader_monitor::LeaderMonitor;
 use crate::metrics::Metrics;
 use crate::object::partial_decode::ScannedObject;
 use crate::object::{Object, ObjectKey, scan_metadata};
@@ -44,6 +45,7 @@ pub(crate) struct Inner {
     pub cache: Arc<Cache>,
     pub options: RegistryOptions,
     pub heartbeats: Arc<Heartbeats>,
+    pub leader_monitor: LeaderMonitor,
     pub responder: Arc<Responder>,
     pub metrics: Metrics,
     pub events: EventRecorder,
@@ -348,11 +350,12 @@ impl Registry {
             fields: FieldSelector::everything(),
             from_revision,
         })
-        .map(ObjectWatcher::following_relists)
+        .map(|watcher| watcher.following_relists().outliving_leader())
     }
 
     /// Starts a watch for an API client. It delivers every change, and ends with
-    /// [`RegistryError::Gone`] if the cache has to relist.
+    /// [`RegistryError::Gone`] if the cache has to relist, and with [`RegistryError::Unavailable`] if
+    /// this master has had no leader for a few seconds.
     ///
     /// # Errors
     /// The same as [`Self::watch`].
@@ -365,7 +368,8 @@ impl Registry {
             });
         }
         let interval = self.inner.options.bookmark_interval;
-        ObjectWatcher::start(Arc::clone(&self.inner.cache), options, interval)
+        let leader_loss = self.inner.leader_monitor.subscribe();
+        ObjectWatcher::start(Arc::clone(&self.inner.cache), options, interval, leader_loss)
     }
 
     /// Commits a transaction that puts the object at `key`. Returns the parsed metadata and stashes

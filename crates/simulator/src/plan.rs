@@ -118,6 +118,8 @@ pub struct Plan {
     pub pause_ms: u64,
     pub physics: Physics,
     pub steps: Vec<Step>,
+    /// Chooses a master that is cut off from the others in the liveness phase.
+    pub isolated: Option<usize>,
 }
 
 impl Plan {
@@ -139,6 +141,7 @@ impl Plan {
                 sync_ms: pick(random, [0, 4, 20]),
             },
             steps: steps(random),
+            isolated: random.random_bool(0.25).then(|| random.random_range(0..60)),
         }
     }
 

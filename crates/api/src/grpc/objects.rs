@@ -90,7 +90,7 @@ impl Objects for ObjectsService {
         request: Request<v1::WatchRequest>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let caller = caller(&request);
-        let (metadata, _, r) = request.into_parts();
+        let (metadata, mut extensions, r) = request.into_parts();
         let kind = self.kind(&metadata, r.kind.as_ref(), false).await?;
         self.require(caller.as_deref(), kind, ["watch", &r.namespace, "", ""])?;
         let (fields, converted) = fields(kind, &r.field_selector)?;
@@ -107,6 +107,7 @@ impl Objects for ObjectsService {
             registry: self.registry.clone(),
             encoder: Encoder { kind, structured: r.structured },
             cancel: self.cancel.clone(),
+            reconnect: extensions.remove().unwrap_or_default(),
         };
         Ok(Response::new(events.into_stream()))
     }

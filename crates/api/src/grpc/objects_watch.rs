@@ -4,6 +4,7 @@ use futures::stream::BoxStream;
 use quorate_proto::v1;
 use quorate_proto::v1::watch_event::Type;
 use quorate_registry::{ConvertedSelector, EventKind, ObjectWatcher, Registry, RegistryError};
+use quorate_serve::connections::Reconnect;
 use quorate_serve::error::{registry_status, unavailable};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -18,6 +19,7 @@ pub(super) struct Events {
     pub encoder: Encoder,
     /// Cancelled when the master shuts down.
     pub cancel: CancellationToken,
+    pub reconnect: Reconnect,
 }
 
 impl Events {
@@ -32,10 +34,14 @@ impl Events {
     }
 
     async fn next(&mut self) -> Result<v1::WatchEvent, Status> {
-        let Self { watcher, converted, registry, encoder, cancel } = self;
+        let Self { watcher, converted, registry, encoder, cancel, reconnect } = self;
         let next = async {
             let event = loop {
-                let event = watcher.next().await?;
+                let event = watcher.next().await.inspect_err(|error| {
+                    if matches!(error, RegistryError::Unavailable { .. }) {
+                        reconnect.request();
+                    }
+                })?;
                 if let Some(event) = converted.filter_event(registry, event).await? {
                     break event;
                 }

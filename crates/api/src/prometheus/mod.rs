@@ -9,10 +9,9 @@ use axum::Router;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
-use quorate_etcd_api::has_leader;
 use quorate_metrics::{CONTENT_TYPE as FORMAT, Collect, Scrape};
 use quorate_operations::Operations;
-use quorate_registry::Registry;
+use quorate_registry::{Registry, has_leader};
 use quorate_serve::concurrency::Metrics;
 use quorate_store::{Role, SharedStore, StoreStatus};
 

@@ -5,7 +5,7 @@ use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse as _, Response};
 
-use quorate_etcd_api::has_leader;
+use quorate_registry::has_leader;
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use quorate_store::AlarmKind;
 use serde_json::json;

@@ -328,7 +328,10 @@ impl Call {
             ("list", "") => self.list().await,
             ("watch", "") => {
                 let socket = BodySocket::for_watch(parts).await?;
-                Ok(self.deliver(self.watch().await?, socket))
+                Ok(self.deliver(
+                    self.watch(parts.extensions.remove().unwrap_or_default()).await?,
+                    socket,
+                ))
             }
             ("get", "status") if self.kind.has_status => self.get().await,
             ("get", "approval") if *self.kind == kinds::CERTIFICATE_SIGNING_REQUEST => {

@@ -32,12 +32,16 @@ impl Master {
 
     /// Starts a master on an existing store, which other masters may share.
     pub async fn on(store: Arc<MemoryStore>) -> Self {
+        Self::through(Arc::clone(&store), store).await
+    }
+
+    /// Like [`Self::on`], with a registry that reaches the store through `shared`.
+    pub async fn through(store: Arc<MemoryStore>, shared: SharedStore) -> Self {
         let cancel = CancellationToken::new();
         let options = RegistryOptions {
             bookmark_interval: Duration::from_millis(300),
             ..RegistryOptions::default()
         };
-        let shared: SharedStore = store.clone();
         let registry = Registry::start(shared, options, cancel.clone());
         registry.wait_synced(TEST_TIMEOUT).await.unwrap();
         registry.ensure_system_objects(None).await.unwrap();

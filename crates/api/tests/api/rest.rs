@@ -74,10 +74,14 @@ impl Http {
     }
 
     pub async fn watch(&self, path: &str) -> Watch {
-        let request = self.request(Method::GET, path, &[], "");
+        Watch { body: self.open(self.request(Method::GET, path, &[], "")).await, rest: Vec::new() }
+    }
+
+    /// The body of a successful response, as it arrives.
+    pub async fn open(&self, request: Request<Body>) -> Body {
         let response = soon("an answer", self.client.request(request)).await.unwrap();
         assert_eq!(response.status(), StatusCode::OK);
-        Watch { body: Body::new(response.into_body()), rest: Vec::new() }
+        Body::new(response.into_body())
     }
 }
 

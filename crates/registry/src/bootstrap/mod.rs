@@ -19,6 +19,7 @@ use crate::cidrs::Cidrs;
 use crate::error::RegistryError;
 use crate::events::EventRecorder;
 use crate::heartbeats::Heartbeats;
+use crate::leader_monitor::LeaderMonitor;
 use crate::options::{RegistryOptions, WriteOptions};
 use crate::peer_query::Responder;
 use crate::placement::PlacementChannel;
@@ -53,6 +54,7 @@ impl Registry {
         let proposer = Proposer::new(Arc::clone(&store), options.request_timeout);
         let registry = Self {
             inner: Arc::new(Inner {
+                leader_monitor: LeaderMonitor::start(Arc::clone(&store), cancel.clone()),
                 store,
                 proposer: SealingProposer { proposer, sealer },
                 cache,

@@ -4,6 +4,7 @@
 use serde_json::json;
 
 use super::*;
+use crate::LeaderLossSignal;
 use crate::{EventKind, ObjectWatcher, WatchOptions};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -26,7 +27,13 @@ async fn relist_emits_delete_for_recreated_object() {
     cache.begin(3, list(&[("gone", "u1", 1), ("kept", "u2", 2), ("new", "u3", 3)]), 0, Vec::new());
     let kind = Some(&kinds::CONFIG_MAP);
     let options = WatchOptions { kind, from_revision: 3, ..WatchOptions::default() };
-    let watcher = ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT).unwrap();
+    let watcher = ObjectWatcher::start(
+        Arc::clone(&cache),
+        options,
+        TEST_TIMEOUT,
+        LeaderLossSignal::default(),
+    )
+    .unwrap();
     let mut watcher = watcher.following_relists();
     cache.reset(9, list(&[("kept", "u2", 5), ("new", "u4", 7)]));
     let mut seen = Vec::new();
@@ -59,7 +66,7 @@ async fn relist_ends_client_watches_and_refuses_skipped_revisions() {
     let start = |from_revision| {
         let kind = Some(&kinds::CONFIG_MAP);
         let options = WatchOptions { kind, from_revision, ..WatchOptions::default() };
-        ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT)
+        ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT, LeaderLossSignal::default())
     };
     let behind = [start(3).unwrap(), start(6).unwrap(), start(6).unwrap().following_relists()];
     let mut ahead = start(9).unwrap();
@@ -107,7 +114,8 @@ async fn watch_resumes_from_every_position() {
     let start = |from_revision| {
         let kind = Some(&kinds::CONFIG_MAP);
         let options = WatchOptions { kind, from_revision, ..WatchOptions::default() };
-        ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT).unwrap()
+        ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT, LeaderLossSignal::default())
+            .unwrap()
     };
     let mut unbroken = start(0);
     cache.apply(4, list(&[("a", "u1", 3)]).into_keys().map(|key| (key, 4, None)));
@@ -135,7 +143,13 @@ async fn idle_watch_resumes_on_restarted_master() {
     let start = |cache: &Arc<Cache>, from_revision| {
         let kind = Some(&kinds::CONFIG_MAP);
         let options = WatchOptions { kind, from_revision, ..WatchOptions::default() };
-        ObjectWatcher::start(Arc::clone(cache), options, Duration::from_secs(3600)).unwrap()
+        ObjectWatcher::start(
+            Arc::clone(cache),
+            options,
+            Duration::from_secs(3600),
+            LeaderLossSignal::default(),
+        )
+        .unwrap()
     };
     let next = |watcher: &mut ObjectWatcher| {
         let event = futures::FutureExt::now_or_never(watcher.next())?.unwrap();

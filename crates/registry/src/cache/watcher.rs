@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use crate::cache::position::WatchPosition;
 use crate::cache::{Cache, Change, Cursor};
 use crate::error::RegistryError;
+use crate::leader_monitor::LeaderLossSignal;
 use crate::object::Object;
 
 /// Changes that a watcher reads from the ring buffer at a time.
@@ -69,6 +70,9 @@ pub struct ObjectWatcher {
     /// A bookmark is due when the watch has reached this revision without an event.
     bookmark_revision: u64,
     follows_relists: bool,
+    leader_loss: LeaderLossSignal,
+    /// The watch ends once its pending events are delivered.
+    has_lost_leader: bool,
 }
 
 impl ObjectWatcher {
@@ -76,6 +80,7 @@ impl ObjectWatcher {
         cache: Arc<Cache>,
         options: WatchOptions,
         bookmark_interval: Duration,
+        leader_loss: LeaderLossSignal,
     ) -> Result<Self, RegistryError> {
         let changed = cache.subscribe();
         let cursor = Cursor::After(options.from_revision);
@@ -90,6 +95,8 @@ impl ObjectWatcher {
             pending: VecDeque::new(),
             bookmark_interval,
             follows_relists: false,
+            leader_loss,
+            has_lost_leader: false,
         };
         if watcher.options.from_revision == 0 {
             watcher.begin_with_list();
@@ -105,6 +112,13 @@ impl ObjectWatcher {
     /// change, in the order of the objects' revisions.
     pub(crate) fn following_relists(self) -> Self {
         Self { follows_relists: true, ..self }
+    }
+
+    /// Keeps the watch open while this master has no leader, for a consumer that has nowhere else to
+    /// go or chooses its master by itself.
+    #[must_use]
+    pub fn outliving_leader(self) -> Self {
+        Self { leader_loss: LeaderLossSignal::default(), ..self }
     }
 
     fn begin_with_list(&mut self) {
@@ -184,7 +198,7 @@ impl ObjectWatcher {
     ///
     /// # Errors
     /// [`RegistryError::Gone`] if the watcher has fallen behind the history;
-    /// [`RegistryError::Unavailable`] if the master is shutting down.
+    /// [`RegistryError::Unavailable`] if the master is shutting down or has lost the leader.
     pub async fn next(&mut self) -> Result<ObjectEvent, RegistryError> {
         // One deadline for the whole call, so that unrelated changes do not postpone the bookmark.
         let deadline = tokio::time::Instant::now() + self.bookmark_interval;
@@ -192,6 +206,9 @@ impl ObjectWatcher {
             if let Some(event) = self.pending.pop_front() {
                 self.advance(&event);
                 return Ok(event);
+            }
+            if self.has_lost_leader {
+                return Err(unavailable("this master cannot reach a leader; watch on another one"));
             }
             self.changed.borrow_and_update();
             self.fill()?;
@@ -207,16 +224,17 @@ impl ObjectWatcher {
                 self.pending.push_back(bookmark(self.progress()));
                 continue;
             }
-            match tokio::time::timeout_at(deadline, self.changed.changed()).await {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) => {
-                    return Err(RegistryError::Unavailable {
-                        reason: "the master is shutting down".into(),
-                        leader: None,
-                    });
+            tokio::select! {
+                biased;
+                changed = self.changed.changed() => {
+                    changed.map_err(|_| unavailable("the master is shutting down"))?;
+                    continue;
                 }
-                Err(_) => self.pending.push_back(bookmark(self.progress())),
+                // The last bookmark tells the client where to resume, and that this master responds.
+                () = self.leader_loss.lost() => self.has_lost_leader = true,
+                () = tokio::time::sleep_until(deadline) => {}
             }
+            self.pending.push_back(bookmark(self.progress()));
         }
     }
 
@@ -270,6 +288,10 @@ impl ObjectWatcher {
         let previous = new.and(old).cloned();
         Some(ObjectEvent { kind, object: Some(object), previous, revision: change.revision })
     }
+}
+
+fn unavailable(reason: &str) -> RegistryError {
+    RegistryError::Unavailable { reason: reason.into(), leader: None }
 }
 
 fn bookmark(revision: u64) -> ObjectEvent {

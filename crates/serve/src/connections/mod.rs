@@ -193,6 +193,18 @@ fn prepare(stream: &TcpStream) -> std::io::Result<()> {
     socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
 }
 
+/// Attached to every request as an extension, to close its connection gracefully.
+#[derive(Clone, Debug, Default)]
+pub struct Reconnect(Arc<Notify>);
+
+impl Reconnect {
+    /// Lets the requests in flight finish, and makes the client open a new connection for its next
+    /// one, which a load balancer can give to another master.
+    pub fn request(&self) {
+        self.0.notify_one();
+    }
+}
+
 /// Serves HTTP on one connection. `end` resolves at shutdown, with the deadline for the
 /// connection's first request.
 async fn http<I, S>(
@@ -213,6 +225,8 @@ where
     let (peer, begun, known) = (Arc::new(peer), Arc::new(Notify::new()), Arc::new(Notify::new()));
     let stream = Corked::new(stream);
     let (heard, socket, executor) = (Arc::clone(&begun), stream.clone(), calls.clone());
+    let reconnect = Reconnect::default();
+    let requested = Arc::clone(&reconnect.0);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         heard.notify_one();
         if request.version() == Version::HTTP_2 {
@@ -222,6 +236,7 @@ where
             }
         }
         request.extensions_mut().insert(Arc::clone(&peer));
+        request.extensions_mut().insert(reconnect.clone());
         service.clone().oneshot(request)
     });
     let mut builder = Builder::new(calls.clone());
@@ -251,6 +266,7 @@ where
             ended = connection.as_mut() => return ended,
             () = silent => return Err("timed out waiting for the client's first bytes".into()),
             () = end => {}
+            () = requested.notified() => {}
         }
         connection.as_mut().graceful_shutdown();
         connection.await

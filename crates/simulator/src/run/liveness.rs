@@ -6,7 +6,7 @@ use quorate_chaos::run::converge::{self, CONVERGENCE_TIMEOUT, goal};
 use quorate_chaos::run::pods;
 use quorate_chaos::workload::{History, RunningClients};
 
-use super::workloads;
+use super::{isolation, workloads};
 use crate::cluster::Cluster;
 
 pub(super) async fn check(
@@ -14,6 +14,7 @@ pub(super) async fn check(
     history: &History,
     clients: &mut RunningClients,
     room: u32,
+    isolated: Option<usize>,
     evidence: &mut Evidence,
 ) -> Result<()> {
     let client = cluster.client(0)?;
@@ -22,6 +23,10 @@ pub(super) async fn check(
     })
     .await;
     clients.stop_clients().await;
+    let partition = match isolated {
+        Some(choice) => Some(isolation::begin(cluster, choice, evidence).await?),
+        None => None,
+    };
     let mut etcd = cluster.etcd(0)?;
     let mut marker = None;
     goal(evidence, "a write is acknowledged", CONVERGENCE_TIMEOUT, async || {
@@ -38,6 +43,7 @@ pub(super) async fn check(
         Ok(())
     })
     .await;
+    drop(partition);
     goal(evidence, "pods are what was asked for", CONVERGENCE_TIMEOUT, async || {
         pods::shrink_to_fit(&client, room).await?;
         pods::replicas_ready(&client).await.map(drop)

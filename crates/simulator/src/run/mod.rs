@@ -2,6 +2,7 @@
 //! hands the evidence to the chaos harness's checkers.
 
 mod faults;
+mod isolation;
 mod liveness;
 mod logs;
 mod observer;
@@ -107,7 +108,7 @@ async fn script(
     let evidence = &mut record.evidence;
     let recovered = async {
         operator.await??;
-        liveness::check(&cluster, &history, &mut clients, room, evidence).await
+        liveness::check(&cluster, &history, &mut clients, room, plan.isolated, evidence).await
     };
     let recovered = Box::pin(recovered).await;
     clients.stop().await;

@@ -24,7 +24,7 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::oneshot;
 
 pub use disk::DiskFault;
-pub use machine::{Condition, Direction, Machine, Stop, Threads};
+pub use machine::{Condition, Direction, Imposed, Machine, Stop, Threads};
 pub use network::LinkFault;
 use network::Network;
 pub use ports::listen;

@@ -14,6 +14,7 @@ use quorate_registry::{
     Consistency, ConvertedSelector, EventKind, ObjectWatcher, Registry, RegistryError,
     WatchOptions, WatchPosition,
 };
+use quorate_serve::connections::Reconnect;
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -44,6 +45,7 @@ struct Stream {
     begun: bool,
     until: Instant,
     cancel: CancellationToken,
+    reconnect: Reconnect,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -57,7 +59,7 @@ enum InitialEvents {
 }
 
 impl Call {
-    pub(in crate::rest) async fn watch(&self) -> Result<Response> {
+    pub(in crate::rest) async fn watch(&self, reconnect: Reconnect) -> Result<Response> {
         let (labels, mut fields) = self.query.selectors()?;
         let name = self.request.name.as_str();
         if !name.is_empty() {
@@ -97,7 +99,8 @@ impl Call {
         let positions = self.headers.contains_key(WATCH_POSITION);
         let state = Stream {
             positions,
-            watcher,
+            // The failover proxy moves a watch by itself, and only to a healthier master.
+            watcher: if positions { watcher.outliving_leader() } else { watcher },
             converted,
             registry: self.rest.registry.clone(),
             requested: self.requested_kind(),
@@ -107,6 +110,7 @@ impl Call {
             begun: false,
             until: Instant::now() + lifetime,
             cancel: self.rest.cancel.clone(),
+            reconnect,
         };
         let start = state.watcher.position();
         let events = futures::stream::unfold(Some(state), |state| async move {
@@ -205,7 +209,10 @@ impl Stream {
                 Ok(event) => event,
                 // End the stream, so that the client resumes from its last revision on another
                 // master.
-                Err(RegistryError::Unavailable { .. }) => return None,
+                Err(RegistryError::Unavailable { .. }) => {
+                    self.reconnect.request();
+                    return None;
+                }
                 Err(error) => return Some(Err(error.into())),
             };
             if event.kind == EventKind::Bookmark {
