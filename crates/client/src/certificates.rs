@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use quorate_pki::{CertificateInfo, LiveTls, Tls};
 
-/// How often a client in use checks its certificate files. An idle one does not.
-const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a client in use checks its certificate and token files. An idle one does not.
+pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Begins the description of every handshake that failed because of a certificate.
 const REJECTED: &str = "certificate rejected: ";
 /// What to do about a client certificate that is expired, revoked or untrusted.

@@ -4,12 +4,14 @@
 
 mod admin;
 mod certificates;
+mod config;
 mod error;
 mod masters;
 mod node;
 mod resources;
 #[cfg(test)]
 mod testing;
+mod token;
 mod transport;
 
 use std::sync::Arc;
@@ -17,8 +19,10 @@ use std::time::Duration;
 
 use quorate_pki::{LiveTls, Tls};
 
+use transport::channel::Settings;
 use transport::pool;
 
+pub use config::{Config, ConfigError, GrpcServers};
 pub use error::{Attempt, ClientError, Field};
 pub use masters::cluster_file::{
     ClusterFile, ClusterFileError, EndpointEntry, FAILOVER_PORT_OFFSET, MasterEntry, NodeEntry,
@@ -86,18 +90,28 @@ impl Client {
     /// # Errors
     /// When there is no URL, or one is malformed.
     pub fn new(endpoints: Vec<String>, options: ClientOptions) -> Result<Self, ClientError> {
-        Self::with_fallback(&endpoints, None, options)
+        Self::build(&endpoints, None, Arc::default(), options)
     }
 
-    fn with_fallback(
+    /// A client of other URLs, as the same user.
+    pub(crate) fn with_endpoints(
+        &self,
+        endpoints: &[String],
+        options: ClientOptions,
+    ) -> Result<Self, ClientError> {
+        Self::build(endpoints, None, Arc::clone(&self.pool.settings), options)
+    }
+
+    fn build(
         endpoints: &[String],
         fallback: Option<String>,
+        settings: Arc<Settings>,
         options: ClientOptions,
     ) -> Result<Self, ClientError> {
         let live = options.live_tls.clone().or_else(|| options.tls.clone().map(LiveTls::from));
         let mut pool = match live {
-            Some(live) => pool::Pool::with_certificates(endpoints, live)?,
-            None => pool::Pool::new(endpoints, None)?,
+            Some(live) => pool::Pool::with_certificates(endpoints, live, settings)?,
+            None => pool::Pool::with_settings(endpoints, None, settings)?,
         };
         pool.fallback = fallback;
         Ok(Self { pool: Arc::new(pool), options })
@@ -118,7 +132,22 @@ impl Client {
             })?;
         }
         let fallback = file.fallback().filter(|_| !file.masters.is_empty());
-        Self::with_fallback(&file.urls(), fallback, options)
+        Self::build(&file.urls(), fallback, Arc::default(), options)
+    }
+
+    /// A client of the cluster and the user that a kubeconfig or a service account describes.
+    /// Connects when first used; needs a tokio runtime.
+    ///
+    /// # Errors
+    /// When `options` names certificates too, or a server's host is not a valid TLS name.
+    pub fn from_config(config: &Config, mut options: ClientOptions) -> Result<Self, ClientError> {
+        if options.tls.is_some() || options.live_tls.is_some() {
+            let text = "the configuration has its own credentials; leave `tls` and `live_tls` of \
+                        ClientOptions unset";
+            return Err(ClientError::new(Code::InvalidArgument, "BadRequest", text));
+        }
+        options.live_tls.clone_from(&config.tls);
+        Self::build(&config.servers, config.fallback.clone(), Arc::clone(&config.settings), options)
     }
 
     /// The masters' URLs, as given.

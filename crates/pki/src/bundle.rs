@@ -34,6 +34,12 @@ pub fn split_bundle(pem: &str) -> Vec<String> {
     bodies.map(|(body, _)| format!("{BEGIN}{body}{END}\n")).collect()
 }
 
+/// Whether a PEM text has one or more certificates, and all can serve as trust anchors.
+#[must_use]
+pub fn is_bundle(pem: &str) -> bool {
+    trust_anchors(pem).is_ok()
+}
+
 /// The fingerprint of the CA in the bundle that signed the certificate. Ignores validity periods.
 #[must_use]
 pub fn issuer_in(bundle_pem: &str, certificate_pem: &str) -> Option<String> {

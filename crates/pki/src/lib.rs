@@ -18,7 +18,7 @@ mod revocations;
 mod signing_request;
 mod tls;
 
-pub use bundle::{fingerprint, issuer_in, save_bundle, split_bundle};
+pub use bundle::{fingerprint, is_bundle, issuer_in, save_bundle, split_bundle};
 pub use ca::{
     CertificateAuthority, CertificateError, front_proxy, request, request_for, request_matches,
 };
@@ -30,4 +30,4 @@ pub use loopback::loopback_identity;
 pub use profile::{FRONT_PROXY, NODE_LIFETIME, NODE_PREFIX, NODES, Profile, USER_LIFETIME, USERS};
 pub use revocations::Revocations;
 pub use signing_request::{KeyUsages, SigningRequest, is_certificate_chain};
-pub use tls::{MASTERS, Subject, Tls};
+pub use tls::{MASTERS, Subject, Tls, is_key_pair};

@@ -1,9 +1,9 @@
 //! A process's current certificates, which follow their files without a restart.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -19,20 +19,40 @@ pub struct LiveTls(Arc<Shared>);
 #[derive(Debug)]
 struct Shared {
     current: watch::Sender<Arc<Tls>>,
-    /// Directory and name of the files; `None`: the certificates never change.
-    source: Option<(PathBuf, String)>,
+    source: Source,
     /// Held from reading to publishing, so that older content never replaces newer.
     reloading: Mutex<()>,
 }
 
+enum Source {
+    /// The certificates never change.
+    Fixed,
+    /// `ca.crt`, `NAME.crt` and `NAME.key`.
+    Directory {
+        dir: PathBuf,
+        name: String,
+    },
+    Loader(Box<dyn Fn() -> io::Result<Tls> + Send + Sync>),
+}
+
+impl fmt::Debug for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Fixed => f.write_str("Fixed"),
+            Self::Directory { dir, name } => dir.join(name).fmt(f),
+            Self::Loader(_) => f.write_str("Loader"),
+        }
+    }
+}
+
 impl From<Tls> for LiveTls {
     fn from(tls: Tls) -> Self {
-        Self::new(tls, None)
+        Self::new(tls, Source::Fixed)
     }
 }
 
 impl LiveTls {
-    fn new(tls: Tls, source: Option<(PathBuf, String)>) -> Self {
+    fn new(tls: Tls, source: Source) -> Self {
         let current = watch::Sender::new(Arc::new(tls));
         Self(Arc::new(Shared { current, source, reloading: Mutex::new(()) }))
     }
@@ -42,7 +62,19 @@ impl LiveTls {
     /// # Errors
     /// When a file cannot be read; the message names it.
     pub fn load(dir: &Path, name: &str) -> io::Result<Self> {
-        Ok(Self::new(Tls::load(dir, name)?, Some((dir.to_owned(), name.to_owned()))))
+        let source = Source::Directory { dir: dir.to_owned(), name: name.to_owned() };
+        Ok(Self::new(Tls::load(dir, name)?, source))
+    }
+
+    /// Certificates that `load` reads and validates, now and at each reload.
+    ///
+    /// # Errors
+    /// Those of `load`.
+    pub fn with_loader(
+        load: impl Fn() -> io::Result<Tls> + Send + Sync + 'static,
+    ) -> io::Result<Self> {
+        let tls = load()?;
+        Ok(Self::new(tls, Source::Loader(Box::new(load))))
     }
 
     /// The certificates as last read. The pointer changes exactly when the content does.
@@ -60,13 +92,15 @@ impl LiveTls {
     /// The directory of the files, if there are any.
     #[must_use]
     pub fn directory(&self) -> Option<&Path> {
-        self.0.source.as_ref().map(|(dir, _)| dir.as_path())
+        let Source::Directory { dir, .. } = &self.0.source else { return None };
+        Some(dir)
     }
 
     /// The name of the certificate and key files without their extension, if there are any.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
-        self.0.source.as_ref().map(|(_, name)| name.as_str())
+        let Source::Directory { name, .. } = &self.0.source else { return None };
+        Some(name)
     }
 
     /// Reads the files again and publishes a change. Returns whether there was one.
@@ -74,15 +108,20 @@ impl LiveTls {
     /// # Errors
     /// When the files cannot be read or are invalid. The current certificates then stay in use.
     pub fn reload(&self) -> io::Result<bool> {
-        let Some((dir, name)) = &self.0.source else { return Ok(false) };
         let _reloading = self.0.reloading.lock();
-        let tls = Tls::load(dir, name)?;
+        let tls = match &self.0.source {
+            Source::Fixed => return Ok(false),
+            Source::Directory { dir, name } => Tls::load(dir, name)?,
+            Source::Loader(load) => load()?,
+        };
         if tls == *self.current() {
             return Ok(false);
         }
-        tls.validate().map_err(|error| {
-            io::Error::new(error.kind(), format!("{}: {error}", dir.join(name).display()))
-        })?;
+        if let Source::Directory { dir, name } = &self.0.source {
+            tls.validate().map_err(|error| {
+                io::Error::new(error.kind(), format!("{}: {error}", dir.join(name).display()))
+            })?;
+        }
         self.0.current.send_replace(Arc::new(tls));
         Ok(true)
     }

@@ -192,7 +192,13 @@ impl KeyPairFiles {
 }
 
 fn matching_key(path: &Path, certificate: &str) -> Option<String> {
-    read(path).ok().filter(|key| certified_key(certificate, key).is_ok())
+    read(path).ok().filter(|key| is_key_pair(certificate, key))
+}
+
+/// Whether a certificate chain and a private key, both in PEM, are readable and belong together.
+#[must_use]
+pub fn is_key_pair(certificate: &str, key: &str) -> bool {
+    certified_key(certificate, key).is_ok()
 }
 
 /// Parses a certificate chain and its key, and checks that they belong together.

@@ -132,7 +132,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-store",
         ],
     ),
-    ("quorate-client", &["quorate-pki", "quorate-proto", "quorate-objects"]),
+    ("quorate-client", &["quorate-pki", "quorate-proto", "quorate-objects", "quorate-yaml"]),
     (
         "quorate-endpoint",
         &["quorate-client", "quorate-pki", "quorate-pod-streams", "quorate-proto"],

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use quorate_client::ClusterFile;
+use quorate_client::{ClusterFile, GrpcServers};
 use quorate_pki::{Tls, loopback_identity};
 use serde_json::{Value, json};
 
@@ -47,17 +47,24 @@ pub fn is_listening(address: SocketAddr) -> bool {
     TcpStream::connect_timeout(&address, Duration::from_secs(1)).is_ok()
 }
 
-/// A kubeconfig whose current context is the failover proxy at `proxy`.
+/// A kubeconfig whose current context is the failover proxy at `proxy`. The proxy does not serve gRPC, so
+/// an extension names the masters for the Rust client.
 ///
 /// # Errors
 /// When the certificates cannot be read, or the proxy's cannot be created.
 pub fn with_failover(file: &ClusterFile, proxy: SocketAddr) -> Result<Value> {
-    let Some(tls) = file.tls()? else { return of(file, Some(&format!("http://{proxy}"))) };
-    let mut config = of(file, Some(&format!("https://{proxy}")))?;
-    // With the cluster's CA too, so that `kubectl --server` can name a master.
-    let trusted = tls.ca + &loopback_identity(&file.folder.join("pki"))?.ca;
-    config["clusters"][0]["cluster"]["certificate-authority-data"] =
-        STANDARD.encode(trusted).into();
+    let tls = file.tls()?;
+    let proxy = format!("{}://{proxy}", if tls.is_some() { "https" } else { "http" });
+    let mut config = of(file, Some(&proxy))?;
+    let cluster = &mut config["clusters"][0]["cluster"];
+    let masters = file.masters.iter().map(|master| master.url.clone()).collect();
+    let servers = GrpcServers { proxy, masters, fallback: file.fallback() };
+    cluster["extensions"] = json!([{"name": GrpcServers::EXTENSION, "extension": servers}]);
+    if let Some(tls) = tls {
+        // With the cluster's CA too, for those masters and for `kubectl --server`.
+        let trusted = tls.ca + &loopback_identity(&file.folder.join("pki"))?.ca;
+        cluster["certificate-authority-data"] = STANDARD.encode(trusted).into();
+    }
     Ok(config)
 }
 

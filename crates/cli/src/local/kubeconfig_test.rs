@@ -22,3 +22,19 @@ fn contexts_are_the_endpoint_and_every_master() {
     assert_eq!(config["clusters"][0]["cluster"]["server"], "https://elsewhere:6443");
     assert!(of(&ClusterFile::default(), None).is_err());
 }
+
+#[test]
+fn the_rust_client_bypasses_the_failover_proxy() {
+    let (master, balancer) = ("http://127.0.0.1:7001", "http://127.0.0.1:7000");
+    let file = ClusterFile {
+        masters: vec![MasterEntry { url: master.into(), ..MasterEntry::default() }],
+        endpoint: Some(EndpointEntry { url: balancer.into(), fallback: true, pid: None }),
+        ..ClusterFile::default()
+    };
+    let config = with_failover(&file, ([127, 0, 0, 1], 7100).into()).unwrap();
+    assert_eq!(config["clusters"][0]["cluster"]["server"], "http://127.0.0.1:7100");
+    let written = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(written.path(), print::to_yaml(&config).unwrap()).unwrap();
+    let read = quorate_client::Config::from_kubeconfig_files(&[written.path()], None).unwrap();
+    assert_eq!(read.servers(), [master, balancer]);
+}

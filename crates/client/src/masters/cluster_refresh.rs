@@ -40,7 +40,8 @@ impl ClusterFile {
         }
         let urls = self.urls().into_iter().chain(added.iter().map(|m| m.client_url.clone()));
         let options = ClientOptions { attempt_timeout: STATUS_TIMEOUT, ..client.options.clone() };
-        let everyone = Client::new(urls.collect(), options).map_err(io::Error::other)?;
+        let everyone =
+            client.with_endpoints(&urls.collect::<Vec<_>>(), options).map_err(io::Error::other)?;
         let answers = everyone.statuses().await.into_iter().filter_map(|(_, answer)| answer.ok());
         self.update(&answers.chain([first]).collect::<Vec<_>>())
     }

@@ -221,7 +221,7 @@ fn follow(first: &Client, present: Client, members: &BTreeSet<String>) -> Client
     if present.endpoints().into_iter().collect::<BTreeSet<_>>() == urls {
         return present;
     }
-    Client::new(urls.into_iter().collect(), first.options.clone()).unwrap_or_else(|error| {
+    first.with_endpoints(&Vec::from_iter(urls), first.options.clone()).unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to update the list of masters; keeping the old one");
         present
     })

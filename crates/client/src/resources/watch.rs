@@ -199,7 +199,7 @@ impl Watch {
                 return Ok(());
             }
             Ok(Some(Err(status))) => match classify(status) {
-                Outcome::Final(error) => return Err(error),
+                Outcome::Final(error) => return Err(self.client.pool.settings.explain(error)),
                 Outcome::Unavailable(error) => (true, error.message),
                 Outcome::NotSent(problem) => (false, problem),
                 Outcome::Rejected(problem) => {

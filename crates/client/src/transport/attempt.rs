@@ -9,7 +9,8 @@ use http_body_util::{BodyStream, StreamBody};
 use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
-use tonic::transport::Channel;
+
+use super::channel::Channel;
 
 #[derive(Debug, PartialEq, Eq)]
 enum Fate {

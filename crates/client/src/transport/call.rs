@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::HeaderValue;
 use quorate_net_util::Backoff;
 use quorate_net_util::never_sent;
 use quorate_pki::Tls;
@@ -20,6 +21,7 @@ use super::pool::{HOST_UNREACHABLE, PROBE_AFTER, Pool};
 use super::probe::Verdict;
 use crate::certificates::Certificates;
 use crate::error::{Attempt, Outcome, all_masters_failed, classify};
+use crate::token::Token;
 use crate::{ClientError, ClientOptions};
 
 /// How long to retry when every master refuses connections. Restarting all of them takes less, and
@@ -69,13 +71,22 @@ struct CallState<'a> {
     in_doubt: Option<(String, String)>,
     /// The oldest certificates that an attempt may have used.
     tls: Option<Arc<Tls>>,
+    /// Likewise the bearer token.
+    token: Option<HeaderValue>,
 }
 
 impl<'a> CallState<'a> {
     fn new(pool: &'a Pool, what: &'a str) -> Self {
         let tls = pool.certificates().map(Certificates::current);
         let (attempts, connected) = (vec![None; pool.len()], vec![false; pool.len()]);
-        Self { pool, what, attempts, connected, leader: None, in_doubt: None, tls }
+        let token = pool.settings.token.as_ref().map(Token::current);
+        Self { pool, what, attempts, connected, leader: None, in_doubt: None, tls, token }
+    }
+
+    /// Whether the token file has been replaced, so that a refusal may not be repeated.
+    fn has_new_token(&mut self) -> bool {
+        let current = self.pool.settings.token.as_ref().map(Token::reload);
+        std::mem::replace(&mut self.token, current) != self.token
     }
 
     /// Whether the certificate files have been replaced, so that a refusal may not be repeated.
@@ -268,12 +279,14 @@ fn handle_outcome(
     }
     match outcome {
         Outcome::Final(error)
-            if error.code == Code::Unauthenticated && tries.has_new_certificates() =>
+            if error.code == Code::Unauthenticated
+                && (tries.has_new_certificates() || tries.has_new_token()) =>
         {
             tries.note(index, true, error.message);
         }
         Outcome::Final(error) => {
             tries.pool.prefer(index);
+            let error = tries.pool.settings.explain(error);
             // Perhaps it is refused because of what the attempt before has done.
             // With a key, the master has looked for that attempt before it gives one of these.
             let is_definite = retry_policy == RetryPolicy::Keyed

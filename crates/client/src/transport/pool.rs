@@ -10,8 +10,9 @@ use quorate_pki::{LiveTls, Tls};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
-use tonic::transport::{Channel, ClientTlsConfig, Endpoint, Uri};
+use tonic::transport::{ClientTlsConfig, Endpoint, Uri};
 
+use super::channel::{Channel, Settings};
 use super::probe;
 use super::probe::{Target, Verdict};
 use crate::ClientError;
@@ -35,7 +36,8 @@ const FLOW_CONTROL_WINDOW: u32 = 4 << 20;
 pub(crate) struct Master {
     pub(crate) url: String,
     /// With the client certificates that it was made for.
-    channel: std::sync::Mutex<(Channel, Option<Arc<Tls>>)>,
+    channel: std::sync::Mutex<(tonic::transport::Channel, Option<Arc<Tls>>)>,
+    settings: Arc<Settings>,
     certificates: Option<Arc<Certificates>>,
     uri: Uri,
     /// By [`Verdict`].
@@ -60,13 +62,13 @@ impl Master {
         if let Some(tls) = current
             && !used.as_ref().is_some_and(|used| Arc::ptr_eq(used, &tls))
         {
-            match endpoint(&self.url, Some(&tls.client())) {
+            match endpoint(&self.url, Some(&self.settings.tls(&tls))) {
                 Ok(endpoint) => *channel = endpoint.dial_lazy(),
                 Err(error) => tracing::warn!(%error, "failed to use the new certificates"),
             }
             *used = Some(tls);
         }
-        channel.clone()
+        Channel::new(channel.clone(), Arc::clone(&self.settings))
     }
 
     fn target(&self) -> Target {
@@ -78,6 +80,7 @@ impl Master {
 pub(crate) struct Pool {
     masters: Vec<Master>,
     certificates: Option<Arc<Certificates>>,
+    pub(crate) settings: Arc<Settings>,
     /// Which one answered last.
     preferred: AtomicUsize,
     /// The URL among `masters` that is a load balancer's.
@@ -87,18 +90,33 @@ pub(crate) struct Pool {
 impl Pool {
     /// A pool without a client certificate.
     pub(crate) fn new(urls: &[String], tls: Option<&ClientTlsConfig>) -> Result<Self, ClientError> {
+        Self::with_settings(urls, tls, Arc::default())
+    }
+
+    pub(crate) fn with_settings(
+        urls: &[String],
+        tls: Option<&ClientTlsConfig>,
+        settings: Arc<Settings>,
+    ) -> Result<Self, ClientError> {
         if urls.is_empty() {
             let text = "no masters are configured; pass --cluster or set QUORATE_CLUSTER";
             return Err(ClientError::new(Code::InvalidArgument, "BadRequest", text));
         }
-        let masters = urls.iter().map(|url| connect(url, tls)).collect::<Result<_, _>>()?;
-        Ok(Self { masters, certificates: None, preferred: AtomicUsize::new(0), fallback: None })
+        let masters = urls.iter().map(|url| connect(url, tls, &settings));
+        let masters = masters.collect::<Result<_, _>>()?;
+        let preferred = AtomicUsize::new(0);
+        Ok(Self { masters, certificates: None, settings, preferred, fallback: None })
     }
 
     /// A pool that authenticates with these certificates, and follows their files.
-    pub(crate) fn with_certificates(urls: &[String], live: LiveTls) -> Result<Self, ClientError> {
+    pub(crate) fn with_certificates(
+        urls: &[String],
+        live: LiveTls,
+        settings: Arc<Settings>,
+    ) -> Result<Self, ClientError> {
         let tls = live.current();
-        let mut pool = Self::new(urls, Some(&tls.client()))?;
+        let config = settings.tls(&tls);
+        let mut pool = Self::with_settings(urls, Some(&config), settings)?;
         pool.certificates = Some(Arc::new(Certificates::new(live)));
         for master in &mut pool.masters {
             master.certificates.clone_from(&pool.certificates);
@@ -223,11 +241,16 @@ fn endpoint(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Endpoint, Client
     Ok(endpoint)
 }
 
-fn connect(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Master, ClientError> {
+fn connect(
+    url: &str,
+    tls: Option<&ClientTlsConfig>,
+    settings: &Arc<Settings>,
+) -> Result<Master, ClientError> {
     let endpoint = endpoint(url, tls)?;
     Ok(Master {
         url: url.to_owned(),
         channel: std::sync::Mutex::new((endpoint.dial_lazy(), None)),
+        settings: Arc::clone(settings),
         certificates: None,
         uri: endpoint.uri().clone(),
         probes: Default::default(),

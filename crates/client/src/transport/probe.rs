@@ -9,8 +9,9 @@ use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
-use tonic::transport::{Channel, Uri};
+use tonic::transport::Uri;
 
+use super::channel::Channel;
 use crate::error::{Outcome, classify};
 
 /// How long the master's host has to complete a TCP handshake.

@@ -3,6 +3,7 @@
 mod auth;
 mod bad_input;
 mod basics;
+mod client_config;
 mod clients;
 mod credentials;
 mod custom_resources;
@@ -21,7 +22,7 @@ use quorate_tests::suite;
 
 #[test]
 fn auth() -> Result<()> {
-    suite::run(Options::default(), [auth::cases()])
+    suite::run(Options::default(), [auth::cases(), client_config::cases()])
 }
 
 #[test]

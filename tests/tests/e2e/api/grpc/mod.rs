@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_client::{Client, ClientOptions, ClusterFile, Code, WriteOptions, v1};
+use quorate_client::{Client, ClientOptions, ClusterFile, Code, Config, WriteOptions, v1};
 use quorate_objects::kinds;
 use quorate_testkit::TestCluster;
 use quorate_testkit::process::has;
@@ -146,7 +146,8 @@ async fn the_examples_run_without_the_first_master(cluster: Arc<TestCluster>) ->
         documented("rust")? == include_str!("example.rs"),
         "the page's Rust example differs from tests/tests/e2e/api/grpc/example.rs"
     );
-    Box::pin(example::run(cluster.dir())).await
+    let config = Config::from_kubeconfig_files(&[cluster.kubeconfig()], None)?;
+    Box::pin(example::run(&config)).await
 }
 
 async fn a_follower_serves_every_service(cluster: Arc<TestCluster>) -> Result<()> {
