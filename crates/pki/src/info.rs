@@ -94,7 +94,7 @@ pub(crate) fn unix_now() -> i64 {
     i64::try_from(quorate_clock::since_epoch().as_secs()).unwrap_or(i64::MAX)
 }
 
-fn host(name: &GeneralName<'_>) -> Option<String> {
+pub(crate) fn host(name: &GeneralName<'_>) -> Option<String> {
     match name {
         GeneralName::DNSName(name) => Some((*name).to_owned()),
         GeneralName::IPAddress(bytes) => {

@@ -161,7 +161,7 @@ fn profile_for(request: &SigningRequest) -> Result<Profile> {
         format!("the group {group:?} is reserved for the cluster's own identities")
     } else if groups.len() > 1 {
         "the subject may have at most one group (O); bind further roles to the user".to_owned()
-    } else if request.has_alternative_names {
+    } else if request.alternative_names.is_some() {
         "a client certificate cannot have subject alternative names; remove them".to_owned()
     } else {
         let organisation = groups.first().cloned().unwrap_or_default();

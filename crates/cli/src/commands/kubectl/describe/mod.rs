@@ -2,6 +2,7 @@
 
 mod node;
 mod pod;
+mod signing_request;
 mod workload;
 mod writer;
 
@@ -101,6 +102,7 @@ async fn describe(client: &Client, kind: &Kind, value: &Value, w: &mut Writer) -
         "ReplicaSet" => workload::replica_set(value, w),
         "Service" => workload::service(client, value, w).await?,
         "Node" => node::describe(client, value, w).await?,
+        "CertificateSigningRequest" => signing_request::describe(value, w),
         _ => generic(value, w),
     }
     Ok(())
