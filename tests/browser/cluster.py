@@ -29,6 +29,13 @@ def container(name, script):
     return {"name": name, "image": IMAGE, "command": ["sh", "-c", script]}
 
 
+def token_of(page, namespace, account):
+    """A token of a service account. The page's origin must be that of `quorate proxy`."""
+    request = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {}}
+    path = f"/api/v1/namespaces/{namespace}/serviceaccounts/{account}/token"
+    return page.request.post(path, data=request).json()["status"]["token"]
+
+
 class Cluster:
     """A cluster of `quorate up` with three masters and two nodes."""
 
@@ -85,6 +92,16 @@ class Cluster:
 
     def kill(self, master):
         os.kill(self.masters()[master]["pid"], signal.SIGKILL)
+
+    @contextlib.contextmanager
+    def frozen(self, node):
+        """Suspends a node's agent, so that the node is unreachable."""
+        pid = next(one["pid"] for one in self._file()["nodes"] if one["name"] == node)
+        os.kill(pid, signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            os.kill(pid, signal.SIGCONT)
 
     def heal(self):
         """Restarts killed masters and waits for them. At least one must be down."""

@@ -99,7 +99,10 @@ def browser():
 
 @pytest.fixture
 def problems():
-    return Problems()
+    problems = Problems()
+    # A pod or node has no metrics until its first measurement.
+    problems.allow(r"status of 404 .*/apis/metrics\.k8s\.io/")
+    return problems
 
 
 def serve_from(context, directory):

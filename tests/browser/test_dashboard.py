@@ -1,10 +1,11 @@
-"""The dashboard, except for logs and the terminal."""
+"""The dashboard, except for logs, the terminal, faults and Compose projects."""
 
 import re
 from pathlib import Path
 
 import pytest
-from cluster import IMAGE, IMAGE_2, wait_for
+from cluster import IMAGE, IMAGE_2, token_of, wait_for
+from locators import assert_fits_phone, button, card, fault, link, open_tab, row, title
 from playwright.sync_api import expect
 
 APPS = "/ui/#apis/apps/v1/namespaces/shop"
@@ -15,36 +16,6 @@ MARKUP = "<img src=x onerror=alert(1)><b>bold</b>"
 @pytest.fixture(scope="module", autouse=True)
 def shop(cluster):
     cluster.apply(Path(__file__).with_name("shop.yaml").read_text())
-
-
-@pytest.fixture(autouse=True)
-def expected_failures(problems):
-    # A pod or node has no metrics until its first measurement.
-    problems.allow(r"status of 404 .*/apis/metrics\.k8s\.io/")
-
-
-def card(page, name):
-    return page.get_by_role("region", name=name, exact=True)
-
-
-def link(scope, name):
-    return scope.get_by_role("link", name=name, exact=True)
-
-
-def button(scope, name):
-    return scope.get_by_role("button", name=name, exact=True)
-
-
-def row(scope, text):
-    return scope.locator("tbody tr").filter(has_text=text)
-
-
-def title(page):
-    return page.get_by_role("heading", level=1)
-
-
-def open_tab(page, name):
-    link(page.get_by_role("navigation", name="Views of this object"), name).click()
 
 
 def confirm(page, name):
@@ -229,14 +200,13 @@ def test_a_secret_is_shown_only_on_request(page):
 
 def test_a_viewer_of_one_namespace(page, new_page, cluster, problems, screenshot):
     problems.allow(r"status of 40[13]")
-    request = {"apiVersion": "authentication.k8s.io/v1", "kind": "TokenRequest", "spec": {}}
-    response = page.request.post("/api/v1/namespaces/shop/serviceaccounts/viewer/token", data=request)
+    token = token_of(page, "shop", "viewer")
     page = new_page(origin=cluster.endpoint())
     page.goto("/ui/")
     page.get_by_label("Token").fill("wrong")
     button(page.get_by_role("dialog"), "Sign in").click()
     expect(page.get_by_role("dialog")).to_contain_text("not accepted")
-    page.get_by_label("Token").fill(response.json()["status"]["token"])
+    page.get_by_label("Token").fill(token)
     button(page.get_by_role("dialog"), "Sign in").click()
 
     expect(row(card(page, "Masters"), "leader")).to_have_count(1)
@@ -244,7 +214,7 @@ def test_a_viewer_of_one_namespace(page, new_page, cluster, problems, screenshot
     expect(card(page, "Workloads summary")).to_contain_text("No permission")
     screenshot(page, "restricted")
     button(page, "Show shop").click()
-    link(card(page, "Failing workloads"), "search").click()
+    link(card(page, "Problems"), "search").click()
     expect(button(page, "Scale")).to_be_disabled()
     expect(button(page, "Delete")).to_be_disabled()
     link(page, "Secrets").click()
@@ -255,10 +225,7 @@ def test_a_viewer_of_one_namespace(page, new_page, cluster, problems, screenshot
 
 def test_on_a_phone(phone, screenshot):
     def fits(name):
-        expect(phone.get_by_text("Loading…")).to_have_count(0)
-        overflowing = """[document.documentElement, ...document.querySelectorAll(".scroll, .card")]
-            .filter((element) => element.scrollWidth > Math.min(element.clientWidth, 390)).length"""
-        assert phone.evaluate(overflowing) == 0, name
+        assert_fits_phone(phone)
         screenshot(phone, f"phone-{name}", full_page=True)
 
     phone.emulate_media(color_scheme="dark")
@@ -331,7 +298,7 @@ def test_the_overview_and_a_list_carry_on_when_the_leader_is_killed(new_page, cl
         expect(masters).to_contain_text(f"as seen by {old}")
         expect(card(page, "Last backup summary")).to_contain_text("ago")
         expect(card(page, "Certificates summary")).to_contain_text("left")
-        expect(row(card(page, "Failing workloads"), "migrate")).to_contain_text("Error")
+        expect(fault(page, "migrate")).to_contain_text("exited with code 3")
         expect(row(card(page, "Nodes"), "n1")).to_contain_text(re.compile(r"\d+% of [\d.]+ GiB"))
         listing = new_page(origin=url)
         listing.goto(f"{CORE}/configmaps")

@@ -1,6 +1,8 @@
 // Router: starts the shell, and shows the view that the URL names.
 
 import { empty, loaded } from "./components/widgets.js";
+import { projectView } from "./compose/project.js";
+import { projectsView } from "./compose/projects.js";
 import { byId, h } from "./lib/dom.js";
 import { catalog, title } from "./lib/kinds.js";
 import { draw, onRedraw, redraw, refresh } from "./lib/live.js";
@@ -40,6 +42,8 @@ function choose({ page, kind, name }) {
   if (kind && name) return [name, (root, route, signal) => objectView(root, kind, route, signal)];
   if (kind) return [title(kind), (root, route, signal) => listView(root, kind, route, signal)];
   if (page === "overview") return ["Overview", overview];
+  if (page === "projects") return ["Compose projects", projectsView];
+  if (page === "project" && name) return [name, projectView];
   if (page === "resources") return ["All resources", resourcesView];
   return page === "create" ? ["Create", createView] : ["Dashboard", notFound];
 }
@@ -51,7 +55,7 @@ function show() {
   const route = currentRoute();
   // A list's namespace counts even before discovery knows its kind.
   const isList = !route.name && (route.namespace || route.kind?.namespaced);
-  if (route.page === "overview" || isList) selectNamespace(route.namespace);
+  if (route.page === "overview" || route.page === "projects" || isList) selectNamespace(route.namespace);
   const [heading, view] = choose(route);
   document.title = `${heading} · Quorate`;
   const root = h("div", { class: "view" });

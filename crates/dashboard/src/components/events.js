@@ -14,19 +14,25 @@ const MAX_ROWS = 500;
  * @param {KubeObject} event
  * @returns {string}
  */
-const lastSeen = (event) => event.series?.lastObservedTime ?? event.lastTimestamp ?? event.eventTime ?? event.metadata.creationTimestamp;
+export const lastSeen = (event) => event.series?.lastObservedTime ?? event.lastTimestamp ?? event.eventTime ?? event.metadata.creationTimestamp;
 
 /**
- * The events about one object. Those of a cluster-scoped object can be in any namespace.
+ * The path of the events about one object. Those of a cluster-scoped object can be in any namespace.
+ * @param {string} kind
+ * @param {import("../lib/kinds.js").Metadata} metadata
+ */
+export function eventsPath(kind, { namespace, name, uid }) {
+  // As in Kubernetes, an event about a node need not carry the node's UID.
+  const fieldSelector = kind === "Node" ? `involvedObject.kind=Node,involvedObject.name=${name}` : `involvedObject.uid=${uid}`;
+  return withQuery(collection("api/v1", "events", namespace), { fieldSelector });
+}
+
+/**
  * @param {AbortSignal} signal
  * @param {string} kind
  * @param {import("../lib/kinds.js").Metadata} metadata
  */
-export function eventsOf(signal, kind, { namespace, name, uid }) {
-  // As in Kubernetes, an event about a node need not carry the node's UID.
-  const fieldSelector = kind === "Node" ? `involvedObject.kind=Node,involvedObject.name=${name}` : `involvedObject.uid=${uid}`;
-  return pollList(signal, 3000, withQuery(collection("api/v1", "events", namespace), { fieldSelector }));
-}
+export const eventsOf = (signal, kind, metadata) => pollList(signal, 3000, eventsPath(kind, metadata));
 
 /**
  * @param {KubeObject[]} events

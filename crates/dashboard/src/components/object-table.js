@@ -3,7 +3,7 @@
 import { h } from "../lib/dom.js";
 import { toneOf } from "../lib/health.js";
 import { kindById, title } from "../lib/kinds.js";
-import { redraw, rowKey, watchTable } from "../lib/live.js";
+import { redraw, rowKey } from "../lib/live.js";
 import { ago, badge, card, empty, link, loaded, muted, table } from "./widgets.js";
 
 /** @typedef {import("../lib/live.js").Row} Row */
@@ -92,13 +92,12 @@ export function objectTable(kind, source, withNamespace) {
 
 /**
  * A live card of the pods that belong to another object.
- * @param {AbortSignal} signal
- * @param {string} path
- * @param {Record<string, string>} selectors
+ * @param {import("../lib/live.js").Source<import("../lib/live.js").Table>} source
+ * @param {boolean} withNamespace
  * @returns {() => import("../lib/dom.js").Child}
  */
-export function podsCard(signal, path, selectors) {
+export function podsCard(source, withNamespace) {
   const kind = kindById("pods");
-  const pods = kind && objectTable(kind, watchTable(signal, path, selectors), !path.includes("/namespaces/"));
+  const pods = kind && objectTable(kind, source, withNamespace);
   return () => card("Pods", pods?.());
 }

@@ -60,6 +60,33 @@ export const chips = (texts) => texts.map((text) => h("code", { class: "chip" },
 export const stack = (items) => items.map((item) => h("div", {}, item));
 
 /**
+ * @param {Child[]} items
+ * @param {string} separator
+ */
+export const separated = (items, separator) => items.map((item, at) => [at > 0 && separator, item]);
+
+/**
+ * The top of an object's or a project's page.
+ * @param {Child} crumbs
+ * @param {string} name
+ * @param {import("../lib/health.js").Health | undefined} state
+ * @param {Child} [actions]
+ */
+export const pageHeading = (crumbs, name, state, actions) =>
+  h("div", { class: "heading" },
+    h("div", {}, h("p", { class: "crumbs" }, crumbs), h("div", { class: "toolbar" }, h("h1", {}, name), badge(state))),
+    actions && h("div", { class: "toolbar" }, actions));
+
+/**
+ * @param {[id: string, label: string, ...rest: unknown[]][]} tabs
+ * @param {string} current
+ * @param {(id: string) => string} url
+ */
+export const tabBar = (tabs, current, url) =>
+  h("nav", { class: "tabs", "aria-label": "Views of this object" }, tabs.map(([id, label]) =>
+    h("a", { href: url(id), "aria-current": id === current && "page" }, label)));
+
+/**
  * A table. On a narrow screen each row becomes a block, with the headings as labels.
  * @param {(string | {label: string, header: HTMLElement})[]} columns
  * @param {{key?: string, cells: Child[]}[]} rows
@@ -84,6 +111,13 @@ export function link(kind, namespace, name, text = name) {
   const known = typeof kind === "string" ? kindById(kind) : kind;
   return known && name ? h("a", { href: href(known, namespace, name) }, text) : text;
 }
+
+/**
+ * A link to an application.
+ * @param {string} url Its scheme must be http or https.
+ * @param {string} [text]
+ */
+export const externalLink = (url, text = url) => h("a", { href: url, target: "_blank", rel: "noreferrer" }, text);
 
 /**
  * A link to an owner, or to the subject of an event.

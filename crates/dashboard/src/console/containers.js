@@ -4,7 +4,7 @@ import { h } from "../lib/dom.js";
 
 /** @typedef {{exitCode: number, reason?: string, finishedAt?: string, containerID?: string}} Terminated */
 /** @typedef {{running?: object, waiting?: {reason?: string}, terminated?: Terminated}} State */
-/** @typedef {{name: string, restartCount: number, containerID?: string, state?: State, lastState?: State}} Status */
+/** @typedef {{name: string, restartCount: number, ready?: boolean, containerID?: string, state?: State, lastState?: State}} Status */
 /** @typedef {{name: string, restartPolicy?: string}} Spec */
 /**
  * @typedef {object} Pod

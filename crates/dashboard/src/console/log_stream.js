@@ -48,7 +48,7 @@ export const logPath = (podPath, query) => `${podPath}/log?${new URLSearchParams
  * Whether the node does not have the requested run of the container.
  * @param {unknown} error
  */
-const isMissing = (error) => hasCode(error, 400) || hasCode(error, 404);
+export const isMissing = (error) => hasCode(error, 400) || hasCode(error, 404);
 
 export class LogStream {
   #podPath;

@@ -6,12 +6,14 @@ import { PLAIN, applySgr, styledSpan } from "./style.js";
 
 /** @typedef {import("./style.js").Style} Style */
 /** @typedef {{text: string, style: Style}} Run */
-/** @typedef {{time: string, runs: Run[], cost: number, isEvent?: boolean, element?: HTMLElement}} Entry */
+/** @typedef {{time: string, runs: Run[], cost: number, source?: string, isEvent?: boolean, element?: HTMLElement}} Entry */
 
 const MAX_LINES = 5000;
 /** Limit of the lines' total cost: their characters, plus a charge for each styled run. */
 const MAX_COST = 2_000_000;
 const RUN_COST = 40;
+/** The number of `log-source-N` classes. */
+const SOURCE_COLOURS = 5;
 
 /**
  * Applies the colours of a line and drops its other sequences. A carriage return starts the line
@@ -43,12 +45,25 @@ function parseColours(text, style) {
   return { runs, style };
 }
 
-/** @param {Entry} entry */
-function drawEntry({ time, runs, isEvent }) {
+/**
+ * One line on its own, outside a `LogView`.
+ * @param {string} text
+ */
+export function colouredLine(text) {
+  // `render` copies attributes, which the CSP forbids for styles, so a changed line is replaced.
+  return h("div", { "data-key": text }, parseColours(text, PLAIN).runs.map((run) => styledSpan(run.text, run.style)));
+}
+
+/**
+ * @param {Entry} entry
+ * @param {(source: string) => number} colourOf
+ */
+function drawEntry({ time, runs, source, isEvent }, colourOf) {
   if (isEvent) return h("div", { class: "log-event" }, runs[0].text);
   const stamp = time && h("time", { datetime: time }, `${time.slice(0, 23)}Z `);
   const spans = runs.map(({ text, style }) => styledSpan(text, style));
-  return h("div", { class: "log-line" }, stamp, h("span", { class: "log-text" }, spans));
+  const label = source && h("span", { class: `log-source log-source-${colourOf(source)}` }, `${source} `);
+  return h("div", { class: "log-line" }, stamp, label, h("span", { class: "log-text" }, spans));
 }
 
 export class LogView {
@@ -64,6 +79,8 @@ export class LogView {
   #cost = 0;
   #dropped = 0;
   #style = PLAIN;
+  /** The colour of each source, in order of appearance. @type {Map<string, number>} */
+  #colours = new Map();
   #filter = "";
   #following = true;
   #lastScrollTop = 0;
@@ -90,11 +107,15 @@ export class LogView {
     );
   }
 
-  /** @param {import("./log_cursor.js").LogLine} line */
-  addLine({ time, text }) {
-    const { runs, style } = parseColours(text, this.#style);
+  /**
+   * @param {import("./log_cursor.js").LogLine} line
+   * @param {string} [source] Its container, in a log of several. Styles then end with the line.
+   */
+  addLine({ time, text }, source) {
+    const { runs, style } = parseColours(text, source ? PLAIN : this.#style);
+    if (source && !this.#colours.has(source)) this.#colours.set(source, this.#colours.size % SOURCE_COLOURS);
     this.#style = style;
-    this.#add({ time, runs, cost: text.length + RUN_COST * runs.length });
+    this.#add({ time, runs, source, cost: text.length + RUN_COST * runs.length });
   }
 
   /** @param {string} text */
@@ -106,6 +127,7 @@ export class LogView {
   clear() {
     this.#entries = [];
     this.#cost = this.#dropped = 0;
+    this.#colours.clear();
     this.#style = PLAIN;
     this.element.replaceChildren();
     this.follow(true);
@@ -145,16 +167,16 @@ export class LogView {
   }
 
   /** @param {Entry} entry */
-  #matches({ runs, isEvent }) {
+  #matches({ runs, source = "", isEvent }) {
     if (isEvent || this.#filter === "") return true;
-    return runs.map((run) => run.text).join("").toLowerCase().includes(this.#filter);
+    return `${source} ${runs.map((run) => run.text).join("")}`.toLowerCase().includes(this.#filter);
   }
 
   #draw() {
     this.#frame = 0;
     const added = document.createDocumentFragment();
     for (const entry of this.#entries.filter(({ element }) => !element)) {
-      entry.element = added.appendChild(drawEntry(entry));
+      entry.element = added.appendChild(drawEntry(entry, (source) => this.#colours.get(source) ?? 0));
       entry.element.hidden = !this.#matches(entry);
     }
     this.element.append(added);

@@ -3,41 +3,21 @@
 import { h } from "../lib/dom.js";
 import { getJson, request } from "../lib/http.js";
 import { fillPicker, messageOf, podPath } from "./containers.js";
+import { LogPanel, checkbox } from "./log_panel.js";
 import { LogStream, logPath } from "./log_stream.js";
-import { LogView } from "./log_view.js";
 
 /** More than a node keeps of one container. */
 const MAX_DOWNLOAD_BYTES = 64 << 20;
 /** How long the browser has to start saving a download. */
 const DOWNLOAD_URL_LIFETIME_MS = 60_000;
 
-/**
- * @param {string} text
- * @param {boolean} checked
- * @param {(checked: boolean) => void} onChange
- */
-function checkbox(text, checked, onChange) {
-  const input = h("input", { type: "checkbox" });
-  input.checked = checked;
-  input.addEventListener("change", () => onChange(input.checked));
-  return { input, label: h("label", {}, input, text) };
-}
-
 class Logs {
   #name;
   #mounted = new AbortController();
   #reading = new AbortController();
-  #status = h("span", { class: "console-status", role: "status" }, "Connecting…");
-  #summary = h("span", { class: "console-status log-summary" });
   #picker = h("select", { "aria-label": "Container", onchange: () => this.#read() });
   #previous = checkbox("Previous run", false, () => this.#read());
-  #timestamps = checkbox("Timestamps", false, (on) => this.#setClass("log-timestamps", on));
-  #follow = checkbox("Follow", true, (on) => this.#view.follow(on));
-  /** @type {LogView} */
-  #view = new LogView(({ following, summary }) => {
-    this.#follow.input.checked = following;
-    this.#summary.textContent = summary;
-  });
+  #panel;
 
   /**
    * @param {HTMLElement} parent
@@ -45,22 +25,8 @@ class Logs {
    */
   constructor(parent, name) {
     this.#name = name;
-    const filter = h("input", {
-      type: "search",
-      class: "log-filter",
-      placeholder: "Filter",
-      "aria-label": "Filter lines",
-    });
-    filter.addEventListener("input", () => this.#view.filter(filter.value));
-    const wrap = checkbox("Wrap", true, (on) => this.#setClass("log-unwrapped", !on));
-    const labels = [this.#follow, wrap, this.#timestamps, this.#previous].map(({ label }) => label);
-    const options = h("div", { class: "log-options" }, labels);
-    const download = h("button", { type: "button", onclick: () => this.#download() }, "Download");
-    parent.replaceChildren(
-      h("div", { class: "toolbar console-toolbar" }, this.#picker, filter, download, options),
-      this.#view.element,
-      h("div", { class: "console-footer" }, this.#status, this.#summary),
-    );
+    const button = h("button", { type: "button", onclick: () => this.#download() }, "Download");
+    this.#panel = new LogPanel(parent, { picker: this.#picker, button, option: this.#previous.label });
   }
 
   async start() {
@@ -79,13 +45,13 @@ class Logs {
     this.#reading.abort();
     this.#reading = new AbortController();
     const signal = AbortSignal.any([this.#mounted.signal, this.#reading.signal]);
-    this.#view.clear();
-    this.#status.textContent = "Connecting…";
+    this.#panel.view.clear();
+    this.#panel.status.textContent = "Connecting…";
     /** @type {import("./log_stream.js").Listener} */
     const listener = {
-      line: (line) => signal.aborted || this.#view.addLine(line),
-      event: (text) => signal.aborted || this.#view.addEvent(text),
-      status: (text) => signal.aborted || (this.#status.textContent = text),
+      line: (line) => signal.aborted || this.#panel.view.addLine(line),
+      event: (text) => signal.aborted || this.#panel.view.addEvent(text),
+      status: (text) => signal.aborted || (this.#panel.status.textContent = text),
     };
     const stream = new LogStream(podPath(this.#name), this.#picker.value, listener, signal);
     await this.#reportErrors(signal, () => (this.#previous.input.checked ? stream.showPrevious() : stream.follow()));
@@ -99,7 +65,7 @@ class Logs {
     const path = logPath(podPath(this.#name), {
       container,
       previous: String(previous),
-      timestamps: String(this.#timestamps.input.checked),
+      timestamps: String(this.#panel.timestamps.input.checked),
       limitBytes: String(MAX_DOWNLOAD_BYTES),
     });
     await this.#reportErrors(signal, async () => {
@@ -118,17 +84,8 @@ class Logs {
     try {
       await work();
     } catch (error) {
-      if (!signal.aborted) this.#status.textContent = messageOf(error);
+      if (!signal.aborted) this.#panel.status.textContent = messageOf(error);
     }
-  }
-
-  /**
-   * @param {string} name
-   * @param {boolean} on
-   */
-  #setClass(name, on) {
-    this.#view.element.classList.toggle(name, on);
-    this.#view.update();
   }
 }
 

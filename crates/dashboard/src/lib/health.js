@@ -1,4 +1,4 @@
-// One-line verdicts on objects, for badges and for the overview's list of problems.
+// One-line verdicts on objects, for badges.
 
 /** @typedef {"good" | "warn" | "bad" | "accent" | "neutral"} Tone */
 /** @typedef {{text: string, tone: Tone, detail?: string}} Health */
@@ -31,9 +31,9 @@ const verdict = (text, detail) => ({ text, tone: toneOf(text), detail });
  * @param {KubeObject} object
  * @param {string} type
  * @param {"True" | "False"} status
- * @returns {{reason?: string, message?: string} | undefined}
+ * @returns {{type: string, reason?: string, message?: string, lastTransitionTime?: string} | undefined}
  */
-const condition = (object, type, status) =>
+export const condition = (object, type, status) =>
   object.status?.conditions?.find((/** @type {any} */ one) => one.type === type && one.status === status);
 
 /**

@@ -22,6 +22,7 @@ import { poll } from "./live.js";
  * @property {string} [resourceVersion]
  * @property {string} [deletionTimestamp]
  * @property {number} [generation]
+ * @property {string[]} [finalizers]
  * @property {Record<string, string>} [labels]
  * @property {Record<string, string>} [annotations]
  * @property {{apiVersion: string, kind: string, name: string, uid: string, controller?: boolean}[]} [ownerReferences]

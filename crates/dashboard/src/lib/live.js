@@ -87,8 +87,9 @@ export function draw(signal, element, content) {
  * @param {Source<unknown>} source Receives the errors.
  * @param {() => Promise<number>} step
  * @param {number} refusedMs
+ * @param {boolean} [quiet]
  */
-async function repeat(signal, source, step, refusedMs) {
+async function repeat(signal, source, step, refusedMs, quiet) {
   for (let failures = 0; !signal.aborted; ) {
     const interrupted = AbortSignal.any([signal, wake.signal]);
     let delay = REFUSED_RETRY_MS;
@@ -99,7 +100,7 @@ async function repeat(signal, source, step, refusedMs) {
       source.error = error;
       delay = isTransient(error) ? RETRY_MS * Math.min(++failures, 10) : refusedMs;
     }
-    redraw();
+    if (!quiet) redraw();
     await sleep(delay, interrupted);
   }
 }
@@ -110,9 +111,10 @@ async function repeat(signal, source, step, refusedMs) {
  * @param {AbortSignal} signal
  * @param {number} intervalMs
  * @param {() => Promise<T>} load
+ * @param {{quiet?: boolean}} [options] `quiet`: `load` usually has nothing to do, and redraws when it had.
  * @returns {Source<T>}
  */
-export function poll(signal, intervalMs, load) {
+export function poll(signal, intervalMs, load, { quiet } = {}) {
   /** @type {Source<T>} */
   const source = {};
   const step = async () => {
@@ -121,7 +123,7 @@ export function poll(signal, intervalMs, load) {
     source.error = undefined;
     return Math.max(intervalMs, Math.min(2 * (performance.now() - started), 10 * intervalMs));
   };
-  repeat(signal, source, step, Math.min(2 * intervalMs, REFUSED_RETRY_MS));
+  repeat(signal, source, step, Math.min(2 * intervalMs, REFUSED_RETRY_MS), quiet);
   return source;
 }
 

@@ -1,5 +1,5 @@
-// URLs. The fragment is a page's name (`#overview`), or the API path of what is shown
-// (`#apis/apps/v1/namespaces/shop/deployments/web?tab=history`).
+// URLs. The fragment is a page's name (`#overview`, `#projects/NAMESPACE/NAME`), or the API path
+// of what is shown (`#apis/apps/v1/namespaces/shop/deployments/web?tab=history`).
 
 import { withQuery } from "./http.js";
 import { catalog, pathOf } from "./kinds.js";
@@ -32,7 +32,9 @@ export function currentRoute() {
   const query = new URLSearchParams(search);
   const route = { page: path || "overview", namespace: "", name: "", query };
   const match = /^(api\/[^/]+|apis\/[^/]+\/[^/]+)(?:\/namespaces\/([^/]+))?\/([^/]+)(?:\/([^/]+))?$/.exec(route.page);
+  const project = /^projects\/([^/]+)\/([\w.-]+)$/.exec(route.page);
   try {
+    if (project) return { ...route, page: "project", namespace: decode(project[1]), name: project[2] };
     if (!match) return { ...route, namespace: decode(encodeURIComponent(query.get("namespace") ?? "")) };
     const [, api, namespace = "", plural, name = ""] = match;
     const kind = catalog.value?.find((one) => one.api === api && one.plural === plural);
@@ -53,7 +55,15 @@ export const href = (kind, namespace, name, tab) => `#${withQuery(pathOf(kind, n
 
 /**
  * URL of a page that is no API path.
- * @param {"overview" | "resources" | "create"} page
+ * @param {"overview" | "projects" | "resources" | "create"} page
  * @param {string} [namespace]
  */
 export const pageHref = (page, namespace) => `#${withQuery(page, { namespace })}`;
+
+/**
+ * URL of a Compose project's page.
+ * @param {string} namespace
+ * @param {string} name
+ * @param {string} [tab]
+ */
+export const projectHref = (namespace, name, tab) => `#${withQuery(`projects/${namespace}/${name}`, { tab })}`;

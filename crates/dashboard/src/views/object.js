@@ -1,11 +1,13 @@
 // The page of one object: heading, actions and tabs.
 
 import { eventTable, eventsOf } from "../components/events.js";
-import { badge, card, loaded, muted, notice } from "../components/widgets.js";
+import { card, loaded, muted, notice, pageHeading, tabBar } from "../components/widgets.js";
 import { mountLogs } from "../console/logs.js";
 import { mountTerminal } from "../console/terminal.js";
+import { showWorkloadLogs } from "../console/workload_logs.js";
 import { latest } from "../lib/control-plane.js";
 import { h } from "../lib/dom.js";
+import { selectorText } from "../lib/format.js";
 import { health } from "../lib/health.js";
 import { hasCode, isTransient, read } from "../lib/http.js";
 import { pathOf, title } from "../lib/kinds.js";
@@ -28,6 +30,13 @@ import { whyTab } from "./why.js";
  * @property {Record<"patch" | "update" | "delete", () => boolean>} may
  */
 /** @typedef {(body: HTMLElement, subject: Subject, signal: AbortSignal) => void} Tab */
+
+/** The kinds whose `spec.selector` selects their pods. */
+const WORKLOADS = ["deployments.apps", "statefulsets.apps", "daemonsets.apps", "replicasets.apps", "jobs.batch"];
+
+/** @type {Tab} */
+const workloadLogsTab = (body, { object }, signal) =>
+  showWorkloadLogs(body, object().metadata.namespace, selectorText(object().spec.selector), signal);
 
 /** @type {Tab} */
 function eventsTab(body, { kind, object }, signal) {
@@ -56,6 +65,7 @@ function tabsOf(kind) {
   if (kind.id === "pods") {
     tabs.push(["logs", "Logs", consoleTab(mountLogs)], ["terminal", "Terminal", consoleTab(mountTerminal)], ["why", "Why", whyTab]);
   }
+  if (WORKLOADS.includes(kind.id)) tabs.push(["logs", "Logs", workloadLogsTab]);
   if (hasHistory(kind)) tabs.push(["history", "History", historyTab]);
   tabs.push(["events", "Events", eventsTab], ["yaml", "YAML", yamlTab]);
   return tabs;
@@ -87,16 +97,14 @@ export function objectView(root, kind, { namespace, name, query }, signal) {
     const object = deleted ? undefined : source.value;
     const state = object && health(kind.id, object);
     const refused = source.error && !isTransient(source.error);
+    // A workload's Problems card says more.
+    const hasNotice = state?.detail && state.tone !== "good" && !current && !WORKLOADS.includes(kind.id);
     return [
-      h("div", { class: "heading" },
-        h("div", {},
-          h("p", { class: "crumbs" }, h("a", { href: href(kind, namespace) }, title(kind)), namespace && muted(` in ${namespace}`)),
-          h("div", { class: "toolbar" }, h("h1", {}, name), badge(deleted ? { text: "Deleted", tone: "neutral" } : state))),
-        object && h("div", { class: "toolbar" }, actionButtons(subject))),
-      h("nav", { class: "tabs", "aria-label": "Views of this object" }, tabs.map(([id, label]) =>
-        h("a", { href: href(kind, namespace, name, id), "aria-current": id === current && "page" }, label))),
+      pageHeading([h("a", { href: href(kind, namespace) }, title(kind)), namespace && muted(` in ${namespace}`)],
+        name, deleted ? { text: "Deleted", tone: "neutral" } : state, object && actionButtons(subject)),
+      tabBar(tabs, current, (id) => href(kind, namespace, name, id)),
       deleted ? notice("warn", `This ${kind.kind} has been deleted. Its last known state is shown.`) : (refused || !object) && loaded(source, () => null),
-      state?.detail && state.tone !== "good" && !current && notice(state.tone === "bad" ? "bad" : "warn", state.detail),
+      hasNotice && notice(state.tone === "bad" ? "bad" : "warn", state.detail),
     ];
   });
 

@@ -1,16 +1,18 @@
-// The overview: control plane, nodes, failing workloads, backups and certificates.
+// The overview: faults, control plane, nodes, backups and certificates.
 
 import { electionTimeline, meter } from "../components/charts.js";
 import { ago, badge, card, empty, link, loaded, muted, notice, table } from "../components/widgets.js";
+import { faultsCard } from "../faults/card.js";
+import { affectsWorkloads, faultsIn, workloadLists } from "../faults/sources.js";
 import { controlPlane, role, tolerance } from "../lib/control-plane.js";
 import { h } from "../lib/dom.js";
 import { bytes, duration, elapsed, plural, quantity } from "../lib/format.js";
 import { health } from "../lib/health.js";
 import { hasCode } from "../lib/http.js";
-import { draw, pollList } from "../lib/live.js";
+import { collection } from "../lib/kinds.js";
+import { draw, pollList, watchTable } from "../lib/live.js";
 import { nodeNotices, noticeLines } from "../lib/node-notices.js";
 import { allNodesUsage } from "../lib/usage.js";
-import { problemsCard, workloadSources, workloadTile } from "./problems.js";
 import { namespaceHint } from "./shell.js";
 
 /** @typedef {import("../lib/control-plane.js").Status} Status */
@@ -52,6 +54,21 @@ function nodesTile({ nodesReady, nodesTotal }, broken) {
   if (!nodesTotal) return { text: "None", tone: "warn", detail: "Pods cannot run" };
   const faults = [down && `${down} not ready`, broken.size && `${broken.size} with a network problem`].filter(Boolean).join(", ");
   return { text: `${nodesReady} of ${nodesTotal} ready`, tone: faults ? "bad" : "good", detail: faults || "All are reporting" };
+}
+
+/**
+ * @param {import("../faults/find.js").Fault[]} faults
+ * @param {number | undefined} pods
+ * @param {{id: string, source: {error?: unknown}}[]} unread The kinds for which "healthy" cannot be claimed.
+ * @returns {Health | undefined}
+ */
+function workloadTile(faults, pods, unread) {
+  const refused = unread.filter(({ source }) => hasCode(source.error, 403)).map(({ id }) => id.split(".")[0]);
+  const counted = pods === undefined ? undefined : plural(pods, "pod");
+  const detail = refused.length ? `No permission${refused.length > 2 ? "" : ` for ${refused.join(" and ")}`}` : counted;
+  if (faults.length) return { text: plural(faults.length, "problem"), tone: faults[0].tone, detail };
+  if (!unread.length) return { text: "Healthy", tone: "good", detail };
+  return refused.length ? { text: "Unknown", tone: "neutral", detail } : undefined;
 }
 
 /**
@@ -139,27 +156,31 @@ function nodeTable(nodes, usage, broken) {
 export function overview(root, { namespace }, signal) {
   const nodes = pollList(signal, 3000, "api/v1/nodes");
   const usage = allNodesUsage(signal);
-  const workloads = workloadSources(signal, namespace);
+  const pods = watchTable(signal, collection("api/v1", "pods", namespace));
+  const lists = workloadLists(signal, namespace);
+  const problems = faultsCard(signal);
   draw(signal, root, () => {
     const status = controlPlane.value;
     const warnings = new Set(status && reports(status).flatMap((details) => details.warnings));
     const notices = nodeNotices(nodes.value ?? []);
     const broken = new Set(notices.filter(({ tone }) => tone === "bad").map(({ node }) => node));
+    const faults = faultsIn(pods, lists, nodes.value);
+    const unread = [{ id: "pods", source: pods }, ...lists].filter(({ source }) => !source.value);
     return [
       h("h1", {}, "Overview"),
-      !namespace && hasCode(workloads.pods.error, 403) && namespaceHint(),
+      !namespace && hasCode(pods.error, 403) && namespaceHint(),
       noticeLines(notices, "bad").map((text) => notice("bad", text)),
+      problems(faults, namespace ? `in ${namespace}` : "in all namespaces"),
       [...warnings, ...noticeLines(notices, "warn")].map((text) => notice("warn", text)),
       h("div", { class: "tiles", "data-key": "tiles" },
         tile("Control plane", status && controlPlaneTile(status)),
         tile("Nodes", status && nodesTile(status, broken)),
-        tile("Workloads", workloadTile(workloads)),
+        tile("Workloads", workloadTile(faults.filter(affectsWorkloads), pods.value?.rows.size, unread)),
         tile("Last backup", status && backupTile(status)),
         tile("Certificates", status && certificateTile(status))),
       h("div", { class: "grid uneven", "data-key": "cards" },
         card("Masters", loaded(controlPlane, masters), { half: true, aside: status?.name && muted(`as seen by ${status.name}`) }),
         card("Elections", loaded(controlPlane, elections), { half: true }),
-        problemsCard(workloads, namespace),
         card("Nodes", loaded(nodes, (items) => nodeTable(items, usage, broken)))),
     ];
   });

@@ -48,6 +48,7 @@ function switchNamespace(namespace) {
   selectNamespace(namespace);
   if (kind?.namespaced) location.hash = href(kind, namespace);
   else if (page === "overview") location.hash = pageHref(page, namespace);
+  else if (page === "projects" || page === "project") location.hash = pageHref("projects", namespace);
   redraw();
 }
 
@@ -84,6 +85,7 @@ function navigation() {
       h("summary", {}, group), custom.filter((kind) => kind.group === group).map(kindItem)));
   return [
     item(pageHref("overview", namespace), "Overview", route.page === "overview"),
+    item(pageHref("projects", namespace), "Compose projects", route.page === "projects" || route.page === "project"),
     catalog.value && Object.entries(SECTIONS).map(([heading, ids]) => [h("h2", {}, heading), ids.map(kindById).map(kindItem)]),
     item(pageHref("resources"), "All resources", route.page === "resources"),
     groups.length > 0 && [h("h2", {}, "Custom resources"), groups],

@@ -16,16 +16,26 @@ use tokio::process::Command;
 const NO_TESTS: i32 = 5;
 
 pub(super) fn cases() -> Vec<Case> {
-    // Two cases, because a busy machine needs more than the time limit of one.
-    cases![logs_and_terminal_work, the_other_pages_work]
+    // Several cases, because a busy machine needs more than the time limit of one.
+    cases![logs_and_terminal_work, faults_are_explained, projects_are_shown, the_other_pages_work]
 }
 
 async fn logs_and_terminal_work(cluster: Arc<TestCluster>) -> Result<()> {
-    pytest(&cluster, "test_console.py").await
+    pytest(&cluster, &["test_console.py"]).await
+}
+
+async fn faults_are_explained(cluster: Arc<TestCluster>) -> Result<()> {
+    pytest(&cluster, &["test_faults.py"]).await
+}
+
+async fn projects_are_shown(cluster: Arc<TestCluster>) -> Result<()> {
+    pytest(&cluster, &["test_projects.py"]).await
 }
 
 async fn the_other_pages_work(cluster: Arc<TestCluster>) -> Result<()> {
-    pytest(&cluster, "--ignore=test_console.py").await
+    let others =
+        ["--ignore=test_console.py", "--ignore=test_faults.py", "--ignore=test_projects.py"];
+    pytest(&cluster, &others).await
 }
 
 /// The interpreter that `deploy/install-browser.sh` installs.
@@ -39,11 +49,12 @@ fn python() -> Result<PathBuf> {
     Ok(python)
 }
 
-async fn pytest(cluster: &TestCluster, selection: &str) -> Result<()> {
+async fn pytest(cluster: &TestCluster, selection: &[&str]) -> Result<()> {
     build_web_image(WEB_IMAGE).await?;
     build_web_image(WEB_IMAGE_2).await?;
     let status = Command::new(python()?)
-        .args(["-B", "-m", "pytest", selection])
+        .args(["-B", "-m", "pytest"])
+        .args(selection)
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/browser"))
         .env("QUORATE_BIN", absolute(cluster.binary())?)
         .env("QUORATE_CLUSTER", absolute(cluster.dir())?)

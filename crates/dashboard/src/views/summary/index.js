@@ -15,7 +15,7 @@ import { cronJobSummary, jobSummary, workloadSummary } from "./workload.js";
 /** @typedef {import("../../lib/dom.js").Child} Child */
 /** @typedef {import("../../lib/kinds.js").KubeObject} KubeObject */
 /** @typedef {import("../../lib/kinds.js").Metadata} Metadata */
-/** @typedef {{details: [string, Child][], cards?: Child}} Content */
+/** @typedef {{first?: Child, details: [string, Child][], cards?: Child}} Content `first` goes above the details. */
 /**
  * Starts what it needs for one object, and returns the function that describes its current state.
  * @typedef {(initial: KubeObject, signal: AbortSignal) => (object: KubeObject) => Content} Summary
@@ -86,8 +86,9 @@ export function summaryTab(body, { kind, object }, signal) {
   const owners = poll(signal, 60_000, () => indirectOwners(object().metadata, signal));
   const events = eventsOf(signal, kind.kind, object().metadata);
   draw(signal, body, () => {
-    const { details, cards } = describe(object());
+    const { first, details, cards } = describe(object());
     return h("div", { class: "grid" },
+      first,
       card("Details", facts([["Kind", `${kind.kind} (${object().apiVersion})`], ...details]), { half: true }),
       metadataCard(object().metadata, owners.value),
       cards,

@@ -1,10 +1,12 @@
 // Summaries of Services and Ingresses.
 
 import { podsCard } from "../../components/object-table.js";
-import { card, chips, empty, link, muted, stack, table } from "../../components/widgets.js";
+import { card, chips, empty, externalLink, link, muted, notice, stack, table } from "../../components/widgets.js";
+import { certificateFailures, ingressUrl } from "../../compose/urls.js";
 import { h } from "../../lib/dom.js";
 import { pairs } from "../../lib/format.js";
 import { collection } from "../../lib/kinds.js";
+import { watchTable } from "../../lib/live.js";
 
 /** @typedef {import("./index.js").Summary} Summary */
 
@@ -25,7 +27,7 @@ export function serviceSummary({ metadata: { namespace } }, signal) {
       pods.stop.abort();
       pods = { selector, stop: new AbortController() };
       const until = AbortSignal.any([signal, pods.stop.signal]);
-      if (selector) pods.card = podsCard(until, collection("api/v1", "pods", namespace), { labelSelector: selector });
+      if (selector) pods.card = podsCard(watchTable(until, collection("api/v1", "pods", namespace), { labelSelector: selector }), false);
     }
     const ports = (spec.ports ?? []).map((/** @type {any} */ { name, port, protocol, targetPort, nodePort }) =>
       [`${port}/${protocol} → ${targetPort}`, nodePort && `, node port ${nodePort}`, name && muted(` ${name}`)]);
@@ -52,16 +54,17 @@ function backendLink({ service, resource }, namespace) {
 }
 
 /** @type {Summary} */
-export const ingressSummary = () => ({ metadata: { namespace }, spec = {}, status }) => {
+export const ingressSummary = () => (ingress) => {
+  const { metadata: { namespace }, spec = {}, status } = ingress;
   /** @type {{hosts?: string[], secretName?: string}[]} */
   const tls = spec.tls ?? [];
   const rows = (spec.rules ?? []).flatMap((/** @type {any} */ { host, http }) => (http?.paths ?? []).map((/** @type {any} */ { path, pathType, backend }) => {
-    const scheme = tls.some(({ hosts }) => hosts?.some((name) => name === host || name === host?.replace(/^[^.]+/, "*"))) ? "https" : "http";
-    const url = `${scheme}://${host}${path?.startsWith("/") ? path : "/"}`;
-    const site = host && !host.includes("*") ? h("a", { href: url, target: "_blank", rel: "noreferrer" }, host) : (host ?? "*");
+    const url = ingressUrl(ingress, host, path);
+    const site = url ? externalLink(url, host) : (host ?? "*");
     return { cells: [site, h("code", {}, path ?? "/"), pathType, backendLink(backend, namespace)] };
   }));
   return {
+    first: certificateFailures(ingress).map((text) => notice("warn", text)),
     details: [
       ["Class", link("ingressclasses.networking.k8s.io", "", spec.ingressClassName)],
       ["Addresses", externalAddresses(status).join(", ") || "None assigned"],

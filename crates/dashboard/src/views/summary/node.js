@@ -4,12 +4,13 @@ import { usageCards } from "../../components/charts.js";
 import { podsCard } from "../../components/object-table.js";
 import { chips, stack } from "../../components/widgets.js";
 import { quantity } from "../../lib/format.js";
+import { watchTable } from "../../lib/live.js";
 import { nodeUsage } from "../../lib/usage.js";
 
 /** @type {import("./index.js").Summary} */
 export function nodeSummary({ metadata: { name } }, signal) {
   const usage = nodeUsage(signal, name);
-  const pods = podsCard(signal, "api/v1/pods", { fieldSelector: `spec.nodeName=${name}` });
+  const pods = podsCard(watchTable(signal, "api/v1/pods", { fieldSelector: `spec.nodeName=${name}` }), true);
   return ({ spec = {}, status = {} }) => {
     const { addresses = [], allocatable = {}, nodeInfo: info = {} } = status;
     return {

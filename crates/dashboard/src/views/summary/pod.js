@@ -1,10 +1,12 @@
 // Summary of a pod.
 
 import { usageCards } from "../../components/charts.js";
+import { dataCard } from "../../components/data-card.js";
 import { ago, badge, card, link, muted, stack, table } from "../../components/widgets.js";
 import { h } from "../../lib/dom.js";
 import { quantity } from "../../lib/format.js";
 import { containerHealth } from "../../lib/health.js";
+import { podStores } from "../../lib/storage.js";
 import { podUsage } from "../../lib/usage.js";
 
 /**
@@ -47,12 +49,11 @@ function containersCard({ spec, status }) {
 }
 
 /**
- * Links to the objects that the pod mounts.
+ * Links to the ConfigMaps and Secrets that the pod mounts.
  * @param {import("../../lib/kinds.js").KubeObject} pod
  */
 function mounts({ spec, metadata: { namespace } }) {
-  return stack((spec.volumes ?? []).flatMap((/** @type {any} */ { persistentVolumeClaim: claim, configMap, secret }) => {
-    if (claim) return link("persistentvolumeclaims", namespace, claim.claimName, `PVC/${claim.claimName}`);
+  return stack((spec.volumes ?? []).flatMap((/** @type {any} */ { configMap, secret }) => {
     if (configMap) return link("configmaps", namespace, configMap.name, `ConfigMap/${configMap.name}`);
     return secret ? link("secrets", namespace, secret.secretName, `Secret/${secret.secretName}`) : [];
   }));
@@ -61,6 +62,7 @@ function mounts({ spec, metadata: { namespace } }) {
 /** @type {import("./index.js").Summary} */
 export function podSummary({ metadata }, signal) {
   const usage = podUsage(signal, metadata);
+  const data = dataCard(signal, metadata.namespace);
   return (pod) => ({
     details: [
       ["Node", link("nodes", "", pod.spec.nodeName) ?? "Not scheduled"],
@@ -68,10 +70,11 @@ export function podSummary({ metadata }, signal) {
       ["Service account", link("serviceaccounts", metadata.namespace, pod.spec.serviceAccountName)],
       ["QoS class", pod.status?.qosClass],
       ["Priority class", pod.spec.priorityClassName],
-      ["Volumes", mounts(pod)],
+      ["Configuration", mounts(pod)],
     ],
     cards: [
       containersCard(pod),
+      data((known) => podStores(pod, known, false)),
       pod.status?.phase === "Running" && usageCards(usage, { request: total(pod.spec, "requests"), limit: total(pod.spec, "limits") }),
     ],
   });

@@ -3,10 +3,12 @@
 import { usageCards } from "../../components/charts.js";
 import { podsCard } from "../../components/object-table.js";
 import { ago, badge, card, chips, empty, link, loaded, table } from "../../components/widgets.js";
+import { faultsCard } from "../../faults/card.js";
+import { faultsIn } from "../../faults/sources.js";
 import { selectorText } from "../../lib/format.js";
 import { health, replicas } from "../../lib/health.js";
-import { collection } from "../../lib/kinds.js";
-import { pollList } from "../../lib/live.js";
+import { collection, kindOf } from "../../lib/kinds.js";
+import { pollList, watchTable } from "../../lib/live.js";
 import { selectedUsage } from "../../lib/usage.js";
 
 /** @typedef {import("./index.js").Summary} Summary */
@@ -16,15 +18,20 @@ import { selectedUsage } from "../../lib/usage.js";
 const images = (template) => chips((template?.spec?.containers ?? []).map((/** @type {any} */ { image }) => image));
 
 /**
- * The cards of a workload's pods and of their total usage.
+ * The cards of a workload's faults, its pods and their total usage.
  * @param {KubeObject} workload Its selector cannot change.
  * @param {AbortSignal} signal
  */
 function podCards({ metadata: { namespace }, spec }, signal) {
   const labelSelector = selectorText(spec.selector);
-  const pods = podsCard(signal, collection("api/v1", "pods", namespace), { labelSelector });
+  const source = watchTable(signal, collection("api/v1", "pods", namespace), { labelSelector });
+  const [pods, problems] = [podsCard(source, false), faultsCard(signal)];
   const usage = selectedUsage(signal, namespace, labelSelector);
-  return () => [pods(), usageCards(usage)];
+  return (/** @type {KubeObject} */ object) => {
+    const { apiVersion, kind } = object;
+    const faults = faultsIn(source, [{ id: kindOf(apiVersion, kind)?.id ?? "", apiVersion, kind, source: { value: [object] } }]);
+    return { first: problems(faults), cards: [pods(), usageCards(usage)] };
+  };
 }
 
 /** @type {Summary} */
@@ -42,7 +49,7 @@ export function workloadSummary(initial, signal) {
         ["Selector", chips([selectorText(spec.selector)])],
         ["Service", link("services", workload.metadata.namespace, spec.serviceName)],
       ],
-      cards: cards(),
+      ...cards(workload),
     };
   };
 }
@@ -50,16 +57,19 @@ export function workloadSummary(initial, signal) {
 /** @type {Summary} */
 export function jobSummary(initial, signal) {
   const cards = podCards(initial, signal);
-  return ({ spec, status = {} }) => ({
-    details: [
-      ["Pods", `${status.active ?? 0} active, ${status.succeeded ?? 0} succeeded, ${status.failed ?? 0} failed`],
-      ["Completions", spec.completions],
-      ["Images", images(spec.template)],
-      ["Started", ago(status.startTime)],
-      ["Completed", ago(status.completionTime)],
-    ],
-    cards: cards(),
-  });
+  return (job) => {
+    const { spec, status = {} } = job;
+    return {
+      details: [
+        ["Pods", `${status.active ?? 0} active, ${status.succeeded ?? 0} succeeded, ${status.failed ?? 0} failed`],
+        ["Completions", spec.completions],
+        ["Images", images(spec.template)],
+        ["Started", ago(status.startTime)],
+        ["Completed", ago(status.completionTime)],
+      ],
+      ...cards(job),
+    };
+  };
 }
 
 /** @type {Summary} */
