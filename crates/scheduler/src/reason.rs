@@ -14,7 +14,7 @@ pub enum Filter {
     TaintToleration,
     /// The node's Ready condition.
     NodeReady,
-    /// `nodeSelector` and required node affinity.
+    /// `nodeSelector`, required node affinity, and the features that the pod needs.
     NodeAffinity,
     /// Host port conflicts.
     NodePorts,
@@ -132,6 +132,8 @@ pub enum Reason {
     NotReady,
     /// The node does not match the pod's node selector or required node affinity.
     NodeAffinity,
+    /// The node's agent would ignore one of the pod's annotations.
+    Features,
     /// A requested host port is in use.
     Ports,
     Resources(InsufficientResource),
@@ -164,7 +166,7 @@ impl Reason {
             Self::Unschedulable => Filter::NodeUnschedulable,
             Self::Taint { .. } => Filter::TaintToleration,
             Self::NotReady => Filter::NodeReady,
-            Self::NodeAffinity => Filter::NodeAffinity,
+            Self::NodeAffinity | Self::Features => Filter::NodeAffinity,
             Self::Ports => Filter::NodePorts,
             Self::Resources(_) => Filter::NodeResourcesFit,
             Self::Claim(_) | Self::ClaimInUse | Self::NoVolume | Self::VolumeAffinity => {
@@ -203,6 +205,9 @@ impl Reason {
             }
             Self::NotReady => one("node(s) were not ready"),
             Self::NodeAffinity => one("node(s) didn't match Pod's node affinity/selector"),
+            Self::Features => {
+                one("node(s) didn't match Pod's required features (upgrade their agents)")
+            }
             Self::Ports => one("node(s) didn't have free ports for the requested pod ports"),
             Self::Resources(lack) => lack.messages(),
             Self::Claim(text) => one(text),

@@ -10,8 +10,9 @@ use k8s_openapi::api::core::v1::{
     TopologySpreadConstraint, WeightedPodAffinityTerm,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
+use quorate_objects::node_features::Feature;
 use quorate_objects::pod::{self, Resources};
-use quorate_objects::{Selector, storage};
+use quorate_objects::{Selector, pod_extensions, storage};
 
 /// A host port that a pod binds on its node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -113,6 +114,8 @@ pub struct PodRequirements {
     /// `spec.nodeName`, if the user set it.
     pub node_name: Option<String>,
     pub node_selector: BTreeMap<String, String>,
+    /// What the node's agent must support.
+    pub features: Vec<Feature>,
     /// Required node affinity.
     pub required: Option<NodeSelector>,
     /// Preferred node affinity.
@@ -181,6 +184,7 @@ impl PodRequirements {
             labels: object.metadata.labels.clone().unwrap_or_default(),
             requests: requests(object),
             extended: extended.map(|(name, amount)| (name, bounded(amount))).collect(),
+            features: pod_extensions::required_features(object),
             group: group_of(object),
             ..Self::default()
         };

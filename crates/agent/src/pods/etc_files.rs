@@ -108,7 +108,8 @@ fn names(pod: &Pod) -> (String, Option<String>) {
     let field = |get: fn(&PodSpec) -> Option<&String>| {
         pod.spec.as_ref().and_then(get).filter(|text| !text.is_empty()).cloned()
     };
-    if let Some(name) = field(|spec| spec.hostname_override.as_ref()) {
+    let annotated = quorate_objects::pod_extensions::hostname(pod);
+    if let Some(name) = annotated.or_else(|| field(|spec| spec.hostname_override.as_ref())) {
         return (name, None);
     }
     let name = field(|spec| spec.hostname.as_ref()).or_else(|| pod.metadata.name.clone());
@@ -140,8 +141,8 @@ pub fn check_hostname(pod: &Pod) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the hostname {name} is longer than {MAX_FQDN_BYTES} characters; shorten spec.hostname or \
-         spec.subdomain, or unset spec.setHostnameAsFQDN"
+        "the hostname {name} is longer than {MAX_FQDN_BYTES} characters; shorten spec.hostname, \
+         spec.subdomain or the annotation quorate.dev/hostname, or unset spec.setHostnameAsFQDN"
     ))
 }
 

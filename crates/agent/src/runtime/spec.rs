@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
+use quorate_objects::pod_extensions::Devices;
+
 use super::{PodRef, Role};
 
 /// A mapping from a host port to a container port.
@@ -275,4 +277,6 @@ pub struct Security {
     pub cap_add: Vec<String>,
     /// Linux capabilities to drop.
     pub cap_drop: Vec<String>,
+    /// The node's devices that the container may use.
+    pub devices: Devices,
 }

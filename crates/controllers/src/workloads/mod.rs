@@ -9,6 +9,7 @@ pub(crate) mod pod_control;
 pub(crate) mod replica_set;
 pub(crate) mod replicated;
 pub(crate) mod revisions;
+mod slots;
 pub(crate) mod stateful_set;
 pub(crate) mod template;
 

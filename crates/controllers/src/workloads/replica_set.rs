@@ -13,7 +13,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use quorate_objects::{Selector, pod};
+use quorate_objects::{Selector, pod, pod_extensions};
 use quorate_registry::ObjectEvent;
 
 use crate::framework::context::Context;
@@ -22,10 +22,11 @@ use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 use crate::workloads::pod_control::{self, BURST, Workload, count, until_available};
 use crate::workloads::replicated::Replicated;
+use crate::workloads::slots;
 
 /// The condition of a set that fails to create or delete pods.
 pub(crate) const REPLICA_FAILURE: &str = "ReplicaFailure";
-const FAILED_CREATE: &str = "FailedCreate";
+pub(crate) const FAILED_CREATE: &str = "FailedCreate";
 /// How many pods that were refused for a host port a set keeps. Each doubles the backoff.
 const REFUSED_KEPT: usize = 5;
 
@@ -89,8 +90,8 @@ fn refusals(owned: &[Arc<Pod>], now: Timestamp) -> (Vec<Arc<Pod>>, Option<Durati
     (excess, left.filter(|left| !left.is_zero()))
 }
 
-/// Sorts pods into deletion order: unbound, not running, not ready, lower deletion cost, on a node
-/// with more replicas, younger.
+/// Sorts pods into deletion order: unbound, not running, not ready, lower deletion cost, higher
+/// slot, on a node with more replicas, younger.
 fn rank(active: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
     let mut per_node = HashMap::<&str, usize>::new();
     for object in active {
@@ -110,12 +111,13 @@ fn rank(active: &[Arc<Pod>]) -> Vec<Arc<Pod>> {
             pod::phase(object) == "Running",
             pod::is_ready(object),
             cost(object),
+            std::cmp::Reverse(pod_extensions::slot(&object.metadata)),
             std::cmp::Reverse(crowd),
             std::cmp::Reverse(age),
             object.metadata.name.clone(),
         )
     });
-    ranked
+    slots::duplicates_first(ranked)
 }
 
 /// Computes the status, and the time until the next pod passes `minReadySeconds`.
@@ -249,7 +251,9 @@ async fn scale<T: Replicated>(
     }
     workload.check_size(workload.owner.replicas())?;
     let Some(template) = new_pod(workload.owner) else { return Ok(()) };
-    workload.create(&vec![template; plan.create.min(BURST)]).await
+    let mut pods = vec![template; plan.create.min(BURST)];
+    slots::assign(workload.context, workload.owner, &plan.active, &mut pods);
+    workload.create(&pods).await
 }
 
 #[cfg(test)]

@@ -152,3 +152,14 @@ fn refused_pods_are_bounded_and_delay_replacements() {
     assert_eq!(backoff, Some(Duration::from_secs(32)));
     assert_eq!(refusals(&many, at(38)).1, None);
 }
+
+#[test]
+fn shared_slots_are_freed_before_the_highest() {
+    let in_slot = |(name, slot): (&str, &str)| {
+        pod(name, "mine", |one| one["metadata"]["annotations"] = json!({"quorate.dev/slot": slot}))
+    };
+    let pods = [("a", "1"), ("b", "1"), ("c", "2"), ("d", "2"), ("e", "3"), ("f", "4")];
+    let deleted = planned(3, pods.map(in_slot).into()).delete;
+    let names: Vec<_> = deleted.iter().filter_map(|one| one.metadata.name.as_deref()).collect();
+    assert_eq!(names, ["c", "a", "f"]);
+}

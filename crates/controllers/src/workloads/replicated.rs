@@ -10,6 +10,10 @@ use k8s_openapi::api::core::v1::{
 };
 use quorate_objects::{Selector, Typed};
 
+/// The ReplicaSet annotation with the Deployment's replicas when the set was last scaled. A
+/// different value on a set with pods means that a scaling change has not been applied to it yet.
+pub(crate) const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
+
 /// A kind that keeps a number of interchangeable pods running.
 pub trait Replicated: Typed {
     /// The name of its controller, for logs.

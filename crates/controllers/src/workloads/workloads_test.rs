@@ -66,6 +66,31 @@ async fn stateful_set_creates_updates_and_rolls_back() {
     leader.stop().await.unwrap();
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn slots_survive_rollouts_and_scaling() {
+    let cluster = Cluster::new(2).await;
+    let leader = start(&cluster).await;
+    let mut web = crate::fake::deployment("web", 4, "a");
+    web["spec"]["template"]["metadata"]["annotations"] = json!({"quorate.dev/slot": "1"});
+    cluster.create(web).await;
+    let has = |c: &Cluster, wanted: &str, expected: &[u32]| {
+        let pods = c.active();
+        let slot = |one: &Pod| quorate_objects::pod_extensions::slot(&one.metadata).unwrap();
+        let mut slots: Vec<u32> = pods.iter().map(|one| slot(one)).collect();
+        slots.sort_unstable();
+        slots == expected && pods.iter().all(|one| image(one) == wanted && pod::is_ready(one))
+    };
+    cluster.until("four slots", |c| has(c, "a", &[1, 2, 3, 4])).await;
+    let update = |web: &mut Value| {
+        web["spec"]["template"]["spec"]["containers"][0]["image"] = json!("b");
+    };
+    cluster.change(&kinds::DEPLOYMENT, "web", update).await;
+    cluster.until("the same slots", |c| has(c, "b", &[1, 2, 3, 4])).await;
+    cluster.scale("web", 2).await;
+    cluster.until("the lowest slots", |c| has(c, "b", &[1, 2])).await;
+    leader.stop().await.unwrap();
+}
+
 /// Go clients reformat quantities when they write an object back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn equivalent_quantity_triggers_no_rollout() {

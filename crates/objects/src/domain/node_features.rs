@@ -12,28 +12,37 @@ pub enum Feature {
     AllPorts,
     /// Understands `Assignments.continued`, and placeholders of withheld objects.
     ChunkedAssignments,
+    /// Honours the pod annotations `devices.quorate.dev/*`.
+    Devices,
     /// Can announce floating addresses.
     FloatingAddresses,
     /// Tells a new leader which objects it holds.
     Holding,
+    /// Honours the pod annotation `quorate.dev/hostname`.
+    HostnameTemplates,
     /// Keeps the volumes of an image's `VOLUME`s when a container restarts, and reports them.
     ImageVolumes,
     /// Honours the pod annotations `user.quorate.dev/*`.
     NamedUsers,
     /// Understands `StreamRequest.resume_key`.
     ResumableStreams,
+    /// Honours the pod annotation `quorate.dev/volume-owners`.
+    VolumeOwners,
 }
 
 impl Feature {
     /// Every feature, sorted by name as Kubernetes requires of the list.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 10] = [
         Self::AllPorts,
         Self::ChunkedAssignments,
+        Self::Devices,
         Self::FloatingAddresses,
         Self::Holding,
+        Self::HostnameTemplates,
         Self::ImageVolumes,
         Self::NamedUsers,
         Self::ResumableStreams,
+        Self::VolumeOwners,
     ];
 
     /// The entry in `status.declaredFeatures`. Other releases read it, so it must never change.
@@ -41,11 +50,14 @@ impl Feature {
         match self {
             Self::AllPorts => "QuorateAllPorts",
             Self::ChunkedAssignments => "QuorateChunkedAssignments",
+            Self::Devices => "QuorateDevices",
             Self::FloatingAddresses => "QuorateFloatingAddresses",
             Self::Holding => "QuorateHolding",
+            Self::HostnameTemplates => "QuorateHostnameTemplates",
             Self::ImageVolumes => "QuorateImageVolumes",
             Self::NamedUsers => "QuorateNamedUsers",
             Self::ResumableStreams => "QuorateResumableStreams",
+            Self::VolumeOwners => "QuorateVolumeOwners",
         }
     }
 }

@@ -15,6 +15,7 @@ pub(crate) mod locks;
 pub(crate) mod matching;
 mod network;
 mod no_effect;
+pub(crate) mod node_features;
 pub(crate) mod pod_security;
 pub(crate) mod policy;
 pub mod quota;

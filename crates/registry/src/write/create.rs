@@ -163,6 +163,7 @@ impl Registry {
             }
             kind.validate_except(&value, &inherited)?;
         }
+        crate::admission::node_features::validate(self.admitter().cache, kind, &value)?;
         strategy::of(kind).record_creator(&mut value, options.user.as_deref());
         let (name, subresource) = (key.name.as_str(), Subresource::Main);
         let candidate = Candidate { kind, name, subresource, old: None, new: &value };

@@ -24,6 +24,15 @@ fn plain_pod_fits_plain_node() {
 }
 
 #[test]
+fn rejects_agents_without_a_required_feature() {
+    let (mut n1, mut p) = (node("n1", "2", "4Gi"), pod("p", "1", "1Gi"));
+    p["metadata"]["annotations"] = json!({"devices.quorate.dev/c": "{}"});
+    assert!(reason(&n1, &p).contains("required features"));
+    n1["status"]["declaredFeatures"] = json!(["QuorateDevices"]);
+    assert_eq!(reason(&n1, &p), "");
+}
+
+#[test]
 fn rejects_insufficient_resources() {
     let n1 = node("n1", "1", "1Gi");
     assert_eq!(reason(&n1, &pod("p", "1", "1Gi")), "");

@@ -104,6 +104,9 @@ pub(crate) fn check(
     if !matches_affinity(needs, node) {
         return Err(Reason::NodeAffinity);
     }
+    if !needs.features.iter().all(|feature| node.features.contains(feature)) {
+        return Err(Reason::Features);
+    }
     if !needs.host_ports.is_empty() && !ports_free(needs, view, own) {
         return Err(Reason::Ports);
     }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, NodeSelector, NodeSelectorTerm, Taint};
+use quorate_objects::node_features::{self, Feature};
 use quorate_objects::pod::{Resources, is_extended};
 use quorate_objects::{affinity, node, quantity};
 use rustc_hash::FxHashMap;
@@ -28,6 +29,8 @@ pub struct NodeInfo {
     /// pods.
     pub exists: bool,
     pub labels: BTreeMap<String, String>,
+    /// What its agent supports.
+    pub features: Vec<Feature>,
     pub taints: Vec<Taint>,
     /// Whether the node is cordoned.
     pub unschedulable: bool,
@@ -80,6 +83,10 @@ impl NodeInfo {
                 Filter::InterPodAffinity,
             ]);
         }
+        let features = node_features::of_registration(node, false);
+        if self.features != features {
+            helped |= FilterSet::from([Filter::NodeAffinity]);
+        }
         if self.taints != taints {
             helped |= FilterSet::from([Filter::TaintToleration, Filter::PodTopologySpread]);
         }
@@ -94,6 +101,7 @@ impl NodeInfo {
         }
         self.exists = true;
         self.labels = labels;
+        self.features = features;
         self.taints = taints;
         self.unschedulable = unschedulable;
         self.ready = ready;

@@ -15,7 +15,7 @@ use super::records::{aliases, annotation};
 use crate::runtime::Dns;
 
 /// Label that marks the pods of Compose projects.
-const PROJECT_LABEL: &str = "compose.quorate.dev/project";
+pub(super) const PROJECT_LABEL: &str = "compose.quorate.dev/project";
 /// Service annotation. If "true", each of the Service's pods resolves the Service's names to its
 /// own IP.
 const SELF_ANNOTATION: &str = "quorate.dev/dns-self";

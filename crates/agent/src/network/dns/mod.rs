@@ -16,6 +16,7 @@ mod query;
 mod records;
 pub mod resolv_conf;
 mod supervisor;
+mod swarm;
 mod upstream;
 mod zone;
 

@@ -11,6 +11,8 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use serde::{Deserialize, Serialize};
 
+use super::swarm::{self, Tasks};
+
 const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 /// Service annotation: comma-separated aliases for the Service in its namespace.
 const ALIASES_ANNOTATION: &str = "quorate.dev/dns-aliases";
@@ -36,6 +38,9 @@ pub struct Records {
     /// For each `alias.namespace`, the keys of the Services that have it.
     #[serde(default)]
     pub aliases: BTreeMap<String, Vec<String>>,
+    /// The replicas of Compose services, with the keys of `services`.
+    #[serde(default)]
+    pub tasks: BTreeMap<String, Tasks>,
     /// Pod CIDRs of all nodes.
     pub pod_cidrs: BTreeSet<String>,
     /// The namespace of each pod of the node that resolves names without search domains.
@@ -105,6 +110,11 @@ pub fn build(
                     .entry(format!("{alias}.{namespace}"))
                     .or_default()
                     .push(key.clone());
+            }
+            if let Some(project) = swarm::project_of(service).cloned() {
+                let endpoints = published(service, slices, true).into_iter();
+                let addresses = endpoints.flat_map(|one| one.endpoints).map(|(_, ip)| ip).collect();
+                records.tasks.insert(key.clone(), Tasks { project, addresses });
             }
             records.services.insert(key, entry);
         }

@@ -9,6 +9,7 @@ use quorate_objects::net::Ipv4Net;
 
 use super::DOMAIN;
 use super::records::{Entry, Port, Records};
+use super::swarm::{self, Tasks};
 
 /// The reverse lookup domain.
 pub const REVERSE_DOMAIN: &str = "in-addr.arpa";
@@ -45,6 +46,7 @@ pub enum Answer {
 pub struct Zone {
     services: BTreeMap<String, Entry>,
     aliases: BTreeMap<String, Vec<String>>,
+    tasks: BTreeMap<String, Tasks>,
     namespaces: BTreeSet<String>,
     /// Pairs of an address and a name below `svc`.
     pointers: BTreeSet<(Ipv4Addr, String)>,
@@ -55,7 +57,7 @@ pub struct Zone {
 impl Zone {
     #[must_use]
     pub fn new(records: Records) -> Self {
-        let Records { services, aliases, pod_cidrs, bare_name_clients } = records;
+        let Records { services, aliases, tasks, pod_cidrs, bare_name_clients } = records;
         let (mut namespaces, mut pointers) = (BTreeSet::new(), BTreeSet::new());
         for (key, entry) in &services {
             namespaces.extend(key.split_once('.').map(|(_, namespace)| namespace.to_owned()));
@@ -71,7 +73,7 @@ impl Zone {
             pointers.extend(endpoints.map(|(host, ip)| (*ip, format!("{host}.{key}"))));
         }
         let pod_cidrs = pod_cidrs.iter().filter_map(|cidr| cidr.parse().ok()).collect();
-        Self { services, aliases, namespaces, pointers, pod_cidrs, bare_name_clients }
+        Self { services, aliases, tasks, namespaces, pointers, pod_cidrs, bare_name_clients }
     }
 
     /// Looks up a name that has no trailing dot. `kind` matters only for a Service's own name,
@@ -96,6 +98,7 @@ impl Zone {
                 entry
                     .and_then(|entry| in_service(&key, entry, prefix, kind))
                     .or_else(|| self.alias(&name))
+                    .or_else(|| self.swarm_name(prefix, service, namespace))
                     .unwrap_or(Answer::NxDomain)
             }
             [address, _, "pod"] => match address.replace('-', ".").parse::<Ipv4Addr>() {
@@ -119,8 +122,26 @@ impl Zone {
     /// The addresses of all Services that have `name` as an alias.
     fn alias(&self, name: &str) -> Option<Answer> {
         let keys = self.aliases.get(name.strip_suffix(DOMAIN)?.strip_suffix(".svc.")?)?;
+        self.addresses_of(keys.iter())
+    }
+
+    /// The addresses of `tasks.NAME`, `tasks.PROJECT_NAME` or `PROJECT_NAME`.
+    fn swarm_name(&self, prefix: &[&str], name: &str, namespace: &str) -> Option<Answer> {
+        let services = || swarm::find(&self.tasks, &self.aliases, name, namespace).into_iter();
+        match prefix {
+            [] => self.addresses_of(services().map(|(key, _)| key)),
+            ["tasks"] => {
+                let found: BTreeSet<Ipv4Addr> =
+                    services().flat_map(|(_, tasks)| &tasks.addresses).copied().collect();
+                (!found.is_empty()).then_some(Answer::Addresses(found))
+            }
+            _ => None,
+        }
+    }
+
+    fn addresses_of<'a>(&self, keys: impl Iterator<Item = &'a String>) -> Option<Answer> {
         let mut found = BTreeSet::new();
-        for entry in keys.iter().filter_map(|key| self.services.get(key)) {
+        for entry in keys.filter_map(|key| self.services.get(key)) {
             match entry {
                 Entry::ClusterIp(ip, _) => found.extend([*ip]),
                 Entry::Headless(_) => found.extend(endpoints(entry).map(|(_, ip)| *ip)),

@@ -228,3 +228,28 @@ fn server_has_usual_name_unless_a_service_has_it() {
     assert_eq!(answer(&own("10.1.0.10")), Answer::Addresses(ips(&[[10, 1, 0, 10]])));
     assert_eq!(answer(&own("None")), Answer::NxDomain);
 }
+
+#[test]
+fn compose_services_have_swarm_names() {
+    let mut db = Service::clone(&service("my-db", json!({"clusterIP": "10.1.0.7"})));
+    let labels =
+        json!({"compose.quorate.dev/project": "my_shop", "compose.quorate.dev/service": "my-db"});
+    let annotations =
+        json!({"quorate.dev/dns-aliases": "my_db", "quorate.dev/dns-prefer-ready": "true"});
+    db.metadata.labels = serde_json::from_value(labels).unwrap();
+    db.metadata.annotations = serde_json::from_value(annotations).unwrap();
+    let endpoints = json!([
+        {"addresses": ["10.2.0.1"]},
+        {"addresses": ["10.2.0.2"]},
+        {"addresses": ["10.2.0.3"], "conditions": {"serving": false}},
+    ]);
+    let slices = [slice("my-db", &json!([]), endpoints)];
+    let zone = Zone::new(build(&[Arc::new(db)], &slices, BTreeSet::new()));
+    let find = |name: &str| zone.look_up(&in_default(name), RecordType::A);
+    for name in ["tasks.my-db", "tasks.my_db", "tasks.my_shop_my_db"] {
+        assert_eq!(find(name), Answer::Addresses(ips(&[[10, 2, 0, 1], [10, 2, 0, 2]])), "{name}");
+    }
+    assert_eq!(find("my_shop_my_db"), Answer::Addresses(ips(&[[10, 1, 0, 7]])));
+    assert_eq!(find("tasks.other_my_db"), Answer::NxDomain);
+    assert_eq!(look_up(&in_default("tasks.web")), Answer::NxDomain, "not a Compose service");
+}

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use quorate_objects::pod::is_sidecar;
-use quorate_objects::runtime_handler;
+use quorate_objects::{pod_extensions, runtime_handler};
 
 pub use self::isolation::needs_selinux;
 pub use self::security::leaves_user_to_image;
@@ -65,6 +65,11 @@ pub fn check_supported(pod: &Pod, host: &HostInfo) -> Result<(), String> {
     let Some(spec) = &pod.spec else { return Ok(()) };
     super::budget::check_counts(spec)?;
     isolation::check_pod(spec)?;
+    // Masters of earlier releases store these unchecked.
+    for (key, value) in pod.metadata.annotations.iter().flatten() {
+        pod_extensions::check(key, value, spec)
+            .map_err(|why| format!("annotation {key}: {why}"))?;
+    }
     for container in spec.init_containers.iter().flatten().chain(&spec.containers) {
         isolation::check_container(pod, container, host)?;
     }
@@ -247,6 +252,7 @@ fn container_security(
     if security.user.is_empty() {
         annotated.unwrap_or_default().clone_into(&mut security.user);
     }
+    security.devices = pod_extensions::devices(pod, &container.name)?;
     if host.apparmor {
         security.apparmor = isolation::apparmor_profile(pod, container);
     }

@@ -24,6 +24,7 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Once;
 
 use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume};
+use quorate_objects::pod_extensions::{Owner, volume_owner};
 use quorate_objects::service_account::is_token_volume;
 use tracing::warn;
 
@@ -119,17 +120,18 @@ fn one(data_dir: &Path, volume: &Volume, sources: &Sources<'_>) -> Result<PathBu
 
 fn write_volume(data_dir: &Path, pod: &Pod, volume: &Volume, files: &Files) -> io::Result<PathBuf> {
     let (uid, group) = (uid_of(pod), disk::fs_group(pod));
+    let owner = volume_owner(pod, &volume.name);
     let on_disk = paths::on_disk(data_dir, uid, &volume.name);
     let confidential = secrets::is_confidential(volume);
     // A confidential volume is on disk only while containers of an earlier release mount it there.
     if !confidential || on_disk.is_dir() {
-        write_files(&on_disk, files, group)?;
+        write_files(&on_disk, files, group, owner)?;
     }
     if !confidential {
         return Ok(on_disk);
     }
     let place = paths::create_pod_memory(data_dir, uid)?.join(VOLUMES_DIR).join(&volume.name);
-    write_files(&place, files, group)?;
+    write_files(&place, files, group, owner)?;
     Ok(place)
 }
 
@@ -304,8 +306,13 @@ impl Sources<'_> {
 }
 
 /// Writes a new version of the files and switches `..data` to it, unless that version is already
-/// current. `group`, if set, gets read access.
-fn write_files(place: &Path, files: &Files, group: Option<u32>) -> io::Result<()> {
+/// current. `group`, if set, gets read access, unless the files have an `owner`.
+fn write_files(
+    place: &Path,
+    files: &Files,
+    group: Option<u32>,
+    owner: Option<Owner>,
+) -> io::Result<()> {
     let escapes = |name: &String| {
         name.starts_with('/') || name.starts_with("..") || name.split('/').any(|part| part == "..")
     };
@@ -327,10 +334,10 @@ fn write_files(place: &Path, files: &Files, group: Option<u32>) -> io::Result<()
             fs::create_dir_all(parent)?;
         }
         fs::write(&path, content)?;
-        let readable = if group.is_some() { 0o440 } else { 0 };
+        let readable = if group.is_some() && owner.is_none() { 0o440 } else { 0 };
         let mode = fs::Permissions::from_mode(mode.unsigned_abs() | readable);
         fs::set_permissions(&path, mode)?;
-        lchown(&path, None, group)?;
+        lchown(&path, owner.map(|owner| owner.user), owner.map(|owner| owner.group).or(group))?;
     }
     let fresh = place.join("..data_new");
     let _ = fs::remove_file(&fresh);

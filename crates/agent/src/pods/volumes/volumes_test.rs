@@ -17,13 +17,13 @@ fn files(list: &[(&str, &str)]) -> Files {
 fn update_swaps_files_and_removes_old_version() {
     let folder = tempfile::tempdir().unwrap();
     let place = folder.path().join("v");
-    write_files(&place, &files(&[("a", "1"), ("sub/b", "2")]), None).unwrap();
+    write_files(&place, &files(&[("a", "1"), ("sub/b", "2")]), None, None).unwrap();
     assert_eq!(fs::read_to_string(place.join("a")).unwrap(), "1");
     assert_eq!(fs::read_to_string(place.join("sub/b")).unwrap(), "2");
     let version = fs::read_link(place.join("..data")).unwrap();
-    write_files(&place, &files(&[("a", "1"), ("sub/b", "2")]), None).unwrap();
+    write_files(&place, &files(&[("a", "1"), ("sub/b", "2")]), None, None).unwrap();
     assert_eq!(fs::read_link(place.join("..data")).unwrap(), version, "nothing changed");
-    write_files(&place, &files(&[("a", "3")]), None).unwrap();
+    write_files(&place, &files(&[("a", "3")]), None, None).unwrap();
     assert_eq!(fs::read_to_string(place.join("a")).unwrap(), "3");
     assert!(!place.join("sub").exists());
     assert!(!place.join(version).exists());
@@ -38,10 +38,10 @@ fn planted_data_symlink_deletes_nothing_outside() {
     fs::write(other.join("file"), "x").unwrap();
     symlink(&other, place.join("..x")).unwrap();
     for planted in [other.to_str().unwrap(), "../other", "..", "..x/", "..x/../other"] {
-        write_files(&place, &files(&[("a", "1")]), None).unwrap();
+        write_files(&place, &files(&[("a", "1")]), None, None).unwrap();
         fs::remove_file(place.join("..data")).unwrap();
         symlink(planted, place.join("..data")).unwrap();
-        write_files(&place, &files(&[("a", "2")]), None).unwrap();
+        write_files(&place, &files(&[("a", "2")]), None, None).unwrap();
         assert_eq!(fs::read_to_string(place.join("a")).unwrap(), "2", "{planted}");
         assert!(other.join("file").exists(), "{planted}");
     }
@@ -52,7 +52,7 @@ fn rejects_file_paths_outside_volume() {
     let folder = tempfile::tempdir().unwrap();
     for name in ["../x", "/x", "a/../../x"] {
         assert!(
-            write_files(&folder.path().join("v"), &files(&[(name, "")]), None).is_err(),
+            write_files(&folder.path().join("v"), &files(&[(name, "")]), None, None).is_err(),
             "{name}"
         );
     }

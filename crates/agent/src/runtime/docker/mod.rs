@@ -6,6 +6,7 @@ pub(crate) mod auth_config;
 mod cache;
 mod containerd;
 mod description;
+mod devices;
 mod engine;
 mod host;
 mod login;

@@ -14,7 +14,7 @@ use jiff::Timestamp;
 use quorate_objects::fnv;
 
 use super::host::Host;
-use super::{mounts, sysctls};
+use super::{devices, mounts, sysctls};
 use crate::runtime::{
     ContainerInfo, ContainerSpec, Cpu, Credentials, PidNamespace, PodRef, Resources, Role,
     RunState, SandboxSpec, Security, VolumeSpec,
@@ -369,6 +369,10 @@ pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> Containe
         security_opt: none_if_empty(security_options(security)),
         cap_add: none_if_empty(security.cap_add.clone()),
         cap_drop: none_if_empty(security.cap_drop.clone()),
+        devices: none_if_empty(security.devices.paths.iter().map(devices::mapping).collect()),
+        device_requests: none_if_empty(
+            security.devices.requests.iter().map(devices::request).collect(),
+        ),
         log_config: Some(log_config()),
         runtime: spec.handler.clone(),
         ..Default::default()

@@ -2,6 +2,7 @@
 //! maxSurge and maxUnavailable at all times.
 
 mod plan;
+mod rollback;
 mod status;
 
 use std::sync::Arc;
@@ -12,6 +13,7 @@ use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::{Selector, kinds, pod};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
+use tokio::time::Instant;
 
 use crate::framework::context::{Context, controller_key, key_of};
 use crate::framework::controller::{Controller, Requeue};
@@ -21,15 +23,18 @@ use crate::workloads::replicated::Replicated as _;
 #[cfg(test)]
 pub(crate) use plan::REVISION as TEST_REVISION;
 use plan::{Plan, REVISION, Rollout};
+use rollback::Step;
 
 pub struct Deployments {
     context: Arc<Context>,
+    /// When this master became the leader.
+    started: Instant,
 }
 
 impl Deployments {
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
+        Self { context, started: Instant::now() }
     }
 
     /// The Deployment's ReplicaSets, oldest first. Adopts matching orphans.
@@ -194,7 +199,13 @@ impl Controller for Deployments {
             .map_err(|error| ControllerError::Other(error.to_string()))?;
         let sets = self.sets(&deployment, &selector).await?;
         let rollout = Rollout::new(&deployment, &sets);
+        let now = quorate_objects::time::timestamp();
+        let mut report = None;
         if deployment.metadata.deletion_timestamp.is_none() {
+            match self.watch_rollout(&rollout, now).await? {
+                Step::Updated => return Ok(Requeue::After(Duration::ZERO)),
+                Step::Continue(found) => report = found,
+            }
             let old_pods = rollout.is_recreate() && self.any_pods(&rollout.old);
             let plan = plan::plan(&rollout, old_pods);
             if let Some(revision) = plan.revision {
@@ -205,7 +216,9 @@ impl Controller for Deployments {
                 return Ok(Requeue::After(Duration::ZERO));
             }
         }
-        let (status, wait) = status::status(&rollout, quorate_objects::time::timestamp());
+        let (mut status, wait) = status::status(&rollout, now);
+        let wait = wait.into_iter().chain(report.as_ref().and_then(rollback::next_look)).min();
+        status::set_rollback(&mut status, report, now);
         if deployment.status.as_ref() != Some(&status) {
             let mut updated = Deployment::clone(&deployment);
             updated.status = Some(status);

@@ -13,20 +13,23 @@ use std::sync::Arc;
 use k8s_openapi::api::apps::v1::{Deployment, ReplicaSet, ReplicaSetSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use quorate_objects::rollback::{RECORD_ANNOTATION, TARGET_ANNOTATION};
 use quorate_objects::{MAX_REPLICAS, pod};
 
 use crate::workloads::pod_control::share;
-use crate::workloads::replicated::Replicated;
+use crate::workloads::replicated::{DESIRED, Replicated};
 use crate::workloads::template::{TEMPLATE_HASH, is_same, template_hash};
 
 /// The annotation with the revision number of a Deployment's template.
 pub(crate) const REVISION: &str = "deployment.kubernetes.io/revision";
-/// The ReplicaSet annotation with the Deployment's replicas when the set was last scaled. A
-/// different value on a set with pods means that a scaling change has not been applied to it yet.
-const DESIRED: &str = "deployment.kubernetes.io/desired-replicas";
 /// Annotations that are not copied from a Deployment to its ReplicaSet.
-const OWN_ANNOTATIONS: [&str; 3] =
-    [REVISION, DESIRED, "kubectl.kubernetes.io/last-applied-configuration"];
+const OWN_ANNOTATIONS: [&str; 5] = [
+    REVISION,
+    DESIRED,
+    TARGET_ANNOTATION,
+    RECORD_ANNOTATION,
+    "kubectl.kubernetes.io/last-applied-configuration",
+];
 
 /// A Deployment with its new and old ReplicaSets.
 #[derive(Debug)]
@@ -186,9 +189,16 @@ fn is_observed(set: &ReplicaSet) -> bool {
     observed >= set.metadata.generation
 }
 
-fn revision_of(set: &ReplicaSet) -> i64 {
+pub(super) fn revision_of(set: &ReplicaSet) -> i64 {
     let annotations = set.metadata.annotations.as_ref();
     annotations.and_then(|a| a.get(REVISION)).and_then(|r| r.parse().ok()).unwrap_or_default()
+}
+
+/// Whether an automatic rollback would return to this ReplicaSet.
+pub(super) fn is_target(deployment: &Deployment, set: &ReplicaSet) -> bool {
+    let annotations = deployment.metadata.annotations.as_ref();
+    annotations.and_then(|a| a.get(TARGET_ANNOTATION)) == set.metadata.name.as_ref()
+        && set.metadata.deletion_timestamp.is_none()
 }
 
 fn desired_of(set: &ReplicaSet) -> Option<i64> {
@@ -325,6 +335,7 @@ fn clean_up(rollout: &Rollout<'_>, plan: &mut Plan) {
         replicas(set) == 0
             && present(set) == 0
             && is_observed(set)
+            && !is_target(rollout.deployment, set)
             && set.metadata.deletion_timestamp.is_none()
     };
     let mut unused: Vec<_> = rollout.old.iter().filter(unused).cloned().collect();

@@ -1,6 +1,7 @@
 //! Deployment status: computes the replica counts and the Available, Progressing and ReplicaFailure
 //! conditions. Does no I/O.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -8,6 +9,7 @@ use k8s_openapi::api::apps::v1::{
     Deployment, DeploymentCondition, DeploymentStatus, ReplicaSet, ReplicaSetCondition,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use quorate_objects::rollback;
 
 use super::plan::{Rollout, available, present, written};
 use crate::workloads::replica_set::REPLICA_FAILURE;
@@ -18,6 +20,8 @@ const DEADLINE_DEFAULT: i32 = 600;
 pub(super) const CREATE_ERROR: &str = "ReplicaSetCreateError";
 /// Condition reason of a completed rollout.
 const COMPLETE: &str = "NewReplicaSetAvailable";
+/// Condition reason of a rollout that has stalled.
+const DEADLINE_EXCEEDED: &str = "ProgressDeadlineExceeded";
 
 /// Computes the status, and the time until the progress deadline.
 pub(super) fn status(
@@ -116,7 +120,7 @@ fn set_progressing(
         set(conditions, "Progressing", "Unknown", "DeploymentPaused", message, now, false);
         return None;
     }
-    let done = format!("ReplicaSet \"{name}\" has successfully progressed.");
+    let done = completion_message(&name);
     let desired = Some(written(rollout.desired));
     if new.updated_replicas == desired
         && new.replicas == desired
@@ -141,7 +145,7 @@ fn set_progressing(
         set(conditions, "Progressing", "True", "ReplicaSetUpdated", message, now, true);
         return Some(seconds(deadline));
     }
-    if matches!(reason, "ProgressDeadlineExceeded" | COMPLETE) {
+    if matches!(reason, DEADLINE_EXCEEDED | COMPLETE) {
         return None;
     }
     let since = present.and_then(|c| c.last_update_time).map_or(now, |t| t.0);
@@ -150,8 +154,56 @@ fn set_progressing(
         return Some(Duration::from_secs(u64::try_from(left).unwrap_or_default()));
     }
     let message = format!("ReplicaSet \"{name}\" has timed out progressing.");
-    set(conditions, "Progressing", "False", "ProgressDeadlineExceeded", message, now, false);
+    set(conditions, "Progressing", "False", DEADLINE_EXCEEDED, message, now, false);
     None
+}
+
+fn completion_message(set_name: &str) -> String {
+    format!("ReplicaSet \"{set_name}\" has successfully progressed.")
+}
+
+/// The stored Progressing condition, if it has this reason.
+fn progressing<'a>(deployment: &'a Deployment, reason: &str) -> Option<&'a DeploymentCondition> {
+    let mut conditions = deployment.status.as_ref()?.conditions.iter().flatten();
+    conditions
+        .find(|c| c.type_.as_deref() == Some("Progressing") && c.reason.as_deref() == Some(reason))
+}
+
+/// The ReplicaSet whose rollout the stored status reports as complete, and since when.
+pub(super) fn completed<'a>(rollout: &'a Rollout<'_>) -> Option<(&'a Arc<ReplicaSet>, Timestamp)> {
+    let condition = progressing(rollout.deployment, COMPLETE)?;
+    let is_named = |set: &&Arc<ReplicaSet>| {
+        condition.message == set.metadata.name.as_deref().map(completion_message)
+    };
+    Some((rollout.all().find(is_named)?, condition.last_update_time.as_ref()?.0))
+}
+
+/// The progress deadline in seconds, if the stored status reports it as exceeded.
+pub(super) fn exceeded_deadline(deployment: &Deployment) -> Option<i64> {
+    progressing(deployment, DEADLINE_EXCEEDED)?;
+    Some(deployment.spec.progress_deadline_seconds.unwrap_or(DEADLINE_DEFAULT).into())
+}
+
+/// The reason and the message of the `quorate.dev/RolledBack` condition.
+pub(super) struct RollbackReport {
+    pub reason: &'static str,
+    pub message: String,
+}
+
+/// Sets or removes the condition of automatic rollback.
+pub(super) fn set_rollback(
+    status: &mut DeploymentStatus,
+    report: Option<RollbackReport>,
+    now: Timestamp,
+) {
+    let conditions = status.conditions.get_or_insert_default();
+    match report {
+        Some(report) => {
+            let value = if report.reason == rollback::ROLLOUT_FAILED { "True" } else { "False" };
+            set(conditions, rollback::CONDITION, value, report.reason, report.message, now, false);
+        }
+        None => conditions.retain(|c| c.type_.as_deref() != Some(rollback::CONDITION)),
+    }
 }
 
 fn seconds(seconds: i32) -> Duration {

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::domain::rollback;
 use crate::kind::Kind;
 
 /// Annotations that are stored with a warning.
@@ -69,11 +70,13 @@ pub static IGNORED_ANNOTATIONS: &[IgnoredAnnotations] = &[
 const OWN_PREFIX: &str = "quorate.dev/";
 /// The names after [`OWN_PREFIX`] that have an effect, by kind. Any other is probably misspelt, or
 /// on the wrong object.
-const OWN_ANNOTATIONS: [(&str, &str); 2] = [
-    ("Pod", "hollow-* keep-image-volumes populate-volumes rebalance"),
+const OWN_ANNOTATIONS: [(&str, &str); 3] = [
+    ("Deployment", "rollback-on-failure rollback-target rolled-back"),
+    ("Pod", "hollow-* hostname keep-image-volumes populate-volumes rebalance slot volume-owners"),
     ("Service", "all-ports dns-aliases dns-prefer-ready dns-self"),
 ];
-const BOOLEAN_ANNOTATIONS: &str = "all-ports dns-prefer-ready dns-self keep-image-volumes";
+const BOOLEAN_ANNOTATIONS: &str =
+    "all-ports dns-prefer-ready dns-self keep-image-volumes rollback-on-failure";
 
 const fn ignored(
     kind: &'static str,
@@ -96,7 +99,9 @@ pub(super) fn warnings<'a>(
 ) -> impl Iterator<Item = String> + 'a {
     let annotations = object["metadata"]["annotations"].as_object().into_iter().flatten();
     annotations.filter_map(move |(name, value)| {
-        let note = if let Some(own) = name.strip_prefix(OWN_PREFIX) {
+        let note = if name == rollback::ANNOTATION && matches!(kind, "DaemonSet" | "StatefulSet") {
+            "only Deployments are rolled back automatically".to_owned()
+        } else if let Some(own) = name.strip_prefix(OWN_PREFIX) {
             let (_, known) = OWN_ANNOTATIONS.iter().find(|(of, _)| *of == kind)?;
             if !is_listed(own, known) {
                 format!("the {OWN_PREFIX} annotations of a {kind} are: {known}")
@@ -139,6 +144,14 @@ mod tests {
         assert!(found[0].contains("dns-alias] is ignored") && found[0].contains("dns-aliases"));
         let found = warnings(&kinds::SERVICE, &service("quorate.dev/all-ports"));
         assert!(found[0].ends_with(r#"must be "true" or "false""#), "{found:?}");
+    }
+
+    #[test]
+    fn rollback_annotation_works_only_on_deployments() {
+        let with = |value: &str| json!({"metadata": {"annotations": {"quorate.dev/rollback-on-failure": value}}});
+        assert!(warnings(&kinds::DEPLOYMENT, &with("true")).is_empty());
+        assert!(warnings(&kinds::DEPLOYMENT, &with("yes"))[0].contains("must be"));
+        assert!(warnings(&kinds::DAEMON_SET, &with("true"))[0].contains("only Deployments"));
     }
 
     #[test]

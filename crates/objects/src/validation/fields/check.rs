@@ -213,9 +213,9 @@ pub fn is_covered(kind: &Kind) -> bool {
 pub fn warnings(kind: &Kind, object: &Value) -> Vec<String> {
     let prefix = spec_of(kind).and_then(|(_, path)| path.strip_suffix("spec")).unwrap_or_default();
     let annotated = prefix.split_terminator('.').fold(object, |value, field| &value[field]);
-    let name = if prefix.is_empty() { kind.kind } else { "Pod" };
-    let mut all: Vec<_> =
-        annotations::warnings(name, annotated, prefix).take(MAX_WARNINGS).collect();
+    let of_template = (!prefix.is_empty()).then(|| annotations::warnings("Pod", annotated, prefix));
+    let own = annotations::warnings(kind.kind, object, "");
+    let mut all: Vec<_> = own.chain(of_template.into_iter().flatten()).take(MAX_WARNINGS).collect();
     let Some((node, path)) = spec_of(kind) else { return all };
     let spec = path.split('.').fold(object, |value, field| &value[field]);
     walk(node, spec, path, |path, rule, _| {

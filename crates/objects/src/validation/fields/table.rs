@@ -8,8 +8,7 @@ use super::{Rule, Site, Type, Verdict, When};
 
 const NO_CLAIMS: &str =
     "dynamic resource allocation is not served; request extended resources instead";
-const NO_OWNER: &str =
-    "files belong to the agent's user; grant access with fsGroup or the file mode";
+const NO_OWNER: &str = "use the pod annotation quorate.dev/volume-owners, fsGroup or the file mode";
 const NOT_EPHEMERAL: &str = "cannot be set for an Ephemeral Container";
 
 const SELINUX: Rule = rule(

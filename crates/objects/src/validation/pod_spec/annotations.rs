@@ -1,11 +1,14 @@
 //! Rules for the annotations that have a meaning on pods and pod templates.
 
+use std::collections::BTreeSet;
+
 use k8s_openapi::api::core::v1::PodSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::containers;
 use super::path::{Path, given};
 use super::volumes::descending_path;
+use crate::domain::pod_extensions;
 use crate::error::Errors;
 use crate::validation::names::Check;
 
@@ -33,6 +36,22 @@ pub(super) fn check(meta: &ObjectMeta, spec: &PodSpec, path: Path<'_>, errors: &
             entry.check(value, deletion_cost, errors);
         } else if key == MIRROR && given(&spec.node_name).is_none() {
             errors.invalid(entry, value, "must set spec.nodeName if mirror pod annotation is set");
+        } else if let Err(problem) = pod_extensions::check(key, value, spec) {
+            errors.invalid(entry, value, problem);
+        }
+    }
+}
+
+/// Refuses a change of the annotations that extend a pod's spec, which its node was chosen for.
+pub(super) fn check_update(new: &ObjectMeta, old: &ObjectMeta, errors: &mut Errors) {
+    let keys = [new, old].into_iter().flat_map(|meta| meta.annotations.iter().flatten());
+    let extensions =
+        keys.map(|(key, _)| key).filter(|key| pod_extensions::feature_of(key).is_some());
+    for key in extensions.collect::<BTreeSet<_>>() {
+        let [new, old] = [new, old].map(|meta| meta.annotations.as_ref().and_then(|a| a.get(key)));
+        if new != old {
+            let text = "may not be added, changed or removed; create a new pod";
+            Path::root("metadata").key("annotations", key).forbid(text, errors);
         }
     }
 }

@@ -36,6 +36,9 @@ pub(crate) fn validate_pod_rules(new: &Pod, old: Option<&Pod>, errors: &mut Erro
         }
     };
     ratchet::validate(new, old, check, errors);
+    if let Some(old) = old {
+        annotations::check_update(&new.metadata, &old.metadata, errors);
+    }
     let Some(spec) = new.spec.as_ref().filter(|_| old.is_none()) else { return };
     if count(&spec.ephemeral_containers) > 0 {
         let text = "cannot be set on create; use the ephemeralcontainers updates instead";

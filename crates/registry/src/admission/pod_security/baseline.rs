@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_objects::pod_extensions::DEVICES_PREFIX;
 use serde_json::Value;
 
 use super::standard::{
@@ -90,6 +91,16 @@ pub(super) fn added_capabilities(pod: &PodView<'_>, allowed: &[&str]) -> Option<
 pub(super) fn capabilities(pod: &PodView<'_>) -> Option<Violation> {
     let detail = added_capabilities(pod, &DEFAULT_CAPABILITIES)?;
     Some(Violation { reason: "non-default capabilities", detail })
+}
+
+/// Quorate's own check. It includes the values, so that changing one is a new violation.
+pub(super) fn devices(pod: &PodView<'_>) -> Option<Violation> {
+    let annotations = pod.annotations.as_object().into_iter().flatten();
+    let found: Vec<String> = annotations
+        .filter(|(key, _)| key.starts_with(DEVICES_PREFIX))
+        .map(|(key, value)| format!("{key}={}", text(value)))
+        .collect();
+    (!found.is_empty()).then(|| Violation { reason: "host devices", detail: found.join(", ") })
 }
 
 pub(super) fn host_namespaces(pod: &PodView<'_>) -> Option<Violation> {

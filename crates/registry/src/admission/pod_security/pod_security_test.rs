@@ -160,3 +160,19 @@ async fn update_cannot_add_violation() {
     let refused = registry.update(stored, &options).await.unwrap_err().to_string();
     assert!(refused.contains("AppArmor") && !refused.contains("hostPID"), "{refused}");
 }
+
+#[tokio::test]
+async fn baseline_forbids_devices() {
+    let fixture = fixture().await;
+    let (registry, options) = (&fixture.registry, WriteOptions::default());
+    let annotations = json!({"devices.quorate.dev/c": r#"{"requests": [{"count": 1}]}"#});
+    let mut new = pod(json!({"volumes": [{"name": "v", "hostPath": {"path": "/dev"}}]}), json!({}));
+    let mut stored = registry.create(new.clone(), &options).await.unwrap().value();
+    enforce(registry, "baseline").await.unwrap();
+    stored["metadata"]["annotations"] = annotations.clone();
+    let refused = registry.update(stored, &options).await.unwrap_err().to_string();
+    assert!(refused.contains("devices.quorate.dev/c"), "{refused}");
+    new["metadata"] = json!({"name": "q", "namespace": "default", "annotations": annotations});
+    let refused = registry.create(new, &options).await.unwrap_err().to_string();
+    assert!(refused.contains("host devices (devices.quorate.dev/c="), "{refused}");
+}

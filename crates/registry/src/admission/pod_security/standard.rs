@@ -65,6 +65,7 @@ impl Standard {
         let results = [
             baseline::app_armor(pod),
             when(!strict(22), baseline::capabilities),
+            baseline::devices(pod),
             baseline::host_namespaces(pod),
             when(!strict(0), baseline::host_path_volumes),
             baseline::host_ports(pod),

@@ -8,13 +8,13 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use quorate_client::{Client, Event, ListOptions, Object, PatchOptions, PatchType, WatchOptions};
 use quorate_objects::Kind;
-use quorate_objects::duration;
+use quorate_objects::{duration, rollback};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
 use crate::context::{Context, list_all};
 use crate::error::{CliError, Result};
-use crate::json::{list, text};
+use crate::json::{int, list, text};
 use crate::output::{print, table};
 use crate::resource::{self, reference};
 use progress::{Progress, progress};
@@ -194,6 +194,11 @@ impl Workload<'_> {
         loop {
             match watch.next().await {
                 Ok(Event::Added(object) | Event::Modified(object)) => {
+                    let awaited = int(&self.object.value, "/metadata/generation");
+                    if let Some(why) = rollback::since(&object.value, awaited) {
+                        let message = format!("deployment {:?} failed: {why}", object.name);
+                        return Err(CliError::local(message));
+                    }
                     let message = match progress(&object.value)? {
                         Progress::Waiting(message) => message,
                         Progress::Done(message) => return Ok(message),
