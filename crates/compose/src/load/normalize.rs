@@ -14,7 +14,9 @@ pub fn document(reader: &Reader<'_>, root: &mut Tree) {
 fn visit(reader: &Reader<'_>, tree: &mut Tree, path: &[&str]) {
     match path {
         ["services", _, key @ ..] => match key {
-            ["command" | "entrypoint"] | ["healthcheck", "test"] => replace_on_merge(tree),
+            ["command" | "entrypoint"] | ["healthcheck", "test"] | ["x-quorate", "host"] => {
+                replace_on_merge(tree)
+            }
             ["environment" | "labels" | "annotations" | "sysctls"]
             | ["build", "args" | "labels" | "additional_contexts" | "ssh"]
             | ["deploy", "labels"] => assignments(reader, tree),

@@ -3,7 +3,7 @@ use super::testing::Fixture;
 const PROFILES: &str = "services:
   web: {image: x, depends_on: {db: {}, debug: {required: false}}}
   db: {image: x}
-  debug: {image: x, profiles: [tools], env_file: absent.env, devices: [/dev/tty]}
+  debug: {image: x, profiles: [tools], env_file: absent.env, runtime: other}
   admin: {image: x, profiles: [ops], links: [web]}";
 
 #[test]

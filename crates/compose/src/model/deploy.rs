@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::Located;
+use super::{DeviceRequest, Located};
 
 /// Replicas, resources, placement and updates.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -18,10 +18,14 @@ pub struct Deploy {
     pub limits: Resources,
     /// `resources.reservations` and `mem_reservation`.
     pub reservations: Resources,
+    /// `resources.reservations.devices`.
+    pub devices: Vec<DeviceRequest>,
     /// Which nodes run the service.
     pub placement: Placement,
     /// How replicas are replaced.
     pub update_config: UpdateConfig,
+    /// Set by `update_config.failure_action: rollback`.
+    pub rollback: Option<Rollback>,
     /// When containers are restarted.
     pub restart_policy: Option<RestartPolicy>,
     /// What the service's name resolves to.
@@ -92,6 +96,13 @@ pub struct UpdateConfig {
     pub delay: Option<Duration>,
     /// Whether the old or the new container goes first.
     pub order: Option<UpdateOrder>,
+}
+
+/// How a failed update is detected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Rollback {
+    /// `update_config.monitor`: how long a new replica must last.
+    pub monitor: Option<Duration>,
 }
 
 /// The `deploy.update_config.order` key.

@@ -4,6 +4,7 @@
 //! loader has already reported each key of the specification that has no field here.
 
 mod deploy;
+mod devices;
 mod resources;
 mod service;
 
@@ -11,6 +12,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 pub use deploy::*;
+pub use devices::*;
 pub use resources::*;
 pub use service::*;
 

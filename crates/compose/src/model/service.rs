@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use super::{Deploy, Located, Origin};
+use super::{Deploy, Device, DeviceRequest, Located, Origin};
 use crate::Location;
 
 /// A service. Fields are named after the keys of the specification.
@@ -84,6 +84,8 @@ pub struct Service {
     pub ports: Vec<Port>,
     /// Ports declared but not published, one entry per port.
     pub expose: Vec<(u16, Protocol)>,
+    /// The `x-quorate` key.
+    pub route: Option<Route>,
     /// Entries for `/etc/hosts`.
     pub extra_hosts: Vec<ExtraHost>,
     /// Name servers.
@@ -114,6 +116,10 @@ pub struct Service {
     pub cap_drop: Vec<String>,
     /// Security options as written, such as `no-new-privileges:true`.
     pub security_opt: Vec<Located<String>>,
+    /// Devices of the node. Targets are unique.
+    pub devices: Vec<Device>,
+    /// GPUs; each request has the capability `gpu`.
+    pub gpus: Vec<DeviceRequest>,
     /// Kernel parameters.
     pub sysctls: BTreeMap<String, String>,
     /// The PID namespace.
@@ -315,6 +321,17 @@ pub struct Port {
     pub app_protocol: Option<String>,
     /// Where it was written.
     pub location: Location,
+}
+
+/// The host names under which the Ingress controller serves a service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// At least one name, as written.
+    pub hosts: Vec<Located<String>>,
+    /// The container's HTTP port.
+    pub port: Option<u16>,
+    /// Whether the names get a certificate.
+    pub tls: bool,
 }
 
 /// A transport protocol.

@@ -57,6 +57,8 @@ pub struct TranslateOptions {
     pub without_virtual_ip: BTreeSet<String>,
     /// All masters and nodes are on one machine, so `node.role` cannot tell nodes apart.
     pub single_machine: bool,
+    /// The nodes whose agents ignore devices, host name templates and the owners of files.
+    pub outdated_nodes: Vec<String>,
 }
 
 /// The `VOLUME`s of an image.
@@ -156,8 +158,8 @@ pub struct Workload {
     pub must_complete: bool,
     /// The object that runs the pods. Apply it once [`Self::dependencies`] are met.
     pub object: Value,
-    /// Its Services, ConfigMaps, Secrets, PVCs and NetworkPolicies. They can be applied at any time
-    /// before.
+    /// Its Services, ConfigMaps, Secrets, PVCs, NetworkPolicies and Ingress. They can be applied at
+    /// any time before.
     pub supporting: Vec<Value>,
     /// Whether its pods have a readiness probe, so that "ready" means "healthy".
     pub has_healthcheck: bool,
@@ -169,6 +171,18 @@ pub struct Workload {
     pub ports: Vec<PublishedPort>,
     /// The image to build for it.
     pub build: Option<Build>,
+}
+
+impl Workload {
+    /// The URLs of its Ingress.
+    #[must_use]
+    pub fn urls(&self) -> Vec<String> {
+        let ingress = self.supporting.iter().find(|object| object["kind"] == "Ingress");
+        let Some(spec) = ingress.map(|ingress| &ingress["spec"]) else { return Vec::new() };
+        let scheme = if spec["tls"].is_null() { "http" } else { "https" };
+        let rules = spec["rules"].as_array().into_iter().flatten();
+        rules.filter_map(|rule| Some(format!("{scheme}://{}", rule["host"].as_str()?))).collect()
+    }
 }
 
 /// The kind of object that runs a service.

@@ -18,6 +18,12 @@ const SYSTEM_DIRECTORIES: [&str; 11] =
     ["/bin", "/boot", "/dev", "/etc", "/lib", "/lib64", "/proc", "/run", "/sys", "/usr", "/var"];
 /// The copy's path in its volume. Mounting that hides the volume's own symlinks.
 const COPY: &str = "content";
+const DOCKER_SOCKET_LIMITS: &str = "and gives control of that node. Its Docker has no Swarm API, \
+    and lists only that node's containers, without their Compose names, labels, ports and networks. \
+    So discovery by labels (Traefik, nginx-proxy), image updates (Watchtower) and stack management \
+    (Portainer) do not work";
+const DOCKER_SOCKET_REMEDY: &str =
+    "route requests with x-quorate, and update images with `quorate compose up`";
 
 /// Why a mount that could have been copied was not.
 pub(super) struct NotCopied {
@@ -145,7 +151,10 @@ impl Builder<'_, '_> {
     ) -> String {
         let shown = path.display().to_string();
         let message = format!("{shown} is mounted from the node that runs the pod");
-        if let Some(NotCopied { reason, remedy }) = why {
+        self.check_mount_source(&shown, at);
+        if path.ends_with("docker.sock") {
+            self.warn(at, format!("{message}, {DOCKER_SOCKET_LIMITS}"), DOCKER_SOCKET_REMEDY);
+        } else if let Some(NotCopied { reason, remedy }) = why {
             self.warn_of_data(at, format!("{message}, and not copied, because {reason}"), remedy);
         } else {
             self.warn(at, message, "make sure that the nodes have it, or set deploy.placement");

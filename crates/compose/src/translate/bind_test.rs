@@ -71,3 +71,10 @@ fn everything_else_is_the_nodes_path_with_a_warning() {
         assert_eq!(app.warnings[0].to_string().contains("with :ro"), !mount.contains(":ro"));
     }
 }
+
+#[test]
+fn the_docker_socket_is_mounted_with_a_warning() {
+    let app = web("volumes: ['/var/run/docker.sock:/var/run/docker.sock:ro']");
+    assert_eq!(app.pod("web")["volumes"][0]["hostPath"]["path"], "/var/run/docker.sock");
+    app.assert_warns("no Swarm API");
+}

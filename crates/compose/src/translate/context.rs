@@ -25,6 +25,8 @@ pub(super) struct Context<'a> {
     pub template_hashes: BTreeMap<String, String>,
     /// Who has each load balancer port, by number and protocol.
     pub published: BTreeMap<(u16, &'static str), Location>,
+    /// Who has each host name of an Ingress.
+    pub hosts: BTreeMap<String, Location>,
     /// Where each object comes from, by kind and name.
     objects: BTreeMap<(&'static str, String), Location>,
 }
@@ -42,6 +44,7 @@ impl<'a> Context<'a> {
             sharing: Sharing::new(project, files),
             template_hashes: BTreeMap::new(),
             published: BTreeMap::new(),
+            hosts: BTreeMap::new(),
             objects: BTreeMap::new(),
         }
     }
@@ -61,7 +64,7 @@ impl<'a> Context<'a> {
         let api_version = match kind {
             "Deployment" | "DaemonSet" => "apps/v1",
             "Job" => "batch/v1",
-            "NetworkPolicy" => "networking.k8s.io/v1",
+            "Ingress" | "NetworkPolicy" => "networking.k8s.io/v1",
             _ => "v1",
         };
         json!({"apiVersion": api_version, "kind": kind, "metadata": {
@@ -69,6 +72,15 @@ impl<'a> Context<'a> {
             "namespace": self.namespace,
             "labels": {PROJECT_LABEL: names::project_label(&self.project.name)},
         }})
+    }
+
+    /// The subject of a message about a node of an earlier release, if there is one.
+    pub fn outdated_nodes(&self) -> Option<String> {
+        let (first, others) = self.options.outdated_nodes.split_first()?;
+        Some(match others.len() {
+            0 => format!("node {first}, which runs an earlier release,"),
+            more => format!("node {first}, which runs an earlier release (like {more} more),"),
+        })
     }
 
     /// Records an object that must exist already.

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::context::push;
 use super::names;
 use super::service::Builder;
+use super::templates::has_placeholder;
 use crate::Location;
 use crate::model::{
     Attachment, EndpointMode, ExtraHost, Link, Mode, NamespaceMode, Project, Service,
@@ -39,7 +40,8 @@ fn is_resolvable(name: &str) -> bool {
 /// The names that Docker resolves to a service, apart from its `container_name`.
 fn other_names<'a>(project: &'a Project, service: &'a Service) -> Vec<(&'a str, &'a Location)> {
     let mut all = vec![(service.name.as_str(), &service.origin.location)];
-    all.extend(service.hostname.as_deref().map(|name| (name, service.at("hostname"))));
+    let hostname = service.hostname.as_deref().filter(|name| !has_placeholder(name));
+    all.extend(hostname.map(|name| (name, service.at("hostname"))));
     for Attachment { aliases, location: _ } in service.networks.values() {
         all.extend(aliases.iter().map(|alias| (alias.value.as_str(), &alias.location)));
     }
@@ -170,8 +172,13 @@ impl<'a> Builder<'a, '_> {
         let Some(name) = hostname else { return };
         if self.service.network_mode == Some(NamespaceMode::Host) {
             let message = "with network_mode host, the container has the node's host name";
-            self.warn(self.at("hostname"), message, "remove the key");
-        } else if names::is_dns_subdomain(name) && name.len() <= MAX_HOSTNAME_BYTES {
+            return self.warn(self.at("hostname"), message, "remove the key");
+        }
+        let template = self.template(name, self.at("hostname"));
+        let Some(name) = template.constant() else {
+            return self.variable_hostname(&template, self.at("hostname"));
+        };
+        if names::is_dns_subdomain(name) && name.len() <= MAX_HOSTNAME_BYTES {
             self.pod["hostnameOverride"] = json!(name);
         } else {
             let valid = names::dns_label(name);

@@ -13,8 +13,11 @@ use serde_json::{Value, json};
 use super::context::push;
 use super::service::{Builder, VolumeMount};
 use super::{SERVICE_LABEL, names};
+use crate::Location;
 use crate::model::{FileMount, FileObject, FileSource};
 
+/// Annotation of a pod: the owners of its volumes' files.
+const OWNERS_ANNOTATION: &str = "quorate.dev/volume-owners";
 /// The most content of one object. The API's limit is 1 MiB, including the keys.
 pub(super) const MAX_BYTES: u64 = 950_000;
 /// The specification's default for configs and secrets.
@@ -82,10 +85,6 @@ impl Builder<'_, '_> {
     ) {
         let FileMount { source: key, target, uid, gid, mode, location } = mount;
         let Some(FileObject { name, source, labels, origin }) = all.get(key) else { return };
-        if uid.is_some_and(|id| id != 0) || gid.is_some_and(|id| id != 0) {
-            let message = "uid and gid have no effect, and the file belongs to root";
-            self.warn(location, message, "use a mode that lets the container's user read it");
-        }
         // The specification says to ignore the write bits.
         let mode = mode.unwrap_or(DEFAULT_MODE) & 0o555;
         let name = name.as_ref().unwrap_or(key);
@@ -119,10 +118,26 @@ impl Builder<'_, '_> {
                 return self.refuse(origin.at("file"), message, remedy);
             }
         };
+        self.owner(&volume, uid.unwrap_or(0), gid.unwrap_or(0), location);
         let sub_path = Some(path.as_str());
         let mount =
             VolumeMount { volume: &volume, target, read_only: true, sub_path, propagation: None };
         self.mount(mount, location);
+    }
+
+    /// Has the agent give a volume's files to a user and a group.
+    fn owner(&mut self, volume: &str, uid: u32, gid: u32, at: &Location) {
+        if (uid, gid) == (0, 0) {
+            return;
+        }
+        if let Some(problem) = self.context.outdated_nodes() {
+            let message = format!("{problem} ignores uid and gid, so the file belongs to root");
+            let remedy = "upgrade the nodes, or use a mode that lets the container's user read it";
+            return self.warn(at, message, remedy);
+        }
+        let list = &mut self.metadata["annotations"][OWNERS_ANNOTATION];
+        let earlier = list.as_str().map(|earlier| format!("{earlier},")).unwrap_or_default();
+        *list = json!(format!("{earlier}{volume}={uid}:{gid}"));
     }
 
     /// Adds an object with the files and a volume of it. Returns the volume's name.

@@ -10,7 +10,7 @@ use super::service::Builder;
 use crate::model::Hook;
 
 /// Docker's default; Kubernetes' is 30 s.
-const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+pub(super) const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 
 /// Linux's signals, from number 1.
 const SIGNALS: [&str; 31] = [
@@ -20,7 +20,7 @@ const SIGNALS: [&str; 31] = [
 ];
 
 /// Protects a text from Kubernetes' expansion, which replaces `$(NAME)` and `$$`.
-fn escape(text: &str) -> String {
+pub(super) fn escape(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     let mut characters = text.chars().peekable();
     while let Some(c) = characters.next() {
@@ -74,15 +74,21 @@ impl Builder<'_, '_> {
     }
 
     pub fn environment(&mut self, environment: &BTreeMap<String, String>) {
+        let mut templates = Vec::new();
         for (name, value) in environment {
+            templates.push(self.template(value, self.at(&format!("environment.{name}"))));
+        }
+        self.template_variables(templates.iter());
+        for (name, template) in environment.keys().zip(&templates) {
             if name.is_empty() || !name.bytes().all(|b| (b' '..=b'~').contains(&b) && b != b'=') {
                 let message = format!("\"{name}\" is not a valid variable name");
                 let remedy = "use printable ASCII characters other than '='";
                 self.refuse(self.at(&format!("environment.{name}")), message, remedy);
             }
             let mut variable = json!({"name": name});
+            let value = template.variable();
             if !value.is_empty() {
-                variable["value"] = json!(escape(value));
+                variable["value"] = json!(value);
             }
             push(&mut self.container["env"], variable);
         }

@@ -28,6 +28,8 @@ pub(super) struct Builder<'a, 'c> {
     pub container: Value,
     /// See [`Workload::supporting`].
     pub supporting: Vec<Value>,
+    /// Where a template asks for the replica's slot.
+    pub slot_use: Option<Location>,
 }
 
 pub(super) fn translate<'a>(context: &mut Context<'a>, service: &'a Service) -> Workload {
@@ -39,10 +41,10 @@ pub(super) fn translate<'a>(context: &mut Context<'a>, service: &'a Service) -> 
         labels, annotations,
         depends_on, healthcheck, restart, stop_signal, stop_grace_period, post_start, pre_stop,
         deploy,
-        container_name, hostname, domainname, networks, network_mode, links, ports, expose,
+        container_name, hostname, domainname, networks, network_mode, links, ports, expose, route,
         extra_hosts, dns, dns_search, dns_opt,
         volumes, volumes_from: _copied_into_volumes, configs, secrets, read_only, shm_size,
-        privileged, cap_add, cap_drop, security_opt, sysctls, pid, ipc,
+        privileged, cap_add, cap_drop, security_opt, sysctls, pid, ipc, devices, gpus,
     } = service;
     let mut b = Builder::new(context, service);
     b.context.add_labels(&mut b.metadata, labels, origin, "labels");
@@ -59,6 +61,7 @@ pub(super) fn translate<'a>(context: &mut Context<'a>, service: &'a Service) -> 
 
     let reach = b.networks(networks, network_mode.as_ref());
     let ports = b.ports(ports, expose, reach);
+    b.ingress(route.as_ref(), reach);
     b.hostname(hostname.as_deref(), domainname.as_deref());
     b.name_service(container_name.as_deref(), links, deploy.endpoint_mode);
     b.extra_hosts(extra_hosts);
@@ -75,8 +78,10 @@ pub(super) fn translate<'a>(context: &mut Context<'a>, service: &'a Service) -> 
     b.security_options(security_opt);
     b.namespaces(pid.as_ref(), ipc.as_ref(), *init);
     b.sysctls(sysctls);
+    b.devices(devices, gpus, &deploy.devices);
 
-    let Lifetime { kind, must_complete, object } = workload::finish(&mut b, deploy, *restart);
+    let Lifetime { kind, must_complete, object } =
+        workload::finish(&mut b, deploy, *restart, unhealthy_after);
     Workload {
         service: name.clone(),
         name: b.name,
@@ -103,6 +108,7 @@ impl<'a, 'c> Builder<'a, 'c> {
             pod: json!({"automountServiceAccountToken": false, "enableServiceLinks": false}),
             container: json!({"name": name}),
             supporting: Vec::new(),
+            slot_use: None,
             name,
         };
         builder.metadata["labels"] = builder.selector();

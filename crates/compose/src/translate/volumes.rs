@@ -132,6 +132,7 @@ impl Builder<'_, '_> {
         let Some((key, volume)) = key.and_then(|key| project.volumes.get_key_value(key)) else {
             return self.anonymous_volume(&mount.target, &mount.location);
         };
+        self.check_mount_source(volume.name.as_deref().unwrap_or_default(), &mount.location);
         match bound_directory(volume) {
             Some(path) => {
                 self.host_path(path, Some("Directory"), self.shared(path, mount), &mount.location)

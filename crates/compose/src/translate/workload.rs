@@ -1,8 +1,11 @@
 //! The object that runs a service's pods: its kind, restarts and updates.
 
+use std::time::Duration;
+
 use serde_json::{Value, json};
 
 use super::context::{count, seconds};
+use super::process::DEFAULT_GRACE;
 use super::service::Builder;
 use super::{
     DEPENDS_ON_ANNOTATION, IMAGE_VOLUMES_ANNOTATION, ImageVolumes, SPEC_HASH_ANNOTATION,
@@ -10,8 +13,16 @@ use super::{
 };
 use crate::Location;
 use crate::model::{
-    Condition, Deploy, Mode, Restart, RestartCondition, RestartPolicy, UpdateConfig, UpdateOrder,
+    Condition, Deploy, Mode, Restart, RestartCondition, RestartPolicy, Rollback, UpdateConfig,
+    UpdateOrder,
 };
+
+/// Annotation of a Deployment: its controller undoes a rollout that fails.
+const ROLLBACK_ANNOTATION: &str = "quorate.dev/rollback-on-failure";
+/// Swarm's default of `update_config.monitor`.
+const DEFAULT_MONITOR: Duration = Duration::from_secs(5);
+/// How long a replica without a healthcheck may wait for a node before the update has failed.
+const DEFAULT_START_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// See the fields of [`Workload`](super::Workload).
 pub(super) struct Lifetime {
@@ -28,11 +39,12 @@ pub(super) fn finish(
     b: &mut Builder<'_, '_>,
     deploy: &Deploy,
     restart: Option<Restart>,
+    unhealthy_after: Option<Duration>,
 ) -> Lifetime {
     #[rustfmt::skip]
     let Deploy {
         mode, replicas, labels, limits, reservations, placement, update_config, restart_policy,
-        endpoint_mode: _in_the_service,
+        rollback, endpoint_mode: _in_the_service, devices: _with_the_gpus,
     } = deploy;
     let replicas = replicas.unwrap_or(1);
     b.resources(*limits, *reservations);
@@ -44,6 +56,7 @@ pub(super) fn finish(
     };
     let (kind, must_complete) = b.kind(*mode, restart);
     b.check_replicas(kind, replicas);
+    b.check_slots(kind, replicas);
     let (kind_name, mut spec) = match kind {
         WorkloadKind::Job => ("Job", b.job(replicas, restart, update_config)),
         WorkloadKind::Deployment => ("Deployment", b.deployment(replicas, update_config)),
@@ -60,6 +73,7 @@ pub(super) fn finish(
             }
         }
     }
+    let rolls_back = rollback.is_some_and(|one| b.rollback(kind, one, unhealthy_after, &mut spec));
     b.pod["containers"] = json!([b.container.take()]);
     spec["template"] = json!({"metadata": b.metadata.take(), "spec": b.pod.take()});
     let hash = names::hash(&spec["template"].to_string());
@@ -69,6 +83,9 @@ pub(super) fn finish(
     if kind == WorkloadKind::Job {
         object["metadata"]["annotations"][SPEC_HASH_ANNOTATION] =
             json!(names::hash(&spec.to_string()));
+    }
+    if rolls_back {
+        object["metadata"]["annotations"][ROLLBACK_ANNOTATION] = json!("true");
     }
     let dependencies: Vec<&str> = b.service.depends_on.keys().map(String::as_str).collect();
     if !dependencies.is_empty() {
@@ -115,7 +132,9 @@ impl Builder<'_, '_> {
         let mut conditions = others.filter_map(|other| other.depends_on.get(&service.name));
         let awaited = conditions.any(|one| one.condition == Condition::CompletedSuccessfully);
         let never = restart.is_some_and(|(policy, _)| policy.condition == RestartCondition::None);
-        let is_server = !service.ports.is_empty() || self.container.get("readinessProbe").is_some();
+        let is_server = !service.ports.is_empty()
+            || service.route.is_some()
+            || self.container.get("readinessProbe").is_some();
         match mode {
             Mode::Global if !awaited => (WorkloadKind::DaemonSet, false),
             Mode::Global | Mode::GlobalJob => {
@@ -129,6 +148,31 @@ impl Builder<'_, '_> {
             Mode::Replicated if never && !is_server => (WorkloadKind::Job, false),
             Mode::Replicated => (WorkloadKind::Deployment, false),
         }
+    }
+
+    /// Sets the times by which an update is judged. Returns whether it can be rolled back.
+    fn rollback(
+        &mut self,
+        kind: WorkloadKind,
+        Rollback { monitor }: Rollback,
+        unhealthy_after: Option<Duration>,
+        spec: &mut Value,
+    ) -> bool {
+        if kind != WorkloadKind::Deployment {
+            let at = self.at("deploy.update_config.failure_action");
+            let message = "ignored: global services and jobs are not rolled back";
+            self.warn(at, message, "to roll back, run `up` with the previous file");
+            return false;
+        }
+        let delay = self.service.deploy.update_config.delay.unwrap_or_default();
+        // The deadline must be greater, also at the end of the API's range.
+        let lasts = seconds(monitor.unwrap_or(DEFAULT_MONITOR).max(delay)).min(i32::MAX - 1);
+        let starts = seconds(unhealthy_after.unwrap_or(DEFAULT_START_TIMEOUT)).max(1);
+        // The new pod may have to wait for the old one's port, volume or resources.
+        let stops = seconds(self.service.stop_grace_period.unwrap_or(DEFAULT_GRACE));
+        spec["minReadySeconds"] = json!(lasts);
+        spec["progressDeadlineSeconds"] = json!(lasts.saturating_add(starts).saturating_add(stops));
+        true
     }
 
     fn has_host_port(&self) -> bool {

@@ -95,3 +95,19 @@ fn dependencies_are_recorded_without_replacing_pods() {
         );
     }
 }
+
+#[test]
+fn failure_action_rollback_annotates_the_deployment() {
+    let check = "healthcheck: {test: x, interval: 2s, timeout: 1s}";
+    let app = web(&format!(
+        "{check}, deploy: {{update_config: {{failure_action: rollback, monitor: 20s}}}}"
+    ));
+    let object = &app.workload("web").object;
+    assert_eq!(object["metadata"]["annotations"][ROLLBACK_ANNOTATION], "true");
+    assert_eq!(object["spec"]["minReadySeconds"], 20);
+    assert_eq!(object["spec"]["progressDeadlineSeconds"], 20 + 9 + 10);
+    assert_eq!(app.template("web"), web(check).template("web"));
+    assert!(app.warnings.is_empty(), "{:?}", app.warnings);
+    let global = web("deploy: {mode: global, update_config: {failure_action: rollback}}");
+    global.assert_warns("not rolled back");
+}

@@ -24,6 +24,7 @@ pub(super) fn cases() -> Vec<Case> {
         the_guestbook_keeps_its_data_through_a_leader_kill_and_down,
         a_project_follows_its_file,
         failures_are_explained,
+        a_swarm_stack_runs_and_rolls_back,
         down_keeps_a_volume_that_another_pod_uses,
         mistakes_get_a_hint,
     ]
@@ -302,6 +303,59 @@ async fn failures_are_explained(cluster: Arc<TestCluster>) -> Result<()> {
     cluster.wait("the scheduler's reason is shown", waited).await?;
     broken.compose(&["logs", "wbe"]).await?.fails_with(&["no such service: wbe"])?;
     broken.compose(&["down"]).await?.ok().map(drop)
+}
+
+const STACK: &str = r#"
+services:
+  web:
+    image: ${IMAGE}
+    command: [sh, -c, 'COMMAND']
+    stop_grace_period: 0s
+    user: "70"
+    hostname: web{{.Task.Slot}}
+    environment: {PEERS: "tasks.{{.Service.Name}}", NODE: "on {{.Node.Hostname}}"}
+    secrets: [{source: key, uid: "70", gid: "71", mode: 0400}]
+    devices: ["/dev/zero:/dev/extra:r"]
+    deploy: {replicas: 2, update_config: {failure_action: rollback, monitor: 2s}}
+secrets:
+  key: {file: key.txt}
+"#;
+
+async fn a_swarm_stack_runs_and_rolls_back(cluster: Arc<TestCluster>) -> Result<()> {
+    build_web_image(WEB_IMAGE).await?;
+    let stack = Project::new(&cluster, "stack")?;
+    stack.write("key.txt", "first key")?;
+    stack.write("compose.yaml", &STACK.replace("COMMAND", "sleep 3600"))?;
+    stack.compose(&["up"]).await?.ok()?;
+    let script = "hostname; echo $NODE; ls -ln /run/secrets/key /dev/extra | tr -s ' '; \
+                  cat /run/secrets/key; nslookup $PEERS.stack.svc.cluster.local";
+    let works = async || {
+        let list = ["get", "pods", "-o", "json"];
+        let pods = stack.quorate(&list).await?.json()?;
+        let pods = pods["items"].as_array().context("no items")?;
+        let field = |pod: &Value, path: &str| -> Result<String> {
+            Ok(pod.pointer(path).and_then(Value::as_str).context("missing field")?.to_owned())
+        };
+        ensure!(pods.len() == 2, "{} pods", pods.len());
+        let mut all = String::new();
+        for pod in pods {
+            let name = field(pod, "/metadata/name")?;
+            let seen = stack.quorate(&["exec", &name, "--", "sh", "-c", script]).await?.ok()?;
+            let node = format!("on {}", field(pod, "/spec/nodeName")?);
+            has(&seen, &[&node, "-r-------- 1 70 71", "crw", "first key"])?;
+            has(&seen, &[&field(&pods[0], "/status/podIP")?, &field(&pods[1], "/status/podIP")?])?;
+            all.push_str(&seen);
+        }
+        has(&all, &["web1\n", "web2\n"])
+    };
+    cluster.wait("both replicas have their settings", works).await?;
+
+    stack.write("key.txt", "second key")?;
+    stack.write("compose.yaml", &STACK.replace("COMMAND", "exit 3"))?;
+    let expected = ["Rolled back from revision 2 to 1", "exited with code 3"];
+    stack.compose(&["up"]).await?.fails_with(&expected)?;
+    cluster.wait("the previous revision runs again", works).await?;
+    stack.compose(&["down"]).await?.ok().map(drop)
 }
 
 async fn down_keeps_a_volume_that_another_pod_uses(cluster: Arc<TestCluster>) -> Result<()> {

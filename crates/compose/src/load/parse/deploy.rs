@@ -1,13 +1,13 @@
 //! The `deploy` section, and the keys of a service that say the same.
 
 use super::fields::{Fields, bytes, count, duration, located, unique};
-use super::unsupported::{self, Unsupported};
+use super::{devices, unsupported};
 use crate::load::Result;
 use crate::load::syntax::units;
 use crate::load::tree::Tree;
 use crate::model::{
     Constraint, Deploy, EndpointMode, Located, Mode, Placement, Resources, RestartCondition,
-    RestartPolicy, UpdateConfig, UpdateOrder,
+    RestartPolicy, Rollback, UpdateConfig, UpdateOrder,
 };
 
 /// Reads `deploy`, `scale`, `cpus`, `mem_limit` and `mem_reservation` from a service.
@@ -49,10 +49,20 @@ fn section(fields: &Fields<'_>) -> Deploy {
     ];
     let endpoint_modes = [("vip", EndpointMode::VirtualIp), ("dnsrr", EndpointMode::DnsRoundRobin)];
     let amounts = fields.section("resources", |fields| {
-        let limits = resources(fields, "limits", unsupported::LIMITS);
-        (limits, resources(fields, "reservations", unsupported::RESERVATIONS))
+        let limits = fields.section("limits", |fields| {
+            fields.unsupported(unsupported::LIMITS);
+            resources(fields)
+        });
+        let reserved = fields.section("reservations", |fields| {
+            fields.unsupported(unsupported::RESERVATIONS);
+            (resources(fields), devices::reservations(fields))
+        });
+        (limits.unwrap_or_default(), reserved.unwrap_or_default())
     });
-    let (limits, reservations) = amounts.unwrap_or_default();
+    let (limits, (reservations, devices)) = amounts.unwrap_or_default();
+    let update =
+        fields.section("update_config", |fields| (update_config(fields), rollback(fields)));
+    let (update_config, rollback) = update.unwrap_or_default();
     fields.unsupported(unsupported::DEPLOY);
     Deploy {
         mode: fields.choice("mode", &modes).unwrap_or_default(),
@@ -60,22 +70,20 @@ fn section(fields: &Fields<'_>) -> Deploy {
         labels: fields.dictionary("labels"),
         limits,
         reservations,
+        devices,
         placement: fields.section("placement", placement).unwrap_or_default(),
-        update_config: fields.section("update_config", update_config).unwrap_or_default(),
+        update_config,
+        rollback,
         restart_policy: fields.section("restart_policy", restart_policy),
         endpoint_mode: fields.choice("endpoint_mode", &endpoint_modes).unwrap_or_default(),
     }
 }
 
-fn resources(fields: &Fields<'_>, key: &'static str, unsupported: &[Unsupported]) -> Resources {
-    let amounts = fields.section(key, |fields| {
-        fields.unsupported(unsupported);
-        Resources {
-            millicpus: fields.get("cpus", cpus).flatten(),
-            memory: fields.get("memory", memory).flatten(),
-        }
-    });
-    amounts.unwrap_or_default()
+fn resources(fields: &Fields<'_>) -> Resources {
+    Resources {
+        millicpus: fields.get("cpus", cpus).flatten(),
+        memory: fields.get("memory", memory).flatten(),
+    }
 }
 
 fn cpus(tree: &Tree) -> Result<Option<u64>> {
@@ -119,12 +127,22 @@ fn constraint(tree: &Tree) -> Result<Located<Constraint>> {
 
 fn update_config(fields: &Fields<'_>) -> UpdateConfig {
     let orders = [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];
-    fields.unsupported(unsupported::UPDATE_CONFIG);
     UpdateConfig {
         parallelism: fields.get("parallelism", count),
         delay: fields.get("delay", duration),
         order: fields.choice("order", &orders),
     }
+}
+
+/// Reads the keys of `update_config` that are about failure.
+fn rollback(fields: &Fields<'_>) -> Option<Rollback> {
+    let action = fields.child("failure_action");
+    if action.and_then(|tree| tree.text().ok()) != Some("rollback") {
+        fields.unsupported(unsupported::UPDATE_CONFIG);
+        return None;
+    }
+    fields.unsupported(unsupported::ROLLBACK);
+    Some(Rollback { monitor: fields.get("monitor", duration) })
 }
 
 fn restart_policy(fields: &Fields<'_>) -> RestartPolicy {

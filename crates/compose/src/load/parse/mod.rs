@@ -2,7 +2,9 @@
 
 mod build;
 mod deploy;
+mod devices;
 mod environment;
+mod extension;
 pub mod fields;
 mod mounts;
 mod networking;

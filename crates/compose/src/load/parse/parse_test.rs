@@ -173,7 +173,14 @@ fn invalid_values_name_the_field() {
         ("scale: 2, deploy: {replicas: 3}", "scale: differs from `deploy.replicas`"),
         ("deploy: {replicas: -1}", "not a valid number"),
         ("deploy: {mode: all}", "use one of `replicated`, `global`"),
-        ("devices: [/dev/dri]", "services.web.devices: not supported"),
+        ("device_cgroup_rules: ['c 1:3 r']", "services.web.device_cgroup_rules: not supported"),
+        ("devices: [/etc/passwd]", "services.web.devices[0]: \"/etc/passwd\" is not a device"),
+        ("devices: ['/dev/a:/a:x']", "not valid permissions"),
+        ("gpus: 1", "write `all`, or a list"),
+        ("gpus: [{count: 1, device_ids: ['0']}]", "cannot be combined"),
+        ("x-quorate: a.com", "write a mapping"),
+        ("x-quorate: {port: 80}", "`host` is missing"),
+        ("x-quorate: {host: a.com, port: 0}", "not a valid port"),
         ("networks: {default: {ipv4_address: 10.0.0.2}}", "reach the service by its name"),
     ] {
         Fixture::web(keys).fails_with(expected);
@@ -184,7 +191,7 @@ fn invalid_values_name_the_field() {
 fn what_does_no_harm_is_a_warning() {
     for (keys, expected) in [
         ("logging: {driver: syslog}", "services.web.logging: ignored"),
-        ("deploy: {update_config: {failure_action: rollback}}", "failure_action: ignored"),
+        ("deploy: {update_config: {failure_action: continue}}", "failure_action: ignored"),
         ("volumes: ['./a:/a:Z']", "`Z` is ignored"),
         ("volumes: [{type: tmpfs, target: /a, tmpfs: {mode: 440}}]", "so the mode is 0670"),
         ("command: a && b", "it ends at `&`"),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::fields::{Fields, boolean, bytes, choice, count, duration, located, string, unique};
-use super::{build, deploy, environment, mounts, networking, unsupported};
+use super::{build, deploy, devices, environment, extension, mounts, networking, unsupported};
 use crate::load::Result;
 use crate::load::syntax::words::{self, Words};
 use crate::load::tree::{Tree, Value};
@@ -51,6 +51,9 @@ pub fn parse(name: &str, fields: &Fields<'_>) -> Service {
         cap_add: capabilities(fields, "cap_add"),
         cap_drop: capabilities(fields, "cap_drop"),
         security_opt: unique(fields.list("security_opt", located), |option| option.value.clone()),
+        devices: devices::devices(fields),
+        gpus: devices::gpus(fields),
+        route: extension::parse(fields),
         sysctls: fields.dictionary("sysctls"),
         pid: namespace_mode(fields, "pid"),
         ipc: namespace_mode(fields, "ipc"),

@@ -60,8 +60,6 @@ const MAC_ADDRESS: Unsupported =
     ignored(&["mac_address"], "a pod gets a new MAC address when it starts", REMOVE);
 const ISOLATION: Unsupported =
     refused(&["isolation"], "nodes run Linux containers only", REMOVE).unless(&["default"]);
-const NO_DEVICES: &str = "devices cannot be assigned to containers";
-const WITHOUT_DEVICES: &str = "remove it, or run this service outside of the cluster";
 const NO_PIDS: &str = "the number of processes cannot be limited per service";
 
 pub const PROJECT: &[Unsupported] =
@@ -111,7 +109,11 @@ pub const SERVICE: &[Unsupported] = &[
         "read them with `quorate compose logs`, or collect them from the nodes",
     ),
     ignored(&["pull_refresh_after"], "images are not pulled on a schedule", "use `pull_policy`"),
-    refused(&["devices", "device_cgroup_rules", "gpus"], NO_DEVICES, WITHOUT_DEVICES),
+    refused(
+        &["device_cgroup_rules"],
+        "a container can use only the devices that it starts with",
+        "list them in `devices`",
+    ),
     refused(&["credential_spec"], "nodes run Linux containers only", REMOVE),
     refused(&["cgroup"], "a container cannot join the host's cgroup namespace", REMOVE)
         .unless(&["private"]),
@@ -190,20 +192,24 @@ pub const BUILD: &[Unsupported] = &[
     .unless(&["false"]),
 ];
 
-const ROLL_BACK: &str = "to roll back, run `up` with the previous file";
-
 pub const DEPLOY: &[Unsupported] =
     &[ignored(&["rollback_config"], "a rollback follows `update_config`", REMOVE)];
 
 pub const UPDATE_CONFIG: &[Unsupported] = &[
-    ignored(&["failure_action"], "an update that fails pauses", ROLL_BACK).unless(&["pause"]),
+    ignored(&["failure_action"], "an update that fails pauses", "use `pause` or `rollback`")
+        .unless(&["pause"]),
     ignored(
         &["monitor", "max_failure_ratio"],
         "an update goes on when the new replicas are healthy",
-        "use `healthcheck`",
+        "use `healthcheck`, or `failure_action: rollback`",
     )
     .unless(&["0", "0s"]),
 ];
+
+/// The keys of an `update_config` with `failure_action: rollback`.
+pub const ROLLBACK: &[Unsupported] =
+    &[ignored(&["max_failure_ratio"], "one failed replica fails the update", REMOVE)
+        .unless(&["0"])];
 
 pub const RESTART_POLICY: &[Unsupported] =
     &[ignored(&["delay", "window"], "restarts back off exponentially", REMOVE)
@@ -211,8 +217,11 @@ pub const RESTART_POLICY: &[Unsupported] =
 
 pub const LIMITS: &[Unsupported] = &[ignored(&["pids"], NO_PIDS, REMOVE).unless(&["-1", "0"])];
 
-pub const RESERVATIONS: &[Unsupported] =
-    &[refused(&["devices", "generic_resources"], NO_DEVICES, WITHOUT_DEVICES)];
+pub const RESERVATIONS: &[Unsupported] = &[refused(
+    &["generic_resources"],
+    "nodes do not advertise generic resources",
+    "use `gpus` or `devices`, with `deploy.placement`",
+)];
 
 pub const NETWORK: &[Unsupported] = &[
     refused(

@@ -102,6 +102,11 @@ services:
   files:
     <<: *defaults
     volumes: ["old:/files"]
+    devices: [/dev/dri, "/dev/ttyUSB0:/dev/serial:rw", { source: /dev/a, target: /dev/b, permissions: r }]
+    gpus: all
+    deploy:
+      update_config: { failure_action: rollback, monitor: 90s }
+      resources: { reservations: { devices: [{ driver: nvidia, count: 2, capabilities: [gpu] }] } }
 
 networks:
   front:

@@ -183,6 +183,7 @@ fn options_for(
 ) -> (TranslateOptions, Vec<Diagnostic>) {
     let mut options = TranslateOptions {
         inherited_claims: state.inherited_claims(&application.project),
+        outdated_nodes: nodes::outdated(state.nodes()),
         single_machine: nodes::is_single_machine(state.nodes()),
         ..TranslateOptions::default()
     };

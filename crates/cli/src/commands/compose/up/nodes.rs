@@ -111,6 +111,13 @@ pub fn without_image_volumes(nodes: &[Object]) -> Vec<&str> {
     earlier.map(|node| node.name.as_str()).collect()
 }
 
+/// The nodes whose agent ignores devices, host name templates or the owners of files.
+pub fn outdated(nodes: &[Object]) -> Vec<String> {
+    let features = [Feature::Devices, Feature::HostnameTemplates, Feature::VolumeOwners];
+    let lacks = |node: &&Object| !features.into_iter().all(|feature| supports(node, feature));
+    nodes.iter().filter(lacks).map(|node| node.name.clone()).collect()
+}
+
 /// The nodes that cannot serve a virtual IP: those of earlier releases, and those without nftables.
 pub fn without_virtual_ips(nodes: &[Object]) -> Vec<&str> {
     let lacks = |node: &&Object| {
