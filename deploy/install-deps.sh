@@ -55,6 +55,7 @@ if [ "${1:-}" != --build ]; then
     need busybox-static have_static_busybox
     need docker.io have docker
     need etcd-client have etcdctl
+    need pebble have pebble-challtestsrv
     # For the test machines, and Ansible on them.
     need systemd test -x /lib/systemd/systemd
     need binutils have strip

@@ -1,6 +1,6 @@
 # Traefik as the cluster's ingress controller, on ports 80 and 443 of a LoadBalancer Service.
 #
-#   quorate apply -f traefik.yaml
+# `quorate addon install traefik` applies this file as it is. To change it, apply your own copy.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -7,12 +7,14 @@ use axum::body::Body;
 use axum::http::Request;
 use futures::TryFutureExt as _;
 use futures::future::Either;
+use k8s_openapi::api::core::v1::ConfigMap;
 use quorate_dashboard::Dashboard;
 use quorate_dispatcher::NodesService;
 use quorate_etcd_api as etcd;
 use quorate_etcd_api::{Etcd, EtcdOptions, GatewayLayer};
 use quorate_host::Bound;
 use quorate_metrics::Collect;
+use quorate_objects::{acme, kinds};
 use quorate_operations::Operations;
 use quorate_pki::Gate;
 use quorate_proto::FILE_DESCRIPTOR_SET;
@@ -216,6 +218,7 @@ impl Server {
         let serve = connections::serve(
             listener,
             tls,
+            acme_thumbprint(self.registry.clone()),
             service,
             self.metrics,
             max_connections(),
@@ -339,6 +342,14 @@ impl Server {
         let started = Etcd::start(Arc::clone(&self.store), options, cancel.clone()).await;
         started.map_err(|status| ApiError::Etcd(status.message().to_owned()))
     }
+}
+
+fn acme_thumbprint(registry: Registry) -> connections::Thumbprint {
+    Arc::new(move || {
+        let map = registry.cache().get(&kinds::CONFIG_MAP, acme::NAMESPACE, acme::SETTINGS)?;
+        let map = map.typed::<ConfigMap>().ok()?;
+        Some(acme::Account::of(&map).thumbprint).filter(|thumbprint| !thumbprint.is_empty())
+    })
 }
 
 /// Reports SERVING from cache sync until shutdown. Loss of quorum does not change that, because the

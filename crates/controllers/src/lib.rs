@@ -2,6 +2,7 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
+mod acme;
 mod api_access;
 mod api_availability;
 mod auth;

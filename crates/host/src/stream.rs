@@ -46,6 +46,14 @@ impl Stream {
         }
     }
 
+    /// Waits for the next byte, and returns it without consuming it. `None` if the connection has
+    /// ended, or is simulated.
+    pub async fn peek_byte(&self) -> Option<u8> {
+        let Self::Real(socket) = self else { return None };
+        let mut byte = [0];
+        matches!(socket.peek(&mut byte).await, Ok(1)).then_some(byte[0])
+    }
+
     fn io(self: Pin<&mut Self>) -> Pin<&mut dyn Io> {
         Pin::new(match self.get_mut() {
             Self::Real(socket) => socket,

@@ -21,7 +21,7 @@ mod values;
 
 pub use decode::{Defaulted, FieldValidation, decode, decode_complete, decode_with};
 pub use domain::{
-    affinity, api_address, bootstrap_token, ingress, job, load_balancer, node, pod, storage,
+    acme, affinity, api_address, bootstrap_token, ingress, job, load_balancer, node, pod, storage,
     withheld,
 };
 pub use domain::{

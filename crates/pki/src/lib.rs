@@ -16,6 +16,7 @@ mod loopback;
 mod profile;
 mod revocations;
 mod signing_request;
+mod site;
 mod tls;
 
 pub use bundle::{fingerprint, is_bundle, issuer_in, save_bundle, split_bundle};
@@ -30,4 +31,5 @@ pub use loopback::loopback_identity;
 pub use profile::{FRONT_PROXY, NODE_LIFETIME, NODE_PREFIX, NODES, Profile, USER_LIFETIME, USERS};
 pub use revocations::Revocations;
 pub use signing_request::{KeyUsages, SigningRequest, is_certificate_chain};
+pub use site::{SiteCertificate, site_key, site_request};
 pub use tls::{MASTERS, Subject, Tls, is_key_pair};

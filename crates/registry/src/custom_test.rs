@@ -250,6 +250,10 @@ struct Tenfold(AtomicUsize);
 
 #[async_trait::async_trait]
 impl remote::Remote for Tenfold {
+    async fn connect_tls(&self, _: &remote::Target) -> Result<Box<dyn quorate_host::Io>, String> {
+        unreachable!("webhooks only post")
+    }
+
     async fn post_json(
         &self,
         _: &remote::Target,

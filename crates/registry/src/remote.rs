@@ -1,11 +1,12 @@
-//! Outbound HTTPS interface: how a master calls a webhook by URL or by Service. The API server
-//! implements it, because only it can reach pods.
+//! Outbound HTTPS interface: how a master calls a webhook or a CA, by URL or by Service. The API
+//! server implements it, because only it can reach pods.
 
 use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
+use quorate_host::Io;
 
 /// Namespace and name of the Secret with the client certificate for extension servers.
 pub const FRONT_PROXY_SECRET: (&str, &str) = ("kube-system", "front-proxy-client");
@@ -60,6 +61,12 @@ pub trait Remote: Send + Sync {
         body: Vec<u8>,
         timeout: Duration,
     ) -> Result<Vec<u8>, String>;
+
+    /// Opens a TLS connection, for requests of another form.
+    ///
+    /// # Errors
+    /// If the server cannot be reached or verified.
+    async fn connect_tls(&self, target: &Target) -> Result<Box<dyn Io>, String>;
 }
 
 /// The `Available` condition of an APIService.

@@ -16,6 +16,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt as _, Full, Limited};
 use parking_lot::Mutex;
 use quorate_dispatcher::{Shared, streams};
+use quorate_host::Io;
 use quorate_net_util::http1::{self, ConnectionGuard, SendRequest};
 use quorate_proto::v1;
 use quorate_registry::Registry;
@@ -246,6 +247,11 @@ async fn close_idle(client: Weak<Inner>) {
 
 #[tonic::async_trait]
 impl Remote for Outbound {
+    async fn connect_tls(&self, target: &Target) -> Result<Box<dyn Io>, String> {
+        let connection = Box::pin(self.connect(target, None)).await?;
+        Ok(Box::new(connection))
+    }
+
     async fn post_json(
         &self,
         target: &Target,
@@ -261,15 +267,26 @@ impl Remote for Outbound {
 /// open.
 struct WeakOutbound(Weak<Inner>);
 
+impl WeakOutbound {
+    fn upgrade(&self) -> Result<Outbound, &'static str> {
+        self.0.upgrade().map(Outbound).ok_or("this master is shutting down")
+    }
+}
+
 #[tonic::async_trait]
 impl Remote for WeakOutbound {
+    async fn connect_tls(&self, target: &Target) -> Result<Box<dyn Io>, String> {
+        let client = self.upgrade()?;
+        client.connect_tls(target).await
+    }
+
     async fn post_json(
         &self,
         target: &Target,
         body: Vec<u8>,
         limit: Duration,
     ) -> Result<Vec<u8>, String> {
-        let client = Outbound(self.0.upgrade().ok_or("this master is shutting down")?);
+        let client = self.upgrade()?;
         client.post_json(target, body, limit).await
     }
 }

@@ -57,6 +57,10 @@ pub enum Command {
     Encryption(cluster::encryption::Encryption),
     /// Show the state of the pod network, and turn its encryption on or off
     Network(cluster::network::Network),
+    /// Manage automatic HTTPS: certificates for Ingresses from an ACME CA
+    Acme(cluster::acme::Acme),
+    /// Install optional components, such as the Traefik ingress controller
+    Addon(cluster::addon::Addon),
     /// List the masters' verified backups, or make one now
     Backup(cluster::backup::Backup),
     /// Roll the running cluster, a namespace or single objects back to a backup or snapshot
@@ -185,6 +189,8 @@ impl Command {
             Self::Ca(command) => Box::pin(command.run(context)).await,
             Self::Encryption(command) => Box::pin(command.run(context)).await,
             Self::Network(command) => Box::pin(command.run(context)).await,
+            Self::Acme(command) => Box::pin(command.run(context)).await,
+            Self::Addon(command) => Box::pin(command.run(context)).await,
             Self::Backup(command) => Box::pin(command.run(context)).await,
             Self::Restore(command) => Box::pin(command.run(context)).await,
             Self::Token(command) => Box::pin(command.run(context)).await,

@@ -21,6 +21,7 @@ use tracing::Instrument as _;
 
 pub use self::options::LeaderOptions;
 pub use self::pause::{Pause, PauseGuard};
+use crate::acme::{AcmeAccount, AcmeCertificates};
 use crate::api_access::{ApiService, RootCa};
 use crate::api_availability::ApiAvailability;
 use crate::auth::account_tokens::AccountTokens;
@@ -257,6 +258,8 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
         add("service-cidr-controller", &|c| Arc::new(ServiceCidrs::new(c)));
         add("ip-address-controller", &|c| Arc::new(IpAddresses::new(c)));
         add("tokens-controller", &|c| Arc::new(AccountTokens::new(c, access.clone())));
+        add("acme-controller", &|c| Arc::new(AcmeAccount::new(c, access)));
+        add("acme-controller", &|c| Arc::new(AcmeCertificates::new(c)));
     }
     if let Some(health) = &options.api_address {
         add("api-address-controller", &|c| {

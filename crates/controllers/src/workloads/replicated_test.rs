@@ -138,6 +138,10 @@ struct Webhook {
 
 #[async_trait]
 impl Remote for Webhook {
+    async fn connect_tls(&self, _: &Target) -> Result<Box<dyn quorate_host::Io>, String> {
+        unreachable!("webhooks only post")
+    }
+
     async fn post_json(&self, _: &Target, body: Vec<u8>, _: Duration) -> Result<Vec<u8>, String> {
         self.called.store(true, Ordering::SeqCst);
         let mut changes = self.health.subscribe();

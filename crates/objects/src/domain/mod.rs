@@ -1,6 +1,7 @@
 //! Domain logic: pure functions on pods, nodes, Jobs, volumes and join tokens that the API server,
 //! the scheduler, controllers and agents share.
 
+pub mod acme;
 pub mod affinity;
 pub mod api_address;
 pub mod bootstrap_token;

@@ -29,6 +29,10 @@ struct Server {
 
 #[async_trait]
 impl Remote for Server {
+    async fn connect_tls(&self, _: &Target) -> Result<Box<dyn quorate_host::Io>, String> {
+        unreachable!("webhooks only post")
+    }
+
     async fn post_json(&self, _: &Target, body: Vec<u8>, _: Duration) -> Result<Vec<u8>, String> {
         let mut review: Value = serde_json::from_slice(&body).unwrap();
         let request = review["request"].take();

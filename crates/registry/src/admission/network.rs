@@ -5,8 +5,9 @@ use std::cmp::Reverse;
 use std::net::Ipv6Addr;
 
 use k8s_openapi::api::core::v1::Service;
+use k8s_openapi::api::networking::v1::Ingress;
 use quorate_objects::ingress::CLASS_ANNOTATION;
-use quorate_objects::{api_address, kinds};
+use quorate_objects::{acme, api_address, kinds};
 use serde_json::Value;
 
 use crate::cache::Cache;
@@ -18,7 +19,7 @@ const DEFAULT_CLASS_ANNOTATION: &str = "ingressclass.kubernetes.io/is-default-cl
 const NO_TOPOLOGY: &str = "endpoints are chosen regardless of zone; to keep traffic on a node, set \
                            the Service's spec.internalTrafficPolicy to Local";
 const INSTALL_CONTROLLER: &str =
-    "install an ingress controller, such as Quorate's addons/traefik.yaml";
+    "install an ingress controller, for example with `quorate addon install traefik`";
 
 /// Assigns the default IngressClass, if any, to a new Ingress without a class.
 pub(super) fn set_ingress_class(cache: &Cache, ingress: &mut Value) {
@@ -57,6 +58,7 @@ fn default_class(cache: &Cache) -> Option<String> {
 pub(super) fn warn(cache: &Cache, object: &Object, warnings: &Warnings) {
     if *object.kind == kinds::INGRESS {
         warn_ingress(cache, &object.value(), warnings);
+        warn_acme(cache, object, warnings);
     } else if *object.kind == kinds::SERVICE {
         warn_service(cache, &object.value(), warnings);
     } else if *object.kind == kinds::ENDPOINT_SLICE {
@@ -79,6 +81,19 @@ fn warn_ingress(cache: &Cache, ingress: &Value, warnings: &Warnings) {
              controller is known to serve this Ingress; name a class, or {INSTALL_CONTROLLER}"
         )),
         _ => {}
+    }
+}
+
+fn warn_acme(cache: &Cache, object: &Object, warnings: &Warnings) {
+    let Ok(ingress) = object.typed::<Ingress>() else { return };
+    let is_enabled = cache.get(&kinds::CONFIG_MAP, acme::NAMESPACE, acme::SETTINGS).is_some();
+    match acme::requests(&ingress) {
+        Err(problem) => warnings.add(&problem),
+        Ok(requests) if !requests.is_empty() && !is_enabled => {
+            let field = format!("metadata.annotations[{}]", acme::ANNOTATION);
+            warnings.add(&format!("{field}: {}", acme::DISABLED));
+        }
+        Ok(_) => {}
     }
 }
 

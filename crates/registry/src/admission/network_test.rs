@@ -124,3 +124,15 @@ async fn objects_without_effect_get_a_warning() {
         object("certificates.k8s.io/v1", "CertificateSigningRequest", json!({"spec": spec}));
     assert!(create(&registry, request).await.1.contains("does not sign for"));
 }
+
+#[tokio::test]
+async fn acme_requests_that_cannot_work_get_a_warning() {
+    let (registry, _guard) = start().await;
+    let mut annotated = ingress();
+    annotated["metadata"]["annotations"] = json!({"quorate.dev/acme": "true"});
+    let (_, warnings) = create(&registry, annotated.clone()).await;
+    assert!(warnings.contains("spec.tls: "), "{warnings}");
+    annotated["spec"]["tls"] = json!([{"hosts": ["a.test"], "secretName": "tls"}]);
+    let (_, warnings) = create(&registry, annotated).await;
+    assert!(warnings.contains("quorate acme enable"), "{warnings}");
+}

@@ -102,6 +102,7 @@ async fn small_server() -> (SocketAddr, tokio_util::sync::DropGuard) {
     tokio::spawn(serve(
         Listener::Real(listener),
         None,
+        Arc::new(|| None),
         service,
         Arc::default(),
         16,

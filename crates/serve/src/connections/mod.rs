@@ -1,6 +1,7 @@
 //! Listener and connection handling: TLS, HTTP/1.1 and HTTP/2 on one port, keepalives, the
 //! connection limit and graceful shutdown.
 
+mod challenge;
 mod cork;
 mod executor;
 mod h2_authority;
@@ -23,13 +24,14 @@ use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::Notify;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower::{Service, ServiceExt as _};
 
 use crate::auth::Peer;
 use crate::concurrency::Metrics;
+pub use challenge::Thumbprint;
 use cork::Corked;
 use executor::InlineExecutor;
 use h2_authority::AuthorityRewrite;
@@ -76,6 +78,7 @@ pub fn is_etcd_kv(path: &str) -> bool {
 pub async fn serve<S>(
     listener: Listener,
     tls: Option<Gate>,
+    thumbprint: Thumbprint,
     service: S,
     metrics: Arc<Metrics>,
     max_connections: usize,
@@ -90,7 +93,7 @@ pub async fn serve<S>(
     let (slots, tasks) = (Slots::new(max_connections), TaskTracker::new());
     let start = |stream: Stream, slot: Option<Slot>, service: S| {
         let Some(slot) = slot else { return };
-        let (cancel, tls) = (cancel.clone(), tls.clone());
+        let (cancel, tls, thumbprint) = (cancel.clone(), tls.clone(), Arc::clone(&thumbprint));
         let (metrics, calls) = (Arc::clone(&metrics), InlineExecutor::default());
         let open = calls.clone();
         let is_busy = move || {
@@ -107,7 +110,7 @@ pub async fn serve<S>(
             let ended = tokio::select! {
                 biased;
                 () = slot.connection.closing() => Err("closed by the server".into()),
-                ended = connection(stream, tls, service, calls, cancel) => ended,
+                ended = connection(stream, tls, thumbprint, service, calls, cancel) => ended,
             };
             if let Err(error) = ended {
                 tracing::debug!(address = %slot.connection.client, %error, "connection closed with an error");
@@ -146,6 +149,7 @@ type ConnectionError = Box<dyn std::error::Error + Send + Sync>;
 async fn connection<S>(
     stream: Stream,
     tls: Option<Gate>,
+    thumbprint: Thumbprint,
     service: S,
     calls: InlineExecutor,
     cancel: CancellationToken,
@@ -166,7 +170,12 @@ where
     let Some(gate) = tls else {
         return http(stream, Peer::plain(), service, calls, end).await;
     };
-    let handshake = tokio::time::timeout(HANDSHAKE_TIMEOUT, Box::pin(gate.accept(stream)));
+    let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+    let detected = timeout_at(deadline, Box::pin(challenge::detect(&stream, &thumbprint))).await?;
+    if let Some(thumbprint) = detected {
+        return Ok(timeout_at(deadline, Box::pin(challenge::answer(stream, thumbprint))).await??);
+    }
+    let handshake = timeout_at(deadline, Box::pin(gate.accept(stream)));
     let (stream, presented) = handshake.await??;
     let peer = presented.map(|presented| Peer::certified(presented, gate)).unwrap_or_default();
     http(Severable::new(stream, invalidated(&peer)), peer, service, calls, end).await
@@ -259,7 +268,7 @@ where
         let first_request = end.await;
         // On shutdown hyper drops a connection that it has not read from yet, which would lose a
         // request that was just sent.
-        let _ = tokio::time::timeout_at(first_request, begun.notified()).await;
+        let _ = timeout_at(first_request, begun.notified()).await;
     };
     let served = std::pin::pin!(async {
         tokio::select! {

@@ -7,4 +7,5 @@ pub mod etcdctl;
 pub mod helm;
 pub mod kube_apiserver;
 pub mod kubectl;
+pub mod pebble;
 pub mod traefik;

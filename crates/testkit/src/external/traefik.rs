@@ -21,14 +21,26 @@ pub fn manifest() -> String {
     MANIFEST.replace(OFFICIAL_IMAGE, &format!("image: {TEST_REPOSITORY}:"))
 }
 
+/// The name of the image that [`build_image`] builds.
+///
+/// # Errors
+/// When the manifest names no image.
+pub fn image() -> Result<String> {
+    Ok(format!("{TEST_REPOSITORY}:{}", version()?))
+}
+
+fn version() -> Result<&'static str> {
+    let version = MANIFEST.lines().find_map(|line| line.trim().strip_prefix(OFFICIAL_IMAGE));
+    version.context("the manifest names no Traefik image")
+}
+
 /// Builds an image for each daemon from the binary that `deploy/install-traefik.sh` has installed,
 /// or that QUORATE_TRAEFIK names.
 ///
 /// # Errors
 /// When there is no binary, or Docker fails.
 pub async fn build_image(daemons: &[Daemon]) -> Result<()> {
-    let version = MANIFEST.lines().find_map(|line| line.trim().strip_prefix(OFFICIAL_IMAGE));
-    let version = version.context("the manifest names no Traefik image")?;
+    let version = version()?;
     let cache_path = format!("quorate-conda/traefik-{version}/bin/traefik");
     let program = installed("QUORATE_TRAEFIK", &cache_path, "install-traefik.sh")?;
 
@@ -40,7 +52,7 @@ pub async fn build_image(daemons: &[Daemon]) -> Result<()> {
     args.extend(LOADERS.into_iter().filter(|loader| Path::new("/").join(loader).exists()));
     run("tar", &args, &[], None).await?.ok()?;
 
-    let image = format!("{TEST_REPOSITORY}:{version}");
+    let image = image()?;
     let entrypoint = r#"ENTRYPOINT ["/traefik"]"#;
     let import = ["import", "--change", entrypoint, &archive, &image].map(str::to_owned);
     for daemon in daemons {

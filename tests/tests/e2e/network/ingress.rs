@@ -30,11 +30,12 @@ const SERVER: &str = "mkdir -p /srv/shop && cd /srv && for file in index.html sh
                       do echo pod=$HOSTNAME >$file; done && exec httpd -f -p 8080 -h /srv";
 
 /// Installs the addon and the Services `a` and `b`, unless an earlier case has.
-async fn install(cluster: &TestCluster) -> Result<()> {
+pub(super) async fn install(cluster: &TestCluster) -> Result<()> {
     if cluster.quorate(&["get", "ingressclass", "traefik"]).await?.ok().is_err() {
         cluster.build_web_image(WEB_IMAGE).await?;
         traefik::build_image(&[cluster.host("n1")?.daemon(), cluster.host("n2")?.daemon()]).await?;
-        cluster.apply(&traefik::manifest()).await?;
+        let image = traefik::image()?;
+        cluster.quorate(&["addon", "install", "traefik", "--image", &image]).await?.ok()?;
     }
     for (name, node) in [("a", "n1"), ("b", "n2")] {
         let container =
@@ -52,7 +53,7 @@ async fn install(cluster: &TestCluster) -> Result<()> {
     rollout(cluster, "status").await
 }
 
-async fn rollout(cluster: &TestCluster, verb: &str) -> Result<()> {
+pub(super) async fn rollout(cluster: &TestCluster, verb: &str) -> Result<()> {
     cluster.quorate(&["rollout", verb, "deployment/traefik", "-n", "traefik"]).await?.ok()?;
     Ok(())
 }
@@ -64,7 +65,7 @@ fn ingress(name: &str, spec: Value) -> String {
 }
 
 /// A rule for `host`, or for any host if that is empty, from path prefixes to Services.
-fn rule(host: &str, paths: &[(&str, &str)]) -> Value {
+pub(super) fn rule(host: &str, paths: &[(&str, &str)]) -> Value {
     let path = |(path, service): &(&str, &str)| {
         let backend = json!({"service": {"name": service, "port": {"number": 80}}});
         json!({"path": path, "pathType": "Prefix", "backend": backend})
@@ -73,7 +74,7 @@ fn rule(host: &str, paths: &[(&str, &str)]) -> Value {
 }
 
 /// Waits until `url`, requested at `node`, returns a body that contains `part`.
-async fn expect(
+pub(super) async fn expect(
     cluster: &TestCluster,
     node: SocketAddr,
     url: &str,

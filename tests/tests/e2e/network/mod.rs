@@ -1,6 +1,7 @@
 //! Pod networking, Services and DNS.
 
 mod dns;
+mod https;
 mod ingress;
 mod load_balancers;
 mod network_faults;
@@ -21,8 +22,8 @@ fn dns_and_overlay() -> Result<()> {
 fn ingress() -> Result<()> {
     // Installed, because Traefik reaches the API over TLS, as its ServiceAccount.
     suite::run(
-        Options { masters: 1, nodes: 2, installed: true, ..Options::default() },
-        [ingress::cases()],
+        Options { masters: 3, nodes: 2, installed: true, ..Options::default() },
+        [ingress::cases(), https::cases()],
     )
 }
 

@@ -13,6 +13,7 @@ use quorate_objects::duration;
 use quorate_objects::net::Ipv4Net;
 use quorate_pki::{NODE_LIFETIME, Profile};
 
+use crate::commands::cluster::addon;
 use crate::commands::cluster::doctor::{Preflight, check_wireguard, preflight};
 use crate::commands::cluster::network::setup;
 use crate::context::{Context, RestoreRequest, SnapshotSummary};
@@ -61,6 +62,9 @@ pub struct Init {
     /// Encrypt pod traffic between nodes with WireGuard
     #[arg(long)]
     encrypt_traffic: bool,
+    /// Install this addon once the cluster runs
+    #[arg(long, value_name = "NAME")]
+    addon: Option<addon::Name>,
     /// Rebuild a cluster from this backup or snapshot, with its CIDRs, a new ID and a new CA
     #[arg(long, value_name = "FILE")]
     from_snapshot: Option<PathBuf>,
@@ -118,6 +122,7 @@ impl Init {
             self.check_unused(&machine)?;
         }
         self.check_encryption(&machine)?;
+        self.check_addon(&machine)?;
         machine.check_systemd()?;
         let summary = self.inspect_snapshot(context)?;
         self.check_api_address().await?;
@@ -155,7 +160,38 @@ impl Init {
         }
         self.advise(&machine, &keys);
         Box::pin(setup::report_first_check(context, &machine, self.encrypt_traffic)).await;
+        Box::pin(self.install_addon(context, &machine)).await?;
         Ok(ExitCode::SUCCESS)
+    }
+
+    fn check_addon(&self, machine: &Machine) -> Result<()> {
+        match self.addon {
+            Some(name) if !machine.start => Err(CliError::local(format!(
+                "--addon needs a running master: with --no-start, omit it, and run `{}` once the \
+                 master has started",
+                machine.cluster_command(&name.install_command())
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    async fn install_addon(&self, context: &Context, machine: &Machine) -> Result<()> {
+        let Some(name) = self.addon else { return Ok(()) };
+        let client = setup::admin_client(context, machine)?;
+        name.install(&client, None).await.map_err(|error| {
+            CliError::local(format!(
+                "{}\nThe cluster is running, but the addon is not installed. Run `{}`.",
+                error.message(),
+                machine.cluster_command(&name.install_command())
+            ))
+        })?;
+        let name = name.as_str();
+        eprintln!(
+            "Its replicas stay on the first node. After the other machines have joined, spread them \
+             with `{}`.",
+            machine.cluster_command(&format!("rollout restart deployment/{name} -n {name}"))
+        );
+        Ok(())
     }
 
     fn check_encryption(&self, machine: &Machine) -> Result<()> {

@@ -1,5 +1,7 @@
 //! Quorate's own commands: creating, inspecting, backing up, upgrading and removing clusters.
 
+pub(super) mod acme;
+pub(super) mod addon;
 pub(super) mod backup;
 pub(super) mod ca;
 pub(super) mod certificates;
@@ -15,6 +17,7 @@ pub(super) mod leave;
 pub(super) mod members;
 pub(super) mod network;
 pub(super) mod purge;
+mod release;
 pub(super) mod restore;
 pub(super) mod set_address;
 pub(super) mod snapshot;

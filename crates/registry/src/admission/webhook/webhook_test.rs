@@ -22,6 +22,10 @@ struct Fake(Mutex<Vec<String>>);
 
 #[async_trait::async_trait]
 impl Remote for Fake {
+    async fn connect_tls(&self, _: &Target) -> Result<Box<dyn quorate_host::Io>, String> {
+        unreachable!("webhooks only post")
+    }
+
     async fn post_json(
         &self,
         to: &Target,

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use quorate_client::Client;
 use quorate_objects::k8s_openapi::api::core::v1::Node;
 use quorate_objects::node;
 use quorate_objects::pod_network::{CHECKING, ENCRYPTED, Encryption, FAILED};
@@ -23,10 +24,14 @@ fn installed(machine: &Machine) -> Result<Installed> {
     found.ok_or_else(|| CliError::local("machine.env is missing"))
 }
 
+/// The administrator's client for the master that `init` has just started.
+pub fn admin_client(context: &Context, machine: &Machine) -> Result<Client> {
+    installed(machine)?.client(context, "admin", vec![machine.member().client_url])
+}
+
 /// Turns on encryption in a cluster that has only this machine.
 pub async fn encrypt_new_cluster(context: &Context, machine: &Machine) -> Result<()> {
-    let urls = vec![machine.member().client_url];
-    let client = installed(machine)?.client(context, "admin", urls)?;
+    let client = admin_client(context, machine)?;
     let deadline = Instant::now() + SETTING_TIMEOUT;
     loop {
         match setting::write(&client, Encryption::WireGuard).await {

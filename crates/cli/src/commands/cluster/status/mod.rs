@@ -11,12 +11,13 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use futures::future::{join, join_all};
+use futures::future::{join, join_all, join3};
 use quorate_client::v1::ProbeResponse;
 use quorate_client::{Client, ClientOptions, ClusterFile, Code, MasterEntry, Object};
 use quorate_pki::Tls;
 use tokio::time::timeout;
 
+use crate::commands::cluster::acme;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::local::process;
@@ -115,13 +116,15 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
     let revision =
         |master: &&MasterResponse| master.answer.as_ref().ok().map(|status| status.revision);
     let answering = asked.iter().filter(|master| master.answer.is_ok()).max_by_key(revision);
-    let mut nodes = Vec::new();
-    let mut pods = Vec::new();
+    let (mut nodes, mut pods, mut ingresses) = (Vec::new(), Vec::new(), Vec::new());
     if let Some(master) = answering {
         let one = client(&master.entry.url, tls)?;
-        (nodes, pods) = match depth {
-            Depth::Health => join(list(&one, "nodes"), list(&one, "pods")).await,
-            Depth::Versions => (list(&one, "nodes").await, pods),
+        (nodes, pods, ingresses) = match depth {
+            Depth::Health => {
+                Box::pin(join3(list(&one, "nodes"), list(&one, "pods"), list(&one, "ingresses")))
+                    .await
+            }
+            Depth::Versions => (list(&one, "nodes").await, pods, ingresses),
         };
     }
     let agents = file.nodes.iter().map(|node| {
@@ -130,6 +133,7 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
     });
     let agents = agents.collect::<Vec<_>>();
     let mut report = report::build(&file.folder, asked, &agents, &nodes, &pods);
+    report.warnings.extend(acme::warnings(&ingresses));
     if let Some(MasterResponse { entry, answer, .. }) = floating {
         let name = answer.map(|status| status.name).map_err(|error| error.message);
         api_address::add(&mut report, entry.url, name);

@@ -3,6 +3,7 @@
 
 use serde::Serialize;
 
+use crate::commands::cluster::release::is_older;
 use crate::commands::cluster::status::{Master, Report};
 use crate::output::table;
 
@@ -45,16 +46,6 @@ struct Component {
     /// Empty when unknown.
     version: String,
     outdated: bool,
-}
-
-/// The numbers of a release such as `0.2.0`, without any suffix.
-fn release(version: &str) -> Option<Vec<u64>> {
-    let numbers = version.split(|c: char| !c.is_ascii_digit() && c != '.').next()?;
-    numbers.split('.').map(|number| number.parse().ok()).collect()
-}
-
-fn is_older(version: &str, than: &str) -> bool {
-    release(version).zip(release(than)).is_some_and(|(one, other)| one < other)
 }
 
 fn is_safe_to_restart(report: &Report, master: &Master) -> bool {

@@ -1,0 +1,237 @@
+//! The `acme` command: edits the ConfigMap with the ACME settings, on which the leader acts.
+
+mod report;
+
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::time::Duration;
+
+use clap::{Args, Subcommand, ValueEnum};
+use quorate_client::{Client, DeleteOptions, PatchOptions, PatchType, WriteOptions};
+use quorate_objects::acme::{self, Account, NAMESPACE, SETTINGS, Settings};
+use quorate_objects::k8s_openapi::api::core::v1::ConfigMap;
+use quorate_objects::kinds;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+pub(super) use self::report::warnings;
+use super::release::is_older;
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use crate::output::print;
+
+const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+const MAX_CA_FILE_BYTES: u64 = 512 * 1024;
+/// The first release whose masters answer challenges.
+const FIRST_RELEASE: &str = "0.3.0";
+
+/// Arguments of `quorate acme`.
+#[derive(Args, Debug)]
+pub struct Acme {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    /// Register with a CA, and obtain certificates for Ingresses annotated quorate.dev/acme=true
+    ///
+    /// Replaces all earlier settings. With another directory, every certificate is ordered again.
+    Enable(Enable),
+    /// Show the account, and the state of the certificates in all namespaces or in --namespace
+    Status {
+        /// Output format
+        #[arg(long, short)]
+        output: Option<Format>,
+    },
+    /// Verify the account, and order failed certificates again without waiting for their backoff
+    Retry,
+    /// Stop ordering and renewing certificates; their Secrets and the account's key are kept
+    Disable,
+}
+
+#[derive(Args, Debug)]
+struct Enable {
+    /// URL of the CA's ACME directory
+    #[arg(long, value_name = "URL", value_parser = parse_directory)]
+    directory: String,
+    /// Contact address of the account
+    #[arg(long, value_parser = parse_email)]
+    email: Option<String>,
+    /// Verify the directory's server with these PEM certificates, not the masters' trust store
+    #[arg(long, value_name = "FILE")]
+    ca_file: Option<PathBuf>,
+    /// Agree to the CA's terms of service (required)
+    #[arg(long)]
+    accept_terms: bool,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Format {
+    Json,
+}
+
+fn parse_directory(text: &str) -> Result<String, String> {
+    match text.parse::<hyper::Uri>() {
+        Ok(uri) if text.starts_with("https://") && uri.host().is_some() => Ok(text.to_owned()),
+        _ => Err("must be an https:// URL".to_owned()),
+    }
+}
+
+fn parse_email(text: &str) -> Result<String, String> {
+    let is_plain = text.chars().all(|c| c.is_ascii_graphic() && !",:?".contains(c));
+    match text.split_once('@') {
+        Some((user, domain)) if is_plain && !user.is_empty() && !domain.is_empty() => {
+            Ok(text.to_owned())
+        }
+        _ => Err("must be one address, such as ops@example.com".to_owned()),
+    }
+}
+
+impl Acme {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        match self.action {
+            Action::Enable(enable) => Box::pin(enable.run(context)).await?,
+            Action::Status { output } => Box::pin(report::show(context, output.is_some())).await?,
+            Action::Retry => Box::pin(retry(&context.client()?)).await?,
+            Action::Disable => Box::pin(disable(&context.client()?)).await?,
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+impl Enable {
+    async fn run(self, context: &Context) -> Result<()> {
+        if !self.accept_terms {
+            return Err(CliError::local(format!(
+                "read the CA's terms of service, which {} names as `termsOfService`, and agree to \
+                 them with --accept-terms",
+                self.directory
+            )));
+        }
+        let ca_bundle = self.ca_file.as_deref().map(read_ca_file).transpose()?;
+        let client = context.client()?;
+        Box::pin(check_masters(&client)).await?;
+        let data = json!({
+            acme::DIRECTORY_KEY: self.directory,
+            acme::EMAIL_KEY: self.email.unwrap_or_default(),
+            acme::CA_BUNDLE_KEY: ca_bundle.unwrap_or_default(),
+            acme::TERMS_KEY: "true",
+            acme::NONCE_KEY: nonce(),
+        });
+        if !patch(&client, &data).await? {
+            let metadata = json!({"namespace": NAMESPACE, "name": SETTINGS});
+            let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": data});
+            Box::pin(client.create(&map, &WriteOptions::default())).await?;
+        }
+        let account = await_account(&client).await?;
+        print::line(&format!("ACME is enabled, with the account {account}"))
+    }
+}
+
+fn nonce() -> String {
+    uuid::Uuid::new_v4().to_string()
+}
+
+fn read_ca_file(path: &Path) -> Result<String> {
+    let invalid = |why: String| CliError::local(format!("--ca-file {}: {why}", path.display()));
+    let mut text = String::new();
+    let size = std::fs::File::open(path)
+        .and_then(|file| file.take(MAX_CA_FILE_BYTES + 1).read_to_string(&mut text))
+        .map_err(|error| invalid(error.to_string()))?;
+    if size as u64 > MAX_CA_FILE_BYTES || !quorate_pki::is_certificate_chain(text.as_bytes()) {
+        let limit = MAX_CA_FILE_BYTES / 1024;
+        return Err(invalid(format!("must hold only PEM certificates, up to {limit} KiB")));
+    }
+    Ok(text)
+}
+
+/// A challenge may reach any master, so all must be able to answer it.
+async fn check_masters(client: &Client) -> Result<()> {
+    for (_, status) in client.statuses().await {
+        if let Ok(status) = status
+            && is_older(&status.version, FIRST_RELEASE)
+        {
+            return Err(CliError::local(format!(
+                "the master {} runs release {}, and ACME needs {FIRST_RELEASE}; upgrade all masters \
+                 first",
+                status.name, status.version
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// Changes keys of the settings. Returns false if ACME is disabled.
+async fn patch(client: &Client, data: &Value) -> Result<bool> {
+    let (patch, options) = (json!({"data": data}), PatchOptions::default());
+    let patched =
+        client.patch(&kinds::CONFIG_MAP, NAMESPACE, SETTINGS, PatchType::Merge, &patch, &options);
+    match Box::pin(patched).await {
+        Ok(_) => Ok(true),
+        Err(error) if error.is_not_found() => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Waits until the leader has registered with the current settings. Returns the account's URL.
+async fn await_account(client: &Client) -> Result<String> {
+    let deadline = Instant::now() + REGISTRATION_TIMEOUT;
+    loop {
+        let map = Box::pin(client.get_as::<ConfigMap>(NAMESPACE, SETTINGS)).await?;
+        let (settings, account) = (Settings::of(&map).map_err(CliError::local)?, Account::of(&map));
+        if account.is_ready(&settings) {
+            return Ok(account.url);
+        }
+        if let Some(failure) = account.failure(&settings) {
+            return Err(CliError::local(format!(
+                "{}\nThe leader keeps trying. Correct the settings with `quorate acme enable`, or \
+                 run `quorate acme disable`.",
+                failure.replace("caBundle", "--ca-file")
+            )));
+        }
+        if Instant::now() >= deadline {
+            return Err(CliError::local(format!(
+                "the leader has not registered an account within {REGISTRATION_TIMEOUT:?}; check \
+                 that all masters are upgraded, and see `quorate acme status`"
+            )));
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+async fn retry(client: &Client) -> Result<()> {
+    if !patch(client, &json!({acme::NONCE_KEY: nonce()})).await? {
+        return Err(CliError::local(acme::DISABLED));
+    }
+    await_account(client).await?;
+    print::line("Failed certificates are being ordered again; see `quorate acme status`")
+}
+
+async fn disable(client: &Client) -> Result<()> {
+    let options = DeleteOptions::default();
+    match Box::pin(client.delete(&kinds::CONFIG_MAP, NAMESPACE, SETTINGS, &options)).await {
+        Err(error) if !error.is_not_found() => Err(error.into()),
+        _ => print::line("ACME is disabled. Certificates stay in their Secrets until they expire."),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn invalid_flags_are_refused() {
+        for text in ["", "ca.test/dir", "http://ca.test/dir", "https://", "https://a b"] {
+            assert!(parse_directory(text).is_err(), "{text}");
+        }
+        for text in ["", "ops", "@a.test", "a@b.test,c@d.test", "mailto:a@b.test"] {
+            assert!(parse_email(text).is_err(), "{text}");
+        }
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), rcgen::KeyPair::generate().unwrap().serialize_pem()).unwrap();
+        assert!(read_ca_file(file.path()).unwrap_err().message().contains("only PEM certificates"));
+    }
+}

@@ -1,0 +1,140 @@
+//! `acme status`, and the failed certificates in `status`.
+
+use std::collections::BTreeSet;
+
+use quorate_client::{Client, Code, ListOptions, Object};
+use quorate_objects::acme::{self, Account, CertificateStatus, Settings, State};
+use quorate_objects::k8s_openapi::api::core::v1::ConfigMap;
+use quorate_objects::k8s_openapi::api::networking::v1::Ingress;
+use quorate_objects::kinds;
+use serde::Serialize;
+
+use crate::context::{Context, list_all};
+use crate::error::Result;
+use crate::output::{print, table};
+
+/// How many failures `status` lists.
+const MAX_WARNINGS: usize = 5;
+
+/// The schema of `-o json`.
+#[derive(Default, Serialize)]
+struct Report {
+    /// `None` for a user who may not read the settings.
+    enabled: Option<bool>,
+    directory: String,
+    /// The account's URL, once it is registered.
+    account: String,
+    error: String,
+    certificates: Vec<Row>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    namespace: String,
+    ingress: String,
+    hosts: BTreeSet<String>,
+    #[serde(flatten)]
+    status: CertificateStatus,
+}
+
+fn rows(ingresses: &[Object]) -> Vec<Row> {
+    let mut rows = Vec::new();
+    for ingress in ingresses.iter().filter_map(|object| object.typed::<Ingress>().ok()) {
+        let requests = acme::requests(&ingress).unwrap_or_default();
+        rows.extend(acme::statuses(&ingress).into_iter().map(|status| Row {
+            namespace: ingress.metadata.namespace.clone().unwrap_or_default(),
+            ingress: ingress.metadata.name.clone().unwrap_or_default(),
+            hosts: requests.get(&status.secret).cloned().unwrap_or_default(),
+            status,
+        }));
+    }
+    rows
+}
+
+/// One sentence for each certificate that cannot be ordered or renewed.
+pub fn warnings(ingresses: &[Object]) -> Vec<String> {
+    let mut failed = rows(ingresses);
+    failed.retain(|row| row.status.state == State::Failed);
+    let describe = |Row { namespace, ingress, status, .. }: &Row| {
+        let effect = match &status.not_after {
+            Some(end) => format!("cannot renew its certificate, which ends at {end}"),
+            None => "gets no certificate".to_owned(),
+        };
+        format!("Ingress {namespace}/{ingress} {effect}: {}", status.message)
+    };
+    let mut warnings: Vec<String> = failed.iter().take(MAX_WARNINGS).map(describe).collect();
+    if failed.len() > MAX_WARNINGS {
+        let more = failed.len() - MAX_WARNINGS;
+        warnings.push(format!("{more} more certificates have failed; see `quorate acme status`"));
+    }
+    warnings
+}
+
+async fn account(client: &Client) -> Result<Report> {
+    let mut report = Report::default();
+    match Box::pin(client.get_as::<ConfigMap>(acme::NAMESPACE, acme::SETTINGS)).await {
+        Ok(map) => {
+            report.enabled = Some(true);
+            match Settings::of(&map) {
+                Ok(settings) => {
+                    let account = Account::of(&map);
+                    report.error = account.failure(&settings).unwrap_or_default();
+                    if account.is_ready(&settings) {
+                        report.account = account.url;
+                    }
+                    report.directory = settings.directory;
+                }
+                Err(error) => report.error = error,
+            }
+        }
+        Err(error) if error.is_not_found() => report.enabled = Some(false),
+        Err(error) if error.code == Code::PermissionDenied => {}
+        Err(error) => return Err(error.into()),
+    }
+    Ok(report)
+}
+
+pub async fn show(context: &Context, as_json: bool) -> Result<()> {
+    let client = context.client()?;
+    let mut report = account(&client).await?;
+    let namespace = context.globals.namespace.clone().unwrap_or_default();
+    let options = ListOptions { namespace, ..ListOptions::default() };
+    let (_, ingresses) = Box::pin(list_all(&client, &kinds::INGRESS, options)).await?;
+    report.certificates = rows(&ingresses);
+    if as_json {
+        return print::data(&print::to_json(&serde_json::to_value(&report)?)?);
+    }
+    print::text(&render(&report))
+}
+
+fn render(report: &Report) -> String {
+    let account = [&report.error, &report.account].into_iter().find(|text| !text.is_empty());
+    let heading = match report.enabled {
+        Some(true) => format!(
+            "Directory: {}\nAccount:   {}\n\n",
+            report.directory,
+            account.map_or("registering", String::as_str)
+        ),
+        Some(false) => "ACME is disabled.\n\n".to_owned(),
+        None => String::new(),
+    };
+    if report.certificates.is_empty() {
+        return format!("{heading}No Ingress has the annotation {}.\n", acme::ANNOTATION);
+    }
+    let headings = ["NAMESPACE", "INGRESS", "SECRET", "HOSTS", "STATE", "EXPIRES", "MESSAGE"];
+    let mut lines = vec![headings.map(str::to_owned).to_vec()];
+    for Row { namespace, ingress, hosts, status } in &report.certificates {
+        let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
+        let cells = [
+            namespace.clone(),
+            ingress.clone(),
+            status.secret.clone(),
+            hosts.join(","),
+            format!("{:?}", status.state),
+            status.not_after.clone().unwrap_or_default(),
+            status.message.clone(),
+        ];
+        lines.push(cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).to_vec());
+    }
+    format!("{heading}{}", table::render(&lines))
+}

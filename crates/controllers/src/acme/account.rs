@@ -1,0 +1,171 @@
+//! ACME account controller: registers the cluster with the CA of the settings, and again verifies
+//! the account whenever they change.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use instant_acme::{AccountCredentials, NewAccount};
+use k8s_openapi::api::core::v1::ConfigMap;
+use quorate_objects::acme::{self, Account, Settings};
+use quorate_objects::kinds;
+use quorate_registry::ObjectEvent;
+use serde::{Deserialize, Serialize};
+
+use super::ledger::backoff;
+use super::order::{Failure, describe, is_problem};
+use super::record::Record;
+use super::{is_settings, now, solver, tolerate, transport};
+use crate::api_access::ApiAccess;
+use crate::framework::context::Context;
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
+
+/// The record with the account's key. It is kept when ACME is disabled.
+const RECORD: &str = "acme-account";
+const NEEDS_TLS: &str = "ACME needs a cluster with TLS, and the masters run with --insecure";
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    directory: String,
+    credentials: AccountCredentials,
+}
+
+fn credentials(context: &Context, settings: &Settings) -> Option<AccountCredentials> {
+    let stored: Stored = serde_json::from_slice(&Record::load(context, RECORD).json).ok()?;
+    (stored.directory == settings.directory).then_some(stored.credentials)
+}
+
+/// Opens the registered account, which fetches the CA's directory.
+pub(super) async fn open(
+    context: &Context,
+    settings: &Settings,
+) -> Result<instant_acme::Account, Failure> {
+    let missing = || Failure::Transient("waiting for the ACME account".to_owned());
+    let credentials = credentials(context, settings).ok_or_else(missing)?;
+    let opened = transport::client(context.registry(), settings).from_credentials(credentials);
+    opened.await.map_err(|error| Failure::Transient(describe(&error)))
+}
+
+/// The only key is the ConfigMap with the settings.
+pub(crate) struct AcmeAccount {
+    context: Arc<Context>,
+    has_tls: bool,
+}
+
+impl AcmeAccount {
+    pub(crate) fn new(context: Arc<Context>, access: &ApiAccess) -> Self {
+        Self { context, has_tls: !(access.ca_certificate)().is_empty() }
+    }
+
+    /// Updates the stored account, or creates one if the CA does not know it.
+    async fn register(&self, settings: &Settings) -> Result<instant_acme::Account, String> {
+        if !self.has_tls {
+            return Err(NEEDS_TLS.to_owned());
+        }
+        let mailto = format!("mailto:{}", settings.email);
+        let contacts = if settings.email.is_empty() { Vec::new() } else { vec![mailto.as_str()] };
+        if let Some(credentials) = credentials(&self.context, settings) {
+            let client = transport::client(self.context.registry(), settings);
+            let account = client.from_credentials(credentials).await.map_err(|it| describe(&it))?;
+            match account.update_contacts(&contacts).await {
+                Ok(()) => return Ok(account),
+                Err(error)
+                    if is_problem(&error, "accountDoesNotExist")
+                        || is_problem(&error, "unauthorized") => {}
+                Err(error) => return Err(describe(&error)),
+            }
+        }
+        let request = NewAccount {
+            contact: &contacts,
+            terms_of_service_agreed: true,
+            only_return_existing: false,
+        };
+        let client = transport::client(self.context.registry(), settings);
+        let created = client.create(&request, settings.directory.clone(), None).await;
+        let (account, credentials) = created.map_err(|error| describe(&error))?;
+        let stored = Stored { directory: settings.directory.clone(), credentials };
+        let json = serde_json::to_vec(&stored).map_err(|error| error.to_string())?;
+        let mut record = Record::load(&self.context, RECORD);
+        let saved = record.save(&self.context, json).await;
+        saved.map_err(|error| format!("failed to store its key: {error}"))?;
+        Ok(account)
+    }
+
+    async fn publish(
+        &self,
+        map: &ConfigMap,
+        account: &Account,
+    ) -> Result<Arc<ConfigMap>, ControllerError> {
+        let (mut map, text) = (map.clone(), serde_json::to_string(account)?);
+        map.data.get_or_insert_default().insert(acme::ACCOUNT_KEY.to_owned(), text);
+        Ok(self.context.update(&map).await?.typed::<ConfigMap>()?)
+    }
+}
+
+#[async_trait]
+impl Controller for AcmeAccount {
+    fn name(&self) -> &'static str {
+        "acme-account"
+    }
+
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
+        let Some(object) = &event.object else { return Vec::new() };
+        let is_ours = object.namespace() == acme::NAMESPACE
+            && [RECORD, solver::SERVICE].contains(&object.name());
+        if is_ours || is_settings(object) { self.all_keys() } else { Vec::new() }
+    }
+
+    fn all_keys(&self) -> Vec<Key> {
+        let (namespace, name) = (acme::NAMESPACE.to_owned(), acme::SETTINGS.to_owned());
+        vec![Key { kind: &kinds::CONFIG_MAP, namespace, name }]
+    }
+
+    fn workers(&self) -> Option<usize> {
+        Some(1)
+    }
+
+    async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
+        let Some(map) = self.context.get::<ConfigMap>(&key.namespace, &key.name) else {
+            return Ok(Requeue::Done);
+        };
+        let Ok(settings) = Settings::of(&map) else { return Ok(Requeue::Done) };
+        // Without TLS the masters would take a forwarded request for an administrator's.
+        if self.has_tls {
+            tolerate(solver::ensure_service(&self.context, &map.metadata).await)?;
+        }
+        let mut account = Account::of(&map);
+        if account.is_ready(&settings) && credentials(&self.context, &settings).is_some() {
+            return Ok(Requeue::Done);
+        }
+        if account.generation != settings.generation {
+            (account.generation, account.attempts) = (settings.generation, 0);
+        }
+        // An attempt that lies further in the future was dated by a wrong clock.
+        let (now, delay) = (now(), backoff(account.attempts));
+        if now.abs_diff(account.attempted) < delay.unsigned_abs() {
+            let left = (account.attempted + delay).abs_diff(now);
+            return Ok(Requeue::After(Duration::from_secs(left)));
+        }
+        // Stored first, so that a crash loop backs off too.
+        account.attempts = account.attempts.saturating_add(1);
+        account.attempted = now;
+        account.error.clear();
+        let map = self.publish(&map, &account).await?;
+        match Box::pin(self.register(&settings)).await {
+            Ok(registered) => {
+                tracing::info!(account = registered.id(), "registered ACME account");
+                account.url = registered.id().to_owned();
+                account.thumbprint = registered.key_thumbprint().to_owned();
+                account.attempts = 0;
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to register ACME account");
+                account.error = error;
+            }
+        }
+        self.publish(&map, &account).await?;
+        Ok(Requeue::Done)
+    }
+}

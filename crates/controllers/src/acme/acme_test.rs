@@ -1,0 +1,168 @@
+//! Tests of what the certificate controller decides before it contacts a CA. The end-to-end tests
+//! cover orders.
+
+#![allow(clippy::unwrap_used)]
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::networking::v1::Ingress;
+use quorate_objects::acme::{self, Account, Settings, State};
+use quorate_objects::kinds;
+use quorate_pki::{CertificateAuthority, Profile};
+use quorate_registry::DeleteOptions;
+use serde_json::json;
+
+use super::issue::StoredLedger;
+use super::ledger::{CLUSTER_BUDGET, NAMESPACE_BUDGET, Series};
+use super::{AcmeCertificates, now, secret};
+use crate::fake::Cluster;
+use crate::framework::context::Context;
+use crate::framework::controller::Controller as _;
+
+const DIRECTORY: &str = "https://ca.test/directory";
+/// What a certificate that may be ordered waits for, since no ingress controller runs.
+const ALLOWED: &str = "no ingress controller";
+
+struct Fixture {
+    cluster: Cluster,
+    context: Arc<Context>,
+}
+
+impl Fixture {
+    async fn new() -> Self {
+        let cluster = Cluster::new(0).await;
+        let other = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "other"}});
+        cluster.create(other).await;
+        let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
+        Self { cluster, context }
+    }
+
+    /// Writes the settings, with an account that counts as registered.
+    async fn enabled() -> Self {
+        let fixture = Self::new().await;
+        let mut map = json!({
+            "apiVersion": "v1", "kind": "ConfigMap",
+            "metadata": {"namespace": acme::NAMESPACE, "name": acme::SETTINGS},
+            "data": {acme::DIRECTORY_KEY: DIRECTORY, acme::TERMS_KEY: "true"},
+        });
+        let settings = Settings::of(&serde_json::from_value(map.clone()).unwrap()).unwrap();
+        let account = Account { generation: settings.generation, ..Account::default() };
+        map["data"][acme::ACCOUNT_KEY] = serde_json::to_string(&account).unwrap().into();
+        fixture.cluster.create(map).await;
+        fixture
+    }
+
+    async fn ingress(&self, namespace: &str, name: &str, secret: &str, host: &str) {
+        let ingress = json!({
+            "apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
+            "metadata": {"namespace": namespace, "name": name, "annotations": {acme::ANNOTATION: "true"}},
+            "spec": {"tls": [{"hosts": [host], "secretName": secret}], "rules": [{"host": host}]},
+        });
+        self.cluster.create(ingress).await;
+    }
+
+    /// Reconciles every namespace as a new leader would.
+    async fn reconcile(&self) {
+        let controller = AcmeCertificates::new(Arc::clone(&self.context));
+        for key in controller.all_keys() {
+            controller.reconcile(&key).await.unwrap();
+            self.context.caught_up().await.unwrap();
+        }
+    }
+
+    async fn expect(&self, namespace: &str, name: &str, state: State, part: &str) {
+        self.reconcile().await;
+        let statuses = acme::statuses(&self.context.get::<Ingress>(namespace, name).unwrap());
+        assert!(statuses[0].state == state && statuses[0].message.contains(part), "{statuses:?}");
+    }
+
+    fn solvers(&self) -> usize {
+        self.context.list::<Ingress>(Some(acme::NAMESPACE)).len()
+    }
+
+    async fn record_orders(&self, namespace: &str, count: usize) {
+        let mut stored = StoredLedger::load(&self.context, namespace);
+        for _ in 0..count {
+            stored.ledger.begin(Series::new(&BTreeSet::new(), 0), now());
+        }
+        stored.save(&self.context).await.unwrap();
+        self.context.caught_up().await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn nothing_is_created_while_acme_is_disabled() {
+    let fixture = Fixture::new().await;
+    fixture.ingress("default", "web", "tls", "a.test").await;
+    fixture.expect("default", "web", State::Failed, "quorate acme enable").await;
+    assert_eq!(fixture.solvers(), 0);
+    assert!(fixture.context.list::<Secret>(None).is_empty());
+}
+
+#[tokio::test]
+async fn a_host_belongs_to_one_namespace() {
+    let fixture = Fixture::enabled().await;
+    fixture.ingress("default", "web", "tls", "a.test").await;
+    fixture.reconcile().await;
+    fixture.ingress("other", "web", "tls", "a.test").await;
+    fixture.expect("other", "web", State::Failed, "another namespace").await;
+    fixture.expect("default", "web", State::Pending, ALLOWED).await;
+    assert_eq!(fixture.solvers(), 1);
+
+    fixture.cluster.delete(&kinds::INGRESS, "web", DeleteOptions::default()).await;
+    fixture.cluster.settle().await;
+    fixture.expect("other", "web", State::Pending, ALLOWED).await;
+    assert_eq!(fixture.solvers(), 1);
+    fixture.ingress("default", "web", "tls", "a.test").await;
+    fixture.expect("default", "web", State::Failed, "another namespace").await;
+}
+
+#[tokio::test]
+async fn bad_ingresses_stop_no_other() {
+    let fixture = Fixture::enabled().await;
+    fixture.ingress("default", "a", "wild", "*.a.test").await;
+    fixture.ingress("default", "b", "tls", "b.test").await;
+    fixture.ingress("default", "c", "tls", "c.test").await;
+    fixture.ingress("default", "d", "tls", "b.test").await;
+    fixture.expect("default", "a", State::Failed, "wildcard").await;
+    fixture.expect("default", "b", State::Pending, ALLOWED).await;
+    fixture.expect("default", "c", State::Failed, "another secretName").await;
+    fixture.expect("default", "d", State::Pending, ALLOWED).await;
+    assert_eq!(fixture.solvers(), 1);
+}
+
+#[tokio::test]
+async fn a_replaced_certificate_is_left_alone() {
+    let fixture = Fixture::enabled().await;
+    let authority = CertificateAuthority::new().unwrap();
+    let issue = || authority.issue(&Profile::master(&["a.test".to_owned()], None)).unwrap();
+    let (ours, theirs) = (issue(), issue());
+    let write =
+        || secret::write(&fixture.context, ("default", "tls"), DIRECTORY, &ours.cert, &ours.key);
+    write().await.unwrap();
+    fixture.ingress("default", "web", "tls", "a.test").await;
+    fixture.expect("default", "web", State::Ready, "").await;
+    assert_eq!(fixture.solvers(), 0);
+
+    let replace = |secret: &mut serde_json::Value| {
+        secret["stringData"] = json!({"tls.crt": theirs.cert});
+    };
+    fixture.cluster.change(&kinds::SECRET, "tls", replace).await;
+    fixture.cluster.settle().await;
+    fixture.expect("default", "web", State::Failed, "left alone").await;
+    assert!(write().await.is_err());
+}
+
+#[tokio::test]
+async fn budgets_hold_back_orders() {
+    let fixture = Fixture::enabled().await;
+    fixture.ingress("default", "web", "tls", "a.test").await;
+    fixture.ingress("other", "web", "tls", "b.test").await;
+    fixture.record_orders("other", NAMESPACE_BUDGET).await;
+    fixture.expect("other", "web", State::Pending, "this namespace has placed").await;
+    fixture.expect("default", "web", State::Pending, ALLOWED).await;
+    fixture.record_orders("deleted", CLUSTER_BUDGET).await;
+    fixture.expect("default", "web", State::Pending, "this cluster has placed").await;
+}

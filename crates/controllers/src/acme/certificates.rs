@@ -1,0 +1,343 @@
+//! ACME certificate controller: decides which certificates a namespace may have and which are due,
+//! and reports on them. A namespace occupies one worker at most.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use k8s_openapi::api::networking::v1::Ingress;
+use parking_lot::Mutex;
+use quorate_objects::acme::{self, Account, CertificateStatus, Requests, Settings, State};
+use quorate_objects::kinds;
+use quorate_pki::SiteCertificate;
+use quorate_registry::{EventKind, Object, ObjectEvent};
+use tokio::time::Instant;
+
+use super::issue::{Issuance, Progress, StoredLedger};
+use super::ledger::{Next, Series};
+use super::secret::{self, Issued};
+use super::solver::{self, Solver};
+use super::{format_time, is_settings, now, status, tolerate};
+use crate::framework::context::Context;
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
+
+const WORKERS: usize = 4;
+/// Bounds the size of a ledger and the duration of a pass.
+const MAX_NAMESPACE_HOSTS: usize = 500;
+
+/// The progress of a namespace's issuances, by Secret name.
+type InFlight = HashMap<(String, Series), Progress>;
+/// The state of a certificate, and a message about it.
+type Verdict = (State, String);
+
+/// Keys are namespaces.
+pub(crate) struct AcmeCertificates {
+    context: Arc<Context>,
+    in_flight: Mutex<HashMap<String, InFlight>>,
+}
+
+impl AcmeCertificates {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        Self { context, in_flight: Mutex::default() }
+    }
+}
+
+/// The namespace whose certificates an Ingress or a Secret concerns, if any.
+fn key_for(object: &Object) -> Option<Key> {
+    let marks = [acme::ANNOTATION, acme::STATUS_ANNOTATION, secret::HASH_ANNOTATION];
+    let is_marked = marks.iter().any(|mark| acme::annotation(&object.meta, mark).is_some());
+    solver::served_namespace(object).or(is_marked.then_some(object.namespace())).map(key)
+}
+
+fn key(namespace: &str) -> Key {
+    Key { kind: &kinds::NAMESPACE, namespace: String::new(), name: namespace.to_owned() }
+}
+
+#[async_trait]
+impl Controller for AcmeCertificates {
+    fn name(&self) -> &'static str {
+        "acme-certificates"
+    }
+
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
+        let Some(object) = &event.object else { return Vec::new() };
+        if *object.kind == kinds::SECRET && matches!(event.kind, EventKind::Deleted) {
+            // It may have been in the way of a certificate.
+            return vec![key(object.namespace())];
+        }
+        if *object.kind == kinds::INGRESS || *object.kind == kinds::SECRET {
+            return key_for(object).into_iter().collect();
+        }
+        if is_settings(object) { self.all_keys() } else { Vec::new() }
+    }
+
+    fn all_keys(&self) -> Vec<Key> {
+        let cache = self.context.registry().cache();
+        let mut objects = cache.list(&kinds::INGRESS, None);
+        objects.extend(cache.list(&kinds::SECRET, Some(acme::NAMESPACE)));
+        let keys: BTreeSet<Key> = objects.iter().filter_map(|object| key_for(object)).collect();
+        keys.into_iter().collect()
+    }
+
+    fn workers(&self) -> Option<usize> {
+        Some(WORKERS)
+    }
+
+    async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
+        let (context, namespace) = (&*self.context, key.name.as_str());
+        let earlier = self.in_flight.lock().remove(namespace).unwrap_or_default();
+        let mut pass = Pass {
+            context,
+            namespace,
+            stored: StoredLedger::load(context, namespace),
+            earlier,
+            in_flight: InFlight::new(),
+            solvers: BTreeSet::new(),
+            wake: None,
+        };
+        Box::pin(pass.run()).await?;
+        if !pass.in_flight.is_empty() {
+            self.in_flight.lock().insert(namespace.to_owned(), pass.in_flight);
+        }
+        Ok(pass.wake.map_or(Requeue::Done, Requeue::After))
+    }
+}
+
+/// The namespace's Ingresses with their requests, oldest first. Newer ones yield in a conflict.
+fn requests(context: &Context, namespace: &str) -> Vec<(Arc<Ingress>, Result<Requests, String>)> {
+    let mut ingresses = context.list::<Ingress>(Some(namespace));
+    ingresses.retain(|ingress| ingress.metadata.deletion_timestamp.is_none());
+    ingresses.sort_by_key(|it| it.metadata.creation_timestamp.as_ref().map(|time| time.0));
+    let mut accepted = Requests::new();
+    let mut accept = |mut requests: Requests| -> Result<Requests, String> {
+        let mut total: usize = accepted.values().map(BTreeSet::len).sum();
+        for (secret, hosts) in &mut requests {
+            match accepted.get(secret) {
+                Some(first) if hosts.is_subset(first) => hosts.clone_from(first),
+                Some(_) => {
+                    return Err(format!(
+                        "spec.tls: an older Ingress uses the Secret {secret} for other hosts; choose \
+                         another secretName"
+                    ));
+                }
+                None => total += hosts.len(),
+            }
+        }
+        if total > MAX_NAMESPACE_HOSTS {
+            return Err(format!(
+                "spec.tls: a namespace may request certificates for {MAX_NAMESPACE_HOSTS} hosts"
+            ));
+        }
+        accepted.extend(requests.clone());
+        Ok(requests)
+    };
+    let mut all = Vec::new();
+    for ingress in ingresses {
+        let requests = match acme::requests(&ingress) {
+            Ok(requests) if !requests.is_empty() => accept(requests),
+            other => other,
+        };
+        all.push((ingress, requests));
+    }
+    all
+}
+
+/// The hosts that the Ingresses of other namespaces name.
+fn foreign_hosts(context: &Context, namespace: &str) -> BTreeSet<String> {
+    let mut hosts = BTreeSet::new();
+    for object in context.registry().cache().list(&kinds::INGRESS, None) {
+        if object.namespace() == namespace || solver::served_namespace(&object).is_some() {
+            continue;
+        }
+        let Ok(ingress) = object.typed::<Ingress>() else { continue };
+        let Some(spec) = &ingress.spec else { continue };
+        hosts.extend(spec.rules.iter().flatten().filter_map(|rule| rule.host.clone()));
+        hosts.extend(spec.tls.iter().flatten().flat_map(|tls| tls.hosts.iter().flatten().cloned()));
+    }
+    hosts
+}
+
+/// The settings and the account, or why there are none.
+fn configuration(context: &Context) -> Result<(Settings, Account), String> {
+    let map = context.get::<ConfigMap>(acme::NAMESPACE, acme::SETTINGS).ok_or(acme::DISABLED)?;
+    Ok((Settings::of(&map)?, Account::of(&map)))
+}
+
+/// One reconciliation of a namespace.
+struct Pass<'a> {
+    context: &'a Context,
+    namespace: &'a str,
+    stored: StoredLedger,
+    /// From the last pass. What is still needed moves to `in_flight`.
+    earlier: InFlight,
+    in_flight: InFlight,
+    /// The names of the solvers that are still needed.
+    solvers: BTreeSet<String>,
+    wake: Option<Duration>,
+}
+
+impl Pass<'_> {
+    async fn run(&mut self) -> Result<(), ControllerError> {
+        let ingresses = requests(self.context, self.namespace);
+        let mut requested = BTreeSet::new();
+        for (_, requests) in &ingresses {
+            requested.extend(requests.iter().flat_map(Requests::values).flatten().cloned());
+        }
+        self.claim(&requested);
+        self.stored.ledger.prune(now());
+        tolerate(self.stored.save(self.context).await)?;
+
+        let mut by_secret: BTreeMap<String, CertificateStatus> = BTreeMap::new();
+        for (ingress, requests) in ingresses {
+            let mut statuses = Vec::new();
+            match requests {
+                Ok(requests) => {
+                    for (secret, hosts) in requests {
+                        let status = match by_secret.get(&secret) {
+                            Some(status) => status.clone(),
+                            None => self.certificate(&ingress, &secret, &hosts).await?,
+                        };
+                        by_secret.insert(secret, status.clone());
+                        statuses.push(status);
+                    }
+                }
+                Err(message) => statuses.push(status_of("", (State::Failed, message), None)),
+            }
+            tolerate(status::report(self.context, &ingress, &statuses).await)?;
+        }
+        solver::prune(self.context, self.namespace, &self.solvers).await
+    }
+
+    /// Releases the hosts that are no longer requested, and claims those that no other namespace
+    /// names. All namespaces share one account, so the CA cannot tell them apart.
+    fn claim(&mut self, requested: &BTreeSet<String>) {
+        let claims = &mut self.stored.ledger.claims;
+        claims.retain(|host| requested.contains(host));
+        if claims.len() < requested.len() && configuration(self.context).is_ok() {
+            let foreign = foreign_hosts(self.context, self.namespace);
+            claims.extend(requested.difference(&foreign).cloned());
+        }
+    }
+
+    fn wake_in(&mut self, delay: Duration) {
+        self.wake = Some(self.wake.map_or(delay, |wake| wake.min(delay)));
+    }
+
+    fn wake_at(&mut self, time: i64) {
+        self.wake_in(Duration::from_secs((time - now()).max(1).unsigned_abs()));
+    }
+
+    async fn certificate(
+        &mut self,
+        ingress: &Ingress,
+        name: &str,
+        hosts: &BTreeSet<String>,
+    ) -> Result<CertificateStatus, ControllerError> {
+        let present = self.context.get::<Secret>(self.namespace, name);
+        let issued = match present.map(|secret| secret::read(&secret)).transpose() {
+            Ok(issued) => issued.filter(|issued| secret::covers(&issued.certificate, hosts)),
+            Err(message) => return Ok(status_of(name, (State::Failed, message), None)),
+        };
+        let mut current = issued.as_ref().map(|issued| issued.certificate.clone());
+        // Read for each certificate, so that disabling ACME also stops a long pass.
+        let verdict = match configuration(self.context) {
+            Err(message) => (State::Failed, message),
+            Ok((settings, account)) => {
+                let from_this_ca = issued.filter(|issued| issued.directory == settings.directory);
+                match from_this_ca {
+                    Some(Issued { certificate, .. }) if now() < certificate.renew_at() => {
+                        self.wake_at(certificate.renew_at());
+                        (State::Ready, String::new())
+                    }
+                    due => {
+                        let need = Need { ingress, name, hosts, is_renewal: due.is_some() };
+                        match self.obtain(&need, &settings, &account, &mut current).await {
+                            Ok(verdict) => verdict,
+                            Err(error @ ControllerError::Fenced(_)) => return Err(error),
+                            Err(error) => (State::Failed, error.to_string()),
+                        }
+                    }
+                }
+            }
+        };
+        Ok(status_of(name, verdict, current.as_ref()))
+    }
+
+    /// Works on a certificate that is missing or due. Sets `current` once it is stored.
+    async fn obtain(
+        &mut self,
+        need: &Need<'_>,
+        settings: &Settings,
+        account: &Account,
+        current: &mut Option<SiteCertificate>,
+    ) -> Result<Verdict, ControllerError> {
+        if let Some(host) = need.hosts.difference(&self.stored.ledger.claims).next() {
+            let message = format!(
+                "an Ingress in another namespace names {host}; remove the host from one of them"
+            );
+            return Ok((State::Failed, message));
+        }
+        if !account.is_ready(settings) {
+            return Ok(match account.failure(settings) {
+                Some(message) => (State::Failed, message),
+                None => (State::Pending, "waiting for the ACME account".to_owned()),
+            });
+        }
+        let solver = Solver::new(need.ingress, need.hosts);
+        self.solvers.insert(solver.name.clone());
+        let addresses = solver.ensure(self.context).await?;
+
+        let series = Series::new(need.hosts, settings.generation);
+        let id = (need.name.to_owned(), series);
+        let mut progress = self.earlier.remove(&id).unwrap_or_else(Progress::new);
+        if Instant::now() >= progress.next_step {
+            let next = self.stored.ledger.next(series, now());
+            let mut issuance = Issuance {
+                context: self.context,
+                settings,
+                thumbprint: &account.thumbprint,
+                secret: (self.namespace, need.name),
+                hosts: need.hosts,
+                series,
+                is_renewal: need.is_renewal,
+                addresses: &addresses,
+                stored: &mut self.stored,
+                progress: &mut progress,
+            };
+            if let Some(certificate) = issuance.step(next).await? {
+                *current = Some(certificate);
+                return Ok((State::Ready, String::new()));
+            }
+        }
+        if let Next::Wait { until, cause } = self.stored.ledger.next(series, now()) {
+            self.wake_at(until);
+            return Ok((State::Failed, format!("{cause}; next attempt at {}", format_time(until))));
+        }
+        self.wake_in(progress.next_step.saturating_duration_since(Instant::now()));
+        let verdict = progress.state();
+        self.in_flight.insert(id, progress);
+        Ok(verdict)
+    }
+}
+
+/// A certificate that is missing or due.
+struct Need<'a> {
+    ingress: &'a Ingress,
+    /// Of the Secret.
+    name: &'a str,
+    hosts: &'a BTreeSet<String>,
+    is_renewal: bool,
+}
+
+fn status_of(
+    secret: &str,
+    (state, message): Verdict,
+    current: Option<&SiteCertificate>,
+) -> CertificateStatus {
+    let not_after = current.map(|certificate| format_time(certificate.not_after));
+    CertificateStatus { secret: secret.to_owned(), state, message, not_after }
+}

@@ -1,0 +1,149 @@
+//! A namespace's ledger: the hosts that it has claimed and its recent orders. Backoff and budgets
+//! are derived from it alone, so they survive failovers and recreated Ingresses.
+
+use std::collections::BTreeSet;
+
+use quorate_objects::fnv;
+use serde::{Deserialize, Serialize};
+
+const MINUTE: i64 = 60;
+const HOUR: i64 = 60 * MINUTE;
+/// Delays after the first, second, … failure. At most four orders fall into one hour, and Let's
+/// Encrypt allows five failed validations.
+const BACKOFF: [i64; 5] = [MINUTE, 4 * MINUTE, 16 * MINUTE, HOUR, 4 * HOUR];
+/// Long enough to keep a certificate that fails forever at the longest delay.
+const RETENTION: i64 = 48 * HOUR;
+/// The budgets are orders in this period. Let's Encrypt allows an account 300.
+pub(super) const BUDGET_HOURS: i64 = 3;
+pub(super) const NAMESPACE_BUDGET: usize = 50;
+pub(super) const CLUSTER_BUDGET: usize = 250;
+const INTERRUPTED: &str = "the last order was interrupted by a change of leader";
+const RECENTLY_ISSUED: &str = "a certificate for these hosts was issued recently";
+
+/// The delay in seconds after this many failures.
+pub(super) fn backoff(failures: usize) -> i64 {
+    failures.min(BACKOFF.len()).checked_sub(1).map_or(0, |index| BACKOFF[index])
+}
+
+/// Identifies the orders for one set of hosts under one generation of the settings.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub(super) struct Series(u64);
+
+impl Series {
+    pub fn new(hosts: &BTreeSet<String>, generation: u64) -> Self {
+        let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
+        Self(fnv(format!("{generation} {}", hosts.join(" ")).as_bytes()))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase", rename_all_fields = "camelCase")]
+pub(super) enum Outcome {
+    /// The CA has the order. `key` is the private key of the future certificate.
+    Open {
+        url: String,
+        key: String,
+    },
+    Failed {
+        error: String,
+    },
+    Issued {
+        renew_at: i64,
+    },
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Attempt {
+    series: Series,
+    /// When it began, in Unix seconds.
+    at: i64,
+    outcome: Outcome,
+}
+
+/// What to do about a certificate that is missing or due.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Next {
+    Order { is_retry: bool },
+    Resume { url: String, key: String, began: i64 },
+    Wait { until: i64, cause: String },
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Ledger {
+    /// Hosts that the namespace requested when no other namespace named them, and still requests.
+    pub claims: BTreeSet<String>,
+    /// Oldest first.
+    attempts: Vec<Attempt>,
+}
+
+impl Ledger {
+    pub fn is_empty(&self) -> bool {
+        self.claims.is_empty() && self.attempts.is_empty()
+    }
+
+    /// Drops old attempts. Those that a wrong clock has dated in the future count from now.
+    pub fn prune(&mut self, now: i64) {
+        self.attempts.retain(|attempt| attempt.at > now - RETENTION);
+        for attempt in self.attempts.iter_mut().filter(|attempt| attempt.at > now + MINUTE) {
+            attempt.at = now;
+        }
+    }
+
+    /// The orders that count against the budgets.
+    pub fn recent_orders(&self, now: i64) -> usize {
+        self.attempts.iter().filter(|attempt| attempt.at > now - BUDGET_HOURS * HOUR).count()
+    }
+
+    pub fn next(&self, series: Series, now: i64) -> Next {
+        let attempts = || self.attempts.iter().rev().filter(move |it| it.series == series);
+        let Some(last) = attempts().next() else { return Next::Order { is_retry: false } };
+        let cause = match &last.outcome {
+            Outcome::Open { url, key } => {
+                return Next::Resume { url: url.clone(), key: key.clone(), began: last.at };
+            }
+            Outcome::Failed { error } => error.as_str(),
+            Outcome::Issued { .. } => RECENTLY_ISSUED,
+        };
+        let failed = attempts().take_while(|it| matches!(it.outcome, Outcome::Failed { .. }));
+        // A certificate that is needed again before it is due has been lost, as when something
+        // keeps deleting its Secret.
+        let lost = attempts()
+            .filter(|it| matches!(it.outcome, Outcome::Issued { renew_at } if renew_at > now));
+        let failures = failed.count() + lost.count();
+        let until = last.at + backoff(failures);
+        if failures > 0 && now < until {
+            Next::Wait { until, cause: cause.to_owned() }
+        } else {
+            Next::Order { is_retry: failures > 0 }
+        }
+    }
+
+    /// Records an order that is about to be placed. It counts as failed until it is settled.
+    pub fn begin(&mut self, series: Series, now: i64) {
+        let outcome = Outcome::Failed { error: INTERRUPTED.to_owned() };
+        self.attempts.push(Attempt { series, at: now, outcome });
+    }
+
+    /// Undoes [`Self::begin`].
+    pub fn cancel(&mut self) {
+        self.attempts.pop();
+    }
+
+    /// Sets the outcome of the series' last attempt.
+    pub fn settle(&mut self, series: Series, outcome: Outcome) {
+        if let Some(last) = self.attempts.iter_mut().rfind(|attempt| attempt.series == series) {
+            last.outcome = outcome;
+        }
+    }
+}
+
+/// Whether a budget allows another order. Retries get only half of it, so that failing hosts leave
+/// some to the others.
+pub(super) fn is_within(budget: usize, used: usize, is_retry: bool) -> bool {
+    used < if is_retry { budget / 2 } else { budget }
+}
+
+#[cfg(test)]
+#[path = "ledger_test.rs"]
+mod tests;

@@ -1,0 +1,78 @@
+//! Certificates of web sites, which an outside CA issues: their keys, requests and contents.
+
+use rcgen::{CertificateParams, DistinguishedName, KeyPair};
+use x509_parser::extensions::GeneralName;
+
+use crate::CertificateError;
+use crate::bundle::first_der;
+
+/// What a site's certificate says. Unlike the cluster's own, it need not have a common name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SiteCertificate {
+    /// Start of its validity, in seconds since 1970.
+    pub not_before: i64,
+    /// End of its validity, in seconds since 1970.
+    pub not_after: i64,
+    /// Its DNS names.
+    pub hosts: Vec<String>,
+}
+
+impl SiteCertificate {
+    /// Reads the first certificate of a PEM text, without verifying its signature.
+    #[must_use]
+    pub fn from_pem(pem: &str) -> Option<Self> {
+        let der = first_der(pem)?;
+        let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
+        let mut hosts = Vec::new();
+        for name in &parsed.subject_alternative_name().ok()??.value.general_names {
+            if let GeneralName::DNSName(host) = name {
+                hosts.push(host.to_ascii_lowercase());
+            }
+        }
+        let validity = parsed.validity();
+        let (not_before, not_after) =
+            (validity.not_before.timestamp(), validity.not_after.timestamp());
+        Some(Self { not_before, not_after, hosts })
+    }
+
+    /// When two thirds of its lifetime have passed, in seconds since 1970.
+    #[must_use]
+    pub fn renew_at(&self) -> i64 {
+        self.not_after - (self.not_after - self.not_before) / 3
+    }
+}
+
+/// A new ECDSA P-256 key in PEM.
+///
+/// # Errors
+/// When the system has no randomness.
+pub fn site_key() -> Result<String, CertificateError> {
+    Ok(KeyPair::generate()?.serialize_pem())
+}
+
+/// A request (PKCS #10, in DER) for a certificate for `hosts`.
+///
+/// # Errors
+/// When the key cannot be read, or a host is not ASCII.
+pub fn site_request(key_pem: &str, hosts: Vec<String>) -> Result<Vec<u8>, CertificateError> {
+    let mut params = CertificateParams::new(hosts)?;
+    params.distinguished_name = DistinguishedName::new();
+    Ok(params.serialize_request(&KeyPair::from_pem(key_pem)?)?.der().to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_without_a_common_name_is_read() {
+        let mut params = CertificateParams::new(["Shop.test".to_owned()]).unwrap();
+        params.distinguished_name = DistinguishedName::new();
+        params.not_before = rcgen::date_time_ymd(1970, 1, 1);
+        params.not_after = rcgen::date_time_ymd(1970, 1, 4);
+        let key = KeyPair::from_pem(&site_key().unwrap()).unwrap();
+        let read = SiteCertificate::from_pem(&params.self_signed(&key).unwrap().pem()).unwrap();
+        assert_eq!(read.hosts, ["shop.test"]);
+        assert_eq!(read.renew_at(), 2 * 24 * 60 * 60);
+    }
+}

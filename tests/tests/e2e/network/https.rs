@@ -1,0 +1,172 @@
+//! End-to-end tests of certificates by ACME. Pebble validates real HTTP-01 challenges through the
+//! Traefik addon.
+
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::process::has;
+use quorate_testkit::{Pebble, TestCluster, traefik};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
+use serde_json::{Value, json};
+
+use super::ingress::{expect, install, rollout, rule};
+
+pub(super) fn cases() -> Vec<Case> {
+    cases![
+        acme_issues_and_renews_a_certificate,
+        acme_backs_off_from_a_wrong_dns_name,
+        acme_continues_an_order_after_a_failover,
+        acme_follows_a_redirect_to_https,
+    ]
+}
+
+const HOUR: Duration = Duration::from_secs(3600);
+/// Covers one backoff, in case a busy machine makes a validation time out.
+const ISSUE_TIMEOUT: Duration = Duration::from_secs(150);
+
+/// Starts a new CA that resolves `NAME.test` to the nodes, and removes what earlier cases have left.
+async fn start(cluster: &TestCluster, name: &str, lifetime: Duration) -> Result<Pebble> {
+    install(cluster).await?;
+    cluster.quorate(&["acme", "disable"]).await?.ok()?;
+    cluster.quorate(&["delete", "ingress", "--all"]).await?.ok()?;
+    let host = cluster.host("m1")?;
+    let pebble = Pebble::start(cluster.dir(), Some(host), host.address(), lifetime).await?;
+    pebble.add_host(&format!("{name}.test"), &nodes(cluster)?).await?;
+    Ok(pebble)
+}
+
+fn nodes(cluster: &TestCluster) -> Result<Vec<Ipv4Addr>> {
+    let addresses = cluster.node_addresses(80)?.into_iter().map(|address| address.ip());
+    Ok(addresses.filter_map(|ip| if let IpAddr::V4(ip) = ip { Some(ip) } else { None }).collect())
+}
+
+async fn enable(cluster: &TestCluster, pebble: &Pebble) -> Result<()> {
+    let directory = pebble.directory();
+    let mut args = vec!["acme", "enable", "--accept-terms", "--email", "ops@example.test"];
+    args.extend(["--directory", directory.as_str(), "--ca-file", pebble.ca_file()]);
+    cluster.quorate(&args).await?.ok().map(drop)
+}
+
+/// Applies an annotated Ingress for `NAME.test` with the Secret `NAME`. Returns the warnings.
+async fn request(cluster: &TestCluster, name: &str) -> Result<String> {
+    let host = format!("{name}.test");
+    let ingress = json!({
+        "apiVersion": "networking.k8s.io/v1", "kind": "Ingress",
+        "metadata": {"name": name, "annotations": {"quorate.dev/acme": "true"}},
+        "spec": {"tls": [{"hosts": [host], "secretName": name}], "rules": [rule(&host, &[("/", "a")])]},
+    });
+    let output = cluster.quorate_with(&["apply", "-f", "-"], Some(&ingress.to_string())).await?;
+    let warnings = output.stderr.clone();
+    output.ok()?;
+    Ok(warnings)
+}
+
+/// Waits until `acme status` has a row for the Ingress that `accept` accepts.
+async fn row(cluster: &TestCluster, name: &str, accept: impl Fn(&Value) -> bool) -> Result<Value> {
+    let check = async || {
+        let report = cluster.quorate(&["acme", "status", "-o", "json"]).await?.json()?;
+        let mut rows = report["certificates"].as_array().into_iter().flatten();
+        let found = rows.find(|row| row["ingress"] == name && accept(row));
+        found.cloned().with_context(|| report.to_string())
+    };
+    cluster.wait_within(&format!("the certificate of {name}"), ISSUE_TIMEOUT, check).await
+}
+
+/// Waits for the certificate, and until every node serves the site with it.
+async fn served(cluster: &TestCluster, pebble: &Pebble, name: &str) -> Result<Value> {
+    let ready = row(cluster, name, |row| row["state"] == "Ready").await?;
+    let url = format!("https://{name}.test/");
+    for node in cluster.node_addresses(443)? {
+        expect(cluster, node, &url, &["--cacert", pebble.root_file()], "pod=a").await?;
+    }
+    Ok(ready)
+}
+
+async fn acme_issues_and_renews_a_certificate(cluster: Arc<TestCluster>) -> Result<()> {
+    let pebble = start(&cluster, "shop", Duration::from_secs(30)).await?;
+    has(&request(&cluster, "shop").await?, &["Warning", "quorate acme enable"])?;
+    row(&cluster, "shop", |row| row["state"] == "Failed").await?;
+    let directory = pebble.directory();
+    let unaccepted = ["acme", "enable", "--directory", directory.as_str()];
+    cluster.quorate(&unaccepted).await?.fails_with(&["--accept-terms"])?;
+    ensure!(!pebble.log().contains("GET /dir"), "{}", pebble.log());
+    let untrusted = [unaccepted.as_slice(), &["--accept-terms"]].concat();
+    cluster.quorate(&untrusted).await?.fails_with(&["--ca-file"])?;
+
+    enable(&cluster, &pebble).await?;
+    let first = served(&cluster, &pebble, "shop").await?;
+    let is_renewed = |row: &Value| row["state"] == "Ready" && row["notAfter"] != first["notAfter"];
+    row(&cluster, "shop", is_renewed).await?;
+    served(&cluster, &pebble, "shop").await?;
+
+    cluster.quorate(&["acme", "disable"]).await?.ok()?;
+    let cleaned = async || {
+        let args = ["get", "ingress,service", "-n", "kube-system", "-o", "name"];
+        let left = cluster.quorate(&args).await?.ok()?;
+        ensure!(!left.contains("acme"), "{left}");
+        Ok(())
+    };
+    cluster.wait("the solver's objects are gone", cleaned).await
+}
+
+async fn acme_backs_off_from_a_wrong_dns_name(cluster: Arc<TestCluster>) -> Result<()> {
+    let pebble = start(&cluster, "good", HOUR).await?;
+    enable(&cluster, &pebble).await?;
+    request(&cluster, "typo").await?;
+    let failed = row(&cluster, "typo", |row| row["state"] == "Failed").await?;
+    has(&failed.to_string(), &["failed to validate typo.test", "DNS", "next attempt"])?;
+    has(&cluster.quorate(&["status"]).await?.ok()?, &["default/typo gets no certificate"])?;
+    let event = async || has(&cluster.quorate(&["events"]).await?.ok()?, &["CertificateFailed"]);
+    cluster.wait("the Ingress has an event", event).await?;
+
+    for _ in 0..3 {
+        cluster.quorate(&["delete", "ingress", "typo"]).await?.ok()?;
+        request(&cluster, "typo").await?;
+        row(&cluster, "typo", |row| row["state"] == "Failed").await?;
+    }
+    // The first backoff may have passed on a busy machine.
+    ensure!(pebble.orders() <= 2, "{}", pebble.log());
+    request(&cluster, "good").await?;
+    served(&cluster, &pebble, "good").await?;
+
+    pebble.add_host("typo.test", &nodes(&cluster)?).await?;
+    cluster.quorate(&["acme", "retry"]).await?.ok()?;
+    served(&cluster, &pebble, "typo").await.map(drop)
+}
+
+async fn acme_continues_an_order_after_a_failover(cluster: Arc<TestCluster>) -> Result<()> {
+    let pebble = start(&cluster, "failover", HOUR).await?;
+    enable(&cluster, &pebble).await?;
+    // The order stays open while its Secret cannot be created.
+    let quota = json!({
+        "apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "no-secrets"},
+        "spec": {"hard": {"secrets": "0"}},
+    });
+    cluster.apply(&quota.to_string()).await?;
+    request(&cluster, "failover").await?;
+    row(&cluster, "failover", |row| row.to_string().contains("exceeded quota")).await?;
+    let (leader, orders) = (cluster.leader().await?, pebble.orders());
+    cluster.kill(&leader).await?;
+    cluster.wait_leader(&leader).await?;
+    cluster.quorate(&["delete", "resourcequota", "no-secrets"]).await?.ok()?;
+
+    served(&cluster, &pebble, "failover").await?;
+    ensure!(orders > 0 && pebble.orders() == orders, "{}", pebble.log());
+    cluster.heal().await
+}
+
+async fn acme_follows_a_redirect_to_https(cluster: Arc<TestCluster>) -> Result<()> {
+    let pebble = start(&cluster, "redirect", HOUR).await?;
+    let redirect = "--entryPoints.web.http.redirections.entryPoint.to=:443\n        - --ping=true";
+    cluster.apply(&traefik::manifest().replace("--ping=true", redirect)).await?;
+    rollout(&cluster, "status").await?;
+    enable(&cluster, &pebble).await?;
+    request(&cluster, "redirect").await?;
+    served(&cluster, &pebble, "redirect").await?;
+    let node = *cluster.node_addresses(80)?.first().context("no node")?;
+    let url = "http://redirect.test/.well-known/acme-challenge/token";
+    expect(&cluster, node, url, &["-i"], "https://redirect.test/.well-known").await
+}
