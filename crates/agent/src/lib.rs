@@ -9,6 +9,7 @@ mod data_dir;
 mod error;
 mod eviction;
 mod host_files;
+mod images;
 mod log_links;
 mod machine;
 mod metrics;

@@ -64,13 +64,17 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
             ..Default::default()
         }),
     };
-    node_features::declare(&mut object, &features(options.node_address));
+    node_features::declare(&mut object, &features(options.node_address, has_disk));
     object
 }
 
-/// The features of an agent with this node address.
-fn features(address: IpAddr) -> Vec<Feature> {
-    let has = |one: &Feature| *one != Feature::FloatingAddresses || floating::is_supported(address);
+/// The features of an agent with this node address. A hollow node has no disk.
+fn features(address: IpAddr, has_disk: bool) -> Vec<Feature> {
+    let has = |one: &Feature| match one {
+        Feature::FloatingAddresses => floating::is_supported(address),
+        Feature::PushedImages => has_disk,
+        _ => true,
+    };
     Feature::ALL.into_iter().filter(has).collect()
 }
 
@@ -213,6 +217,7 @@ pub fn status(
     conditions: Vec<NodeCondition>,
     problems: &NodeProblems,
     address: IpAddr,
+    has_disk: bool,
 ) -> NodeStatus {
     let volumes = &problems.compose_volumes;
     let name = |volume: &str| format!("{COMPOSE_VOLUME_PREFIX}{volume}");
@@ -226,7 +231,7 @@ pub fn status(
         volumes_in_use: Some(used.collect::<Vec<_>>()).filter(|all| !all.is_empty()),
         ..Default::default()
     };
-    node_features::declare_in_status(&mut status, &features(address));
+    node_features::declare_in_status(&mut status, &features(address, has_disk));
     status
 }
 

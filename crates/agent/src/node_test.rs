@@ -71,6 +71,6 @@ fn status_report_repeats_registered_features() {
     let node = object(&options, &RuntimeInfo::default(), NodeResources::default());
     assert!(node_features::supports(&node, Feature::ChunkedAssignments));
     assert!(!node_features::supports(&node, Feature::FloatingAddresses));
-    let report = status(Vec::new(), &NodeProblems::default(), options.node_address);
+    let report = status(Vec::new(), &NodeProblems::default(), options.node_address, false);
     assert_eq!(report.declared_features, node.status.unwrap().declared_features);
 }

@@ -9,7 +9,7 @@ use futures::TryFutureExt as _;
 use futures::future::Either;
 use k8s_openapi::api::core::v1::ConfigMap;
 use quorate_dashboard::Dashboard;
-use quorate_dispatcher::NodesService;
+use quorate_dispatcher::{ImagesService, NodesService};
 use quorate_etcd_api as etcd;
 use quorate_etcd_api::{Etcd, EtcdOptions, GatewayLayer};
 use quorate_host::Bound;
@@ -22,6 +22,7 @@ use quorate_proto::v1::backups_server::BackupsServer;
 use quorate_proto::v1::cluster_server::ClusterServer;
 use quorate_proto::v1::credentials_server::CredentialsServer;
 use quorate_proto::v1::encryption_server::EncryptionServer;
+use quorate_proto::v1::images_server::ImagesServer;
 use quorate_proto::v1::nodes_server::NodesServer;
 use quorate_proto::v1::objects_server::ObjectsServer;
 use quorate_proto::v1::restore_server::RestoreServer;
@@ -63,6 +64,7 @@ const SERVICES: &[&str] = &[
     "quorate.v1.Cluster",
     "quorate.v1.Credentials",
     "quorate.v1.Encryption",
+    "quorate.v1.Images",
     "quorate.v1.Nodes",
     "quorate.v1.Objects",
     "quorate.v1.Restore",
@@ -315,6 +317,7 @@ impl Server {
         let Operations { credentials, encryption, backups, restorer, .. } =
             self.options.operations.clone();
         let credentials = CredentialsService { credentials, cancel: cancel.clone() };
+        let images = ImagesServer::new(ImagesService::start(nodes.shared()));
         let mut routes = Routes::builder();
         routes
             .add_service(BackupsServer::new(BackupsService { backups }))
@@ -322,6 +325,7 @@ impl Server {
             .add_service(EncryptionServer::new(EncryptionService { encryption }))
             .add_service(RestoreServer::new(RestoreService { restorer, leader: self.leader() }))
             .add_service(ObjectsServer::new(objects).max_decoding_message_size(MAX_REQUEST_BYTES))
+            .add_service(images.max_decoding_message_size(MAX_REQUEST_BYTES))
             .add_service(NodesServer::new(nodes).max_decoding_message_size(MAX_REQUEST_BYTES))
             .add_service(ClusterServer::new(cluster).max_decoding_message_size(MAX_REQUEST_BYTES))
             .add_service(scheduler.max_decoding_message_size(MAX_REQUEST_BYTES))

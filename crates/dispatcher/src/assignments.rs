@@ -8,7 +8,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use quorate_objects::node_features::Feature;
 use quorate_objects::pod_network::{SETTINGS_NAME, SETTINGS_NAMESPACE};
-use quorate_objects::{Kind, kinds, storage};
+use quorate_objects::{Kind, kinds, pushed_image, storage};
 use quorate_proto::v1;
 use quorate_proto::v1::master_message::Message as ToAgent;
 use quorate_registry::pod_references::references;
@@ -134,6 +134,8 @@ impl Delta {
 struct AgentView {
     node: String,
     without_services: bool,
+    /// Whether the agent needs the image catalogs of its pods' namespaces.
+    runs_pushed_images: bool,
     /// Revision and uid of each object.
     sent: HashMap<ObjectKey, (u64, String)>,
     /// The objects that each of the node's pods references.
@@ -154,6 +156,7 @@ impl AgentView {
         Self {
             node: session.node.clone(),
             without_services: session.without_services,
+            runs_pushed_images: session.supports(Feature::PushedImages),
             sent: sent.collect(),
             references: BTreeMap::new(),
             policies: PolicyView::default(),
@@ -299,7 +302,16 @@ impl AgentView {
     fn set(&mut self, object: &Arc<Object>, delta: &mut Delta) {
         let key = object.key();
         if is_kind(object.kind, &kinds::POD) {
-            self.references.insert(key.clone(), references(object, self.without_services));
+            let mut needed = references(object, self.without_services);
+            if self.runs_pushed_images {
+                let name = pushed_image::catalog_name(object.namespace());
+                needed.insert(ObjectKey::new(
+                    &kinds::CONFIG_MAP,
+                    pushed_image::CATALOG_NAMESPACE,
+                    &name,
+                ));
+            }
+            self.references.insert(key.clone(), needed);
         }
         // Compare revisions for equality: the agent can hold a newer one if writes were lost with a
         // majority of the masters.

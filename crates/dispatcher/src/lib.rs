@@ -9,6 +9,7 @@ pub mod claim;
 mod config_budget;
 pub mod connect;
 mod feeds;
+mod images;
 mod policy;
 mod projection;
 mod registration;
@@ -41,6 +42,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use feeds::Feeds;
+pub use images::ImagesService;
 use table::SessionTable;
 
 /// Limit on concurrent Node writes, so that each meets its deadline when thousands of nodes
@@ -92,7 +94,7 @@ impl Shared {
             Kind::Exec(_) => ("create", "exec"),
             Kind::Attach(_) => ("create", "attach"),
             Kind::PortForward(_) => ("create", "portforward"),
-            Kind::NodeRead(_) => return Err(streams::not_a_pod_stream()),
+            Kind::NodeRead(_) | Kind::ImageStore(_) => return Err(streams::not_a_pod_stream()),
         };
         let wanted = Attributes {
             verb: verb.into(),

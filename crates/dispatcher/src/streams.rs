@@ -31,7 +31,7 @@ use crate::Shared;
 use crate::table::{AgentEnd, Session};
 
 /// How long to wait for a node's agent to connect to this master.
-const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const RECONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout of the linearizable read of the pod.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for the agent to open its end of a stream.
@@ -162,7 +162,10 @@ pub async fn read_node(
     Ok(body)
 }
 
-async fn ask_agent(session: &Arc<Session>, ask: v1::StreamRequest) -> Result<PodStream, Status> {
+pub(crate) async fn ask_agent(
+    session: &Arc<Session>,
+    ask: v1::StreamRequest,
+) -> Result<PodStream, Status> {
     let (sender, joined) = oneshot::channel();
     let waiting = session.expect_stream(sender);
     let ask = v1::StreamRequest { id: waiting.id, ..ask };
@@ -333,7 +336,7 @@ fn check(pod: &Pod, name: &str, kind: &mut Kind) -> Result<(), Status> {
                 return Err(bad_request(format!("{} is not a valid port", options.port)));
             }
         }
-        Kind::NodeRead(_) => return Err(not_a_pod_stream()),
+        Kind::NodeRead(_) | Kind::ImageStore(_) => return Err(not_a_pod_stream()),
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ pub use domain::{
     flow_control, network_policy, node_features, pod_network, runtime_handler, service_account,
     signing_request,
 };
-pub use domain::{pod_extensions, rollback};
+pub use domain::{image_name, pod_extensions, pushed_image, rollback};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};
 pub use kinds::kinds;

@@ -29,6 +29,7 @@ use crate::assignments::{Assignments, SharedAssignments};
 use crate::error::AgentError;
 use crate::eviction::PulledImages;
 use crate::eviction::monitor::{self, Notice};
+use crate::images::PushedImages;
 use crate::log_links::LogLinks;
 use crate::machine::MachineId;
 use crate::metrics::AgentMetrics;
@@ -134,7 +135,7 @@ fn pod_context(
     inputs: NetworkInputs<'_>,
     machine: &Machine,
     net: &NetworkManager,
-    tokens: TokenCache,
+    channel: watch::Receiver<Option<Channel>>,
 ) -> Arc<Context> {
     let NetworkInputs { options, cluster, runtime, assignments, outbox, .. } = inputs;
     let (log_links, pulled) = match &machine.data_dir {
@@ -144,6 +145,7 @@ fn pod_context(
         ),
         None => (LogLinks::default(), PulledImages::default()),
     };
+    let images = machine.data_dir.as_deref().map(|dir| PushedImages::open(dir, channel.clone()));
     Arc::new(Context {
         host_ports: HostPorts::default(),
         runtime: Arc::clone(runtime),
@@ -154,7 +156,7 @@ fn pod_context(
         local_address: options.local_address(),
         bridge: inputs.bridge(),
         host_network: net.host.clone(),
-        tokens,
+        tokens: TokenCache::new(channel),
         addresses: IpAllocator::default(),
         data_dir: machine.data_dir.clone(),
         network: net.state.clone(),
@@ -166,6 +168,7 @@ fn pod_context(
         shutdown: Shutdown::default(),
         log_links,
         pulled,
+        images,
         metrics: Arc::clone(&machine.metrics),
     })
 }
@@ -232,8 +235,7 @@ impl Agent {
             background::save_masters(named, folder.clone(), cancel.clone());
         }
         let dirty = Arc::new(Notify::new());
-        let tokens = TokenCache::new(channel_receiver);
-        let context = pod_context(inputs, &machine, &net, tokens);
+        let context = pod_context(inputs, &machine, &net, channel_receiver);
         background::events(
             runtime.clone(),
             machine.cgroups.clone(),
@@ -550,8 +552,10 @@ impl Agent {
         let Some(channel) = self.up.get(&session).map(|s| s.channel.clone()) else { return };
         let pod = self.shared.read().pod(&request.namespace, &request.pod);
         let (runtime, node) = (self.runtime.clone(), self.node_name.clone());
-        let (stats, resumable) = (self.stats.clone(), self.resumable.clone());
-        let serve = streams::serve(runtime, node, channel, pod, request, stats, resumable);
+        let blobs = self.context.images.as_ref().map(PushedImages::store);
+        let sources = streams::NodeSources { stats: self.stats.clone(), blobs };
+        let resumable = self.resumable.clone();
+        let serve = streams::serve(runtime, node, channel, pod, request, sources, resumable);
         // Stream errors are reported to the requester.
         tokio::spawn(self.cancel.clone().run_until_cancelled_owned(serve));
     }

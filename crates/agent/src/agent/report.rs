@@ -79,8 +79,12 @@ impl Agent {
         let node_status = problems.as_ref().map(|problems| {
             self.reported_conditions =
                 conditions(problems, &self.reported_conditions, quorate_objects::time::timestamp());
-            let status =
-                node::status(self.reported_conditions.clone(), problems, self.context.node_address);
+            let status = node::status(
+                self.reported_conditions.clone(),
+                problems,
+                self.context.node_address,
+                self.context.images.is_some(),
+            );
             serde_json::to_vec(&status).unwrap_or_default()
         });
         self.sequence += 1;

@@ -19,6 +19,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use quorate_fs_util::replace_file_with;
 use quorate_objects::pod_network::{Encryption, SETTINGS_NAME, SETTINGS_NAMESPACE};
+use quorate_objects::pushed_image::{CATALOG_NAMESPACE, Catalog, catalog_name};
 use quorate_proto::v1;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -420,6 +421,15 @@ impl Assignments {
     pub fn encryption(&self) -> Encryption {
         let key = (SETTINGS_NAMESPACE.to_owned(), SETTINGS_NAME.to_owned());
         Encryption::of(self.config_maps.get(&key).map(|held| &*held.typed))
+    }
+
+    /// The images that were pushed to a pod's namespace.
+    #[must_use]
+    pub fn image_catalog(&self, pod: &Pod) -> Option<Catalog> {
+        let name = catalog_name(pod.metadata.namespace.as_deref()?);
+        let stored = self.config_maps.get(&(CATALOG_NAMESPACE.to_owned(), name.clone()))?;
+        let catalog = Catalog::from_config_map(&stored.typed);
+        catalog.inspect_err(|error| warn!(name, %error, "failed to read an image catalog")).ok()
     }
 
     /// The NetworkPolicies that select the node's pods; `None` until a leader has sent assignments.

@@ -12,6 +12,7 @@ use super::outbox::Outbox;
 use super::volumes::service_account::TokenCache;
 use crate::assignments::SharedAssignments;
 use crate::eviction::{Evictions, PulledImages};
+use crate::images::PushedImages;
 use crate::log_links::LogLinks;
 use crate::metrics::AgentMetrics;
 use crate::network::bridge::NetworkState;
@@ -73,6 +74,8 @@ pub struct Context {
     pub log_links: LogLinks,
     /// The images that this agent pulled and may therefore remove.
     pub pulled: PulledImages,
+    /// Stores and loads pushed images; `None` if the node has no data directory.
+    pub images: Option<PushedImages>,
     /// The node's Prometheus counters.
     pub metrics: Arc<AgentMetrics>,
 }

@@ -67,6 +67,7 @@ fn fixture_in(fake: Arc<Fake>, folder: tempfile::TempDir) -> Fixture {
         shutdown: crate::shutdown::Shutdown::default(),
         log_links: LogLinks::default(),
         pulled: PulledImages::default(),
+        images: None,
         metrics: Arc::default(),
     };
     let manager = Manager::new(Arc::new(context));

@@ -10,9 +10,9 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 
 use super::{
-    Attached, ComposeVolumes, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError,
-    ImageInfo, Io, LogQuery, Process, Resources, Runtime, RuntimeError, RuntimeInfo, Sample,
-    SandboxSpec, StoredImage, VolumeSpec,
+    Attached, ComposeVolumes, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageArchive,
+    ImageError, ImageInfo, Io, LogQuery, Process, Resources, Runtime, RuntimeError, RuntimeInfo,
+    Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
 use crate::metrics::AgentMetrics;
 
@@ -54,6 +54,10 @@ impl Runtime for Metered {
 
     async fn pull_image(&self, image: &str, credentials: &[Credentials]) -> Result<(), ImageError> {
         self.metrics.runtime.measure("pull_image", self.inner.pull_image(image, credentials)).await
+    }
+
+    async fn load_image(&self, archive: ImageArchive) -> Result<(), RuntimeError> {
+        self.metrics.runtime.measure("load_image", self.inner.load_image(archive)).await
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<(), RuntimeError> {

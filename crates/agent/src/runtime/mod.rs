@@ -207,11 +207,16 @@ impl ContainerInfo {
 pub struct ImageInfo {
     /// The engine's image id.
     pub id: String,
+    /// The image's tags and digests.
+    pub names: Vec<String>,
     /// The image's `USER`: a name or uid, optionally with a group. Empty means root.
     pub user: String,
     /// The paths that the image declares with `VOLUME`.
     pub volumes: Vec<String>,
 }
+
+/// The chunks of a tar archive that holds an image.
+pub type ImageArchive = BoxStream<'static, std::io::Result<Bytes>>;
 
 /// An image in the engine's store.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -391,6 +396,11 @@ pub trait Runtime: Send + Sync + 'static {
     /// Pulls an image, trying `credentials` in order until the registry accepts one. The list may
     /// be empty.
     async fn pull_image(&self, image: &str, credentials: &[Credentials]) -> Result<(), ImageError>;
+
+    /// Loads an image from an archive in the format of `docker save`.
+    async fn load_image(&self, _archive: ImageArchive) -> Result<(), RuntimeError> {
+        Err(RuntimeError::Failed("this container runtime cannot load images".into()))
+    }
 
     /// Creates and starts a container. If only the start fails, the container is kept and
     /// `ContainerInfo::error` has the reason.

@@ -198,7 +198,10 @@ pub struct ContainerSpec {
     pub pid: PidNamespace,
     /// Termination grace period, in seconds.
     pub grace: u32,
+    /// The image as the pod names it.
     pub image: String,
+    /// The engine's name for the image, if that differs, as for a pushed image.
+    pub local_image: Option<String>,
     /// Replaces the image's entry point unless empty.
     pub command: Vec<String>,
     /// Replaces the image's arguments unless empty.

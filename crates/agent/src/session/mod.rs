@@ -5,6 +5,7 @@
 
 mod chunks;
 pub mod connections;
+mod image_store;
 mod rejection;
 pub mod resumable;
 pub mod streams;

@@ -1,5 +1,5 @@
-//! Streaming handlers for logs, exec, attach, port-forward and node metrics, which a master requests
-//! over its session. Each stream is a separate gRPC call on the session's connection, so HTTP/2 flow
+//! Streaming handlers for logs, exec, attach, port-forward, node metrics and pushed images, which a
+//! master requests over its session. Each stream is a separate gRPC call on the session's connection, so HTTP/2 flow
 //! control keeps a slow reader from blocking other streams.
 
 use std::sync::Arc;
@@ -21,7 +21,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tracing::debug;
 
+use super::image_store;
 use super::resumable::{Input, ResumableStreams};
+use crate::images::BlobStore;
 use crate::pods::plan::{newest, previous};
 use crate::runtime::{
     Attached, ContainerInfo, ExecSpec, LogQuery, Output, OutputChunks, Process, Role, RunState,
@@ -39,9 +41,16 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(10);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-struct StreamError {
-    reason: &'static str,
-    message: String,
+/// What answers the requests that name no pod.
+pub struct NodeSources {
+    pub stats: Arc<Stats>,
+    /// `None` if the node stores no pushed images.
+    pub blobs: Option<Arc<BlobStore>>,
+}
+
+pub(super) struct StreamError {
+    pub reason: &'static str,
+    pub message: String,
 }
 
 impl StreamError {
@@ -63,14 +72,14 @@ impl From<RuntimeError> for StreamError {
 
 /// Sends output frames to the master. The channel closes when the client disconnects.
 #[derive(Clone)]
-struct Sink(mpsc::Sender<v1::AgentFrame>);
+pub(super) struct Sink(mpsc::Sender<v1::AgentFrame>);
 
 impl Sink {
     async fn frame(&self, frame: Frame) -> bool {
         self.0.send(v1::AgentFrame { frame: Some(frame) }).await.is_ok()
     }
 
-    async fn send(&self, data: Out) -> bool {
+    pub async fn send(&self, data: Out) -> bool {
         self.frame(Frame::Output(v1::Output { data: Some(data) })).await
     }
 
@@ -84,7 +93,7 @@ impl Sink {
     }
 
     /// Sends data in chunks of at most `CHUNK_BYTES`. Returns false if the client has disconnected.
-    async fn bytes(&self, from: Output, mut data: Bytes) -> bool {
+    pub async fn bytes(&self, from: Output, mut data: Bytes) -> bool {
         while !data.is_empty() {
             let part = data.split_to(data.len().min(CHUNK_BYTES));
             let part = match from {
@@ -106,7 +115,7 @@ pub async fn serve(
     channel: Channel,
     pod: Option<Arc<Pod>>,
     request: v1::StreamRequest,
-    stats: Arc<Stats>,
+    sources: NodeSources,
     resumable: ResumableStreams,
 ) {
     let (sender, receiver) = mpsc::channel(OUTGOING_QUEUE_LEN);
@@ -125,7 +134,7 @@ pub async fn serve(
     let input = tokio_stream::StreamExt::map_while(input, Result::ok).fuse().boxed();
     let key = request.resume_key.clone();
     let handler =
-        |input, output| Box::pin(handle(runtime, pod, request, stats, input, Sink(output)));
+        |input, output| Box::pin(handle(runtime, pod, request, sources, input, Sink(output)));
     if key.is_empty() {
         handler(input, sink.0).await;
     } else {
@@ -137,15 +146,17 @@ async fn handle(
     runtime: Arc<dyn Runtime>,
     pod: Option<Arc<Pod>>,
     request: v1::StreamRequest,
-    stats: Arc<Stats>,
+    sources: NodeSources,
     mut input: Input,
     sink: Sink,
 ) {
     let result = if let Some(Kind::NodeRead(options)) = &request.kind {
         tokio::select! {
-            result = read_node(&stats, options, &sink) => result,
+            result = read_node(&sources.stats, options, &sink) => result,
             () = until_gone(&mut input) => Ok(()),
         }
+    } else if let (Some(Kind::ImageStore(wanted)), Some(store)) = (&request.kind, sources.blobs) {
+        image_store::serve(store, wanted.clone(), &mut input, &sink).await
     } else {
         dispatch(&runtime, pod.as_deref(), request, &mut input, &sink).await
     };
@@ -194,11 +205,11 @@ async fn dispatch(
         Some(Kind::PortForward(options)) => {
             port_forward(runtime, &records, options.port, input, sink).await
         }
-        Some(Kind::NodeRead(_)) | None => Err(unknown_kind()),
+        Some(Kind::NodeRead(_) | Kind::ImageStore(_)) | None => Err(unknown_kind()),
     }
 }
 
-fn unknown_kind() -> StreamError {
+pub(super) fn unknown_kind() -> StreamError {
     StreamError::bad_request("this agent is too old for this kind of stream".into())
 }
 

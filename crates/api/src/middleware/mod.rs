@@ -47,6 +47,8 @@ const STREAMS: &[&str] = &[
     "/quorate.v1.Nodes/Exec",
     "/quorate.v1.Nodes/Attach",
     "/quorate.v1.Nodes/PortForward",
+    "/quorate.v1.Images/Push",
+    "/quorate.v1.Images/Fetch",
     "/quorate.v1.Cluster/Snapshot",
     "/quorate.v1.Credentials/WatchTrust",
     "/quorate.v1.Restore/Restore",

@@ -24,6 +24,8 @@ pub enum Feature {
     ImageVolumes,
     /// Honours the pod annotations `user.quorate.dev/*`.
     NamedUsers,
+    /// Stores and runs images from `quorate image push`.
+    PushedImages,
     /// Understands `StreamRequest.resume_key`.
     ResumableStreams,
     /// Honours the pod annotation `quorate.dev/volume-owners`.
@@ -32,7 +34,7 @@ pub enum Feature {
 
 impl Feature {
     /// Every feature, sorted by name as Kubernetes requires of the list.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::AllPorts,
         Self::ChunkedAssignments,
         Self::Devices,
@@ -41,6 +43,7 @@ impl Feature {
         Self::HostnameTemplates,
         Self::ImageVolumes,
         Self::NamedUsers,
+        Self::PushedImages,
         Self::ResumableStreams,
         Self::VolumeOwners,
     ];
@@ -56,6 +59,7 @@ impl Feature {
             Self::HostnameTemplates => "QuorateHostnameTemplates",
             Self::ImageVolumes => "QuorateImageVolumes",
             Self::NamedUsers => "QuorateNamedUsers",
+            Self::PushedImages => "QuoratePushedImages",
             Self::ResumableStreams => "QuorateResumableStreams",
             Self::VolumeOwners => "QuorateVolumeOwners",
         }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_encryption::ACTIVE_KEY;
+use quorate_objects::pushed_image::{CATALOG_NAMESPACE, CATALOG_PREFIX};
 use quorate_objects::service_account::{KEY_NAMESPACE, KEY_SECRET};
 use quorate_registry::remote::FRONT_PROXY_SECRET;
 use quorate_store::{KeyRange, RestoreRequest, Revision, StagedChange};
@@ -61,6 +62,8 @@ pub(super) fn kept() -> Vec<KeyRange> {
         KeyRange::single(format!("/registry/secrets/{KEY_NAMESPACE}/{KEY_SECRET}")),
         KeyRange::single(format!("/registry/secrets/{namespace}/{front_proxy}")),
         KeyRange::single("/registry/configmaps/kube-system/extension-apiserver-authentication"),
+        // These say which images are on the nodes' disks.
+        KeyRange::prefix(format!("/registry/configmaps/{CATALOG_NAMESPACE}/{CATALOG_PREFIX}")),
         // The leader derives these from the Services and the cluster's CIDR.
         all_of("ipaddresses.networking.k8s.io"),
         KeyRange::single("/registry/servicecidrs.networking.k8s.io/kubernetes"),

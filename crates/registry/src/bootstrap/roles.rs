@@ -62,7 +62,7 @@ const VIEW_RESOURCES: &[(&str, &[&str])] = &[
     ("networking.k8s.io", &["ingresses", "ingresses/status", "networkpolicies"]),
     ("policy", &["poddisruptionbudgets", "poddisruptionbudgets/status"]),
     ("metrics.k8s.io", &["pods"]),
-    ("quorate.dev", &["decisions"]),
+    ("quorate.dev", &["decisions", "images"]),
 ];
 
 /// Resources that the `edit` role can write.
@@ -110,6 +110,7 @@ const EDIT_RESOURCES: &[(&str, &[&str])] = &[
     ("events.k8s.io", &["events"]),
     ("networking.k8s.io", &["ingresses", "networkpolicies"]),
     ("policy", &["poddisruptionbudgets"]),
+    ("quorate.dev", &["images"]),
 ];
 
 fn rules(table: &[(&str, &[&str])], verbs: &[&str]) -> Vec<Value> {

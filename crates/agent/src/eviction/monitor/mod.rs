@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
-use quorate_objects::pod;
+use quorate_objects::{pod, pushed_image};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -21,6 +21,7 @@ use super::images::is_fuller_than;
 use super::pressure::{self, History, Reading, Shortage};
 use super::thresholds::Signal;
 use super::{Eviction, EvictionOptions, Pressure};
+use crate::images::Pushed;
 use crate::pods::context::Context;
 use crate::resources::storage::{Filesystem, filesystem};
 
@@ -199,7 +200,14 @@ impl Monitor {
         let specs = pods.iter().filter_map(|object| object.spec.as_ref());
         let containers =
             specs.flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
-        containers.filter_map(|container| container.image.clone()).collect()
+        let mut names: BTreeSet<String> = containers.filter_map(|it| it.image.clone()).collect();
+        for object in &pods {
+            let Some(catalog) = self.context.objects.read().image_catalog(object) else { continue };
+            let pushed =
+                pushed_image::references(object).filter_map(|it| Pushed::resolve(&catalog, it));
+            names.extend(pushed.map(|image| image.local_name()));
+        }
+        names
     }
 
     /// The assigned pods that are not in a terminal phase.

@@ -202,6 +202,7 @@ pub fn container(
         },
         grace: grace(pod),
         image: container.image.clone().unwrap_or_default(),
+        local_image: None,
         command: words(&container.command)?,
         args: words(&container.args)?,
         working_dir: container.working_dir.clone().unwrap_or_default(),

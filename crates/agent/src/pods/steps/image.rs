@@ -1,19 +1,34 @@
 //! Image name validation and image pulls.
 
 use k8s_openapi::api::core::v1::{Container, Pod};
+use quorate_objects::image_name;
 
+use super::pushed_image;
 use crate::assignments::SharedLookup;
+use crate::images;
 use crate::pods::context::{Context, StepError};
 use crate::pods::events::Recorder;
 use crate::pods::{pull_secrets, resolve};
-use crate::runtime::{ImageError, ImageInfo, PullPolicy, Role, RuntimeError};
+use crate::runtime::{ContainerInfo, ImageError, ImageInfo, PullPolicy, Role, RuntimeError};
 
-const MAX_TAG_BYTES: usize = 128;
-const MAX_REPOSITORY_BYTES: usize = 255;
-const MIN_DIGEST_DIGITS: usize = 32;
+/// Provides a container's image: the one that was pushed to the pod's namespace under its name, or
+/// else a local or pulled one. Returns the engine's name for a pushed image, and the details.
+pub(super) async fn ensure_image(
+    context: &Context,
+    pod: &Pod,
+    container: &Container,
+    role: Role,
+    previous: Option<&ContainerInfo>,
+    events: &Recorder,
+) -> Result<(Option<String>, ImageInfo), StepError> {
+    match pushed_image::ensure(context, pod, container, role, previous, events).await? {
+        Some((name, found)) => Ok((Some(name), found)),
+        None => Ok((None, pull(context, pod, container, role, events).await?)),
+    }
+}
 
 /// Pulls a container's image if its pull policy requires that, and returns the image's details.
-pub(super) async fn ensure_image(
+async fn pull(
     context: &Context,
     pod: &Pod,
     container: &Container,
@@ -29,12 +44,17 @@ pub(super) async fn ensure_image(
         StepError::Failed { reason: "InvalidImageName", message }
     };
     if context.runtime.runs_processes() {
-        check_name(&image).map_err(invalid)?;
+        image_name::check(&image).map_err(invalid)?;
     }
     let before = match context.runtime.image(&image).await {
         Err(RuntimeError::Failed(problem)) => return Err(invalid(&problem)),
         other => other?,
     };
+    if before.as_ref().is_some_and(|found| images::is_private(&found.names)) {
+        return Err(invalid(
+            "a pushed image is named by its tag, in the namespace it was pushed to",
+        ));
+    }
     context.pulled.record_use(&image);
     if let Some(found) = before.as_ref().filter(|_| policy != PullPolicy::Always) {
         let text = format!("Container image \"{image}\" already present on machine");
@@ -73,48 +93,3 @@ pub(super) async fn ensure_image(
     events.normal(part, "Pulled", format!("Successfully pulled image \"{image}\" in {took:.3}s"));
     Ok(after)
 }
-
-/// Checks a reference of the form `[registry/]repository[:tag][@digest]`.
-fn check_name(image: &str) -> Result<(), &'static str> {
-    let mut name = image;
-    if let Some((before, digest)) = name.split_once('@') {
-        let digits = digest.split_once(':').map_or("", |(_, digits)| digits);
-        if digits.len() < MIN_DIGEST_DIGITS || !digits.chars().all(|c| c.is_ascii_hexdigit()) {
-            return Err("the digest must be an algorithm, a colon and hexadecimal digits");
-        }
-        name = before;
-    }
-    if let Some((before, tag)) = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/')) {
-        if !consists_of(tag, "_.-") || tag.starts_with(['.', '-']) || tag.len() > MAX_TAG_BYTES {
-            return Err("the tag must be 1 to 128 letters, digits, '_', '.' or '-'");
-        }
-        name = before;
-    }
-    let is_registry =
-        |first: &str| first.contains(['.', ':']) || first.chars().any(|c| c.is_ascii_uppercase());
-    if let Some((registry, rest)) = name.split_once('/').filter(|(first, _)| is_registry(first)) {
-        if !consists_of(registry, "_.-:[]") || registry.ends_with(':') {
-            return Err("the registry must be a host name with an optional port, without a scheme");
-        }
-        name = rest;
-    }
-    if name.len() > MAX_REPOSITORY_BYTES || !name.split('/').all(is_path_component) {
-        return Err("the repository must be lowercase letters and digits, joined by / . _ or -");
-    }
-    Ok(())
-}
-
-/// Whether `text` is non-empty and contains only ASCII letters, digits and characters from `other`.
-fn consists_of(text: &str, other: &str) -> bool {
-    !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || other.contains(c))
-}
-
-fn is_path_component(text: &str) -> bool {
-    let plain = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit();
-    let separator = |part: &str| matches!(part, "." | "_" | "__") || part.chars().all(|c| c == '-');
-    text.starts_with(plain) && text.ends_with(plain) && text.split(plain).all(separator)
-}
-
-#[cfg(test)]
-#[path = "image_test.rs"]
-mod tests;

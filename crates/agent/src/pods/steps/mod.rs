@@ -3,6 +3,7 @@
 
 mod image;
 mod oom_group;
+mod pushed_image;
 mod stop;
 
 use std::net::Ipv4Addr;
@@ -169,7 +170,9 @@ async fn start_container(
         &if context.data_dir.is_some() { service_account::complete(pod) } else { Arc::clone(pod) };
     let Some(container) = find_container(pod, params.role, name) else { return Ok(()) };
     let events = Recorder::new(context, resolve::pod_ref(pod));
-    let image = ensure_image(context, pod, &container, params.role, &events).await?;
+    let previous = newest(records, params.role, name);
+    let (local_image, image) =
+        Box::pin(ensure_image(context, pod, &container, params.role, previous, &events)).await?;
     let image_user =
         if resolve::leaves_user_to_image(pod, &container) { image.user } else { String::new() };
     let pod_mtu = context.host_network.borrow().mtu;
@@ -211,6 +214,7 @@ async fn start_container(
         .await
         .map_err(|e| config_error(format!("failed to prepare the container: {e}")))?
         .map_err(config_error)?;
+    spec.local_image = local_image;
     if let Some(name) = target_container.filter(|_| role == Role::Ephemeral) {
         let running = newest(records, Role::App, &name).filter(|r| r.state == RunState::Running);
         let missing = || config_error(format!("target container \"{name}\" is not running"));

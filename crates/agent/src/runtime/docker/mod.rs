@@ -41,9 +41,9 @@ use self::description::Description;
 use self::host::Host;
 use self::spec::{Owner, label};
 use super::{
-    Attached, ComposeVolumes, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError,
-    ImageInfo, Io, LogQuery, MountSource, Process, Propagation, Resources, Runtime, RuntimeError,
-    RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
+    Attached, ComposeVolumes, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageArchive,
+    ImageError, ImageInfo, Io, LogQuery, MountSource, Process, Propagation, Resources, Runtime,
+    RuntimeError, RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
 use crate::network::{bridge, netns};
 
@@ -288,10 +288,12 @@ impl Runtime for Docker {
         let Some(found) = self.adapter.image(image).await? else { return Ok(None) };
         let id = found.id.unwrap_or_default();
         // Cache the digests, which saves a call when the new container is first listed.
-        self.cache.store_digests(&id, found.repo_digests.unwrap_or_default());
+        let digests = found.repo_digests.unwrap_or_default();
+        let names = found.repo_tags.into_iter().flatten().chain(digests.clone()).collect();
+        self.cache.store_digests(&id, digests);
         let config = found.config.unwrap_or_default();
         let (user, volumes) = (config.user.unwrap_or_default(), config.volumes.unwrap_or_default());
-        Ok(Some(ImageInfo { id, user, volumes }))
+        Ok(Some(ImageInfo { id, names, user, volumes }))
     }
 
     async fn pull_image(&self, image: &str, credentials: &[Credentials]) -> Result<(), ImageError> {
@@ -305,6 +307,10 @@ impl Runtime for Docker {
                 Err(ImageError::Pull { image: image.to_owned(), message: error.to_string() })
             }
         }
+    }
+
+    async fn load_image(&self, archive: ImageArchive) -> Result<(), RuntimeError> {
+        self.adapter.load(archive).await
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<(), RuntimeError> {

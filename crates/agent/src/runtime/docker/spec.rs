@@ -32,6 +32,8 @@ pub mod label {
     pub const ROLE: &str = "quorate.dev/role";
     /// The container's name in the pod spec.
     pub const CONTAINER: &str = "quorate.dev/container";
+    /// The container's image as the pod names it.
+    pub const IMAGE: &str = "quorate.dev/image";
     /// Number of earlier starts of the container.
     pub const ATTEMPT: &str = "quorate.dev/attempt";
     /// Number of consecutive quick failures before this attempt.
@@ -328,6 +330,7 @@ pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> Containe
     let mut labels = owner.labels(&spec.pod, spec.role, spec.attempt);
     for (key, value) in [
         (label::CONTAINER, spec.name.clone()),
+        (label::IMAGE, spec.image.clone()),
         (label::FAILURES, spec.failures.to_string()),
         (label::SANDBOX, spec.sandbox.clone()),
         (label::GRACE, spec.grace.to_string()),
@@ -378,7 +381,7 @@ pub fn container(owner: &Owner, engine: &Host, spec: &ContainerSpec) -> Containe
         ..Default::default()
     };
     ContainerCreateBody {
-        image: Some(spec.image.clone()),
+        image: Some(spec.local_image.as_ref().unwrap_or(&spec.image).clone()),
         user: (!security.user.is_empty()).then(|| security.user.clone()),
         env: none_if_empty(spec.env.clone()),
         entrypoint: none_if_empty(spec.command.clone()),
@@ -457,7 +460,7 @@ pub fn record(
         failures: number(label::FAILURES),
         sandbox: text(label::SANDBOX),
         grace: number(label::GRACE),
-        image: config.image.unwrap_or_default(),
+        image: labels.get(label::IMAGE).cloned().or(config.image).unwrap_or_default(),
         image_id: inspected.image.unwrap_or_default(),
         state: run_state,
         created_at: time(inspected.created.as_deref()).unwrap_or(Timestamp::UNIX_EPOCH),

@@ -34,6 +34,7 @@ pub(crate) fn container_spec() -> ContainerSpec {
         pid: PidNamespace::Own,
         grace: 7,
         image: "img:1".into(),
+        local_image: None,
         command: vec!["/run".into()],
         args: vec![],
         working_dir: String::new(),

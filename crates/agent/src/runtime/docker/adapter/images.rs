@@ -6,13 +6,15 @@ use std::time::Duration;
 use bollard::auth::DockerCredentials;
 use bollard::errors::Error;
 use bollard::models::{CreateImageInfo, ImageInspect, ImageSummary};
-use bollard::query_parameters::{CreateImageOptions, ListImagesOptions, RemoveImageOptions};
-use futures::stream::{Stream, StreamExt};
+use bollard::query_parameters::{
+    CreateImageOptions, ImportImageOptions, ListImagesOptions, RemoveImageOptions,
+};
+use futures::stream::{Stream, StreamExt, TryStreamExt};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Adapter, CALL_TIMEOUT, SLOW_CALL_TIMEOUT, absent_is_none, explain};
-use crate::runtime::RuntimeError;
 use crate::runtime::docker::spec::{split_reference, stored_name};
+use crate::runtime::{ImageArchive, RuntimeError};
 
 /// A pull that reports no progress for this long is aborted.
 const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
@@ -21,6 +23,8 @@ const PULL_IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 const PULL_QUEUE_TIMEOUT: Duration = Duration::from_mins(60);
 /// Timeout for an entire pull.
 const PULL_TIMEOUT: Duration = Duration::from_mins(4 * 60);
+/// Timeout for loading an archive.
+const LOAD_TIMEOUT: Duration = Duration::from_mins(45);
 
 /// The last status and byte count of each layer of a pull.
 #[derive(Default)]
@@ -126,6 +130,14 @@ impl Adapter {
         let progress = self.docker.create_image(Some(options), None, credentials);
         let pull = timeout(PULL_TIMEOUT, follow(&self.host, "pull image", progress));
         pull.await.unwrap_or(Err(RuntimeError::Timeout("pull image")))
+    }
+
+    /// Loads an archive in the format of `docker save`.
+    pub async fn load(&self, archive: ImageArchive) -> Result<(), RuntimeError> {
+        let progress =
+            self.docker.import_image_stream(ImportImageOptions::default(), archive, None);
+        let finished = progress.try_for_each(|_| std::future::ready(Ok(())));
+        self.call(LOAD_TIMEOUT, "load image", Box::pin(finished)).await
     }
 
     /// Creates an image from a tar archive of its files and Dockerfile instructions for its

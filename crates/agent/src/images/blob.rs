@@ -1,0 +1,147 @@
+//! Reading and writing one blob. Both verify its digest, and both block on disk I/O.
+
+use std::fs::{self, File};
+use std::io::{self, Read as _, Write as _};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use futures::stream::BoxStream;
+use quorate_objects::pushed_image::{Blob, Digest};
+use tempfile::NamedTempFile;
+use tracing::warn;
+
+use super::verify::Verifier;
+
+/// The payload of one message to a master.
+const CHUNK_BYTES: u64 = 64 * 1024;
+/// Blobs leave a fifth of the disk free, or this much if that is less. It is more than the default
+/// eviction thresholds, so that a push evicts no pod.
+const MAX_RESERVE_BYTES: u64 = 3 << 30;
+
+/// A failure of the blob store.
+#[derive(Debug, thiserror::Error)]
+pub enum StoreError {
+    #[error("{0}")]
+    Invalid(String),
+    #[error("{0} is not stored")]
+    Missing(Digest),
+    #[error("the data does not match {digest}: {problem}")]
+    Mismatch { digest: Digest, problem: io::Error },
+    #[error(
+        "not enough disk space for the image, or its namespace has reached its limit; free space \
+         in the agent's data directory, or remove images with `quorate image rm`"
+    )]
+    NoSpace,
+    #[error("failed to access the image store: {0}")]
+    Io(#[from] io::Error),
+}
+
+/// Runs a store operation on the blocking thread pool.
+pub async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
+) -> Result<T, StoreError> {
+    let joined = quorate_host::spawn_blocking(work).await;
+    joined.map_err(|error| io::Error::other(error.to_string()))?
+}
+
+/// How much the disk of `path` has free beyond its reserve.
+pub(super) fn spare_bytes(path: &Path) -> io::Result<u64> {
+    let disk = nix::sys::statvfs::statvfs(path)?;
+    let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
+    let reserve = (bytes(disk.blocks()) / 5).min(MAX_RESERVE_BYTES);
+    Ok(bytes(disk.blocks_available()).saturating_sub(reserve))
+}
+
+/// A blob that is being received. Dropping it discards the data.
+pub struct BlobWriter {
+    file: NamedTempFile,
+    directory: PathBuf,
+    blob: Blob,
+    verifier: Verifier,
+    free_bytes: u64,
+}
+
+impl BlobWriter {
+    pub(super) fn new(
+        file: NamedTempFile,
+        directory: PathBuf,
+        blob: Blob,
+        free_bytes: u64,
+    ) -> Self {
+        Self { file, directory, verifier: Verifier::new(&blob), blob, free_bytes }
+    }
+
+    pub fn write(&mut self, data: &[u8]) -> Result<(), StoreError> {
+        let length = data.len() as u64;
+        // The disk is measured each time, because others write to it too.
+        if length > self.free_bytes.min(spare_bytes(self.file.path())?) {
+            return Err(StoreError::NoSpace);
+        }
+        self.free_bytes -= length;
+        self.verifier.update(data).map_err(|problem| mismatch(&self.blob, problem))?;
+        Ok(self.file.write_all(data)?)
+    }
+
+    /// Makes the blob visible and durable, if it matches its digest.
+    pub fn commit(self) -> Result<(), StoreError> {
+        self.verifier.finish().map_err(|problem| mismatch(&self.blob, problem))?;
+        self.file.as_file().sync_all()?;
+        fs::create_dir_all(&self.directory)?;
+        self.file.persist(self.directory.join(self.blob.to_string())).map_err(io::Error::from)?;
+        // The scope's directory and the store's may be new as well.
+        for directory in self.directory.ancestors().take(3).filter(|it| it.is_dir()) {
+            File::open(directory)?.sync_all()?;
+        }
+        Ok(())
+    }
+}
+
+fn mismatch(blob: &Blob, problem: io::Error) -> StoreError {
+    StoreError::Mismatch { digest: blob.digest().clone(), problem }
+}
+
+/// An open blob. If it turns out to be corrupt it is deleted, so that the leader replaces it.
+pub struct BlobReader {
+    file: File,
+    path: PathBuf,
+    pub(super) blob: Blob,
+    pub(super) bytes: u64,
+    /// `None` after the end.
+    verifier: Option<Verifier>,
+}
+
+impl BlobReader {
+    pub(super) fn open(path: PathBuf, blob: Blob) -> Result<Self, StoreError> {
+        let file = File::open(&path).map_err(|error| match error.kind() {
+            io::ErrorKind::NotFound => StoreError::Missing(blob.digest().clone()),
+            _ => error.into(),
+        })?;
+        let bytes = file.metadata()?.len();
+        Ok(Self { file, path, verifier: Some(Verifier::new(&blob)), blob, bytes })
+    }
+
+    /// The next chunk; `None` at the end of a blob that matches its digest.
+    pub(super) fn read(&mut self) -> Result<Option<Bytes>, StoreError> {
+        let mut chunk = Vec::new();
+        (&self.file).take(CHUNK_BYTES).read_to_end(&mut chunk)?;
+        let checked = if chunk.is_empty() {
+            self.verifier.take().map(Verifier::finish)
+        } else {
+            self.verifier.as_mut().map(|verifier| verifier.update(&chunk))
+        };
+        if let Some(Err(problem)) = checked {
+            warn!(file = %self.path.display(), %problem, "deleting a corrupt image blob");
+            fs::remove_file(&self.path)?;
+            return Err(mismatch(&self.blob, problem));
+        }
+        Ok((!chunk.is_empty()).then(|| chunk.into()))
+    }
+
+    /// Streams the blob. A corrupt one ends with an error.
+    pub fn into_chunks(self) -> BoxStream<'static, Result<Bytes, StoreError>> {
+        let next =
+            |mut reader: Self| blocking(move || Ok(reader.read()?.map(|chunk| (chunk, reader))));
+        futures::stream::try_unfold(self, next).boxed()
+    }
+}

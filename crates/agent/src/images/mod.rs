@@ -1,0 +1,129 @@
+//! Pushed images on a node: the store of their blobs, and fetching them from other nodes.
+//!
+//! In the engine a pushed image never has its user's tag, only a name under a reserved registry. So
+//! it cannot replace an image of another namespace or of the machine's owner.
+
+mod archive;
+mod blob;
+mod store;
+mod verify;
+
+use std::collections::HashMap;
+use std::path::Path;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use quorate_objects::pushed_image::{Catalog, Digest};
+use quorate_proto::v1;
+use quorate_proto::v1::images_client::ImagesClient;
+use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
+use tokio::time::timeout;
+use tonic::transport::Channel;
+
+use self::archive::Chunks;
+pub use self::blob::{StoreError, blocking};
+pub use self::store::BlobStore;
+
+/// No registry can exist under this name.
+const LOCAL_REGISTRY: &str = "quorate.invalid/";
+const CONCURRENT_LOADS: usize = 2;
+/// A master sends keepalives during a transfer; without any for this long, it counts as dead.
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// An image that was pushed to a pod's namespace.
+#[derive(Clone)]
+pub struct Pushed {
+    namespace: String,
+    scope: String,
+    pub digest: Digest,
+}
+
+impl Pushed {
+    /// The image of the catalog that `reference` names.
+    pub fn resolve(catalog: &Catalog, reference: &str) -> Option<Self> {
+        let digest = catalog.resolve(reference)?.digest.clone();
+        Some(Self { namespace: catalog.namespace.clone(), scope: catalog.scope.clone(), digest })
+    }
+
+    /// The name under which the image is loaded into the engine.
+    pub fn local_name(&self) -> String {
+        format!("{LOCAL_REGISTRY}{}:{}", self.namespace, self.digest.hex())
+    }
+}
+
+/// Whether the engine has the image with these names only because it was pushed. Pods must not reach
+/// such an image by its ID or its local name, which would bypass the catalog of their namespace.
+pub fn is_private(names: &[String]) -> bool {
+    !names.is_empty() && names.iter().all(|name| name.starts_with(LOCAL_REGISTRY))
+}
+
+/// The node's source of pushed images.
+pub struct PushedImages {
+    store: Arc<BlobStore>,
+    /// The channel to a master; `None` while none is connected.
+    channel: watch::Receiver<Option<Channel>>,
+    locks: Mutex<HashMap<Digest, Weak<AsyncMutex<()>>>>,
+    /// Limits concurrent loads into the engine.
+    pub loads: Semaphore,
+}
+
+impl PushedImages {
+    pub fn open(data_dir: &Path, channel: watch::Receiver<Option<Channel>>) -> Self {
+        let store = Arc::new(BlobStore::open(data_dir));
+        Self { store, channel, locks: Mutex::default(), loads: Semaphore::new(CONCURRENT_LOADS) }
+    }
+
+    pub fn store(&self) -> Arc<BlobStore> {
+        Arc::clone(&self.store)
+    }
+
+    /// One lock per image, so that all the pods that need it cause one transfer.
+    pub fn lock_of(&self, image: &Pushed) -> Arc<AsyncMutex<()>> {
+        let mut locks = self.locks.lock();
+        locks.retain(|_, lock| lock.strong_count() > 0);
+        let lock = locks.get(&image.digest).and_then(Weak::upgrade).unwrap_or_default();
+        locks.insert(image.digest.clone(), Arc::downgrade(&lock));
+        lock
+    }
+
+    /// The image as an archive for the engine. Fetches the blobs that the store of `node` lacks.
+    ///
+    /// # Errors
+    /// The message for the pod's status.
+    pub async fn archive(&self, node: &str, image: &Pushed) -> Result<Chunks, String> {
+        let mut opened = self.stored_archive(image).await;
+        if matches!(opened, Err(StoreError::Missing(_))) {
+            Box::pin(self.fetch(node, image)).await?;
+            opened = self.stored_archive(image).await;
+        }
+        opened.map_err(|error| error.to_string())
+    }
+
+    async fn stored_archive(&self, image: &Pushed) -> Result<Chunks, StoreError> {
+        let (store, image) = (self.store(), image.clone());
+        blocking(move || archive::open(&store, &image.scope, &image.digest, &image.local_name()))
+            .await
+    }
+
+    /// Has a master copy the missing blobs from other nodes into the store.
+    async fn fetch(&self, node: &str, image: &Pushed) -> Result<(), String> {
+        let channel = self.channel.borrow().clone();
+        let mut client = ImagesClient::new(channel.ok_or("no master is reachable")?);
+        let request = v1::FetchImageRequest {
+            node_name: node.to_owned(),
+            namespace: image.namespace.clone(),
+            digest: image.digest.to_string(),
+        };
+        let (silent, text) =
+            ("the master stopped responding", |it: tonic::Status| it.message().to_owned());
+        let opened = timeout(KEEPALIVE_TIMEOUT, client.fetch(request)).await.map_err(|_| silent)?;
+        let mut responses = opened.map_err(text)?.into_inner();
+        loop {
+            let next = timeout(KEEPALIVE_TIMEOUT, responses.message()).await.map_err(|_| silent)?;
+            if next.map_err(text)?.ok_or(silent)?.done {
+                return Ok(());
+            }
+        }
+    }
+}

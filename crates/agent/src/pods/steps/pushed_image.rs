@@ -1,0 +1,108 @@
+//! Provides a container's image from those that were pushed to its namespace. No registry is
+//! involved, so `imagePullPolicy` does not apply.
+
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{Container, Pod};
+use tracing::debug;
+
+use crate::images::{Pushed, PushedImages};
+use crate::pods::context::{Context, StepError};
+use crate::pods::events::Recorder;
+use crate::runtime::{ContainerInfo, ImageInfo, Role, RuntimeError};
+
+/// Attempts before a failure is reported, so that the loss of one master or node delays a pod only
+/// briefly.
+const ATTEMPTS: usize = 3;
+const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// An image's name in the engine, and its details.
+type Local = (String, ImageInfo);
+
+/// The engine's name and the details of the container's image; `None` if it is not a pushed one.
+/// `previous` is the container's last instance.
+pub(super) async fn ensure(
+    context: &Context,
+    pod: &Pod,
+    container: &Container,
+    role: Role,
+    previous: Option<&ContainerInfo>,
+    events: &Recorder,
+) -> Result<Option<Local>, StepError> {
+    let name = container.image.as_deref().unwrap_or_default();
+    let Some(images) = &context.images else { return Ok(None) };
+    let catalog = context.objects.read().image_catalog(pod);
+    let Some(image) = catalog.and_then(|it| Pushed::resolve(&it, name)) else { return Ok(None) };
+    let part = Some((role, container.name.as_str()));
+    if let Some(found) = find(context, &image).await? {
+        context.pulled.record_use(&found.0);
+        let text = format!("Container image \"{name}\" already present on machine");
+        events.normal(part, "Pulled", text);
+        return Ok(Some(found));
+    }
+    events.normal(part, "Pulling", format!("Pulling image \"{name}\" from the cluster"));
+    let begun = tokio::time::Instant::now();
+    let error = match provide(context, images, &image).await {
+        Ok(found) => {
+            let took = begun.elapsed().as_secs_f64();
+            let text = format!("Successfully pulled image \"{name}\" in {took:.3}s");
+            events.normal(part, "Pulled", text);
+            return Ok(Some(found));
+        }
+        Err(error) => error,
+    };
+    let message = format!("failed to pull image \"{name}\" from the cluster: {error}");
+    // The tag has moved to an image that is out of reach, as without masters. That must not keep a
+    // container from restarting.
+    if let Some(previous) = previous.filter(|previous| previous.image == name)
+        && let Ok(Some(found)) = context.runtime.image(&previous.image_id).await
+    {
+        events.warning(part, "Failed", format!("{message}; restarting with the previous image"));
+        return Ok(Some((found.id.clone(), found)));
+    }
+    events.warning(part, "Failed", message.clone());
+    Err(StepError::Failed { reason: "ErrImagePull", message })
+}
+
+/// Looks for the image in the engine. In Docker's classic store its digest is its ID, so it is also
+/// found on the machine that built it.
+async fn find(context: &Context, image: &Pushed) -> Result<Option<Local>, RuntimeError> {
+    let name = image.local_name();
+    if let Some(found) = context.runtime.image(&name).await? {
+        return Ok(Some((name, found)));
+    }
+    let found = context.runtime.image(image.digest.as_str()).await?;
+    Ok(found.filter(|it| it.id == image.digest.as_str()).map(|it| (it.id.clone(), it)))
+}
+
+async fn provide(
+    context: &Context,
+    images: &PushedImages,
+    image: &Pushed,
+) -> Result<Local, String> {
+    let lock = images.lock_of(image);
+    let _guard = lock.lock().await;
+    for _ in 1..ATTEMPTS {
+        match Box::pin(load(context, images, image)).await {
+            Ok(found) => return Ok(found),
+            Err(error) => debug!(digest = %image.digest, error, "failed to load a pushed image"),
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    Box::pin(load(context, images, image)).await
+}
+
+async fn load(context: &Context, images: &PushedImages, image: &Pushed) -> Result<Local, String> {
+    let text = |error: RuntimeError| error.to_string();
+    // Another pod may have loaded it while this one waited.
+    if let Some(found) = find(context, image).await.map_err(text)? {
+        return Ok(found);
+    }
+    let archive = images.archive(&context.node_name, image).await?;
+    let permit = images.loads.acquire().await;
+    context.runtime.load_image(archive).await.map_err(text)?;
+    drop(permit);
+    context.pulled.record_pull(&image.local_name()).await;
+    let found = find(context, image).await.map_err(text)?;
+    found.ok_or_else(|| "the image is missing after it was loaded".to_owned())
+}
