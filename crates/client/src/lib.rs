@@ -6,6 +6,7 @@ mod admin;
 mod certificates;
 mod config;
 mod error;
+mod images;
 mod masters;
 mod node;
 mod resources;
@@ -24,6 +25,7 @@ use transport::pool;
 
 pub use config::{Config, ConfigError, GrpcServers};
 pub use error::{Attempt, ClientError, Field};
+pub use images::{ImagePush, LayerSender, PushEvent, PushEvents};
 pub use masters::cluster_file::{
     ClusterFile, ClusterFileError, EndpointEntry, FAILOVER_PORT_OFFSET, MasterEntry, NodeEntry,
 };

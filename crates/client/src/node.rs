@@ -17,11 +17,11 @@ fn nodes(channel: AttemptChannel) -> NodesClient<AttemptChannel> {
     NodesClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }
 
-fn unavailable(text: &str) -> ClientError {
+pub(crate) fn unavailable(text: &str) -> ClientError {
     ClientError::new(Code::Unavailable, "Unavailable", text)
 }
 
-fn stream_error(status: tonic::Status) -> ClientError {
+pub(crate) fn stream_error(status: tonic::Status) -> ClientError {
     match classify(status) {
         Outcome::Final(error) | Outcome::Unavailable(error) => error,
         Outcome::NotSent(text) | Outcome::Rejected(text) | Outcome::Interrupted(text) => {

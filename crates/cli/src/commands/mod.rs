@@ -2,6 +2,7 @@
 
 mod cluster;
 pub(crate) mod compose;
+pub(crate) mod image;
 mod kubectl;
 
 use std::process::ExitCode;
@@ -102,6 +103,11 @@ pub enum Command {
     /// As in Docker Compose, the flags that select the project come before the subcommand:
     /// `quorate compose -f app.yaml logs -f`.
     Compose(compose::Compose),
+    /// Push local images to the cluster without a registry, and list or remove them
+    ///
+    /// Images belong to a namespace and are stored on two nodes. Pods of that namespace name them
+    /// by their tag.
+    Image(image::Image),
     /// List or show objects
     Get(kubectl::get::Get),
     /// Show objects in detail, with their events
@@ -201,6 +207,7 @@ impl Command {
             Self::Certificates(command) => command.run(),
             Self::Purge(command) => Box::pin(command.run(context)).await,
             Self::Compose(command) => Box::pin(command.run(context)).await,
+            Self::Image(command) => Box::pin(command.run(context)).await,
             Self::Get(command) => Box::pin(command.run(context)).await,
             Self::Describe(command) => Box::pin(command.run(context)).await,
             Self::Create(command) => Box::pin(command.run(context)).await,

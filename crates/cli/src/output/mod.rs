@@ -7,6 +7,7 @@ pub mod columns;
 pub mod escape;
 pub mod print;
 pub mod progress;
+pub mod size;
 pub mod table;
 
 use std::str::FromStr;

@@ -1,6 +1,7 @@
 //! Pods, volumes and failures on nodes.
 
 mod eviction;
+mod images;
 mod node_failures;
 mod node_metrics;
 mod node_resources;
@@ -40,5 +41,8 @@ fn pods() -> Result<()> {
 
 #[test]
 fn volumes() -> Result<()> {
-    suite::run(Options { masters: 1, nodes: 2, ..Options::default() }, [volumes::cases()])
+    suite::run(
+        Options { masters: 1, nodes: 2, ..Options::default() },
+        [images::cases(), volumes::cases()],
+    )
 }

@@ -11,9 +11,9 @@ use quorate_client::{Client, ClientError, ClientOptions, Code, v1};
 use quorate_objects::time;
 use serde_json::{Value, json};
 
-use super::status::bytes;
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::output::size::bytes;
 use crate::output::{print, table};
 
 /// How long one master may take to make, verify and upload a backup.

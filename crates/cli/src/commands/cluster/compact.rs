@@ -10,8 +10,7 @@ use quorate_client::{Client, ClientOptions, Code};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::print;
-
-use super::status::bytes;
+use crate::output::size::bytes;
 
 /// How long one master may take. It rewrites its whole state.
 const COMPACT_TIMEOUT: Duration = Duration::from_secs(1_800);

@@ -11,7 +11,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
 use super::finding::Finding;
-use crate::commands::cluster::status::bytes;
+use crate::output::size::bytes;
 
 /// Below this, a master is close to its reserve and an agent to evicting pods.
 const MIN_FREE_BYTES: u64 = 2 << 30;

@@ -18,12 +18,12 @@ use quorate_pki::Tls;
 use tokio::time::timeout;
 
 use crate::commands::cluster::acme;
+use crate::commands::image;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::local::process;
 use crate::output::print;
 use crate::resource;
-pub(super) use render::bytes;
 pub(super) use report::{Master, Report};
 use report::{MasterResponse, no_response};
 
@@ -117,12 +117,15 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
         |master: &&MasterResponse| master.answer.as_ref().ok().map(|status| status.revision);
     let answering = asked.iter().filter(|master| master.answer.is_ok()).max_by_key(revision);
     let (mut nodes, mut pods, mut ingresses) = (Vec::new(), Vec::new(), Vec::new());
+    let mut images = None;
     if let Some(master) = answering {
         let one = client(&master.entry.url, tls)?;
         (nodes, pods, ingresses) = match depth {
             Depth::Health => {
-                Box::pin(join3(list(&one, "nodes"), list(&one, "pods"), list(&one, "ingresses")))
-                    .await
+                let lists = join3(list(&one, "nodes"), list(&one, "pods"), list(&one, "ingresses"));
+                let (lists, warning) = Box::pin(join(lists, image::status_warning(&one))).await;
+                images = warning;
+                lists
             }
             Depth::Versions => (list(&one, "nodes").await, pods, ingresses),
         };
@@ -134,6 +137,7 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
     let agents = agents.collect::<Vec<_>>();
     let mut report = report::build(&file.folder, asked, &agents, &nodes, &pods);
     report.warnings.extend(acme::warnings(&ingresses));
+    report.warnings.extend(images);
     if let Some(MasterResponse { entry, answer, .. }) = floating {
         let name = answer.map(|status| status.name).map_err(|error| error.message);
         api_address::add(&mut report, entry.url, name);

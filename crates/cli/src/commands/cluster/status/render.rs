@@ -3,6 +3,7 @@
 use quorate_objects::time;
 
 use super::report::{Master, Node, Report};
+use crate::output::size::bytes;
 use crate::output::table;
 
 /// Masters that support this cluster version report backups, certificates and encryption.
@@ -155,18 +156,6 @@ fn pid(pid: Option<u32>) -> String {
     pid.map_or_else(|| "-".into(), |pid| pid.to_string())
 }
 
-/// `512 B`, `1.5 MiB`
-pub fn bytes(value: u64) -> String {
-    const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
-    let mut unit = 0;
-    let mut amount = value as f64;
-    while amount >= 1024.0 && unit + 1 < UNITS.len() {
-        amount /= 1024.0;
-        unit += 1;
-    }
-    if unit == 0 { format!("{value} B") } else { format!("{amount:.1} {}", UNITS[unit]) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -186,12 +175,5 @@ mod tests {
         let report = Report { last_backup: Some(100), masters, ..Report::default() };
         assert_eq!(backup(&report, 130), "verified 30s ago");
         assert_eq!(backup(&Report::default(), 0), "none yet (scheduled backups are off)");
-    }
-
-    #[test]
-    fn sizes() {
-        assert_eq!(bytes(512), "512 B");
-        assert_eq!(bytes(1536), "1.5 KiB");
-        assert_eq!(bytes(50 << 20), "50.0 MiB");
     }
 }

@@ -1,0 +1,179 @@
+//! `image ls`, and the warning of `status` about images with too few copies.
+
+use clap::{Args, ValueEnum};
+use jiff::Timestamp;
+use quorate_client::{Client, Code, v1};
+use quorate_objects::{image_name, time};
+use serde_json::{Value, json};
+
+use crate::error::Result;
+use crate::output::size::bytes;
+use crate::output::{print, table};
+
+/// `sha256:` and the twelve digits that Docker shows.
+const SHORT_DIGEST: usize = 19;
+
+/// Arguments of `quorate image ls`.
+#[derive(Args, Debug)]
+pub struct List {
+    /// List the images of all namespaces
+    #[arg(long, short = 'A')]
+    all_namespaces: bool,
+    /// Show whole digests
+    #[arg(long)]
+    no_trunc: bool,
+    /// Output format
+    #[arg(long, short)]
+    output: Option<Format>,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Format {
+    Json,
+    Yaml,
+}
+
+impl List {
+    pub async fn run(self, client: &Client, namespace: &str) -> Result<()> {
+        let namespace = if self.all_namespaces { "" } else { namespace };
+        let listed = client.list_images(namespace, false).await?;
+        match self.output {
+            Some(Format::Json) => print::data(&print::to_json(&to_value(&listed))?),
+            Some(Format::Yaml) => print::data(&print::to_yaml(&to_value(&listed))?),
+            None if listed.images.is_empty() => {
+                eprintln!("No images found; push one with `quorate image push`.");
+                Ok(())
+            }
+            None => print::text(&table::render(&self.rows(&listed, time::timestamp()))),
+        }
+    }
+
+    /// One row for each tag and each untagged image, newest first within a repository.
+    fn rows(&self, listed: &v1::ListImagesResponse, now: Timestamp) -> Vec<Vec<String>> {
+        let mut rows = Vec::new();
+        for image in listed.images.iter().rev() {
+            let untagged = image.tags.is_empty().then(|| (split(&image.name).0, "<none>"));
+            let length = if self.no_trunc { usize::MAX } else { SHORT_DIGEST };
+            let unavailable = image.unavailable_nodes.iter().map(|it| format!("{it}(NotReady)"));
+            let nodes: Vec<String> = image.nodes.iter().cloned().chain(unavailable).collect();
+            for (repository, tag) in image.tags.iter().map(|tag| split(tag)).chain(untagged) {
+                rows.push(vec![
+                    image.namespace.clone(),
+                    repository.to_owned(),
+                    tag.to_owned(),
+                    image.digest.chars().take(length).collect(),
+                    bytes(image.size_bytes),
+                    format!("{}/{}", image.nodes.len(), listed.wanted_copies),
+                    if nodes.is_empty() { "<none>".to_owned() } else { nodes.join(",") },
+                    time::age(Timestamp::from_second(image.pushed).unwrap_or(now), now),
+                ]);
+            }
+        }
+        rows.sort_by(|a, b| a[..2].cmp(&b[..2]));
+        let heading = ["NAMESPACE", "NAME", "TAG", "DIGEST", "SIZE", "COPIES", "NODES", "AGE"];
+        rows.insert(0, heading.map(str::to_owned).into());
+        let skipped = usize::from(!self.all_namespaces);
+        rows.into_iter().map(|row| row[skipped..].to_vec()).collect()
+    }
+}
+
+fn split(name: &str) -> (&str, &str) {
+    name.rsplit_once(':').unwrap_or((name, ""))
+}
+
+fn to_value(listed: &v1::ListImagesResponse) -> Value {
+    let item = |image: &v1::Image| {
+        json!({
+            "namespace": image.namespace,
+            "name": image.name,
+            "tags": image.tags,
+            "digest": image.digest,
+            "sizeBytes": image.size_bytes,
+            "architecture": image.architecture,
+            "pushed": Timestamp::from_second(image.pushed).ok().map(time::format),
+            "nodes": image.nodes,
+            "unavailableNodes": image.unavailable_nodes,
+            "wantedCopies": listed.wanted_copies,
+        })
+    };
+    json!({"items": listed.images.iter().map(item).collect::<Vec<_>>()})
+}
+
+/// The pinned reference of what the tag `image` names in a namespace. `None` also if the cluster
+/// has no pushed images, or the user may not list them.
+pub(crate) async fn find(client: &Client, namespace: &str, image: &str) -> Result<Option<String>> {
+    let listed = match client.list_images(namespace, false).await {
+        Err(error) if matches!(error.code, Code::Unimplemented | Code::PermissionDenied) => {
+            return Ok(None);
+        }
+        other => other?,
+    };
+    let tag = image_name::tagged(image);
+    let found = listed.images.iter().find(|image| image.tags.contains(&tag));
+    Ok(found.map(|image| format!("{tag}@{}", image.digest)))
+}
+
+/// A warning if images have too few copies; `None` also if the master does not list them.
+pub(crate) async fn status_warning(client: &Client) -> Option<String> {
+    shortage(&Box::pin(client.list_images("", true)).await.ok()?)
+}
+
+fn shortage(listed: &v1::ListImagesResponse) -> Option<String> {
+    let wanted = listed.wanted_copies as usize;
+    let short: Vec<&v1::Image> =
+        listed.images.iter().filter(|it| it.nodes.len() < wanted).collect();
+    let worst = short.iter().min_by_key(|it| (it.nodes.len(), it.unavailable_nodes.len()))?;
+    let remedy = match (worst.nodes.is_empty(), worst.unavailable_nodes.is_empty()) {
+        (true, true) => "push it again",
+        (true, false) => "start its nodes, or push it again",
+        (false, false) => "if its node stays down, it is copied to another after 5 minutes",
+        (false, true) => "if this lasts, check the nodes' disk space and the leader's log",
+    };
+    let others = match short.len() - 1 {
+        0 => String::new(),
+        count => format!("; {count} more lack copies, see `quorate image ls -A`"),
+    };
+    Some(format!(
+        "image {} of namespace {} has {} of {wanted} copies: {remedy}{others}",
+        worst.name,
+        worst.namespace,
+        worst.nodes.len()
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn image(name: &str, is_tagged: bool, nodes: &[&str]) -> v1::Image {
+        v1::Image {
+            namespace: "shop".into(),
+            name: name.into(),
+            tags: Vec::from_iter(is_tagged.then(|| name.to_owned())),
+            nodes: nodes.iter().map(|node| (*node).to_owned()).collect(),
+            ..Default::default()
+        }
+    }
+
+    #[test]
+    fn earlier_image_is_listed_without_tag() {
+        let images = vec![image("h:5000/web:1", false, &["a"]), image("h:5000/web:1", true, &[])];
+        let list = List { all_namespaces: false, no_trunc: false, output: None };
+        let rows =
+            list.rows(&v1::ListImagesResponse { images, wanted_copies: 2 }, Timestamp::UNIX_EPOCH);
+        assert_eq!(rows[1].join(" "), "h:5000/web 1  0 B 0/2 <none> 0s");
+        assert_eq!(rows[2].join(" "), "h:5000/web <none>  0 B 1/2 a 0s");
+    }
+
+    #[test]
+    fn warning_names_image_with_fewest_copies() {
+        let mut listed = v1::ListImagesResponse {
+            images: vec![image("a:1", true, &["a", "b"])],
+            wanted_copies: 2,
+        };
+        assert_eq!(shortage(&listed), None);
+        listed.images.extend([image("b:1", true, &["a"]), image("c:1", true, &[])]);
+        let warning = shortage(&listed).unwrap();
+        assert!(warning.contains("c:1 of namespace shop has 0 of 2 copies: push it again; 1 more"));
+    }
+}

@@ -1,0 +1,83 @@
+//! The `image` command: pushes images of the local Docker to the cluster, and lists and removes
+//! them.
+
+mod archive;
+mod docker;
+mod list;
+mod upload;
+
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand};
+
+pub(crate) use self::list::{find, status_warning};
+pub(crate) use self::upload::{Push, push};
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use crate::output::print;
+
+/// Arguments of `quorate image`.
+#[derive(Args, Debug)]
+pub struct Image {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    /// Send images from this machine's Docker to the namespace, and print their pinned names
+    ///
+    /// Only layers that the cluster lacks are sent. Containers that start afterwards get the new
+    /// image; running ones are not restarted.
+    Push {
+        /// Names of local images; the default tag is `latest`
+        #[arg(required = true)]
+        image: Vec<String>,
+    },
+    /// List pushed images and the nodes that store them
+    #[command(visible_alias = "list")]
+    Ls(list::List),
+    /// Remove pushed images
+    ///
+    /// A tag is removed with its earlier images; REPOSITORY@DIGEST removes one image. Nodes free
+    /// the disk space about an hour later.
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Tags, or REPOSITORY@DIGEST
+        #[arg(required = true)]
+        image: Vec<String>,
+        /// Remove images that pods use; their containers can then no longer restart
+        #[arg(long, short)]
+        force: bool,
+    },
+}
+
+impl Image {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        let (client, namespace) = (context.client()?, context.namespace());
+        let mut code = ExitCode::SUCCESS;
+        match self.action {
+            Action::Push { image } => {
+                for name in &image {
+                    match Box::pin(push(&client, namespace, name)).await? {
+                        Push::Done { reference } => print::line(&reference)?,
+                        Push::Unsupported(why) => return Err(CliError::local(why)),
+                    }
+                }
+            }
+            Action::Ls(list) => list.run(&client, namespace).await?,
+            Action::Rm { image, force } => {
+                for name in &image {
+                    match client.remove_image(namespace, name, force).await {
+                        Ok(()) => print::line(&format!("image \"{name}\" removed"))?,
+                        Err(error) => {
+                            eprintln!("{}", CliError::from(error));
+                            code = ExitCode::FAILURE;
+                        }
+                    }
+                }
+            }
+        }
+        Ok(code)
+    }
+}
