@@ -105,7 +105,8 @@ async fn locate(
     let pod = object.typed::<Pod>().map_err(registry_status)?;
     if let Some(kind) = &mut kind {
         check(&pod, name, kind)?;
-        if !may_be_completed && !matches!(kind, Kind::Logs(_)) {
+        let is_held = matches!(kind, Kind::Attach(_)) && quorate_objects::pod::holds_output(&pod);
+        if !may_be_completed && !is_held && !matches!(kind, Kind::Logs(_)) {
             running(&pod, name)?;
         }
     }

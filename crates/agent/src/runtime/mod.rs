@@ -462,7 +462,8 @@ pub trait Runtime: Send + Sync + 'static {
     /// Kills a command started by `exec`. Succeeds if it has already exited.
     async fn exec_kill(&self, exec: &str) -> Result<(), RuntimeError>;
 
-    /// Attaches to the main process of a running container.
+    /// Attaches to the main process of a container that runs, or whose output is held (see
+    /// [`ContainerSpec::hold_output`]).
     async fn attach(&self, id: &str, stdin: bool) -> Result<Attached, RuntimeError>;
 
     /// Resizes a process's TTY.

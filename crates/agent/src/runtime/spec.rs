@@ -227,6 +227,8 @@ pub struct ContainerSpec {
     pub stdin: bool,
     /// Whether to close stdin when the first attached client closes it.
     pub stdin_once: bool,
+    /// Whether to keep the output from the start for the first client that attaches.
+    pub hold_output: bool,
 }
 
 /// The PID namespace that a container runs in.

@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use futures::StreamExt as _;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use quorate_objects::pod::holds_output;
 use quorate_proto::v1;
 use quorate_proto::v1::agent_frame::Frame;
 use quorate_proto::v1::input::Data as In;
@@ -192,7 +193,11 @@ async fn dispatch(
             exec(runtime, record, options, input, sink).await
         }
         Some(Kind::Attach(options)) => {
-            let record = running(pod, &records, &options.container)?;
+            let newest = find(&records, known(pod, &options.container)?, false);
+            let record = match newest.filter(|_| holds_output(pod)) {
+                Some(record) => record,
+                None => running(pod, &records, &options.container)?,
+            };
             let attached = runtime.attach(&record.id, options.stdin).await?;
             let wanted = OutputFilter { stdout: options.stdout, stderr: options.stderr };
             tokio::select! {

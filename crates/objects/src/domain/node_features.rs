@@ -16,6 +16,8 @@ pub enum Feature {
     Devices,
     /// Can announce floating addresses.
     FloatingAddresses,
+    /// Honours the pod annotation `quorate.dev/hold-output`.
+    HeldOutput,
     /// Tells a new leader which objects it holds.
     Holding,
     /// Honours the pod annotation `quorate.dev/hostname`.
@@ -34,11 +36,12 @@ pub enum Feature {
 
 impl Feature {
     /// Every feature, sorted by name as Kubernetes requires of the list.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::AllPorts,
         Self::ChunkedAssignments,
         Self::Devices,
         Self::FloatingAddresses,
+        Self::HeldOutput,
         Self::Holding,
         Self::HostnameTemplates,
         Self::ImageVolumes,
@@ -55,6 +58,7 @@ impl Feature {
             Self::ChunkedAssignments => "QuorateChunkedAssignments",
             Self::Devices => "QuorateDevices",
             Self::FloatingAddresses => "QuorateFloatingAddresses",
+            Self::HeldOutput => "QuorateHeldOutput",
             Self::Holding => "QuorateHolding",
             Self::HostnameTemplates => "QuorateHostnameTemplates",
             Self::ImageVolumes => "QuorateImageVolumes",

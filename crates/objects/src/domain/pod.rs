@@ -115,6 +115,16 @@ pub const AGENT_CONDITIONS: [&str; 7] = [
     "PodResizeInProgress",
 ];
 
+/// Annotation of a pod: the agent keeps its containers' output for the first `attach`.
+pub const HOLD_OUTPUT: &str = "quorate.dev/hold-output";
+
+/// Whether the pod's [`HOLD_OUTPUT`] annotation is `true`.
+#[must_use]
+pub fn holds_output(pod: &Pod) -> bool {
+    let value = pod.metadata.annotations.as_ref().and_then(|all| all.get(HOLD_OUTPUT));
+    value.is_some_and(|value| value == "true")
+}
+
 /// The condition of a pod that goes for no fault of its own.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
 

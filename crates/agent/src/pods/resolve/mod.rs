@@ -9,7 +9,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
-use quorate_objects::pod::is_sidecar;
+use quorate_objects::pod::{holds_output, is_sidecar};
 use quorate_objects::{pod_extensions, runtime_handler};
 
 pub use self::isolation::needs_selinux;
@@ -217,6 +217,7 @@ pub fn container(
         tty: container.tty == Some(true),
         stdin: container.stdin == Some(true),
         stdin_once: container.stdin_once == Some(true),
+        hold_output: holds_output(pod),
     })
 }
 

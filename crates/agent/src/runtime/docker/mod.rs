@@ -8,6 +8,7 @@ mod containerd;
 mod description;
 mod devices;
 mod engine;
+mod held;
 mod host;
 mod login;
 mod mounts;
@@ -38,6 +39,7 @@ use tracing::{info, warn};
 use self::adapter::Adapter;
 use self::cache::Cache;
 use self::description::Description;
+use self::held::HeldStreams;
 use self::host::Host;
 use self::spec::{Owner, label};
 use super::{
@@ -71,6 +73,7 @@ pub struct Docker {
     pulls: Semaphore,
     /// Held while the sandbox image is created.
     pause: Mutex<()>,
+    held: HeldStreams,
 }
 
 impl Docker {
@@ -91,6 +94,7 @@ impl Docker {
             starts: Semaphore::new(CONCURRENT_STARTS),
             pulls: Semaphore::new(CONCURRENT_PULLS),
             pause: Mutex::default(),
+            held: HeldStreams::default(),
         })
     }
 
@@ -324,7 +328,11 @@ impl Runtime for Docker {
             }
         }
         let body = spec::container(&self.owner, &self.host(), spec);
-        self.run(&name, &body).await.map_err(|(_, error)| error)
+        let id = self.create(&name, &body).await?;
+        if spec.hold_output {
+            self.held.insert(&id, Box::pin(self.adapter.attach(&id, spec.stdin)).await?);
+        }
+        self.adapter.start(&id).await
     }
 
     async fn update(&self, id: &str, resources: &Resources) -> Result<(), RuntimeError> {
@@ -443,6 +451,14 @@ impl Runtime for Docker {
     }
 
     async fn attach(&self, id: &str, stdin: bool) -> Result<Attached, RuntimeError> {
+        if let Some(held) = self.held.take(id) {
+            return Ok(held);
+        }
+        // Docker would wait for a stopped container's next start.
+        let state = self.adapter.inspect(id).await?.and_then(|found| found.state);
+        if state.and_then(|state| state.running) != Some(true) {
+            return Err(RuntimeError::Failed("the container is not running".into()));
+        }
         self.adapter.attach(id, stdin).await
     }
 

@@ -52,6 +52,7 @@ pub(crate) fn container_spec() -> ContainerSpec {
         tty: false,
         stdin: false,
         stdin_once: false,
+        hold_output: false,
     }
 }
 
