@@ -11,5 +11,5 @@ pub mod translate;
 
 pub use diagnostic::{Diagnostic, Diagnostics, Location, Severity};
 pub use files::{FileKind, Files, MemoryFiles, Metadata};
-pub use load::{Options, load, omitted_override, project_name};
+pub use load::{Options, load, omitted_override, project_name, split_command};
 pub use model::Project;

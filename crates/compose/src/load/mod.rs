@@ -57,6 +57,18 @@ pub fn project_name(options: &Options, files: &dyn Files) -> Result<String, Diag
     reader.finish(name).map(|(name, _)| name)
 }
 
+/// Splits a command that is written as one string, as for the keys `command` and `entrypoint`.
+///
+/// # Errors
+/// What is wrong with it, also if it has a shell operator, at which those keys are cut off.
+pub fn split_command(text: &str) -> Result<Vec<String>, &'static str> {
+    let split = syntax::words::split(text)?;
+    match split.operator {
+        Some(_) => Err("it has a shell operator, but no shell runs it"),
+        None => Ok(split.words),
+    }
+}
+
 fn read_name(reader: &Reader<'_>) -> Result<String> {
     if let Some(name) = discover::given_name(reader.options, &reader.options.environment)? {
         return Ok(name);

@@ -29,6 +29,12 @@ pub const SPEC_HASH_ANNOTATION: &str = "compose.quorate.dev/spec-hash";
 /// need not be inspected again.
 pub const IMAGE_VOLUMES_ANNOTATION: &str = "compose.quorate.dev/image-volumes";
 
+/// The annotation of a pod template that holds an [`ImagePin::Recorded`].
+pub const IMAGE_ID_ANNOTATION: &str = "compose.quorate.dev/image-id";
+
+/// The annotation of a pod template whose image is an [`ImagePin::Id`]: the image's name.
+pub const IMAGE_NAME_ANNOTATION: &str = "compose.quorate.dev/image-name";
+
 /// The annotation of a PVC that pins services to the node of a directory: the directory's path.
 pub const PIN_ANNOTATION: &str = "compose.quorate.dev/pinned-path";
 
@@ -46,9 +52,9 @@ pub const LOCAL_CLASS: &str = "local";
 pub struct TranslateOptions {
     /// The namespace of all objects. Default: the project's name, as a DNS label.
     pub namespace: Option<String>,
-    /// The ids of locally built images, by [`Build::image`]. They go into the pod templates, so
-    /// that a rebuild under the same name replaces the pods.
-    pub image_ids: BTreeMap<String, String>,
+    /// What the services' image names stand for now, by [`Workload::service`]. It goes into the pod
+    /// templates, so that another image under the same name replaces the pods.
+    pub pins: BTreeMap<String, ImagePin>,
     /// What the services' images declare, by [`Workload::service`].
     pub image_volumes: BTreeMap<String, ImageVolumes>,
     /// Existing PVCs to use for anonymous volumes, by [`Workload::name`] and path in the container.
@@ -59,6 +65,17 @@ pub struct TranslateOptions {
     pub single_machine: bool,
     /// The nodes whose agents ignore devices, host name templates and the owners of files.
     pub outdated_nodes: Vec<String>,
+}
+
+/// The exact image that a service runs.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ImagePin {
+    /// A reference with a digest, which every node can fetch.
+    Digest(String),
+    /// The ID of an image in a Docker daemon that all nodes share.
+    Id(String),
+    /// An ID that is only recorded, because some nodes may have another image. Pods use the name.
+    Recorded(String),
 }
 
 /// The `VOLUME`s of an image.

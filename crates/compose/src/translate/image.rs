@@ -5,11 +5,8 @@ use std::path::Path;
 use serde_json::json;
 
 use super::service::Builder;
-use super::{Build, names};
+use super::{Build, IMAGE_ID_ANNOTATION, IMAGE_NAME_ANNOTATION, ImagePin, names};
 use crate::model::{self, ExtraHost, FileMount, FileSource, PullPolicy};
-
-/// Annotation of a pod template: the id of the locally built image.
-const IMAGE_ID_ANNOTATION: &str = "compose.quorate.dev/image-id";
 
 impl Builder<'_, '_> {
     pub fn image(
@@ -37,11 +34,22 @@ impl Builder<'_, '_> {
             }
             Some(PullPolicy::Missing | PullPolicy::Build) | None => "IfNotPresent",
         };
-        self.container["image"] = json!(name);
+        let options = self.context.options;
+        let (reference, pull) = match options.pins.get(&self.service.name) {
+            // A digest cannot move, so a restart need not depend on the registry.
+            Some(ImagePin::Digest(reference)) => (reference, "IfNotPresent"),
+            Some(ImagePin::Id(id)) => {
+                self.metadata["annotations"][IMAGE_NAME_ANNOTATION] = json!(name);
+                (id, "Never")
+            }
+            Some(ImagePin::Recorded(id)) => {
+                self.metadata["annotations"][IMAGE_ID_ANNOTATION] = json!(id);
+                (&name, pull)
+            }
+            None => (&name, pull),
+        };
+        self.container["image"] = json!(reference);
         self.container["imagePullPolicy"] = json!(pull);
-        if let Some(id) = self.context.options.image_ids.get(&name) {
-            self.metadata["annotations"][IMAGE_ID_ANNOTATION] = json!(id);
-        }
         let build = build?;
         Some(Build {
             arguments: self.build_arguments(&name, build),

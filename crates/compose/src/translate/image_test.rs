@@ -1,8 +1,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use crate::MemoryFiles;
-use crate::translate::TranslateOptions;
 use crate::translate::testing::*;
+use crate::translate::{ImagePin, TranslateOptions};
 
 #[test]
 fn a_built_image_is_named_after_the_project_and_not_pulled() {
@@ -26,10 +26,22 @@ secrets: {key: {file: 'a,b'}}";
     assert_eq!(build.arguments, expected);
     assert_eq!(app.container("web")["image"], build.image);
     assert_eq!(app.container("web")["imagePullPolicy"], "IfNotPresent");
-    let image_ids = [("app-web".to_owned(), "sha256:1".to_owned())].into();
-    let options = TranslateOptions { image_ids, ..Default::default() };
-    let rebuilt = try_with(text, MemoryFiles::default(), &options).unwrap();
-    assert_ne!(rebuilt.template("web"), app.template("web"));
+}
+
+#[test]
+fn a_pin_changes_the_template() {
+    let text = "services: {web: {image: 'a:1', pull_policy: always}}";
+    for (pin, image, policy) in [
+        (ImagePin::Digest("a:1@sha256:1".into()), "a:1@sha256:1", "IfNotPresent"),
+        (ImagePin::Id("sha256:1".into()), "sha256:1", "Never"),
+        (ImagePin::Recorded("sha256:1".into()), "a:1", "Always"),
+    ] {
+        let options = TranslateOptions { pins: [("web".into(), pin)].into(), ..Default::default() };
+        let pinned = try_with(text, MemoryFiles::default(), &options).unwrap();
+        assert_eq!(pinned.container("web")["image"], image);
+        assert_eq!(pinned.container("web")["imagePullPolicy"], policy);
+        assert_ne!(pinned.template("web"), application(text).template("web"));
+    }
 }
 
 #[test]

@@ -32,7 +32,7 @@ pub use self::application::*;
 use self::context::Context;
 pub use self::data::{is_data_path, overlaps, pin};
 pub use self::names::{namespace_name, project_label, service_label};
-pub use self::volumes::{claim_name, named_volumes};
+pub use self::volumes::{claim_name, claim_spec, named_volumes};
 use crate::model::{Project, Service};
 use crate::{Diagnostics, Files, Location};
 

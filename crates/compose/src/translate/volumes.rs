@@ -16,7 +16,8 @@ pub(super) const CLAIM_KIND: &str = "PersistentVolumeClaim";
 const SHARED_MEMORY: &str = "/dev/shm";
 
 /// A PVC must request a size, although the default StorageClass does not enforce it.
-pub(super) fn claim_spec() -> Value {
+#[must_use]
+pub fn claim_spec() -> Value {
     json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}})
 }
 

@@ -35,48 +35,54 @@ const DEPLOY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy");
 const IMAGES_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// A project, with a directory for the test's own files.
-struct Project<'a> {
+pub(super) struct Project<'a> {
     cluster: &'a TestCluster,
     name: &'static str,
-    dir: TempDir,
+    pub dir: TempDir,
     file: String,
+    env_file: String,
 }
 
 impl<'a> Project<'a> {
-    fn new(cluster: &'a TestCluster, name: &'static str) -> Result<Self> {
+    pub fn new(cluster: &'a TestCluster, name: &'static str) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let file = dir.path().join("compose.yaml").display().to_string();
-        let project = Self { cluster, name, dir, file };
+        let env_file = dir.path().join(".env").display().to_string();
+        let project = Self { cluster, name, dir, file, env_file };
         project.write(".env", &format!("IMAGE={WEB_IMAGE}\nPORT={}\n", free_port()?))?;
         Ok(project)
     }
 
-    fn write(&self, name: &str, text: &str) -> Result<()> {
+    pub fn write(&self, name: &str, text: &str) -> Result<()> {
         Ok(fs::write(self.dir.path().join(name), text)?)
     }
 
-    async fn compose(&self, args: &[&str]) -> Result<Output> {
-        let env = self.dir.path().join(".env").display().to_string();
-        let project = ["compose", "-p", self.name, "-f", &self.file, "--env-file", &env];
-        self.cluster.quorate(&[&project[..], args].concat()).await
+    /// The command line of a `compose` subcommand.
+    pub fn arguments<'s>(&'s self, args: &[&'s str]) -> Vec<&'s str> {
+        let project = ["compose", "-p", self.name, "-f", &self.file, "--env-file", &self.env_file];
+        [&project[..], args].concat()
+    }
+
+    pub async fn compose(&self, args: &[&str]) -> Result<Output> {
+        self.cluster.quorate(&self.arguments(args)).await
     }
 
     /// Runs another command in the project's namespace.
-    async fn quorate(&self, args: &[&str]) -> Result<Output> {
+    pub async fn quorate(&self, args: &[&str]) -> Result<Output> {
         self.cluster.quorate(&[&["-n", self.name][..], args].concat()).await
     }
 
     /// `ps` of some services, or of all.
-    async fn ps(&self, args: &[&str]) -> Result<Vec<Value>> {
+    pub async fn ps(&self, args: &[&str]) -> Result<Vec<Value>> {
         let lines = self.compose(&[&["ps", "--format", "json"][..], args].concat()).await?.ok()?;
         lines.lines().map(|line| Ok(serde_json::from_str(line)?)).collect()
     }
 
-    async fn pod_names(&self) -> Result<String> {
+    pub async fn pod_names(&self) -> Result<String> {
         self.compose(&["ps", "-aq"]).await?.ok()
     }
 
-    async fn objects(&self, kinds: &str) -> Result<String> {
+    pub async fn objects(&self, kinds: &str) -> Result<String> {
         self.quorate(&["get", kinds, "-o", "name", "-l", "compose.quorate.dev/project"]).await?.ok()
     }
 
@@ -206,7 +212,7 @@ async fn a_project_follows_its_file(cluster: Arc<TestCluster>) -> Result<()> {
     let first = shop.compose(&["up", "--build"]).await?;
     let at = |part| first.stderr.find(part).with_context(|| format!("no {part:?}: {first}"));
     ensure!(at("migrate completed")? < at("web created")?, "{first}");
-    at("Built quorate-test-shop:1 in this machine's Docker")?;
+    ensure!(at("Building quorate-test-shop:1").is_ok() && at("Pushed ").is_err(), "{first}");
     first.ok()?;
     ensure!(shop.ps(&[]).await?.len() == 4 && shop.ps(&["-a"]).await?.len() == 5);
     let banner = shop.objects("configmaps").await?;
@@ -236,7 +242,8 @@ async fn a_project_follows_its_file(cluster: Arc<TestCluster>) -> Result<()> {
     let configs = shop.objects("configmaps").await?;
     ensure!(configs.lines().count() == 1 && configs != banner, "{configs}");
     logged("schema 2").await?;
-    shop.up(&["--build", "web"]).await?;
+    shop.compose(&["build", "--quiet"]).await?.ok()?;
+    shop.up(&["web"]).await?;
     shop.page(&url, "second build").await?;
 
     let applied = shop.quorate(&["apply", "-f", &shop.file]).await?;

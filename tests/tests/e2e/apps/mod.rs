@@ -2,7 +2,9 @@
 
 mod application;
 mod compose;
+mod compose_commands;
 mod compose_data;
+mod compose_images;
 mod controllers;
 mod scheduling;
 mod workloads;
@@ -20,6 +22,11 @@ fn application() -> Result<()> {
 fn compose() -> Result<()> {
     // In this order: the first expects to find no PersistentVolume, and the second retains one.
     suite::run(Options::default(), [compose::cases(), compose_data::cases()])
+}
+
+#[test]
+fn compose_commands() -> Result<()> {
+    suite::run(Options::default(), [compose_commands::cases(), compose_images::cases()])
 }
 
 #[test]

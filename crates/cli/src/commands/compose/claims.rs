@@ -10,7 +10,7 @@ use quorate_objects::pod::{NODE_LOST, NODE_UNAVAILABLE};
 use quorate_objects::storage::{DATA_FINALIZER, PROVISIONER, SELECTED_NODE, VOLUME_PROTECTION};
 use serde_json::{Value, json};
 
-use super::deployed::{Deployed, VOLUME, annotation, is_terminating};
+use super::deployed::{Deployed, VOLUME, annotation, has_ended, is_terminating};
 use crate::error::{CliError, Result};
 use crate::json::{list, name, text};
 
@@ -66,9 +66,8 @@ fn written_paths(pod: &Object) -> impl Iterator<Item = &Path> {
 /// The pods that write to a directory. Those that have ended count only if there are no others.
 pub fn writers<'a>(pods: &'a [Object], directory: &Path) -> Vec<&'a Object> {
     let all = pods.iter().filter(|pod| written_paths(pod).any(|path| overlaps(path, directory)));
-    let (ended, live): (Vec<_>, Vec<_>) = all.partition(|pod| {
-        is_terminating(pod) || matches!(text(&pod.value, "/status/phase"), "Succeeded" | "Failed")
-    });
+    let (ended, live): (Vec<_>, Vec<_>) =
+        all.partition(|pod| is_terminating(pod) || has_ended(pod));
     if live.is_empty() { ended } else { live }
 }
 

@@ -29,11 +29,23 @@ const DELETION_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The label of the pods that inspect a project's images; its value is that of the project label.
 pub const PROBE_LABEL: &str = "compose.quorate.dev/image-probe";
+/// The label that the pods of `compose run` have in place of the service label, so that no Service
+/// or controller selects them.
+pub const ONE_OFF_LABEL: &str = "compose.quorate.dev/one-off";
 pub const VOLUME: &str = "PersistentVolumeClaim";
 pub const WORKLOAD_KINDS: [&str; 3] = ["Deployment", "DaemonSet", "Job"];
 /// Every kind that a translation yields.
-pub const KINDS: [&str; 8] =
-    ["Deployment", "DaemonSet", "Job", "Service", "NetworkPolicy", "ConfigMap", "Secret", VOLUME];
+pub const KINDS: [&str; 9] = [
+    "Deployment",
+    "DaemonSet",
+    "Job",
+    "Service",
+    "Ingress",
+    "NetworkPolicy",
+    "ConfigMap",
+    "Secret",
+    VOLUME,
+];
 
 /// One project in one namespace.
 pub struct Deployed {
@@ -64,7 +76,13 @@ impl Deployed {
         };
         let lists = kinds.iter().map(|kind| async move {
             let kind = resource::by_name(kind)?;
-            retry(|| list_all(&self.client, kind, options.clone())).await
+            match retry(|| list_all(&self.client, kind, options.clone())).await {
+                // Roles written for release 0.2 need not cover Ingresses, which it never created.
+                Err(error) if error.is("Forbidden") && kind.kind == "Ingress" => {
+                    Ok((0, Vec::new()))
+                }
+                listed => listed,
+            }
         });
         Ok(try_join_all(lists).await?.into_iter().flat_map(|(_, objects)| objects).collect())
     }
@@ -101,9 +119,9 @@ impl Deployed {
     }
 
     /// Creates an object unless it exists.
-    pub async fn create(&self, value: &Value) -> Result<()> {
+    pub async fn create(&self, value: &Value) -> Result<Object> {
         let options = WriteOptions::default();
-        retry(|| self.create_once(value, &options)).await.map(drop)
+        retry(|| self.create_once(value, &options)).await.map(|created| created.object)
     }
 
     /// Applies a JSON merge patch.
@@ -153,9 +171,13 @@ impl Deployed {
         }
     }
 
-    /// Whether this object has been deleted completely.
+    /// This object as it is now; none if it has been deleted completely.
+    pub async fn refresh(&self, object: &Object) -> Result<Option<Object>> {
+        Ok(self.get(&object.kind, &object.name).await?.filter(|found| found.uid == object.uid))
+    }
+
     pub async fn is_gone(&self, object: &Object) -> Result<bool> {
-        Ok(self.get(&object.kind, &object.name).await?.is_none_or(|found| found.uid != object.uid))
+        Ok(self.refresh(object).await?.is_none())
     }
 
     pub async fn wait_until_gone(&self, object: &Object) -> Result<()> {
@@ -250,6 +272,16 @@ pub fn service_of(object: &Object) -> Option<&str> {
     label(&object.value, SERVICE_LABEL)
 }
 
+/// For a pod of `compose run`, the label of its service.
+pub fn one_off_of(pod: &Object) -> Option<&str> {
+    label(&pod.value, ONE_OFF_LABEL)
+}
+
+/// A random suffix for a name, as long as that of a controller's pod.
+pub fn random_suffix() -> String {
+    uuid::Uuid::new_v4().simple().to_string().chars().take(5).collect()
+}
+
 /// The service of a pod or workload, as the Compose file spells it.
 pub fn service_name(object: &Object) -> &str {
     annotation(&object.value, SERVICE_NAME_ANNOTATION)
@@ -265,6 +297,10 @@ pub fn is_workload(object: &Object) -> bool {
 /// Whether a controller made it, and so deletes it too.
 pub fn has_owner(object: &Object) -> bool {
     !json::list(&object.value, "/metadata/ownerReferences").is_empty()
+}
+
+pub fn has_ended(pod: &Object) -> bool {
+    matches!(json::text(&pod.value, "/status/phase"), "Succeeded" | "Failed")
 }
 
 pub fn is_terminating(object: &Object) -> bool {
@@ -284,8 +320,13 @@ pub fn check_services(objects: &[Object], services: &[String]) -> Result<()> {
     }
 }
 
-/// The pods among `objects` that belong to `services`, or to any if there are none.
+/// Whether a pod or workload belongs to one of `services`, or there are none.
+pub fn is_among(object: &Object, services: &[String]) -> bool {
+    services.is_empty() || services.iter().any(|name| name == service_name(object))
+}
+
+/// The replicas among `objects` that belong to `services`, or to any if there are none.
 pub fn pods_of<'a>(objects: &'a [Object], services: &[String]) -> Vec<&'a Object> {
-    let wanted = |pod| services.is_empty() || services.iter().any(|name| name == service_name(pod));
-    objects.iter().filter(|object| object.kind == "Pod").filter(|pod| wanted(*pod)).collect()
+    let is_replica = |object: &&Object| object.kind == "Pod" && one_off_of(object).is_none();
+    objects.iter().filter(is_replica).filter(|pod| is_among(pod, services)).collect()
 }

@@ -4,29 +4,24 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::{DeleteOptions, Object};
+use quorate_client::Object;
 use quorate_compose::Project;
-use quorate_compose::translate::{
-    DEPENDS_ON_ANNOTATION, PROJECT_LABEL, SERVICE_LABEL, service_label,
-};
+use quorate_compose::translate::{PROJECT_LABEL, SERVICE_LABEL, service_label};
 use quorate_objects::duration;
 use tokio::time::{Instant, sleep};
 
 use super::claims;
 use super::deployed::{
-    Deployed, KINDS, POLL_INTERVAL, VOLUME, annotation, check_services, has_owner, is_terminating,
-    is_workload, label, reference, service_name, service_of,
+    Deployed, KINDS, POLL_INTERVAL, VOLUME, check_services, has_owner, is_workload, label,
+    one_off_of, reference, service_name, service_of,
 };
 use super::project::ProjectArgs;
+use super::shutdown::{self, REMOVAL_TIMEOUT, waves};
 use super::volumes::{self, Kept};
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::json;
 use crate::output::print;
 use crate::output::progress::Progress;
-
-/// How long pods and volumes may take to go, beyond the pods' grace periods.
-const REMOVAL_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Arguments of `quorate compose down`.
 #[derive(Args, Debug, Default)]
@@ -71,6 +66,7 @@ pub async fn delete(context: &Context, args: &ProjectArgs, dry_run: bool) -> Res
     let plan = down.plan(Some(&project), &objects, &[]);
     if !dry_run {
         claims::pin_running(&deployed, &objects).await?;
+        down.delete_one_offs(&deployed, Some(&project)).await?;
         down.execute(&deployed, &plan).await?;
     }
     let suffix = if dry_run { " (dry run)" } else { "" };
@@ -93,9 +89,10 @@ impl Down {
         if project.is_none() {
             check_services(&objects, &self.services)?;
         }
+        claims::pin_running(&deployed, &objects).await?;
+        self.delete_one_offs(&deployed, project.as_ref()).await?;
         let pods = if self.volumes { deployed.list_all("Pod").await? } else { Vec::new() };
         let plan = self.plan(project.as_ref(), &objects, &pods);
-        claims::pin_running(&deployed, &objects).await?;
         self.execute(&deployed, &plan).await?;
         self.report_rest(&deployed, project.as_ref(), &plan).await;
         Ok(())
@@ -211,48 +208,26 @@ impl Down {
         labels: &BTreeSet<&str>,
         progress: &mut Progress,
     ) -> Result<()> {
-        let start = Instant::now();
-        // Without any grace, a pod would be forgotten while its container still runs.
-        let grace =
-            self.timeout.map(|time| u32::try_from(time.as_secs()).unwrap_or(u32::MAX).max(1));
-        let mut lost_nodes = BTreeSet::new();
-        loop {
-            let mut pods = deployed.list(&["Pod"]).await?;
-            pods.retain(|pod| {
-                has_owner(pod) && service_of(pod).is_some_and(|l| labels.contains(l))
-            });
-            let Some(first) = pods.first() else { return Ok(()) };
-            let own_grace = json::int(&first.value, "/spec/terminationGracePeriodSeconds");
-            let allowed =
-                Duration::from_secs(own_grace.unsigned_abs()).saturating_add(REMOVAL_TIMEOUT);
-            if start.elapsed() > allowed {
-                return Err(CliError::local(format!(
-                    "pod {} on node {} has not stopped; check `quorate status`, and run `quorate \
-                     compose down` again",
-                    first.name,
-                    json::text(&first.value, "/spec/nodeName")
-                )));
-            }
-            for node in pods.iter().filter(|pod| claims::is_lost(pod)).map(claims::node_name) {
-                if lost_nodes.insert(node.to_owned()) {
-                    progress.note(&format!(
-                        "node {node} is unreachable and cannot confirm that its pods have stopped; \
-                         if it is gone for good, run `quorate delete node {node}`"
-                    ));
-                }
-            }
-            for pod in pods.iter().filter(|pod| is_terminating(pod)) {
-                let current = json::int(&pod.value, "/metadata/deletionGracePeriodSeconds");
-                if grace.is_some_and(|grace| i64::from(grace) < current) {
-                    let options =
-                        DeleteOptions { grace_seconds: grace, ..DeleteOptions::default() };
-                    deployed.delete_with(pod, options).await?;
-                }
-            }
-            let names: BTreeSet<&str> = pods.iter().map(service_name).collect();
-            progress.waiting(&format!("stopping {}", Vec::from_iter(names).join(", ")));
-            sleep(POLL_INTERVAL).await;
+        let is_replica =
+            |pod: &Object| has_owner(pod) && service_of(pod).is_some_and(|l| labels.contains(l));
+        shutdown::wait_for_pods(deployed, is_replica, self.timeout, progress).await
+    }
+
+    /// Deletes the pods that `compose run` has left for the services that go.
+    async fn delete_one_offs(&self, deployed: &Deployed, project: Option<&Project>) -> Result<()> {
+        let mut pods = deployed.list(&["Pod"]).await?;
+        pods.retain(|pod| one_off_of(pod).is_some_and(|label| self.removes(project, label)));
+        if pods.is_empty() {
+            return Ok(());
         }
+        for pod in &pods {
+            deployed.delete(pod).await?;
+        }
+        let mut progress = Progress::new();
+        let is_deleted = |pod: &Object| pods.iter().any(|one| one.uid == pod.uid);
+        shutdown::wait_for_pods(deployed, is_deleted, self.timeout, &mut progress).await?;
+        pods.iter().for_each(|pod| progress.step(&format!("{} removed", pod.name)));
+        Ok(())
     }
 
     async fn report_rest(&self, deployed: &Deployed, project: Option<&Project>, plan: &Plan<'_>) {
@@ -281,28 +256,6 @@ impl Down {
 fn is_pod_of(pod: &Object, workload: &Object) -> bool {
     let same = |key| label(&pod.value, key) == label(&workload.value, key);
     has_owner(pod) && same(PROJECT_LABEL) && same(SERVICE_LABEL)
-}
-
-/// Groups workloads so that each is stopped after those that depended on it when they were
-/// deployed.
-fn waves(mut rest: Vec<&Object>) -> Vec<Vec<&Object>> {
-    let mut waves = Vec::new();
-    while !rest.is_empty() {
-        let needed: BTreeSet<&str> = rest
-            .iter()
-            .filter_map(|workload| annotation(&workload.value, DEPENDS_ON_ANNOTATION))
-            .flat_map(|services| services.split(','))
-            .collect();
-        let (later, wave): (Vec<&Object>, Vec<&Object>) =
-            rest.into_iter().partition(|workload| needed.contains(service_name(workload)));
-        if wave.is_empty() {
-            waves.push(later);
-            break;
-        }
-        waves.push(wave);
-        rest = later;
-    }
-    waves
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ use quorate_client::v1::LogOptions;
 use quorate_objects::duration;
 use tokio::time::sleep;
 
-use super::deployed::{Deployed, check_services, is_workload, pods_of, service_name};
+use super::deployed::{Deployed, check_services, has_ended, is_workload, pods_of, service_name};
 use super::project::ProjectArgs;
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -211,10 +211,9 @@ async fn follow(
             return Ok(());
         }
         sleep(FOLLOW_INTERVAL).await;
-        let current = deployed.get("Pod", &pod.name).await?;
-        let Some(current) = current.filter(|current| current.uid == pod.uid) else { return Ok(()) };
+        let Some(current) = deployed.refresh(&pod).await? else { return Ok(()) };
         // One more pass reads what a container has written since the stream broke.
-        ended = matches!(json::text(&current.value, "/status/phase"), "Succeeded" | "Failed");
+        ended = has_ended(&current);
         if let Some(time) = lines.resume() {
             (options.since_time, options.since_seconds) = (time.to_string(), 0);
             options.tail_lines = -1;

@@ -2,14 +2,22 @@
 //! Compose files. `quorate-compose` does the translation; this module talks to Docker and the
 //! cluster.
 
+mod build;
 mod claims;
 mod config;
 mod deployed;
+mod docker;
 mod down;
+mod exec;
+mod lifecycle;
 mod logs;
 mod ports;
 mod project;
 mod ps;
+mod pull;
+mod run;
+mod shutdown;
+mod stopped;
 #[cfg(test)]
 mod testing;
 mod up;
@@ -38,8 +46,9 @@ pub struct Compose {
 enum Verb {
     /// Create or update the services, wait until they are healthy, and print their URLs
     ///
-    /// Builds missing images with the local Docker, and starts each service once its `depends_on`
-    /// conditions hold. Deletes the objects that a service no longer needs, but never a volume.
+    /// Builds missing images with the local Docker and pushes them to the cluster, pins each service
+    /// to the image that its tag names now, and starts it once its `depends_on` conditions hold.
+    /// Deletes the objects that a service no longer needs, but never a volume.
     Up(WithProject<up::Up>),
     /// Delete the services, keeping their volumes
     Down(WithProject<down::Down>),
@@ -48,6 +57,24 @@ enum Verb {
     /// Print the logs of the services
     #[command(mut_arg("file", |file| file.short(None)))]
     Logs(WithProject<logs::Logs>),
+    /// Run a one-off command with a service's image, environment, volumes and networks
+    ///
+    /// Starts the service's dependencies if they are not running, and exits with the command's exit
+    /// code. The pod gets none of the service's traffic, and an interrupt deletes it.
+    #[command(mut_arg("project_name", |name| name.short(None)))]
+    Run(WithProject<Box<run::Run>>),
+    /// Run a command in a running container of a service
+    Exec(WithProject<exec::Exec>),
+    /// Replace the pods of the services, without applying changes to the file
+    Restart(WithProject<lifecycle::Restart>),
+    /// Stop the services, keeping everything but their pods
+    Stop(WithProject<lifecycle::Stop>),
+    /// Start stopped services, without applying changes to the file
+    Start(WithProject<lifecycle::Start>),
+    /// Have a node pull the services' images, for the next `up` or `run`
+    Pull(WithProject<pull::Pull>),
+    /// Build the services' images in the local Docker; needs no cluster
+    Build(WithProject<build::BuildImages>),
     /// Print the manifests that `up` applies; needs no cluster
     ///
     /// The output includes the contents of secrets.
@@ -71,6 +98,13 @@ impl Compose {
             Verb::Down(verb) => Box::pin(verb.command.run(context, project)).await?,
             Verb::Ps(verb) => Box::pin(verb.command.run(context, project)).await?,
             Verb::Logs(verb) => Box::pin(verb.command.run(context, project)).await?,
+            Verb::Run(verb) => return Box::pin(verb.command.run(context, project)).await,
+            Verb::Exec(verb) => return Box::pin(verb.command.run(context, project)).await,
+            Verb::Restart(verb) => Box::pin(verb.command.run(context, project)).await?,
+            Verb::Stop(verb) => Box::pin(verb.command.run(context, project)).await?,
+            Verb::Start(verb) => Box::pin(verb.command.run(context, project)).await?,
+            Verb::Pull(verb) => Box::pin(verb.command.run(context, project)).await?,
+            Verb::Build(verb) => Box::pin(verb.command.run(context, project)).await?,
             Verb::Config(verb) => verb.command.run(context, project)?,
         }
         Ok(ExitCode::SUCCESS)
@@ -82,6 +116,13 @@ impl Compose {
         | Verb::Down(WithProject { project, .. })
         | Verb::Ps(WithProject { project, .. })
         | Verb::Logs(WithProject { project, .. })
+        | Verb::Run(WithProject { project, .. })
+        | Verb::Exec(WithProject { project, .. })
+        | Verb::Restart(WithProject { project, .. })
+        | Verb::Stop(WithProject { project, .. })
+        | Verb::Start(WithProject { project, .. })
+        | Verb::Pull(WithProject { project, .. })
+        | Verb::Build(WithProject { project, .. })
         | Verb::Config(WithProject { project, .. })) = &self.verb;
         self.project.clone().and(project.clone())
     }

@@ -48,9 +48,16 @@ fn project_flags_may_follow_the_subcommand() {
 
 #[test]
 fn contradictory_and_malformed_flags_are_refused() {
-    for line in
-        ["up --build --no-build", "logs --tail some", "ps --format xml", "config -q --images"]
-    {
+    for line in [
+        "up --build --no-build",
+        "logs --tail some",
+        "ps --format xml",
+        "config -q --images",
+        "up --pull newer",
+        "run",
+        "run -e =a web",
+        "exec --index 0 web sh",
+    ] {
         assert!(parse(&format!("compose {line}")).is_err(), "{line}");
     }
 }
@@ -65,4 +72,18 @@ fn a_name_alone_needs_no_file() {
 #[test]
 fn log_text_cannot_control_the_terminal() {
     assert_eq!(printable("a\x1b[2Jb\r\n"), "a [2Jb");
+}
+
+#[test]
+fn flags_after_the_service_belong_to_the_command() {
+    let text = format!("{:?}", parse("compose run --rm -it -e A=b web -d -p x --help").unwrap());
+    for part in [r#"words: ["web", "-d", "-p", "x", "--help"]"#, "detach: false", "rm: true"] {
+        assert!(text.contains(part), "{text}");
+    }
+}
+
+#[test]
+fn p_after_run_is_a_port_and_not_a_project() {
+    assert!(!parse("compose run -p 80:80 web").unwrap().project().is_name_only());
+    assert!(parse("compose -p shop run web").unwrap().project().is_name_only());
 }

@@ -1,5 +1,6 @@
 //! The flags that select a project, and loading it from the disk.
 
+use std::collections::BTreeMap;
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -157,6 +158,35 @@ impl Files for ProjectArgs {
 
     fn read_dir(&self, path: &Path) -> io::Result<Vec<PathBuf>> {
         fs::read_dir(path)?.map(|entry| Ok(entry?.path())).collect()
+    }
+}
+
+/// A flag's `NAME=VALUE`, or `NAME` for the value of the local variable.
+#[derive(Clone, Debug)]
+pub struct Variable {
+    pub name: String,
+    /// None if the local variable is not set.
+    pub value: Option<String>,
+}
+
+impl Variable {
+    pub fn parse(text: &str) -> Result<Self, String> {
+        let (name, value) = match text.split_once('=') {
+            Some((name, value)) => (name, Some(value.to_owned())),
+            None => (text, env::var(text).ok()),
+        };
+        if name.is_empty() {
+            return Err("expected NAME=VALUE or NAME".to_owned());
+        }
+        Ok(Self { name: name.to_owned(), value })
+    }
+
+    /// Overrides the file's value, or removes it if there is none.
+    pub fn apply(&self, variables: &mut BTreeMap<String, String>) {
+        match &self.value {
+            Some(value) => variables.insert(self.name.clone(), value.clone()),
+            None => variables.remove(&self.name),
+        };
     }
 }
 

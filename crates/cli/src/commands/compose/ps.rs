@@ -5,15 +5,18 @@ use std::collections::BTreeSet;
 use clap::{Args, ValueEnum};
 use jiff::Timestamp;
 use quorate_client::Object;
+use quorate_compose::translate::IMAGE_NAME_ANNOTATION;
 use quorate_objects::time;
 use serde_json::{Value, json};
 
 use super::claims::is_lost;
 use super::deployed::{
-    Deployed, check_services, is_terminating, is_workload, pods_of, service_name, service_of,
+    Deployed, annotation, check_services, has_ended, is_among, is_terminating, is_workload,
+    one_off_of, service_name, service_of,
 };
 use super::ports::{Endpoint, reachable, unserved};
 use super::project::ProjectArgs;
+use super::stopped::is_stopped;
 use crate::context::Context;
 use crate::error::Result;
 use crate::json::{int, list, text};
@@ -25,7 +28,7 @@ pub struct Ps {
     /// List only the pods of these services
     #[arg(value_name = "SERVICE")]
     selected: Vec<String>,
-    /// Include pods that have exited
+    /// Include pods that have exited, and those of `compose run`
     #[arg(long, short)]
     all: bool,
     /// Output format; json prints one object per line
@@ -67,8 +70,10 @@ impl Ps {
         }
         check_services(&objects, &self.selected)?;
         let now = time::timestamp();
-        let pods: Vec<(&Object, Status)> = pods_of(&objects, &self.selected)
-            .into_iter()
+        let pods: Vec<(&Object, Status)> = objects
+            .iter()
+            .filter(|one| one.kind == "Pod" && is_among(one, &self.selected))
+            .filter(|pod| self.all || one_off_of(pod).is_none())
             .map(|pod| (pod, status(pod, now)))
             .filter(|(_, status)| self.all || status.state != "exited")
             .collect();
@@ -78,6 +83,10 @@ impl Ps {
         if self.services {
             let names: BTreeSet<&str> = pods.iter().map(|(pod, _)| service_name(pod)).collect();
             return names.into_iter().try_for_each(print::line);
+        }
+        let stopped = objects.iter().filter(|one| is_stopped(one) && is_among(one, &self.selected));
+        for name in stopped.map(service_name) {
+            eprintln!("{name} is stopped; `quorate compose start {name}` starts it.");
         }
         let nodes = deployed.nodes().await.unwrap_or_default();
         let unserved = unserved(&nodes, &objects);
@@ -112,13 +121,19 @@ fn entry(project: &str, pod: &Object, status: &Status, ports: &[Endpoint]) -> Va
     let mut distinct: Vec<&Endpoint> = ports.iter().collect();
     distinct.dedup_by_key(|one| (one.port, one.protocol.clone()));
     let mapping = |one: &Endpoint| format!("{}->{}/{}", one.address(), one.target, one.protocol);
+    let image = text(&pod.value, "/spec/containers/0/image");
+    let (name, digest) = match annotation(&pod.value, IMAGE_NAME_ANNOTATION) {
+        Some(name) => (name, image),
+        None => image.split_once('@').unwrap_or((image, "")),
+    };
     json!({
         "ID": pod.uid,
         "Name": pod.name,
         "Project": project,
         "Namespace": pod.namespace,
         "Service": service_name(pod),
-        "Image": text(&pod.value, "/spec/containers/0/image"),
+        "Image": name,
+        "ImageDigest": digest,
         "Node": text(&pod.value, "/spec/nodeName"),
         "CreatedAt": text(&pod.value, "/metadata/creationTimestamp"),
         "State": status.state,
@@ -138,7 +153,7 @@ fn status(pod: &Object, now: Timestamp) -> Status {
         .iter()
         .find_map(|pointer| container.pointer(pointer)?.as_i64());
     let plain = |state, exit_code, summary| Status { state, health: "", exit_code, summary };
-    if matches!(text(value, "/status/phase"), "Succeeded" | "Failed") {
+    if has_ended(pod) {
         let summary = match exit_code {
             Some(code) => format!("Exited ({code})"),
             None => format!("Exited ({})", text(value, "/status/reason")),

@@ -3,17 +3,20 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
-use quorate_client::{Change, Object};
+use quorate_client::{Applied, Change, Object};
 use quorate_compose::Project;
 use quorate_compose::translate::{
     Application, PROJECT_LABEL, SPEC_HASH_ANNOTATION, Workload, WorkloadKind, service_label,
 };
+use quorate_objects::rollback;
 use serde_json::Value;
 
+use super::health::Health;
 use crate::commands::compose::deployed::{
     Deployed, VOLUME, annotation, has_owner, is_terminating, is_workload, label, namespace_object,
     reference, service_name, service_of,
 };
+use crate::commands::compose::stopped;
 use crate::error::{CliError, Result};
 use crate::json;
 use crate::output::print;
@@ -39,6 +42,19 @@ fn uses(spec: &Value, object: &Object) -> bool {
         Value::Object(fields) => fields.values().any(|field| uses(field, object)),
         _ => false,
     }
+}
+
+/// The pods among `objects` that stay, and the ReplicaSets that a Deployment may be rolled back to.
+fn users(objects: &[Object]) -> Vec<&Object> {
+    let deployments = objects.iter().filter(|object| object.kind == "Deployment");
+    let targets: BTreeSet<&str> =
+        deployments.filter_map(|one| annotation(&one.value, rollback::TARGET_ANNOTATION)).collect();
+    let is_user = |object: &&Object| match object.kind.as_str() {
+        "Pod" => !is_terminating(object),
+        "ReplicaSet" => targets.contains(object.name.as_str()),
+        _ => false,
+    };
+    objects.iter().filter(is_user).collect()
 }
 
 /// What can be applied before any of the workloads starts.
@@ -151,6 +167,29 @@ impl<'a> Stale<'a> {
     }
 }
 
+/// What is done to a service when its turn has come.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Action {
+    /// Apply its workload.
+    Update,
+    /// The same, and replace its pods even if nothing has changed.
+    Recreate,
+    /// Start its stored workload if that is stopped.
+    Start,
+    /// The same, or else replace its pods.
+    Restart,
+    /// Nothing; only its dependencies are waited for.
+    None,
+}
+
+/// The result of an [`Action`].
+#[derive(Clone, Copy, Debug)]
+pub struct Started {
+    pub change: Change,
+    /// The workload's generation, from which on a rollback undoes this command's change.
+    pub generation: Option<i64>,
+}
+
 /// Writes a project's objects.
 pub struct Changes<'a> {
     pub deployed: &'a Deployed,
@@ -162,9 +201,14 @@ pub struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
+    /// For a project that is deployed.
+    pub fn new(deployed: &'a Deployed) -> Self {
+        Self { deployed, report: false, dry_run: false, has_namespace: true }
+    }
+
     /// Creates the namespace if it is missing.
     pub async fn begin(deployed: &'a Deployed, report: bool, dry_run: bool) -> Result<Self> {
-        let mut changes = Self { deployed, report, dry_run, has_namespace: true };
+        let mut changes = Self { report, dry_run, ..Self::new(deployed) };
         match deployed.get("Namespace", &deployed.namespace).await {
             Ok(Some(_)) => {}
             Ok(None) => {
@@ -197,56 +241,114 @@ impl<'a> Changes<'a> {
         self.prune(&stale.policies).await
     }
 
-    /// Applies a workload. As `docker compose up` restarts what has stopped, the `failing` pods of
-    /// an unchanged one are replaced at once, instead of after their back-off.
+    /// Applies what a one-off pod of the service needs. Its Services, and whatever else affects the
+    /// service's running pods, are left alone.
+    pub async fn provide_volumes(&self, workload: &Workload) -> Result<()> {
+        let is_mounted = |one: &&Value| matches!(json::text(one, "/kind"), "ConfigMap" | "Secret");
+        for value in workload.supporting.iter().filter(is_mounted) {
+            self.apply(value).await?;
+        }
+        Ok(())
+    }
+
+    /// Carries out a service's action. `objects` are the project's workloads and `DETAIL_KINDS`.
     pub async fn start(
         &self,
         workload: &Workload,
-        existing: &[Object],
-        failing: &[&Object],
-    ) -> Result<Change> {
+        action: Action,
+        objects: &[Object],
+    ) -> Result<Started> {
+        let stored = objects.iter().find(|object| is_same(object, &workload.object));
+        match (action, stored) {
+            (Action::Update, _) => self.update(workload, objects, false).await,
+            (Action::Recreate, _) => self.update(workload, objects, true).await,
+            (Action::Start | Action::Restart, Some(stored)) => {
+                let restart = (action == Action::Restart).then(|| stopped::restart(stored));
+                let patch = stopped::resume(stored).or(restart.flatten());
+                self.amend(stored, patch, Change::Unchanged).await
+            }
+            _ => Ok(Started { change: Change::Unchanged, generation: None }),
+        }
+    }
+
+    /// Applies a workload. As `docker compose up` restarts what has stopped, the failing pods of an
+    /// unchanged one are replaced at once, instead of after their back-off.
+    async fn update(
+        &self,
+        workload: &Workload,
+        objects: &[Object],
+        recreate: bool,
+    ) -> Result<Started> {
         let wanted = &workload.object;
-        let mut replaced = false;
+        let failing = Health::of(workload, objects).failing_pods();
+        let (mut replaced, mut before) = (false, None);
         let own =
             |object: &&Object| is_workload(object) && service_of(object) == Some(&workload.name);
-        for old in existing.iter().filter(own) {
+        for old in objects.iter().filter(own) {
             let hash = |value| annotation(value, SPEC_HASH_ANNOTATION);
             let rerun = workload.kind == WorkloadKind::Job
                 && (hash(&old.value) != hash(wanted)
                     || json::condition(&old.value, "Failed")
-                    || !failing.is_empty());
-            if rerun || !is_same(old, wanted) {
-                replaced = true;
-                if !self.dry_run {
-                    self.deployed.delete_with_pods(old).await?;
-                    self.deployed.wait_until_gone(old).await?;
-                }
-                self.print(&old.value, "deleted")?;
+                    || !failing.is_empty()
+                    || recreate);
+            if !rerun && is_same(old, wanted) {
+                before = Some(&old.value["spec"]["template"]);
+                continue;
             }
+            replaced = true;
+            if !self.dry_run {
+                self.deployed.delete_with_pods(old).await?;
+                self.deployed.wait_until_gone(old).await?;
+            }
+            self.print(&old.value, "deleted")?;
         }
+        let created = Started { change: Change::Created, generation: None };
         if replaced && self.dry_run {
-            self.print(wanted, "created")?;
-            return Ok(Change::Created);
+            return self.print(wanted, "created").map(|()| created);
         }
-        let change = self.apply(wanted).await?;
-        if change == Change::Unchanged && !failing.is_empty() {
+        let Some(Applied { object, mut change }) = self.apply(wanted).await? else {
+            return Ok(created);
+        };
+        if self.dry_run {
+            return Ok(Started { change, generation: None });
+        }
+        if change == Change::Unchanged && !failing.is_empty() && !recreate {
             for pod in failing {
                 self.deployed.delete(pod).await?;
             }
-            return Ok(Change::Configured);
+            change = Change::Configured;
         }
-        Ok(change)
+        // Not part of the manifest, because the next apply would take it back and replace the pods.
+        if recreate && before == Some(&object.value["spec"]["template"]) {
+            change = self.amend(&object, stopped::restart(&object), change).await?.change;
+        }
+        self.amend(&object, stopped::reset(&object), change).await
     }
 
-    /// Prunes what no pod refers to. The rest is left for the next run, because without a wait the
-    /// old pods may stay, and could not restart without it.
+    /// Applies a patch, if there is one, to a workload that has had `change`.
+    async fn amend(
+        &self,
+        stored: &Object,
+        patch: Option<Value>,
+        change: Change,
+    ) -> Result<Started> {
+        let generation = Some(json::int(&stored.value, "/metadata/generation"));
+        let Some(patch) = patch else { return Ok(Started { change, generation }) };
+        self.deployed.patch(&stored.kind, &stored.name, &patch).await?;
+        let change = if patch["spec"].is_null() { change } else { Change::Configured };
+        Ok(Started { change, generation })
+    }
+
+    /// Prunes what no pod and no rollback needs. The rest is left for the next run, because without a
+    /// wait the old pods may stay, and could not restart without it.
     pub async fn prune_unused(&self, objects: &[&Object]) -> Result<()> {
         if objects.is_empty() {
             return Ok(());
         }
-        let mut pods = self.deployed.list(&["Pod"]).await?;
-        pods.retain(|pod| !is_terminating(pod));
-        let is_unused = |object: &&Object| !pods.iter().any(|pod| uses(&pod.value["spec"], object));
+        let all = self.deployed.list(&["Pod", "Deployment", "ReplicaSet"]).await?;
+        let users = users(&all);
+        let is_unused =
+            |object: &&Object| !users.iter().any(|one| uses(&one.value["spec"], object));
         self.prune(&objects.iter().copied().filter(is_unused).collect::<Vec<_>>()).await
     }
 
@@ -263,19 +365,19 @@ impl<'a> Changes<'a> {
         Ok(())
     }
 
-    async fn apply(&self, value: &Value) -> Result<Change> {
-        let mut change = Change::Created;
-        if self.has_namespace {
-            let mut applied = self.deployed.apply(value, self.dry_run).await?;
-            // An interrupted `down` may have left it half deleted.
-            if is_terminating(&applied.object) && !self.dry_run {
-                self.deployed.wait_until_gone(&applied.object).await?;
-                applied = self.deployed.apply(value, false).await?;
-            }
-            change = applied.change;
+    /// Returns nothing in a dry run without a namespace.
+    async fn apply(&self, value: &Value) -> Result<Option<Applied>> {
+        if !self.has_namespace {
+            return self.print(value, "created").map(|()| None);
         }
-        self.print(value, &change.to_string())?;
-        Ok(change)
+        let mut applied = self.deployed.apply(value, self.dry_run).await?;
+        // An interrupted `down` may have left it half deleted.
+        if is_terminating(&applied.object) && !self.dry_run {
+            self.deployed.wait_until_gone(&applied.object).await?;
+            applied = self.deployed.apply(value, false).await?;
+        }
+        self.print(value, &applied.change.to_string())?;
+        Ok(Some(applied))
     }
 
     fn print(&self, value: &Value, verb: &str) -> Result<()> {

@@ -1,5 +1,8 @@
+use serde_json::json;
+
 use super::*;
-use crate::commands::compose::testing::{deployed, project, uids};
+use crate::commands::compose::deployed::KINDS;
+use crate::commands::compose::testing::{deployed, of_web, project, uids};
 
 const BEFORE: &str = "
 services:
@@ -73,4 +76,23 @@ fn a_config_is_in_use_only_by_the_pods_that_mount_it() {
     let users: Vec<&Object> =
         existing.iter().filter(|object| uses(&object.value["spec"], config)).collect();
     assert_eq!(uids(&users), ["Deployment/web"]);
+}
+
+#[test]
+fn the_target_of_a_rollback_keeps_its_configs() {
+    let annotations = json!({"metadata": {"annotations": {rollback::TARGET_ANNOTATION: "old"}}});
+    let objects = [
+        of_web("Deployment", "web", None, annotations),
+        of_web("ReplicaSet", "old", None, json!({})),
+        of_web("ReplicaSet", "older", None, json!({})),
+    ];
+    assert_eq!(uids(&users(&objects)), ["ReplicaSet/old"]);
+}
+
+#[test]
+fn an_ingress_is_pruned() {
+    let existing = deployed("services: {web: {image: a, x-quorate: {host: a.example.com}}}");
+    let stale = find("services: {web: {image: a}}", &[], &existing, false);
+    assert!(uids(&stale.first).contains(&"Ingress/web"));
+    assert!(existing.iter().all(|object| KINDS.contains(&object.kind.as_str())));
 }

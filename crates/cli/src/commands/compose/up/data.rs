@@ -12,7 +12,7 @@ use tokio::time::{Instant, sleep};
 
 use super::host::Host;
 use super::locate::{Adoption, Facts, Location, locate, surprises};
-use super::nodes::enumerate;
+use super::nodes::{enumerate, is_single_machine};
 use crate::commands::compose::claims::{self, node_name, node_of};
 use crate::commands::compose::deployed::{
     Deployed, POLL_INTERVAL, VOLUME, annotation, is_terminating, label, service_of,
@@ -55,6 +55,10 @@ impl State {
 
     pub fn nodes(&self) -> &[Object] {
         self.nodes.as_deref().unwrap_or_default()
+    }
+
+    pub fn is_single_machine(&self) -> bool {
+        is_single_machine(self.nodes())
     }
 
     /// The PVCs under other names that hold anonymous volumes: those that pods have as ephemeral

@@ -38,6 +38,21 @@ pub async fn explain(
         let limit = time::duration(i64::try_from(limit.as_secs()).unwrap_or(i64::MAX));
         let _ = write!(message, " (timed out after {limit}; see --wait-timeout)");
     }
+    message.push_str(&evidence(deployed, workload, problem).await);
+    if let Some(pod) = problem.and_then(|problem| problem.pod) {
+        let _ = write!(message, "\n  {}", remedy(workload, pod));
+    }
+    message
+}
+
+/// The last warning and log lines of a problem's pod, each after a line break.
+pub async fn evidence(
+    deployed: &Deployed,
+    workload: &Workload,
+    problem: Option<&Problem<'_>>,
+) -> String {
+    let mut lines = String::new();
+    let what = problem.map(|problem| printable(&problem.text)).unwrap_or_default();
     let pod = problem.and_then(|problem| problem.pod);
     let subject = pod.map_or(&workload.name, |pod| &pod.name);
     let is_unhealthy = problem.is_some_and(|problem| problem.severity == Severity::NotHealthy);
@@ -45,18 +60,17 @@ pub async fn explain(
     let is_news = |warning: &String| !what.contains(warning.trim_start_matches("Error: "));
     if let Some(warning) = warning.filter(is_news) {
         let label = if is_unhealthy { "last check" } else { "last warning" };
-        let _ = write!(message, "\n  {label}: {warning}");
+        let _ = write!(lines, "\n  {label}: {warning}");
     }
-    let Some(pod) = pod else { return message };
+    let Some(pod) = pod else { return lines };
     let log = timeout(LOG_TIMEOUT, last_lines(deployed, pod)).await.ok().flatten();
     if let Some(log) = log.filter(|log| !log.trim().is_empty()) {
-        let _ = write!(message, "\n  last log lines of pod {}:", pod.name);
+        let _ = write!(lines, "\n  last log lines of pod {}:", pod.name);
         for line in log.lines() {
-            let _ = write!(message, "\n    {}", printable(line));
+            let _ = write!(lines, "\n    {}", printable(line));
         }
     }
-    let _ = write!(message, "\n  {}", remedy(workload, pod));
-    message
+    lines
 }
 
 fn remedy(workload: &Workload, pod: &Object) -> String {
@@ -64,8 +78,7 @@ fn remedy(workload: &Workload, pod: &Object) -> String {
     let target = format!("-n {} {}", pod.namespace, pod.name);
     if text(status, "/state/waiting/reason").contains("Image") {
         return if workload.build.is_some() {
-            "A built image exists only where it was built: push it to a registry, or copy it with \
-             `docker save | docker load`."
+            "Check `quorate image ls`, and run `quorate compose up --build` to push the image again."
         } else {
             "Check the image's name, and `docker login` on the node if it is private."
         }

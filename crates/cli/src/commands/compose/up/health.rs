@@ -6,7 +6,9 @@ use quorate_objects::pod::REPLACING;
 use serde_json::Value;
 
 use crate::commands::compose::claims::outage;
-use crate::commands::compose::deployed::{annotation, is_terminating, label, service_of};
+use crate::commands::compose::deployed::{
+    annotation, has_ended, is_terminating, label, service_of,
+};
 use crate::commands::kubectl::rollout::progress::{Progress, progress};
 use crate::json::{condition, int, list, text};
 
@@ -214,11 +216,11 @@ fn describe_exit(exit: &Value) -> String {
     }
 }
 
-fn pod_problem(pod: &Object) -> Option<Problem<'_>> {
+pub fn pod_problem(pod: &Object) -> Option<Problem<'_>> {
     let value = &pod.value;
     let found = |severity, text| Some(Problem { severity, text, pod: Some(pod) });
     // The controller decides whether a pod that has ended is replaced.
-    if condition(value, "Ready") || matches!(text(value, "/status/phase"), "Succeeded" | "Failed") {
+    if condition(value, "Ready") || has_ended(pod) {
         return None;
     }
     if let Some(verdict) = outage(pod) {

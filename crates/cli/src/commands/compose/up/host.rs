@@ -2,20 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
-use std::time::Duration;
 use std::{fs, io};
 
 use quorate_client::Object;
 use quorate_compose::translate::DataGroup;
 use serde_json::Value;
-use tokio::process::Command;
-use tokio::time::timeout;
 
 use super::nodes::is_local;
+use crate::commands::compose::docker::docker;
 use crate::json::{list, text};
 
-const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 
 /// What is at a host path.
@@ -92,13 +88,4 @@ fn content(path: &Path) -> Option<Content> {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => Some(Content::Directory),
         Err(_) => path.is_file().then_some(Content::File),
     }
-}
-
-/// The output of a `docker` command; none if it fails without any, or there is no Docker.
-pub async fn docker(arguments: &[&str]) -> Option<String> {
-    let mut command = Command::new("docker");
-    command.args(arguments).stdin(Stdio::null()).kill_on_drop(true);
-    let output = timeout(QUERY_TIMEOUT, command.output()).await.ok()?.ok()?;
-    let printed = String::from_utf8_lossy(&output.stdout).trim().to_owned();
-    (output.status.success() || !printed.is_empty()).then_some(printed)
 }

@@ -10,8 +10,8 @@ use quorate_client::Object;
 use quorate_compose::translate::{DataGroup, DockerVolume, Workload, overlaps};
 
 use super::host::{Content, Host};
-use super::image_volumes::reported;
 use super::nodes::{admits, enumerate, is_loopback};
+use super::probe::reported;
 use crate::commands::compose::claims::{is_placed, node_name, node_of, pinned_path, writers};
 use crate::commands::compose::deployed::{is_terminating, pods_of, service_name};
 use crate::json::{condition, list};

@@ -1,44 +1,63 @@
 //! The `compose up` command: builds images, applies a project's objects in dependency order, and
 //! waits for its services.
 
-mod build;
 mod changes;
 mod data;
 mod explain;
 mod health;
 mod host;
+mod image_source;
 mod image_volumes;
+mod images;
 mod locate;
 mod nodes;
+mod plan;
+mod probe;
+mod rollback;
 mod startup;
+mod urls;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::Object;
-use quorate_compose::translate::{Application, TranslateOptions, Workload};
-use quorate_compose::{Diagnostic, Location, Project};
+use quorate_compose::translate::Workload;
 use quorate_objects::duration;
 
-use super::deployed::{Deployed, KINDS, pods_of};
-use super::ports::{Unserved, reachable, unserved};
-use super::printable;
-use super::project::{ProjectArgs, print_warnings};
+pub use self::changes::{Action, Changes, Stale};
+pub use self::data::{Data, State};
+pub use self::health::{Severity, main_status, pod_problem};
+pub use self::image_source::Policy;
+pub use self::images::{ImageFlags, hidden_by_pushed};
+pub use self::nodes::{enumerate, lacking};
+pub use self::plan::{Plan, Request};
+pub use self::probe::{CONCURRENT_PROBES, Prober, image_of};
+pub use self::startup::{Goal, STUCK_TIMEOUT, Startup};
+use super::deployed::Deployed;
+use super::project::ProjectArgs;
 use crate::context::Context;
 use crate::error::Result;
-use crate::output::{print, table};
-use build::BuildPolicy;
-use changes::{Changes, Stale};
-use data::{Data, State};
-use image_volumes::Inspector;
-use startup::{Goal, Startup};
 
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Used in place of a timeout of 0, so that nothing waits forever.
 const MAX_WAIT_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
-/// A port is served on every node, and a few addresses are enough.
-const MAX_URLS_PER_PORT: usize = 3;
+
+/// The flag that limits a command's waits.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub struct WaitTimeout {
+    /// How long to wait for images, dependencies and services; 0 means 24 hours [default: 5m]
+    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    wait_timeout: Option<Duration>,
+}
+
+impl WaitTimeout {
+    pub fn get(self) -> Duration {
+        match self.wait_timeout {
+            None => DEFAULT_WAIT_TIMEOUT,
+            Some(Duration::ZERO) => MAX_WAIT_TIMEOUT,
+            Some(limit) => limit.min(MAX_WAIT_TIMEOUT),
+        }
+    }
+}
 
 /// Arguments of `quorate compose up`.
 #[derive(Args, Debug, Default)]
@@ -52,15 +71,13 @@ pub struct Up {
     /// Wait until the services are healthy, also with -d
     #[arg(long)]
     wait: bool,
-    /// How long to wait for dependencies and services; 0 means 24 hours [default: 5m]
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
-    wait_timeout: Option<Duration>,
-    /// Build images even if they exist
+    #[command(flatten)]
+    timeout: WaitTimeout,
+    #[command(flatten)]
+    images: ImageFlags,
+    /// Replace the pods of the named services, or of all, even if nothing has changed
     #[arg(long)]
-    build: bool,
-    /// Build no image, even if it is missing
-    #[arg(long, conflicts_with = "build")]
-    no_build: bool,
+    force_recreate: bool,
     /// Do not start or wait for the dependencies of the named services
     #[arg(long)]
     no_deps: bool,
@@ -95,35 +112,28 @@ impl Up {
         dry_run: bool,
     ) -> Result<()> {
         let project = args.load(&self.services)?;
-        let plain = args.translate(context, &project, &TranslateOptions::default())?;
         let deployed = Deployed::new(context, &project.name)?;
-        let (existing, state) = (deployed.list(&KINDS).await?, State::read(&deployed).await?);
-        let (mut options, limits) = options_for(&plain, &existing, &state);
-        let first = args.translate(context, &project, &options)?;
-        print_warnings(first.warnings.iter().chain(&limits));
-        let selected = self.selected(&project, &first);
-        changes::check(&deployed, &first, &selected).await?;
-        nodes::check_roles(&selected, state.nodes())?;
-        options.image_ids = build::images(&deployed, &selected, self.build_policy(dry_run)).await?;
-        let changes = Changes::begin(&deployed, goal == Goal::Applied, dry_run).await?;
-        let inspector = Inspector {
-            deployed: &deployed,
-            state: &state,
-            existing: &existing,
-            image_ids: &options.image_ids,
-            probe_timeout: (!dry_run).then(|| self.wait_timeout()),
+        let alone = self.no_deps && !self.services.is_empty();
+        let services = if alone { &self.services } else { &project.selected };
+        let request = Request {
+            services,
+            images: self.images,
+            default_policy: Policy::Newer,
+            timeout: self.timeout.get(),
+            prints_warnings: true,
+            prints_objects: goal == Goal::Applied,
+            dry_run,
         };
-        options.image_volumes = inspector.run(&selected).await?;
-        let application = args.translate(context, &project, &options)?;
-        print_warnings(application.warnings.iter().filter(|one| !first.warnings.contains(one)));
-        let selected = self.selected(&project, &application);
-
-        // A build or a pull may have taken long.
-        let (existing, state) = (deployed.list(&KINDS).await?, State::read(&deployed).await?);
-        let data = Data::new(&deployed, &application, &selected, &state);
+        if !dry_run {
+            deployed.delete_probes().await?;
+        }
+        let plan = Box::pin(Plan::make(context, args, &project, &deployed, &request)).await?;
+        let Plan { changes, application, existing, state } = &plan;
+        let selected = plan.select(services);
+        let data = Data::new(&deployed, application, &selected, state);
         let stated = self.data_node.iter().cloned().collect();
-        data.secure(&project.name, &existing, &stated, !self.no_adopt, dry_run).await?;
-        let stale = Stale::find(&project, &application, &selected, &existing, self.remove_orphans);
+        data.secure(&project.name, existing, &stated, !self.no_adopt, dry_run).await?;
+        let stale = Stale::find(&project, application, &selected, existing, self.remove_orphans);
         if !stale.kept_orphans.is_empty() {
             eprintln!(
                 "warning: the project has services that the file does not define: {}; `quorate \
@@ -131,40 +141,26 @@ impl Up {
                 Vec::from_iter(stale.kept_orphans.iter().copied()).join(", ")
             );
         }
-        changes.prepare(&application, &selected, &stale).await?;
+        changes.prepare(application, &selected, &stale).await?;
         if dry_run {
             for workload in &selected {
-                changes.start(workload, &existing, &[]).await?;
+                changes.start(workload, Action::Update, existing).await?;
             }
         } else {
-            let started = Startup::new(&changes, &selected, goal).run(self.wait_timeout()).await;
+            let started = Startup::new(changes, &selected, goal, |one| self.action(one))
+                .run(self.timeout.get())
+                .await;
             data.report().await;
             started?;
         }
         changes.prune_unused(&stale.last).await?;
-        if goal == Goal::Applied { Ok(()) } else { print_urls(&deployed, &selected).await }
+        if goal == Goal::Applied { Ok(()) } else { urls::print(&deployed, &selected).await }
     }
 
-    fn selected<'a>(&self, project: &Project, application: &'a Application) -> Vec<&'a Workload> {
-        let alone = self.no_deps && !self.services.is_empty();
-        let names = if alone { &self.services } else { &project.selected };
-        application.workloads.iter().filter(|one| names.contains(&one.service)).collect()
-    }
-
-    fn build_policy(&self, dry_run: bool) -> BuildPolicy {
-        match (self.build, self.no_build || dry_run) {
-            (_, true) => BuildPolicy::Never,
-            (true, _) => BuildPolicy::Always,
-            _ => BuildPolicy::IfMissing,
-        }
-    }
-
-    fn wait_timeout(&self) -> Duration {
-        match self.wait_timeout {
-            None => DEFAULT_WAIT_TIMEOUT,
-            Some(Duration::ZERO) => MAX_WAIT_TIMEOUT,
-            Some(limit) => limit.min(MAX_WAIT_TIMEOUT),
-        }
+    /// As in Docker Compose, `--force-recreate` spares the dependencies of the named services.
+    fn action(&self, workload: &Workload) -> Action {
+        let is_named = self.services.is_empty() || self.services.contains(&workload.service);
+        if self.force_recreate && is_named { Action::Recreate } else { Action::Update }
     }
 }
 
@@ -173,72 +169,4 @@ fn parse_data_node(text: &str) -> Result<(String, String), String> {
         text.split_once('=').filter(|(service, node)| !service.is_empty() && !node.is_empty());
     let (service, node) = pair.ok_or("expected SERVICE=NODE")?;
     Ok((service.to_owned(), node.to_owned()))
-}
-
-/// What the translation has to know about the cluster, and warnings about what its nodes cannot do.
-fn options_for(
-    application: &Application,
-    existing: &[Object],
-    state: &State,
-) -> (TranslateOptions, Vec<Diagnostic>) {
-    let mut options = TranslateOptions {
-        inherited_claims: state.inherited_claims(&application.project),
-        outdated_nodes: nodes::outdated(state.nodes()),
-        single_machine: nodes::is_single_machine(state.nodes()),
-        ..TranslateOptions::default()
-    };
-    let (mut warnings, cluster) = (Vec::new(), Location::default());
-    let earlier = nodes::without_image_volumes(state.nodes());
-    if !earlier.is_empty() {
-        let names = nodes::enumerate(earlier);
-        let message =
-            format!("on the nodes {names}, an image's VOLUME may not outlast its container");
-        let remedy = "upgrade them, or mount a named volume there";
-        warnings.push(Diagnostic::data_warning(&cluster, message, remedy));
-    }
-    let unable = nodes::without_virtual_ips(state.nodes());
-    if !unable.is_empty() {
-        options.without_virtual_ip = nodes::lacking_virtual_ip(&application.workloads, existing);
-        let message = format!(
-            "the nodes {} cannot serve virtual IPs, so services that have none yet resolve to their \
-             pods' addresses, which change with every update",
-            nodes::enumerate(unable)
-        );
-        let remedy = "upgrade the nodes, and run their agents as root with nftables";
-        warnings.push(Diagnostic::warning(&cluster, message, remedy));
-    }
-    (options, warnings)
-}
-
-async fn print_urls(deployed: &Deployed, workloads: &[&Workload]) -> Result<()> {
-    let objects = deployed.list(&["Service", "Pod"]).await?;
-    let nodes = deployed.nodes().await.unwrap_or_default();
-    let unserved = unserved(&nodes, &objects);
-    let mut rows = vec![["SERVICE", "PORT", "URL"].map(str::to_owned).to_vec()];
-    for workload in workloads {
-        let mut urls: BTreeMap<_, Vec<String>> = BTreeMap::new();
-        let pods = pods_of(&objects, std::slice::from_ref(&workload.service));
-        for one in reachable(&objects, &workload.name, &pods, &unserved) {
-            urls.entry((one.port, one.target, one.protocol.clone())).or_default().push(one.url());
-        }
-        for ((_, target, protocol), mut urls) in urls {
-            if urls.len() > MAX_URLS_PER_PORT {
-                let more = urls.split_off(MAX_URLS_PER_PORT).len();
-                urls.push(format!("(and {more} more)"));
-            }
-            rows.push(vec![
-                workload.service.clone(),
-                format!("{target}/{protocol}"),
-                urls.join("  "),
-            ]);
-        }
-    }
-    if rows.len() > 1 {
-        print::text(&table::render(&rows))?;
-    }
-    for Unserved { node, problem } in unserved {
-        let problem = printable(problem);
-        eprintln!("warning: node {node}: {problem}; stop what uses the port, or publish another");
-    }
-    Ok(())
 }

@@ -105,10 +105,15 @@ fn supports(node: &Object, feature: Feature) -> bool {
     decoded.is_ok_and(|typed| node_features::supports(&typed, feature))
 }
 
+/// The nodes whose agent lacks a feature.
+pub fn lacking(nodes: &[Object], feature: Feature) -> Vec<&str> {
+    let earlier = nodes.iter().filter(|node| !supports(node, feature));
+    earlier.map(|node| node.name.as_str()).collect()
+}
+
 /// The nodes whose agent gives each container new volumes for its image's `VOLUME`s.
 pub fn without_image_volumes(nodes: &[Object]) -> Vec<&str> {
-    let earlier = nodes.iter().filter(|node| !supports(node, Feature::ImageVolumes));
-    earlier.map(|node| node.name.as_str()).collect()
+    lacking(nodes, Feature::ImageVolumes)
 }
 
 /// The nodes whose agent ignores devices, host name templates or the owners of files.

@@ -8,16 +8,17 @@ use quorate_client::{Change, Object};
 use quorate_compose::translate::{WaitFor, Workload};
 use tokio::time::{Instant, sleep};
 
-use super::changes::Changes;
+use super::changes::{Action, Changes, Started};
 use super::explain::explain;
 use super::health::{DETAIL_KINDS, Health, Severity};
+use super::rollback::{Rollback, Verdict};
 use crate::commands::compose::deployed::{POLL_INTERVAL, WORKLOAD_KINDS};
 use crate::commands::compose::printable;
 use crate::error::{CliError, Result};
 use crate::output::progress::Progress;
 
 /// How long a [`Severity::Stuck`] problem may last.
-const STUCK_TIMEOUT: Duration = Duration::from_secs(20);
+pub const STUCK_TIMEOUT: Duration = Duration::from_secs(20);
 /// Allows for the delays of probes and status reports, beyond a healthcheck's own retries.
 const HEALTHCHECK_SLACK: Duration = Duration::from_secs(10);
 /// A container without a healthcheck is ready at once, even if it is about to exit. It has to keep
@@ -47,7 +48,9 @@ enum Phase {
 /// One service's way up.
 struct Service<'a> {
     workload: &'a Workload,
+    action: Action,
     phase: Phase,
+    rollback: Rollback,
     started: bool,
     healthy: bool,
     completed: bool,
@@ -64,7 +67,9 @@ impl<'a> Service<'a> {
     fn new(workload: &'a Workload) -> Self {
         Self {
             workload,
+            action: Action::Update,
             phase: Phase::Waiting,
+            rollback: Rollback::default(),
             started: false,
             healthy: false,
             completed: false,
@@ -182,16 +187,24 @@ pub struct Startup<'a> {
     services: Services<'a>,
     progress: Progress,
     errors: Vec<String>,
+    has_rolled_back: bool,
 }
 
 impl<'a> Startup<'a> {
-    pub fn new(changes: &'a Changes<'a>, workloads: &[&'a Workload], goal: Goal) -> Self {
-        let all = workloads.iter().map(|workload| Service::new(workload)).collect();
+    pub fn new(
+        changes: &'a Changes<'a>,
+        workloads: &[&'a Workload],
+        goal: Goal,
+        action: impl Fn(&Workload) -> Action,
+    ) -> Self {
+        let service = |&one: &&'a Workload| Service { action: action(one), ..Service::new(one) };
+        let all = workloads.iter().map(service).collect();
         Self {
             changes,
             services: Services { all, goal },
             progress: Progress::new(),
             errors: Vec::new(),
+            has_rolled_back: false,
         }
     }
 
@@ -214,11 +227,14 @@ impl<'a> Startup<'a> {
         if self.errors.is_empty() {
             return Ok(());
         }
-        self.errors.push(
-            "What was applied stays in the cluster, which keeps retrying. Run `quorate compose up` \
-             again to continue, or `quorate compose down` to remove it."
-                .to_owned(),
-        );
+        let rest = if self.has_rolled_back {
+            "What was rolled back runs its earlier version, and other changes stay."
+        } else {
+            "What was applied stays in the cluster, which keeps retrying."
+        };
+        self.errors.push(format!(
+            "{rest} Run `quorate compose up` again to continue, or `quorate compose down` to remove it."
+        ));
         Err(CliError::Plain(self.errors.join("\n")))
     }
 
@@ -226,28 +242,43 @@ impl<'a> Startup<'a> {
         let now = Instant::now();
         for index in 0..self.services.all.len() {
             let service = &mut self.services.all[index];
-            if !matches!(service.phase, Phase::Applied(_)) {
+            if !matches!(service.phase, Phase::Applied(_)) || service.action == Action::None {
                 continue;
             }
-            let workload = service.workload;
+            let (workload, deployed) = (service.workload, self.changes.deployed);
             let health = Health::of(workload, objects);
+            // First, because the earlier revision is about to be healthy again.
+            let verdict = service.rollback.observe(deployed, workload, &health, objects).await;
+            if let Verdict::RolledBack(why) = &verdict {
+                self.has_rolled_back = true;
+                self.fail(index, why);
+                continue;
+            }
             service.observe(&health, now);
             report(service, &health, now, &mut self.progress);
             let service = &self.services.all[index];
-            let is_hopeless = service.is_hopeless(now);
+            let is_hopeless = service.is_hopeless(now) && verdict != Verdict::Watching;
             if !self.services.is_awaited(service) || !is_hopeless && timed_out.is_none() {
                 continue;
             }
             let timed_out = timed_out.filter(|_| !is_hopeless);
-            let why = explain(self.changes.deployed, workload, health.worst(), timed_out).await;
-            if self.services.is_optional(service) {
-                self.progress.note(&format!("warning: optional {why}"));
-            } else {
-                self.progress.note(&format!("{} failed", workload.service));
-                self.errors.push(format!("error: {why}"));
+            let mut why = explain(deployed, workload, health.worst(), timed_out).await;
+            if let Verdict::Impossible(reason) = verdict {
+                why = format!("{why}\n  It is not rolled back: {reason}");
             }
-            self.services.all[index].phase = Phase::Failed;
+            self.fail(index, &why);
         }
+    }
+
+    fn fail(&mut self, index: usize, why: &str) {
+        let service = &self.services.all[index];
+        if self.services.is_optional(service) {
+            self.progress.note(&format!("warning: optional {why}"));
+        } else {
+            self.progress.note(&format!("{} failed", service.workload.service));
+            self.errors.push(format!("error: {why}"));
+        }
+        self.services.all[index].phase = Phase::Failed;
     }
 
     async fn start_next(&mut self, objects: &[Object]) -> Result<()> {
@@ -268,10 +299,13 @@ impl<'a> Startup<'a> {
                 }
                 Some(true) => {
                     self.progress.clear();
-                    let failing = Health::of(workload, objects).failing_pods();
-                    let change = self.changes.start(workload, objects, &failing).await?;
+                    let action = service.action;
+                    let Started { change, generation } =
+                        self.changes.start(workload, action, objects).await?;
+                    self.services.all[index].rollback = Rollback::since(generation);
                     match change {
                         _ if self.services.goal == Goal::Applied => {}
+                        _ if matches!(action, Action::Start | Action::Restart) => {}
                         Change::Created => self.progress.step(&format!("{name} created")),
                         Change::Configured => self.progress.step(&format!("{name} updated")),
                         Change::Unchanged => {}
