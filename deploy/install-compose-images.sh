@@ -37,7 +37,7 @@ add_programs() {
 fill_postgres() {
     local prefix
     prefix=$("$deploy/install-conda-package.sh" postgresql 18.6)
-    add_programs "$prefix"/bin/{postgres,initdb,pg_isready,psql}
+    add_programs "$prefix"/bin/{postgres,initdb,pg_dump,pg_isready,psql}
     add_with_libraries "$prefix"/lib/{plpgsql,dict_snowball}.so
     cp -rL --parents "$prefix"/share/{*.bki,*.sql,*.txt,*.sample,extension,timezonesets,tsearch_data,zoneinfo/UTC} "$root"
     mkdir -p "$root/var/lib/postgresql"
