@@ -38,12 +38,11 @@ fn a_master_whose_addition_was_lost_is_added_again() -> Result<()> {
     Ok(())
 }
 
-/// Seed 800038 has found a watch that stayed on a master without a leader. The other seed is one that
-/// keeps a master cut off.
+/// Seed 800038 has found a watch that stayed on a master without a leader, and 900034 a writer.
 #[test]
-fn a_watch_leaves_a_master_without_a_leader() -> Result<()> {
+fn clients_leave_a_master_without_a_leader() -> Result<()> {
     simulator("run 800038", 0)?;
-    let text = simulator("run ISOSEED", 0)?;
+    let text = simulator("run 900034", 0)?;
     ensure!(text.contains("stays cut off from the masters"), "{text}");
     Ok(())
 }

@@ -284,8 +284,14 @@ fn handle_outcome(
         {
             tries.note(index, true, error.message);
         }
+        // A master that is cut off from the others still responds, but only to say this.
+        Outcome::Final(error) if error.outcome_unknown() && retry_policy == RetryPolicy::Keyed => {
+            tries.pool.prefer(index + 1);
+            tries.in_doubt = Some((endpoint, error.message.clone()));
+            tries.note(index, true, error.message);
+        }
         Outcome::Final(error) => {
-            tries.pool.prefer(index);
+            tries.pool.prefer(index + usize::from(error.outcome_unknown()));
             let error = tries.pool.settings.explain(error);
             // Perhaps it is refused because of what the attempt before has done.
             // With a key, the master has looked for that attempt before it gives one of these.

@@ -48,6 +48,25 @@ async fn a_refusal_after_an_attempt_in_doubt_leaves_it_in_doubt() {
     assert!(error.is_not_found(), "{error:?}");
 }
 
+#[tokio::test]
+async fn a_master_that_gives_up_is_not_asked_first_again() {
+    use tonic_types::{ErrorDetails, StatusExt as _};
+    let urls = ["http://127.0.0.1:1".to_owned(), "http://127.0.0.1:2".to_owned()];
+    let options = ClientOptions::default();
+    for (code, reason, next) in
+        [(Code::Unknown, "OutcomeUnknown", 1), (Code::NotFound, "NotFound", 0)]
+    {
+        let pool = Pool::new(&urls, None).expect("two masters");
+        let details = ErrorDetails::with_error_info(reason, "quorate.dev", []);
+        let status = Status::with_error_details(code, reason, details);
+        let send =
+            |_: AttemptChannel, _: Request<()>| async { Err::<Response<()>, _>(status.clone()) };
+        let error =
+            call(&pool, &options, "put", RetryPolicy::Unsafe, (), send).await.expect_err(reason);
+        assert_eq!((error.reason.as_str(), pool.preferred()), (reason, next));
+    }
+}
+
 fn machines(gone: [bool; 2]) -> ([TcpListener; 2], Pool) {
     let (ports, urls) = crate::testing::ports(gone);
     (ports, Pool::new(&urls, None).expect("two masters"))
