@@ -53,6 +53,8 @@ pub struct Facts<'a> {
     pub local: Option<&'a LocalImage>,
     /// What the tag names among the namespace's pushed images.
     pub pushed: Option<&'a str>,
+    /// Whether a stored workload has this image name, pinned or not.
+    pub is_running: bool,
     /// The pin of the stored workload.
     pub deployed: Option<&'a ImagePin>,
 }
@@ -100,16 +102,16 @@ impl<'a> Facts<'a> {
     /// The source if the registry is not asked, or does not answer.
     pub fn fallback(&self) -> Source<'a> {
         match (self.local, self.pushed, self.pinned()) {
-            (Some(local), Some(_), _) => Source::Push(local),
+            (Some(local), Some(_), _) if self.is_own() => Source::Push(local),
             (Some(local), None, _) if self.shares_docker => {
                 Source::InPlace(local, self.pin_in_place(local))
             }
             (Some(local), None, _) if self.is_own() => Source::Push(local),
-            (None, Some(pushed), _) => Source::Cluster(ImagePin::Digest(pushed.to_owned())),
+            (_, Some(pushed), _) => Source::Cluster(ImagePin::Digest(pushed.to_owned())),
             // A copy that this machine once pulled may be older than what runs.
             (_, None, Some(pin)) => Source::Cluster(pin.clone()),
-            (Some(local), None, None) => Source::Push(local),
-            (None, None, None) => Source::Node,
+            (Some(local), None, None) if !self.is_running => Source::Push(local),
+            (_, None, None) => Source::Node,
         }
     }
 

@@ -11,6 +11,7 @@ const FACTS: Facts<'static> = Facts {
     shares_docker: false,
     local: None,
     pushed: None,
+    is_running: false,
     deployed: None,
 };
 
@@ -53,6 +54,16 @@ fn without_the_registry_a_service_keeps_its_digest() {
     let shared = Facts { shares_docker: true, local: Some(&both), deployed: Some(&pin), ..FACTS };
     assert_eq!(shared.fallback(), Source::InPlace(&both, pin.clone()));
     assert_eq!(FACTS.fallback(), Source::Node);
+}
+
+#[test]
+fn a_pulled_copy_replaces_nothing() {
+    let stale = image(&["sha256:old"]);
+    let facts = Facts { local: Some(&stale), ..FACTS };
+    assert_eq!(facts.fallback(), Source::Push(&stale));
+    assert_eq!(Facts { is_running: true, ..facts }.fallback(), Source::Node);
+    let pushed = Facts { pushed: Some("app:1@sha256:p"), ..facts };
+    assert_eq!(pushed.fallback(), Source::Cluster(digest("sha256:p")));
 }
 
 #[test]

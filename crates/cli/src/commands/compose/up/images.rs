@@ -152,6 +152,9 @@ impl Resolver<'_> {
                 shares_docker: self.shares_docker,
                 local: local.as_ref(),
                 pushed: pushed.as_deref(),
+                is_running: stored.is_some_and(|stored| {
+                    text(&stored.value, "/spec/template/spec/containers/0/image") == name
+                }),
                 deployed: deployed.as_ref(),
             };
             let resolved = if is_fixed {
@@ -174,6 +177,10 @@ impl Resolver<'_> {
         let is_required = facts.policy == Policy::Required && !facts.buildable;
         if is_required && facts.pushed.is_some() {
             return Err(CliError::local(hidden_by_pushed(name, &self.prober.deployed.namespace)));
+        }
+        let wants_registry = matches!(facts.policy, Policy::Required | Policy::Always);
+        if wants_registry && facts.pullable && facts.pushed.is_some() {
+            eprintln!("warning: {}", hidden_by_pushed(name, &self.prober.deployed.namespace));
         }
         if !facts.asks_registry() || !self.prober.may_probe(workload) {
             return self.fall_back(workload, facts, shared).await;
