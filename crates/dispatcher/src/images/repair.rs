@@ -26,6 +26,8 @@ use crate::assignments::caught_up;
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Every so many rounds, also collect garbage and ask the nodes that should store nothing.
 const FULL_ROUND_EVERY: u64 = 30;
+/// The same while the term has seen no catalog, when only leftovers can be found.
+const IDLE_ROUND_EVERY: u64 = 360;
 /// An unreachable node's copies count for this long, so that a reboot copies nothing.
 const OUTAGE_GRACE: Duration = Duration::from_secs(300);
 /// Delay after a failed copy of an image.
@@ -116,26 +118,32 @@ impl<'a> Repair<'a> {
     }
 
     async fn run(mut self) {
+        let mut has_seen_catalog = false;
         for round in 0_u64.. {
             tokio::time::sleep(INTERVAL).await;
             caught_up(&self.relay.shared).await;
-            Box::pin(self.round(round.is_multiple_of(FULL_ROUND_EVERY))).await;
+            let all = catalogs::all(self.relay.shared.registry.cache());
+            has_seen_catalog |= !all.readable.is_empty();
+            let is_full = if has_seen_catalog {
+                round.is_multiple_of(FULL_ROUND_EVERY)
+            } else {
+                (round + 1).is_multiple_of(IDLE_ROUND_EVERY)
+            };
+            if is_full || !all.readable.is_empty() {
+                Box::pin(self.round(&all, is_full)).await;
+            }
         }
     }
 
-    async fn round(&mut self, is_full: bool) {
-        let cache = self.relay.shared.registry.cache();
-        let all = catalogs::all(cache);
-        if all.readable.is_empty() && !is_full {
-            return;
-        }
-        let nodes = Nodes::of(cache);
+    async fn round(&mut self, all: &catalogs::All, is_full: bool) {
+        let nodes = Nodes::of(self.relay.shared.registry.cache());
+        let ready: BTreeSet<String> = nodes.ready().cloned().collect();
         let images = all.readable.iter().flat_map(|catalog| &catalog.images);
         let mut asked: BTreeSet<String> = images.flat_map(|image| &image.nodes).cloned().collect();
         if is_full {
-            asked.extend(nodes.ready().cloned());
+            asked.extend(ready.iter().cloned());
         }
-        let reports = check_nodes(self.relay, &all, asked.clone()).await;
+        let reports = check_nodes(self.relay, all, &ready, asked.clone()).await;
         asked.retain(|node| !reports.contains_key(node));
         self.unreachable_since = carry_over(&self.unreachable_since, asked);
         self.failed_at.retain(|_, at| at.elapsed() < RETRY_DELAY);
@@ -170,7 +178,8 @@ impl<'a> Repair<'a> {
             (None, _) => CopyState::Presumed,
         };
         // A lost image may turn up on any node, such as one whose disk is mounted again.
-        let finders = reports.keys().filter(|_| image.nodes.is_empty());
+        let is_held = image.nodes.iter().any(|node| state(node) == CopyState::Confirmed);
+        let finders = reports.keys().filter(|_| !is_held);
         let copies: BTreeMap<_, _> =
             image.nodes.iter().chain(finders).map(|node| (node.clone(), state(node))).collect();
         let plan = plan(&copies, nodes.wanted_copies());
@@ -273,8 +282,14 @@ async fn copy(
 }
 
 /// Tells each node what to keep, and asks it what it has.
-async fn check_nodes(relay: &Relay, all: &catalogs::All, nodes: BTreeSet<String>) -> Reports {
-    let checks: Vec<_> = nodes.into_iter().map(|node| check_node(relay, all, node)).collect();
+async fn check_nodes(
+    relay: &Relay,
+    all: &catalogs::All,
+    ready: &BTreeSet<String>,
+    nodes: BTreeSet<String>,
+) -> Reports {
+    let checks: Vec<_> =
+        nodes.into_iter().map(|node| check_node(relay, all, ready, node)).collect();
     let reports: Vec<_> =
         futures::stream::iter(checks).buffer_unordered(MAX_CONCURRENT_CHECKS).collect().await;
     reports.into_iter().flatten().collect()
@@ -283,11 +298,12 @@ async fn check_nodes(relay: &Relay, all: &catalogs::All, nodes: BTreeSet<String>
 async fn check_node(
     relay: &Relay,
     all: &catalogs::All,
+    ready: &BTreeSet<String>,
     node: String,
 ) -> Option<(String, BTreeSet<Key>)> {
     relay.shared.table.now(&node)?;
     let store = NodeStore { shared: &relay.shared, node: &node };
-    let reply = store.retain(to_keep(all, &node)).await;
+    let reply = store.retain(to_keep(all, ready, &node)).await;
     let scopes = reply.inspect_err(|error| debug!(node, %error, "failed to check images")).ok()?;
     let mut complete = BTreeSet::new();
     for v1::ScopeImages { scope, digests, .. } in scopes {
@@ -297,11 +313,11 @@ async fn check_node(
     Some((node, complete))
 }
 
-/// The node's own images, and whatever it has of lost ones and of damaged catalogs.
-fn to_keep(all: &catalogs::All, node: &str) -> Vec<v1::ScopeImages> {
+/// The node's own images, and whatever it has of damaged catalogs and of images without a ready holder.
+fn to_keep(all: &catalogs::All, ready: &BTreeSet<String>, node: &str) -> Vec<v1::ScopeImages> {
     let known = all.readable.iter().map(|catalog| {
         let images = catalog.images.iter();
-        let kept = images.filter(|image| image.nodes.is_empty() || image.nodes.contains(node));
+        let kept = images.filter(|image| must_keep(&image.nodes, ready, node));
         let digests = kept.map(|image| image.digest.to_string()).collect();
         v1::ScopeImages { scope: catalog.scope.clone(), digests, everything: false }
     });
@@ -311,6 +327,10 @@ fn to_keep(all: &catalogs::All, node: &str) -> Vec<v1::ScopeImages> {
         everything: true,
     });
     known.filter(|scope| !scope.digests.is_empty()).chain(unknown).collect()
+}
+
+fn must_keep(holders: &BTreeSet<String>, ready: &BTreeSet<String>, node: &str) -> bool {
+    holders.contains(node) || holders.is_disjoint(ready)
 }
 
 #[cfg(test)]
@@ -335,6 +355,14 @@ mod tests {
     fn lost_copy_is_replaced_at_once() {
         assert_eq!(planned(&[Lost, Confirmed], 2), ("b".into(), 1));
         assert_eq!(planned(&[Lost, Confirmed], 1), ("b".into(), 0));
+    }
+
+    #[test]
+    fn any_copy_is_kept_while_no_holder_is_ready() {
+        let nodes = |names: &str| names.chars().map(String::from).collect::<BTreeSet<_>>();
+        assert!(must_keep(&nodes("ab"), &nodes("c"), "c"));
+        assert!(must_keep(&nodes("ab"), &nodes("ac"), "a"));
+        assert!(!must_keep(&nodes("ab"), &nodes("ac"), "c"));
     }
 
     #[test]
