@@ -120,6 +120,14 @@ async fn a_host_belongs_to_one_namespace() {
 }
 
 #[tokio::test]
+async fn a_wildcard_of_another_namespace_covers_its_hosts() {
+    let fixture = Fixture::enabled().await;
+    fixture.ingress("default", "web", "tls", "*.a.test").await;
+    fixture.ingress("other", "web", "tls", "login.a.test").await;
+    fixture.expect("other", "web", State::Failed, "another namespace").await;
+}
+
+#[tokio::test]
 async fn bad_ingresses_stop_no_other() {
     let fixture = Fixture::enabled().await;
     fixture.ingress("default", "a", "wild", "*.a.test").await;

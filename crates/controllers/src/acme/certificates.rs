@@ -219,7 +219,11 @@ impl Pass<'_> {
         claims.retain(|host| requested.contains(host));
         if claims.len() < requested.len() && configuration(self.context).is_ok() {
             let foreign = foreign_hosts(self.context, self.namespace);
-            claims.extend(requested.difference(&foreign).cloned());
+            let is_foreign = |host: &str| {
+                let wildcard = host.split_once('.').map(|(_, parent)| format!("*.{parent}"));
+                foreign.contains(host) || wildcard.is_some_and(|name| foreign.contains(&name))
+            };
+            claims.extend(requested.iter().filter(|host| !is_foreign(host)).cloned());
         }
     }
 
