@@ -286,7 +286,8 @@ async fn run_hollow_nodes(
         Some(data_dir) => MachineId::open(data_dir, &quorate_host::boot_id())?,
         None => MachineId::ephemeral(),
     });
-    let incarnation = incarnation();
+    let now = incarnation();
+    let incarnation = data_dir.as_ref().map_or(Ok(now), |data_dir| data_dir.incarnation(now))?;
     let connections = Arc::new(Connections::new(count, options.tls.clone()));
     let addresses = Arc::default();
     let info = Hollow::new(Arc::clone(&addresses)).info().await?;

@@ -47,6 +47,14 @@ fn clients_leave_a_master_without_a_leader() -> Result<()> {
     Ok(())
 }
 
+/// In this seed, a node restarts while its clock is behind.
+#[test]
+fn a_restarted_node_displaces_its_old_session() -> Result<()> {
+    let text = simulator("run 901215", 0)?;
+    ensure!(text.contains("Clock { seconds: -600 } on n"), "{text}");
+    Ok(())
+}
+
 #[test]
 fn an_unknown_defect_is_refused() -> Result<()> {
     let text = simulator("campaign --defect none", 2)?;
