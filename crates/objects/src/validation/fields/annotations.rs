@@ -72,11 +72,15 @@ const OWN_PREFIX: &str = "quorate.dev/";
 /// on the wrong object.
 const OWN_ANNOTATIONS: [(&str, &str); 3] = [
     ("Deployment", "rollback-on-failure rollback-target rolled-back"),
-    ("Pod", "hollow-* hostname keep-image-volumes populate-volumes rebalance slot volume-owners"),
+    (
+        "Pod",
+        "hold-output hollow-* hostname keep-image-volumes populate-volumes rebalance slot \
+         volume-owners",
+    ),
     ("Service", "all-ports dns-aliases dns-prefer-ready dns-self"),
 ];
 const BOOLEAN_ANNOTATIONS: &str =
-    "all-ports dns-prefer-ready dns-self keep-image-volumes rollback-on-failure";
+    "all-ports dns-prefer-ready dns-self hold-output keep-image-volumes rollback-on-failure";
 
 const fn ignored(
     kind: &'static str,

@@ -54,11 +54,11 @@ pub struct Session<'a> {
 }
 
 impl Session<'_> {
-    /// Waits until the container has started. Returns an exit code if a signal came first; then, and
-    /// on failure, the pod is deleted.
+    /// Waits until the container has started. Returns an exit code if its command cannot be run or
+    /// a signal came first; then, and on failure, the pod is deleted.
     pub async fn detach(&self, interrupts: &mut Interrupts) -> Result<Option<ExitCode>> {
         let result = tokio::select! {
-            started = Box::pin(self.wait_until_started()) => started.map(|()| None),
+            started = Box::pin(self.wait_until_started()) => started,
             code = interrupts.next() => Ok(Some(code)),
         };
         if !matches!(result, Ok(None)) {
@@ -103,7 +103,7 @@ impl Session<'_> {
         self.deployed.refresh(self.pod).await?.ok_or_else(deleted)
     }
 
-    async fn wait_until_started(&self) -> Result<()> {
+    async fn wait_until_started(&self) -> Result<Option<ExitCode>> {
         let (start, mut stuck_since, mut progress) = (Instant::now(), None, Progress::new());
         loop {
             let pod = self.current().await?;
@@ -111,13 +111,12 @@ impl Session<'_> {
                 |why: &str| CliError::local(format!("pod {} {}", pod.name, printable(why)));
             let state = &main_status(&pod.value)["state"];
             if state["terminated"]["reason"] == "StartError" {
-                return Err(failed(&format!(
-                    "cannot start: {}",
-                    text(state, "/terminated/message")
-                )));
+                let why = text(state, "/terminated/message");
+                progress.note(&format!("error: pod {} cannot start: {}", pod.name, printable(why)));
+                return Ok(Some(ExitCode::from(start_error_code(why))));
             }
             if state["running"].is_object() || state["terminated"].is_object() {
-                return Ok(());
+                return Ok(None);
             }
             if has_ended(&pod) {
                 return Err(failed(&format!(
@@ -193,5 +192,15 @@ impl Session<'_> {
             progress
                 .note(&format!("warning: {}; `quorate compose down` deletes it", error.message()));
         }
+    }
+}
+
+/// The exit code of `docker run`: 127 if the command does not exist, 126 if it cannot be executed,
+/// and 125 for any other failure. Docker tells them apart only in its message.
+fn start_error_code(message: &str) -> u8 {
+    match message.split_once("exec: ").map(|(_, cause)| cause) {
+        Some(cause) if cause.contains("not found") || cause.contains("no such file") => 127,
+        Some(_) => 126,
+        None => 125,
     }
 }
