@@ -221,16 +221,14 @@ async fn remove(shared: &Shared, wanted: &v1::RemoveImageRequest) -> Result<(), 
         }
         let is_lost =
             |image: &str| before.resolve(image).is_some() && catalog.resolve(image).is_none();
-        let pods = catalogs::live_pods(shared.registry.cache(), namespace);
-        let mut users = pods.iter().filter(|pod| pushed_image::references(pod).any(is_lost));
-        let Some(first) = users.next().filter(|_| !force) else { return Ok(()) };
-        let first = first.metadata.name.as_deref().unwrap_or_default();
-        let others = match users.count() {
+        let users = catalogs::users(shared.registry.cache(), namespace, is_lost);
+        let Some((first, others)) = users.split_first().filter(|_| !force) else { return Ok(()) };
+        let others = match others.len() {
             0 => String::new(),
             count => format!(" and {count} more"),
         };
         let text = format!(
-            "image {name:?} is used by pod {first:?}{others}; delete the pods first, or use --force"
+            "image {name:?} is used by {first}{others}; delete what uses it first, or use --force"
         );
         Err(status(Code::FailedPrecondition, "InUse", text))
     };

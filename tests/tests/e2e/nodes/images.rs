@@ -109,6 +109,19 @@ async fn pushed_image_runs_only_in_its_namespace_and_survives_a_lost_disk(
     for namespace in ["default", "kube-public"] {
         cluster.quorate(&["delete", "pods", "-n", namespace, "-l", "test=images"]).await?.ok()?;
     }
+    let template = json!({
+        "metadata": {"labels": {"app": "stopped"}},
+        "spec": {"containers": [{"name": "main", "image": second}]},
+    });
+    let stopped = json!({
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"namespace": "default", "name": "stopped"},
+        "spec": {"replicas": 0, "selector": {"matchLabels": {"app": "stopped"}}, "template": template},
+    });
+    cluster.apply(&stopped.to_string()).await?;
+    cluster.quorate(&["image", "rm", &tag]).await?.fails_with(&[r#"deployment "stopped""#])?;
+    cluster.quorate(&["delete", "deployment", "stopped"]).await?.ok()?;
     cluster.quorate(&["image", "rm", &tag]).await?.ok()?;
     ensure!(cluster.client()?.list_images("", false).await?.images.is_empty());
     docker(&["rmi", "--force", &local_name(&first), &local_name(&second)]).await.map(drop)

@@ -41,7 +41,11 @@ impl List {
             Some(Format::Json) => print::data(&print::to_json(&to_value(&listed))?),
             Some(Format::Yaml) => print::data(&print::to_yaml(&to_value(&listed))?),
             None if listed.images.is_empty() => {
-                eprintln!("No images found; push one with `quorate image push`.");
+                let place = match namespace {
+                    "" => String::new(),
+                    name => format!(" in namespace {name}"),
+                };
+                eprintln!("No images found{place}; push one with `quorate image push`.");
                 Ok(())
             }
             None => print::text(&table::render(&self.rows(&listed, time::timestamp()))),
