@@ -43,6 +43,11 @@ async fn one_off_commands(cluster: Arc<TestCluster>) -> Result<()> {
         ran.code == Some(3) && ran.stdout == "input" && ran.stderr.ends_with("done\n"),
         "{ran}"
     );
+    ensure!(!ran.stderr.contains("is ignored"), "{ran}");
+    for (command, code) in [("missing", 127), ("/data", 126)] {
+        let failed = app.compose(&["run", "--entrypoint", command, "web"]).await?;
+        ensure!(failed.code == Some(code) && failed.stderr.contains("cannot start"), "{failed}");
+    }
     let pods = app.ps(&["-a"]).await?;
     ensure!(pods.len() == 1 && pods[0]["Service"] == "db", "{pods:#?}");
 
@@ -103,6 +108,7 @@ async fn stop_start_and_restart(cluster: Arc<TestCluster>) -> Result<()> {
     };
     ensure!(names(&["stop"]).await?.is_empty());
     app.compose(&["exec", "web", "true"]).await?.fails_with(&["web is stopped"])?;
+    has(&app.compose(&["restart", "web"]).await?.stderr, &["worker, which stays stopped"])?;
     ensure!(names(&["start", "web"]).await?.len() == 2);
     let mut before = names(&["up", "-d"]).await?;
     for replace in [&["restart"][..], &["up", "-d", "--force-recreate"]] {

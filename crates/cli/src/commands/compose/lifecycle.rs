@@ -12,7 +12,8 @@ use quorate_compose::translate::{Dependency, WaitFor, Workload, WorkloadKind};
 use quorate_objects::duration;
 
 use super::deployed::{
-    Deployed, KINDS, check_services, has_ended, is_among, is_workload, service_name, service_of,
+    Deployed, VOLUME, WORKLOAD_KINDS, check_services, has_ended, is_among, is_workload,
+    service_name, service_of,
 };
 use super::project::ProjectArgs;
 use super::shutdown::{dependencies, wait_for_pods, waves};
@@ -81,7 +82,7 @@ impl Found {
             None => args.name()?,
         };
         let deployed = Deployed::new(context, &name)?;
-        let objects = deployed.list(&KINDS).await?;
+        let objects = deployed.list(&[&WORKLOAD_KINDS[..], &[VOLUME]].concat()).await?;
         check_services(&objects, services)?;
         Ok(Self { deployed, project, objects })
     }
@@ -113,6 +114,21 @@ impl Found {
     /// The file's entry in `depends_on`.
     fn link(&self, from: &Object, to: &str) -> Option<&quorate_compose::model::Dependency> {
         self.project.as_ref()?.services.get(service_name(from))?.depends_on.get(to)
+    }
+
+    /// As in Docker Compose, `restart` does not start what the user has stopped and not named.
+    fn warn_of_stopped_dependencies(&self, selected: &[&Object]) {
+        let left_out = self.workloads().filter(|one| selected.iter().all(|it| it.uid != one.uid));
+        for name in left_out.filter(|one| stopped::is_stopped(one)).map(service_name) {
+            let needs = |one: &&&Object| dependencies(one).any(|service| service == name);
+            if let Some(dependent) = selected.iter().find(needs) {
+                eprintln!(
+                    "warning: {} depends on {name}, which stays stopped; run `quorate compose start \
+                     {name}`",
+                    service_name(dependent)
+                );
+            }
+        }
     }
 
     /// A stored workload as `Startup` needs it.
@@ -237,6 +253,7 @@ impl Restart {
             !self.no_deps && !stopped::is_stopped(other) && link.is_some_and(|link| link.restart)
         };
         let workloads = found.select(&self.services, restarts);
+        found.warn_of_stopped_dependencies(&workloads);
         found.start(workloads, &self.services, Action::Restart, &self.wait).await
     }
 }

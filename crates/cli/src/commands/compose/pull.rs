@@ -11,9 +11,7 @@ use serde_json::json;
 use super::deployed::{Deployed, WORKLOAD_KINDS};
 use super::project::ProjectArgs;
 use super::stopped::PULLED_ANNOTATION;
-use super::up::{
-    CONCURRENT_PROBES, Changes, Prober, State, WaitTimeout, hidden_by_pushed, image_of,
-};
+use super::up::{CONCURRENT_PROBES, Changes, Prober, State, WaitTimeout, image_of};
 use crate::commands::image;
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -62,6 +60,8 @@ impl Pull {
                 self.report(&format!("{} skipped: its image is built", service.name));
             } else if service.pull_policy == Some(PullPolicy::Never) {
                 self.report(&format!("{} skipped: its pull_policy is never", service.name));
+            } else if is_pushed(&deployed, image_of(workload)).await? {
+                self.report(&format!("{} skipped: its image was pushed", service.name));
             } else {
                 workloads.push(workload);
             }
@@ -97,13 +97,16 @@ impl Pull {
     }
 }
 
+/// A pushed image hides the registry's from the nodes.
+async fn is_pushed(deployed: &Deployed, name: &str) -> Result<bool> {
+    let Deployed { client, namespace, .. } = deployed;
+    Ok(!name.contains('@') && Box::pin(image::find(client, namespace, name)).await?.is_some())
+}
+
 /// Returns the reference of the image that was pulled.
 async fn pull(prober: &Prober<'_>, workload: &Workload, existing: &[Object]) -> Result<String> {
     let (deployed, name) = (prober.deployed, image_of(workload));
     let has_digest = name.contains('@');
-    if !has_digest && image::find(&deployed.client, &deployed.namespace, name).await?.is_some() {
-        return Err(CliError::local(hidden_by_pushed(name, &deployed.namespace)));
-    }
     let report = prober.run(workload, "Always").await.map_err(CliError::local)?;
     let Some(reference) = report.reference(name).filter(|_| !has_digest) else {
         return Ok(name.to_owned());

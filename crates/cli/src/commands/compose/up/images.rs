@@ -311,9 +311,10 @@ fn unresolved(facts: &Facts<'_>) -> Resolved {
 }
 
 /// Why the registry cannot be asked about a name that has been pushed.
-pub fn hidden_by_pushed(name: &str, namespace: &str) -> String {
+fn hidden_by_pushed(name: &str, namespace: &str) -> String {
     format!(
-        "{name} cannot be pulled, because a pushed image of that name hides the registry's; run \
-         `quorate image rm --force -n {namespace} {name}`"
+        "{name} is not pulled, because the cluster has a pushed image of that name. If a registry \
+         has it too, switch with `quorate image rm --force -n {namespace} {name}` and `up`; if \
+         none has, that leaves the service without an image"
     )
 }

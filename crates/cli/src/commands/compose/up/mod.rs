@@ -27,7 +27,7 @@ pub use self::changes::{Action, Changes, Stale};
 pub use self::data::{Data, State};
 pub use self::health::{Severity, main_status, pod_problem};
 pub use self::image_source::Policy;
-pub use self::images::{ImageFlags, hidden_by_pushed};
+pub use self::images::ImageFlags;
 pub use self::nodes::{enumerate, lacking};
 pub use self::plan::{Plan, Request};
 pub use self::probe::{CONCURRENT_PROBES, Prober, image_of};

@@ -228,13 +228,13 @@ impl<'a> Startup<'a> {
             return Ok(());
         }
         let rest = if self.has_rolled_back {
-            "What was rolled back runs its earlier version, and other changes stay."
+            "What was rolled back runs its earlier version, and other changes stay. Fix the cause \
+             before you run `quorate compose up` again."
         } else {
-            "What was applied stays in the cluster, which keeps retrying."
+            "What was applied stays in the cluster, which keeps retrying. Run `quorate compose up` \
+             again to continue, or `quorate compose down` to remove it."
         };
-        self.errors.push(format!(
-            "{rest} Run `quorate compose up` again to continue, or `quorate compose down` to remove it."
-        ));
+        self.errors.push(rest.to_owned());
         Err(CliError::Plain(self.errors.join("\n")))
     }
 
