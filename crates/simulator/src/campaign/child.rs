@@ -1,6 +1,6 @@
 //! A campaign's run, in a process of its own.
 
-use std::os::unix::process::ExitStatusExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
@@ -26,7 +26,9 @@ pub(super) fn arguments(seed: u64, only: Option<&[usize]>, common: &Common) -> V
 }
 
 pub(super) fn run(arguments: Vec<String>, seed: u64, common: &Common) -> Result<Report> {
-    let output = Command::new(std::env::current_exe()?)
+    // Not the program's path: a build may replace that file during a campaign.
+    let output = Command::new("/proc/self/exe")
+        .arg0(env!("CARGO_PKG_NAME"))
         .args(arguments)
         .arg(format!("--campaign-pid={}", std::process::id()))
         .args(["--json", "--scratch"])
