@@ -21,7 +21,6 @@ mod nodes;
 mod quotas;
 mod rebalance;
 mod storage;
-mod volume_backups;
 mod workloads;
 
 pub use api_access::ApiAccess;

@@ -8,10 +8,8 @@ mod chunks;
 pub mod claim;
 mod config_budget;
 pub mod connect;
-mod csi;
 mod feeds;
 mod images;
-mod leases;
 mod policy;
 mod projection;
 mod registration;
@@ -22,7 +20,6 @@ pub mod streams;
 mod sync_permit;
 mod table;
 mod tokens;
-mod volume_backups;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -47,7 +44,6 @@ use tonic::{Request, Response, Status, Streaming};
 use feeds::Feeds;
 pub use images::ImagesService;
 use table::SessionTable;
-use volume_backups::BackupRelay;
 
 /// Limit on concurrent Node writes, so that each meets its deadline when thousands of nodes
 /// register at once.
@@ -98,9 +94,7 @@ impl Shared {
             Kind::Exec(_) => ("create", "exec"),
             Kind::Attach(_) => ("create", "attach"),
             Kind::PortForward(_) => ("create", "portforward"),
-            Kind::NodeRead(_) | Kind::ImageStore(_) | Kind::VolumeBackup(_) => {
-                return Err(streams::not_a_pod_stream());
-            }
+            Kind::NodeRead(_) | Kind::ImageStore(_) => return Err(streams::not_a_pod_stream()),
         };
         let wanted = Attributes {
             verb: verb.into(),
@@ -117,8 +111,6 @@ impl Shared {
 pub struct NodesService {
     /// Also used by the REST API to open pod streams.
     pub shared: Shared,
-    /// The registry has only a weak reference to it.
-    _backups: Arc<BackupRelay>,
 }
 
 impl NodesService {
@@ -148,10 +140,7 @@ impl NodesService {
             reports: Arc::default(),
             cancel,
         };
-        let backups = Arc::new(BackupRelay(shared.clone()));
-        let weak = Arc::downgrade(&backups);
-        shared.registry.set_backup_agents(weak);
-        Self { shared, _backups: backups }
+        Self { shared }
     }
 
     /// A handle for opening pod streams from outside this service.
@@ -251,16 +240,6 @@ impl Nodes for NodesService {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
         let work = tokens::create(&self.shared, caller.as_deref(), r);
-        within(&metadata, Effect::Read, work).await.map(Response::new)
-    }
-
-    async fn renew_leases(
-        &self,
-        request: Request<v1::RenewLeasesRequest>,
-    ) -> Result<Response<v1::RenewLeasesResponse>, Status> {
-        let caller = caller(&request);
-        let (metadata, _, r) = request.into_parts();
-        let work = leases::renew(&self.shared, caller.as_deref(), r);
         within(&metadata, Effect::Read, work).await.map(Response::new)
     }
 

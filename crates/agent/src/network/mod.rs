@@ -3,7 +3,7 @@
 
 pub mod bridge;
 mod check;
-pub mod command;
+mod command;
 pub mod dns;
 pub mod floating;
 mod health_check;

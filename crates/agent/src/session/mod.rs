@@ -10,7 +10,6 @@ mod rejection;
 pub mod resumable;
 pub mod streams;
 mod task;
-mod volume_backup;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

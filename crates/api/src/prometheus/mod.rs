@@ -2,7 +2,6 @@
 //! one of etcd's has etcd's name, so etcd dashboards and alerts work.
 
 mod cluster;
-mod volumes;
 
 use std::sync::Arc;
 

@@ -13,7 +13,6 @@ mod partial;
 mod pins;
 mod plan;
 mod pods;
-mod rebuild;
 mod scope;
 mod selection;
 mod services;
@@ -36,7 +35,6 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::commit::Restore;
-pub use self::rebuild::finish_rebuild;
 pub use self::selection::Selection;
 pub use self::snapshot::{SnapshotContents, inspect};
 use crate::backup::Backups;

@@ -13,7 +13,6 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::machine::s3;
 use crate::output::size::bytes;
 use crate::output::{print, table};
 
@@ -57,7 +56,7 @@ impl Backup {
             Action::List { output } => list(context, output.is_some()).await?,
             Action::Now => now(context).await?,
             Action::Download { url, file } => {
-                let done = (context.hooks.download_backup)(url, file, s3::environment()).await;
+                let done = (context.hooks.download_backup)(url, file).await;
                 print::line(&done.map_err(CliError::local)?)?;
             }
         }
