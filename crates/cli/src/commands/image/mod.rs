@@ -46,7 +46,7 @@ enum Action {
         /// Tags, or REPOSITORY@DIGEST
         #[arg(required = true)]
         image: Vec<String>,
-        /// Remove images that pods use; their containers can then no longer restart
+        /// Remove images that pods or workloads use; their containers then cannot start
         #[arg(long, short)]
         force: bool,
     },
