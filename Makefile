@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-tutorial test-network-faults test-cgroup2 conformance chaos-encrypted simulate reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -126,6 +126,10 @@ chaos-encrypted: deps ## The chaos scenario 'network', with WireGuard between th
 	wireguard=$$(deploy/install-wireguard.sh); \
 	PATH=$$PATH:$$wireguard $(CHAOS)/encrypted --scenario network --nodes 2 --seed 5 --encrypt-traffic
 
+chaos-storage: deps ## PostgreSQL on the GlusterFS of docs/storage.md, while its machine fails; FAULTS=20 and SEED=... select
+	$(CARGO_BUILD)
+	QUORATE_BIN=$(BIN)/quorate QUORATE_TEST_OUT=$(CHAOS_OUT)/storage tests/storage/run.sh "$(FAULTS)" "$(SEED)"
+
 test-hosts: deps ## The guestbook on Debian 13 with Docker 26 and 28, ufw and firewalld; HOSTS=28-ufw for one combination
 	$(CARGO_BUILD)
 	QUORATE_BIN=$(BIN)/quorate tests/hosts/run.sh $(HOSTS)
@@ -133,6 +137,10 @@ test-hosts: deps ## The guestbook on Debian 13 with Docker 26 and 28, ufw and fi
 test-tutorial: deps ## Follows docs/tutorial.md on a workstation and three machines, and measures what an image update transfers
 	$(CARGO_BUILD)
 	QUORATE_BIN=$(BIN)/quorate tests/tutorial/run.sh
+
+test-recovery: deps ## Follows docs/recovery.md: destroys three machines, and rebuilds the cluster and its volumes from S3
+	$(CARGO_BUILD)
+	QUORATE_BIN=$(BIN)/quorate tests/recovery/run.sh
 
 test-network-faults: deps ## Breaks a machine's network in many ways; each must be repaired or named by 'status'
 	$(CARGO_BUILD)
@@ -154,6 +162,7 @@ verify: lint test ## Everything that CI checks; changes no file of the checkout
 lint: deps ## Format, linters and type checkers of all languages, licences and bans of dependencies
 	cargo fmt --all --check
 	deploy/lint/run
+	"$$(deploy/install-promtool.sh)" test rules deploy/monitoring/alerts_test.yaml
 	$(CARGO) clippy --workspace --all-targets -- -D warnings
 	$(DENY) check bans licenses sources
 

@@ -50,9 +50,9 @@ if [ "$(id -u)" = 0 ]; then
     exec su -p postgres -c 'exec /usr/local/bin/entrypoint'
 fi
 if [ ! -s "$PGDATA/PG_VERSION" ]; then
-    initdb --no-sync -E UTF8 -U "$POSTGRES_USER" --pwfile "$POSTGRES_PASSWORD_FILE" --auth-local trust
+    initdb --no-sync -E UTF8 -U "$POSTGRES_USER" --pwfile "$POSTGRES_PASSWORD_FILE" --auth-local trust ${POSTGRES_INITDB_ARGS:-}
     echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
-    echo "CREATE DATABASE \"$POSTGRES_USER\"" | postgres --single postgres
+    [ "$POSTGRES_USER" = postgres ] || echo "CREATE DATABASE \"$POSTGRES_USER\"" | postgres --single postgres
 fi
 exec postgres -c 'listen_addresses=*'
 SCRIPT

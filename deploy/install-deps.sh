@@ -50,11 +50,13 @@ if [ "${1:-}" != --build ]; then
     need iproute2 have ip
     need iptables have iptables
     need nftables have nft
+    need restic have restic
     need procps have sysctl
     need e2fsprogs have mkfs.ext4
     need busybox-static have_static_busybox
     need docker.io have docker
     need etcd-client have etcdctl
+    need rsync have rsync
     need pebble have pebble-challtestsrv
     # For the test machines, and Ansible on them.
     need systemd test -x /lib/systemd/systemd

@@ -104,6 +104,41 @@ groups:
         annotations:
           summary: "Backups of master {{ $labels.instance }} to target {{ $labels.target }} keep failing"
           description: "`quorate status` shows the error."
+      - alert: BackupsOnlyOnMasters
+        expr: max by (job) (quorate_backup_upload_enabled) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "No backup is kept off the cluster's machines"
+          description: "Give every master --backup-url."
+      - alert: VolumeBackupOverdue
+        expr: max without (instance, reason) (quorate_volume_backup_problem{reason="Overdue"}) == 1
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup of PVC {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} is overdue"
+          description: "Run `quorate volume backup` to see why."
+      - alert: VolumeBackupFailing
+        expr: max without (instance, reason) (quorate_volume_backup_problem{reason=~"Failed|VerifyFailed|InvalidPolicy"}) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "Backups of PVC {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} keep failing, or fail verification"
+          description: "`quorate status` shows the error."
+      - alert: VolumeRestoreFailing
+        expr: max without (instance, reason) (quorate_volume_backup_problem{reason="RestoreFailed"}) == 1
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: "The restore of PVC {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} has failed"
+          description: "`quorate status` shows the error."
+      - alert: VolumeUnprotected
+        expr: count by (job, namespace) (max without (instance) (quorate_volume_unprotected) == 1)
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "Namespace {{ $labels.namespace }} has PVCs with neither a replica nor a backup: {{ $value }}"
+          description: "`quorate status` names them. Run `quorate volume schedule`."
   - name: quorate-certificates
     rules:
       - alert: CertificateExpiresSoon

@@ -297,6 +297,7 @@ def test_the_overview_and_a_list_carry_on_when_the_leader_is_killed(new_page, cl
         expect(summary).to_contain_text("Can lose 1 master")
         expect(masters).to_contain_text(f"as seen by {old}")
         expect(card(page, "Last backup summary")).to_contain_text("ago")
+        expect(card(page, "Last backup summary")).to_contain_text("none kept off the masters")
         expect(card(page, "Certificates summary")).to_contain_text("left")
         expect(fault(page, "migrate")).to_contain_text("exited with code 3")
         expect(row(card(page, "Nodes"), "n1")).to_contain_text(re.compile(r"\d+% of [\d.]+ GiB"))

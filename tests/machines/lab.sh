@@ -31,6 +31,16 @@ on() { lab on "m$1" "${@:2}"; } # on MACHINE COMMAND...
 quorate() { on 1 quorate "$@"; }
 healthy() { prints '"health": *"healthy"' quorate status -o json; }
 
+everywhere() { # everywhere COMMAND...: for all machines at once, with the machine as its last argument
+    local n job jobs=() failed=0
+    for n in "${nodes[@]}"; do
+        "$@" "$n" &
+        jobs+=($!)
+    done
+    for job in "${jobs[@]}"; do wait "$job" || failed=1; done
+    return $failed
+}
+
 # Succeeds if as many of the selected pods are ready as there are nodes.
 pods_ready() { [ "$(quorate get pods --no-headers "$@" | grep -c '1/1 *Running')" = ${#nodes[@]} ]; }
 

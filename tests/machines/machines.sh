@@ -14,6 +14,9 @@
 #   machines.sh ID erase mN            cuts its power and empties its disk
 #   machines.sh ID disconnect mN       drops all its packets, also after a reboot; the link stays up
 #   machines.sh ID connect mN          ends that
+#   machines.sh ID freeze mN           stops all its processes and drops its packets, as pausing a virtual
+#                                      machine does. Its clocks keep running. Needs a cgroup2 mount
+#   machines.sh ID thaw mN             connects it, and lets its processes continue
 #
 # After `reboot` or `systemctl reboot`, a machine comes back by itself, with its disk and a new boot ID.
 #
@@ -165,6 +168,7 @@ start_systemd() {
     for device in null zero full random urandom tty; do cp -a /dev/$device dev/; done
     mkdir dev/pts dev/net
     [ ! -e /dev/net/tun ] || cp -a /dev/net/tun dev/net/
+    [ ! -e /dev/fuse ] || cp -a /dev/fuse dev/
     mount -t devpts -o newinstance,ptmxmode=666 devpts dev/pts
     ln -s pts/ptmx dev/ptmx
 
@@ -215,6 +219,28 @@ disconnect() {
 connect() {
     rm -f "$lab/$1.disconnected"
     [ ! -e "/run/netns/$1" ] || ip link set "$1" master bridge
+}
+
+# Not with the freezer of cgroup v1, whose processes cannot be killed and would outlast the lab.
+freeze() {
+    local root
+    ! is_off "$1" || die "$1 is not running"
+    root=$(hierarchies | awk '$2 == "cgroup2" && !found++ { print $1 }')
+    [ -n "$root" ] || die "freezing a machine needs a cgroup2 mount"
+    ln -sf "$root/$(cat $lab/cgroup)-$1/cgroup.freeze" "$lab/$1.frozen"
+    echo 1 >"$lab/$1.frozen"
+    disconnect "$1"
+}
+
+unfreeze() {
+    [ -L "$lab/$1.frozen" ] || return 0
+    echo 0 >"$lab/$1.frozen"
+    rm "$lab/$1.frozen"
+}
+
+thaw() {
+    connect "$1"
+    unfreeze "$1"
 }
 
 # Runs for as long as the machine has power. In a PID namespace, reboot(2) ends the first process with
@@ -268,6 +294,7 @@ stop() { # stop MACHINE SIGNAL
     touch "$lab/$1.stopping"
     # A machine that is rebooting has no first process for a while.
     within 10 signal_init "$@" || die "failed to signal $1"
+    unfreeze "$1"
     within 150 is_off "$1" || die "$1 did not stop"
 }
 
@@ -281,7 +308,7 @@ inside() {
     [ -e $lab/cgroup ] || die "not a lab"
     [[ $1 =~ share|libraries|mtu || ${2:-} =~ ^m[1-9][0-9]?$ ]] || die "a machine's name is m1 to m99"
     case $1 in
-        share | libraries | mtu | system | boot | firmware | on | erase | disconnect | connect) "$@" ;;
+        share | libraries | mtu | system | boot | firmware | on | erase | disconnect | connect | freeze | thaw) "$@" ;;
         power-cut) stop "$2" KILL ;;
         shutdown) stop "$2" RTMIN+4 ;;
         *) die "unknown command $1" ;;

@@ -7,22 +7,25 @@ use std::{fs, io};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
+use crate::csi::{self, KubeletDir};
 use crate::resources::{Cgroups, remove_unused_cgroups};
 use crate::{AgentOptions, remove_dangling_log_links, remove_pod_files};
 
 const FILE: &str = "locations.json";
 
-/// Content of [`FILE`]: the options that locate the agent's cgroups and log links.
+/// Content of [`FILE`]: the options that locate the agent's cgroups, log links and CSI mounts.
 #[derive(Serialize, Deserialize)]
 struct Locations {
     cgroup_root: Option<String>,
     log_dir: PathBuf,
+    kubelet_dir: Option<PathBuf>,
 }
 
 /// Records where the agent with these options creates cgroups and log links.
 pub fn record(data_dir: &Path, options: &AgentOptions) {
     let log_dir = std::path::absolute(&options.log_dir).unwrap_or_else(|_| options.log_dir.clone());
-    let locations = Locations { cgroup_root: options.cgroup_root.clone(), log_dir };
+    let kubelet_dir = Some(options.kubelet_directory().path().to_owned());
+    let locations = Locations { cgroup_root: options.cgroup_root.clone(), log_dir, kubelet_dir };
     let text = serde_json::to_vec(&locations).unwrap_or_default();
     if let Err(error) = fs::write(data_dir.join(FILE), text) {
         warn!(%error, "failed to write {FILE}; `quorate purge` will leave cgroups and log links");
@@ -30,18 +33,27 @@ pub fn record(data_dir: &Path, options: &AgentOptions) {
 }
 
 /// Removes the empty cgroups and dangling log links of a stopped agent whose containers have been
-/// removed. Unless `keep_data` is set, also removes its pods' files and mounts. Does blocking I/O.
+/// removed, and unmounts its CSI volumes. Unless `keep_data` is set, also removes its pods' files
+/// and mounts. Does blocking I/O.
 ///
 /// # Errors
-/// If the pods' files cannot be removed.
+/// If the pods' files cannot be removed, or a CSI volume cannot be unmounted.
 pub fn clean_up_node(data_dir: &Path, keep_data: bool) -> io::Result<()> {
     let text = fs::read(data_dir.join(FILE)).unwrap_or_default();
+    let mut kubelet_dir = None;
     if let Ok(locations) = serde_json::from_slice::<Locations>(&text) {
+        kubelet_dir = locations.kubelet_dir;
         remove_dangling_log_links(&locations.log_dir);
         // If the cgroup root no longer exists, there is nothing to remove.
         if let Ok(cgroups) = Cgroups::below(locations.cgroup_root.as_deref()) {
             remove_unused_cgroups(&cgroups);
         }
     }
-    if keep_data || !data_dir.exists() { Ok(()) } else { remove_pod_files(data_dir) }
+    if !data_dir.exists() {
+        return Ok(());
+    }
+    if !keep_data {
+        remove_pod_files(data_dir)?;
+    }
+    csi::unmount_all(&KubeletDir::new(kubelet_dir.as_deref(), data_dir), data_dir)
 }

@@ -4,10 +4,13 @@
 
 mod agent;
 mod assignments;
+mod backups;
 mod credentials;
+mod csi;
 mod data_dir;
 mod error;
 mod eviction;
+mod fencing;
 mod host_files;
 mod images;
 mod log_links;
@@ -24,7 +27,7 @@ mod stats;
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -39,6 +42,7 @@ use tracing::{debug, info, warn};
 pub use data_dir::{known_masters, save_masters};
 pub use error::AgentError;
 pub use eviction::{EvictionOptions, Thresholds};
+pub use fencing::{FenceOptions, run_fence};
 pub use host_files::clean_up_node;
 pub use log_links::remove_dangling as remove_dangling_log_links;
 pub use network::dns::{DnsOptions, run_dns};
@@ -50,6 +54,7 @@ pub use runtime::docker::{Purged, Subnet, purge, subnets};
 pub use shutdown::{DEFAULT_SHUTDOWN_GRACE_PERIOD, ShutdownRequest, request_shutdown};
 
 use agent::{Agent, Machine};
+use csi::{Csi, KubeletDir};
 use data_dir::DataDir;
 use machine::MachineId;
 use resources::{Cgroups, NodeResources, PodCgroups, TreeSettings};
@@ -116,6 +121,9 @@ pub struct AgentOptions {
     pub shutdown_grace_period: Duration,
     /// See [`DEFAULT_LOG_DIR`].
     pub log_dir: PathBuf,
+    /// Directory for the sockets and mounts of CSI drivers. `None` means /var/lib/kubelet for an
+    /// installed agent, and otherwise `kubelet` in the data directory.
+    pub kubelet_dir: Option<PathBuf>,
     /// The expected cluster id; `None` takes it from the data directory or the first master that
     /// responds.
     pub cluster_id: Option<String>,
@@ -123,8 +131,11 @@ pub struct AgentOptions {
     /// agent renews its own node certificate; the caller runs
     /// [`quorate_pki::LiveTls::follow_files`].
     pub tls: Option<quorate_pki::LiveTls>,
-    /// The `quorate` binary, whose `dns` command calls [`run_dns`]; `None` disables the DNS server.
+    /// The `quorate` binary, whose commands `dns` and `fence` call [`run_dns`] and [`run_fence`].
+    /// With `None` there is no DNS server, and fenced pods do not start.
     pub dns_program: Option<PathBuf>,
+    /// The watchdog device for fencing, which need not exist.
+    pub watchdog: Option<PathBuf>,
     /// Called once the runtime has responded and the data directory is open. Does not wait for a
     /// master.
     pub on_ready: fn(),
@@ -155,9 +166,11 @@ impl AgentOptions {
             eviction: EvictionOptions::default(),
             shutdown_grace_period: DEFAULT_SHUTDOWN_GRACE_PERIOD,
             log_dir: DEFAULT_LOG_DIR.into(),
+            kubelet_dir: None,
             cluster_id: None,
             tls: None,
             dns_program: None,
+            watchdog: None,
             on_ready: || {},
         }
     }
@@ -165,6 +178,10 @@ impl AgentOptions {
     /// The node's address on the machine's interface, where host ports listen.
     fn local_address(&self) -> IpAddr {
         self.listen_address.unwrap_or(self.node_address)
+    }
+
+    fn kubelet_directory(&self) -> KubeletDir {
+        KubeletDir::new(self.kubelet_dir.as_deref(), &self.data_dir)
     }
 
     fn check(&self) -> Result<(), AgentError> {
@@ -232,7 +249,9 @@ async fn run_on_docker(options: AgentOptions, cancel: CancellationToken) -> Resu
     }
     let machine = Machine {
         data_dir: Some(data_dir.path().to_owned()),
+        csi: Some(start_csi(&options, data_dir.path(), &cancel)?),
         network: true,
+        incarnation: hello.incarnation,
         id,
         host: info.host.clone(),
         resources: budget.node,
@@ -250,6 +269,20 @@ async fn run_on_docker(options: AgentOptions, cancel: CancellationToken) -> Resu
     let known = known.or_else(|| options.cluster_id.clone());
     (options.on_ready)();
     run_node(&options, known, hello, machine, connect, cancel).await
+}
+
+fn start_csi(
+    options: &AgentOptions,
+    data_dir: &Path,
+    cancel: &CancellationToken,
+) -> Result<Arc<Csi>, AgentError> {
+    Csi::start(options.kubelet_directory(), data_dir, cancel).map_err(|error| AgentError::DataDir {
+        path: data_dir.join(csi::LEDGER_FILE),
+        message: format!(
+            "failed to read the list of CSI volumes: {error}; remove the file and reboot, so that \
+             no volume stays mounted"
+        ),
+    })
 }
 
 /// Runs `count` hollow nodes until `cancel` fires, using `options.node_name` as their name prefix.
@@ -313,7 +346,9 @@ async fn run_hollow_nodes(
         };
         let machine = Machine {
             data_dir: None,
+            csi: None,
             network: false,
+            incarnation,
             id: id.clone(),
             host: info.host.clone(),
             resources,

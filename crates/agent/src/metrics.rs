@@ -20,6 +20,7 @@ pub struct AgentMetrics {
     pub runtime: RuntimeMetrics,
     pub sessions: SessionMetrics,
     pub services: ServiceMetrics,
+    pub fencing: FencingMetrics,
 }
 
 impl Collect for AgentMetrics {
@@ -28,6 +29,7 @@ impl Collect for AgentMetrics {
         self.runtime.write_metrics(scrape);
         self.sessions.write_metrics(scrape);
         self.services.write_metrics(scrape);
+        self.fencing.write_metrics(scrape);
     }
 }
 
@@ -161,6 +163,31 @@ impl Collect for SessionMetrics {
         scrape.metric("quorate_agent_sessions_established_total", help, &self.established);
         let help = "Attempts to establish a session that failed or were rejected.";
         scrape.metric("quorate_agent_session_failures_total", help, &self.failures);
+    }
+}
+
+/// Metrics for the leases of fenced pods.
+#[derive(Debug, Default)]
+pub struct FencingMetrics {
+    pub pods: Gauge,
+    pub expired: Gauge,
+    pub lapses: Counter,
+    pub renewal_failures: Counter,
+    pub watchdog: Gauge,
+}
+
+impl Collect for FencingMetrics {
+    fn write_metrics(&self, scrape: &mut Scrape) {
+        let help = "Fenced pods, which run only with a lease from the leader.";
+        scrape.metric("quorate_agent_fenced_pods", help, &self.pods);
+        let help = "Fenced pods whose lease has expired.";
+        scrape.metric("quorate_agent_fenced_pods_expired", help, &self.expired);
+        let help = "Leases that were renewed only after they had expired and the pod was killed.";
+        scrape.metric("quorate_agent_lease_lapses_total", help, &self.lapses);
+        let help = "Failed attempts to renew the leases of fenced pods.";
+        scrape.metric("quorate_agent_lease_renewal_failures_total", help, &self.renewal_failures);
+        let help = "Whether fencing has armed the kernel's watchdog.";
+        scrape.metric("quorate_agent_watchdog_armed", help, &self.watchdog);
     }
 }
 

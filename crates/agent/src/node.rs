@@ -15,11 +15,11 @@ use quorate_host::{boot_id, system_file};
 use quorate_objects::node_features::{self, Feature};
 use quorate_objects::{names, node, pod_network, quantity, runtime_handler};
 
-use crate::AgentOptions;
 use crate::error::AgentError;
 use crate::network::floating;
 use crate::resources::{Amounts, Budget, Cgroups, NodeResources, storage};
 use crate::runtime::{ComposeVolumes, RuntimeInfo};
+use crate::{AgentOptions, csi};
 
 /// Default pod capacity, as in Kubernetes.
 const DEFAULT_MAX_PODS: i64 = 110;
@@ -72,7 +72,7 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
 fn features(address: IpAddr, has_disk: bool) -> Vec<Feature> {
     let has = |one: &Feature| match one {
         Feature::FloatingAddresses => floating::is_supported(address),
-        Feature::PushedImages => has_disk,
+        Feature::Fencing | Feature::PushedImages | Feature::VolumeBackups => has_disk,
         _ => true,
     };
     Feature::ALL.into_iter().filter(has).collect()
@@ -209,6 +209,8 @@ pub struct NodeProblems {
     /// The node's Docker Compose volumes, reported so that `compose up` does not miss existing
     /// data.
     pub compose_volumes: ComposeVolumes,
+    /// The node's CSI drivers and volumes; `None` on a hollow node.
+    pub csi: Option<csi::Report>,
 }
 
 /// The part of the node's status that changes while the agent runs.
@@ -224,6 +226,7 @@ pub fn status(
     let attached =
         volumes.keys().map(|volume| AttachedVolume { name: name(volume), ..Default::default() });
     let used = volumes.iter().filter(|(_, used)| **used).map(|(volume, _)| name(volume));
+    let used = used.chain(problems.csi.iter().flat_map(|csi| csi.in_use.iter().cloned()));
     let mut status = NodeStatus {
         conditions: Some(conditions),
         node_info: problems.runtime_version.clone().map(info),

@@ -75,9 +75,18 @@ pub type RestoreSnapshotHook =
 pub type InspectSnapshotHook =
     Box<dyn Fn(PathBuf) -> Result<SnapshotSummary, String> + Send + Sync>;
 
-/// Downloads the backup at an `s3://` URL to a file, and describes the result.
-pub type DownloadBackupHook =
-    Box<dyn Fn(String, PathBuf) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
+/// Downloads the backup at an `s3://` URL to a file, with these `AWS_*` variables, and describes the
+/// result.
+pub type DownloadBackupHook = Box<
+    dyn Fn(String, PathBuf, Vec<(String, String)>) -> BoxFuture<'static, Result<String, String>>
+        + Send
+        + Sync,
+>;
+
+/// Checks that an `s3://` URL can be listed with these `AWS_*` variables.
+pub type CheckBucketHook = Box<
+    dyn Fn(String, Vec<(String, String)>) -> BoxFuture<'static, Result<(), String>> + Send + Sync,
+>;
 
 /// The settings of the cluster that a snapshot was taken from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -94,6 +103,8 @@ pub struct SnapshotSummary {
     pub active_key: Option<String>,
     /// Cluster version of the snapshot.
     pub cluster_version: u32,
+    /// Whether the cluster had a destination for volume backups.
+    pub has_volume_backups: bool,
 }
 
 /// Which data directory is to be made from which file.
@@ -132,6 +143,8 @@ pub struct Hooks {
     pub inspect_snapshot: InspectSnapshotHook,
     /// See [`DownloadBackupHook`].
     pub download_backup: DownloadBackupHook,
+    /// See [`CheckBucketHook`].
+    pub check_bucket: CheckBucketHook,
     /// See [`PurgeHook`].
     pub purge: PurgeHook,
     /// See [`SubnetsHook`].
@@ -152,7 +165,8 @@ impl Hooks {
             verify_snapshot: Box::new(|_, _| Box::pin(async { Err(String::new()) })),
             restore_snapshot: Box::new(|_| Box::pin(async { Err(String::new()) })),
             inspect_snapshot: Box::new(|_| Err(String::new())),
-            download_backup: Box::new(|_, _| Box::pin(async { Err(String::new()) })),
+            download_backup: Box::new(|_, _, _| Box::pin(async { Err(String::new()) })),
+            check_bucket: Box::new(|_, _| Box::pin(async { Err(String::new()) })),
             purge: Box::new(|_, _, _| Box::pin(async { Err(String::new()) })),
             subnets: Box::new(|_| Box::pin(async { Err(String::new()) })),
             clean_up_node: Box::new(|_, _| Ok(())),

@@ -1,7 +1,7 @@
-//! Terminal handling for `exec` and `attach`: streams standard input and output, sets raw mode, and
-//! forwards window size changes.
+//! Terminal handling: asks for confirmation and, for `exec` and `attach`, streams standard input and
+//! output, sets raw mode, and forwards window size changes.
 
-use std::io::{self, IsTerminal as _, Read as _, Write as _};
+use std::io::{self, BufRead as _, IsTerminal as _, Read as _, Write as _};
 use std::os::fd::AsFd as _;
 
 use bytes::Bytes;
@@ -16,6 +16,17 @@ use crate::output::print;
 
 /// Bytes read from standard input at once.
 const CHUNK_BYTES: usize = 32 * 1024;
+const MAX_ANSWER_BYTES: u64 = 4096;
+
+/// Asks a question, and returns whether the answer is yes.
+pub async fn confirm(question: &str) -> bool {
+    eprint!("{question} [y/N] ");
+    let read = tokio::task::spawn_blocking(|| {
+        let mut line = String::new();
+        io::stdin().lock().take(MAX_ANSWER_BYTES).read_line(&mut line).map(|_| line)
+    });
+    matches!(read.await, Ok(Ok(line)) if matches!(line.trim().to_lowercase().as_str(), "y" | "yes"))
+}
 
 /// Keeps the terminal in raw mode until dropped.
 struct RawMode(Termios);

@@ -21,6 +21,7 @@ mod nodes;
 mod quotas;
 mod rebalance;
 mod storage;
+mod volume_backups;
 mod workloads;
 
 pub use api_access::ApiAccess;

@@ -5,6 +5,7 @@
 mod assets;
 mod elections;
 mod status;
+mod volumes;
 mod why;
 
 use std::sync::Arc;
@@ -20,12 +21,14 @@ use axum::routing::get;
 use quorate_operations::Operations;
 use quorate_proto::v1::scheduler_server::Scheduler;
 use quorate_registry::Registry;
+use quorate_serve::auth::Attributes;
 use quorate_store::SharedStore;
 use serde_json::Value;
 
 use status::Reporter;
 
 const STATUS: &str = "/ui/status";
+const VOLUMES: &str = "/ui/volumes";
 const WHY: &str = "/ui/why";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
@@ -33,10 +36,19 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 /// The gRPC method whose authorization applies to this path, if it is a data route.
 pub fn grpc_method(path: &str) -> Option<&'static str> {
     match path {
-        STATUS => Some("/quorate.v1.Cluster/Status"),
+        STATUS | VOLUMES => Some("/quorate.v1.Cluster/Status"),
         WHY => Some("/quorate.v1.Scheduler/Explain"),
         _ => None,
     }
+}
+
+/// The permission that a data route needs beyond that of its [`grpc_method`].
+pub fn permission(path: &str) -> Option<Attributes> {
+    (path == VOLUMES).then(|| Attributes {
+        verb: "list".into(),
+        resource: "persistentvolumeclaims".into(),
+        ..Attributes::default()
+    })
 }
 
 /// Whether the path is served without credentials.
@@ -70,6 +82,7 @@ pub fn serve(path: &str) -> Option<Response> {
 
 /// The state behind the data routes.
 pub struct Dashboard {
+    registry: Registry,
     reporter: Arc<Reporter>,
     scheduler: Arc<dyn Scheduler>,
 }
@@ -82,8 +95,8 @@ impl Dashboard {
         version: String,
         scheduler: impl Scheduler,
     ) -> Self {
-        let reporter = Reporter::start(registry, store, operations, version);
-        Self { reporter, scheduler: Arc::new(scheduler) }
+        let reporter = Reporter::start(registry.clone(), store, operations, version);
+        Self { registry, reporter, scheduler: Arc::new(scheduler) }
     }
 
     /// Adds the data routes. The middleware authorizes them; see [`grpc_method`].
@@ -93,7 +106,9 @@ impl Dashboard {
         let why = move |request: Request<Body>| async move {
             why::explain(&*scheduler, request.into_parts().0).await.map(|value| json(&value))
         };
-        router.route(STATUS, get(status)).route(WHY, get(why))
+        let registry = self.registry.clone();
+        let claims = move || async move { volumes::summary(registry).await.map(|it| json(&it)) };
+        router.route(STATUS, get(status)).route(VOLUMES, get(claims)).route(WHY, get(why))
     }
 
     /// Records elections until the store stops.

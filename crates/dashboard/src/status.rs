@@ -46,9 +46,16 @@ struct Details {
     disk_bytes: u64,
     certificate_expires: i64,
     last_backup: i64,
+    /// `None` without `--backup-url`. Earlier releases, which do not say, get 0.
+    #[serde(default = "unknown_upload")]
+    last_uploaded_backup: Option<i64>,
     backup_interval_seconds: u64,
     alarms: Vec<String>,
     warnings: Vec<String>,
+}
+
+fn unknown_upload() -> Option<i64> {
+    Some(0)
 }
 
 /// Reports by responding master; `None` for a master whose older release sends no report.
@@ -125,6 +132,7 @@ impl Reporter {
                 disk_bytes: status.disk_bytes,
                 certificate_expires: own.certificate_expires,
                 last_backup: own.last_backup,
+                last_uploaded_backup: own.last_uploaded_backup,
                 backup_interval_seconds: own.backup_interval_seconds,
                 alarms: status.own_alarms().map(|kind| alarm_name(kind).to_owned()).collect(),
                 warnings: own.warnings,

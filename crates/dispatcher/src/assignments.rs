@@ -24,7 +24,7 @@ use crate::policy;
 use crate::policy::PolicyView;
 use crate::sync_permit::SyncPermit;
 use crate::table::Session;
-use crate::{Shared, chunks, projection};
+use crate::{Shared, chunks, csi, projection};
 
 /// How long the cache may take to reach the store's applied revision.
 const CACHE_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -136,6 +136,7 @@ struct AgentView {
     without_services: bool,
     /// Whether the agent needs the image catalogs of its pods' namespaces.
     runs_pushed_images: bool,
+    mounts_csi: bool,
     /// Revision and uid of each object.
     sent: HashMap<ObjectKey, (u64, String)>,
     /// The objects that each of the node's pods references.
@@ -157,6 +158,7 @@ impl AgentView {
             node: session.node.clone(),
             without_services: session.without_services,
             runs_pushed_images: session.supports(Feature::PushedImages),
+            mounts_csi: session.supports(Feature::Csi),
             sent: sent.collect(),
             references: BTreeMap::new(),
             policies: PolicyView::default(),
@@ -189,13 +191,14 @@ impl AgentView {
         }
         let mut direct: BTreeSet<ObjectKey> = self.references.values().flatten().cloned().collect();
         direct.extend(self.network_settings());
-        // Subscribe to the references before reading them, so that no change is missed. PV names
-        // come from the PVCs, so reread the PVCs after subscribing until no new PV appears.
+        // Subscribe to the references before reading them, so that no change is missed. PVCs name
+        // PVs, and those name further objects, so reread them after subscribing until none is new.
         let mut wanted = direct.clone();
         loop {
-            wanted.extend(cache.read(|view| volumes(view, &direct)));
+            wanted.extend(cache.read(|view| self.volumes(view, &direct)));
             subscription.refer(wanted.clone());
-            if cache.read(|view| volumes(view, &direct)).iter().all(|key| wanted.contains(key)) {
+            if cache.read(|view| self.volumes(view, &direct)).iter().all(|key| wanted.contains(key))
+            {
                 break;
             }
         }
@@ -273,6 +276,22 @@ impl AgentView {
         }
     }
 
+    /// The PVs of the PVCs in `wanted`, and the objects that are needed to mount them.
+    fn volumes(&self, view: &View, wanted: &BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
+        let mut keys = Vec::new();
+        for key in wanted.iter().filter(|key| is_kind(key.kind, &kinds::PERSISTENT_VOLUME_CLAIM)) {
+            let object = view.get(key.kind, &key.namespace, &key.name);
+            let claim = object.and_then(|object| object.typed::<PersistentVolumeClaim>().ok());
+            let Some(claim) = claim else { continue };
+            let name = storage::volume_of(&claim);
+            keys.extend(name.map(|name| ObjectKey::new(&kinds::PERSISTENT_VOLUME, "", name)));
+            if self.mounts_csi {
+                keys.extend(csi::references::of_claim(view, &claim, &self.node));
+            }
+        }
+        keys
+    }
+
     /// The network settings ConfigMap, which all nodes except hollow nodes receive.
     fn network_settings(&self) -> Option<ObjectKey> {
         let key = || ObjectKey::new(&kinds::CONFIG_MAP, SETTINGS_NAMESPACE, SETTINGS_NAME);
@@ -310,6 +329,9 @@ impl AgentView {
                     pushed_image::CATALOG_NAMESPACE,
                     &name,
                 ));
+            }
+            if self.mounts_csi {
+                needed.extend(csi::references::of_pod(object));
             }
             self.references.insert(key.clone(), needed);
         }
@@ -365,22 +387,12 @@ fn is_referred_to(kind: &'static Kind) -> bool {
         &kinds::SECRET,
         &kinds::PERSISTENT_VOLUME_CLAIM,
         &kinds::PERSISTENT_VOLUME,
+        &kinds::CSI_DRIVER,
+        &kinds::VOLUME_ATTACHMENT,
     ];
     kinds.into_iter().any(|one| is_kind(kind, one))
 }
 
 fn needs_cleanup_on(object: &Object, node: &str) -> bool {
     cleanup_node(object).is_some_and(|on| on == node)
-}
-
-/// The PVs bound to the PVCs in `wanted`.
-fn volumes(view: &View, wanted: &BTreeSet<ObjectKey>) -> Vec<ObjectKey> {
-    let claims = wanted.iter().filter(|key| is_kind(key.kind, &kinds::PERSISTENT_VOLUME_CLAIM));
-    let bound = |key: &ObjectKey| {
-        let claim = view.get(key.kind, &key.namespace, &key.name)?;
-        let claim = claim.typed::<PersistentVolumeClaim>().ok()?;
-        let name = storage::volume_of(&claim)?;
-        Some(ObjectKey::new(&kinds::PERSISTENT_VOLUME, "", name))
-    };
-    claims.filter_map(bound).collect()
 }

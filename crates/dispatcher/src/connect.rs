@@ -15,7 +15,9 @@ pub async fn admit(
     options: &WriteOptions,
 ) -> Result<(), RegistryError> {
     let (subresource, connection) = match kind {
-        Kind::Logs(_) | Kind::NodeRead(_) | Kind::ImageStore(_) => return Ok(()),
+        Kind::Logs(_) | Kind::NodeRead(_) | Kind::ImageStore(_) | Kind::VolumeBackup(_) => {
+            return Ok(());
+        }
         Kind::Exec(exec) => {
             let connection = json!({
                 "apiVersion": "v1", "kind": "PodExecOptions", "container": exec.container,

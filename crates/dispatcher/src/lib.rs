@@ -8,8 +8,10 @@ mod chunks;
 pub mod claim;
 mod config_budget;
 pub mod connect;
+mod csi;
 mod feeds;
 mod images;
+mod leases;
 mod policy;
 mod projection;
 mod registration;
@@ -20,6 +22,7 @@ pub mod streams;
 mod sync_permit;
 mod table;
 mod tokens;
+mod volume_backups;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -44,6 +47,7 @@ use tonic::{Request, Response, Status, Streaming};
 use feeds::Feeds;
 pub use images::ImagesService;
 use table::SessionTable;
+use volume_backups::BackupRelay;
 
 /// Limit on concurrent Node writes, so that each meets its deadline when thousands of nodes
 /// register at once.
@@ -94,7 +98,9 @@ impl Shared {
             Kind::Exec(_) => ("create", "exec"),
             Kind::Attach(_) => ("create", "attach"),
             Kind::PortForward(_) => ("create", "portforward"),
-            Kind::NodeRead(_) | Kind::ImageStore(_) => return Err(streams::not_a_pod_stream()),
+            Kind::NodeRead(_) | Kind::ImageStore(_) | Kind::VolumeBackup(_) => {
+                return Err(streams::not_a_pod_stream());
+            }
         };
         let wanted = Attributes {
             verb: verb.into(),
@@ -111,6 +117,8 @@ impl Shared {
 pub struct NodesService {
     /// Also used by the REST API to open pod streams.
     pub shared: Shared,
+    /// The registry has only a weak reference to it.
+    _backups: Arc<BackupRelay>,
 }
 
 impl NodesService {
@@ -140,7 +148,10 @@ impl NodesService {
             reports: Arc::default(),
             cancel,
         };
-        Self { shared }
+        let backups = Arc::new(BackupRelay(shared.clone()));
+        let weak = Arc::downgrade(&backups);
+        shared.registry.set_backup_agents(weak);
+        Self { shared, _backups: backups }
     }
 
     /// A handle for opening pod streams from outside this service.
@@ -240,6 +251,16 @@ impl Nodes for NodesService {
         let caller = caller(&request);
         let (metadata, _, r) = request.into_parts();
         let work = tokens::create(&self.shared, caller.as_deref(), r);
+        within(&metadata, Effect::Read, work).await.map(Response::new)
+    }
+
+    async fn renew_leases(
+        &self,
+        request: Request<v1::RenewLeasesRequest>,
+    ) -> Result<Response<v1::RenewLeasesResponse>, Status> {
+        let caller = caller(&request);
+        let (metadata, _, r) = request.into_parts();
+        let work = leases::renew(&self.shared, caller.as_deref(), r);
         within(&metadata, Effect::Read, work).await.map(Response::new)
     }
 

@@ -186,7 +186,7 @@ fn check_fields(node: &Value) -> Result<(), Status> {
     Ok(())
 }
 
-fn is_reserved(label: &str) -> bool {
+pub(crate) fn is_reserved(label: &str) -> bool {
     let subdomain =
         label.split_once('/').and_then(|(domain, _)| domain.strip_suffix(RESERVED_DOMAIN));
     subdomain.is_some_and(|subdomain| subdomain.is_empty() || subdomain.ends_with('.'))

@@ -13,9 +13,9 @@ use quorate_store::Term;
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use crate::Shared;
 use crate::registration::{write_public_key, write_status};
 use crate::table::Session;
+use crate::{Shared, csi};
 
 /// Source component of Events from nodes; Kubernetes tools expect this name.
 const EVENT_SOURCE: &str = "kubelet";
@@ -56,8 +56,12 @@ impl<'a> StatusWriter<'a> {
     }
 
     async fn write(&self, batch: v1::StatusBatch, term: Term) -> v1::StatusAck {
-        let retry_node_status =
+        let mut retry_node_status =
             !self.write_node(&batch.node_status_json, &batch.public_key, term).await;
+        if let Some(report) = &batch.csi {
+            let write = csi::write_report(&self.shared.registry, &self.session.node, report, term);
+            retry_node_status |= !write.await;
+        }
         // Skip the status write for pods that are about to be removed.
         let (going, staying): (Vec<_>, Vec<_>) = batch
             .pods

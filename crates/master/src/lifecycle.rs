@@ -9,6 +9,7 @@ use quorate_api::{ApiOptions, Server};
 use quorate_controllers::{ApiAccess, ApiAddressHealth, lead};
 use quorate_host::Bound;
 use quorate_objects::net::Ipv4Net;
+use quorate_operations::restore::finish_rebuild;
 use quorate_pki::Gate;
 use quorate_raftstore::{PeerListen, RaftStore};
 use quorate_registry::Registry;
@@ -104,6 +105,11 @@ async fn serve(
     let shared: SharedStore = store.clone();
     let options = registry_options(args, secrets.keys.clone());
     let registry = Registry::start(shared.clone(), options, base.clone());
+    if let Some(end) = prepare_rebuilt(args, store, &registry, shutdown).await {
+        base.cancel();
+        store.shutdown().await;
+        return end;
+    }
     let api_address = ApiAddressHealth::new(args.api_address, shared.clone(), registry.clone());
     if let Some(gate) = secrets.gate() {
         let checks = Arc::clone(&api_address).run(gate.tls().clone());
@@ -161,6 +167,23 @@ async fn serve(
     base.cancel();
     store.shutdown().await;
     end.map(|end| if shutdown.is_cancelled() { End::Cancelled } else { end })
+}
+
+/// Finishes `init --from-snapshot` before anything is served. Returns the master's end, if that comes
+/// first.
+async fn prepare_rebuilt(
+    args: &MasterArgs,
+    store: &RaftStore,
+    registry: &Registry,
+    shutdown: &CancellationToken,
+) -> Option<Result<End, MasterError>> {
+    tokio::select! {
+        biased;
+        () = finish_rebuild(&args.data_dir, registry) => None,
+        () = shutdown.cancelled() => Some(Ok(End::Cancelled)),
+        reason = store.fatal() => Some(Err(MasterError::StoreStopped(reason))),
+        reason = registry.failed() => Some(Err(MasterError::RegistryFailed(reason))),
+    }
 }
 
 /// Task "settle": what a master does once, when it first knows a leader. It notes that the cluster is

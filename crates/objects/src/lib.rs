@@ -24,11 +24,12 @@ pub use domain::{
     acme, affinity, api_address, bootstrap_token, ingress, job, load_balancer, node, pod, storage,
     withheld,
 };
+pub use domain::{csi, image_name, pod_extensions, pushed_image, rollback, volume_access};
 pub use domain::{
-    flow_control, network_policy, node_features, pod_network, runtime_handler, service_account,
-    signing_request,
+    fencing, flow_control, network_policy, node_features, pod_network, runtime_handler,
+    service_account, signing_request,
 };
-pub use domain::{image_name, pod_extensions, pushed_image, rollback};
+pub use domain::{volume_backup, volume_protection};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};
 pub use kinds::kinds;

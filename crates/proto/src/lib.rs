@@ -1,4 +1,4 @@
-//! Code generated from `proto/`: messages, clients and servers of Quorate's and etcd's gRPC services,
+//! Code generated from `proto/`: messages, clients and servers of Quorate's, etcd's and CSI's gRPC services,
 //! and the descriptors of Kubernetes' protobuf messages.
 
 mod codec;
@@ -15,6 +15,18 @@ pub mod v1 {
 #[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]
 pub mod peer {
     tonic::include_proto!("quorate.peer.v1");
+}
+
+/// The Container Storage Interface: the Identity and Node services of a driver.
+#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]
+pub mod csi {
+    tonic::include_proto!("csi.v1");
+}
+
+/// The kubelet's plugin registration, through which a CSI driver announces its socket.
+#[allow(missing_docs, unused_qualifications, rust_2018_idioms, clippy::all, clippy::pedantic)]
+pub mod plugin_registration {
+    tonic::include_proto!("pluginregistration");
 }
 
 /// etcd's v3 API: the same messages on the wire, in `.proto` files of our own. One module per

@@ -101,9 +101,17 @@ pub struct AgentArgs {
     /// [default: 5m]
     #[arg(long, value_name = "DURATION", value_parser = parse_shutdown_grace_period)]
     shutdown_grace_period: Option<Duration>,
+    /// Watchdog that resets the machine if a fenced pod outlives its lease, or `none`; the systemd
+    /// unit sets /dev/watchdog0
+    #[arg(long, value_name = "DEVICE", env = "QUORATE_WATCHDOG")]
+    watchdog: Option<PathBuf>,
     /// Directory in which containers/ and pods/ link to the containers' logs
     #[arg(long, value_name = "DIR", default_value = DEFAULT_LOG_DIR)]
     log_dir: PathBuf,
+    /// Directory for the sockets and mounts of CSI drivers [default: /var/lib/kubelet if --data-dir
+    /// is /var/lib/quorate/agent, otherwise kubelet/ in the data directory]
+    #[arg(long, value_name = "DIR")]
+    kubelet_dir: Option<PathBuf>,
     /// Also serve a local API load balancer for kubectl at this address, usually on loopback
     #[arg(long, value_name = "ADDRESS")]
     endpoint: Option<SocketAddr>,
@@ -215,9 +223,11 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
         },
         shutdown_grace_period: args.shutdown_grace_period.unwrap_or(DEFAULT_SHUTDOWN_GRACE_PERIOD),
         log_dir: args.log_dir,
+        kubelet_dir: args.kubelet_dir,
         cluster_id: args.cluster_id,
         tls,
-        dns_program: Some(crate::dns::PROGRAM.into()),
+        dns_program: Some(crate::detached::PROGRAM.into()),
+        watchdog: args.watchdog.filter(|device| device != Path::new("none")),
         on_ready: crate::systemd::ready,
         ..AgentOptions::new(&args.name, args.masters, data_dir, address)
     };

@@ -1,10 +1,12 @@
 //! Entry point of the `quorate` binary: parses the command line and wires the crates together.
 
 mod agent;
+mod detached;
 mod dns;
 mod endpoint;
 #[cfg(feature = "fault-injection")]
 mod fault_injection;
+mod fence;
 mod listen;
 mod logging;
 mod master;
@@ -20,6 +22,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use quorate_cli::{Globals, Hooks, Purged};
+use quorate_operations::backup::{check_bucket, download};
 
 /// A fifth of a loaded master's time was glibc's malloc; with many small messages of many sizes
 /// on several threads this one takes a quarter of that.
@@ -45,6 +48,9 @@ enum Command {
     /// Run a node's DNS server; the agent starts it
     #[command(hide = true)]
     Dns(dns::DnsArgs),
+    /// Enforce the leases of a node's fenced pods; the agent starts it
+    #[command(hide = true)]
+    Fence(fence::FenceArgs),
     /// Run a local API load balancer in the foreground
     Endpoint(Box<endpoint::EndpointArgs>),
     /// Stop this machine's pods gracefully, as happens by itself before a reboot; they stay stopped
@@ -65,8 +71,10 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(code) => return code,
     };
-    if let Command::Dns(args) = &cli.command {
-        return dns::run(args);
+    match &cli.command {
+        Command::Dns(args) => return dns::run(args),
+        Command::Fence(args) => return fence::run(args),
+        _ => {}
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
@@ -80,7 +88,7 @@ fn main() -> ExitCode {
         match cli.command {
             Command::Master(args) => daemon(args.log, master::run(args.master)).await,
             Command::Agent(args) => daemon(args.log, agent::run(*args)).await,
-            Command::Dns(_) => unreachable!("it has its own runtime"),
+            Command::Dns(_) | Command::Fence(_) => unreachable!("it has its own runtime"),
             Command::Endpoint(args) => daemon(args.log, endpoint::run(*args)).await,
             Command::Shutdown(args) => {
                 exit_code(node_shutdown::run(args).await.map(|report| println!("{report}")))
@@ -145,10 +153,11 @@ fn hooks() -> Hooks {
     Hooks {
         verify_snapshot: Box::new(|file, keys| Box::pin(snapshot::verify(file, keys))),
         inspect_snapshot: Box::new(snapshot::inspect),
-        download_backup: Box::new(|url, to| {
-            Box::pin(async move {
-                quorate_operations::backup::download(url, to).await.map_err(|e| e.to_string())
-            })
+        download_backup: Box::new(|url, to, variables| {
+            Box::pin(async move { download(url, to, variables).await.map_err(|e| e.to_string()) })
+        }),
+        check_bucket: Box::new(|url, variables| {
+            Box::pin(async move { check_bucket(url, variables).await.map_err(|e| e.to_string()) })
         }),
         restore_snapshot: Box::new(|request| Box::pin(snapshot::restore(request))),
         version: env!("CARGO_PKG_VERSION"),

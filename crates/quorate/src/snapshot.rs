@@ -43,10 +43,19 @@ pub fn inspect(file: PathBuf) -> Result<SnapshotSummary, String> {
         service_cidr,
         key_ids,
         active_key,
+        has_volume_backups,
         ..
     } = read(&file, None)?;
     let key_ids = key_ids.into_iter().collect();
-    Ok(SnapshotSummary { revision, pod_cidr, service_cidr, key_ids, active_key, cluster_version })
+    Ok(SnapshotSummary {
+        revision,
+        pod_cidr,
+        service_cidr,
+        key_ids,
+        active_key,
+        cluster_version,
+        has_volume_backups,
+    })
 }
 
 async fn check(

@@ -12,8 +12,9 @@ use crate::object::{Object, ObjectKey};
 
 /// A pod whose JSON has none of these fields, and no ConfigMap volume but the token volume,
 /// references only the CA certificate's ConfigMap.
-const REFERENCE_FIELDS: [&str; 7] = [
+const REFERENCE_FIELDS: [&str; 8] = [
     "secret",
+    "nodePublishSecretRef",
     "persistentVolumeClaim",
     "ephemeral",
     "imagePullSecrets",
@@ -84,6 +85,8 @@ fn of_volumes(spec: &PodSpec, hollow: bool, add: &mut Add<'_>) {
     for volume in spec.volumes.iter().flatten().filter(|one| !(hollow && is_token_volume(one))) {
         add(&kinds::CONFIG_MAP, volume.config_map.as_ref().map(|source| &source.name));
         add(&kinds::SECRET, volume.secret.as_ref().and_then(|source| source.secret_name.as_ref()));
+        let inline = volume.csi.as_ref().and_then(|csi| csi.node_publish_secret_ref.as_ref());
+        add(&kinds::SECRET, inline.map(|source| &source.name));
         let projected = volume.projected.iter().filter_map(|p| p.sources.as_ref());
         for source in projected.flatten() {
             add(&kinds::CONFIG_MAP, source.config_map.as_ref().map(|source| &source.name));

@@ -21,6 +21,7 @@ use crate::cache::watcher::{ObjectWatcher, WatchOptions};
 use crate::cidrs::{Cidrs, resolve};
 use crate::error::RegistryError;
 use crate::events::EventRecorder;
+use crate::fencing_leases::FencingLeases;
 use crate::heartbeats::Heartbeats;
 use crate::leader_monitor::LeaderMonitor;
 use crate::metrics::Metrics;
@@ -29,7 +30,7 @@ use crate::object::{Object, ObjectKey, scan_metadata};
 use crate::options::{ListOptions, ListRevision, RegistryOptions};
 use crate::peer_query::{self, PeerTopic, Query, Responder};
 use crate::placement::{NewPod, PlacementChannel};
-use crate::remote::{Aggregator, Remote};
+use crate::remote::{Aggregator, BackupAgents, Remote};
 use crate::txn::sealing::SealingProposer;
 use crate::txn::{Loaded, Outcome, TxnBuilder, read_object};
 
@@ -45,6 +46,7 @@ pub(crate) struct Inner {
     pub cache: Arc<Cache>,
     pub options: RegistryOptions,
     pub heartbeats: Arc<Heartbeats>,
+    pub fencing_leases: FencingLeases,
     pub leader_monitor: LeaderMonitor,
     pub responder: Arc<Responder>,
     pub metrics: Metrics,
@@ -55,6 +57,8 @@ pub(crate) struct Inner {
     pub cidrs: Cidrs,
     /// Weak, because the aggregator holds a registry.
     pub aggregator: parking_lot::Mutex<Option<Weak<dyn Aggregator>>>,
+    /// Weak for the same reason.
+    pub backup_agents: parking_lot::Mutex<Option<Weak<dyn BackupAgents>>>,
     pub plugins: Plugins,
     /// See [`Registry::has_caught_up`].
     pub caught_up: AtomicBool,
@@ -105,6 +109,12 @@ impl Registry {
     #[must_use]
     pub fn heartbeats(&self) -> Arc<Heartbeats> {
         Arc::clone(&self.inner.heartbeats)
+    }
+
+    /// The leases that this master has granted to fenced pods.
+    #[must_use]
+    pub fn fencing_leases(&self) -> &FencingLeases {
+        &self.inner.fencing_leases
     }
 
     /// Queries the other masters for the last heartbeats of `nodes`, and records the responses in
@@ -198,6 +208,17 @@ impl Registry {
     #[must_use]
     pub fn aggregator(&self) -> Option<Arc<dyn Aggregator>> {
         self.inner.aggregator.lock().as_ref().and_then(Weak::upgrade)
+    }
+
+    /// Sets how controllers give backup tasks to agents.
+    pub fn set_backup_agents(&self, agents: Weak<dyn BackupAgents>) {
+        *self.inner.backup_agents.lock() = Some(agents);
+    }
+
+    /// Access to the agents' backup tasks, while the API server runs.
+    #[must_use]
+    pub fn backup_agents(&self) -> Option<Arc<dyn BackupAgents>> {
+        self.inner.backup_agents.lock().as_ref().and_then(Weak::upgrade)
     }
 
     /// The cluster's pod CIDR. Stores `configured` if the cluster has none yet.

@@ -1,5 +1,5 @@
-//! Outbound HTTPS interface: how a master calls a webhook or a CA, by URL or by Service. The API
-//! server implements it, because only it can reach pods.
+//! Outbound interfaces: how a master calls a webhook, a CA, an extension server or an agent. The API
+//! server implements them, because only it can reach pods and agents.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,6 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use quorate_host::Io;
+use quorate_objects::volume_backup::task::{Outcome, Task};
 
 /// Namespace and name of the Secret with the client certificate for extension servers.
 pub const FRONT_PROXY_SECRET: (&str, &str) = ("kube-system", "front-proxy-client");
@@ -94,4 +95,14 @@ pub trait Aggregator: Send + Sync {
         path: &[&str],
         query: &[(&str, String)],
     ) -> Result<serde_json::Value, String>;
+}
+
+/// Access to the volume backup tasks of agents.
+#[async_trait]
+pub trait BackupAgents: Send + Sync {
+    /// Starts the task on the node unless its agent knows it. `None` until it has finished.
+    ///
+    /// # Errors
+    /// If the agent does not answer within a few seconds.
+    async fn poll(&self, node: &str, task: &Task) -> Result<Option<Outcome>, String>;
 }

@@ -30,12 +30,17 @@ pub(crate) struct Attempt {
     pub preemption: Option<Preemption>,
     /// PVCs to annotate with the selected node before the pod is bound.
     pub claims: Vec<ClaimBinding>,
+    /// Set if the pod must not be bound until an external provisioner has finished. Holds the
+    /// message for its status.
+    pub provisioning: Option<String>,
 }
 
 /// The result of committing one decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommitResult {
     Bound,
+    /// The pod's PVCs have their node, and the pod waits for their volumes.
+    Provisioning,
     /// The pod was rejected by these filters, and its status says so.
     Unschedulable(FilterSet),
     /// The pod was modified concurrently, or the write failed; retry later.
@@ -77,7 +82,7 @@ pub(crate) async fn commit(registry: Registry, term: Term, attempts: Vec<Attempt
                 written.push(attempt);
             }
             None => {
-                let verdict = CommitResult::Unschedulable(attempt.refused_by);
+                let verdict = verdict(&attempt, None);
                 settled.staying.extend(evict_victims(&registry, term, &attempt, verdict).await);
                 settled.verdicts.push((attempt.key, verdict));
             }
@@ -98,35 +103,33 @@ pub(crate) async fn commit(registry: Registry, term: Term, attempts: Vec<Attempt
 
 /// The registry write for a decision, or `None` if the pod's status is already up to date.
 fn write(attempt: &Attempt) -> Option<Write> {
-    let PodKey { namespace, name, uid } = attempt.key.clone();
-    match &attempt.outcome {
-        Outcome::Node(node) => Some(Write::Bind {
-            namespace,
-            name,
-            uid,
-            revision: Some(attempt.revision),
-            node: node.clone(),
-        }),
-        Outcome::Unschedulable(why) => {
-            let mut object = Pod::clone(&attempt.pod);
-            let message = why.to_string();
-            let (condition, reason) = ("PodScheduled", Some("Unschedulable"));
-            let said = pod::set_condition(&mut object, condition, "False", reason, Some(&message));
-            let nominated = attempt.preemption.as_ref().map(|preemption| preemption.node.clone());
-            let status = object.status.get_or_insert_default();
-            let same = status.nominated_node_name == nominated;
-            status.nominated_node_name = nominated;
-            if !said && same {
-                return None;
-            }
-            object.to_value().ok().map(Write::UpdateStatus)
+    let (reason, message) = match (&attempt.outcome, &attempt.provisioning) {
+        (Outcome::Node(node), None) => {
+            let PodKey { namespace, name, uid } = attempt.key.clone();
+            let revision = Some(attempt.revision);
+            return Some(Write::Bind { namespace, name, uid, revision, node: node.clone() });
         }
+        // Not `Unschedulable`, for which an autoscaler would add a node.
+        (Outcome::Node(_), Some(message)) => ("VolumeProvisioning", message.clone()),
+        (Outcome::Unschedulable(why), _) => ("Unschedulable", why.to_string()),
+    };
+    let mut object = Pod::clone(&attempt.pod);
+    let said =
+        pod::set_condition(&mut object, "PodScheduled", "False", Some(reason), Some(&message));
+    let nominated = attempt.preemption.as_ref().map(|preemption| preemption.node.clone());
+    let status = object.status.get_or_insert_default();
+    let same = status.nominated_node_name == nominated;
+    status.nominated_node_name = nominated;
+    if !said && same {
+        return None;
     }
+    object.to_value().ok().map(Write::UpdateStatus)
 }
 
 fn verdict(attempt: &Attempt, error: Option<&RegistryError>) -> CommitResult {
     let Some(error) = error else {
         return match attempt.outcome {
+            Outcome::Node(_) if attempt.provisioning.is_some() => CommitResult::Provisioning,
             Outcome::Node(_) => CommitResult::Bound,
             Outcome::Unschedulable(_) => CommitResult::Unschedulable(attempt.refused_by),
         };

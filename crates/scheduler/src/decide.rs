@@ -279,7 +279,7 @@ impl<'a> Search<'a> {
             return Err(remembered.map_or_else(Rejection::Other, Rejection::Cached));
         }
         match &self.volumes {
-            Ok(rules) => filter::check_volumes(rules, view.node()).map_err(Rejection::Other)?,
+            Ok(rules) => filter::check_volumes(rules, view).map_err(Rejection::Other)?,
             Err(reason) => return Err(Rejection::Other(reason.clone())),
         }
         self.rules.check(view).map_err(Rejection::Other)

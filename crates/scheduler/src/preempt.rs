@@ -113,7 +113,7 @@ impl PreemptionSearch<'_> {
     fn fits(&self, slot: usize, without: &[PodId], freed: Resources) -> bool {
         let view = NodeView { snapshot: self.snapshot, slot, without, freed };
         filter::check(self.class.needs(), view, Some(self.key)).is_ok()
-            && filter::check_volumes(self.volumes, view.node()).is_ok()
+            && filter::check_volumes(self.volumes, view).is_ok()
             && self.rules.check(view).is_ok()
     }
 

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Pod;
 
 use quorate_net_util::Backoff;
 
-use crate::reason::FilterSet;
+use crate::reason::{Filter, FilterSet};
 use crate::snapshot::{Class, PodKey};
 
 /// A pending pod and its scheduling state.
@@ -231,6 +231,15 @@ impl Queue {
         waiting.refused_by = refused_by;
         let until = now + back_off(self.first, self.longest, waiting.attempts);
         self.enter(key, QueueState::Unschedulable(until));
+    }
+
+    /// Parks a pod until a volume changes. Waiting for a provisioner is not a failure, so the backoff
+    /// does not grow.
+    pub fn provisioning(&mut self, key: &PodKey, now: Instant) {
+        if let Some((waiting, _)) = self.entries.get_mut(key) {
+            waiting.attempts = 0;
+        }
+        self.unschedulable(key, FilterSet::from([Filter::VolumeBinding]), now);
     }
 
     /// Requeues the unschedulable pods that were rejected by a filter in `helped` and for which

@@ -145,6 +145,16 @@ pub enum Reason {
     NoVolume,
     /// The node conflicts with a PV's node affinity or a PVC's selected node.
     VolumeAffinity,
+    /// This CSI driver is not registered on the node.
+    NoDriver(String),
+    /// The node cannot attach another volume of a CSI driver.
+    VolumeLimit,
+    /// The node is outside a StorageClass's `allowedTopologies`.
+    VolumeTopology,
+    /// A volume cannot be provisioned for the node, for lack of storage.
+    NoStorage,
+    /// The provisioner has just rejected the node.
+    ProvisionerRejected,
     /// Placing the pod in the node's domain would exceed `maxSkew`.
     Spread,
     /// The node lacks a spread constraint's topology label.
@@ -169,9 +179,15 @@ impl Reason {
             Self::NodeAffinity | Self::Features => Filter::NodeAffinity,
             Self::Ports => Filter::NodePorts,
             Self::Resources(_) => Filter::NodeResourcesFit,
-            Self::Claim(_) | Self::ClaimInUse | Self::NoVolume | Self::VolumeAffinity => {
-                Filter::VolumeBinding
-            }
+            Self::Claim(_)
+            | Self::ClaimInUse
+            | Self::NoVolume
+            | Self::VolumeAffinity
+            | Self::NoDriver(_)
+            | Self::VolumeLimit
+            | Self::VolumeTopology
+            | Self::NoStorage
+            | Self::ProvisionerRejected => Filter::VolumeBinding,
             Self::Spread | Self::SpreadLabel => Filter::PodTopologySpread,
             Self::Affinity | Self::AntiAffinity | Self::ExistingAntiAffinity => {
                 Filter::InterPodAffinity
@@ -186,6 +202,7 @@ impl Reason {
             self,
             Self::Ports
                 | Self::Resources(_)
+                | Self::VolumeLimit
                 | Self::Spread
                 | Self::AntiAffinity
                 | Self::ExistingAntiAffinity
@@ -217,6 +234,13 @@ impl Reason {
             ),
             Self::NoVolume => one("node(s) didn't find available persistent volumes to bind"),
             Self::VolumeAffinity => one("node(s) had volume node affinity conflict"),
+            Self::NoDriver(name) => vec![format!("node(s) did not have the CSI driver {name}")],
+            Self::VolumeLimit => one("node(s) exceed max volume count"),
+            Self::VolumeTopology => {
+                one("node(s) didn't match the StorageClass's allowedTopologies")
+            }
+            Self::NoStorage => one("node(s) did not have enough free storage"),
+            Self::ProvisionerRejected => one("node(s) were rejected by the volume's provisioner"),
             Self::Spread => one("node(s) didn't match pod topology spread constraints"),
             Self::SpreadLabel => {
                 one("node(s) didn't match pod topology spread constraints (missing required label)")

@@ -130,6 +130,8 @@ pub struct PodRequirements {
     pub spread: Vec<Spread>,
     /// Names of the PVCs that the pod mounts.
     pub claims: Vec<String>,
+    /// The CSI drivers of the pod's inline volumes.
+    pub inline_drivers: Vec<String>,
     /// Container images, always with a tag or digest.
     pub images: Vec<String>,
     /// The replica group for default spreading.
@@ -196,6 +198,8 @@ impl PodRequirements {
         needs.never_preempts = spec.preemption_policy.as_deref() == Some("Never");
         needs.host_ports = host_ports(spec);
         needs.claims = storage::claims_of(object).map(|(_, claim)| claim).collect();
+        let inline = spec.volumes.iter().flatten().filter_map(|volume| volume.csi.as_ref());
+        needs.inline_drivers = inline.map(|source| source.driver.clone()).collect();
         needs.images =
             spec.containers.iter().filter_map(|c| c.image.as_deref()).map(tagged).collect();
         if let Some(affinity) = &spec.affinity {

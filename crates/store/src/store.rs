@@ -216,6 +216,17 @@ pub trait Store: Send + Sync + 'static {
     /// [`StoreError::Unavailable`] when there is no quorum.
     async fn read_revision(&self) -> Result<Revision, StoreError>;
 
+    /// Succeeds only if this member was the leader at some time during the call, so that any later
+    /// leader is elected after the call began. A replicated store must ask a quorum.
+    ///
+    /// # Errors
+    /// [`StoreError::Unavailable`] on a follower, or when there is no quorum.
+    async fn confirm_leadership(&self) -> Result<(), StoreError> {
+        let reason = "this master is not the leader".to_owned();
+        let ready = self.leadership().borrow().ready;
+        ready.map(drop).ok_or(StoreError::Unavailable { reason, leader: None })
+    }
+
     /// Watches a range. Watchers are pull-based, so a slow reader buffers nothing.
     ///
     /// # Errors

@@ -1,21 +1,30 @@
 //! Background tasks that run for the life of the agent: they forward container runtime events,
-//! delete volume data, and persist assignments and master URLs. A failure never stops a task.
+//! renew leases, delete volume data, and persist assignments and master URLs. A failure never stops
+//! a task.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use k8s_openapi::api::core::v1::PersistentVolume;
 use quorate_objects::storage;
 use quorate_proto::v1;
 use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
+use tonic::transport::Channel;
 use tracing::{error, info, warn};
 
 use super::event::InternalEvent;
+use crate::AgentOptions;
 use crate::assignments::SharedAssignments;
+use crate::fencing::Renewer;
+use crate::network::services::table_name;
 use crate::pods::context::Context;
+use crate::pods::volumes::subdirectory::Subdirectory;
 use crate::resources::PodCgroups;
 use crate::runtime::{Runtime, RuntimeError};
 
@@ -163,39 +172,51 @@ pub(crate) fn remove_data(
     cancel: CancellationToken,
 ) {
     let work = async move {
+        // Each volume has its own task, so that a large or hung one delays no other.
+        let mut tasks = JoinSet::new();
+        let mut running = BTreeSet::new();
         loop {
             volume_deletions.notified().await;
-            while !delete_pending_volumes(&context).await {
-                tokio::time::sleep(RETRY_DELAY).await;
+            while let Some(finished) = tasks.try_join_next() {
+                running.remove(&finished.unwrap_or_default());
+            }
+            for uid in pending_deletions(&context).into_keys() {
+                if running.insert(uid.clone()) {
+                    tasks.spawn(delete_volume(Arc::clone(&context), uid));
+                }
             }
         }
     };
     tokio::spawn(cancel.run_until_cancelled_owned(work));
 }
 
-/// Returns whether all pending deletions succeeded.
-async fn delete_pending_volumes(context: &Context) -> bool {
-    let volumes = context.objects.read().volumes();
-    let mut done = true;
-    for volume in volumes {
-        let Some(data) = storage::data_to_remove(&volume) else { continue };
-        if data.node != context.node_name {
-            continue;
-        }
-        let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        match context.runtime.remove_volume(data.name).await {
-            Ok(()) => {
-                info!(volume = data.name, "deleted volume data");
-                let (name, uid) = (text(&volume.metadata.name), text(&volume.metadata.uid));
-                context.outbox.removed(v1::RemovedVolume { name, uid });
-            }
-            Err(error) => {
-                warn!(volume = data.name, %error, "failed to delete volume data; retrying");
-                done = false;
-            }
-        }
+/// The PVs whose data this node is to delete, by uid.
+fn pending_deletions(context: &Context) -> BTreeMap<String, Arc<PersistentVolume>> {
+    let mut volumes = context.objects.read().volumes();
+    volumes.retain(|volume| {
+        storage::data_to_remove(volume).is_some_and(|data| data.node == context.node_name)
+    });
+    volumes.into_iter().map(|one| (one.metadata.uid.clone().unwrap_or_default(), one)).collect()
+}
+
+/// Deletes the data of the PV with this uid, for as long as that is pending. Returns the uid.
+async fn delete_volume(context: Arc<Context>, uid: String) -> String {
+    while let Some(volume) = pending_deletions(&context).remove(&uid) {
+        let Some(data) = storage::data_to_remove(&volume) else { break };
+        let removed = match Subdirectory::of(&volume, &uid) {
+            Some(directory) => Box::pin(directory.remove(&*context.runtime)).await,
+            None => context.runtime.remove_volume(data.name).await.map_err(|e| e.to_string()),
+        };
+        let Err(error) = removed else {
+            info!(volume = data.name, "deleted volume data");
+            let name = volume.metadata.name.clone().unwrap_or_default();
+            context.outbox.removed(v1::RemovedVolume { name, uid: uid.clone() });
+            break;
+        };
+        warn!(volume = data.name, error, "failed to delete volume data; retrying");
+        tokio::time::sleep(RETRY_DELAY).await;
     }
-    done
+    uid
 }
 
 /// Persists the assignments after each change; several changes may share one write.
@@ -218,6 +239,32 @@ pub(crate) fn save(
         }
     };
     tokio::spawn(cancel.run_until_cancelled_owned(work));
+}
+
+/// Renews the leases of fenced pods.
+pub(super) fn renew_leases(
+    options: &AgentOptions,
+    cluster: &str,
+    context: &Context,
+    channel: &watch::Sender<Option<Channel>>,
+    internal: &mpsc::Sender<InternalEvent>,
+    cancel: &CancellationToken,
+) {
+    let (Some(program), Some(data_dir)) = (&options.dns_program, &context.data_dir) else { return };
+    let renewer = Renewer {
+        fencing: Arc::clone(&context.fencing),
+        node_name: options.node_name.clone(),
+        channel: channel.subscribe(),
+        metrics: Arc::clone(&context.metrics),
+        program: program.clone(),
+        data_dir: data_dir.clone(),
+        table: format!("{}_fencing", table_name(cluster, &options.node_name)),
+        watchdog: options.watchdog.clone(),
+    };
+    let internal = internal.clone();
+    // If the queue is full, the worker's periodic sync finds the change.
+    let wake = move |uid| drop(internal.try_send(InternalEvent::Pod(uid)));
+    tokio::spawn(cancel.clone().run_until_cancelled_owned(Box::pin(renewer.run(wake))));
 }
 
 #[cfg(test)]

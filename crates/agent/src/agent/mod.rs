@@ -26,9 +26,12 @@ use tracing::{debug, error, info};
 use self::event::InternalEvent;
 use self::report::InFlight;
 use crate::assignments::{Assignments, SharedAssignments};
+use crate::backups::VolumeBackups;
+use crate::csi::{Csi, Report};
 use crate::error::AgentError;
 use crate::eviction::PulledImages;
 use crate::eviction::monitor::{self, Notice};
+use crate::fencing::Fencing;
 use crate::images::PushedImages;
 use crate::log_links::LogLinks;
 use crate::machine::MachineId;
@@ -77,6 +80,7 @@ pub(crate) struct Agent {
     manager: Manager,
     stats: Arc<Stats>,
     resumable: ResumableStreams,
+    backups: Option<Arc<VolumeBackups>>,
     machine_id: Arc<MachineId>,
     sessions: Sessions,
     /// The master URLs that the agent was started with.
@@ -118,8 +122,12 @@ pub(crate) struct Agent {
 pub(crate) struct Machine {
     /// Holds the identity, assignments and volumes. With `None`, nothing is persisted.
     pub data_dir: Option<PathBuf>,
+    /// `None` if the pods are simulated.
+    pub csi: Option<Arc<Csi>>,
     /// Whether pod networking and Services are enabled.
     pub network: bool,
+    /// Increases at every agent start.
+    pub incarnation: u64,
     /// Distinguishes this machine from others that use the same node name.
     pub id: Arc<MachineId>,
     /// Capabilities of the container engine.
@@ -165,10 +173,12 @@ fn pod_context(
         resources: machine.resources,
         cgroups: Arc::clone(&machine.cgroups),
         evictions: Arc::default(),
+        fencing: Arc::new(Fencing::open(machine.data_dir.as_deref(), machine.incarnation)),
         shutdown: Shutdown::default(),
         log_links,
         pulled,
         images,
+        csi: machine.csi.clone(),
         metrics: Arc::clone(&machine.metrics),
     })
 }
@@ -191,6 +201,12 @@ fn serve_shutdown_requests(
     if let Err(error) = shutdown::serve(folder, context.clone(), grace, cancel.clone()) {
         error!(%error, "failed to open the shutdown socket; pods will not stop gracefully");
     }
+}
+
+async fn next_report(receiver: Option<&mut watch::Receiver<Report>>) -> Option<Report> {
+    let receiver = receiver?;
+    receiver.changed().await.ok()?;
+    Some(receiver.borrow_and_update().clone())
 }
 
 fn kept(file: &std::path::Path) -> Result<Assignments, AgentError> {
@@ -252,6 +268,7 @@ impl Agent {
         if let Some(file) = file {
             background::save(shared.clone(), dirty.clone(), file, cancel.clone());
         }
+        background::renew_leases(options, cluster, &context, &channel, &internal, &cancel);
         serve_shutdown_requests(options, &context, &cancel);
         let channels =
             credentials::start(options, &internal, || InternalEvent::TokenKeyChanged, &cancel);
@@ -264,6 +281,7 @@ impl Agent {
             manager: Manager::new(context.clone()),
             stats,
             resumable: ResumableStreams::default(),
+            backups: VolumeBackups::start(&context, cluster, &cancel),
             machine_id: machine.id,
             sessions,
             configured: options.masters.clone(),
@@ -309,6 +327,9 @@ impl Agent {
             policies: true,
             confirmed: false,
         });
+        // Read before the first status report, which must list the volumes that are still mounted.
+        let mut csi = self.context.csi.as_ref().map(|csi| csi.subscribe());
+        self.problems.csi = csi.as_mut().map(|report| report.borrow_and_update().clone());
         for event in early {
             self.event(event)?;
         }
@@ -336,6 +357,7 @@ impl Agent {
                     };
                     self.manager.wake_all();
                 }
+                Some(report) = next_report(csi.as_mut()) => self.csi_changed(report),
                 Ok(()) = phase.changed() => self.manager.wake_all(),
                 () = problems.changed() => problems.copy_to(&mut self.problems),
                 _ = round.tick() => self.scan_for_orphans(),
@@ -344,6 +366,13 @@ impl Agent {
             self.track_shutdown();
             self.send();
         }
+    }
+
+    fn csi_changed(&mut self, report: Report) {
+        if self.problems.csi.as_ref().is_some_and(|old| old.registrations != report.registrations) {
+            self.manager.wake_all();
+        }
+        self.problems.csi = Some(report);
     }
 
     /// Keeps reporting a node shutdown until the runtime is back, so that it does not look like a
@@ -536,6 +565,7 @@ impl Agent {
                 if trouble.is_none() {
                     self.context.shutdown.resume();
                 }
+                self.context.fencing.set_runtime_down(trouble.is_some());
                 self.problems.runtime = trouble;
             }
             InternalEvent::Containers(records) => self.manager.remove_orphans(&records),
@@ -553,7 +583,8 @@ impl Agent {
         let pod = self.shared.read().pod(&request.namespace, &request.pod);
         let (runtime, node) = (self.runtime.clone(), self.node_name.clone());
         let blobs = self.context.images.as_ref().map(PushedImages::store);
-        let sources = streams::NodeSources { stats: self.stats.clone(), blobs };
+        let backups = self.backups.clone();
+        let sources = streams::NodeSources { stats: self.stats.clone(), blobs, backups };
         let resumable = self.resumable.clone();
         let serve = streams::serve(runtime, node, channel, pod, request, sources, resumable);
         // Stream errors are reported to the requester.

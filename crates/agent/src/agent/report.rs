@@ -93,6 +93,7 @@ impl Agent {
             pods: batch.as_ref().map(|b| b.pods.clone()).unwrap_or_default(),
             node_status_json: node_status.unwrap_or_default().into(),
             public_key: problems.as_ref().and_then(|p| p.public_key.clone()).unwrap_or_default(),
+            csi: problems.as_ref().and_then(|p| Some(p.csi.as_ref()?.encode())),
             removed_volumes: batch.as_ref().map(|b| b.removed.clone()).unwrap_or_default(),
             events: batch.as_ref().map(|b| b.events.clone()).unwrap_or_default(),
         });

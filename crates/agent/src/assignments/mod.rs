@@ -17,6 +17,7 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret, Service,
 };
 use k8s_openapi::api::discovery::v1::EndpointSlice;
+use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use quorate_fs_util::replace_file_with;
 use quorate_objects::pod_network::{Encryption, SETTINGS_NAME, SETTINGS_NAMESPACE};
 use quorate_objects::pushed_image::{CATALOG_NAMESPACE, Catalog, catalog_name};
@@ -70,7 +71,7 @@ pub struct Change {
     pub pods: bool,
     /// ConfigMaps, Secrets or PVCs changed.
     pub configs: bool,
-    /// PersistentVolumes changed.
+    /// PersistentVolumes, CSIDrivers, VolumeAttachments or the Node's volumes in use changed.
     pub volumes: bool,
     /// Services or EndpointSlices changed.
     pub services: bool,
@@ -108,6 +109,8 @@ pub struct Assignments {
     lost_secrets: BTreeSet<SecretId>,
     claims: BTreeMap<Key, CachedObject<PersistentVolumeClaim>>,
     volumes: BTreeMap<Key, CachedObject<PersistentVolume>>,
+    csi_drivers: BTreeMap<Key, CachedObject<CSIDriver>>,
+    attachments: BTreeMap<Key, CachedObject<VolumeAttachment>>,
     routes: NodeRoutes,
     policies: Option<Arc<Policies>>,
 }
@@ -292,6 +295,8 @@ impl Assignments {
             .chain(each(&self.secrets))
             .chain(each(&self.claims))
             .chain(each(&self.volumes))
+            .chain(each(&self.csi_drivers))
+            .chain(each(&self.attachments))
     }
 
     fn retain(&mut self, keep: &BTreeSet<(String, Key)>, change: &mut Change) {
@@ -311,6 +316,8 @@ impl Assignments {
         change.configs |= one(&mut self.secrets, "Secret", keep);
         change.configs |= one(&mut self.claims, "PersistentVolumeClaim", keep);
         change.volumes |= one(&mut self.volumes, "PersistentVolume", keep);
+        change.volumes |= one(&mut self.csi_drivers, "CSIDriver", keep);
+        change.volumes |= one(&mut self.attachments, "VolumeAttachment", keep);
     }
 
     fn remove(&mut self, removed: &v1::ObjectKey, change: &mut Change) {
@@ -330,6 +337,8 @@ impl Assignments {
             "Secret" => change.configs |= self.secrets.remove(&key).is_some(),
             "PersistentVolumeClaim" => change.configs |= self.claims.remove(&key).is_some(),
             "PersistentVolume" => change.volumes |= self.volumes.remove(&key).is_some(),
+            "CSIDriver" => change.volumes |= self.csi_drivers.remove(&key).is_some(),
+            "VolumeAttachment" => change.volumes |= self.attachments.remove(&key).is_some(),
             _ => {}
         }
     }
@@ -369,8 +378,12 @@ impl Assignments {
             "Secret" => insert(&mut self.secrets, record, &mut change.configs),
             "PersistentVolumeClaim" => insert(&mut self.claims, record, &mut change.configs),
             "PersistentVolume" => insert(&mut self.volumes, record, &mut change.volumes),
+            "CSIDriver" => insert(&mut self.csi_drivers, record, &mut change.volumes),
+            "VolumeAttachment" => insert(&mut self.attachments, record, &mut change.volumes),
             "Node" => {
-                if let Some(held) = decode(record) {
+                if let Some(held) = decode::<Node>(record) {
+                    let in_use = |node: &Node| node.status.as_ref()?.volumes_in_use.clone();
+                    change.volumes |= self.node().and_then(in_use) != in_use(&held.typed);
                     change.node = true;
                     self.node = Some(held);
                 }
@@ -401,6 +414,21 @@ impl Assignments {
     pub fn pod(&self, namespace: &str, name: &str) -> Option<Arc<Pod>> {
         let key = (namespace.to_owned(), name.to_owned());
         self.pods.get(&key).map(|held| held.typed.clone())
+    }
+
+    #[must_use]
+    pub fn node(&self) -> Option<&Node> {
+        self.node.as_ref().map(|held| &*held.typed)
+    }
+
+    #[must_use]
+    pub fn csi_driver(&self, name: &str) -> Option<Arc<CSIDriver>> {
+        self.csi_drivers.get(&(String::new(), name.to_owned())).map(|held| held.typed.clone())
+    }
+
+    #[must_use]
+    pub fn volume_attachment(&self, name: &str) -> Option<Arc<VolumeAttachment>> {
+        self.attachments.get(&(String::new(), name.to_owned())).map(|held| held.typed.clone())
     }
 
     /// The node's pod CIDR, once it has been allocated.

@@ -3,7 +3,7 @@
 
 pub mod bridge;
 mod check;
-mod command;
+pub mod command;
 pub mod dns;
 pub mod floating;
 mod health_check;

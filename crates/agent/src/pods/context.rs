@@ -11,7 +11,9 @@ use super::host_ports::HostPorts;
 use super::outbox::Outbox;
 use super::volumes::service_account::TokenCache;
 use crate::assignments::SharedAssignments;
+use crate::csi::Csi;
 use crate::eviction::{Evictions, PulledImages};
+use crate::fencing::Fencing;
 use crate::images::PushedImages;
 use crate::log_links::LogLinks;
 use crate::metrics::AgentMetrics;
@@ -32,6 +34,8 @@ pub const CONTAINER_CREATING: &str = "ContainerCreating";
 pub const NETWORK_NOT_READY: &str = "NetworkNotReady";
 /// Waiting reason while the node cannot enforce a NetworkPolicy that selects the pod.
 pub const POLICY_NOT_ENFORCED: &str = "NetworkPolicyNotEnforced";
+/// Waiting reason while a fenced pod has no lease.
+pub const NO_LEASE: &str = "WaitingForLease";
 
 /// State shared by all pod workers of a node.
 pub struct Context {
@@ -66,6 +70,8 @@ pub struct Context {
     pub cgroups: Arc<PodCgroups>,
     /// Which pods must be evicted or refused.
     pub evictions: Arc<Evictions>,
+    /// Holds fenced pods back until they have a lease.
+    pub fencing: Arc<Fencing>,
     /// Which pods hold their host ports.
     pub host_ports: HostPorts,
     /// Progress of a graceful node shutdown.
@@ -76,6 +82,8 @@ pub struct Context {
     pub pulled: PulledImages,
     /// Stores and loads pushed images; `None` if the node has no data directory.
     pub images: Option<PushedImages>,
+    /// Mounts CSI volumes; `None` if the pods are simulated.
+    pub csi: Option<Arc<Csi>>,
     /// The node's Prometheus counters.
     pub metrics: Arc<AgentMetrics>,
 }

@@ -78,7 +78,8 @@ impl Manager {
         let left = folder.and_then(|folder| std::fs::read_dir(folder).ok());
         let uids =
             left.into_iter().flatten().flatten().map(|entry| entry.file_name().into_string());
-        for uid in uids.flatten() {
+        let with_mounts = self.context.csi.as_ref().map(|csi| csi.pods()).unwrap_or_default();
+        for uid in uids.flatten().chain(with_mounts) {
             if !self.workers.contains_key(&uid) {
                 info!(uid, "found orphaned pod directory");
                 let pod = PodRef { namespace: String::new(), name: uid.clone(), uid };

@@ -63,11 +63,13 @@ fn fixture_in(fake: Arc<Fake>, folder: tempfile::TempDir) -> Fixture {
         resources: NodeResources { capacity: amounts, allocatable: amounts },
         cgroups: Arc::new(PodCgroups::disabled()),
         evictions: Arc::default(),
+        fencing: Arc::default(),
         host_ports: crate::pods::host_ports::HostPorts::default(),
         shutdown: crate::shutdown::Shutdown::default(),
         log_links: LogLinks::default(),
         pulled: PulledImages::default(),
         images: None,
+        csi: None,
         metrics: Arc::default(),
     };
     let manager = Manager::new(Arc::new(context));

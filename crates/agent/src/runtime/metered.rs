@@ -11,8 +11,8 @@ use futures::stream::BoxStream;
 
 use super::{
     Attached, ComposeVolumes, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageArchive,
-    ImageError, ImageInfo, Io, LogQuery, Process, Resources, Runtime, RuntimeError, RuntimeInfo,
-    Sample, SandboxSpec, StoredImage, VolumeSpec,
+    ImageError, ImageInfo, Io, LogQuery, MountedVolume, Process, Resources, Runtime, RuntimeError,
+    RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
 use crate::metrics::AgentMetrics;
 
@@ -82,6 +82,21 @@ impl Runtime for Metered {
 
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
         self.metrics.runtime.measure("create_volume", self.inner.ensure_volume(spec)).await
+    }
+
+    async fn mount_volume(
+        &self,
+        owner: &str,
+        volume: &str,
+    ) -> Result<Option<MountedVolume>, RuntimeError> {
+        self.metrics.runtime.measure("mount_volume", self.inner.mount_volume(owner, volume)).await
+    }
+
+    async fn unmount_volumes(&self, owner: &str, only: Option<&str>) -> Result<(), RuntimeError> {
+        self.metrics
+            .runtime
+            .measure("unmount_volume", self.inner.unmount_volumes(owner, only))
+            .await
     }
 
     async fn remove_pod_volumes(&self, pod_uid: &str) -> Result<(), RuntimeError> {

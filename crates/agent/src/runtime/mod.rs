@@ -20,7 +20,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 
 pub use self::spec::{
     Bind, ComposeVolumes, ContainerSpec, Cpu, Dns, HostPort, ImageVolume, MountSource,
-    PidNamespace, Propagation, Resources, SandboxSpec, Security, VolumeSpec,
+    MountedVolume, PidNamespace, Propagation, Resources, SandboxSpec, Security, VolumeSpec,
 };
 
 /// An error from the container engine.
@@ -422,6 +422,21 @@ pub trait Runtime: Send + Sync + 'static {
     /// Creates a volume if it is missing, and returns its data directory. For a volume with a
     /// driver or options, the data may be there only while a container uses it, or not at all.
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError>;
+
+    /// Has the engine mount a volume until [`Self::unmount_volumes`]. `owner` is the uid of the pod or
+    /// PV that needs it. `None` if the engine is not on this machine.
+    async fn mount_volume(
+        &self,
+        _owner: &str,
+        _volume: &str,
+    ) -> Result<Option<MountedVolume>, RuntimeError> {
+        Ok(None)
+    }
+
+    /// Undoes [`Self::mount_volume`] for one of the owner's volumes, or for all. Idempotent.
+    async fn unmount_volumes(&self, _owner: &str, _only: Option<&str>) -> Result<(), RuntimeError> {
+        Ok(())
+    }
 
     /// Removes the volumes whose [`VolumeSpec::pod_uid`] is `pod_uid`.
     async fn remove_pod_volumes(&self, pod_uid: &str) -> Result<(), RuntimeError>;

@@ -79,6 +79,15 @@ pub struct VolumeSpec {
     pub adopted: bool,
 }
 
+/// A volume that the engine has mounted for the agent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MountedVolume {
+    /// Its mount point in the engine's mount namespace.
+    pub directory: PathBuf,
+    /// The same file system, reached through the container that keeps it mounted.
+    pub in_container: PathBuf,
+}
+
 /// Maps each Docker Compose volume on a node to whether a running Compose container uses it.
 pub type ComposeVolumes = BTreeMap<String, bool>;
 

@@ -10,6 +10,7 @@ mod rejection;
 pub mod resumable;
 pub mod streams;
 mod task;
+mod volume_backup;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};

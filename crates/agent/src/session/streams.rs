@@ -22,8 +22,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tracing::debug;
 
-use super::image_store;
 use super::resumable::{Input, ResumableStreams};
+use super::{image_store, volume_backup};
+use crate::backups::VolumeBackups;
 use crate::images::BlobStore;
 use crate::pods::plan::{newest, previous};
 use crate::runtime::{
@@ -47,6 +48,8 @@ pub struct NodeSources {
     pub stats: Arc<Stats>,
     /// `None` if the node stores no pushed images.
     pub blobs: Option<Arc<BlobStore>>,
+    /// `None` if the node has no disk.
+    pub backups: Option<Arc<VolumeBackups>>,
 }
 
 pub(super) struct StreamError {
@@ -156,6 +159,8 @@ async fn handle(
             result = read_node(&sources.stats, options, &sink) => result,
             () = until_gone(&mut input) => Ok(()),
         }
+    } else if let Some(Kind::VolumeBackup(wanted)) = &request.kind {
+        volume_backup::serve(sources.backups.as_ref(), wanted, &sink).await
     } else if let (Some(Kind::ImageStore(wanted)), Some(store)) = (&request.kind, sources.blobs) {
         image_store::serve(store, wanted.clone(), &mut input, &sink).await
     } else {
@@ -210,7 +215,9 @@ async fn dispatch(
         Some(Kind::PortForward(options)) => {
             port_forward(runtime, &records, options.port, input, sink).await
         }
-        Some(Kind::NodeRead(_) | Kind::ImageStore(_)) | None => Err(unknown_kind()),
+        Some(Kind::NodeRead(_) | Kind::ImageStore(_) | Kind::VolumeBackup(_)) | None => {
+            Err(unknown_kind())
+        }
     }
 }
 

@@ -7,6 +7,7 @@
 mod control;
 mod sequence;
 
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio::time::Instant;
 
 pub(crate) use self::control::serve;
 pub use self::control::{ShutdownRequest, request_shutdown};
+use crate::csi::REGISTRY_DIR;
 
 /// The default time limit for a node shutdown.
 pub const DEFAULT_SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(300);
@@ -93,8 +95,14 @@ impl Shutdown {
     }
 }
 
-/// A pod's shutdown priority. The lowest stops first.
+/// A pod's shutdown priority. The lowest stops first, and CSI drivers last, because they unmount the
+/// volumes of the others.
 #[must_use]
 pub fn priority(pod: &Pod) -> i32 {
+    let volumes = pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
+    let mut host_paths = volumes.filter_map(|volume| volume.host_path.as_ref());
+    if host_paths.any(|host| Path::new(&host.path).ends_with(REGISTRY_DIR)) {
+        return i32::MAX;
+    }
     pod.spec.as_ref().and_then(|spec| spec.priority).unwrap_or(0)
 }

@@ -12,6 +12,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
 use super::{Phase, priority};
+use crate::csi::Scope;
 use crate::pods::context::Context;
 use crate::pods::resolve;
 use crate::runtime::{ContainerInfo, RunState};
@@ -105,6 +106,12 @@ async fn stop_pods(context: &Context, deadline: Instant) -> bool {
         let limit = (due + KILL_TIMEOUT).min(deadline);
         if !has_stopped(context, limit, |record| uids.contains(record.pod.uid.as_str())).await {
             warn!(priority = level, "pods did not stop in time");
+        }
+        if let Some(csi) = &context.csi {
+            let unmounted = || !uids.iter().any(|uid| csi.holds(uid, Scope::Persistent));
+            if !until(limit.saturating_duration_since(Instant::now()), unmounted).await {
+                warn!(priority = level, "CSI volumes were not unmounted in time");
+            }
         }
     }
     // Stop everything else: terminated or unassigned pods, and pods that missed their deadline.

@@ -7,6 +7,7 @@ mod procfs;
 mod snapshot;
 mod summary;
 mod usage;
+mod volumes;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,7 @@ use tracing::debug;
 use self::snapshot::{Detail, Snapshot};
 use self::usage::Meter;
 use crate::pods::context::Context;
+use crate::pods::volumes::csi;
 use crate::runtime::RuntimeError;
 
 /// Interval between usage reports.
@@ -110,7 +112,9 @@ impl Stats {
         Ok(match endpoint {
             Endpoint::Health => self.context.runtime.info().await.map(|_| "ok".to_owned())?,
             Endpoint::Metrics => {
+                let claims = Box::pin(csi::usage(&self.context)).await;
                 kubelet::metrics(&self.measure(Detail::Full).await?, &self.context.metrics)
+                    + &volumes::metrics(&claims)
             }
             Endpoint::Cadvisor => cadvisor::metrics(&self.measure(Detail::Full).await?),
             Endpoint::Resource => kubelet::resource(&self.measure(Detail::CpuAndMemory).await?),

@@ -129,6 +129,13 @@ impl Nodes for Service {
         Err(Status::unimplemented("not here"))
     }
 
+    async fn renew_leases(
+        &self,
+        _request: Request<v1::RenewLeasesRequest>,
+    ) -> Result<Response<v1::RenewLeasesResponse>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn attach(
         &self,
         _request: Request<Streaming<v1::AttachRequest>>,

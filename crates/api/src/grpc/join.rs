@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Node;
 use quorate_dispatcher::claim::NodeClaim;
 use quorate_objects::kinds;
 use quorate_objects::names::dns1123_subdomain;
+use quorate_operations::backup::Backups;
 use quorate_operations::credentials::Credentials;
 use quorate_proto::v1;
 use quorate_proto::v1::join_request::Machine;
@@ -125,6 +126,7 @@ impl ClusterService {
     fn master_setup(&self, credentials: &Credentials) -> Result<v1::MasterSetup, Status> {
         let setup = credentials.master_setup().map_err(operations_status)?;
         let encryption = self.operations.encryption.as_deref();
+        let backups = self.operations.backups.as_deref();
         Ok(v1::MasterSetup {
             authority_key: setup.authority_key,
             service_address: setup.service.map(|ip| ip.to_string()).unwrap_or_default(),
@@ -132,6 +134,7 @@ impl ClusterService {
             certificate_lifetime_seconds: setup.lifetime.map_or(0, |time| time.as_secs()),
             encryption_keys: encryption.and_then(|e| e.key_file_text()).unwrap_or_default(),
             encryption_key_command: encryption.and_then(|e| e.key_command()).unwrap_or_default(),
+            s3_variables: backups.map(Backups::s3_variables).unwrap_or_default(),
         })
     }
 

@@ -371,6 +371,9 @@ fn authenticate<B>(
     // Check regardless of the content type, because the path decides which service handles the
     // request.
     auth.require_call(&caller.user, path).map_err(refused)?;
+    if let Some(wanted) = ui::permission(request.uri().path()) {
+        auth.require(&caller.user, &wanted).map_err(refused)?;
+    }
     if !class.grpc && !class.public && method.is_none() && !path.starts_with("/api") {
         let verb = request.method().as_str().to_ascii_lowercase();
         auth.require(&caller.user, &Attributes::path(&verb, path)).map_err(refused)?;

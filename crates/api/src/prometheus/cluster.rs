@@ -17,7 +17,7 @@ use quorate_registry::metrics::Usage;
 use quorate_registry::{Cache, Metrics, Object, Registry};
 use serde::Deserialize;
 
-use super::FORMAT;
+use super::{FORMAT, volumes};
 
 /// The exported node resources and their units.
 const RESOURCES: [(&str, &str); 3] = [("cpu", "core"), ("memory", "byte"), ("pods", "integer")];
@@ -41,6 +41,7 @@ fn render(cache: &Cache, metrics: &Metrics) -> String {
     network_checks(&mut scrape, cache);
     workloads(&mut scrape, cache);
     pods(&mut scrape, cache);
+    volumes::write(&mut scrape, &cache.volume_protection());
     usage(&mut scrape, metrics);
     scrape.finish()
 }

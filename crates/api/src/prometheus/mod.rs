@@ -2,6 +2,7 @@
 //! one of etcd's has etcd's name, so etcd dashboards and alerts work.
 
 mod cluster;
+mod volumes;
 
 use std::sync::Arc;
 

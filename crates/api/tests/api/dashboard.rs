@@ -50,3 +50,18 @@ async fn why_route_requires_grpc_method_permission() {
     let (code, refusal) = get_as_ann(&http, "/ui/why?namespace=default").await;
     assert_eq!(code, StatusCode::BAD_REQUEST, "{refusal}");
 }
+
+#[tokio::test]
+async fn volumes_route_requires_listing_claims() {
+    let master = Master::start().await;
+    master.registry.ensure_system_roles(None).await.unwrap();
+    let http = Http::new(&master);
+    let (code, refusal) = get_as_ann(&http, "/ui/volumes").await;
+    assert_eq!(code, StatusCode::FORBIDDEN, "{refusal}");
+    let resources = ["persistentvolumeclaims"];
+    let rule = json!({"apiGroups": [""], "resources": resources, "verbs": ["list"]});
+    grant(&master, "claims", rule).await;
+    let (code, summary) = get_as_ann(&http, "/ui/volumes").await;
+    assert_eq!(code, StatusCode::OK, "{summary}");
+    assert_eq!((&summary["total"], &summary["warnings"]), (&json!(0), &json!([])));
+}

@@ -4,6 +4,7 @@ mod cluster;
 pub(crate) mod compose;
 pub(crate) mod image;
 mod kubectl;
+mod volume;
 
 use std::process::ExitCode;
 
@@ -108,6 +109,8 @@ pub enum Command {
     /// Images belong to a namespace and are stored on two nodes. Pods of that namespace name them
     /// by their tag.
     Image(image::Image),
+    /// Back up, restore and move the data of PVCs
+    Volume(volume::Volume),
     /// List or show objects
     Get(kubectl::get::Get),
     /// Show objects in detail, with their events
@@ -208,6 +211,7 @@ impl Command {
             Self::Purge(command) => Box::pin(command.run(context)).await,
             Self::Compose(command) => Box::pin(command.run(context)).await,
             Self::Image(command) => Box::pin(command.run(context)).await,
+            Self::Volume(command) => Box::pin(command.run(context)).await,
             Self::Get(command) => Box::pin(command.run(context)).await,
             Self::Describe(command) => Box::pin(command.run(context)).await,
             Self::Create(command) => Box::pin(command.run(context)).await,

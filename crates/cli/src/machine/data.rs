@@ -21,6 +21,10 @@ pub const LOCK: &str = "lock";
 pub const FOUNDING_PERMIT: &str = "found-cluster";
 /// An empty file that tells a master that its state came from a cluster with another CA.
 pub const RESTORED_MARKER: &str = "restored-from-snapshot";
+/// An empty file that tells a rebuilt master to request the restore of its volumes.
+pub const RESTORE_VOLUMES_MARKER: &str = "restore-volumes";
+/// An empty file that tells a rebuilt master to make its volume backups read-only.
+pub const REHEARSAL_MARKER: &str = "rehearsal";
 /// An empty file that a master writes when it learns that it was removed from its cluster.
 pub const REMOVED_MARKER: &str = "removed";
 /// An empty file that tells a master to publish the URLs that it is started with.

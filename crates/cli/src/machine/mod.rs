@@ -6,6 +6,7 @@ mod certificates;
 mod data;
 mod installed;
 pub mod keys;
+pub mod s3;
 mod settings;
 pub mod systemd;
 
@@ -26,8 +27,8 @@ use crate::local::file::{FILE, write_atomically};
 use crate::output::print;
 pub use certificates::certificate_error;
 pub use data::{
-    ADDRESS_CHANGED, FOUNDING_PERMIT, IDENTITY, LOCK, REMOVED_MARKER, RESTORED_MARKER,
-    empty_data_dir,
+    ADDRESS_CHANGED, FOUNDING_PERMIT, IDENTITY, LOCK, REHEARSAL_MARKER, REMOVED_MARKER,
+    RESTORE_VOLUMES_MARKER, RESTORED_MARKER, empty_data_dir,
 };
 pub use installed::{Directories, Installed, LEFT_MARKER};
 pub use settings::{KEY_COMMAND, Settings};

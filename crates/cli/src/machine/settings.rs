@@ -34,8 +34,17 @@ impl Settings {
     /// # Errors
     /// When it cannot be read.
     pub fn load(config: &Path) -> Result<Option<Self>> {
-        let path = config.join(SETTINGS_FILE);
-        match fs::read_to_string(&path) {
+        Self::load_file(&config.join(SETTINGS_FILE))
+    }
+
+    /// An environment file without any line.
+    pub(super) fn empty() -> Self {
+        Self(Vec::new())
+    }
+
+    /// Reads any environment file; `None` if there is none.
+    pub(super) fn load_file(path: &Path) -> Result<Option<Self>> {
+        match fs::read_to_string(path) {
             Ok(text) => {
                 Ok(Some(Self(text.replace("\\\n", "").lines().map(str::to_owned).collect())))
             }
@@ -49,8 +58,12 @@ impl Settings {
     /// # Errors
     /// When the disk refuses.
     pub fn save(&self, config: &Path) -> Result<()> {
+        self.save_file(&config.join(SETTINGS_FILE), 0o644)
+    }
+
+    pub(super) fn save_file(&self, path: &Path, mode: u32) -> Result<()> {
         let text = self.0.join("\n") + "\n";
-        write_atomically(&config.join(SETTINGS_FILE), text.as_bytes(), 0o644)
+        write_atomically(path, text.as_bytes(), mode)
     }
 
     /// All variables. Of two with one name the last counts.

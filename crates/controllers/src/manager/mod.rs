@@ -44,10 +44,13 @@ use crate::garbage_collector::GarbageCollector;
 use crate::load_balancer::LoadBalancers;
 use crate::load_balancer::api_address::ApiAddress;
 use crate::namespaces::Namespaces;
-use crate::nodes::{NodeCidrAllocator, NodeLifecycle, NodeRoles, PodCollector, TaintEviction};
+use crate::nodes::{
+    Fencing, NodeCidrAllocator, NodeLifecycle, NodeRoles, PodCollector, TaintEviction,
+};
 use crate::quotas::Quotas;
 use crate::rebalance::Rebalance;
-use crate::storage::{EphemeralClaims, PvcBinder, Volumes};
+use crate::storage::{Attachments, EphemeralClaims, PvcBinder, VolumeLeases, Volumes};
+use crate::volume_backups::VolumeBackups;
 use crate::workloads::cron_job::CronJobs;
 use crate::workloads::daemon_set::DaemonSets;
 use crate::workloads::deployment::Deployments;
@@ -247,6 +250,9 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("token-cleaner", &|c| Arc::new(BootstrapTokens::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(PvcBinder::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(Volumes::new(c)));
+    add("persistentvolume-controller", &|c| Arc::new(VolumeLeases::new(c)));
+    add("attachdetach-controller", &|c| Arc::new(Attachments::new(c)));
+    add("volume-backup-controller", &|c| Arc::new(VolumeBackups::new(c)));
     add("ephemeral-volume-controller", &|c| Arc::new(EphemeralClaims::new(c)));
     if let Some(access) = &options.api {
         add("root-ca-publisher", &|c| Arc::new(RootCa::new(c, access)));
@@ -273,6 +279,7 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("taint-eviction-controller", &|c| {
         Arc::new(TaintEviction::new(c, options.default_unreachable_seconds))
     });
+    add("fencing-controller", &|c| Arc::new(Fencing::new(c)));
     add("pod-collector", &|c| {
         let (force, missing) = (options.force_delete_after, options.missing_node_grace);
         Arc::new(PodCollector::new(c, force, missing))

@@ -15,7 +15,7 @@ use quorate_registry::{EventKind, EventType, Object, ObjectEvent};
 
 use super::mobility::{self, Mobility};
 use super::outage::{self, Facts, Fault, Obstacle, Outage, Verdict};
-use super::{disrupt, taints_of};
+use super::{disrupt, fencing, taints_of};
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -39,14 +39,16 @@ impl TaintEviction {
         Self { context, configured_seconds }
     }
 
-    fn verdict(&self, object: &Pod, outage: &Outage<'_>) -> Verdict {
+    fn verdict(&self, object: &Pod, node: &Node, outage: &Outage<'_>) -> Verdict {
         let mobility = mobility::of(&self.context, object);
         // Check for obstacles only once replacement has begun, so that the first verdict is not
         // delayed by a scan of the owner's pods.
         let replacing = mobility == Mobility::Replaceable && pod::is_being_replaced(object);
         let obstacle = replacing.then(|| self.obstacle(object)).flatten();
         let configured_seconds = self.configured_seconds;
-        outage::decide(outage, &Facts { pod: object, mobility, obstacle, configured_seconds })
+        let fenced_after = fencing::replaced_after(&self.context, object, node);
+        let facts = Facts { pod: object, mobility, obstacle, configured_seconds, fenced_after };
+        outage::decide(outage, &facts)
     }
 
     fn obstacle(&self, object: &Pod) -> Option<Obstacle> {
@@ -174,7 +176,7 @@ impl Controller for TaintEviction {
         let node = pod::node_name(&object).and_then(|name| self.context.get::<Node>("", name));
         let Some(node) = node else { return Ok(Requeue::Done) };
         let outage = Outage::of(&node).filter(|_| !pod::is_terminal(&object));
-        let verdict = outage.map(|outage| (outage, self.verdict(&object, &outage)));
+        let verdict = outage.map(|outage| (outage, self.verdict(&object, &node, &outage)));
         let covered = verdict.as_ref().map(|(outage, verdict)| (outage.taint, verdict.evict_after));
         let now = quorate_objects::time::timestamp();
         let left = stays(&object, taints_of(&node), covered, now);

@@ -27,7 +27,7 @@ fn eviction_delay_starts_at_taint_time() {
     assert_eq!(left(UNREACHABLE, "NoExecute", 10, Some(Some(300))), Some(290));
     assert_eq!(left(UNREACHABLE, "NoExecute", 301, Some(Some(300))), Some(0));
     assert_eq!(left(UNREACHABLE, "NoExecute", 1_000, Some(None)), None);
-    assert_eq!(left(crate::nodes::OUT_OF_SERVICE, "NoExecute", 0, None), Some(0));
+    assert_eq!(left(node::OUT_OF_SERVICE, "NoExecute", 0, None), Some(0));
     assert_eq!(left("gpu", "NoSchedule", 0, None), None);
 }
 

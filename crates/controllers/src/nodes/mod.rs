@@ -1,7 +1,8 @@
-//! Node controllers: node lifecycle, pod CIDR allocation, taint-based eviction and pod garbage
-//! collection.
+//! Node controllers: node lifecycle, pod CIDR allocation, taint-based eviction, fencing and pod
+//! garbage collection.
 
 mod eviction;
+mod fencing;
 mod health;
 mod lifecycle;
 mod mobility;
@@ -11,6 +12,7 @@ mod pod_gc;
 mod roles;
 
 pub use eviction::TaintEviction;
+pub use fencing::Fencing;
 pub use lifecycle::NodeLifecycle;
 pub use pod_cidr::NodeCidrAllocator;
 pub use pod_gc::PodCollector;
@@ -32,8 +34,6 @@ pub(crate) const PRESSURES: [(&str, &str); 3] = [
     ("DiskPressure", "node.kubernetes.io/disk-pressure"),
     ("PIDPressure", "node.kubernetes.io/pid-pressure"),
 ];
-/// The taint with which an administrator confirms that a node is powered off.
-pub(crate) const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 pub(crate) fn has_taint(node: &Node, key: &str, effect: &str) -> bool {
     taints_of(node).iter().any(|taint| taint.key == key && taint.effect == effect)

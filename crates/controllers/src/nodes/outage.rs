@@ -1,6 +1,8 @@
 //! Outage policy: decides what happens to a pod whose node is unreachable, shutting down or without
 //! its container runtime, and words that decision for users. No I/O.
 
+use std::time::Duration;
+
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Node, Pod, Taint};
 use quorate_objects::node::{self, UNREACHABLE};
@@ -69,6 +71,8 @@ pub(super) struct Facts<'a> {
     pub obstacle: Option<Obstacle>,
     /// `--default-unreachable-toleration-seconds`, if the operator has set it.
     pub configured_seconds: Option<u64>,
+    /// If fencing replaces the pod: how long after the last renewal of its lease.
+    pub fenced_after: Option<Duration>,
 }
 
 /// The decision for one pod.
@@ -104,6 +108,15 @@ pub(super) fn decide(outage: &Outage<'_>, facts: &Facts<'_>) -> Verdict {
 }
 
 fn choose(outage: &Outage<'_>, facts: &Facts<'_>) -> (&'static str, Option<i64>, String) {
+    // An eviction could start a replacement before the lease has expired.
+    if let Some(wait) = facts.fenced_after {
+        let text = format!(
+            "The pod is fenced: it stops when its lease expires, and is replaced {} s after the \
+             node last renewed that.",
+            wait.as_secs_f64()
+        );
+        return ("Fencing", None, text);
+    }
     let holds_name = controller_key(&kinds::STATEFUL_SET, &facts.pod.metadata).is_some();
     let fenced =
         format!("If the machine is gone for good, run `quorate delete node {}`.", outage.node);

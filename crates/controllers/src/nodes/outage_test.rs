@@ -27,7 +27,7 @@ fn pod(owner: &str, tolerations: &Value) -> Pod {
 }
 
 fn facts(pod: &Pod, mobility: Mobility) -> Facts<'_> {
-    Facts { pod, mobility, obstacle: None, configured_seconds: None }
+    Facts { pod, mobility, obstacle: None, configured_seconds: None, fenced_after: None }
 }
 
 fn decided(node: &Node, facts: &Facts<'_>) -> (&'static str, Option<i64>) {
@@ -41,6 +41,14 @@ fn exclusive() -> Mobility {
 
 fn pinned() -> Mobility {
     Mobility::Pinned("of its data".into())
+}
+
+#[test]
+fn fenced_pod_is_neither_evicted_nor_replaced_early() {
+    let pod = pod("ReplicaSet", &json!([{"operator": "Exists", "tolerationSeconds": 0}]));
+    let fenced_after = Some(Duration::from_secs(15));
+    let facts = Facts { fenced_after, ..facts(&pod, Mobility::Replaceable) };
+    assert_eq!(decided(&unreachable(), &facts), ("Fencing", None));
 }
 
 #[test]

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use quorate_objects::{kinds, node, pod};
 use quorate_registry::{EventKind, Object, ObjectEvent, Propagation};
 
-use super::{OUT_OF_SERVICE, disrupt, has_taint};
+use super::disrupt;
 use crate::framework::context::{Context, controller_key, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -98,7 +98,7 @@ impl PodCollector {
             return None;
         }
         // An administrator has confirmed that nothing runs on the node.
-        if has_taint(&node, OUT_OF_SERVICE, "NoExecute") {
+        if node::is_out_of_service(&node) {
             return Some(Duration::ZERO);
         }
         // A StatefulSet pod's containers may still run, and its identity must never exist twice.

@@ -6,9 +6,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use quorate_objects::storage::{self, BIND_COMPLETED, CLAIM_PROTECTION, SELECTED_NODE};
-use quorate_objects::{kinds, node, pod};
-use quorate_registry::{EventType, ObjectEvent};
+use quorate_objects::{csi, kinds, node, pod, volume_access};
+use quorate_registry::{EventType, Object, ObjectEvent};
 
 use super::release;
 use crate::framework::context::{Context, key_of};
@@ -18,6 +19,9 @@ use crate::framework::queue::Key;
 
 /// The label of hollow nodes, which only simulate containers.
 pub(super) const HOLLOW: &str = "quorate.dev/hollow";
+
+/// Annotation of a PV whose file system has not been expanded yet: its earlier size.
+const PRE_RESIZE_CAPACITY: &str = "volume.alpha.kubernetes.io/pre-resize-capacity";
 
 /// Binds PVCs and provisions their PVs.
 pub struct PvcBinder {
@@ -79,9 +83,10 @@ impl PvcBinder {
         claim: &PersistentVolumeClaim,
         name: &str,
     ) -> Result<Option<Pending>, ControllerError> {
+        let annotations = claim.metadata.annotations.as_ref();
+        let was_bound = annotations.is_some_and(|all| all.contains_key(BIND_COMPLETED));
         let Some(volume) = self.context.get::<PersistentVolume>("", name) else {
-            let annotations = claim.metadata.annotations.as_ref();
-            if annotations.is_some_and(|all| all.contains_key(BIND_COMPLETED)) {
+            if was_bound {
                 self.set_phase(claim, "Lost", None).await?;
                 let text = "Bound claim has lost its PersistentVolume. Data on it is lost!";
                 return Ok(Some(Pending::warning("ClaimLost", text)));
@@ -90,6 +95,12 @@ impl PvcBinder {
             return Ok(Some(Pending::warning("FailedBinding", text)));
         };
         if !storage::is_free_for(&volume, claim) {
+            // A volume populator hands its PV to another PVC, and waits for this phase.
+            if was_bound {
+                self.set_phase(claim, "Lost", None).await?;
+                let text = format!("volume \"{name}\" is now bound to a different claim");
+                return Ok(Some(Pending::warning("ClaimMisbound", text)));
+            }
             let text = format!("volume \"{name}\" already bound to a different claim.");
             return Ok(Some(Pending::warning("FailedBinding", text)));
         }
@@ -122,14 +133,20 @@ impl PvcBinder {
                 None => Pending::normal("WaitForFirstConsumer", text),
             }));
         }
-        let node = node.filter(|_| waits);
+        let is_staging = volume_access::operation_of(claim.metadata.labels.as_ref()).is_some();
+        let node = node.filter(|_| waits || is_staging);
         let node = match node.map(|name| (name, self.context.get::<Node>("", name))) {
             // The selected node was deleted before provisioning, so let the scheduler choose again.
             Some((name, None)) => return self.choose_again(claim, name).await,
             Some((_, node)) => node,
             None => None,
         };
-        if let Some(volume) = self.free_volume(claim, node.as_deref()) {
+        // An unreserved PV lacks the data that the provisioner would copy.
+        let copies = storage::has_data_source(claim)
+            && class.as_ref().is_some_and(|class| storage::is_external(class));
+        let free = self.free_volume(claim, node.as_deref());
+        if let Some(volume) = free.filter(|volume| !copies || storage::claim_ref(volume).is_some())
+        {
             self.bind(claim, &volume).await?;
             return Ok(None);
         }
@@ -198,8 +215,8 @@ impl PvcBinder {
         let usable = |volume: &&Arc<PersistentVolume>| {
             volume.metadata.deletion_timestamp.is_none()
                 && storage::is_free_for(volume, claim)
-                && (storage::is_bound_to(volume, claim) || storage::suits(volume, claim))
-                && reaches(volume)
+                && (storage::is_bound_to(volume, claim)
+                    || (storage::suits(volume, claim) && reaches(volume)))
         };
         let best = all.iter().filter(usable).min_by_key(|volume| {
             let meant = storage::claim_ref(volume).is_some();
@@ -208,7 +225,7 @@ impl PvcBinder {
         best.cloned()
     }
 
-    /// Provisions a PV if the class uses the built-in provisioner. `node` is the node selected for
+    /// Provisions a PV, or asks the class's external provisioner to. `node` is the node selected for
     /// the PVC's first pod.
     async fn provision(
         &self,
@@ -221,7 +238,15 @@ impl PvcBinder {
                         provisioner, so create a PersistentVolume manually";
             return Ok(Some(Pending::warning("FailedBinding", text)));
         }
-        if class.provisioner != storage::PROVISIONER {
+        if storage::is_external(class) {
+            let mut changed = claim.clone();
+            let annotations = changed.metadata.annotations.get_or_insert_default();
+            for key in storage::STORAGE_PROVISIONER {
+                annotations.insert(key.to_owned(), class.provisioner.clone());
+            }
+            if changed.metadata.annotations != claim.metadata.annotations {
+                self.context.update(&changed).await?;
+            }
             let text = format!(
                 "Waiting for a volume to be created either by the external provisioner '{}' or \
                  manually by the system administrator.",
@@ -240,6 +265,12 @@ impl PvcBinder {
         // Only a class stored by an earlier release can have invalid parameters.
         for (key, why) in storage::parameter_errors(class) {
             let text = format!("StorageClass parameter {key:?} is ignored: {why}");
+            self.context.event(claim, EventType::Warning, "ParameterIgnored", &text);
+        }
+        let spec = claim.spec.as_ref();
+        let attributes = spec.and_then(|spec| spec.volume_attributes_class_name.as_deref());
+        if let Some(name) = attributes.filter(|name| !name.is_empty()) {
+            let text = format!("VolumeAttributesClass {name:?} is ignored: it needs a CSI driver");
             self.context.event(claim, EventType::Warning, "ParameterIgnored", &text);
         }
         let volume = storage::provision(claim, class, node);
@@ -320,10 +351,25 @@ impl PvcBinder {
     ) -> Result<(), ControllerError> {
         let mut updated = claim.clone();
         let status = updated.status.get_or_insert_default();
+        let entering = status.phase.as_deref() != Some(phase);
         status.phase = Some(phase.to_owned());
-        if let Some(spec) = volume.and_then(|volume| volume.spec.as_ref()) {
+        if let Some(volume) = volume
+            && let Some(spec) = &volume.spec
+        {
             status.access_modes.clone_from(&spec.access_modes);
-            status.capacity.clone_from(&spec.capacity);
+            // Once a CSI volume is bound, the resizer and the node report the outcome of changes.
+            if entering || csi::source(volume).is_none() {
+                status.capacity.clone_from(&spec.capacity);
+                let class = &spec.volume_attributes_class_name;
+                status.current_volume_attributes_class_name.clone_from(class);
+                let annotations = volume.metadata.annotations.as_ref();
+                if let Some(size) = annotations.and_then(|all| all.get(PRE_RESIZE_CAPACITY))
+                    && quorate_objects::quantity::Quantity::parse(size).is_ok()
+                {
+                    let capacity = status.capacity.get_or_insert_default();
+                    capacity.insert("storage".to_owned(), Quantity(size.clone()));
+                }
+            }
         }
         if updated.status != claim.status {
             self.context.update_status(&updated).await?;
@@ -344,14 +390,16 @@ impl Controller for PvcBinder {
             return vec![key_of(object)];
         }
         if *object.kind == kinds::PERSISTENT_VOLUME {
-            let volume = object.typed::<PersistentVolume>().ok();
-            let reference = volume.as_ref().and_then(|volume| storage::claim_ref(volume));
-            if let Some(reference) = reference {
+            let claim = |object: &Object| {
+                let volume = object.typed::<PersistentVolume>().ok()?;
+                let reference = storage::claim_ref(&volume)?;
                 let text = |text: &Option<String>| text.clone().unwrap_or_default();
-                return vec![self.key(&text(&reference.namespace), &text(&reference.name))];
-            }
+                Some(self.key(&text(&reference.namespace), &text(&reference.name)))
+            };
             // An available PV may satisfy any pending PVC.
-            return self.pending();
+            let mut keys = claim(object).map_or_else(|| self.pending(), |key| vec![key]);
+            keys.extend(event.previous.as_deref().and_then(claim));
+            return keys;
         }
         if *object.kind == kinds::STORAGE_CLASS {
             return self.pending();

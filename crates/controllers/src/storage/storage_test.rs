@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use quorate_objects::{Kind, kinds, storage};
+use quorate_objects::{Kind, kinds, storage, volume_access};
 use quorate_registry::{DeleteOptions, WriteOptions};
 use serde_json::{Value, json};
 
@@ -242,5 +242,199 @@ async fn default_class_is_assigned_retroactively() {
     cluster.until("it is bound", |c| phase(c, "data").as_deref() == Some("Bound")).await;
     let claim = cluster.get(&kinds::PERSISTENT_VOLUME_CLAIM, "data").unwrap();
     assert_eq!(claim["spec"]["storageClassName"], json!("mine"));
+    leader.stop().await.unwrap();
+}
+
+const OPERATION: &str = "volume-lease-test";
+
+/// An operation that holds the PVC `data`, which is on one node, and has a staging PVC on the other.
+/// Returns the old PV's name and the other node.
+async fn begin_operation(cluster: &Cluster) -> (String, String) {
+    cluster.create(claim("data", &json!({}))).await;
+    let uses = json!({"persistentVolumeClaim": {"claimName": "data"}});
+    cluster.create(pod_with("user", &uses)).await;
+    cluster.until("it runs", |c| node_of(c, "user").is_some()).await;
+    cluster.until("it is bound", |c| phase(c, "data").as_deref() == Some("Bound")).await;
+    let nodes = cluster.registry.cache().list(&kinds::NODE, None);
+    let source = node_of(cluster, "user").unwrap();
+    let target = nodes.iter().find(|node| node.name() != source).unwrap().name().to_owned();
+    let old = volumes(cluster)[0]["metadata"]["name"].as_str().unwrap().to_owned();
+    let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease",
+        "metadata": {"name": OPERATION, "namespace": "default"}, "spec": {}});
+    let uid = cluster.create(lease).await.value()["metadata"]["uid"].clone();
+    let mut staging = claim("staging", &json!({}));
+    staging["metadata"]["labels"] = json!({volume_access::OPERATION_LABEL: OPERATION});
+    staging["metadata"]["annotations"] = json!({storage::SELECTED_NODE: target});
+    staging["metadata"]["ownerReferences"] = json!([
+        {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "name": OPERATION, "uid": uid},
+    ]);
+    cluster.create(staging).await;
+    cluster.until("it is staged", |c| phase(c, "staging").as_deref() == Some("Bound")).await;
+    let hold = |claim: &mut Value| {
+        claim["metadata"]["annotations"][volume_access::HOLD] = json!(OPERATION);
+    };
+    cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, "data", hold).await;
+    cluster.create(pod_with("next", &uses)).await;
+    cluster.until("a new pod is held back", |c| c.dump().contains("is being moved")).await;
+    (old, target)
+}
+
+async fn commit(cluster: &Cluster, swaps: Value) {
+    let annotate = |lease: &mut Value| {
+        lease["metadata"]["annotations"][volume_access::SWAP] = json!(swaps.to_string());
+    };
+    cluster.change(&kinds::LEASE, OPERATION, annotate).await;
+}
+
+/// The name of the only PV, once the operation has ended and the held pod runs.
+async fn remaining_volume(cluster: &Cluster) -> String {
+    let is_over = |c: &Cluster| {
+        node_of(c, "next").is_some() && phase(c, "staging").is_none() && volumes(c).len() == 1
+    };
+    cluster.until("the operation has ended", is_over).await;
+    assert_eq!(cluster.get(&kinds::LEASE, OPERATION), None);
+    volumes(cluster)[0]["metadata"]["name"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn next_leader_finishes_a_committed_swap() {
+    let cluster = Cluster::new(2).await;
+    let leader = start(&cluster).await;
+    let (old, target) = begin_operation(&cluster).await;
+    leader.stop().await.unwrap();
+    commit(&cluster, json!([{"claim": "data", "from": old, "staging": "staging"}])).await;
+    let leader = start(&cluster).await;
+    assert_ne!(remaining_volume(&cluster).await, old);
+    assert_eq!(node_of(&cluster, "next"), Some(target));
+    cluster.until("the old pod is gone", |c| c.get(&kinds::POD, "user").is_none()).await;
+    leader.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn swap_is_all_or_nothing() {
+    let cluster = Cluster::new(2).await;
+    let leader = start(&cluster).await;
+    let (old, _) = begin_operation(&cluster).await;
+    let swap = |claim: &str| json!({"claim": claim, "from": old, "staging": "staging"});
+    commit(&cluster, json!([swap("data"), swap("deleted")])).await;
+    assert_eq!(remaining_volume(&cluster).await, old);
+    leader.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn abandoned_operation_releases_its_pods() {
+    let cluster = Cluster::new(2).await;
+    let leader = start(&cluster).await;
+    let (old, _) = begin_operation(&cluster).await;
+    let shorten = |lease: &mut Value| lease["spec"]["leaseDurationSeconds"] = json!(1);
+    cluster.change(&kinds::LEASE, OPERATION, shorten).await;
+    assert_eq!(remaining_volume(&cluster).await, old);
+    leader.stop().await.unwrap();
+}
+
+const DRIVER: &str = "disk.example.com";
+
+/// Creates the PV that an external provisioner would create for the PVC `data`.
+async fn provision(cluster: &Cluster) {
+    let claim = cluster.get(&kinds::PERSISTENT_VOLUME_CLAIM, "data").unwrap();
+    let more = json!({
+        "hostPath": null, "csi": {"driver": DRIVER, "volumeHandle": "h"},
+        "persistentVolumeReclaimPolicy": "Delete",
+        "claimRef": {"namespace": "default", "name": "data", "uid": claim["metadata"]["uid"]},
+    });
+    let mut volume = static_volume("v", "disk", "1Gi", &more);
+    volume["metadata"]["finalizers"] = json!(["example.com/provisioner"]);
+    cluster.create(volume).await;
+    cluster.until("it is bound", |c| phase(c, "data").as_deref() == Some("Bound")).await;
+}
+
+fn annotation(cluster: &Cluster, key: &str) -> Value {
+    let claim = cluster.get(&kinds::PERSISTENT_VOLUME_CLAIM, "data").unwrap();
+    claim["metadata"]["annotations"][key].clone()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pod_waits_for_external_provisioner() {
+    let cluster = Cluster::new(2).await;
+    let leader = start(&cluster).await;
+    let mut disk = class("disk", "example.com/directories", "Delete", false);
+    disk["volumeBindingMode"] = json!("WaitForFirstConsumer");
+    cluster.create(disk).await;
+    cluster.create(claim("data", &json!({"storageClassName": "disk"}))).await;
+    cluster.create(pod_with("one", &json!({"persistentVolumeClaim": {"claimName": "data"}}))).await;
+    let waits = |c: &Cluster| {
+        let pod = c.get(&kinds::POD, "one").unwrap();
+        pod["status"]["conditions"][0]["reason"] == "VolumeProvisioning"
+            && annotation(c, storage::STORAGE_PROVISIONER[0]) == "example.com/directories"
+    };
+    cluster.until("the pod waits for the provisioner", waits).await;
+    let first = annotation(&cluster, storage::SELECTED_NODE);
+    let reject = |claim: &mut Value| {
+        claim["metadata"]["annotations"].as_object_mut().unwrap().remove(storage::SELECTED_NODE);
+    };
+    cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, "data", reject).await;
+    let moved = |c: &Cluster| {
+        let selected = annotation(c, storage::SELECTED_NODE);
+        selected.is_string() && selected != first
+    };
+    cluster.until("the other node is selected", moved).await;
+    assert!(cluster.get(&kinds::POD, "one").unwrap()["spec"]["nodeName"].is_null());
+    let reserved = json!({"claimRef": {"namespace": "default", "name": "data"}});
+    cluster.create(static_volume("v", "disk", "1Gi", &reserved)).await;
+    cluster.until("it runs", |c| node_of(c, "one").is_some()).await;
+    leader.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn csi_volume_is_left_to_its_sidecars() {
+    let cluster = Cluster::new(1).await;
+    let leader = start(&cluster).await;
+    cluster.create(class("disk", DRIVER, "Delete", false)).await;
+    cluster.create(claim("data", &json!({"storageClassName": "disk"}))).await;
+    let asked = |c: &Cluster| annotation(c, storage::STORAGE_PROVISIONER[0]) == DRIVER;
+    cluster.until("the provisioner is asked", asked).await;
+    provision(&cluster).await;
+
+    // The binder copies the access modes, but not the size of a half-finished expansion.
+    let expand = |volume: &mut Value| {
+        volume["spec"]["capacity"]["storage"] = json!("2Gi");
+        volume["spec"]["accessModes"] = json!(["ReadWriteOnce", "ReadOnlyMany"]);
+    };
+    cluster.change(&kinds::PERSISTENT_VOLUME, "v", expand).await;
+    let status =
+        |c: &Cluster| c.get(&kinds::PERSISTENT_VOLUME_CLAIM, "data").unwrap()["status"].clone();
+    cluster.until("the binder has run", |c| status(c)["accessModes"][1].is_string()).await;
+    assert_eq!(status(&cluster)["capacity"]["storage"], "1Gi");
+
+    // A PV that is deleted before its PVC is released all the same.
+    delete(&cluster, &kinds::PERSISTENT_VOLUME, "", "v").await;
+    delete(&cluster, &kinds::PERSISTENT_VOLUME_CLAIM, "default", "data").await;
+    let released = |c: &Cluster| {
+        let volume = &volumes(c)[0];
+        volume["status"]["phase"] == "Released"
+            && volume["metadata"]["finalizers"] == json!(["example.com/provisioner"])
+    };
+    cluster.until("only the provisioner holds it", released).await;
+    leader.stop().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn pvc_with_data_source_takes_no_empty_pv() {
+    let cluster = Cluster::new(1).await;
+    let leader = start(&cluster).await;
+    cluster.create(class("disk", DRIVER, "Delete", false)).await;
+    cluster.create(static_volume("empty", "disk", "1Gi", &json!({}))).await;
+    let source = json!({"kind": "PersistentVolumeClaim", "name": "original"});
+    cluster.create(claim("data", &json!({"storageClassName": "disk", "dataSource": source}))).await;
+    let asked = |c: &Cluster| annotation(c, storage::STORAGE_PROVISIONER[0]) == DRIVER;
+    cluster.until("the provisioner is asked", asked).await;
+    provision(&cluster).await;
+
+    // A populator hands the PV to another PVC.
+    let hand_over = |volume: &mut Value| {
+        volume["spec"]["claimRef"] = json!({"namespace": "default", "name": "other"});
+    };
+    cluster.change(&kinds::PERSISTENT_VOLUME, "v", hand_over).await;
+    cluster.until("the PVC is lost", |c| phase(c, "data").as_deref() == Some("Lost")).await;
     leader.stop().await.unwrap();
 }

@@ -6,12 +6,14 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
+use quorate_objects::node_features::{self, Feature};
 use quorate_objects::storage::{self, CLEANUP_NODE, DATA_FINALIZER, VOLUME_PROTECTION};
-use quorate_objects::{kinds, node};
+use quorate_objects::{csi, kinds, node};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
 
 use super::claims::HOLLOW;
 use super::release;
+use super::swap::replaced_by;
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -19,6 +21,17 @@ use crate::framework::queue::Key;
 
 /// How often the node that deletes a shared volume is checked.
 const CLEANUP_RECHECK: Duration = Duration::from_secs(10);
+
+/// Whether an external provisioner deletes the PV. It does so only in the phase `Released`.
+fn has_external_deleter(volume: &PersistentVolume) -> bool {
+    let annotations = volume.metadata.annotations.as_ref();
+    let provisioner = annotations.and_then(|all| all.get(storage::PROVISIONED_BY));
+    let external = provisioner.is_some_and(|name| !name.starts_with("kubernetes.io/"));
+    let spec = volume.spec.as_ref();
+    spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) == Some("Delete")
+        && storage::docker_volume(volume).is_none()
+        && (external || csi::source(volume).is_some())
+}
 
 pub struct Volumes {
     context: Arc<Context>,
@@ -43,7 +56,8 @@ impl Volumes {
         let claim = claim.filter(|claim| storage::is_bound_to(volume, claim));
         let own = volume.metadata.name.as_deref();
         let has = |claim: Arc<PersistentVolumeClaim>| {
-            storage::volume_of(&claim).is_none_or(|volume| Some(volume) == own)
+            storage::volume_of(&claim)
+                .is_none_or(|named| Some(named) == own || Some(named) == replaced_by(volume))
         };
         if claim.is_some_and(has) { "Bound" } else { "Released" }
     }
@@ -58,6 +72,7 @@ impl Volumes {
                 self.context.delete(kind, &volume.metadata, None, propagation).await?;
                 Ok(None)
             }
+            Some("Delete") if has_external_deleter(volume) => Ok(None),
             Some(policy @ ("Delete" | "Recycle")) => {
                 let text = format!("reclaim policy {policy} is not supported for this volume");
                 self.context.event(volume, EventType::Warning, "VolumeFailedDelete", &text);
@@ -85,10 +100,12 @@ impl Volumes {
     }
 
     /// A ready node to delete a shared volume, if `current` cannot.
-    fn other_cleanup_node(&self, current: &str) -> Option<String> {
+    fn other_cleanup_node(&self, volume: &PersistentVolume, current: &str) -> Option<String> {
+        let is_subdirectory = storage::subdirectory_of(volume).is_some();
         let able = |node: &Node| {
             let hollow = node.metadata.labels.as_ref().is_some_and(|all| all.contains_key(HOLLOW));
-            node::is_ready(node) && !hollow
+            let is_able = !is_subdirectory || node_features::supports(node, Feature::VolumeAccess);
+            node::is_ready(node) && !hollow && is_able
         };
         if self.context.get::<Node>("", current).is_some_and(|node| able(&node)) {
             return None;
@@ -107,7 +124,7 @@ impl Volumes {
         let mut changed = release(&mut freed.metadata, VOLUME_PROTECTION);
         match storage::data_to_remove(&freed) {
             Some(data) if storage::driver_of(volume).shared => {
-                if let Some(other) = self.other_cleanup_node(data.node) {
+                if let Some(other) = self.other_cleanup_node(volume, data.node) {
                     let annotations = freed.metadata.annotations.get_or_insert_default();
                     annotations.insert(CLEANUP_NODE.to_owned(), other);
                     changed = true;
@@ -152,7 +169,9 @@ impl Controller for Volumes {
             namespace: String::new(),
             name: name.to_owned(),
         };
-        storage::volume_of(&claim).map(key).into_iter().collect()
+        let Some(name) = storage::volume_of(&claim) else { return Vec::new() };
+        let volume = self.context.get::<PersistentVolume>("", name);
+        std::iter::once(name).chain(volume.as_deref().and_then(replaced_by)).map(key).collect()
     }
 
     fn all_keys(&self) -> Vec<Key> {
@@ -163,14 +182,19 @@ impl Controller for Volumes {
         let Some(volume) = self.context.get::<PersistentVolume>("", &key.name) else {
             return Ok(Requeue::Done);
         };
+        let phase = self.phase(&volume);
+        let known = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+        // A terminating PV needs its phase too: it may have been deleted before its PVC.
+        if has_external_deleter(&volume) && known != Some(phase) {
+            self.set_phase(&volume, phase, None).await?;
+            return Ok(Requeue::Done);
+        }
         if volume.metadata.deletion_timestamp.is_some() {
             self.remove_finalizers(&volume).await?;
             // The node that deletes a shared volume may fail before it has finished.
             let shared = storage::driver_of(&volume).shared;
             return Ok(if shared { Requeue::After(CLEANUP_RECHECK) } else { Requeue::Done });
         }
-        let phase = self.phase(&volume);
-        let known = volume.status.as_ref().and_then(|status| status.phase.as_deref());
         // Write the Released phase first. That write triggers another reconcile, which applies the
         // policy.
         if phase == "Released" && matches!(known, Some("Released" | "Failed")) {

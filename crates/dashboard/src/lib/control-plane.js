@@ -9,6 +9,7 @@ import { poll } from "./live.js";
  * @property {number} diskBytes
  * @property {number} certificateExpires
  * @property {number} lastBackup
+ * @property {number | null} [lastUploadedBackup] Null if the master does not upload.
  * @property {number} backupIntervalSeconds
  * @property {string[]} alarms
  * @property {string[]} warnings

@@ -8,9 +8,9 @@ import { controlPlane, role, tolerance } from "../lib/control-plane.js";
 import { h } from "../lib/dom.js";
 import { bytes, duration, elapsed, plural, quantity } from "../lib/format.js";
 import { health } from "../lib/health.js";
-import { hasCode } from "../lib/http.js";
+import { hasCode, read } from "../lib/http.js";
 import { collection } from "../lib/kinds.js";
-import { draw, pollList, watchTable } from "../lib/live.js";
+import { draw, poll, pollList, watchTable } from "../lib/live.js";
 import { nodeNotices, noticeLines } from "../lib/node-notices.js";
 import { allNodesUsage } from "../lib/usage.js";
 import { namespaceHint } from "./shell.js";
@@ -18,6 +18,14 @@ import { namespaceHint } from "./shell.js";
 /** @typedef {import("../lib/control-plane.js").Status} Status */
 /** @typedef {import("../lib/health.js").Health} Health */
 /** @typedef {import("../lib/kinds.js").KubeObject} KubeObject */
+/**
+ * @typedef {object} Volumes What `/ui/volumes` returns.
+ * @property {number} total
+ * @property {number} backedUp
+ * @property {number | null} oldestBackup Unix seconds.
+ * @property {number} unprotectedCount
+ * @property {string[]} warnings
+ */
 
 const MAX_NODES = 10;
 const LISTED_ELECTIONS = 5;
@@ -79,9 +87,27 @@ function backupTile(status) {
   if (!reports(status).length) return { text: "Unknown", tone: "neutral" };
   const newest = Math.max(...reports(status).map(({ lastBackup }) => lastBackup)) * 1000;
   const interval = Math.max(...reports(status).map(({ backupIntervalSeconds }) => backupIntervalSeconds)) * 1000;
-  const detail = interval ? `Scheduled every ${duration(interval)}` : "Not scheduled";
+  const isLocal = reports(status).every(({ lastUploadedBackup }) => lastUploadedBackup === null);
+  const uploaded = Math.max(...reports(status).map(({ lastUploadedBackup }) => lastUploadedBackup ?? 0)) * 1000;
+  const detail = [
+    interval ? `Scheduled every ${duration(interval)}` : "Not scheduled",
+    isLocal ? "none kept off the masters" : uploaded && `the newest in S3 is ${duration(elapsed(uploaded))} old`,
+  ].filter(Boolean).join("; ");
   if (!newest) return { text: "None yet", tone: "warn", detail };
-  return { text: `${duration(elapsed(newest))} ago`, tone: elapsed(newest) > 2 * interval ? "warn" : "good", detail };
+  const isLate = elapsed(uploaded || newest) > 2 * interval;
+  return { text: `${duration(elapsed(newest))} ago`, tone: isLocal || isLate ? "warn" : "good", detail };
+}
+
+/**
+ * @param {Volumes} volumes
+ * @returns {Health}
+ */
+function volumeTile({ total, backedUp, oldestBackup, unprotectedCount, warnings }) {
+  const detail = [
+    oldestBackup && `Least recent ${duration(elapsed(oldestBackup * 1000))} ago`,
+    unprotectedCount && `${unprotectedCount} unprotected`,
+  ].filter(Boolean).join("; ");
+  return { text: `${backedUp} of ${plural(total, "PVC")}`, tone: warnings.length ? "warn" : "good", detail };
 }
 
 /**
@@ -156,6 +182,8 @@ function nodeTable(nodes, usage, broken) {
 export function overview(root, { namespace }, signal) {
   const nodes = pollList(signal, 3000, "api/v1/nodes");
   const usage = allNodesUsage(signal);
+  /** @type {import("../lib/live.js").Source<Volumes>} */
+  const volumes = poll(signal, 10_000, () => read("ui/volumes", { signal }));
   const pods = watchTable(signal, collection("api/v1", "pods", namespace));
   const lists = workloadLists(signal, namespace);
   const problems = faultsCard(signal);
@@ -171,12 +199,13 @@ export function overview(root, { namespace }, signal) {
       !namespace && hasCode(pods.error, 403) && namespaceHint(),
       noticeLines(notices, "bad").map((text) => notice("bad", text)),
       problems(faults, namespace ? `in ${namespace}` : "in all namespaces"),
-      [...warnings, ...noticeLines(notices, "warn")].map((text) => notice("warn", text)),
+      [...warnings, ...(volumes.value?.warnings ?? []), ...noticeLines(notices, "warn")].map((text) => notice("warn", text)),
       h("div", { class: "tiles", "data-key": "tiles" },
         tile("Control plane", status && controlPlaneTile(status)),
         tile("Nodes", status && nodesTile(status, broken)),
         tile("Workloads", workloadTile(faults.filter(affectsWorkloads), pods.value?.rows.size, unread)),
         tile("Last backup", status && backupTile(status)),
+        volumes.value && volumes.value.total > 0 && tile("Volume backups", volumeTile(volumes.value)),
         tile("Certificates", status && certificateTile(status))),
       h("div", { class: "grid uneven", "data-key": "cards" },
         card("Masters", loaded(controlPlane, masters), { half: true, aside: status?.name && muted(`as seen by ${status.name}`) }),

@@ -15,6 +15,8 @@ pub const NFTABLES_FAILED: &str = "failed to program nftables";
 
 /// The taint of a node that does not answer.
 pub const UNREACHABLE: &str = "node.kubernetes.io/unreachable";
+/// The taint with which an administrator confirms that a node is powered off.
+pub const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 /// The taint of a node whose pods have no network, or cannot be reached.
 pub const NO_NETWORK: &str = "node.kubernetes.io/network-unavailable";
 
@@ -43,6 +45,14 @@ pub fn is_ready(node: &Node) -> bool {
 pub fn is_lost(node: &Node) -> bool {
     let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
     taints.any(|taint| taint.key == UNREACHABLE && taint.effect == "NoExecute")
+}
+
+/// Whether an administrator has confirmed that nothing runs on the node. As in Kubernetes, the taint
+/// counts with any effect, but not while the node is Ready.
+#[must_use]
+pub fn is_out_of_service(node: &Node) -> bool {
+    let mut taints = node.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
+    !is_ready(node) && taints.any(|taint| taint.key == OUT_OF_SERVICE)
 }
 
 /// Whether the agent last reported that the machine, or its container runtime, is shutting down.

@@ -12,8 +12,12 @@ pub enum Feature {
     AllPorts,
     /// Understands `Assignments.continued`, and placeholders of withheld objects.
     ChunkedAssignments,
+    /// Mounts the volumes of CSI drivers, and lists them in `status.volumesInUse`.
+    Csi,
     /// Honours the pod annotations `devices.quorate.dev/*`.
     Devices,
+    /// Honours the pod annotation `quorate.dev/fencing`.
+    Fencing,
     /// Can announce floating addresses.
     FloatingAddresses,
     /// Honours the pod annotation `quorate.dev/hold-output`.
@@ -30,16 +34,22 @@ pub enum Feature {
     PushedImages,
     /// Understands `StreamRequest.resume_key`.
     ResumableStreams,
+    /// Runs holder pods, honours the holds of PVCs, and manages PVCs' subdirectories.
+    VolumeAccess,
+    /// Understands `StreamRequest.volume_backup`.
+    VolumeBackups,
     /// Honours the pod annotation `quorate.dev/volume-owners`.
     VolumeOwners,
 }
 
 impl Feature {
     /// Every feature, sorted by name as Kubernetes requires of the list.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 16] = [
         Self::AllPorts,
         Self::ChunkedAssignments,
+        Self::Csi,
         Self::Devices,
+        Self::Fencing,
         Self::FloatingAddresses,
         Self::HeldOutput,
         Self::Holding,
@@ -48,6 +58,8 @@ impl Feature {
         Self::NamedUsers,
         Self::PushedImages,
         Self::ResumableStreams,
+        Self::VolumeAccess,
+        Self::VolumeBackups,
         Self::VolumeOwners,
     ];
 
@@ -56,7 +68,9 @@ impl Feature {
         match self {
             Self::AllPorts => "QuorateAllPorts",
             Self::ChunkedAssignments => "QuorateChunkedAssignments",
+            Self::Csi => "QuorateCsi",
             Self::Devices => "QuorateDevices",
+            Self::Fencing => "QuorateFencing",
             Self::FloatingAddresses => "QuorateFloatingAddresses",
             Self::HeldOutput => "QuorateHeldOutput",
             Self::Holding => "QuorateHolding",
@@ -65,6 +79,8 @@ impl Feature {
             Self::NamedUsers => "QuorateNamedUsers",
             Self::PushedImages => "QuoratePushedImages",
             Self::ResumableStreams => "QuorateResumableStreams",
+            Self::VolumeAccess => "QuorateVolumeAccess",
+            Self::VolumeBackups => "QuorateVolumeBackups",
             Self::VolumeOwners => "QuorateVolumeOwners",
         }
     }

@@ -105,7 +105,7 @@ pub fn pod_ip(pod: &Pod) -> Option<&str> {
 }
 
 /// The conditions that a pod's agent sets. Others belong to others: readiness gates, disruptions.
-pub const AGENT_CONDITIONS: [&str; 7] = [
+pub const AGENT_CONDITIONS: [&str; 8] = [
     "PodScheduled",
     "PodReadyToStartContainers",
     "Initialized",
@@ -113,6 +113,7 @@ pub const AGENT_CONDITIONS: [&str; 7] = [
     "Ready",
     "PodResizePending",
     "PodResizeInProgress",
+    super::fencing::CONDITION,
 ];
 
 /// Annotation of a pod: the agent keeps its containers' output for the first `attach`.

@@ -9,7 +9,9 @@ use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize;
 
+use super::fencing;
 use super::node_features::Feature;
+use super::volume_access::{HOST_TOOLS, check_tools};
 
 /// With a container's name, the annotation that holds its [`Devices`] as JSON.
 pub const DEVICES_PREFIX: &str = "devices.quorate.dev/";
@@ -77,7 +79,9 @@ pub struct Owner {
 #[must_use]
 pub fn feature_of(key: &str) -> Option<Feature> {
     match key {
+        fencing::ANNOTATION => Some(Feature::Fencing),
         HOSTNAME => Some(Feature::HostnameTemplates),
+        HOST_TOOLS => Some(Feature::VolumeAccess),
         VOLUME_OWNERS => Some(Feature::VolumeOwners),
         _ => key.starts_with(DEVICES_PREFIX).then_some(Feature::Devices),
     }
@@ -103,7 +107,9 @@ pub fn check(key: &str, value: &str, spec: &PodSpec) -> Result<(), String> {
         return parse_devices(value, container, spec).map(drop);
     }
     match key {
+        fencing::ANNOTATION => fencing::parse(value).map(drop),
         HOSTNAME => check_hostname(value, spec),
+        HOST_TOOLS => check_tools(value, spec),
         VOLUME_OWNERS => check_owners(value, spec),
         _ => Ok(()),
     }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    CSIPersistentVolumeSource, NFSVolumeSource, NodeSelector, NodeSelectorRequirement,
+    CSIPersistentVolumeSource, NFSVolumeSource, Node, NodeSelector, NodeSelectorRequirement,
     NodeSelectorTerm, ObjectReference, PersistentVolume, PersistentVolumeClaim,
     PersistentVolumeSpec, Pod, VolumeNodeAffinity,
 };
@@ -24,6 +24,8 @@ pub const PROVISIONER: &str = "docker.quorate.dev";
 pub const DRIVER_VOLUME: &str = "driver.docker.quorate.dev";
 /// Annotation of a shared PV: the node that deletes it, in place of the one it was provisioned for.
 pub const CLEANUP_NODE: &str = "quorate.dev/cleanup-node";
+/// Annotation of a PV and its PVC: the Docker volume, which existed before them.
+pub const ADOPTED: &str = "quorate.dev/adopted";
 /// Of classes whose volumes an administrator makes.
 pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// The class that every cluster has.
@@ -32,6 +34,10 @@ pub const LOCAL_CLASS: &str = "local";
 pub const DEFAULT_CLASS: &str = "storageclass.kubernetes.io/is-default-class";
 /// By which the scheduler tells whoever makes a claim's volume the node of its first pod.
 pub const SELECTED_NODE: &str = "volume.kubernetes.io/selected-node";
+/// Annotations of a PVC that name the external provisioner that is to create its volume. Old
+/// provisioners know only the second.
+pub const STORAGE_PROVISIONER: [&str; 2] =
+    ["volume.kubernetes.io/storage-provisioner", "volume.beta.kubernetes.io/storage-provisioner"];
 /// Who made a volume.
 pub const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 /// A claim was bound once: without its volume it is lost, not pending.
@@ -51,6 +57,10 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 const DRIVER: &str = "driver";
 const OPTION_PREFIX: &str = "option.";
 const SHARED: &str = "shared";
+const SUBDIRECTORY: &str = "subdirectory";
+const DEVICE_PARAMETER: &str = "option.device";
+/// File system types whose device is a path that may name a subdirectory.
+const NETWORK_TYPES: [&str; 4] = ["ceph", "cifs", "nfs", "nfs4"];
 
 /// How Docker provides a volume. The default is a directory on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -106,6 +116,13 @@ impl VolumeDriver {
         self.name.is_none() && self.options.contains_key("device")
     }
 
+    /// Whether a directory below the device can be mounted in its place.
+    fn has_subdirectories(&self) -> bool {
+        let option = |name: &str| self.options.get(name).map_or("", String::as_str);
+        let is_bind = option("o").split(',').any(|one| one == "bind" || one == "rbind");
+        self.shared && self.mounts_device() && (is_bind || NETWORK_TYPES.contains(&option("type")))
+    }
+
     /// Appends to the local driver's mount options.
     pub fn add_mount_options(&mut self, added: &[String]) {
         for option in added {
@@ -129,9 +146,13 @@ pub fn parameter_errors(class: &StorageClass) -> Vec<(&str, &'static str)> {
         DRIVER => value.is_empty().then_some("must name a Docker volume driver"),
         SHARED if value == "true" => (!driver.shared)
             .then_some("a directory on one node cannot be shared; set driver or option.device"),
-        SHARED => (value != "false").then_some("must be \"true\" or \"false\""),
+        SUBDIRECTORY if value == "true" => (!driver.has_subdirectories()).then_some(
+            "requires shared: \"true\" and an option.device that is mounted with option.o: bind, \
+             or with the option.type nfs, nfs4, cifs or ceph",
+        ),
+        SHARED | SUBDIRECTORY => (value != "false").then_some("must be \"true\" or \"false\""),
         _ if key.len() > OPTION_PREFIX.len() && key.starts_with(OPTION_PREFIX) => None,
-        _ => Some("unknown parameter; use driver, option.NAME or shared"),
+        _ => Some("unknown parameter; use driver, option.NAME, shared or subdirectory"),
     };
     let parameters = class.parameters.iter().flatten();
     parameters.filter_map(|(key, value)| Some((key.as_str(), problem(key, value)?))).collect()
@@ -143,6 +164,34 @@ pub fn driver_of(volume: &PersistentVolume) -> VolumeDriver {
     let csi = volume.spec.as_ref().and_then(|spec| spec.csi.as_ref());
     let csi = csi.filter(|csi| csi.driver == DRIVER_VOLUME);
     VolumeDriver::parse(csi.and_then(|csi| csi.volume_attributes.as_ref()))
+}
+
+/// For a PV that has its own directory in a shared file system: how to mount the parent directory,
+/// and the name in it.
+#[must_use]
+pub fn subdirectory_of(volume: &PersistentVolume) -> Option<(VolumeDriver, &str)> {
+    let spec = volume.spec.as_ref()?;
+    let csi = spec.csi.as_ref()?;
+    let mut parent = driver_of(volume);
+    if csi.volume_attributes.as_ref()?.get(SUBDIRECTORY)? != "true" || !parent.has_subdirectories()
+    {
+        return None;
+    }
+    // The name of a directory that will be deleted must be one that the provisioner makes.
+    let name = csi.volume_handle.as_str();
+    let device = parent.options.get_mut("device")?;
+    if !name.starts_with("pvc-") || device.rsplit_once('/')?.1 != name {
+        return None;
+    }
+    device.truncate(device.len() - name.len());
+    parent.add_mount_options(spec.mount_options.as_deref().unwrap_or_default());
+    Some((parent, name))
+}
+
+/// Whether the PV names a Docker volume that existed before it.
+#[must_use]
+pub fn is_adopted(volume: &PersistentVolume) -> bool {
+    volume.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(ADOPTED))
 }
 
 /// A pod's claims: name of the volume, name of the claim. Those that are made for the pod are
@@ -192,6 +241,12 @@ pub fn waits_for_pod(class: &StorageClass) -> bool {
     class.volume_binding_mode.as_deref() == Some("WaitForFirstConsumer")
 }
 
+/// Whether a program outside the control plane creates the class's volumes.
+#[must_use]
+pub fn is_external(class: &StorageClass) -> bool {
+    class.provisioner != PROVISIONER && class.provisioner != NO_PROVISIONER
+}
+
 /// May only one pod use the claim?
 #[must_use]
 pub fn is_for_one_pod(claim: &PersistentVolumeClaim) -> bool {
@@ -223,6 +278,12 @@ pub fn capacity(volume: &PersistentVolume) -> i64 {
     capacity.and_then(|capacity| capacity.get("storage")).map_or(0, quantity::bytes)
 }
 
+/// Whether the PVC's volume is to be filled from a snapshot, another PVC or a populator.
+#[must_use]
+pub fn has_data_source(claim: &PersistentVolumeClaim) -> bool {
+    claim.spec.iter().any(|spec| spec.data_source.is_some() || spec.data_source_ref.is_some())
+}
+
 /// Why the built-in provisioner cannot create a volume for the PVC, and how to fix that.
 #[must_use]
 pub fn unprovisionable_reason(
@@ -248,8 +309,7 @@ pub fn unprovisionable_reason(
             "{PROVISIONER} cannot provision a PVC that has a selector; remove the selector"
         ));
     }
-    let data = spec.data_source.is_some() || spec.data_source_ref.is_some();
-    if data {
+    if has_data_source(claim) {
         return Some(format!(
             "{PROVISIONER} cannot populate a volume from a dataSource; remove it"
         ));
@@ -272,6 +332,7 @@ pub fn suits(volume: &PersistentVolume, claim: &PersistentVolumeClaim) -> bool {
     });
     volume.metadata.deletion_timestamp.is_none()
         && class(&has.storage_class_name) == class(&wants.storage_class_name)
+        && class(&has.volume_attributes_class_name) == class(&wants.volume_attributes_class_name)
         && modes(claim).iter().all(|mode| offered.contains(mode))
         && is_block(has.volume_mode.as_ref()) == is_block(wants.volume_mode.as_ref())
         && capacity(volume) >= requested(claim)
@@ -330,6 +391,26 @@ pub fn reaches(volume: &PersistentVolume, node: &str, labels: &BTreeMap<String, 
     })
 }
 
+/// Whether one of `nodes`, other than `node`, would see the same data in the volume.
+pub fn reachable_elsewhere<'a>(
+    volume: &PersistentVolume,
+    node: &str,
+    nodes: impl IntoIterator<Item = &'a Node>,
+) -> bool {
+    let Some(spec) = &volume.spec else { return false };
+    let networked = match docker_volume(volume) {
+        Some(_) => driver_of(volume).shared,
+        None => spec.csi.is_some() || spec.nfs.is_some(),
+    };
+    let no_labels = BTreeMap::new();
+    networked
+        && nodes.into_iter().any(|other| {
+            let name = other.metadata.name.as_deref().unwrap_or_default();
+            let labels = other.metadata.labels.as_ref().unwrap_or(&no_labels);
+            name != node && reaches(volume, name, labels)
+        })
+}
+
 /// The volume that our provisioner makes for a claim on a node: a Docker volume of the same name.
 /// Its name is made of the claim's uid, so that it is made once.
 #[must_use]
@@ -351,6 +432,13 @@ pub fn provision(
     let plain = driver == VolumeDriver::default();
     let mut attributes = class.parameters.clone().filter(|_| !plain).unwrap_or_default();
     attributes.insert(NODE.to_owned(), node.to_owned());
+    // The device names the subdirectory, so that an earlier agent cannot mount its parent instead.
+    if attributes.get(SUBDIRECTORY).is_some_and(|value| value == "true")
+        && driver.has_subdirectories()
+        && let Some(device) = attributes.get_mut(DEVICE_PARAMETER)
+    {
+        *device = format!("{}/{name}", device.trim_end_matches('/'));
+    }
     PersistentVolume {
         metadata: ObjectMeta {
             name: Some(name.clone()),

@@ -141,3 +141,29 @@ fn a_shared_class_makes_volumes_without_node_affinity() {
         assert!(unprovisionable_reason(&many, &wrong).is_some());
     }
 }
+
+#[test]
+fn subdirectory_class_gives_each_pvc_its_own_device() {
+    let with = |change: Value| {
+        let mut parameters = json!({"shared": "true", "subdirectory": "true",
+            "option.type": "nfs", "option.device": ":/"});
+        parameters.as_object_mut().unwrap().extend(change.as_object().unwrap().clone());
+        StorageClass {
+            parameters: serde_json::from_value(parameters).unwrap(),
+            ..class(PROVISIONER)
+        }
+    };
+    assert!(parameter_errors(&with(json!({}))).is_empty());
+    let mut volume = provision(&claim(|_| {}), &with(json!({})), "n1");
+    assert_eq!(driver_of(&volume).options["device"], ":/pvc-u1");
+    let (parent, name) = subdirectory_of(&volume).unwrap();
+    assert_eq!((parent.options["device"].as_str(), name), (":/", "pvc-u1"));
+    volume.spec.as_mut().unwrap().csi.as_mut().unwrap().volume_handle = "pvc-u2".into();
+    assert_eq!(subdirectory_of(&volume), None, "the device is another directory");
+    let whole = provision(&claim(|_| {}), &with(json!({"subdirectory": "false"})), "n1");
+    assert_eq!(subdirectory_of(&whole), None);
+    for wrong in ["shared", "option.type", "subdirectory"] {
+        let class = with(json!({wrong: "no"}));
+        assert!(parameter_errors(&class).iter().any(|(key, _)| *key == "subdirectory"), "{wrong}");
+    }
+}

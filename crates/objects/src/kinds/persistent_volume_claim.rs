@@ -6,6 +6,7 @@ use k8s_openapi::api::core::v1::{
     TypedObjectReference,
 };
 
+use crate::domain::{storage, volume_access};
 use crate::error::{Errors, FieldError};
 use crate::kind::{Column, Kind, Ops, Typed};
 use crate::semantic;
@@ -69,8 +70,9 @@ impl Typed for PersistentVolumeClaim {
         let mut new = new.clone();
         mirror_data_source(&mut new);
         mirror_data_source(&mut allowed);
-        // Binding sets the volume, once.
-        if allowed.volume_name.as_deref().unwrap_or_default().is_empty() {
+        // Binding sets the volume, once. A move or a restore replaces it while the PVC is held.
+        let is_held = volume_access::hold_of(old).is_some() && storage::volume_of(self).is_some();
+        if is_held || allowed.volume_name.as_deref().unwrap_or_default().is_empty() {
             allowed.volume_name.clone_from(&new.volume_name);
         }
         if allowed.storage_class_name.is_none() {

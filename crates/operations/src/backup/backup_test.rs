@@ -173,6 +173,42 @@ async fn the_leader_uploads_prunes_and_a_download_takes_the_newest() {
 }
 
 #[tokio::test]
+async fn status_tells_whether_backups_are_uploaded() {
+    let fixture = Fixture::new();
+    let local = fixture.start(fixture.options());
+    assert_eq!(status(&local).last_uploaded_backup, None);
+    assert!(metrics(&local).contains("quorate_backup_upload_enabled 0"));
+    let backups = fixture.start(fixture.with_bucket());
+    assert_eq!(status(&backups).last_uploaded_backup, Some(0));
+    let made = backups.create_and_upload().await.unwrap().backup.unwrap();
+    assert_eq!(status(&backups).last_uploaded_backup, Some(made.created));
+    assert!(metrics(&backups).contains("quorate_backup_upload_enabled 1"));
+}
+
+#[tokio::test]
+async fn a_rebuilt_cluster_keeps_the_lost_ones_uploads() {
+    let fixture = Fixture::new();
+    let lost = fixture.start(fixture.with_bucket()).create_and_upload().await.unwrap();
+    let options = BackupOptions { cluster_id: "rebuilt".into(), ..fixture.with_bucket() };
+    let (keep, rebuilt) = (options.keep, fixture.start(options));
+    for _ in 0..=keep {
+        fixture.write().await;
+        rebuilt.create_and_upload().await.unwrap();
+    }
+    let all = fixture.bucket().list().await.unwrap();
+    assert_eq!(all.len(), keep + 1);
+    assert_eq!(fixture.bucket().url_of(&all[0].name), lost.uploaded_url);
+}
+
+#[test]
+fn a_joining_master_gets_only_the_s3_variables() {
+    let given = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "s"), ("TOKEN", "other")];
+    let given = given.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let bucket = Bucket::configure("s3://bucket/prefix", given).unwrap();
+    assert_eq!(bucket.variables(), ["AWS_ACCESS_KEY_ID=id", "AWS_SECRET_ACCESS_KEY=s"]);
+}
+
+#[tokio::test]
 async fn a_damaged_object_is_refused_and_replaced() {
     let fixture = Fixture::new();
     let made = fixture.start(fixture.with_bucket()).create_and_upload().await.unwrap();

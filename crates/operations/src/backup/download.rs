@@ -1,4 +1,4 @@
-//! Backup download from S3. It needs no cluster.
+//! Backup download from S3, and a check of S3 settings. Neither needs a cluster.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufReader};
@@ -14,17 +14,30 @@ use super::name::{BackupName, EXTENSION, Stored};
 use crate::{OperationsError, Result};
 
 /// Downloads the backup at `s3://BUCKET/PREFIX/NAME`, or the newest below `s3://BUCKET/PREFIX`, to
-/// a new file, verifies its checksum, and describes what it did.
+/// a new file, verifies its checksum, and describes what it did. `variables` are the `AWS_*` ones.
 ///
 /// # Errors
 /// When the file exists, S3 fails or has no such backup, or the backup is damaged.
-pub async fn download(url: String, to: PathBuf) -> Result<String> {
+pub async fn download(
+    url: String,
+    to: PathBuf,
+    variables: Vec<(String, String)>,
+) -> Result<String> {
     let (prefix, name) = match url.rsplit_once('/') {
         Some((prefix, name)) if name.ends_with(EXTENSION) => (prefix, Some(name)),
         _ => (url.as_str(), None),
     };
-    let bucket = Bucket::from_environment(prefix)?;
+    let bucket = Bucket::configure(prefix, variables).map_err(OperationsError::Invalid)?;
     Box::pin(fetch(&bucket, name, &to)).await.map_err(OperationsError::Failed)
+}
+
+/// Checks that a master with these `AWS_*` variables can list `s3://BUCKET/PREFIX`.
+///
+/// # Errors
+/// When the URL or a variable is malformed, or S3 fails.
+pub async fn check_bucket(url: String, variables: Vec<(String, String)>) -> Result<()> {
+    let bucket = Bucket::configure(&url, variables).map_err(OperationsError::Invalid)?;
+    Box::pin(bucket.list()).await.map(drop).map_err(OperationsError::Failed)
 }
 
 pub(super) async fn fetch(

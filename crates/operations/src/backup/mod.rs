@@ -20,7 +20,7 @@ use quorate_store::{HashKv, SharedStore};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-pub use self::download::download;
+pub use self::download::{check_bucket, download};
 pub use self::s3::Bucket;
 
 use self::directory::Directory;
@@ -162,6 +162,12 @@ impl Backups {
             }
         }
         Ok(response)
+    }
+
+    /// The variables with which this master reaches S3, as `NAME=VALUE`, for a joining master.
+    #[must_use]
+    pub fn s3_variables(&self) -> Vec<String> {
+        self.options.bucket.as_ref().map(|bucket| bucket.variables().to_vec()).unwrap_or_default()
     }
 
     /// A private directory for large temporary files, emptied when the master starts.

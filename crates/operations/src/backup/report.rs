@@ -12,10 +12,12 @@ use super::{Backups, Target};
 const GRACE: Duration = Duration::from_secs(900);
 
 impl Backups {
-    /// Adds the time of the newest backup, the interval, and warnings to a master's status.
+    /// Adds the times of the newest backups, the interval, and warnings to a master's status.
     pub fn report(&self, status: &mut StatusResponse) {
         let (local, master) = (self.local.lock().clone(), &self.master);
         status.last_backup = local.last_success();
+        status.last_uploaded_backup =
+            self.options.bucket.as_ref().map(|_| self.s3.lock().last_success());
         status.backup_interval_seconds = self.options.interval.as_secs();
         if let Some(error) = local.error {
             status.warnings.push(format!("the last backup of {master} failed: {error}"));
@@ -59,6 +61,11 @@ impl Backups {
             "quorate_backup_interval_seconds",
             "Time between scheduled backups; 0 if they are disabled.",
             self.options.interval.as_secs(),
+        );
+        scrape.gauge(
+            "quorate_backup_upload_enabled",
+            "Whether this master has --backup-url, and so keeps backups off the cluster's machines.",
+            u64::from(self.options.bucket.is_some()),
         );
     }
 

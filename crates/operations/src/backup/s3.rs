@@ -40,6 +40,8 @@ pub struct Bucket {
     prefix: ObjectPath,
     /// Removed from error messages: S3 quotes the request when a signature does not match.
     secrets: Vec<String>,
+    /// The `AWS_*` variables that configure the client, as `NAME=VALUE`.
+    variables: Vec<String>,
 }
 
 impl fmt::Debug for Bucket {
@@ -61,23 +63,31 @@ impl Bucket {
         Self::configure(url, variables).map_err(OperationsError::Invalid)
     }
 
-    fn configure(
+    pub(super) fn configure(
         url: &str,
         variables: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Self, String> {
         let (name, prefix) = parse_url(url)?;
-        let builder = builder(variables)?.with_bucket_name(&name);
+        let used: Vec<_> =
+            variables.into_iter().filter(|(name, value)| key(name, value).is_some()).collect();
+        let variables = used.iter().map(|(name, value)| format!("{name}={value}")).collect();
+        let builder = builder(used)?.with_bucket_name(&name);
         let secrets = [Key::SecretAccessKey, Key::Token];
         let secrets = secrets.iter().filter_map(|key| builder.get_config_value(key)).collect();
         // reqwest needs a process-wide provider. The error says that one is installed already.
         let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
         let objects = builder.build().map_err(|error| format!("invalid S3 settings: {error}"))?;
-        Ok(Self { objects: Arc::new(objects), name, prefix, secrets })
+        Ok(Self { objects: Arc::new(objects), name, prefix, secrets, variables })
     }
 
     #[cfg(test)]
     pub(super) fn for_tests(objects: Arc<dyn ObjectStore>) -> Self {
-        Self { objects, name: "bucket".to_owned(), prefix: "prefix".into(), secrets: Vec::new() }
+        let (secrets, variables) = (Vec::new(), Vec::new());
+        Self { objects, name: "bucket".to_owned(), prefix: "prefix".into(), secrets, variables }
+    }
+
+    pub(super) fn variables(&self) -> &[String] {
+        &self.variables
     }
 
     /// `s3://BUCKET/PREFIX`.
@@ -225,6 +235,12 @@ fn is_name(text: &str) -> bool {
     !text.is_empty() && text.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c))
 }
 
+/// The setting that a variable stands for; `None` if it has no effect.
+fn key(name: &str, value: &str) -> Option<Key> {
+    let is_set = name.starts_with("AWS_") && !value.is_empty();
+    name.to_ascii_lowercase().parse().ok().filter(|_| is_set)
+}
+
 /// Applies the `AWS_*` variables. object_store panics on values that do not fit into a URL or a
 /// header, so they are checked here.
 fn builder(
@@ -238,10 +254,7 @@ fn builder(
         // Not every S3-compatible server has it.
         .with_disable_bulk_delete(true);
     for (name, value) in variables {
-        let Ok(key) = name.to_ascii_lowercase().parse::<Key>() else { continue };
-        if !name.starts_with("AWS_") || value.is_empty() {
-            continue;
-        }
+        let Some(key) = key(&name, &value) else { continue };
         let is_valid = match key {
             Key::Region | Key::DefaultRegion => is_name(&value),
             Key::Endpoint | Key::S3Endpoint => is_endpoint(&value),

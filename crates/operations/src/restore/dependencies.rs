@@ -4,6 +4,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use quorate_objects::kinds;
+use quorate_objects::volume_access::HOLD;
+use quorate_objects::volume_backup::{BACKUP_REQUEST, RESTORE, STATUS};
 use quorate_registry::pod_references::references;
 use quorate_registry::{Object, ObjectKey};
 use serde_json::{Value, json};
@@ -34,7 +36,8 @@ pub(super) fn keep(draft: &mut Draft<'_>) {
     retain_on_scale_down(draft);
 }
 
-/// A PVC stays bound to its PV, also if it was still pending in the snapshot.
+/// A PVC stays bound to its PV, also if it was still pending in the snapshot. Its backups, moves and
+/// restores stay as they are too: a request that has been served would replace the data again.
 fn keep_bindings(draft: &mut Draft<'_>) {
     for key in draft.changed(CLAIMS) {
         let Some((mut saved, now)) = draft.get(&key).zip(draft.now(&key)) else { continue };
@@ -45,6 +48,9 @@ fn keep_bindings(draft: &mut Draft<'_>) {
             if name.starts_with("pv.kubernetes.io/") || name.starts_with("volume.kubernetes.io/") {
                 annotate(&mut saved, name, value.clone());
             }
+        }
+        for name in [HOLD, BACKUP_REQUEST, RESTORE, STATUS] {
+            annotate(&mut saved, name, now["metadata"]["annotations"][name].clone());
         }
         draft.put(&key, &with_identity(saved, &now, &["spec", "status"]));
     }

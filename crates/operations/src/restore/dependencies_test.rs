@@ -98,3 +98,24 @@ async fn scaling_a_stateful_set_down_deletes_no_data() {
     assert_eq!(cluster.get("persistentvolumes/db-0").await["spec"][RECLAIM_POLICY], "Delete");
     assert_eq!(cluster.get("persistentvolumes/db-1").await["spec"][RECLAIM_POLICY], "Retain");
 }
+
+#[tokio::test]
+async fn volume_backups_and_their_requests_do_not_roll_back() {
+    let cluster = Cluster::new().await;
+    let (path, destination) =
+        ("persistentvolumeclaims/a/data", "secrets/kube-system/quorate-volume-backup");
+    cluster.put("namespaces/kube-system", object("system")).await;
+    put_claim(&cluster, "a/data", "c", "v").await;
+    let mut claim = cluster.get(path).await;
+    claim["metadata"]["annotations"] = json!({HOLD: "restore", RESTORE: "{}", "note": "old"});
+    cluster.put(path, claim.clone()).await;
+    let file = cluster.save();
+    claim["metadata"]["annotations"] = json!({STATUS: "{}", "note": "new"});
+    cluster.put(path, claim).await;
+    cluster.put(destination, object("d")).await;
+
+    cluster.restore(&file).await.unwrap();
+    let expected = json!({STATUS: "{}", "note": "old"});
+    assert_eq!(cluster.get(path).await["metadata"]["annotations"], expected);
+    assert_eq!(cluster.get(destination).await, object("d"));
+}

@@ -5,6 +5,7 @@
 
 use quorate_objects::service_account::{KEY_ID, ROOT_CA, TOKEN_SECRET_TYPE};
 use quorate_objects::storage::VOLUME_PROTECTION;
+use quorate_objects::{csi, volume_backup};
 use quorate_store::Revision;
 use serde_json::Value;
 
@@ -71,6 +72,12 @@ impl Merger<'_> {
             // An application may hold the Lease.
             LEASES if is_same(saved, current) => Target::Current,
             "configmaps" if name.rsplit('/').next() == Some(ROOT_CA) => Target::Current,
+            // Later volume backups need its password, and a rehearsal must stay read-only.
+            "secrets"
+                if current.is_some() && name.split_once('/') == Some(volume_backup::SECRET) =>
+            {
+                Target::Current
+            }
             "secrets" => secret(saved, current),
             _ => Target::Saved,
         }
@@ -107,7 +114,12 @@ impl Merger<'_> {
                 let text = "PVs that were being deleted are back, but their data may be gone";
                 self.warnings.push((text, name.to_owned()));
             }
-            return if retains { retained(saved) } else { Target::Saved };
+            return match (with_driver_state(saved, now), retains) {
+                (Some(merged), true) => retained(&merged),
+                (Some(merged), false) => Target::Merged(merged),
+                (None, true) => retained(saved),
+                (None, false) => Target::Saved,
+            };
         }
         // A PV that is being deleted still has its data while the finalizer holds it.
         let mut finalizers = now["metadata"]["finalizers"].as_array().into_iter().flatten();
@@ -137,6 +149,21 @@ impl Merger<'_> {
 /// The key of the PVC that a PV's `claimRef` names.
 pub(super) fn claim_key(reference: &Value) -> String {
     scope::key(CLAIMS, &format!("{}/{}", text(&reference["namespace"]), text(&reference["name"])))
+}
+
+/// A CSI volume keeps its present size and attributes, and the finalizers of its driver's sidecars.
+fn with_driver_state(saved: &Value, now: &Value) -> Option<Value> {
+    if !now["spec"]["csi"]["driver"].as_str().is_some_and(csi::is_driver) {
+        return None;
+    }
+    let mut merged = saved.clone();
+    for field in ["capacity", "volumeAttributesClassName"] {
+        set(&mut merged, "/spec", field, now["spec"][field].clone());
+    }
+    if !is_deleting(now) {
+        set(&mut merged, "/metadata", "finalizers", now["metadata"]["finalizers"].clone());
+    }
+    Some(merged)
 }
 
 fn retained(volume: &Value) -> Target {

@@ -13,6 +13,7 @@ mod partial;
 mod pins;
 mod plan;
 mod pods;
+mod rebuild;
 mod scope;
 mod selection;
 mod services;
@@ -35,6 +36,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::commit::Restore;
+pub use self::rebuild::finish_rebuild;
 pub use self::selection::Selection;
 pub use self::snapshot::{SnapshotContents, inspect};
 use crate::backup::Backups;

@@ -215,3 +215,26 @@ async fn a_snapshot_of_another_cluster_is_named_as_such() {
         assert_eq!(plan.summary.other_cluster, Some(other));
     }
 }
+
+#[tokio::test]
+async fn what_csi_drivers_did_is_not_rolled_back() {
+    let cluster = Cluster::new().await;
+    let volume = |size: &str, finalizers: Value| {
+        let spec = json!({"capacity": {"storage": size}, "csi": {"driver": "disk.example.com"}});
+        json!({"metadata": {"uid": "v", "finalizers": finalizers}, "spec": spec})
+    };
+    let (old, new) =
+        ("volumeattachments.storage.k8s.io/old", "volumeattachments.storage.k8s.io/new");
+    cluster.put("persistentvolumes/v", volume("1Gi", json!([]))).await;
+    cluster.put(old, object("old")).await;
+    let file = cluster.save();
+    cluster.put("persistentvolumes/v", volume("2Gi", json!(["example.com/attacher"]))).await;
+    cluster.delete(old).await;
+    cluster.put(new, object("new")).await;
+    cluster.restore(&file).await.unwrap();
+    assert!(cluster.get(old).await.is_null());
+    assert_eq!(cluster.get(new).await, object("new"));
+    let restored = cluster.get("persistentvolumes/v").await;
+    assert_eq!(restored["spec"]["capacity"]["storage"], "2Gi");
+    assert_eq!(restored["metadata"]["finalizers"], json!(["example.com/attacher"]));
+}

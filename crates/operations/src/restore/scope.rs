@@ -56,6 +56,10 @@ pub(super) fn kept() -> Vec<KeyRange> {
         KeyRange::prefix("/registry-alloc/cidr/"),
         all_of("nodes"),
         all_of("events"),
+        // These say what CSI drivers have done. An attachment that vanished would never be detached.
+        all_of("csinodes.storage.k8s.io"),
+        all_of("csistoragecapacities.storage.k8s.io"),
+        all_of("volumeattachments.storage.k8s.io"),
         // An approved request that came back would be signed again, even for a revoked user.
         all_of("certificatesigningrequests.certificates.k8s.io"),
         KeyRange::prefix("/registry/secrets/kube-system/bootstrap-token-"),

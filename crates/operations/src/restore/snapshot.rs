@@ -7,6 +7,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use quorate_encryption::{ACTIVE_KEY, EncryptionError, Keys, is_protected, sealed_with};
+use quorate_objects::{kinds, volume_backup};
+use quorate_registry::ObjectKey;
 use quorate_store::{ClusterVersion, KeyValue, Revision, scan_snapshot_file};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
@@ -39,6 +41,8 @@ pub struct SnapshotContents {
     pub key_ids: BTreeSet<String>,
     /// ID of the key that seals new values.
     pub active_key: Option<String>,
+    /// Whether the cluster had a destination for volume backups.
+    pub has_volume_backups: bool,
 }
 
 /// An uploaded snapshot.
@@ -70,7 +74,10 @@ fn scan(
     mut visit: impl FnMut(KeyValue) -> io::Result<()>,
 ) -> Result<SnapshotContents> {
     let mut contents = SnapshotContents::default();
+    let (namespace, name) = volume_backup::SECRET;
+    let destination = ObjectKey::new(&kinds::SECRET, namespace, name).store_key();
     let header = scan_snapshot_file(from, |kv| {
+        contents.has_volume_backups |= kv.key == destination;
         let text = || Some(String::from_utf8_lossy(&kv.value).into_owned());
         if kv.key == POD_CIDR {
             contents.pod_cidr = text();

@@ -69,6 +69,12 @@ impl Store for RaftStore {
         Ok(self.state.machine.revision())
     }
 
+    async fn confirm_leadership(&self) -> Result<(), StoreError> {
+        let confirmed = tokio::time::timeout(self.request_timeout, self.reads.leader_index()).await;
+        let confirmed = confirmed.unwrap_or_else(|_| Err("timed out waiting for a quorum".into()));
+        confirmed.map(drop).map_err(|reason| self.unavailable(Some(reason)))
+    }
+
     fn watch(&self, request: WatchRequest) -> Result<Watcher, StoreError> {
         self.check_not_corrupt()?;
         self.state.machine.hub().watch(request)

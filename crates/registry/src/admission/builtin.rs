@@ -14,7 +14,7 @@ use quorate_objects::quantity::{Quantity, parsed};
 use quorate_objects::{Kind, Typed, fields, kinds, pod, storage};
 use serde_json::{Value, json};
 
-use super::{network, token_volume};
+use super::{network, token_volume, volumes};
 use crate::cache::Cache;
 use crate::error::RegistryError;
 use crate::object::Object;
@@ -119,7 +119,9 @@ impl Admitter<'_> {
         } else if *kind == kinds::PERSISTENT_VOLUME_CLAIM
             && old.is_none_or(|old| size(old) != size(value))
         {
-            self.limit_claim(value)
+            self.limit_claim(value)?;
+            let error = old.and_then(|old| volumes::expansion_error(self.cache, old, value));
+            refuse(kind, value, error.as_slice())
         } else {
             Ok(())
         }
@@ -149,6 +151,7 @@ impl Admitter<'_> {
             warnings.add(&text);
         }
         network::warn(self.cache, object, warnings);
+        volumes::warn(self.cache, object, warnings);
     }
 
     fn service_account(&self, value: &mut Value) -> Result<(), RegistryError> {

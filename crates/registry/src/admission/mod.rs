@@ -23,6 +23,7 @@ pub(crate) mod request;
 pub(crate) mod runtime_class;
 pub(crate) mod token_volume;
 mod versioned;
+mod volumes;
 pub(crate) mod webhook;
 
 pub use builtin::DEFAULT_SERVICE_ACCOUNT;

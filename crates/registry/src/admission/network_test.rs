@@ -113,10 +113,6 @@ async fn rejects_ipv6_cluster_ip() {
 #[tokio::test]
 async fn objects_without_effect_get_a_warning() {
     let (registry, _stop) = start().await;
-    for kind in ["CSIDriver", "CSINode"] {
-        let (_, warnings) = create(&registry, object("storage.k8s.io/v1", kind, json!({}))).await;
-        assert!(warnings.contains("has no effect"), "{kind}: {warnings}");
-    }
     let cidr = object(NETWORKING, "ServiceCIDR", json!({"spec": {"cidrs": ["192.0.2.0/24"]}}));
     assert!(create(&registry, cidr).await.1.contains("--service-cidr"));
     let spec = json!({"request": "YQ==", "signerName": "kubernetes.io/kubelet-serving", "usages": ["any"]});

@@ -8,16 +8,7 @@ use crate::object::Object;
 /// The warning for an object that a client has written, if it has no effect.
 pub(super) fn warning(object: &Object) -> Option<String> {
     let kind = object.kind;
-    let csi = [
-        &kinds::CSI_DRIVER,
-        &kinds::CSI_NODE,
-        &kinds::CSI_STORAGE_CAPACITY,
-        &kinds::VOLUME_ATTACHMENT,
-        &kinds::VOLUME_ATTRIBUTES_CLASS,
-    ];
-    let reason = if csi.contains(&kind) {
-        "Quorate does not call CSI drivers; use a StorageClass with a Docker volume driver"
-    } else if *kind == kinds::SERVICE_CIDR {
+    let reason = if *kind == kinds::SERVICE_CIDR {
         "ClusterIPs come only from the --service-cidr that the cluster was created with"
     } else if *kind == kinds::IP_ADDRESS {
         "it reserves no address; to hold a ClusterIP, create a Service with it"

@@ -256,7 +256,10 @@ fn claim_usage(claim: &PersistentVolumeClaim, used: &mut Amounts) {
     let Some(spec) = &claim.spec else { return };
     let requests = spec.resources.as_ref().and_then(|resources| resources.requests.as_ref());
     let size = requests.and_then(|requests| requests.get("storage")).map(parsed);
-    let size = size.unwrap_or_default();
+    // A request can be lowered again while the larger volume is being allocated.
+    let allocated = claim.status.as_ref().and_then(|status| status.allocated_resources.as_ref());
+    let allocated = allocated.and_then(|allocated| allocated.get("storage")).map(parsed);
+    let size = size.max(allocated).unwrap_or_default();
     used.insert("requests.storage".into(), size);
     if let Some(class) = &spec.storage_class_name {
         let of_class = format!("{class}.storageclass.storage.k8s.io");

@@ -3,6 +3,7 @@
 
 mod pods;
 mod spread;
+mod volumes;
 
 use std::sync::LazyLock;
 
@@ -10,11 +11,10 @@ use k8s_openapi::api::core::v1::{Taint, Toleration};
 use quorate_objects::pod::{Resources, tolerates};
 
 pub(crate) use self::pods::PodRules;
+pub(crate) use self::volumes::check_volumes;
 use crate::reason::{InsufficientResource, Reason};
 use crate::requirements::PodRequirements;
-use crate::snapshot::{
-    ClusterSnapshot, NodeInfo, PodId, PodKey, VolumeRule, assign, matches_selector,
-};
+use crate::snapshot::{ClusterSnapshot, NodeInfo, PodId, PodKey, matches_selector};
 
 /// The taint that a pod must tolerate to run on a node that is unreachable or not ready.
 static NOT_READY: LazyLock<Taint> = LazyLock::new(|| no_schedule("node.kubernetes.io/not-ready"));
@@ -111,20 +111,6 @@ pub(crate) fn check(
         return Err(Reason::Ports);
     }
     fits(needs, view, own)
-}
-
-/// Checks that the pod's volumes can be used on the node.
-pub(crate) fn check_volumes(rules: &[VolumeRule], node: &NodeInfo) -> Result<(), Reason> {
-    let possible = |rule: &VolumeRule| match rule {
-        VolumeRule::Node(name) => **name == *node.name,
-        VolumeRule::Affinity(selector) => matches_selector(selector, node),
-        VolumeRule::Volumes(claims) => assign(claims, node).is_some(),
-    };
-    match rules.iter().find(|rule| !possible(rule)) {
-        None => Ok(()),
-        Some(VolumeRule::Volumes(_)) => Err(Reason::NoVolume),
-        Some(_) => Err(Reason::VolumeAffinity),
-    }
 }
 
 fn ports_free(needs: &PodRequirements, view: NodeView<'_>, own: Option<&PodKey>) -> bool {

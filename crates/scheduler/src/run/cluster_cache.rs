@@ -183,11 +183,14 @@ impl Standby {
 }
 
 /// The kinds besides pods that the scheduler watches; nodes last.
-fn watched_kinds() -> [&'static Kind; 7] {
+fn watched_kinds() -> [&'static Kind; 10] {
     [
         &kinds::NAMESPACE,
         &kinds::PRIORITY_CLASS,
         &kinds::STORAGE_CLASS,
+        &kinds::CSI_DRIVER,
+        &kinds::CSI_NODE,
+        &kinds::CSI_STORAGE_CAPACITY,
         &kinds::PERSISTENT_VOLUME,
         &kinds::PERSISTENT_VOLUME_CLAIM,
         &kinds::POD_DISRUPTION_BUDGET,

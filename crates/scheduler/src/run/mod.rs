@@ -254,17 +254,21 @@ impl Scheduler {
         // Drop the assumption left by an earlier attempt with an unknown outcome.
         self.cluster.snapshot.forget(&key);
         let decision = self.decide(&key, &class);
-        let mut open = Vec::new();
+        let (mut open, mut provisioning) = (Vec::new(), None);
         match (&decision.outcome, &decision.preemption) {
             (Outcome::Node(node), _) => {
                 open = self.cluster.snapshot.choose(&key, &class, node);
                 self.cluster.snapshot.assume(key.clone(), &class, node);
+                provisioning = self.cluster.snapshot.claims.provisioning(class.needs(), node);
             }
             (Outcome::Unschedulable(_), Some(preemption)) => {
                 self.cluster.snapshot.preempt(&key, &class, &preemption.node, &preemption.victims);
                 self.note_victims(&key, preemption);
             }
-            (Outcome::Unschedulable(_), None) => self.cluster.snapshot.nominate(&key, None),
+            (Outcome::Unschedulable(_), None) => {
+                self.cluster.snapshot.nominate(&key, None);
+                self.cluster.snapshot.claims.retry_rejected(class.needs());
+            }
         }
         let attempt = Attempt {
             key,
@@ -274,6 +278,7 @@ impl Scheduler {
             refused_by: decision.refused_by(),
             preemption: decision.preemption.clone(),
             claims: open,
+            provisioning,
         };
         (attempt, decision)
     }
@@ -307,6 +312,8 @@ impl Scheduler {
                 CommitResult::Unschedulable(refused_by) => {
                     self.cluster.queue.unschedulable(&key, refused_by, now)
                 }
+                // The pod stays assumed, so that its node still fits it when the volume exists.
+                CommitResult::Provisioning => self.cluster.queue.provisioning(&key, now),
                 CommitResult::Gone => {
                     self.forget(&key);
                     self.cluster.queue.remove(&key);
@@ -367,13 +374,14 @@ impl Scheduler {
     }
 }
 
-/// An attempt for a deleted pod, or by a deposed leader, is not counted.
+/// An attempt that waits for a provisioner, is for a deleted pod, or is by a deposed leader is not
+/// counted.
 fn attempt_result(verdict: CommitResult) -> Option<AttemptResult> {
     match verdict {
         CommitResult::Bound => Some(AttemptResult::Scheduled),
         CommitResult::Unschedulable(_) => Some(AttemptResult::Unschedulable),
         CommitResult::Conflict | CommitResult::Unknown => Some(AttemptResult::Error),
-        CommitResult::Gone | CommitResult::Fenced => None,
+        CommitResult::Provisioning | CommitResult::Gone | CommitResult::Fenced => None,
     }
 }
 

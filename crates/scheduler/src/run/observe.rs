@@ -6,7 +6,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
-use k8s_openapi::api::storage::v1::StorageClass;
+use k8s_openapi::api::storage::v1::{CSIDriver, CSINode, CSIStorageCapacity, StorageClass};
 use quorate_objects::{kinds, pod};
 use quorate_registry::{EventKind, Object, ObjectEvent};
 use serde::de::DeserializeOwned;
@@ -126,6 +126,21 @@ impl ClusterCache {
                     seen.everywhere(volumes);
                 }
             }
+            ("CSIDriver", _) => {
+                let driver = unless_deleted::<CSIDriver>(object, deleted);
+                self.snapshot.claims.csi.set_driver(name, driver.as_ref());
+                seen.everywhere(volumes);
+            }
+            ("CSINode", _) => {
+                let node = unless_deleted::<CSINode>(object, deleted);
+                self.snapshot.claims.csi.set_node(name, node.as_ref());
+                seen.add(volumes, name);
+            }
+            ("CSIStorageCapacity", _) => {
+                let capacity = unless_deleted::<CSIStorageCapacity>(object, deleted);
+                self.snapshot.claims.csi.set_capacity(namespace, name, capacity.as_ref());
+                seen.everywhere(volumes);
+            }
             _ => {}
         }
     }
@@ -145,8 +160,12 @@ impl ClusterCache {
             seen.evicted.extend(eviction(&object).map(|why| (key, why)));
             return;
         }
-        if !node.is_empty() || !self.is_ours(&object) {
+        if !node.is_empty() {
             self.queue.remove(&key);
+        } else if !self.is_ours(&object) {
+            self.queue.remove(&key);
+            // It may have been assumed while it waited for a provisioner.
+            self.snapshot.forget(&key);
         } else {
             let class = self.snapshot.class_of(&object);
             self.queue.upsert(Arc::clone(&object), revision, class);
@@ -180,6 +199,10 @@ fn eviction(object: &Pod) -> Option<String> {
 /// Decodes an object without caching the result, for kinds with few objects.
 fn decoded<T: DeserializeOwned>(object: &Object) -> Result<T, serde_json::Error> {
     serde_json::from_slice(&object.json)
+}
+
+fn unless_deleted<T: DeserializeOwned>(object: &Object, deleted: bool) -> Option<T> {
+    if deleted { None } else { readable(decoded(object)).ok() }
 }
 
 fn readable<T, E: std::fmt::Display>(result: Result<T, E>) -> Result<T, E> {

@@ -2,6 +2,7 @@
 //! updated incrementally.
 
 mod budgets;
+mod csi;
 mod filter_cache;
 mod node;
 mod pods;
@@ -24,7 +25,7 @@ pub(crate) use self::pods::{AssignedPod, PodId};
 pub use self::pods::{Class, PodKey};
 use self::topology::ClusterView;
 pub(crate) use self::topology::{ClassState, Counts, Domain, NO_DOMAIN, Term, TermId, Topology};
-pub(crate) use self::volumes::{ClaimBinding, VolumeIndex, VolumeRule, assign};
+pub(crate) use self::volumes::{ClaimBinding, ClaimKey, VolumeIndex, VolumeRule, assign};
 use crate::reason::{Filter, FilterSet};
 use crate::requirements::PodRequirements;
 

@@ -85,7 +85,7 @@ impl NodeInfo {
         }
         let features = node_features::of_registration(node, false);
         if self.features != features {
-            helped |= FilterSet::from([Filter::NodeAffinity]);
+            helped |= FilterSet::from([Filter::NodeAffinity, Filter::VolumeBinding]);
         }
         if self.taints != taints {
             helped |= FilterSet::from([Filter::TaintToleration, Filter::PodTopologySpread]);

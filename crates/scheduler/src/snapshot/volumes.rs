@@ -1,12 +1,18 @@
 //! Volume index: tracks PVCs, PVs and StorageClasses, and derives the nodes on which a pod's
 //! volumes can be used.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{
+    NodeSelector, PersistentVolume, PersistentVolumeClaim, TopologySelectorTerm,
+};
 use k8s_openapi::api::storage::v1::StorageClass;
 use quorate_objects::storage::{self, SELECTED_NODE};
+use quorate_objects::volume_access;
+use quorate_objects::{Selector, csi};
 
+use super::csi::CsiIndex;
 use super::{NodeInfo, PodKey, matches_selector};
 use crate::reason::Reason;
 use crate::requirements::PodRequirements;
@@ -20,6 +26,14 @@ pub(crate) enum VolumeRule {
     Affinity(NodeSelector),
     /// Each of these PVCs needs a distinct existing PV that is usable on the node.
     Volumes(Vec<UnprovisionedClaim>),
+    /// The node must run this CSI driver, and stay within its volume limit with these PVCs.
+    Driver(String, Vec<ClaimKey>),
+    /// The node must match one of a StorageClass's `allowedTopologies`.
+    Topology(Vec<TopologySelectorTerm>),
+    /// The node must be in one of the topologies that have enough free storage.
+    Capacity(Vec<Arc<Selector>>),
+    /// The provisioner has rejected these nodes.
+    Rejected(HashSet<String>),
 }
 
 /// A PVC whose StorageClass has no provisioner, so that it needs an existing PV.
@@ -71,7 +85,8 @@ struct AssumedBinding {
     volume: Option<String>,
 }
 
-type ClaimKey = (String, String);
+/// A PVC's namespace and name.
+pub(crate) type ClaimKey = (String, String);
 
 /// All PVCs, PVs and StorageClasses.
 #[derive(Clone, Debug, Default)]
@@ -83,6 +98,10 @@ pub(crate) struct VolumeIndex {
     chosen: HashMap<ClaimKey, AssumedBinding>,
     /// The assigned pods that use each PVC.
     users: HashMap<ClaimKey, HashSet<PodKey>>,
+    /// The nodes that a provisioner has rejected for an unbound PVC, by removing `selected-node`.
+    /// Scores are deterministic, so the same node would otherwise be selected forever.
+    rejected: HashMap<ClaimKey, HashSet<String>>,
+    pub csi: CsiIndex,
 }
 
 /// The PVC's `selected-node` annotation.
@@ -100,12 +119,21 @@ impl VolumeIndex {
         if node_of(object).is_some() || storage::volume_of(object).is_some() {
             self.chosen.remove(&key);
         }
+        if storage::volume_of(object).is_some() {
+            self.rejected.remove(&key);
+        } else if node_of(object).is_none()
+            && self.external_class(object).is_some()
+            && let Some(node) = self.claims.get(&key).and_then(node_of).cloned()
+        {
+            self.rejected.entry(key.clone()).or_default().insert(node);
+        }
         self.claims.insert(key, object.clone());
     }
 
     pub fn remove_claim(&mut self, namespace: &str, name: &str) {
         let key = (namespace.to_owned(), name.to_owned());
         self.claims.remove(&key);
+        self.rejected.remove(&key);
         self.chosen.remove(&key);
     }
 
@@ -129,6 +157,9 @@ impl VolumeIndex {
 
     /// Adds (`placed`) or removes a pod as a user of its PVCs.
     pub fn note_user(&mut self, pod: &PodKey, needs: &PodRequirements, placed: bool) {
+        if is_holder(needs) {
+            return;
+        }
         for name in &needs.claims {
             let key = (needs.namespace.clone(), name.clone());
             let users = self.users.entry(key.clone()).or_default();
@@ -151,13 +182,22 @@ impl VolumeIndex {
     pub fn rules(&self, pod: &PodKey, needs: &PodRequirements) -> Result<Vec<VolumeRule>, Reason> {
         let mut rules = Vec::new();
         let mut wanting = Vec::new();
+        let mut drivers: BTreeMap<&str, Vec<ClaimKey>> =
+            needs.inline_drivers.iter().map(|driver| (driver.as_str(), Vec::new())).collect();
         for (name, key) in keys(needs) {
             let claim = self.claims.get(&key).filter(|c| c.metadata.deletion_timestamp.is_none());
             let missing = || Reason::Claim(format!("persistentvolumeclaim \"{name}\" not found"));
             let claim = claim.ok_or_else(missing)?;
-            let others = |users: &HashSet<PodKey>| users.iter().any(|user| user != pod);
+            if let Some(why) = volume_access::holds_back(claim, Some(&needs.labels)) {
+                return Err(Reason::Claim(why));
+            }
+            let others =
+                |users: &HashSet<PodKey>| !is_holder(needs) && users.iter().any(|user| user != pod);
             if storage::is_for_one_pod(claim) && self.users.get(&key).is_some_and(others) {
                 return Err(Reason::ClaimInUse);
+            }
+            if let Some(driver) = self.driver_of(claim) {
+                drivers.entry(driver).or_default().push(key.clone());
             }
             if let Some(volume) = storage::volume_of(claim) {
                 let missing = || Reason::Claim(format!("persistentvolume \"{volume}\" not found"));
@@ -165,7 +205,10 @@ impl VolumeIndex {
                 rules.extend(storage::node_affinity(volume).cloned().map(VolumeRule::Affinity));
             } else if self.is_made(claim)? {
                 let chosen = self.chosen.get(&key).map(|chosen| &chosen.node);
-                rules.extend(node_of(claim).or(chosen).cloned().map(VolumeRule::Node));
+                match node_of(claim).or(chosen) {
+                    Some(node) => rules.push(VolumeRule::Node(node.clone())),
+                    None => rules.extend(self.provisioner_rules(&key, claim)),
+                }
             } else {
                 // Ignore any node selected earlier: it may have no PV left.
                 wanting.push(UnprovisionedClaim {
@@ -179,7 +222,66 @@ impl VolumeIndex {
             wanting.sort_by_key(|one| one.volumes.len());
             rules.push(VolumeRule::Volumes(wanting));
         }
+        let of_driver = |(driver, claims): (&str, _)| VolumeRule::Driver(driver.to_owned(), claims);
+        rules.extend(drivers.into_iter().map(of_driver));
         Ok(rules)
+    }
+
+    /// The PVC's StorageClass, if it has an external provisioner.
+    fn external_class(&self, claim: &PersistentVolumeClaim) -> Option<&StorageClass> {
+        self.classes.get(storage::class_of(claim)?).filter(|class| storage::is_external(class))
+    }
+
+    /// The CSI driver that serves the PVC, or will provision it.
+    fn driver_of(&self, claim: &PersistentVolumeClaim) -> Option<&str> {
+        match storage::volume_of(claim) {
+            Some(volume) => Some(csi::source(self.volumes.get(volume)?)?.driver.as_str()),
+            None => Some(self.external_class(claim)?.provisioner.as_str())
+                .filter(|name| self.csi.is_driver(name)),
+        }
+    }
+
+    /// The PVCs of a pod that count against a CSI driver's volume limit.
+    pub fn claims_of_driver(&self, needs: &PodRequirements, driver: &str) -> Vec<ClaimKey> {
+        let served = |key: &ClaimKey| {
+            self.claims.get(key).and_then(|claim| self.driver_of(claim)) == Some(driver)
+        };
+        keys(needs).map(|(_, key)| key).filter(served).collect()
+    }
+
+    /// Where an external provisioner can create the volume of a PVC that has no node yet.
+    fn provisioner_rules(&self, key: &ClaimKey, claim: &PersistentVolumeClaim) -> Vec<VolumeRule> {
+        let Some(class) = self.external_class(claim) else { return Vec::new() };
+        let name = class.metadata.name.as_deref().unwrap_or_default();
+        let capacity = self.csi.with_capacity(&class.provisioner, name, storage::requested(claim));
+        let topologies = class.allowed_topologies.clone().filter(|terms| !terms.is_empty());
+        let rules = [
+            topologies.map(VolumeRule::Topology),
+            capacity.map(VolumeRule::Capacity),
+            self.rejected.get(key).cloned().map(VolumeRule::Rejected),
+        ];
+        rules.into_iter().flatten().collect()
+    }
+
+    /// What the pod waits for before it is bound to `node`, if an external provisioner has yet to
+    /// create one of its volumes. The provisioner may reject the node, and a binding is final.
+    pub fn provisioning(&self, needs: &PodRequirements, node: &str) -> Option<String> {
+        keys(needs).find_map(|(name, key)| {
+            let claim =
+                self.claims.get(&key).filter(|claim| storage::volume_of(claim).is_none())?;
+            let provisioner = &self.external_class(claim)?.provisioner;
+            Some(format!(
+                "waiting for {provisioner} to provision persistentvolumeclaim \"{name}\" for node \
+                 {node}; see the PVC's Events"
+            ))
+        })
+    }
+
+    /// Lets the pod's PVCs try the rejected nodes again, once no other node is left.
+    pub fn retry_rejected(&mut self, needs: &PodRequirements) {
+        for (_, key) in keys(needs) {
+            self.rejected.remove(&key);
+        }
     }
 
     /// Whether the PVC is dynamically provisioned once its node is known. If not, it needs an
@@ -269,6 +371,11 @@ impl VolumeIndex {
     pub fn forget(&mut self, pod: &PodKey) {
         self.chosen.retain(|_, chosen| chosen.pod != *pod);
     }
+}
+
+/// Whether the pod only gives access to a PVC's content, and so does not count as its user.
+fn is_holder(needs: &PodRequirements) -> bool {
+    volume_access::operation_of(Some(&needs.labels)).is_some()
 }
 
 /// The pod's PVCs, deduplicated, because a pod may mount one several times.

@@ -1,6 +1,8 @@
 //! Pods, volumes and failures on nodes.
 
+mod csi;
 mod eviction;
+mod fencing;
 mod images;
 mod node_failures;
 mod node_metrics;
@@ -8,12 +10,19 @@ mod node_resources;
 mod pod_api;
 mod pod_status;
 mod pods;
+mod volume_access;
+mod volume_backups;
 mod volumes;
 
 use anyhow::Result;
 use quorate_testkit::Options;
 use quorate_testkit::host::HostLimits;
 use quorate_tests::suite::{self, own_machines};
+
+#[test]
+fn csi() -> Result<()> {
+    suite::run(Options { masters: 1, nodes: 2, ..Options::default() }, [csi::cases()])
+}
 
 #[test]
 fn eviction() -> Result<()> {
@@ -23,7 +32,7 @@ fn eviction() -> Result<()> {
 
 #[test]
 fn node_failures() -> Result<()> {
-    suite::run(Options::default(), [node_failures::cases()])
+    suite::run(Options::default(), [fencing::cases(), node_failures::cases()])
 }
 
 #[test]
@@ -40,9 +49,14 @@ fn pods() -> Result<()> {
 }
 
 #[test]
+fn volume_backups() -> Result<()> {
+    suite::run(Options { masters: 1, nodes: 2, ..Options::default() }, [volume_backups::cases()])
+}
+
+#[test]
 fn volumes() -> Result<()> {
     suite::run(
         Options { masters: 1, nodes: 2, ..Options::default() },
-        [images::cases(), volumes::cases()],
+        [images::cases(), volumes::cases(), volume_access::cases()],
     )
 }

@@ -35,7 +35,7 @@ async fn volumes(cluster: &TestCluster) -> Result<BTreeMap<String, String>> {
     Ok(pairs.map(|(claim, name)| (claim.to_owned(), name.to_owned())).collect())
 }
 
-fn claim(name: &str, more: &str) -> String {
+pub(super) fn claim(name: &str, more: &str) -> String {
     format!(
         "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {{name: {name}}}\nspec: \
          {{resources: {{requests: {{storage: 1Gi}}}}, {more}}}\n---\n"
@@ -43,7 +43,7 @@ fn claim(name: &str, more: &str) -> String {
 }
 
 /// A pod that sleeps, with a volume at /data.
-fn pod(name: &str, volume: &str) -> String {
+pub(super) fn pod(name: &str, volume: &str) -> String {
     format!(
         "apiVersion: v1\nkind: Pod\nmetadata: {{name: {name}, labels: {{app: {name}}}}}\nspec:\n  \
          terminationGracePeriodSeconds: 1\n  volumes: [{{name: data, {volume}}}]\n  containers:\n  \
@@ -52,11 +52,11 @@ fn pod(name: &str, volume: &str) -> String {
     )
 }
 
-fn of_claim(claim: &str) -> String {
+pub(super) fn of_claim(claim: &str) -> String {
     format!("persistentVolumeClaim: {{claimName: {claim}}}")
 }
 
-async fn field(cluster: &TestCluster, what: &str, path: &str) -> Result<String> {
+pub(super) async fn field(cluster: &TestCluster, what: &str, path: &str) -> Result<String> {
     let path = format!("jsonpath={{{path}}}");
     Ok(cluster.quorate(&["get", what, "-o", &path]).await?.ok()?.trim().to_owned())
 }
@@ -71,7 +71,7 @@ async fn wait_field(cluster: &TestCluster, what: &str, path: &str, wanted: &str)
         .await
 }
 
-async fn gone(cluster: &TestCluster, what: &str) -> Result<()> {
+pub(super) async fn gone(cluster: &TestCluster, what: &str) -> Result<()> {
     cluster
         .wait(&format!("{what} is gone"), async || {
             let found = cluster.quorate(&["get", what]).await?;

@@ -141,10 +141,6 @@ pub(super) fn check_container(
             "volumeMounts.bindMountOptions is not supported; remove the field",
         ),
         (
-            container.volume_devices.as_ref().is_some_and(|devices| !devices.is_empty()),
-            "volumeDevices: block volumes are not supported; use volumeMounts",
-        ),
-        (
             recursive && !host.recursive_read_only,
             "volumeMounts.recursiveReadOnly: Enabled needs Docker 25 and Linux 5.12 or later; \
              select such a node, or use IfPossible",

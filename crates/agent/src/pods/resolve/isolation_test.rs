@@ -31,7 +31,6 @@ fn rejects_unsupported_settings_on_every_node() {
         (json!({"os": {"name": "windows"}}), json!({}), "os.name"),
         (context(json!({"supplementalGroupsPolicy": "Strict"})), json!({}), "GroupsPolicy"),
         (json!({"resourceClaims": [{"name": "gpu"}]}), json!({}), "resourceClaims"),
-        (json!({}), json!({"volumeDevices": [{"name": "v", "devicePath": "/d"}]}), "volumeDevices"),
         (context(seccomp), json!({}), "seccompProfile"),
         (json!({}), mount("bindMountOptions", json!(["noexec"])), "bindMountOptions"),
     ] {

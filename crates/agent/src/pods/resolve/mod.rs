@@ -171,6 +171,7 @@ pub fn container(
             let mut places = volumes::prepare(folder, pod, lookup, node, &tokens)?;
             places.extend(claimed);
             let mut binds = mounts::binds(folder, pod, container, &places, &env)?;
+            binds.extend(volumes::host_tools::binds(pod, container)?);
             binds.push(termination_log(folder, pod, container, params.attempt)?);
             let sandbox = etc_files::Sandbox { id: params.sandbox, ip: &node.pod_ip, dns_server };
             let files = etc_files::binds(folder, pod, container, sandbox);

@@ -17,7 +17,8 @@ use quorate_objects::service_account::ROOT_CA;
 use self::image::ensure_image;
 pub use self::stop::{FailedProbes, MIN_GRACE, stop_all};
 use super::context::{
-    CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, POLICY_NOT_ENFORCED, StepError,
+    CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, NO_LEASE, POLICY_NOT_ENFORCED,
+    StepError,
 };
 use super::env::NodeValues;
 use super::events::Recorder;
@@ -25,7 +26,7 @@ use super::plan::{Step, ephemeral, newest, sandbox_ip};
 use super::probe;
 use super::resolve::{self, CreateParams, VolumeInputs};
 use super::unenforced;
-use super::volumes::{self, claims, service_account};
+use super::volumes::{self, claims, csi, service_account};
 use crate::assignments::SharedLookup;
 use crate::assignments::lookup::Lookup as _;
 use crate::network::bridge::NetworkState;
@@ -118,12 +119,18 @@ async fn start_sandbox(
         spec.address = address(context, told);
     }
     spec.cgroup_parent = context.cgroups.ensure(limits).await.map_err(failed)?;
+    require_lease(context, pod).await?;
     match context.runtime.start_sandbox(&spec).await {
         Err(RuntimeError::Failed(message) | RuntimeError::NotFound(message)) => {
             Err(failed(message))
         }
         other => Ok(other?),
     }
+}
+
+async fn require_lease(context: &Context, pod: &Pod) -> Result<(), StepError> {
+    let admitted = Box::pin(context.fencing.admit(pod, &context.cgroups)).await;
+    admitted.map_err(|message| StepError::Failed { reason: NO_LEASE, message })
 }
 
 /// Fetches the service account tokens that the pod's volumes need.
@@ -182,7 +189,8 @@ async fn start_container(
     let admitted = context.policy.admit(&context.objects, pod).await;
     admitted.map_err(|message| StepError::Failed { reason: POLICY_NOT_ENFORCED, message })?;
     let first = records.iter().all(|record| record.role == Role::Sandbox);
-    let claimed = claims::mount_sources(context, pod, first).await?;
+    let mut claimed = claims::mount_sources(context, pod, first).await?;
+    let extras = Box::pin(csi::provide(context, pod, &container, first, &mut claimed)).await?;
     let tokens = tokens(context, pod).await?;
     let mut values = node_values(context, None);
     let sandbox = records.iter().find(|r| r.id == params.sandbox && r.state == RunState::Running);
@@ -190,7 +198,7 @@ async fn start_container(
         .and_then(|r| r.ip)
         .map_or_else(|| values.host_ip.clone(), |address| address.to_string());
     let dns_server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
-    let begun = container.clone();
+    let (begun, fenced) = (container.clone(), Arc::clone(pod));
     let unlabelled = !context.host.selinux && resolve::needs_selinux(pod, &container);
     let target_container = ephemeral_target(pod, &container.name);
     let services = context.objects.read().services();
@@ -215,6 +223,7 @@ async fn start_container(
         .map_err(|e| config_error(format!("failed to prepare the container: {e}")))?
         .map_err(config_error)?;
     spec.local_image = local_image;
+    extras.apply(&mut spec);
     if let Some(name) = target_container.filter(|_| role == Role::Ephemeral) {
         let running = newest(records, Role::App, &name).filter(|r| r.state == RunState::Running);
         let missing = || config_error(format!("target container \"{name}\" is not running"));
@@ -228,6 +237,7 @@ async fn start_container(
             "seLinuxOptions are ignored, because Docker on this node does not use SELinux";
         events.warning(Some((role, name)), "SELinuxOptionsIgnored", message.to_owned());
     }
+    require_lease(context, &fenced).await?;
     Box::pin(launch(context, begun, &spec, &events)).await
 }
 

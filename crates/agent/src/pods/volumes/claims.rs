@@ -2,14 +2,18 @@
 //! a Docker volume or a directory on this node. Inline `nfs` volumes become Docker volumes too.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use quorate_objects::storage::{self, VolumeDriver};
+use quorate_objects::volume_access;
 
+use super::mounter::{self, NOT_VISIBLE};
 use super::paths::uid_of;
-use super::{disk, host_path, secrets, volumes_of};
+use super::subdirectory::Subdirectory;
+use super::{csi, disk, host_path, is_external, mounts, secrets, volumes_of};
 use crate::assignments::SharedLookup;
 use crate::assignments::lookup::Lookup;
 use crate::pods::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, StepError};
@@ -17,14 +21,16 @@ use crate::pods::events::Recorder;
 use crate::pods::resolve::pod_ref;
 use crate::runtime::{MountSource, RuntimeError, VolumeSpec};
 
-/// Annotation on a PV that adopted an existing Docker volume.
-const ADOPTED_ANNOTATION: &str = "quorate.dev/adopted";
-
 /// The storage that backs a volume on this node.
 #[derive(Debug, PartialEq, Eq)]
 enum Source {
     DockerVolume(VolumeSpec),
-    Directory { path: PathBuf, kind: String },
+    /// A Docker volume that mounts a directory which the agent must create first.
+    Subdirectory(VolumeSpec, Subdirectory),
+    Directory {
+        path: PathBuf,
+        kind: String,
+    },
 }
 
 /// A volume's source, and the settings that it cannot honour.
@@ -33,11 +39,11 @@ type Resolved = (Source, Vec<&'static str>);
 /// The mount sources of the pod's PVCs and `nfs` volumes, by volume name. Creates missing Docker
 /// volumes. Set `first` if the pod has no containers yet; `fsGroup` is applied only then.
 ///
-/// A volume that a driver mounts has an empty `folder`, because the agent cannot reach its content.
+/// A volume that a driver mounts has an empty `folder`, because its content is not there yet.
 ///
 /// # Errors
-/// If a PVC is not bound yet, its PV cannot be used on this node, or the pod must wait for a Secret
-/// that was lost in a reboot.
+/// If a PVC is held or not bound yet, its PV cannot be used on this node, or the pod must wait for a
+/// Secret that was lost in a reboot.
 pub async fn mount_sources(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
@@ -47,6 +53,10 @@ pub async fn mount_sources(
     let lookup = SharedLookup(context.objects.clone());
     let mut sources = Vec::new();
     for (volume, claim) in storage::claims_of(pod) {
+        check_hold(pod, &claim, &lookup)?;
+        if csi::serves(&lookup, pod, &claim) {
+            continue;
+        }
         sources
             .push((volume.to_owned(), source(pod, volume, &claim, &lookup, &context.node_name)?));
     }
@@ -57,18 +67,27 @@ pub async fn mount_sources(
         sources.push((volume.name.clone(), (Source::DockerVolume(spec), Vec::new())));
     }
     let mut places = BTreeMap::new();
-    for (volume, (source, mut ignored)) in sources {
-        let place = provide(context, &volume, source).await?;
-        let has_group = disk::fs_group(pod).is_some() && context.runtime.runs_processes();
-        if first && has_group && matches!(place, MountSource::Volume { .. }) {
-            if place.path().as_os_str().is_empty() {
-                ignored.push("fsGroup is not applied; set the ownership on the storage itself");
-            } else {
-                let (pod, folder) = (pod.clone(), place.path().to_owned());
-                let apply = move || disk::apply_fs_group(&pod, &folder);
-                if let Ok(Err(error)) = quorate_host::spawn_blocking(apply).await {
-                    return Err(volume_error(&volume, format!("failed to apply fsGroup: {error}")));
+    for (volume, (source, ignored)) in sources {
+        let mut ignored: Vec<String> = ignored.into_iter().map(str::to_owned).collect();
+        if let Source::Subdirectory(_, directory) = &source
+            && context.runtime.runs_processes()
+        {
+            let created = Box::pin(directory.create(&*context.runtime)).await;
+            created.map_err(|error| waiting(format!("volume \"{volume}\": {error}")))?;
+        }
+        let mut place = provide(context, &volume, source).await?;
+        if let MountSource::Volume { name, folder } = &place
+            && context.runtime.runs_processes()
+        {
+            if folder.as_os_str().is_empty() {
+                let prepared = prepare_mounted(context, pod, &volume, name, first, &mut ignored);
+                if let Some(directory) = Box::pin(prepared).await? {
+                    place = MountSource::Path(directory);
                 }
+            } else if first && disk::fs_group(pod).is_some() {
+                let applied = apply_fs_group(pod, folder).await;
+                applied
+                    .map_err(|e| volume_error(&volume, format!("failed to apply fsGroup: {e}")))?;
             }
         }
         if first && !ignored.is_empty() {
@@ -80,13 +99,112 @@ pub async fn mount_sources(
     Ok(places)
 }
 
+/// Applies `fsGroup` to the Docker volume `name`, which a driver mounts. If the pod has a subPath in
+/// it, keeps it mounted and returns its directory.
+async fn prepare_mounted(
+    context: &Context,
+    pod: &Arc<Pod>,
+    volume: &str,
+    name: &str,
+    first: bool,
+    ignored: &mut Vec<String>,
+) -> Result<Option<PathBuf>, StepError> {
+    let (runtime, uid) = (&*context.runtime, uid_of(pod));
+    let is_read_only = volumes_of(pod).any(|one| one.name == volume && mounts::is_read_only(one));
+    let sets_group = first && disk::fs_group(pod).is_some() && !is_read_only;
+    let has_sub_path = mounts::has_sub_path(pod, volume);
+    let mut directory = None;
+    if sets_group || has_sub_path {
+        let mounted = mounter::mount(runtime, uid, name).await;
+        directory = mounted.map_err(|error| waiting(format!("volume \"{volume}\": {error}")))?;
+    }
+    if sets_group {
+        let applied = match &directory {
+            Some(directory) => apply_fs_group(pod, directory).await,
+            None => Err(io::Error::new(io::ErrorKind::Unsupported, NOT_VISIBLE)),
+        };
+        match applied {
+            Err(error) if is_refusal(&error) => {
+                ignored.push(format!("fsGroup is not applied: {error}"));
+            }
+            Err(error) => {
+                runtime.unmount_volumes(uid, Some(name)).await.map_err(failed)?;
+                return Err(volume_error(volume, format!("failed to apply fsGroup: {error}")));
+            }
+            Ok(()) => {}
+        }
+    }
+    if has_sub_path {
+        let unreachable = || volume_error(volume, format!("subPath: {NOT_VISIBLE}"));
+        return directory.ok_or_else(unreachable).map(Some);
+    }
+    // A backup may have mounted it too. A container that restarts must not inherit a broken mount.
+    if sets_group || !first {
+        runtime.unmount_volumes(uid, Some(name)).await.map_err(failed)?;
+    }
+    Ok(None)
+}
+
+/// Whether the storage does not let the agent change owners, as with NFS's `root_squash`.
+fn is_refusal(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    matches!(error.kind(), InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported)
+}
+
+async fn apply_fs_group(pod: &Arc<Pod>, directory: &Path) -> io::Result<()> {
+    let (pod, directory) = (Arc::clone(pod), directory.to_owned());
+    quorate_host::spawn_blocking(move || disk::apply_fs_group(&pod, &directory)).await?
+}
+
+/// The directory on this node that has the content of one of a running pod's PVCs.
+///
+/// # Errors
+/// If the pod has no such PVC, or the agent cannot reach it.
+pub async fn directory(
+    context: &Arc<Context>,
+    pod: &Arc<Pod>,
+    claim: &str,
+) -> Result<PathBuf, String> {
+    let text = |error: StepError| match error {
+        StepError::Runtime(error) => error.to_string(),
+        StepError::Failed { message, .. } => message,
+    };
+    let missing = || format!("the pod does not mount the PVC {claim}");
+    let (volume, _) =
+        storage::claims_of(pod).find(|(_, name)| name == claim).ok_or_else(missing)?;
+    let lookup = SharedLookup(context.objects.clone());
+    if csi::serves(&lookup, pod, claim) {
+        return Box::pin(csi::directory(context, pod, volume)).await;
+    }
+    let (source, _) = source(pod, volume, claim, &lookup, &context.node_name).map_err(text)?;
+    match provide(context, volume, source).await.map_err(text)? {
+        MountSource::Volume { name, folder } if folder.as_os_str().is_empty() => {
+            let mounted = mounter::mount(&*context.runtime, uid_of(pod), &name).await?;
+            mounted.ok_or_else(|| NOT_VISIBLE.to_owned())
+        }
+        place => Ok(place.path().to_owned()),
+    }
+}
+
+/// Unmounts the Docker volumes that the agent has mounted for a pod, after its subPaths. `pod` is
+/// `None` for an orphan.
+///
+/// # Errors
+/// If the runtime fails.
+pub async fn unmount(context: &Context, uid: &str, pod: Option<&Pod>) -> Result<(), RuntimeError> {
+    if pod.is_some_and(|pod| !volumes_of(pod).any(is_external)) {
+        return Ok(());
+    }
+    context.runtime.unmount_volumes(uid, None).await
+}
+
 async fn provide(
     context: &Context,
     volume: &str,
     source: Source,
 ) -> Result<MountSource, StepError> {
     match source {
-        Source::DockerVolume(spec) => {
+        Source::DockerVolume(spec) | Source::Subdirectory(spec, _) => {
             let mut folder = context.runtime.ensure_volume(&spec).await.map_err(failed)?;
             if spec.driver.is_some() || !spec.options.is_empty() {
                 folder = PathBuf::new();
@@ -131,6 +249,14 @@ fn volume_error(volume: &str, message: String) -> StepError {
 /// The error for a dependency that should appear soon: the container waits in ContainerCreating.
 fn waiting(message: String) -> StepError {
     StepError::Failed { reason: CONTAINER_CREATING, message }
+}
+
+/// The scheduler also respects a hold, but the pod may have been placed before it.
+fn check_hold(pod: &Pod, claim: &str, lookup: &dyn Lookup) -> Result<(), StepError> {
+    let claim = lookup.claim(pod.metadata.namespace.as_deref().unwrap_or_default(), claim);
+    let held =
+        claim.and_then(|claim| volume_access::holds_back(&claim, pod.metadata.labels.as_ref()));
+    held.map_or(Ok(()), |why| Err(waiting(why)))
 }
 
 fn source(
@@ -183,12 +309,11 @@ fn of_volume(
         if mounted {
             driver.add_mount_options(mount_options);
         }
-        Source::DockerVolume(if mounted && driver.shared {
+        let docker_spec = if mounted && driver.shared {
             for_pod(pod, pod_volume, claim, driver)
         } else {
             let name = docker.name.to_owned();
-            let annotations = volume.metadata.annotations.as_ref();
-            let adopted = annotations.is_some_and(|all| all.contains_key(ADOPTED_ANNOTATION));
+            let adopted = storage::is_adopted(volume);
             VolumeSpec {
                 name,
                 claim,
@@ -197,7 +322,11 @@ fn of_volume(
                 pod_uid: None,
                 adopted,
             }
-        })
+        };
+        match Subdirectory::of(volume, uid_of(pod)) {
+            Some(directory) => Source::Subdirectory(docker_spec, directory),
+            None => Source::DockerVolume(docker_spec),
+        }
     } else if let Some(nfs) = &spec.nfs {
         mounted = true;
         let driver = VolumeDriver::nfs(nfs, mount_options)?;
@@ -209,7 +338,7 @@ fn of_volume(
         Source::Directory { path: (&host.path).into(), kind }
     } else {
         return Err(format!(
-            "its type is not supported; use hostPath, local, nfs, or a StorageClass of {}",
+            "its type is not supported; use hostPath, local, nfs, csi, or a StorageClass of {}",
             storage::PROVISIONER
         ));
     };

@@ -117,3 +117,14 @@ fn nfs_pv_becomes_per_pod_docker_volume() {
     let (_, message) = look(&[claim(Some("v")), nfs("s,bind")]).unwrap_err();
     assert!(message.contains("nfs.server"), "{message}");
 }
+
+#[test]
+fn held_pvc_starts_only_its_holder_pod() {
+    let mut held = claim(Some("v"));
+    held["metadata"]["annotations"][volume_access::HOLD] = json!("restore");
+    let (lookup, mut pod) = (SharedLookup(shared(&[held])), pod());
+    let refused = check_hold(&pod, "c", &lookup);
+    assert!(matches!(refused, Err(StepError::Failed { reason: CONTAINER_CREATING, .. })));
+    pod.metadata.labels = Some([(volume_access::OPERATION_LABEL.into(), "restore".into())].into());
+    assert!(check_hold(&pod, "c", &lookup).is_ok());
+}

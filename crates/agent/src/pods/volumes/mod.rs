@@ -5,15 +5,20 @@
 //! and the `..data` symlink is then swapped, so a reader never sees a mix of versions.
 
 pub mod claims;
+pub mod confined;
+pub mod csi;
 mod disk;
 mod empty_dir;
+pub mod host_tools;
 pub mod image;
 mod mount_points;
+mod mounter;
 pub mod mounts;
 pub mod paths;
 pub mod safe_path;
 mod secrets;
 pub mod service_account;
+pub mod subdirectory;
 
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
@@ -50,17 +55,21 @@ pub fn has_files(volume: &Volume) -> bool {
         || volume.downward_api.is_some()
 }
 
-/// Whether [`claims::mount_sources`] provides the volume, rather than [`prepare`].
+/// Whether [`claims::mount_sources`] or [`csi::provide`] provides the volume, rather than
+/// [`prepare`].
 fn is_external(volume: &Volume) -> bool {
-    volume.persistent_volume_claim.is_some() || volume.ephemeral.is_some() || volume.nfs.is_some()
+    volume.persistent_volume_claim.is_some()
+        || volume.ephemeral.is_some()
+        || volume.nfs.is_some()
+        || volume.csi.is_some()
 }
 
 fn volumes_of(pod: &Pod) -> impl Iterator<Item = &Volume> {
     pod.spec.iter().flat_map(|spec| spec.volumes.iter().flatten())
 }
 
-/// Creates or refreshes all volumes except PVCs and `nfs` volumes, and returns their paths by
-/// volume name.
+/// Creates or refreshes all volumes except PVCs, `nfs` and `csi` volumes, and returns their paths
+/// by volume name.
 ///
 /// # Errors
 /// If a source is missing or unsupported, or a disk write fails.

@@ -41,6 +41,17 @@ pub(super) fn remove_all(directory: &Path) -> io::Result<()> {
     }
 }
 
+/// Like [`remove_all`], but keeps the tmpfs of emptyDirs, whose names have no dot.
+pub(super) fn remove_sub_paths(directory: &Path) -> io::Result<()> {
+    match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        entries => entries?.try_for_each(|entry| {
+            let path = entry?.path();
+            if path.extension().is_some() { remove(&path) } else { Ok(()) }
+        }),
+    }
+}
+
 fn create(target: &Path, directory: bool) -> io::Result<()> {
     remove(target)?;
     if let Some(parent) = target.parent() {
@@ -77,7 +88,7 @@ fn confirm(mounted: nix::Result<()>, target: &Path) -> io::Result<bool> {
 }
 
 /// Whether the mount has reached Docker's mount namespace, or that of init if Docker's is unknown.
-fn engine_sees(target: &Path) -> bool {
+pub(super) fn engine_sees(target: &Path) -> bool {
     let is_docker = |pid: &u32| {
         fs::read_to_string(format!("/proc/{pid}/comm")).is_ok_and(|name| name.trim() == "dockerd")
     };
@@ -85,5 +96,6 @@ fn engine_sees(target: &Path) -> bool {
     let pid = text.trim().parse::<u32>().ok().filter(is_docker).unwrap_or(1);
     let mounts = fs::read(format!("/proc/{pid}/mountinfo")).unwrap_or_default();
     let mounts = String::from_utf8_lossy(&mounts);
-    mounts.lines().any(|line| line.split(' ').nth(4).map(Path::new) == Some(target))
+    let escaped = target.to_string_lossy().replace(' ', "\\040");
+    mounts.lines().any(|line| line.split(' ').nth(4).map(Path::new) == Some(Path::new(&escaped)))
 }

@@ -90,10 +90,20 @@ fn is_populated(pod: &Pod, volume: &Volume, source: &MountSource) -> bool {
 
 /// Whether the volume is read-only regardless of its mount's `readOnly`. Volumes that the agent
 /// writes always are, because the agent trusts their content.
-fn is_read_only(volume: &Volume) -> bool {
+pub(super) fn is_read_only(volume: &Volume) -> bool {
     has_files(volume)
         || volume.persistent_volume_claim.as_ref().and_then(|claim| claim.read_only) == Some(true)
         || volume.nfs.as_ref().and_then(|nfs| nfs.read_only) == Some(true)
+}
+
+/// Whether any container of the pod mounts only a part of the volume.
+pub(super) fn has_sub_path(pod: &Pod, volume: &str) -> bool {
+    let specs = pod.spec.iter();
+    let all = specs.flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
+    all.flat_map(|container| container.volume_mounts.iter().flatten()).any(|mount| {
+        let mut paths = mount.sub_path.iter().chain(&mount.sub_path_expr);
+        mount.name == volume && paths.any(|path| !path.is_empty())
+    })
 }
 
 /// The pod's app containers and sidecars.
@@ -128,12 +138,6 @@ impl SubPath<'_> {
     /// Resolves the subPath to a host path that no container can swap for a symlink before the
     /// engine mounts it.
     fn resolve(&self, data_dir: &Path, root: &Path, path: &Path) -> io::Result<PathBuf> {
-        if root.as_os_str().is_empty() {
-            return Err(io::Error::other(
-                "subPath is not supported on nfs volumes and volumes of a Docker volume driver; \
-                 mount the whole volume, or name the subdirectory in the volume's own path",
-            ));
-        }
         let (real, opened) = safe_path::open(root, path)?;
         if has_files(self.volume) {
             return Ok(real);

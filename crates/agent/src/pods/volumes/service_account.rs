@@ -177,6 +177,18 @@ impl TokenCache {
         self.kept.lock().retain(|(of, _, _), _| of != uid);
     }
 
+    /// A token for a CSI driver's `tokenRequests`, and when it expires.
+    pub(super) async fn get_with_expiry(
+        &self,
+        pod: &Pod,
+        wanted: &ServiceAccountTokenProjection,
+    ) -> Result<(String, Timestamp), String> {
+        let token = self.get(pod, wanted).await?;
+        let kept = self.kept.lock().values().find(|kept| kept.token == token).cloned();
+        let expiry = kept.and_then(|kept| kept.asked.1.checked_add(kept.life).ok());
+        Ok((token, expiry.ok_or("the pod's tokens have been discarded")?))
+    }
+
     async fn get(
         &self,
         pod: &Pod,

@@ -6,11 +6,13 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use quorate_net_util::Backoff;
 use quorate_objects::pod::{PORTS_TAKEN, is_terminal};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::{Desired, RESYNC_INTERVAL, RETRY_DELAY, Synced, Worker};
+use crate::csi::Scope;
 use crate::pods::host_ports::Admission;
 use crate::pods::plan::{PORTS_TAKEN_MESSAGE, Step, Termination, deadline, is_over, plan_end};
 use crate::pods::steps::{FailedProbes, MIN_GRACE, stop_all};
@@ -21,6 +23,7 @@ use crate::runtime::{ContainerInfo, Role, RunState, RuntimeError};
 const ORPHAN_GRACE_SECONDS: u32 = 10;
 /// How long a new pod waits for the workers of other pods that want its host port.
 const ADMISSION_RETRY: Duration = Duration::from_millis(100);
+const UNMOUNT_RETRY: Backoff = Backoff::new(RETRY_DELAY, RESYNC_INTERVAL);
 
 impl Worker {
     /// Decides whether the node terminates the pod, because it is rejected at admission, evicted,
@@ -166,7 +169,10 @@ impl Worker {
             );
             self.context.cgroups.remove(&self.pod.uid).await;
             self.context.tokens.forget(&self.pod.uid);
-            self.released = self.release_volumes(pod).await;
+            self.context.fencing.forget(&self.pod.uid);
+            let unmounted = self.unmount(Scope::All).await.is_none();
+            let released = self.release_volumes(pod).await && unmounted;
+            self.released = released && self.unmount_docker_volumes().await;
         }
         let reason = pod.status.as_ref().and_then(|status| status.reason.as_deref());
         let evicted = matches!(self.memory.termination, Some(Termination::Evicted { .. }))
@@ -181,6 +187,21 @@ impl Worker {
         Ok(removed)
     }
 
+    /// Unmounts the CSI volumes of a pod that has nothing running. After a failure, returns when to
+    /// try again.
+    pub(super) async fn unmount(&mut self, scope: Scope) -> Option<Duration> {
+        let released = Box::pin(volumes::csi::release(&self.context, &self.pod.uid, scope)).await;
+        let failures = std::mem::take(&mut self.unmount_failures);
+        let error = released.err()?;
+        self.unmount_failures = failures.saturating_add(1);
+        warn!(pod = %self.pod, error, "failed to unmount CSI volume; retrying");
+        // An orphan's name and namespace are unknown, so it can have no Event.
+        if self.object.is_some() {
+            self.events.warning(None, "FailedUnmount", error);
+        }
+        Some(UNMOUNT_RETRY.delay(failures))
+    }
+
     /// Frees a finished pod's volumes. Returns false if that should be retried.
     async fn release_volumes(&self, pod: &Arc<Pod>) -> bool {
         let Some(folder) = self.context.data_dir.clone() else { return true };
@@ -191,6 +212,15 @@ impl Worker {
         error.kind() == io::ErrorKind::PermissionDenied
     }
 
+    /// Returns false if that should be retried.
+    async fn unmount_docker_volumes(&self) -> bool {
+        let pod = self.object.as_deref();
+        let unmounted = volumes::claims::unmount(&self.context, &self.pod.uid, pod).await;
+        let Err(error) = unmounted else { return true };
+        warn!(pod = %self.pod, %error, "failed to unmount the pod's Docker volumes");
+        false
+    }
+
     async fn remove_container(&self, id: &str) -> Result<(), RuntimeError> {
         volumes::image::remove_container(&*self.context.runtime, self.object.as_deref(), id).await
     }
@@ -198,7 +228,12 @@ impl Worker {
     /// Cleans up after the last container is removed, and reports the pod as terminated if it is
     /// still assigned.
     async fn finish(&mut self, assigned: Option<&Arc<Pod>>) -> Synced {
+        // The pod stays Terminating until then, as in Kubernetes.
+        if let Some(retry) = self.unmount(Scope::All).await {
+            return Ok(Some(retry));
+        }
         let mut removed = self.remove_volumes().await;
+        removed &= self.unmount_docker_volumes().await;
         if !volumes::image::are_kept(self.object.as_deref())
             && let Err(error) = self.context.runtime.remove_pod_volumes(&self.pod.uid).await
         {
@@ -207,6 +242,7 @@ impl Worker {
         }
         if !self.gone {
             self.context.cgroups.remove(&self.pod.uid).await;
+            self.context.fencing.forget(&self.pod.uid);
             self.context.log_links.remove(&self.pod).await;
             info!(pod = %self.pod, "pod terminated and removed");
         }

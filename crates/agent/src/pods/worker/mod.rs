@@ -28,7 +28,7 @@ use super::events::Recorder;
 use super::plan::{Plan, Step, StepFailure, WorkerState, is_over, plan, sandbox_ip};
 use super::probe::prober::Prober;
 use super::steps::{FailedProbes, execute, needs_leader_confirmation, node_values};
-use super::volumes::{self, service_account};
+use super::volumes::{self, csi, service_account};
 use crate::assignments::SharedLookup;
 use crate::eviction::Eviction;
 use crate::network::bridge::NetworkState;
@@ -73,6 +73,9 @@ pub struct Worker {
     verdict: Option<Eviction>,
     /// The errors of the last volume refresh, so that each is logged only once.
     stale: Vec<String>,
+    upkeep: csi::Upkeep,
+    /// Consecutive failures to unmount the pod's CSI volumes.
+    unmount_failures: u32,
     /// When termination began. All containers share one grace period, counted from this time.
     ending: Option<Instant>,
     /// Whether the pod has finished and its cgroup and volumes have been freed.
@@ -105,6 +108,8 @@ impl Worker {
             status: None,
             verdict: None,
             stale: Vec::new(),
+            upkeep: csi::Upkeep::default(),
+            unmount_failures: 0,
             ending: None,
             released: false,
             gone: false,
@@ -143,6 +148,7 @@ impl Worker {
     async fn sync_pod(&mut self, assigned: Option<&Arc<Pod>>) -> Synced {
         let present = self.context.runtime.list(Some(&self.pod.uid)).await?;
         self.context.policy.set_sandbox(&self.pod.uid, sandbox_ip(&present));
+        self.observe_lease(assigned, &present);
         self.verdict = self.context.evictions.verdict(&self.pod.uid);
         let waited = self.memory.sandbox.as_ref().is_some_and(|f| f.reason == NETWORK_NOT_READY);
         if waited && *self.context.network.borrow() == NetworkState::Ready {
@@ -373,6 +379,7 @@ impl Worker {
     /// Updates volume files, for example after a ConfigMap change or a token renewal. A failing
     /// volume does not block the others.
     async fn refresh_volumes(&mut self, pod: &Arc<Pod>) {
+        self.upkeep.start(&self.context, pod);
         let Some(folder) = self.context.data_dir.clone() else { return };
         let pod = service_account::complete(pod);
         if !pod.spec.iter().flat_map(|s| s.volumes.iter().flatten()).any(volumes::has_files) {

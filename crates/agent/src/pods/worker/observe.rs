@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use quorate_objects::fencing;
 use quorate_objects::pod::{is_ready, is_terminal};
 
 use super::resize::containers;
@@ -53,6 +54,21 @@ impl Worker {
         self.read_termination_messages(&pod, &records).await;
         self.context.log_links.sync(&self.pod, present).await;
         (pod, records)
+    }
+
+    /// Tells fencing what there is to stop, and reports an expiry of the pod's lease.
+    pub(super) fn observe_lease(&self, assigned: Option<&Arc<Pod>>, present: &[ContainerInfo]) {
+        let context = &self.context;
+        let Some(pod) = assigned.filter(|pod| !fencing::is_force_deleted(&pod.metadata)) else {
+            context.fencing.kill(&self.pod.uid);
+            return;
+        };
+        context.fencing.observe(pod, &context.cgroups, any_running(present), sandbox_ip(present));
+        if context.fencing.take_lapse(&self.pod.uid) {
+            context.metrics.fencing.lapses.inc();
+            let message = "The node could not renew the pod's lease in time, and stopped the pod";
+            self.events.warning(None, "LeaseExpired", message.to_owned());
+        }
     }
 
     /// Reports the status whenever something changes during a step. Returns only if the pod
@@ -118,6 +134,12 @@ impl Worker {
         });
         self.resize.report(pod, &mut computed, self.context.runtime.runs_processes(), now);
         unenforced::hide(&self.context.host, &mut computed);
+        if let Some(state) = self.context.fencing.enforcement(pod, any_running(records)) {
+            let value = if state.is_enforced { "True" } else { "False" };
+            let list = computed.conditions.get_or_insert_default();
+            let cause = Some((state.reason, state.message));
+            status::conditions::put(list, fencing::CONDITION, value, cause, now);
+        }
         self.record_backoff_events(pod, previous, &computed);
         // Measure only a start that this worker observed, not the adoption of a running pod.
         let was = self.status.as_ref().and_then(|status| status.phase.as_deref());
@@ -195,6 +217,10 @@ fn is_final(pod: &Pod) -> bool {
     let lists = pod.status.iter().flat_map(|s| [&s.init_container_statuses, &s.container_statuses]);
     let mut states = lists.flatten().flatten().filter_map(|container| container.state.as_ref());
     is_terminal(pod) && !is_ready(pod) && states.all(|state| state.running.is_none())
+}
+
+fn any_running(records: &[ContainerInfo]) -> bool {
+    records.iter().any(|record| record.state == RunState::Running)
 }
 
 fn is_started_by(step: &Step, record: &ContainerInfo) -> bool {

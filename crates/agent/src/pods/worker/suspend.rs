@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::Pod;
 use tokio::time::Instant;
 
 use super::{RESYNC_INTERVAL, Synced, Worker};
+use crate::csi::Scope;
 use crate::pods::plan::{Kill, Termination, is_over, next_to_stop, restart_policy};
 use crate::runtime::{ContainerInfo, Role, RunState};
 use crate::shutdown;
@@ -44,7 +45,8 @@ impl Worker {
         self.report_status(pod, records, now);
         match next_to_stop(records) {
             Some(ids) => self.stop_for_good(records, ids).await,
-            None => Ok(Some(RESYNC_INTERVAL)),
+            // Once the driver has stopped, nothing could flush the volume's file system.
+            None => Ok(Some(self.unmount(Scope::Persistent).await.unwrap_or(RESYNC_INTERVAL))),
         }
     }
 }

@@ -141,6 +141,12 @@ impl PodCgroups {
         self.tree()?.pod(uid)
     }
 
+    /// The directory of a pod's cgroup, in a hierarchy that lists all of its processes.
+    #[must_use]
+    pub fn pod_dir(&self, uid: &str) -> Option<std::path::PathBuf> {
+        Some(self.pod(uid)?.dir("memory"))
+    }
+
     /// Kills sandboxes that the engine is waiting to stop and whose pod has no other process left.
     pub async fn release_sandboxes(&self) {
         let Some(pods) = self.tree().map(|tree| tree.pods()) else { return };

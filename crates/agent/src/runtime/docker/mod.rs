@@ -11,6 +11,7 @@ mod engine;
 mod held;
 mod host;
 mod login;
+mod mounter;
 mod mounts;
 mod network;
 mod pause;
@@ -44,8 +45,8 @@ use self::host::Host;
 use self::spec::{Owner, label};
 use super::{
     Attached, ComposeVolumes, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageArchive,
-    ImageError, ImageInfo, Io, LogQuery, MountSource, Process, Propagation, Resources, Runtime,
-    RuntimeError, RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
+    ImageError, ImageInfo, Io, LogQuery, MountSource, MountedVolume, Process, Propagation,
+    Resources, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
 use crate::network::{bridge, netns};
 
@@ -241,8 +242,10 @@ impl Runtime for Docker {
     }
 
     async fn list(&self, pod_uid: Option<&str>) -> Result<Vec<ContainerInfo>, RuntimeError> {
-        let summaries = self.adapter.list(self.owner.filters(pod_uid)).await?;
+        let mut summaries = self.adapter.list(self.owner.filters(pod_uid)).await?;
+        summaries.retain(|summary| !mounter::is_mounter(summary));
         if pod_uid.is_none() {
+            summaries.retain(|summary| !mounter::may_be_mounting(summary));
             let ids = summaries.iter().flat_map(|summary| [&summary.id, &summary.image_id]);
             self.cache.retain(&ids.filter_map(Option::as_deref).collect());
         }
@@ -318,7 +321,9 @@ impl Runtime for Docker {
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<(), RuntimeError> {
-        let _permit = self.starts.acquire().await;
+        // A start that waits for a driver's mount must not use up the other pods' permits.
+        let may_hang = spec.binds.iter().any(|bind| bind.source.path().as_os_str().is_empty());
+        let _permit = if may_hang { None } else { Some(self.starts.acquire().await) };
         let name = spec::container_name(&spec.pod, &spec.name, spec.attempt);
         for bind in &spec.binds {
             if bind.propagation != Propagation::None
@@ -374,6 +379,18 @@ impl Runtime for Docker {
 
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
         self.provide_volume(spec).await
+    }
+
+    async fn mount_volume(
+        &self,
+        owner: &str,
+        volume: &str,
+    ) -> Result<Option<MountedVolume>, RuntimeError> {
+        Box::pin(self.start_mounter(owner, volume)).await
+    }
+
+    async fn unmount_volumes(&self, owner: &str, only: Option<&str>) -> Result<(), RuntimeError> {
+        self.remove_mounters(owner, only).await
     }
 
     async fn compose_volumes(&self) -> Result<ComposeVolumes, RuntimeError> {

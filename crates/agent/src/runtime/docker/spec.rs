@@ -53,7 +53,7 @@ pub const HUB: &str = "docker.io";
 /// Aliases of Docker Hub.
 const HUB_NAMES: [&str; 3] = ["index.docker.io", "registry-1.docker.io", "registry.hub.docker.com"];
 /// The sandbox image, which the agent builds locally.
-pub const PAUSE_IMAGE: &str = "quorate/pause:2";
+pub const PAUSE_IMAGE: &str = quorate_objects::volume_access::HOLDER_IMAGE;
 /// The OOM killer should pick a sandbox last: killing it frees no memory and takes down the pod's
 /// network.
 const SANDBOX_OOM_SCORE_ADJ: i64 = -998;

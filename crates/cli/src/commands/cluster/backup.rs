@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::machine::s3;
 use crate::output::size::bytes;
 use crate::output::{print, table};
 
@@ -56,7 +57,7 @@ impl Backup {
             Action::List { output } => list(context, output.is_some()).await?,
             Action::Now => now(context).await?,
             Action::Download { url, file } => {
-                let done = (context.hooks.download_backup)(url, file).await;
+                let done = (context.hooks.download_backup)(url, file, s3::environment()).await;
                 print::line(&done.map_err(CliError::local)?)?;
             }
         }

@@ -2,6 +2,7 @@
 //! Every step can be repeated.
 
 use std::fs;
+use std::io::{self, IsTerminal as _};
 use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use quorate_objects::duration;
 use tokio::time::{Instant, sleep};
 
 use crate::commands::cluster::purge::purge_node;
+use crate::commands::volume;
 use crate::context::Context;
 use crate::error::{CliError, Result, is_revoked};
 use crate::local::file::{FILE, write_atomically};
@@ -22,6 +24,8 @@ use crate::machine::{
 use crate::output::print;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
+/// How long a person has to interrupt the command before PVCs are left behind.
+const OFFER_TIME: Duration = Duration::from_secs(10);
 /// How many of the pods that block a drain an error names.
 const MAX_PODS_SHOWN: usize = 10;
 /// The content of [`LEFT_MARKER`] when other masters are known to have the encryption key.
@@ -36,6 +40,11 @@ pub struct Leave {
     /// Also delete PVC volumes and all data in them
     #[arg(long)]
     volumes: bool,
+    /// First move the PVCs whose data is on this machine to another node
+    ///
+    /// On a machine without a master, this needs an administrator's --cluster.
+    #[arg(long, value_name = "NODE", conflicts_with_all = ["force", "volumes"])]
+    move_volumes_to: Option<String>,
     /// How long to wait for the node's pods to be evicted
     #[arg(long, default_value = "5m", value_name = "DURATION", value_parser = duration::parse)]
     timeout: Duration,
@@ -120,6 +129,7 @@ impl Leave {
         }
         let node = || installed.client(context, &installed.node_file(), urls.clone());
         if installed.has(Unit::Agent) {
+            Box::pin(self.settle_volumes(context, installed, &urls)).await?;
             let drained = async { self.drain(&node()?).await };
             self.forced("drain the node", drained.await)?;
         }
@@ -145,6 +155,48 @@ impl Leave {
             }
         }
         Ok(others_remain)
+    }
+
+    /// Moves the node's local PVCs if that was asked for, and otherwise offers it.
+    async fn settle_volumes(
+        &self,
+        context: &Context,
+        installed: &Installed,
+        urls: &[String],
+    ) -> Result<()> {
+        let name = installed.settings.get("NODE");
+        let client = |file: &str| installed.client(context, file, urls.to_vec());
+        if let Some(target) = &self.move_volumes_to {
+            let admin = if installed.has(Unit::Master) {
+                client("admin")?
+            } else {
+                administrator(context, installed)?
+            };
+            return Box::pin(volume::move_all(&admin, &name, target)).await;
+        }
+        if self.volumes || self.force {
+            return Ok(());
+        }
+        // The drain reports a cluster that cannot be reached.
+        let found = async { volume::claims_on(&client(&installed.node_file())?, &name).await };
+        let claims = Box::pin(found).await.unwrap_or_default();
+        if claims.is_empty() {
+            return Ok(());
+        }
+        eprintln!(
+            "warning: the data of these PVCs stays on this machine, and their pods will not run. To \
+             keep them running, use `quorate leave --move-volumes-to NODE`, or on a master:"
+        );
+        for (namespace, names) in claims {
+            let names = Vec::from_iter(names).join(" ");
+            eprintln!("  quorate volume move -n {namespace} {names} --to NODE");
+        }
+        // A question would stop a script that has a terminal for ever.
+        if io::stderr().is_terminal() {
+            eprintln!("Going on in {} s; press Ctrl-C to move them first.", OFFER_TIME.as_secs());
+            sleep(OFFER_TIME).await;
+        }
+        Ok(())
     }
 
     async fn drain(&self, client: &Client) -> Result<()> {
@@ -195,6 +247,17 @@ impl Leave {
         }
         Ok(())
     }
+}
+
+/// A client with the credentials that `--cluster` names, for a machine that has only its node's.
+fn administrator(context: &Context, installed: &Installed) -> Result<Client> {
+    if context.cluster().is_ok_and(|file| file.cluster_id == installed.cluster_id()) {
+        return context.client();
+    }
+    Err(CliError::local(
+        "--move-volumes-to needs an administrator of this machine's cluster; name its cluster file \
+         with --cluster, or run `quorate volume move` on a master",
+    ))
 }
 
 /// Whether this machine's master is still a member, and the other masters.

@@ -17,7 +17,7 @@ pub(super) mod leave;
 pub(super) mod members;
 pub(super) mod network;
 pub(super) mod purge;
-mod release;
+pub(super) mod release;
 pub(super) mod restore;
 pub(super) mod set_address;
 pub(super) mod snapshot;

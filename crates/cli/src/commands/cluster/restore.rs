@@ -1,6 +1,6 @@
 //! The `restore` command: rolls the running cluster, or a part of it, back to a snapshot.
 
-use std::io::{self, BufRead as _, IsTerminal as _, Read as _};
+use std::io::{self, IsTerminal as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::{print, table};
 use crate::resource::{self, Target};
+use crate::terminal;
 
 /// Limit on the upload, the safety backup and the restore together.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(3_600);
-const MAX_ANSWER_BYTES: u64 = 4096;
 
 /// Arguments of `quorate restore`.
 #[derive(Args, Debug)]
@@ -150,15 +150,10 @@ fn print_changes(response: &RestoreResponse) -> Result<()> {
 /// Asks on the terminal, and fails unless the answer is yes.
 async fn confirm(what: &str, other_cluster: bool) -> Result<()> {
     let origin = if other_cluster { "a snapshot of ANOTHER CLUSTER" } else { "this snapshot" };
-    eprint!("Roll {what} back to {origin}? [y/N] ");
-    let read = tokio::task::spawn_blocking(|| {
-        let mut line = String::new();
-        io::stdin().lock().take(MAX_ANSWER_BYTES).read_line(&mut line).map(|_| line)
-    });
-    match read.await {
-        Ok(Ok(line)) if matches!(line.trim().to_lowercase().as_str(), "y" | "yes") => Ok(()),
-        _ => Err(CliError::local("not confirmed; nothing was restored")),
+    if terminal::confirm(&format!("Roll {what} back to {origin}?")).await {
+        return Ok(());
     }
+    Err(CliError::local("not confirmed; nothing was restored"))
 }
 
 /// The leader's name, and a client of only that master.

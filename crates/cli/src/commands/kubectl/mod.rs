@@ -24,3 +24,4 @@ pub(super) mod set;
 pub(super) mod top;
 pub(super) mod wait;
 pub(super) mod why;
+mod why_volumes;

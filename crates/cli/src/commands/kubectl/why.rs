@@ -6,12 +6,14 @@ use std::process::ExitCode;
 use clap::Args;
 use jiff::Timestamp;
 use quorate_client::{Client, ListOptions};
+use quorate_objects::fencing;
 use quorate_objects::pod::{NODE_LOST, NODE_UNAVAILABLE};
 use quorate_proto::v1;
 use serde_json::{Value, json};
 
 use crate::commands::kubectl::describe::Writer;
 use crate::commands::kubectl::events::sort;
+use crate::commands::kubectl::why_volumes::{self, UnboundClaim};
 use crate::context::{Context, list_all};
 use crate::error::{CliError, Result};
 use crate::json::{list, text};
@@ -40,6 +42,7 @@ struct Explanation {
     events: Vec<Value>,
     /// The pod's Node, if the user may read it.
     node_object: Option<Value>,
+    unbound_claims: Vec<UnboundClaim>,
 }
 
 impl Why {
@@ -90,8 +93,9 @@ impl Explanation {
             "" => None,
             node => client.get(resource::by_name("nodes")?, "", node).await.ok().map(|n| n.value),
         };
+        let unbound_claims = Box::pin(why_volumes::unbound(client, pod.as_ref())).await;
         let (namespace, name) = (namespace.to_owned(), name.to_owned());
-        Ok(Self { namespace, name, pod, response, events, node_object })
+        Ok(Self { namespace, name, pod, response, events, node_object, unbound_claims })
     }
 
     fn decision(&self) -> Option<&v1::SchedulingDecision> {
@@ -116,7 +120,13 @@ impl Explanation {
     fn conditions(&self) -> impl Iterator<Item = &Value> {
         let all = self.pod.as_ref().map_or(&[][..], |pod| list(pod, "/status/conditions"));
         all.iter().filter(|condition| {
-            let relevant = ["PodScheduled", "DisruptionTarget"].contains(&text(condition, "/type"));
+            let kinds = [
+                "PodScheduled",
+                "DisruptionTarget",
+                fencing::CONDITION,
+                fencing::FAILOVER_CONDITION,
+            ];
+            let relevant = kinds.contains(&text(condition, "/type"));
             relevant && !text(condition, "/reason").is_empty()
         })
     }
@@ -172,6 +182,7 @@ impl Explanation {
             "conditions": self.conditions().collect::<Vec<_>>(),
             "outage": self.outage().map(|(reason, text)| json!({"reason": reason, "message": text})),
             "history": history.collect::<Vec<_>>(), "events": self.events,
+            "unboundClaims": self.unbound_claims,
         })
     }
 
@@ -193,6 +204,9 @@ impl Explanation {
                 text(condition, "/type"),
                 &format!("{}: {}", text(condition, "/reason"), text(condition, "/message")),
             );
+        }
+        for UnboundClaim { name, message } in &self.unbound_claims {
+            w.field("PVC", &format!("{name} is {message}"));
         }
         if let (Some(response), Some(decision)) = (&self.response, self.decision()) {
             let when = match response.decided_at_ms {

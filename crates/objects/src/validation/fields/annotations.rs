@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::domain::rollback;
+use crate::domain::{rollback, volume_backup};
 use crate::kind::Kind;
 
 /// Annotations that are stored with a warning.
@@ -74,8 +74,8 @@ const OWN_ANNOTATIONS: [(&str, &str); 3] = [
     ("Deployment", "rollback-on-failure rollback-target rolled-back"),
     (
         "Pod",
-        "hold-output hollow-* hostname keep-image-volumes populate-volumes rebalance slot \
-         volume-owners",
+        "fencing hold-output hollow-* host-tools hostname keep-image-volumes populate-volumes rebalance \
+         slot volume-owners",
     ),
     ("Service", "all-ports dns-aliases dns-prefer-ready dns-self"),
 ];
@@ -105,6 +105,8 @@ pub(super) fn warnings<'a>(
     annotations.filter_map(move |(name, value)| {
         let note = if name == rollback::ANNOTATION && matches!(kind, "DaemonSet" | "StatefulSet") {
             "only Deployments are rolled back automatically".to_owned()
+        } else if let Some(why) = backup_note(kind, name, value) {
+            why
         } else if let Some(own) = name.strip_prefix(OWN_PREFIX) {
             let (_, known) = OWN_ANNOTATIONS.iter().find(|(of, _)| *of == kind)?;
             if !is_listed(own, known) {
@@ -124,6 +126,16 @@ pub(super) fn warnings<'a>(
         };
         Some(format!("{prefix}metadata.annotations[{name}] is ignored: {note}"))
     })
+}
+
+/// Why a backup schedule or retention has no effect.
+fn backup_note(kind: &str, name: &str, value: &Value) -> Option<String> {
+    let is_policy = [volume_backup::SCHEDULE, volume_backup::KEEP].contains(&name);
+    if is_policy && !matches!(kind, "Namespace" | "PersistentVolumeClaim") {
+        return Some("set it on a PVC or a Namespace".to_owned());
+    }
+    let why = volume_backup::annotation_error(name, value.as_str()?)?;
+    Some(format!("{why}; no backups are made"))
 }
 
 fn is_listed(name: &str, patterns: &str) -> bool {

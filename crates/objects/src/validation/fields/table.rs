@@ -26,7 +26,7 @@ const APPARMOR: Rule = rule(
 const WINDOWS: Rule =
     rule("windowsOptions", Set, Ignored, "nodes run only Linux pods; remove the field");
 const DEVICES: Rule =
-    rule("volumeDevices", Set, Blocked, "raw block devices are not supported; use volumeMounts");
+    rule("volumeDevices", Set, Conditional, "needs a CSI volume with the volumeMode Block");
 
 /// Every type that is reachable from `PodSpec` or `ServiceSpec`, except through a field that is
 /// refused or warned of whatever its value.
@@ -56,6 +56,7 @@ pub static TABLE: &[Type] = &[
     ]),
     entry("Affinity", "nodeAffinity podAffinity podAntiAffinity", &[]),
     entry("AppArmorProfile", "localhostProfile type", &[]),
+    entry("CSIVolumeSource", "driver fsType nodePublishSecretRef readOnly volumeAttributes", &[]),
     entry("Capabilities", "add drop", &[]),
     entry("ConfigMapEnvSource", "name optional", &[]),
     entry("ConfigMapKeySelector", "key name optional", &[]),
@@ -150,12 +151,11 @@ pub static TABLE: &[Type] = &[
             "needs an existing PersistentVolume or a provisioner other than the built-in one"),
         rule("accessModes", Set, Conditional,
             "ReadWriteMany and ReadOnlyMany need volumes that every node can reach"),
-        rule("volumeMode", Is("Block"), Blocked,
-            "raw block volumes are not provisioned; use Filesystem"),
-        rule("volumeAttributesClassName", Set, Ignored,
-            "VolumeAttributesClasses are not served; use the parameters of a StorageClass"),
+        rule("volumeMode", Is("Block"), Conditional, "needs a CSI driver with block volumes"),
+        rule("volumeAttributesClassName", Set, Honoured,
+            "applied by CSI drivers; the built-in provisioner ignores it with a Warning event"),
         rule("resources", Set, Honoured,
-            "the size selects a volume and counts for quotas, but is not enforced"),
+            "the size selects a volume and counts for quotas, but only CSI drivers enforce it"),
     ]),
     entry("PersistentVolumeClaimTemplate", "metadata spec", &[]),
     entry("PersistentVolumeClaimVolumeSource", "claimName readOnly", &[]),
@@ -235,13 +235,16 @@ pub static TABLE: &[Type] = &[
     entry("Volume",
         "configMap downwardAPI emptyDir ephemeral hostPath name persistentVolumeClaim projected \
          secret", &[
-        rule("awsElasticBlockStore azureDisk azureFile cephfs cinder csi fc flexVolume flocker \
+        rule("awsElasticBlockStore azureDisk azureFile cephfs cinder fc flexVolume flocker \
              gcePersistentDisk gitRepo glusterfs image iscsi photonPersistentDisk portworxVolume \
              quobyte rbd scaleIO storageos vsphereVolume", Set, Blocked,
             "this volume type is not supported; use a persistentVolumeClaim, nfs, hostPath or \
              emptyDir"),
+        rule("csi", Set, Conditional,
+            "needs the driver on the node, and a CSIDriver with the lifecycle mode Ephemeral"),
         rule("nfs", Set, Conditional, "needs NFS support in the node's kernel"),
     ]),
+    entry("VolumeDevice", "devicePath name", &[]),
     entry("VolumeMount", "mountPath name readOnly", &[
         rule("bindMountOptions", Set, Blocked,
             "Docker cannot set these options; remove the field"),

@@ -13,6 +13,9 @@ use super::lab::{self, Lab, TARBALL, source};
 use super::manual::Manual;
 
 const NEW_MACHINES: [&str; 3] = ["m4", "m5", "m6"];
+/// The headings whose commands `tests/recovery/run.sh` runs.
+const TESTED_WITH_S3: [&str; 3] =
+    ["Prepare for the loss of every machine", "Rehearse a rebuild", "Rebuild from S3"];
 /// The data of a Secret, which must be in no file on a master.
 const PASSWORD: &str = "correct-horse-battery-staple";
 const PASSWORD_BASE64: &str = "Y29ycmVjdC1ob3JzZS1iYXR0ZXJ5LXN0YXBsZQ==";
@@ -32,7 +35,9 @@ pub async fn run(lab: &Lab) -> Result<()> {
     step("restore on new machines", Box::pin(walk.restore_on_new_machines())).await?;
     step("upgrade", Box::pin(walk.upgrade())).await?;
     step("leave", Box::pin(walk.leave())).await?;
-    let skipped: Vec<_> = walk.manual.blocks().filter(|key| !walk.done.contains(*key)).collect();
+    let own =
+        walk.manual.blocks().filter(|(heading, _)| !TESTED_WITH_S3.contains(&heading.as_str()));
+    let skipped: Vec<_> = own.filter(|key| !walk.done.contains(*key)).collect();
     ensure!(skipped.is_empty(), "no step runs these blocks of the manual: {skipped:?}");
     Ok(())
 }

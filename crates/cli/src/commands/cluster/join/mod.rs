@@ -210,6 +210,9 @@ impl Joiner<'_> {
         let text = Some(setup.encryption_keys.as_str()).filter(|text| !text.is_empty());
         let keys = text.map(Keys::from_text).transpose().map_err(key_error)?;
         keys::install(&machine.pki(), keys.as_ref()).await?;
+        let pairs = setup.s3_variables.iter().filter_map(|variable| variable.split_once('='));
+        let variables: Vec<_> = pairs.map(|(name, value)| (name.into(), value.into())).collect();
+        machine.install_s3_variables(&variables)?;
         // The cluster has committed the change, so it does not need the old member's data.
         empty_data_dir(self.context, &machine.data_dir(Unit::Master))?;
         machine.write_cluster_file(&joined.cluster_id, &joined.masters, has_agent)?;

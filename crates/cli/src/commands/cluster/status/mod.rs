@@ -2,6 +2,9 @@
 //! in parallel and with short timeouts, so that it works without a leader or a quorum.
 
 mod api_address;
+mod attachments;
+mod backups;
+mod fencing;
 mod health;
 mod problems;
 mod render;
@@ -14,6 +17,7 @@ use clap::{Args, ValueEnum};
 use futures::future::{join, join_all, join3};
 use quorate_client::v1::ProbeResponse;
 use quorate_client::{Client, ClientOptions, ClusterFile, Code, MasterEntry, Object};
+use quorate_objects::Kind;
 use quorate_pki::Tls;
 use tokio::time::timeout;
 
@@ -117,14 +121,16 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
         |master: &&MasterResponse| master.answer.as_ref().ok().map(|status| status.revision);
     let answering = asked.iter().filter(|master| master.answer.is_ok()).max_by_key(revision);
     let (mut nodes, mut pods, mut ingresses) = (Vec::new(), Vec::new(), Vec::new());
-    let mut images = None;
+    let (mut images, mut volumes, mut attached) = (None, None, Vec::new());
     if let Some(master) = answering {
         let one = client(&master.entry.url, tls)?;
         (nodes, pods, ingresses) = match depth {
             Depth::Health => {
                 let lists = join3(list(&one, "nodes"), list(&one, "pods"), list(&one, "ingresses"));
-                let (lists, warning) = Box::pin(join(lists, image::status_warning(&one))).await;
-                images = warning;
+                let all = join3(lists, image::status_warning(&one), backups::volumes(&one));
+                let all = join(all, list(&one, "volumeattachments"));
+                let ((lists, warning, summary), listed) = Box::pin(all).await;
+                (images, volumes, attached) = (warning, summary, listed);
                 lists
             }
             Depth::Versions => (list(&one, "nodes").await, pods, ingresses),
@@ -138,6 +144,9 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
     let mut report = report::build(&file.folder, asked, &agents, &nodes, &pods);
     report.warnings.extend(acme::warnings(&ingresses));
     report.warnings.extend(images);
+    report.warnings.extend(attachments::warnings(&attached, &nodes));
+    report.warnings.extend(volumes.iter().flat_map(|summary| summary.warnings()));
+    report.volumes = volumes;
     if let Some(MasterResponse { entry, answer, .. }) = floating {
         let name = answer.map(|status| status.name).map_err(|error| error.message);
         api_address::add(&mut report, entry.url, name);
@@ -199,9 +208,10 @@ async fn probe(master: &mut MasterResponse, tls: Option<&Tls>) {
 /// What the master has; nothing when it does not say in time.
 async fn list(client: &Client, resource: &str) -> Vec<Object> {
     let Ok(kind) = resource::by_name(resource) else { return Vec::new() };
+    try_list(client, kind).await.unwrap_or_default()
+}
+
+async fn try_list(client: &Client, kind: &'static Kind) -> Option<Vec<Object>> {
     let options = quorate_client::ListOptions { stale: true, ..Default::default() };
-    match timeout(2 * STATUS_TIMEOUT, client.list(kind, &options)).await {
-        Ok(Ok(list)) => list.items,
-        _ => Vec::new(),
-    }
+    Some(timeout(2 * STATUS_TIMEOUT, client.list(kind, &options)).await.ok()?.ok()?.items)
 }

@@ -77,8 +77,8 @@ fn quorum_problem(
     if reachable < needed {
         return Some(format!(
             "no quorum: {reachable} of {total} masters reachable, {needed} needed; writes fail, \
-             and reads work only with --stale. Running pods are not affected. If the other masters \
-             are permanently lost, see `quorate recover --help`"
+             and reads work only with --stale. Running pods are not affected, unless they are \
+             fenced. If the other masters are permanently lost, see `quorate recover --help`"
         ));
     }
     match leader {

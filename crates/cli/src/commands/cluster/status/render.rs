@@ -2,12 +2,10 @@
 
 use quorate_objects::time;
 
+use super::backups::{self, REPORTS_OPERATIONS};
 use super::report::{Master, Node, Report};
 use crate::output::size::bytes;
 use crate::output::table;
-
-/// Masters that support this cluster version report backups, certificates and encryption.
-const REPORTS_OPERATIONS: u32 = 3;
 
 pub fn render(report: &Report) -> String {
     let mut text = String::new();
@@ -36,7 +34,11 @@ pub fn render(report: &Report) -> String {
     }
     if report.masters.iter().any(|master| master.newest_cluster_version >= REPORTS_OPERATIONS) {
         let now = time::timestamp().as_second();
-        line(&format!("Backup:    {}", backup(report, now)));
+        line(&format!("Backup:    {}", backups::cluster_line(report, now)));
+        if let Some(volumes) = report.volumes.as_ref().and_then(|it| backups::volume_line(it, now))
+        {
+            line(&format!("Volumes:   {volumes}"));
+        }
         line(&format!("Secrets:   {}", encryption(report)));
         if let Some(expires) = report.certificate_expires {
             line(&format!("TLS:       {}", expiry(expires - now)));
@@ -84,15 +86,6 @@ fn master_count(report: &Report) -> String {
         count => format!(", plus {count} learners"),
     };
     format!("{reachable} of {total} reachable{learners}")
-}
-
-fn backup(report: &Report, now: i64) -> String {
-    let scheduled = report.masters.iter().any(|master| master.backup_interval_seconds > 0);
-    let age = match report.last_backup {
-        Some(made) => format!("verified {} ago", time::duration((now - made).max(0))),
-        None => "none yet".to_owned(),
-    };
-    if scheduled { age } else { format!("{age} (scheduled backups are off)") }
 }
 
 fn encryption(report: &Report) -> String {
@@ -167,13 +160,5 @@ mod tests {
         let masters = vec![master(true, false), master(false, false), master(true, true)];
         assert_eq!(count(masters), "1 of 2 reachable, plus 1 learner");
         assert_eq!(count(vec![master(false, false)]), "none reachable (the cluster file lists 1)");
-    }
-
-    #[test]
-    fn backup_age() {
-        let masters = vec![Master { backup_interval_seconds: 60, ..Master::default() }];
-        let report = Report { last_backup: Some(100), masters, ..Report::default() };
-        assert_eq!(backup(&report, 130), "verified 30s ago");
-        assert_eq!(backup(&Report::default(), 0), "none yet (scheduled backups are off)");
     }
 }

@@ -5,12 +5,12 @@ use std::path::Path;
 
 use quorate_client::v1::{Member, ProbeResponse, StatusResponse};
 use quorate_client::{ClientError, Code, MasterEntry, NodeEntry, Object};
-use quorate_objects::{node, pod_network};
+use quorate_objects::{node, pod_network, volume_protection};
 use serde::Serialize;
 
 use super::api_address::ApiAddress;
-use super::health;
 use super::problems::{problems, warnings};
+use super::{backups, health};
 use crate::commands::cluster::network::diagnosis::{self, Notice, Severity};
 use crate::error::is_revoked;
 use crate::json::{self, text};
@@ -113,6 +113,13 @@ pub struct Report {
     pub api_address: Option<ApiAddress>,
     /// The newest verified backup of any reachable master, in Unix seconds.
     pub last_backup: Option<i64>,
+    /// Where backups are uploaded; `None` if they stay on the masters.
+    pub backup_url: Option<String>,
+    /// The newest backup that a reachable master has seen there, in Unix seconds.
+    pub last_uploaded_backup: Option<i64>,
+    /// Absent if the caller may not list PVCs, PVs and namespaces.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub volumes: Option<volume_protection::Summary>,
     /// When the first certificate of a reachable master expires, in Unix seconds.
     pub certificate_expires: Option<i64>,
     /// ID of the key that encrypts Secrets; empty if they are not encrypted.
@@ -272,6 +279,7 @@ pub fn build(
     problems.extend(diagnosis::lines(&notices, Severity::Problem));
     let mut warnings = warnings(&answers, &masters, cluster_version);
     warnings.extend(diagnosis::lines(&notices, Severity::Warning));
+    warnings.extend(super::fencing::warnings(pods));
     let rivals = rivals.filter(|names| !names.is_empty());
     problems.extend(rivals.iter().map(|names| {
         format!(
@@ -284,7 +292,8 @@ pub fn build(
         (true, false) => "degraded",
         (true, true) => "healthy",
     };
-    Report {
+    let uploads = answers.iter().filter_map(|answer| answer.last_uploaded_backup);
+    let mut report = Report {
         cluster_id,
         cluster_version,
         warnings,
@@ -294,6 +303,9 @@ pub fn build(
         health,
         tolerance: if quorum && rivals.is_none() { health::tolerance(&masters) } else { 0 },
         last_backup: masters.iter().filter_map(|master| master.last_backup).max(),
+        backup_url: backups::url(&answers),
+        last_uploaded_backup: uploads.max().filter(|time| *time != 0),
+        volumes: None,
         certificate_expires: masters.iter().filter_map(|master| master.certificate_expires).min(),
         encryption_key: most_current.map(|a| a.encryption_key.clone()).unwrap_or_default(),
         masters,
@@ -302,7 +314,10 @@ pub fn build(
         nodes_total: counts.map_or(nodes.len(), |answer| answer.nodes_total as usize),
         nodes,
         problems,
-    }
+    };
+    let warning = backups::upload_warning(&report);
+    report.warnings.extend(warning);
+    report
 }
 
 /// Adds each node's network check to `rows`, which are sorted by name, and returns the notices.

@@ -326,8 +326,8 @@ impl<'a> Search<'a, '_> {
             self.clues.iter().map(|c| format!("\n  {}", c.text)).collect();
         let (clues, services, flag) = (String::from_iter(clues), self.services(), self.flag());
         let how_to_move = format!(
-            "To choose the node of a directory, copy the data there and run {flag}. A volume cannot \
-             be moved: save its content and delete it with `quorate compose down -v SERVICE`."
+            "To choose the node of a directory, copy the data there and run {flag}. To move a \
+             volume, run `quorate volume move PVC --to NODE`."
         );
         let Some(name) = common.first() else {
             return Err(format!(

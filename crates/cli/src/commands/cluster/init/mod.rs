@@ -1,8 +1,10 @@
 //! The `init` command: creates a cluster with this machine as its first master, empty or from a
 //! snapshot.
 
+mod backups;
+
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -13,6 +15,7 @@ use quorate_objects::duration;
 use quorate_objects::net::Ipv4Net;
 use quorate_pki::{NODE_LIFETIME, Profile};
 
+use self::backups::BackupArgs;
 use crate::commands::cluster::addon;
 use crate::commands::cluster::doctor::{Preflight, check_wireguard, preflight};
 use crate::commands::cluster::network::setup;
@@ -65,9 +68,8 @@ pub struct Init {
     /// Install this addon once the cluster runs
     #[arg(long, value_name = "NAME")]
     addon: Option<addon::Name>,
-    /// Rebuild a cluster from this backup or snapshot, with its CIDRs, a new ID and a new CA
-    #[arg(long, value_name = "FILE")]
-    from_snapshot: Option<PathBuf>,
+    #[command(flatten)]
+    backups: BackupArgs,
     /// Check this machine, the snapshot and its keys, and change nothing
     #[arg(long, requires = "from_snapshot")]
     dry_run: bool,
@@ -124,7 +126,10 @@ impl Init {
         self.check_encryption(&machine)?;
         self.check_addon(&machine)?;
         machine.check_systemd()?;
-        let summary = self.inspect_snapshot(context)?;
+        self.backups.check_bucket(context, &machine).await?;
+        let snapshot = self.backups.fetch(context, &machine).await?;
+        let file = snapshot.as_ref().map(|snapshot| snapshot.path.as_path());
+        let summary = self.inspect_snapshot(context, file)?;
         self.check_api_address().await?;
         let keys = self.keys(&machine, summary.as_ref()).await?;
         let cluster_id = uuid::Uuid::new_v4().to_string();
@@ -133,7 +138,7 @@ impl Init {
         }
         check_host(context, &machine, units, &[self.pod_cidr, self.service_cidr], &[]).await?;
         if self.dry_run {
-            self.restore(context, &machine, &cluster_id, &keys).await?;
+            self.restore(context, &machine, file, &cluster_id, &keys).await?;
             print::line("dry run: nothing was changed")?;
             return Ok(ExitCode::SUCCESS);
         }
@@ -144,7 +149,9 @@ impl Init {
         }
         let marker = if summary.is_some() { RESTORED_MARKER } else { FOUNDING_PERMIT };
         machine.mark_master_data(marker)?;
-        self.restore(context, &machine, &cluster_id, &keys).await?;
+        self.backups.install(&machine)?;
+        self.restore(context, &machine, file, &cluster_id, &keys).await?;
+        drop(snapshot);
         let renews = summary.is_none_or(|found| found.cluster_version >= OPERATIONS_VERSION);
         let lifetime = renews.then(|| self.certificate_lifetime.unwrap_or(NODE_LIFETIME));
         let service = self.service_cidr.nth(1).map(IpAddr::from);
@@ -248,7 +255,7 @@ impl Init {
             return Err(machine.foreign_data());
         }
         // With the old CA, the certificates that the old cluster had revoked would be valid again.
-        if self.from_snapshot.is_some() && machine.pki().join("ca.crt").exists() {
+        if self.backups.rebuilds() && machine.pki().join("ca.crt").exists() {
             return Err(CliError::local(format!(
                 "--from-snapshot creates a new CA: move ca.crt and ca.key out of {} first",
                 machine.pki().display()
@@ -271,9 +278,14 @@ impl Init {
     }
 
     /// Reads the snapshot, if there is one, and adopts its CIDRs.
-    fn inspect_snapshot(&mut self, context: &Context) -> Result<Option<SnapshotSummary>> {
-        let Some(file) = self.from_snapshot.clone() else { return Ok(None) };
+    fn inspect_snapshot(
+        &mut self,
+        context: &Context,
+        file: Option<&Path>,
+    ) -> Result<Option<SnapshotSummary>> {
+        let Some(file) = file.map(Path::to_owned) else { return Ok(None) };
         let summary = (context.hooks.inspect_snapshot)(file).map_err(CliError::local)?;
+        self.backups.check_volumes(&summary)?;
         for (flag, given, default, stored) in [
             ("--pod-cidr", &mut self.pod_cidr, DEFAULT_POD_CIDR, &summary.pod_cidr),
             ("--service-cidr", &mut self.service_cidr, DEFAULT_SERVICE_CIDR, &summary.service_cidr),
@@ -320,10 +332,11 @@ impl Init {
         &self,
         context: &Context,
         machine: &Machine,
+        file: Option<&Path>,
         cluster_id: &str,
         keys: &Keys,
     ) -> Result<()> {
-        let Some(file) = self.from_snapshot.clone() else { return Ok(()) };
+        let Some(file) = file.map(Path::to_owned) else { return Ok(()) };
         let (own, data_dir) = (machine.member(), machine.data_dir(Unit::Master));
         let request = RestoreRequest {
             file,
@@ -351,6 +364,7 @@ impl Init {
             options.push(format!("--certificate-lifetime={}s", lifetime.as_secs()));
         }
         options.extend(self.api_address.map(api_address::option));
+        options.extend(self.backups.master_option());
         let mut settings = machine.settings(cluster_id, &[machine.member()]);
         settings.add_master_options(&options);
         if let Some(command) = &self.encryption_key_command {
@@ -380,7 +394,8 @@ impl Init {
                 machine.cluster_command(&format!("kubeconfig --server {url}"))
             );
         }
-        if self.from_snapshot.is_some() {
+        self.backups.advise(machine);
+        if self.backups.rebuilds() {
             eprintln!(
                 "\nThe cluster has a new CA, so no earlier certificate, kubeconfig or join token \
                  works. Join the other machines with new tokens, under their old names to keep \

@@ -1,0 +1,87 @@
+//! Backups in the status report: whether any are kept off the cluster's machines, and the state of
+//! the PVCs. All of it is warnings, because `health` describes availability.
+
+use futures::future::join3;
+use quorate_client::Client;
+use quorate_client::v1::StatusResponse;
+use quorate_objects::k8s_openapi::api::core::v1::{
+    Namespace, PersistentVolume, PersistentVolumeClaim,
+};
+use quorate_objects::volume_protection::{Summary, assess, claims};
+use quorate_objects::{Typed, time};
+
+use super::report::Report;
+use super::try_list;
+
+/// Masters that support this cluster version report backups, certificates and encryption.
+pub const REPORTS_OPERATIONS: u32 = 3;
+
+/// The `--backup-url` of the first master that has one.
+pub fn url(answers: &[&StatusResponse]) -> Option<String> {
+    let mut options = answers.iter().flat_map(|answer| &answer.options);
+    options.find_map(|option| option.strip_prefix("--backup-url=")).map(str::to_owned)
+}
+
+/// The warning that backups are only on the masters. A cluster of `quorate up` needs none.
+pub fn upload_warning(report: &Report) -> Option<String> {
+    let mut masters = report.masters.iter();
+    let can_upload = masters.any(|it| !it.ours && it.newest_cluster_version >= REPORTS_OPERATIONS);
+    (can_upload && report.backup_url.is_none()).then(|| {
+        "no backup is kept off the cluster's machines: give the masters --backup-url \
+         (docs/backup.md, \"S3\")"
+            .to_owned()
+    })
+}
+
+/// `None` if the master does not list PVCs, PVs and namespaces to this user in time.
+pub async fn volumes(client: &Client) -> Option<Summary> {
+    let lists = join3(
+        all::<PersistentVolumeClaim>(client),
+        all::<PersistentVolume>(client),
+        all::<Namespace>(client),
+    );
+    let (claims, volumes, namespaces) = Box::pin(lists).await;
+    Some(Summary::of(&assess(&claims?, &volumes?, &namespaces?, time::timestamp())))
+}
+
+async fn all<T: Typed>(client: &Client) -> Option<Vec<T>> {
+    let objects = try_list(client, T::kind()).await?;
+    Some(objects.iter().filter_map(|object| object.typed().ok()).collect())
+}
+
+fn age(made: i64, now: i64) -> String {
+    time::duration(now.saturating_sub(made).max(0))
+}
+
+/// The line `Backup:`.
+pub fn cluster_line(report: &Report, now: i64) -> String {
+    let mut line = match report.last_backup {
+        Some(made) => format!("verified {} ago", age(made, now)),
+        None => "none yet".to_owned(),
+    };
+    if report.masters.iter().all(|master| master.backup_interval_seconds == 0) {
+        line.push_str(" (scheduled backups are off)");
+    }
+    match (&report.backup_url, report.last_uploaded_backup) {
+        (None, _) => format!("{line}; none is kept off the cluster's machines"),
+        (Some(url), Some(made)) => format!("{line}; the newest in {url} is {} old", age(made, now)),
+        (Some(url), None) => format!("{line}; no master reports an upload to {url}"),
+    }
+}
+
+/// The line `Volumes:`; `None` in a cluster without PVCs.
+pub fn volume_line(summary: &Summary, now: i64) -> Option<String> {
+    let mut line = format!("{} of {} backed up", summary.backed_up, claims(summary.total));
+    if let Some(made) = summary.oldest_backup {
+        line.push_str(&format!(", the least recent {} ago", age(made, now)));
+    }
+    if summary.unprotected_count > 0 {
+        let count = summary.unprotected_count;
+        line.push_str(&format!("; {count} with neither a replica nor a backup"));
+    }
+    (summary.total > 0).then_some(line)
+}
+
+#[cfg(test)]
+#[path = "backups_test.rs"]
+mod tests;

@@ -1,0 +1,63 @@
+//! `volume backup`: asks the leader for a backup, and waits for it.
+
+use std::time::Duration;
+
+use clap::Args;
+use quorate_objects::duration;
+use quorate_objects::volume_backup::{self, BACKUP_REQUEST, BackupRequest, Record};
+
+use super::request::{Claim, check_masters, new_id};
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use crate::output::{print, size};
+
+#[derive(Args, Debug)]
+pub struct Backup {
+    /// Name of the PVC
+    #[arg(value_name = "PVC")]
+    claim: String,
+    /// Afterwards, read and verify all of the PVC's backups
+    #[arg(long)]
+    verify: bool,
+    /// How long to wait; the backup continues afterwards
+    #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = duration::parse)]
+    timeout: Duration,
+}
+
+impl Backup {
+    pub async fn run(self, context: &Context) -> Result<()> {
+        let client = context.client()?;
+        check_masters(&client).await?;
+        let claim = Claim { client: &client, namespace: context.namespace(), name: &self.claim };
+        let request = serde_json::to_string(&BackupRequest { id: new_id(), verify: self.verify })?;
+        let asked = claim.modify(|claim| {
+            if volume_backup::Restore::of(claim) != Ok(None) {
+                return Err(CliError::local("the PVC is being restored"));
+            }
+            let annotations = claim.metadata.annotations.get_or_insert_default();
+            annotations.insert(BACKUP_REQUEST.to_owned(), request.clone());
+            Ok(())
+        });
+        asked.await?;
+        let done = claim.wait(self.timeout, |claim| BackupRequest::of(claim).is_none()).await?;
+        let record = Record::of(&done);
+        if let Some(error) = &record.error {
+            return Err(CliError::local(format!("the backup of {} failed: {error}", self.claim)));
+        }
+        let Some(made) = record.backups.first() else {
+            return print::line(&format!("{} is empty; there is nothing to back up", self.claim));
+        };
+        let size = made.bytes.map(|bytes| format!(" ({})", size::bytes(bytes))).unwrap_or_default();
+        print::line(&format!("{} is backed up as {}{size}", self.claim, made.id))?;
+        if !record.off_cluster {
+            eprintln!("Warning: the backup is in a directory on the cluster's machines");
+        }
+        match record.verify_error {
+            Some(error) => {
+                Err(CliError::local(format!("the backups failed verification: {error}")))
+            }
+            None if self.verify => print::line("All of its backups are intact"),
+            None => Ok(()),
+        }
+    }
+}

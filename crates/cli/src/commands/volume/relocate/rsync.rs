@@ -1,0 +1,203 @@
+//! Runs rsync between two holder pods, over two exec streams that this process joins.
+
+use quorate_client::v1::output::Data;
+use quorate_client::{PodInput, PodOutput, PodStream, v1};
+use quorate_objects::volume_access::HOLDER_PATH;
+
+use super::operation::Operation;
+use crate::error::{CliError, Result};
+
+/// Starts the sender. The stream moves to descriptors 3 and 4, for [`REMOTE_SHELL`], and rsync's own
+/// output to standard error.
+const SEND: &str = r#"exec 3<&0 4>&1 </dev/null >&2; exec rsync "$@""#;
+/// Takes the place of ssh: sends the receiver's command line, and then relays both directions.
+const REMOTE_SHELL: &str =
+    r#"sh -c 'shift; echo "$*" >&4; exec 5<&0; cat <&5 >&4 & exec cat <&3' relay"#;
+const RECEIVE: &str = "set -f; read -r line; exec $line";
+const OPTIONS: [&str; 12] = [
+    "--archive",
+    "--hard-links",
+    "--acls",
+    "--xattrs",
+    // The node labels the files itself, and --acls covers the system namespace.
+    "--filter=-x security.selinux",
+    "--filter=-x system.*",
+    "--sparse",
+    "--numeric-ids",
+    "--delete",
+    "--partial",
+    "--compress",
+    "--blocking-io",
+];
+/// rsync's exit code when files were deleted while it ran.
+const VANISHED: i32 = 24;
+const DIFFERS: &str = "differs: ";
+/// How much of a program's output is kept.
+const MAX_OUTPUT_BYTES: usize = 2048;
+
+/// One run of rsync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Pass {
+    /// Copies files whose size or time differs, while pods write to them.
+    Live,
+    /// Compares the content of every file, because a write through `mmap` need not change its time.
+    Final,
+    /// Fails if anything is left to copy, which means that something still writes.
+    Check,
+}
+
+impl Pass {
+    fn options(self) -> [&'static str; 2] {
+        match self {
+            Self::Live => ["--modify-window=-1", "--timeout=600"],
+            Self::Final => ["--modify-window=-1", "--checksum"],
+            Self::Check => ["--dry-run", "--out-format=differs: %i %n"],
+        }
+    }
+
+    fn judge(self, sender: &Exited, receiver: &Exited) -> Result<()> {
+        let is_ok = |code: i32| code == 0 || (code == VANISHED && self == Self::Live);
+        if !is_ok(sender.code) || !is_ok(receiver.code) {
+            let code = if is_ok(sender.code) { receiver.code } else { sender.code };
+            let text = format!("{}{}", sender.text(), receiver.text());
+            return Err(CliError::local(format!("rsync exited with {code}: {}", text.trim())));
+        }
+        match sender.text().lines().find_map(|line| line.strip_prefix(DIFFERS)) {
+            Some(file) => Err(CliError::local(format!(
+                "the copy differs from the volume ({file}); stop whatever else writes to it"
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// How a program ended.
+#[derive(Debug, Default)]
+struct Exited {
+    code: i32,
+    output: Vec<u8>,
+}
+
+impl Exited {
+    fn text(&self) -> String {
+        String::from_utf8_lossy(&self.output).into_owned()
+    }
+}
+
+/// The holder pods of a PVC and of its staging PVC.
+pub struct Holders {
+    pub source: String,
+    pub target: String,
+}
+
+impl Holders {
+    /// Runs rsync once. `sent` is called with the size of each piece that goes to the target.
+    pub async fn copy(
+        &self,
+        operation: &Operation,
+        pass: Pass,
+        sent: impl FnMut(usize),
+    ) -> Result<()> {
+        let (from, to) = (format!("{HOLDER_PATH}/"), format!("target:{HOLDER_PATH}/"));
+        let mut send = vec!["sh", "-c", SEND, "sh"];
+        send.extend(OPTIONS);
+        send.extend(pass.options());
+        send.extend(["--rsh", REMOTE_SHELL, from.as_str(), to.as_str()]);
+        let mut receiver = exec(operation, &self.target, &["sh", "-c", RECEIVE]).await?;
+        let mut sender = exec(operation, &self.source, &send).await?;
+        let (sender, receiver) = futures::future::try_join(
+            relay(&mut sender.output, Some(&receiver.input), sent),
+            relay(&mut receiver.output, Some(&sender.input), |_| {}),
+        )
+        .await?;
+        pass.judge(&sender, &receiver)
+    }
+
+    /// The bytes that the source occupies, and those that are free on the target.
+    pub async fn space(&self, operation: &Operation) -> Result<(u64, u64)> {
+        // `du` also fails when a file is deleted meanwhile, but still prints its sum.
+        let script = format!("du -sxk {HOLDER_PATH} 2>&-");
+        let used = run(operation, &self.source, &["sh", "-c", &script]).await?.text();
+        let stat = ["stat", "-f", "-c", "%a %S", HOLDER_PATH];
+        let free = run(operation, &self.target, &stat).await?.text();
+        let number = |text: &str, index: usize| {
+            let word = text.split_whitespace().nth(index);
+            word.and_then(|word| word.parse::<u64>().ok()).ok_or_else(|| {
+                CliError::local(format!("failed to measure the volume: {}", text.trim()))
+            })
+        };
+        let used = number(&used, 0)?.saturating_mul(1024);
+        Ok((used, number(&free, 0)?.saturating_mul(number(&free, 1)?)))
+    }
+
+    /// Writes the copy to the target's disk.
+    pub async fn flush(&self, operation: &Operation) -> Result<()> {
+        let synced = run(operation, &self.target, &["sync", "-f", HOLDER_PATH]).await?;
+        if synced.code == 0 {
+            return Ok(());
+        }
+        Err(CliError::local(format!("failed to flush the copy: {}", synced.text().trim())))
+    }
+}
+
+async fn exec(operation: &Operation, pod: &str, command: &[&str]) -> Result<PodStream> {
+    let options = v1::ExecOptions {
+        container: quorate_objects::volume_access::HOLDER_CONTAINER.to_owned(),
+        command: command.iter().map(|word| (*word).to_owned()).collect(),
+        stdin: true,
+        stdout: true,
+        stderr: true,
+        tty: false,
+    };
+    Ok(Box::pin(operation.client.exec(&operation.namespace, pod, options)).await?)
+}
+
+async fn run(operation: &Operation, pod: &str, command: &[&str]) -> Result<Exited> {
+    let mut stream = exec(operation, pod, command).await?;
+    relay(&mut stream.output, None, |_| {}).await
+}
+
+/// Passes a program's standard output to `peer`, if there is one, and collects its other output.
+async fn relay(
+    output: &mut PodOutput,
+    peer: Option<&PodInput>,
+    mut sent: impl FnMut(usize),
+) -> Result<Exited> {
+    let mut kept = Vec::new();
+    loop {
+        match (output.next().await?, peer) {
+            (Some(Data::Stdout(data)), Some(peer)) => {
+                sent(data.len());
+                // If the peer has ended, its own output says why.
+                let _ = peer.write(data).await;
+            }
+            (Some(Data::Stdout(data) | Data::Stderr(data)), _) => {
+                kept.extend(data.iter().take(MAX_OUTPUT_BYTES.saturating_sub(kept.len())));
+            }
+            (Some(Data::Exit(exit)), _) => {
+                if let Some(peer) = peer {
+                    let _ = peer.end().await;
+                }
+                return Ok(Exited { code: exit.code, output: kept });
+            }
+            (None, _) => return Err(CliError::local("the connection to a node was lost")),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_live_pass_may_see_changes() {
+        let exited = |code: i32, text: &str| Exited { code, output: text.into() };
+        let fine = Exited::default();
+        assert!(Pass::Live.judge(&exited(VANISHED, ""), &fine).is_ok());
+        assert!(Pass::Final.judge(&exited(VANISHED, ""), &fine).is_err());
+        assert!(Pass::Final.judge(&fine, &exited(11, "No space left")).is_err());
+        assert!(Pass::Check.judge(&exited(0, "a warning\n"), &fine).is_ok());
+        assert!(Pass::Check.judge(&exited(0, "differs: <f.st...... wal\n"), &fine).is_err());
+        assert!(Pass::Check.options().concat().contains(DIFFERS));
+    }
+}

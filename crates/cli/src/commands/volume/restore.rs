@@ -1,0 +1,231 @@
+//! `volume restore`: asks the leader to restore a PVC, and waits for it.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use clap::Args;
+use quorate_client::{ListOptions, WriteOptions};
+use quorate_objects::k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
+use quorate_objects::volume_backup::{self, Record, Stage, clear_restore, request_restore};
+use quorate_objects::{Typed as _, duration, names, node, pod, storage, time, volume_access};
+use serde_json::json;
+
+use super::request::{Claim, check_masters, new_id};
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use crate::output::print;
+use crate::terminal;
+
+type Request = volume_backup::Restore;
+
+#[derive(Args, Debug)]
+pub struct Restore {
+    /// Name of the PVC
+    #[arg(value_name = "PVC")]
+    claim: String,
+    /// ID of the backup [default: the newest]
+    #[arg(long, value_name = "ID", value_parser = parse_id)]
+    backup: Option<String>,
+    /// Use the backups of this PVC in the same namespace, which need not exist any longer
+    #[arg(long, value_name = "PVC", value_parser = parse_name)]
+    from: Option<String>,
+    /// Create the volume on this node [default: the node of the present volume]
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    node: Option<String>,
+    /// For a PVC that is created: its size [default: 1Gi]
+    #[arg(long, value_name = "QUANTITY")]
+    size: Option<String>,
+    /// For a PVC that is created: its StorageClass [default: the default class]
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    storage_class: Option<String>,
+    /// Do not ask. This also confirms that an unreachable node with the PVC's pods is down
+    #[arg(long, short)]
+    yes: bool,
+    /// Withdraw a pending restore, and let pods start on the PVC's present volume
+    #[arg(long, conflicts_with_all = ["backup", "from", "node", "size", "storage_class"])]
+    cancel: bool,
+    /// How long to wait; the restore continues afterwards
+    #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = duration::parse)]
+    timeout: Duration,
+}
+
+fn parse_id(text: &str) -> Result<String, String> {
+    let is_id = (1..=64).contains(&text.len()) && text.chars().all(|c| c.is_ascii_hexdigit());
+    let invalid = || "must be an ID that `quorate volume list PVC` shows".to_owned();
+    is_id.then(|| text.to_ascii_lowercase()).ok_or_else(invalid)
+}
+
+fn parse_name(text: &str) -> Result<String, String> {
+    names::dns1123_subdomain(text).map(|()| text.to_owned())
+}
+
+impl Restore {
+    pub async fn run(self, context: &Context) -> Result<()> {
+        let client = context.client()?;
+        let claim = Claim { client: &client, namespace: context.namespace(), name: &self.claim };
+        if self.cancel {
+            claim.modify(cancel).await?;
+            return print::line(&format!("The restore of {} is cancelled", self.claim));
+        }
+        check_masters(&client).await?;
+        let mut request = Request {
+            id: new_id(),
+            backup: self.backup.clone(),
+            from: self.from.clone(),
+            node: self.node.clone(),
+            ..Request::default()
+        };
+        let previous = match claim.get().await {
+            Ok(found) => {
+                Box::pin(self.replace(claim, &found, &mut request)).await?;
+                storage::volume_of(&found).map(str::to_owned)
+            }
+            Err(error) if error.is_not_found() => {
+                request.recovery = true;
+                Box::pin(self.create(claim, &request)).await?;
+                None
+            }
+            Err(error) => return Err(error),
+        };
+        let is_pending = |claim: &PersistentVolumeClaim| matches!(Request::of(claim), Ok(Some(pending)) if pending.id == request.id);
+        let is_done = |claim: &PersistentVolumeClaim| {
+            !is_pending(claim) || Record::of(claim).restore_error.is_some()
+        };
+        let done = claim.wait(self.timeout, is_done).await?;
+        self.report(&Record::of(&done), &request, is_pending(&done), previous.as_deref())
+    }
+
+    async fn create(&self, claim: Claim<'_>, request: &Request) -> Result<()> {
+        let size = self.size.as_deref().unwrap_or("1Gi");
+        let mut new: PersistentVolumeClaim = serde_json::from_value(json!({
+            "metadata": {"namespace": claim.namespace, "name": claim.name},
+            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": size}}},
+        }))?;
+        new.spec.get_or_insert_default().storage_class_name.clone_from(&self.storage_class);
+        request_restore(&mut new.metadata, request);
+        claim.client.create(&new.to_value()?, &WriteOptions::default()).await?;
+        eprintln!("Created the PVC {}", claim.name);
+        Ok(())
+    }
+
+    /// Asks the user, and then the leader, to replace the volume of an existing PVC.
+    async fn replace(
+        &self,
+        claim: Claim<'_>,
+        found: &PersistentVolumeClaim,
+        request: &mut Request,
+    ) -> Result<()> {
+        if self.size.is_some() || self.storage_class.is_some() {
+            let text = "--size and --storage-class apply only to a PVC that does not exist";
+            return Err(CliError::local(text));
+        }
+        let record = Record::of(found);
+        let is_backing_up = record.job.as_ref().is_some_and(|job| job.stage == Stage::BackingUp);
+        if is_backing_up && request.from.is_none() && request.backup.is_none() {
+            // The backup in progress holds the very data that is to be replaced.
+            request.backup = record.backups.first().map(|backup| backup.id.clone());
+        }
+        let options =
+            ListOptions { namespace: claim.namespace.to_owned(), ..ListOptions::default() };
+        let mut pods = claim.client.list_as::<Pod>(&options).await?;
+        pods.retain(|one| !pod::is_terminal(one) && volume_access::is_user(one, claim.name));
+        request.lost_node = lost_node(claim, &pods).await;
+        for line in consequences(claim.name, &record, request, &pods) {
+            eprintln!("{line}");
+        }
+        if !self.yes && !std::io::stdin().is_terminal() {
+            return Err(CliError::local("nothing was restored; confirm with --yes"));
+        }
+        if !self.yes && !terminal::confirm("Restore?").await {
+            return Err(CliError::local("not confirmed; nothing was restored"));
+        }
+        request.recovery = matches!(Request::of(found), Ok(Some(pending)) if pending.recovery);
+        let request = &*request;
+        let asked = claim.modify(|current| {
+            if current.metadata.uid != found.metadata.uid {
+                return Err(CliError::local("the PVC was recreated; nothing was restored"));
+            }
+            Record { restore_error: None, ..Record::of(current) }.store(current);
+            request_restore(&mut current.metadata, request);
+            Ok(())
+        });
+        asked.await
+    }
+
+    fn report(
+        &self,
+        record: &Record,
+        request: &Request,
+        is_pending: bool,
+        previous: Option<&str>,
+    ) -> Result<()> {
+        let name = &self.claim;
+        let failure = match &record.restore_error {
+            Some(error) if is_pending => format!(
+                "{error}\nThe leader keeps trying, and holds back the pods of {name}. To stop that, \
+                 delete the PVC, or run `quorate volume restore {name} --cancel`."
+            ),
+            _ if record.restored.as_ref() != Some(&request.id) => {
+                "the restore was cancelled, or replaced by another".to_owned()
+            }
+            Some(error) => format!("{error}\n{name} is unchanged."),
+            None => {
+                let kept =
+                    previous.map(|volume| format!("; its previous data is kept in pv/{volume}"));
+                return print::line(&format!("{name} is restored{}", kept.unwrap_or_default()));
+            }
+        };
+        Err(CliError::local(failure))
+    }
+}
+
+fn cancel(claim: &mut PersistentVolumeClaim) -> Result<()> {
+    if Request::of(claim) == Ok(None) {
+        return Err(CliError::local("the PVC has no pending restore"));
+    }
+    if Record::of(claim).job.is_some_and(|job| job.stage == Stage::Swapping) {
+        return Err(CliError::local("too late: the PVC is being bound to the restored volume"));
+    }
+    clear_restore(&mut claim.metadata);
+    Ok(())
+}
+
+/// A node of these pods that is known not to be ready.
+async fn lost_node(claim: Claim<'_>, pods: &[Pod]) -> Option<String> {
+    for name in pods.iter().filter_map(pod::node_name) {
+        let found = Box::pin(claim.client.get_as::<Node>("", name)).await;
+        if found.is_ok_and(|found| !node::is_ready(&found)) {
+            return Some(name.to_owned());
+        }
+    }
+    None
+}
+
+fn consequences(name: &str, record: &Record, request: &Request, pods: &[Pod]) -> Vec<String> {
+    let newest = record.backups.first().filter(|_| request.from.is_none());
+    let backup = match (&request.backup, newest) {
+        (Some(id), _) => format!("the backup {id}"),
+        (None, Some(known)) => {
+            format!("the newest backup (last seen: {})", time::format(known.time.0))
+        }
+        (None, None) => "the newest backup".to_owned(),
+    };
+    let source = request.from.as_deref().unwrap_or(name);
+    let mut lines = vec![format!(
+        "The content of {name} will be replaced with {backup} of {source}. Its present volume is kept."
+    )];
+    for one in pods {
+        let fate = match pod::controller_of(&one.metadata) {
+            Some(_) => "replaced",
+            None => "deleted, and has no controller to replace it",
+        };
+        lines.push(format!(
+            "Pod {} will be {fate}.",
+            one.metadata.name.as_deref().unwrap_or_default()
+        ));
+    }
+    lines.extend(request.lost_node.iter().map(|node| {
+        format!("Node {node} is not ready. Make sure that it is down, or its pods will run twice.")
+    }));
+    lines
+}

@@ -1,0 +1,138 @@
+#![allow(clippy::unwrap_used)]
+
+use quorate_objects::Kind;
+use quorate_registry::WriteOptions;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::fake::{self, Cluster};
+
+const WAIT: Duration = Duration::from_secs(15);
+const SECOND: Duration = Duration::from_secs(1);
+
+/// A cluster without agents, whose node n1 is not Ready and has the PVC `data` and the pod `db`.
+async fn cluster_with(features: &[&str], change: impl FnOnce(&mut Value)) -> (Cluster, Fencing) {
+    let cluster = Cluster::new(0).await;
+    for name in ["n1", "n2"] {
+        cluster.create(fake::node(name)).await;
+    }
+    set_status(&cluster, json!({"declaredFeatures": ["QuorateFencing"]})).await;
+    let mut claim = fake::stateful_set("db", 1, "a")["spec"]["volumeClaimTemplates"][0].take();
+    (claim["apiVersion"], claim["kind"]) = (json!("v1"), json!("PersistentVolumeClaim"));
+    claim["metadata"]["namespace"] = json!("default");
+    cluster.create(claim).await;
+    let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "1",
+        "controller": true});
+    let mut object = json!({
+        "apiVersion": "v1", "kind": "Pod",
+        "metadata": {"name": "db", "namespace": "default", "ownerReferences": [owner],
+            "annotations": {"quorate.dev/fencing": "true"}},
+        "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "a"}],
+            "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]},
+    });
+    change(&mut object);
+    cluster.create(object).await;
+    set_status(&cluster, json!({"declaredFeatures": features})).await;
+    let context = Context::new(cluster.registry.clone(), cluster.term(), "test");
+    (cluster, Fencing::new(Arc::new(context)))
+}
+
+async fn set_status(cluster: &Cluster, status: Value) {
+    let change = |node: &mut Node| {
+        node.status = serde_json::from_value(status.clone()).ok();
+        true
+    };
+    let options = WriteOptions::default();
+    let written = cluster.registry.modify_status(&kinds::NODE, "", "n1", &options, change).await;
+    cluster.registry.cache().wait(written.unwrap().revision, WAIT).await.unwrap();
+}
+
+async fn recover(cluster: &Cluster) {
+    let conditions = json!([{"type": "Ready", "status": "True"}]);
+    let status = json!({"declaredFeatures": ["QuorateFencing"], "conditions": conditions});
+    set_status(cluster, status).await;
+}
+
+/// Moves the clock forward, and reconciles an object.
+async fn after(time: Duration, fencing: &Fencing, kind: &'static Kind, name: &str) {
+    tokio::time::pause();
+    tokio::time::advance(time).await;
+    tokio::time::resume();
+    let key = Key { kind, namespace: "default".into(), name: name.into() };
+    fencing.reconcile(&key).await.unwrap();
+    fencing.context.registry().sync_cache(Default::default()).await.unwrap();
+}
+
+fn is_marked(fencing: &Fencing) -> bool {
+    let claim = fencing.context.get::<PersistentVolumeClaim>("default", "data").unwrap();
+    fencing::was_fenced_on(&claim.metadata, "n1")
+}
+
+#[tokio::test]
+async fn deletes_a_pod_after_lease_and_margin() {
+    let (cluster, fencing) = cluster_with(&["QuorateFencing"], |_| ()).await;
+    after(WAIT / 2, &fencing, &kinds::POD, "db").await;
+    cluster.registry.fencing_leases().renew("n1", cluster.term());
+    after(WAIT - MARGIN + SECOND, &fencing, &kinds::POD, "db").await;
+    assert!(cluster.get(&kinds::POD, "db").is_some() && !is_marked(&fencing));
+    after(MARGIN, &fencing, &kinds::POD, "db").await;
+    assert!(cluster.get(&kinds::POD, "db").is_none());
+
+    after(SECOND, &fencing, &kinds::PERSISTENT_VOLUME_CLAIM, "data").await;
+    assert!(is_marked(&fencing));
+    recover(&cluster).await;
+    after(SECOND, &fencing, &kinds::PERSISTENT_VOLUME_CLAIM, "data").await;
+    assert!(!is_marked(&fencing));
+}
+
+#[tokio::test]
+async fn ready_node_loses_only_a_revoked_pod() {
+    let (cluster, fencing) = cluster_with(&["QuorateFencing"], |_| ()).await;
+    recover(&cluster).await;
+    after(WAIT * 2, &fencing, &kinds::POD, "db").await;
+    let object = cluster.get(&kinds::POD, "db").unwrap();
+    let uid = object["metadata"]["uid"].as_str().unwrap();
+    let leases = cluster.registry.fencing_leases();
+    leases.revoke("n1", uid, WAIT, cluster.term(), fencing.begun).unwrap();
+    after(SECOND, &fencing, &kinds::POD, "db").await;
+    assert!(cluster.get(&kinds::POD, "db").is_none());
+}
+
+#[tokio::test]
+async fn keeps_a_pod_whose_agent_has_not_confirmed() {
+    let (cluster, fencing) = cluster_with(&["QuorateFencing"], |_| ()).await;
+    let node = fencing.context.get::<Node>("", "n1").unwrap();
+    let mut object: Pod = serde_json::from_value(cluster.get(&kinds::POD, "db").unwrap()).unwrap();
+    object.status = serde_json::from_value(json!({"startTime": "2026-01-01T00:00:00Z"})).unwrap();
+    assert_eq!(replaced_after(&fencing.context, &object, &node), None);
+    for (status, expected) in [("False", None), ("True", Some(WAIT))] {
+        pod::set_condition(&mut object, fencing::CONDITION, status, None, None);
+        assert_eq!(replaced_after(&fencing.context, &object, &node), expected);
+    }
+}
+
+#[tokio::test]
+async fn reports_a_pod_that_it_cannot_move() {
+    type Change = fn(&mut Value);
+    let cases: [(&str, Change, &str); 4] = [
+        ("QuorateDevices", |_| (), "does not support fencing"),
+        ("QuorateFencing", |pod| pod["metadata"]["ownerReferences"] = json!([]), "no controller"),
+        (
+            "QuorateFencing",
+            |pod| pod["spec"]["tolerations"] = json!([{"operator": "Exists"}]),
+            "it tolerates",
+        ),
+        (
+            "QuorateFencing",
+            |pod| pod["spec"]["nodeSelector"] = json!({"kubernetes.io/hostname": "n1"}),
+            "no other node",
+        ),
+    ];
+    for (feature, change, why) in cases {
+        let (_cluster, fencing) = cluster_with(&[feature], change).await;
+        after(WAIT * 2, &fencing, &kinds::POD, "db").await;
+        let object = fencing.context.get::<Pod>("default", "db").unwrap();
+        let message = pod::condition(&object, FAILOVER_CONDITION).unwrap().message.clone().unwrap();
+        assert!(message.contains(why), "{message}");
+    }
+}

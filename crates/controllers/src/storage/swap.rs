@@ -1,0 +1,119 @@
+//! PV swap: gives a held PVC the PV of a staging PVC.
+//!
+//! The new PV is bound to the PVC before the PVC names it, and the old one is released only by that
+//! second write. No interruption therefore leaves the PVC without a PV that has its data.
+
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use quorate_objects::storage::{self, ADOPTED, SELECTED_NODE};
+use quorate_objects::volume_access::{self, REPLACES};
+use quorate_objects::{kinds, pod};
+use quorate_registry::{EventType, Propagation};
+
+use crate::framework::context::Context;
+use crate::framework::error::ControllerError;
+
+const RETAIN: &str = "Retain";
+
+/// The PV that `volume` takes over from.
+pub(super) fn replaced_by(volume: &PersistentVolume) -> Option<&str> {
+    volume.metadata.annotations.as_ref()?.get(REPLACES).map(String::as_str)
+}
+
+/// Whether the staging PVC's PV can be given to `claim`, or already has been.
+pub(super) fn is_swappable(
+    volume: &PersistentVolume,
+    claim: &PersistentVolumeClaim,
+    staging: &PersistentVolumeClaim,
+) -> bool {
+    let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+    // A PV that was released may be deleted at any moment.
+    let is_staged =
+        storage::is_bound_to(volume, staging) && !matches!(phase, Some("Released" | "Failed"));
+    volume.metadata.deletion_timestamp.is_none()
+        && (is_staged || storage::is_bound_to(volume, claim))
+}
+
+/// Binds `claim` to the PV of `staging`, and deletes the pods that were placed for its old PV. That
+/// then follows its reclaim policy, unless `retain_old` is set. The hold and `staging` stay. It can be
+/// repeated for as long as they do.
+///
+/// # Errors
+/// If `staging` has no usable PV, or a write fails.
+pub async fn swap_volume(
+    context: &Context,
+    claim: &PersistentVolumeClaim,
+    staging: &PersistentVolumeClaim,
+    retain_old: bool,
+) -> Result<(), ControllerError> {
+    let volume_of = |claim: &PersistentVolumeClaim| {
+        context.get::<PersistentVolume>("", storage::volume_of(claim)?)
+    };
+    let new = volume_of(staging).filter(|new| is_swappable(new, claim, staging));
+    let new = new.ok_or_else(|| ControllerError::Other("the staging PVC has no PV".to_owned()))?;
+    if storage::volume_of(claim) != new.metadata.name.as_deref() {
+        let old = volume_of(claim).filter(|old| storage::is_bound_to(old, claim));
+        if !storage::is_bound_to(&new, claim) {
+            context.update(&taking_over(&new, old.as_deref(), claim)).await?;
+        }
+        if let Some(old) = old.filter(|old| retain_old && !is_retained(old)) {
+            context.update(&retained(PersistentVolume::clone(&old))).await?;
+        }
+        context.update(&naming_volume_of(claim, staging)).await?;
+        let text = format!(
+            "Replaced volume {} with {}",
+            storage::volume_of(claim).unwrap_or("<none>"),
+            storage::volume_of(staging).unwrap_or_default()
+        );
+        context.event(claim, EventType::Normal, "VolumeReplaced", &text);
+    }
+    let name = claim.metadata.name.as_deref().unwrap_or_default();
+    for object in context.list::<Pod>(claim.metadata.namespace.as_deref()) {
+        let is_placed = pod::is_active(&object) && pod::node_name(&object).is_some();
+        if is_placed && volume_access::is_user(&object, name) {
+            context.delete(&kinds::POD, &object.metadata, None, Propagation::Background).await?;
+        }
+    }
+    Ok(())
+}
+
+fn is_retained(volume: &PersistentVolume) -> bool {
+    let spec = volume.spec.as_ref();
+    spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) == Some(RETAIN)
+}
+
+fn retained(mut volume: PersistentVolume) -> PersistentVolume {
+    volume.spec.get_or_insert_default().persistent_volume_reclaim_policy = Some(RETAIN.to_owned());
+    volume
+}
+
+/// `new`, bound to `claim`. It inherits `Retain`, which an administrator may have set, except from an
+/// adopted volume, which is retained only because the cluster did not create it.
+fn taking_over(
+    new: &PersistentVolume,
+    old: Option<&PersistentVolume>,
+    claim: &PersistentVolumeClaim,
+) -> PersistentVolume {
+    let mut new = new.clone();
+    new.spec.get_or_insert_default().claim_ref = Some(storage::reference_to(claim));
+    if let Some(name) = storage::volume_of(claim) {
+        let annotations = new.metadata.annotations.get_or_insert_default();
+        annotations.insert(REPLACES.to_owned(), name.to_owned());
+    }
+    let inherits = old.is_some_and(|old| is_retained(old) && !storage::is_adopted(old));
+    if inherits { retained(new) } else { new }
+}
+
+fn naming_volume_of(
+    claim: &PersistentVolumeClaim,
+    staging: &PersistentVolumeClaim,
+) -> PersistentVolumeClaim {
+    let mut claim = claim.clone();
+    claim.spec.get_or_insert_default().volume_name = storage::volume_of(staging).map(str::to_owned);
+    let annotations = claim.metadata.annotations.get_or_insert_default();
+    annotations.remove(ADOPTED);
+    match staging.metadata.annotations.as_ref().and_then(|all| all.get(SELECTED_NODE)) {
+        Some(node) => annotations.insert(SELECTED_NODE.to_owned(), node.clone()),
+        None => annotations.remove(SELECTED_NODE),
+    };
+    claim
+}

@@ -1,0 +1,173 @@
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+use std::collections::BTreeSet;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use parking_lot::Mutex;
+use quorate_objects::volume_access::HOLD;
+use quorate_objects::volume_backup::task::Verify;
+use quorate_objects::volume_backup::{RESTORE, SCHEDULE};
+use quorate_registry::remote::BackupAgents;
+use quorate_registry::{DeleteOptions, WriteOptions};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::fake::{Cluster, options, stateful_set};
+use crate::manager::ControllerManager;
+
+const CLAIM: &str = "data-db-0";
+
+/// Agents whose tasks run until the test gives them an outcome.
+#[derive(Default)]
+struct FakeAgents {
+    /// The node, repository and ID of each task.
+    tasks: Mutex<BTreeSet<(String, String, u32)>>,
+    outcome: Mutex<Option<Outcome>>,
+}
+
+#[async_trait]
+impl BackupAgents for FakeAgents {
+    async fn poll(&self, node: &str, task: &Task) -> Result<Option<Outcome>, String> {
+        self.tasks.lock().insert((node.to_owned(), task.repository.location(), task.id));
+        Ok(self.outcome.lock().clone())
+    }
+}
+
+impl FakeAgents {
+    fn succeed(&self) {
+        *self.outcome.lock() = Some(Outcome { succeeded: true, ..Outcome::default() });
+    }
+}
+
+fn lead(cluster: &Cluster) -> ControllerManager {
+    ControllerManager::start(cluster.registry.clone(), cluster.term(), options())
+}
+
+/// Two nodes, a destination, and a running StatefulSet with one PVC.
+async fn start() -> (Cluster, ControllerManager, Arc<FakeAgents>) {
+    let (cluster, agents) = (Cluster::new(2).await, Arc::new(FakeAgents::default()));
+    let weak = Arc::downgrade(&agents);
+    cluster.registry.set_backup_agents(weak);
+    for object in cluster.registry.cache().list(&kinds::NODE, None) {
+        let mut value = object.value();
+        value["status"]["declaredFeatures"] = json!(["QuorateVolumeBackups"]);
+        cluster.registry.update_status(value, &WriteOptions::default()).await.unwrap();
+    }
+    let secret = json!({
+        "apiVersion": "v1", "kind": "Secret", "metadata": {"namespace": SECRET.0, "name": SECRET.1},
+        "stringData": {"url": "/backups", "password": "0123456789abcdef"},
+    });
+    cluster.create(secret).await;
+    cluster.create(stateful_set("db", 1, "a")).await;
+    let leader = lead(&cluster);
+    cluster.until("the pod runs", |c| c.ready() == 1).await;
+    (cluster, leader, agents)
+}
+
+fn claim(cluster: &Cluster) -> Value {
+    cluster.get(&kinds::PERSISTENT_VOLUME_CLAIM, CLAIM).unwrap()
+}
+
+fn record(cluster: &Cluster) -> Record {
+    Record::of(&serde_json::from_value(claim(cluster)).unwrap())
+}
+
+fn has_annotation(cluster: &Cluster, name: &str) -> bool {
+    claim(cluster)["metadata"]["annotations"][name].is_string()
+}
+
+fn node_of_pod(cluster: &Cluster) -> Option<String> {
+    cluster.get(&kinds::POD, "db-0")?["spec"]["nodeName"].as_str().map(str::to_owned)
+}
+
+async fn annotate(cluster: &Cluster, name: &str, text: &str) {
+    let change = |value: &mut Value| value["metadata"]["annotations"][name] = json!(text);
+    cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, CLAIM, change).await;
+}
+
+#[tokio::test]
+async fn a_new_leader_continues_a_backup() {
+    let (cluster, leader, agents) = start().await;
+    annotate(&cluster, SCHEDULE, "@every 24h").await;
+    cluster.until("the task runs", |_| !agents.tasks.lock().is_empty()).await;
+    leader.stop().await.unwrap();
+    agents.succeed();
+    let _leader = lead(&cluster);
+    cluster.until("the backup is recorded", |c| record(c).last_success.is_some()).await;
+    assert_eq!((agents.tasks.lock().len(), record(&cluster).job), (1, None));
+}
+
+#[tokio::test]
+async fn a_restore_leaves_a_lost_node() {
+    let (cluster, _leader, agents) = start().await;
+    let (old_node, before) = (node_of_pod(&cluster).unwrap(), claim(&cluster));
+    let new_node = if old_node == "n1" { "n2" } else { "n1" };
+    cluster.silence(&[old_node.as_str()], true);
+    let is_lost = |c: &Cluster| c.registry.cache().lost_nodes().contains(old_node.as_str());
+    cluster.until("the node is lost", is_lost).await;
+    let request = json!({"id": "1", "node": new_node, "lostNode": old_node});
+    annotate(&cluster, RESTORE, &request.to_string()).await;
+    cluster.until("the task runs", |_| !agents.tasks.lock().is_empty()).await;
+    assert_eq!(claim(&cluster)["spec"], before["spec"], "no pod can mount a partial restore");
+    agents.succeed();
+    cluster.until("the pod has moved", |c| node_of_pod(c).as_deref() == Some(new_node)).await;
+    let is_clean = |c: &Cluster| c.list(&kinds::PERSISTENT_VOLUME_CLAIM).len() == 1;
+    cluster.until("the staging PVC is gone", is_clean).await;
+    assert_eq!(claim(&cluster)["metadata"]["uid"], before["metadata"]["uid"]);
+    let old = before["spec"]["volumeName"].as_str().unwrap();
+    let old = cluster.registry.cache().get(&kinds::PERSISTENT_VOLUME, "", old).unwrap().value();
+    assert_eq!(old["spec"]["persistentVolumeReclaimPolicy"], "Retain");
+
+    annotate(&cluster, RESTORE, &request.to_string()).await;
+    cluster.settle().await;
+    cluster.until("the repeated request is dropped", |c| !has_annotation(c, RESTORE)).await;
+    assert_eq!(agents.tasks.lock().len(), 1);
+}
+
+#[tokio::test]
+async fn a_failed_recovery_keeps_its_hold() {
+    let (cluster, _leader, agents) = start().await;
+    let before = claim(&cluster);
+    *agents.outcome.lock() = Some(failure("no space left".to_owned()));
+    annotate(&cluster, HOLD, "restore").await;
+    annotate(&cluster, RESTORE, r#"{"recovery": true}"#).await;
+    cluster.until("the failure is recorded", |c| record(c).failures == 1).await;
+    assert!(record(&cluster).restore_error.unwrap().contains("no space left"));
+    assert!(has_annotation(&cluster, HOLD) && has_annotation(&cluster, RESTORE));
+    assert_eq!(claim(&cluster)["spec"], before["spec"]);
+}
+
+#[tokio::test]
+async fn a_recovery_waits_for_its_node_until_that_is_deleted() {
+    let (cluster, _leader, agents) = start().await;
+    let old_node = node_of_pod(&cluster).unwrap();
+    cluster.silence(&[old_node.as_str()], true);
+    agents.succeed();
+    annotate(&cluster, HOLD, "restore").await;
+    annotate(&cluster, RESTORE, r#"{"recovery": true}"#).await;
+    let waits = |c: &Cluster| record(c).restore_error.is_some_and(|why| why.contains("not ready"));
+    cluster.until("it waits for the node", waits).await;
+    let options = DeleteOptions::default();
+    cluster.registry.delete(&kinds::NODE, "", &old_node, &options).await.unwrap();
+    cluster.until("the hold is gone", |c| !has_annotation(c, HOLD)).await;
+    assert_eq!(record(&cluster).restore_error, None);
+    assert!(agents.tasks.lock().iter().all(|(node, ..)| *node != old_node));
+}
+
+#[tokio::test]
+async fn other_namespaces_are_out_of_reach() {
+    let (cluster, _leader, agents) = start().await;
+    annotate(&cluster, RESTORE, r#"{"id": "1", "from": "../bank/data"}"#).await;
+    cluster.until("the request is refused", |c| record(c).restore_error.is_some()).await;
+    assert!(agents.tasks.lock().is_empty() && !has_annotation(&cluster, RESTORE));
+}
+
+#[test]
+fn verification_rotates_weekly() {
+    let week = |number: i64| jiff::Timestamp::from_second(number * 7 * 24 * 3600).unwrap();
+    let mut record = Record { last_verified: Some(Time(week(3))), ..Record::default() };
+    let plans = [3, 4, 5].map(|number| backup::verification(&record, false, week(number)));
+    assert_eq!(plans, [None, Some(Verify::Part(1)), Some(Verify::Part(2))]);
+    record.verify_error = Some("damaged".to_owned());
+    assert_eq!(backup::verification(&record, false, week(3)), Some(Verify::All));
+}

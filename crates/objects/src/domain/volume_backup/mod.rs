@@ -1,0 +1,42 @@
+//! Volume backups: their destination, a PVC's policy and record, requests to the leader, and the
+//! tasks that the leader gives to agents. `docs/volume-backups.md` describes the behaviour.
+//!
+//! Whoever can edit a PVC can write all of its annotations. Nothing in them may therefore name
+//! anything outside the PVC's namespace.
+
+mod destination;
+mod policy;
+mod problem;
+mod record;
+mod request;
+pub mod task;
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+
+pub use self::destination::{Destination, READ_ONLY, Repository, SECRET};
+pub use self::policy::{KEEP, Keep, OFF, Policy, SCHEDULE, annotation_error};
+pub use self::problem::{Problem, problem};
+pub use self::record::{Backup, Job, Record, STATUS, Stage};
+pub use self::request::{
+    BACKUP_REQUEST, BackupRequest, RESTORE, RESTORE_OPERATION, Restore, clear_restore,
+    request_recovery, request_restore,
+};
+
+/// Environment variable of a container: the command to run in it before a backup.
+pub const PRE_HOOK: &str = "QUORATE_BACKUP_PRE";
+/// The same, for after the backup.
+pub const POST_HOOK: &str = "QUORATE_BACKUP_POST";
+
+fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
+    meta.annotations.as_ref()?.get(name).map(String::as_str)
+}
+
+fn annotate(meta: &mut ObjectMeta, name: &str, value: &impl serde::Serialize) {
+    // These types have only string keys, so encoding cannot fail.
+    let text = serde_json::to_string(value).unwrap_or_default();
+    meta.annotations.get_or_insert_default().insert(name.to_owned(), text);
+}
+
+#[cfg(test)]
+#[path = "volume_backup_test.rs"]
+mod tests;

@@ -1,0 +1,130 @@
+//! Backup record: what the leader knows about a PVC's backups, and the job that it runs for it. A
+//! new leader continues from the record.
+
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde::{Deserialize, Serialize};
+
+use super::{Policy, annotate, annotation};
+
+/// Annotation of a PVC: its [`Record`].
+pub const STATUS: &str = "backup.quorate.dev/status";
+
+const FIRST_RETRY: Duration = Duration::from_secs(15);
+const MAX_RETRY: Duration = Duration::from_secs(3600);
+
+/// A restic snapshot.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Backup {
+    /// restic's short ID.
+    pub id: String,
+    pub time: Time,
+    /// Identifies the volume that was read. It changes when the PVC gets another one.
+    pub series: String,
+    /// The total size of its files, if known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub bytes: Option<u64>,
+}
+
+/// The state of a PVC's backups.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Record {
+    /// The PVC's UID, so that a copy of the PVC does not inherit the record.
+    pub uid: String,
+    /// The newest backups that the last job saw, newest first.
+    pub backups: Vec<Backup>,
+    /// When the last successful backup began.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_success: Option<Time>,
+    /// What went wrong in the last backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub error: Option<String>,
+    /// When the repository last passed a verification.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_verified: Option<Time>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub verify_error: Option<String>,
+    /// The ID of the last restore request that succeeded or was given up.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restore_error: Option<String>,
+    /// Whether the last backup went to S3, NFS or SMB.
+    pub off_cluster: bool,
+    /// Consecutive failed jobs.
+    pub failures: u32,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_failure: Option<Time>,
+    /// Identifies the destination's settings and the request at the last failure. A change ends
+    /// the backoff.
+    pub failed_version: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub job: Option<Job>,
+}
+
+/// A backup or restore in progress.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Job {
+    /// Random.
+    pub id: u32,
+    pub started: Time,
+    pub stage: Stage,
+    /// The ID of the request that it serves; `None` for a scheduled backup.
+    pub request: Option<String>,
+    /// The workload's pod through which a backup reads the volume; `None` if it has a holder pod.
+    pub pod: Option<String>,
+    /// The node of the holder pod; `None`: the scheduler's choice.
+    pub node: Option<String>,
+}
+
+/// What a job is doing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Stage {
+    BackingUp,
+    /// Filling the staging PVC.
+    Restoring,
+    /// The PVC is being bound to the staging PVC's volume. This cannot be cancelled.
+    Swapping,
+}
+
+impl Record {
+    /// The PVC's record, which is empty if the annotation is missing, malformed or another PVC's.
+    #[must_use]
+    pub fn of(claim: &PersistentVolumeClaim) -> Self {
+        let uid = claim.metadata.uid.clone().unwrap_or_default();
+        let stored = annotation(&claim.metadata, STATUS);
+        let stored = stored.and_then(|text| serde_json::from_str::<Self>(text).ok());
+        stored.filter(|record| record.uid == uid).unwrap_or_else(|| Self { uid, ..Self::default() })
+    }
+
+    /// Stores the record in the PVC.
+    pub fn store(&self, claim: &mut PersistentVolumeClaim) {
+        annotate(&mut claim.metadata, STATUS, self);
+    }
+
+    /// The time until the next scheduled backup. Of missed ones, only one is made up for. A last
+    /// backup that lies in the future was dated by a wrong clock, and does not count.
+    #[must_use]
+    pub fn until_due(&self, policy: &Policy, now: Timestamp) -> Duration {
+        let last = self.last_success.as_ref().map(|time| time.0).filter(|last| *last <= now);
+        let next = last.and_then(|last| policy.next_after(last));
+        next.and_then(|next| next.duration_since(now).try_into().ok()).unwrap_or_default()
+    }
+
+    /// The rest of the backoff after a failed job. `version` is the present
+    /// [`Self::failed_version`].
+    #[must_use]
+    pub fn until_retry(&self, version: &str, now: Timestamp) -> Duration {
+        let failed = self.last_failure.as_ref().filter(|_| self.failed_version == version);
+        let elapsed = failed.and_then(|at| Duration::try_from(now.duration_since(at.0)).ok());
+        let (Some(elapsed), Some(earlier)) = (elapsed, self.failures.checked_sub(1)) else {
+            return Duration::ZERO;
+        };
+        let delay = FIRST_RETRY.saturating_mul(2_u32.saturating_pow(earlier));
+        delay.min(MAX_RETRY).saturating_sub(elapsed)
+    }
+}

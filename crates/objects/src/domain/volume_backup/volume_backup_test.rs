@@ -1,0 +1,148 @@
+use std::time::Duration;
+
+use jiff::Timestamp;
+use k8s_openapi::ByteString;
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Secret};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::domain::volume_access::hold_of;
+
+const PASSWORD: (&str, &str) = ("password", "0123456789abcdef");
+
+fn at(text: &str) -> Timestamp {
+    format!("2026-{text}:00Z").parse().unwrap()
+}
+
+fn claim(annotations: &Value) -> PersistentVolumeClaim {
+    let metadata = json!({"name": "data", "uid": "u1", "annotations": annotations,
+        "creationTimestamp": "2026-01-01T00:00:00Z"});
+    serde_json::from_value(json!({"metadata": metadata, "spec": {"volumeName": "pv"}})).unwrap()
+}
+
+fn destination(data: &[(&str, &str)]) -> Result<Destination, String> {
+    let entry =
+        |(key, value): &(&str, &str)| ((*key).to_owned(), ByteString(value.as_bytes().to_vec()));
+    Destination::of(&Secret { data: Some(data.iter().map(entry).collect()), ..Secret::default() })
+}
+
+fn backup(time: &str, series: &str) -> Backup {
+    Backup { id: time.to_owned(), time: Time(at(time)), series: series.to_owned(), bytes: None }
+}
+
+#[test]
+fn repositories_have_their_own_passwords() {
+    let destination = destination(&[("url", "/backups/"), PASSWORD]).unwrap();
+    let repository = destination.repository("shop", "data").unwrap();
+    assert_eq!(repository.location(), "/backups/shop/data");
+    assert_eq!(
+        repository.password,
+        "7dd676fe633003e02af0f7d03124f7691efcc6051504086aff87aef5577062db"
+    );
+    for name in ["../bank/data", "..", "a/b", ""] {
+        assert!(destination.repository("shop", name).is_err(), "{name}");
+    }
+}
+
+#[test]
+fn invalid_destinations_are_refused() {
+    let s3 = |url, more: &[(&'static str, &'static str)]| {
+        let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "key")];
+        destination(&[&[("url", url), PASSWORD][..], &keys[..], more].concat())
+    };
+    for url in ["", "/", "backups", "/a/../b", "sftp:host:/a", "s3://", "s3://b/../c", "s3://b/a?x"]
+    {
+        assert!(s3(url, &[]).is_err(), "{url}");
+    }
+    assert!(destination(&[("url", "s3://b/p"), PASSWORD]).is_err());
+    assert!(destination(&[("url", "/backups"), ("password", "short")]).is_err());
+    assert!(s3("s3://b/p", &[("AWS_ENDPOINT_URL", "https://user:key@s3.test")]).is_err());
+    let plain = ("AWS_ENDPOINT_URL", "http://s3.test:9000/");
+    assert!(s3("s3://b/p", &[plain]).is_err());
+    let allowed = s3("s3://b/p", &[plain, ("AWS_ALLOW_HTTP", "true")]).unwrap();
+    let repository = allowed.repository("shop", "data").unwrap();
+    assert_eq!(repository.location(), "s3:http://s3.test:9000/b/p/shop/data");
+    assert!(repository.directory().is_none());
+}
+
+#[test]
+fn claims_override_their_namespace() {
+    let namespace = json!({"metadata": {"annotations": {SCHEDULE: "@daily", KEEP: "last=1"}}});
+    let namespace: Namespace = serde_json::from_value(namespace).unwrap();
+    let schedule = |annotations: Value| {
+        Policy::of(&claim(&annotations), Some(&namespace)).map(|found| found.map(|one| one.text))
+    };
+    assert_eq!(schedule(json!({})), Ok(Some("@daily".into())));
+    assert_eq!(schedule(json!({SCHEDULE: "@every 6h"})), Ok(Some("@every 6h".into())));
+    assert_eq!(schedule(json!({SCHEDULE: OFF})), Ok(None));
+    for text in ["", "daily", "@every 5s", "0 0 31 2 *"] {
+        assert!(schedule(json!({SCHEDULE: text})).is_err(), "{text}");
+    }
+    for text in ["", "last=0", "last=-1", "last=1,last=2", "often=1", "daily=1001"] {
+        assert!(schedule(json!({KEEP: text})).is_err(), "{text}");
+    }
+}
+
+#[test]
+fn retention_keeps_the_newest_of_each_period() {
+    let times = ["03-10T12:00", "03-10T06:00", "03-10T00:00", "03-08T12:00", "03-08T00:00"];
+    let mut all = times.map(|time| backup(time, "a")).to_vec();
+    all.extend([backup("02-20T00:00", "a"), backup("02-10T00:00", "a")]);
+    let expired = Keep::parse("last=2,daily=2,monthly=2").unwrap().expired(&all, &all[0]);
+    assert_eq!(expired, ["03-10T00:00", "03-08T00:00", "02-10T00:00"]);
+}
+
+#[test]
+fn retention_spares_other_volumes_and_the_future() {
+    let all =
+        [("12-01T00:00", "a"), ("03-03T00:00", "a"), ("03-02T00:00", "a"), ("03-01T00:00", "b")];
+    let all = all.map(|(time, series)| backup(time, series));
+    assert_eq!(Keep::parse("last=1").unwrap().expired(&all, &all[1]), ["03-02T00:00"]);
+}
+
+#[test]
+fn missed_backups_are_made_up_once() {
+    let policy = Policy::of(&claim(&json!({SCHEDULE: "@daily"})), None).unwrap().unwrap();
+    let wait = |last: &str| {
+        let record = Record { last_success: Some(Time(at(last))), ..Record::default() };
+        record.until_due(&policy, at("03-10T23:00"))
+    };
+    assert_eq!(wait("03-01T00:00"), Duration::ZERO);
+    assert_eq!(wait("03-10T22:00"), Duration::from_secs(3600));
+    assert_eq!(wait("12-01T00:00"), Duration::ZERO, "dated by a wrong clock");
+}
+
+#[test]
+fn backoff_is_bounded() {
+    let last_failure = Some(Time(at("03-10T00:00")));
+    let record = Record { failures: u32::MAX, last_failure, ..Record::default() };
+    assert_eq!(record.until_retry("", at("03-10T00:59")), Duration::from_secs(60));
+    assert_eq!(record.until_retry("new settings", at("03-10T00:01")), Duration::ZERO);
+    assert_eq!(record.until_retry("", at("01-01T00:00")), Duration::ZERO);
+}
+
+#[test]
+fn problems_follow_the_record() {
+    let mut claim = claim(&json!({SCHEDULE: "@daily"}));
+    let mut record = Record { last_success: Some(Time(at("03-10T00:00"))), ..Record::of(&claim) };
+    record.store(&mut claim);
+    assert_eq!(problem(&claim, None, at("03-11T05:00")), None);
+    assert_eq!(problem(&claim, None, at("03-11T07:00")), Some(Problem::Overdue));
+    record.error = Some("full".into());
+    record.store(&mut claim);
+    assert_eq!(problem(&claim, None, at("03-11T07:00")), Some(Problem::Failed("full".into())));
+    claim.metadata.uid = Some("a copy".into());
+    assert_eq!(Record::of(&claim).last_success, None);
+}
+
+#[test]
+fn recovery_holds_only_claims_with_backups() {
+    assert!(!request_recovery(&mut claim(&json!({})), None));
+    let mut claim = claim(&json!({SCHEDULE: "@daily"}));
+    assert!(request_recovery(&mut claim, None));
+    assert_eq!(hold_of(&claim), Some(RESTORE_OPERATION));
+    assert_eq!(problem(&claim, None, at("03-11T07:00")), Some(Problem::Restoring));
+    clear_restore(&mut claim.metadata);
+    assert_eq!((hold_of(&claim), Restore::of(&claim)), (None, Ok(None)));
+}

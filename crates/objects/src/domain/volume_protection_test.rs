@@ -1,0 +1,112 @@
+#![allow(clippy::unwrap_used)]
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use serde_json::{Value, json};
+
+use super::*;
+
+const NOW: i64 = 1_000_000;
+
+fn claim(name: &str, annotations: Value) -> PersistentVolumeClaim {
+    let metadata =
+        json!({"name": name, "namespace": "shop", "uid": name, "annotations": annotations});
+    serde_json::from_value(json!({"metadata": metadata, "spec": {"volumeName": "pv"}})).unwrap()
+}
+
+fn recorded(name: &str, age: i64, record: Record) -> PersistentVolumeClaim {
+    let mut claim = claim(name, json!({SCHEDULE: "@every 1h"}));
+    let last_success = Some(Time(Timestamp::from_second(NOW - age).unwrap()));
+    Record { uid: name.into(), last_success, ..record }.store(&mut claim);
+    claim
+}
+
+fn docker() -> Value {
+    json!({"csi": {"driver": storage::PROVISIONER, "volumeHandle": "pv"}})
+}
+
+fn summary(claims: &[PersistentVolumeClaim], volume: Value, annotations: Value) -> Summary {
+    let volume = json!({"metadata": {"name": "pv"}, "spec": volume});
+    let volume: PersistentVolume = serde_json::from_value(volume).unwrap();
+    let namespace = json!({"metadata": {"name": "shop", "annotations": annotations}});
+    let namespace: Namespace = serde_json::from_value(namespace).unwrap();
+    Summary::of(&assess(claims, [&volume], [&namespace], Timestamp::from_second(NOW).unwrap()))
+}
+
+#[test]
+fn only_volumes_on_one_node_lack_a_replica() {
+    let csi = |key: &str, values: &[&str]| {
+        let term = json!({"matchExpressions": [{"key": key, "operator": "In", "values": values}]});
+        json!({
+            "csi": {"driver": "other", "volumeHandle": "pv"},
+            "nodeAffinity": {"required": {"nodeSelectorTerms": [term]}},
+        })
+    };
+    let attributes = json!({"shared": "true", "option.device": ":/exports"});
+    let shared = json!({"csi": {
+        "driver": storage::DRIVER_VOLUME, "volumeHandle": "pv", "volumeAttributes": attributes,
+    }});
+    for (volume, expected) in [
+        (docker(), 1),
+        (json!({"hostPath": {"path": "/data"}}), 1),
+        (csi("topology.hostpath.csi/node", &["n1"]), 1),
+        (csi("kubernetes.io/hostname", &["n1", "n2"]), 0),
+        (csi("topology.kubernetes.io/zone", &["a"]), 0),
+        (json!({"nfs": {"server": "nas", "path": "/"}}), 0),
+        (shared, 0),
+    ] {
+        let found = summary(&[claim("db", json!({}))], volume.clone(), json!({}));
+        assert_eq!((found.total, found.unprotected_count), (1, expected), "{volume}");
+    }
+}
+
+#[test]
+fn claims_without_lasting_data_are_left_out() {
+    let mut ephemeral = claim("scratch", json!({}));
+    let owner = json!([{"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u"}]);
+    ephemeral.metadata.owner_references = serde_json::from_value(owner).unwrap();
+    let unbound = PersistentVolumeClaim { spec: None, ..claim("pending", json!({})) };
+    let claims = [ephemeral, unbound, claim("pin", json!({PINNED_PATH: "/srv"}))];
+    let found = summary(&claims, docker(), json!({}));
+    assert_eq!(found, Summary::default());
+    assert!(found.warnings().is_empty());
+}
+
+#[test]
+fn the_schedule_off_accepts_the_risk() {
+    let claims = [claim("cache", json!({})), claim("db", json!({SCHEDULE: "@daily"}))];
+    assert_eq!(summary(&claims, docker(), json!({SCHEDULE: OFF})).unprotected, ["shop/db"]);
+}
+
+#[test]
+fn backups_report_their_age_place_and_problems() {
+    let in_s3 = Record { off_cluster: true, ..Record::default() };
+    let claims = [
+        recorded("good", 60, in_s3.clone()),
+        recorded("late", 86_400, in_s3.clone()),
+        recorded("local", 60, Record::default()),
+        recorded("failed", 60, Record { error: Some("no space".into()), ..in_s3 }),
+    ];
+    let found = summary(&claims, docker(), json!({}));
+    assert_eq!((found.backed_up, found.oldest_backup), (4, Some(NOW - 86_400)));
+    let reasons: Vec<_> = found.problems.iter().map(|it| (it.pvc.as_str(), it.reason)).collect();
+    assert_eq!(reasons, [("shop/failed", "Failed"), ("shop/late", "Overdue")]);
+    let warnings = found.warnings();
+    assert_eq!(warnings.len(), 3, "{warnings:?}");
+    assert!(warnings[0].contains("no space"), "{warnings:?}");
+    assert!(warnings[2].contains("1 PVC are kept only on the cluster's machines"), "{warnings:?}");
+}
+
+#[test]
+fn output_is_bounded() {
+    let error = Some("\u{1b}\n".repeat(5_000));
+    let failed = |n| {
+        recorded(&format!("failed-{n}"), 60, Record { error: error.clone(), ..Record::default() })
+    };
+    let plain = |n| claim(&format!("plain-{n}"), json!({}));
+    let claims: Vec<_> = (0..50).flat_map(|n: u32| [failed(n), plain(n)]).collect();
+    let found = summary(&claims, docker(), json!({}));
+    assert_eq!((found.problem_count, found.unprotected_count), (50, 50));
+    let text = found.warnings().concat();
+    assert!(text.len() < 6_000 && !text.contains(char::is_control), "{text:?}");
+    assert!(text.contains("40 more PVCs") && text.contains("and 40 more)"), "{text}");
+}

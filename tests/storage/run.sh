@@ -1,0 +1,137 @@
+#!/usr/bin/env bash
+# Chaos scenario: PostgreSQL on the replicated storage of docs/storage.md, whose commands it runs on three
+# test machines (tests/machines). The database's machine is cut off, frozen and loses power under writing
+# clients, and comes back only when a replacement serves. invariants.py checks the history. Needs root.
+#
+#   QUORATE_BIN=FILE tests/storage/run.sh [FAULTS [SEED]]      20 faults and a random seed by default
+#
+#   QUORATE_TEST_OUT=DIRECTORY       where the history goes; default: a new temporary directory
+#   QUORATE_TEST_TIMEOUT=SECONDS     the timeout of each wait
+#   QUORATE_TEST_HOLD=1              after a failure, keeps the machines until this script is interrupted
+set -euo pipefail
+binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
+count=${1:-20} seed=${2:-$RANDOM}
+[[ $count =~ ^[1-9][0-9]*$ && $seed =~ ^[0-9]+$ ]] || { echo "usage: see the top of $0" >&2; exit 2; }
+out=$(realpath "${QUORATE_TEST_OUT:-$(mktemp -d -t quorate-chaos-storage.XXXXXX)}")
+cd "$(dirname "$0")/../.."
+# shellcheck source=tests/storage/prepare.sh
+. tests/storage/prepare.sh
+
+brick=/srv/gluster/quorate
+
+now() { python3 -c 'import time; print(time.monotonic())'; }
+
+# Prints a line for each fault: its kind, and for how many seconds it outlasts the failover. Every
+# three faults have one of each kind.
+plan() {
+    python3 - "$count" "$seed" <<'PYTHON'
+import random, sys
+count, rng = int(sys.argv[1]), random.Random(int(sys.argv[2]))
+for kind in [kind for _ in range(count) for kind in rng.sample(["cut", "freeze", "power-cut"], 3)][:count]:
+    print(kind, round(rng.uniform(0, 2), 2))
+PYTHON
+}
+
+inject() { # inject KIND MACHINE
+    case $1 in
+        cut) lab disconnect "m$2" ;;
+        freeze) lab freeze "m$2" ;;
+        # A machine without power does not close its connections.
+        power-cut) lab freeze "m$2" && lab power-cut "m$2" ;;
+    esac
+}
+
+heal() { # heal KIND MACHINE
+    case $1 in
+        cut) lab connect "m$2" ;;
+        freeze) lab thaw "m$2" ;;
+        power-cut) lab connect "m$2" && lab boot "m$2" ;;
+    esac
+}
+
+last_server() { on "$1" tail -n 1 "/srv/shared/writes-m$1.jsonl" | jq -er .server; } # last_server MACHINE
+
+has_new_server() { # has_new_server MACHINE OLD_SERVER
+    local server
+    server=$(last_server "$1") && [ "$server" != "$2" ]
+}
+
+clients_agree() {
+    local first n
+    first=$(last_server 1) || return
+    for n in "${nodes[@]:1}"; do [ "$(last_server "$n")" = "$first" ] || return; done
+}
+
+is_mounted() { on "$1" test -d /mnt/quorate/volumes; }
+
+replicas_are_healed() {
+    local info
+    info=$(on 1 gluster volume heal quorate info)
+    echo "$info"
+    [ "$(grep -c '^Number of entries: 0$' <<<"$info")" = ${#nodes[@]} ]
+}
+
+recovered() {
+    eventually clients_agree && eventually everywhere is_mounted && eventually replicas_are_healed &&
+        eventually healthy
+}
+
+fail_over() { # fail_over NUMBER KIND SECONDS
+    local victim old start healed
+    victim=$(quorate get pod postgres-0 -o json | jq -r '.spec.nodeName[1:]')
+    old=$(last_server "$victim")
+    step "fault $1 of $count, after $SECONDS s: $2 of m$victim"
+    start=$(now)
+    inject "$2" "$victim"
+    check "another server takes over" eventually has_new_server $((victim % ${#nodes[@]} + 1)) "$old"
+    sleep "$3"
+    healed=$(now)
+    heal "$2" "$victim"
+    check "m$victim rejoins, and the replicas heal" recovered
+    printf '{"kind": "%s", "machine": "m%s", "start": %s, "healed": %s, "end": %s}\n' \
+        "$2" "$victim" "$start" "$healed" "$(now)" >>"$out/faults.jsonl"
+}
+
+stop_client() { on "$1" systemctl stop client; }
+
+checksums() { on "$1" sh -ec "cd $brick; find volumes -type f -print0 | sort -z | xargs -0 cksum"; }
+
+replicas_are_identical() {
+    local first other n
+    first=$(checksums 1) || return
+    for n in "${nodes[@]:1}"; do
+        other=$(checksums "$n") && diff <(echo "$first") <(echo "$other") || return
+    done
+}
+
+# The rows are read after a restart, so that they come from the volume and not from the server's cache.
+collect() {
+    step "the history"
+    check "the clients stop" everywhere stop_client
+    on 1 sh -c 'cat /srv/shared/writes-*.jsonl' >"$out/writes.jsonl"
+    check "the StatefulSet is scaled to zero" quorate scale statefulset postgres --replicas 0
+    check "the database stops" quorate wait --for delete pod/postgres-0 --timeout "${timeout}s"
+    check "the replicas heal" eventually replicas_are_healed
+    check "the replicas are identical" replicas_are_identical
+    on 1 sh -c "cat $brick/volumes/*/witness" >"$out/witness.txt"
+    check "the StatefulSet is scaled to one" quorate scale statefulset postgres --replicas 1
+    check "the database starts" eventually prints '2/2 +Running' quorate get pod postgres-0
+    sql 'SELECT id FROM rows' >"$out/rows.txt"
+}
+
+echo "$count faults with seed $seed; the history goes to $out"
+mkdir -p "$out"
+: >"$out/faults.jsonl"
+mapfile -t faults < <(plan)
+check "the checkers find violations" python3 -B tests/storage/invariants_test.py
+step machines
+start_lab
+prepare_machines "$binary"
+step "the recipe"
+follow_recipe
+start_workload
+check "the clients write" recovered
+for i in "${!faults[@]}"; do fail_over $((i + 1)) "${faults[i]% *}" "${faults[i]#* }"; done
+collect
+python3 -B tests/storage/invariants.py "$out"
+step passed

@@ -1,0 +1,288 @@
+//! End-to-end tests of CSI volumes, with a driver that runs in the test's process. They need root.
+
+mod backend;
+mod driver;
+mod plugin;
+mod sidecars;
+
+use std::fs;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use anyhow::{Context as _, Result, ensure};
+use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
+use quorate_client::{DeleteOptions, ListOptions};
+use quorate_objects::Typed as _;
+use quorate_testkit::docker::Container;
+use quorate_testkit::image::WEB_IMAGE;
+use quorate_testkit::process::has;
+use quorate_testkit::{Kubectl, TestCluster};
+use quorate_tests::cases;
+use quorate_tests::suite::Case;
+use serde_json::{Value, json};
+
+use driver::{Driver, kubelet_dir};
+
+pub(super) fn cases() -> Vec<Case> {
+    cases![
+        driver_pod_shares_its_mounts,
+        volume_follows_its_pod,
+        volume_is_expanded_and_measured,
+        block_and_inline_volumes,
+        hung_driver_blocks_only_its_pods,
+        mounts_outlive_the_agent,
+        lost_mounts_are_restored,
+    ]
+}
+
+/// The history of a volume that one pod on n1 has used.
+const ONE_USE: &str =
+    "create, attach n1, stage n1, publish n1, unpublish n1, unstage n1, detach n1, delete";
+
+/// A PVC that is named after its driver.
+fn claim(driver: &str, size: &str) -> Value {
+    json!({
+        "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+        "metadata": {"name": driver, "labels": {"driver": driver}},
+        "spec": {
+            "storageClassName": driver, "accessModes": ["ReadWriteOnce"],
+            "resources": {"requests": {"storage": size}},
+        },
+    })
+}
+
+/// A pod that has the driver's PVC at /data.
+fn pod(driver: &str, name: &str, node: &str) -> Value {
+    let container = json!({
+        "name": "main", "image": WEB_IMAGE,
+        "command": ["sh", "-c", "trap exit TERM; sleep 1000 & wait"],
+        "volumeMounts": [{"name": "data", "mountPath": "/data"}],
+    });
+    json!({
+        "apiVersion": "v1", "kind": "Pod",
+        "metadata": {"name": name, "labels": {"app": name, "driver": driver}},
+        "spec": {
+            "nodeSelector": {"kubernetes.io/hostname": node}, "containers": [container],
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": driver}}],
+        },
+    })
+}
+
+async fn apply(cluster: &TestCluster, items: &[Value]) -> Result<()> {
+    let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
+    cluster.apply(&list.to_string()).await.map(drop)
+}
+
+async fn ready(cluster: &TestCluster, pod: &str) -> Result<()> {
+    cluster.wait_pods_ready(&format!("app={pod}"), 1).await.map(drop)
+}
+
+async fn exec(cluster: &TestCluster, pod: &str, script: &str) -> Result<String> {
+    cluster.quorate(&["exec", pod, "--", "sh", "-c", script]).await?.ok()
+}
+
+/// Installs a driver, and starts a pod of the same name on n1 that writes /data/file.
+async fn start_writer(cluster: &TestCluster, name: &str) -> Result<Driver> {
+    let driver = Driver::install(cluster, name).await?;
+    apply(cluster, &[claim(name, "4Mi"), pod(name, name, "n1")]).await?;
+    ready(cluster, name).await?;
+    exec(cluster, name, "printf written > /data/file").await?;
+    Ok(driver)
+}
+
+async fn wait_for_data(cluster: &TestCluster, pod: &str) -> Result<()> {
+    let read = async || has(&exec(cluster, pod, "cat /data/file").await?, &["written"]);
+    cluster.wait(&format!("{pod} reads the volume's data"), read).await
+}
+
+async fn wait_for_event(cluster: &TestCluster, pod: &str, reason: &str, text: &str) -> Result<()> {
+    let client = cluster.client()?;
+    let recorded = async || {
+        let mut events: Vec<Event> = client.list_as(&ListOptions::default()).await?;
+        events.retain(|event| event.involved_object.name.as_deref() == Some(pod));
+        events.retain(|event| event.reason.as_deref() == Some(reason));
+        has(&events.into_iter().filter_map(|event| event.message).collect::<String>(), &[text])
+    };
+    cluster.wait(&format!("{pod} has the Event {reason}"), recorded).await
+}
+
+/// The running containers of a pod on n1, without its sandbox.
+async fn running(cluster: &TestCluster, pod: &str) -> Result<Vec<Container>> {
+    let mut all = cluster.containers_of("n1").await?;
+    all.retain(|it| it.running && it.name.starts_with(&format!("qr_main_{pod}_")));
+    Ok(all)
+}
+
+/// What a real node plugin relies on: the directories exist, and its mounts reach the host.
+async fn driver_pod_shares_its_mounts(cluster: Arc<TestCluster>) -> Result<()> {
+    cluster.build_web_image(WEB_IMAGE).await?;
+    let dir = kubelet_dir(&cluster, "n1")?;
+    let mut plugin = pod("none", "plugin", "n1");
+    plugin["spec"]["volumes"] = json!([
+        {"name": "data", "hostPath": {"path": dir.join("plugins"), "type": "Directory"}},
+        {"name": "sockets", "hostPath": {"path": dir.join("plugins_registry"), "type": "Directory"}},
+    ]);
+    let container = &mut plugin["spec"]["containers"][0];
+    container["securityContext"] = json!({"privileged": true});
+    container["volumeMounts"] = json!([
+        {"name": "data", "mountPath": "/data", "mountPropagation": "Bidirectional"},
+        {"name": "sockets", "mountPath": "/registration"},
+    ]);
+    apply(&cluster, &[plugin]).await?;
+    ready(&cluster, "plugin").await?;
+    let script = "busybox mkdir /data/m && busybox mount -t tmpfs none /data/m && touch /data/m/f";
+    exec(&cluster, "plugin", script).await?;
+    let propagated = fs::exists(dir.join("plugins/m/f"))?;
+    exec(&cluster, "plugin", "busybox umount /data/m && busybox rmdir /data/m").await?;
+    ensure!(propagated, "the host does not see the container's mount");
+    cluster.quorate(&["delete", "pod", "plugin"]).await?.ok().map(drop)
+}
+
+async fn volume_follows_its_pod(cluster: Arc<TestCluster>) -> Result<()> {
+    let driver = Driver::install(&cluster, "moving").await?;
+    let mut first = pod("moving", "first", "n1");
+    first["spec"]["securityContext"] = json!({"runAsUser": 1000, "fsGroup": 2000});
+    first["spec"]["containers"][0]["volumeMounts"] = json!([
+        {"name": "data", "mountPath": "/data"},
+        {"name": "data", "mountPath": "/part", "subPath": "part"},
+    ]);
+    apply(&cluster, &[claim("moving", "4Mi"), first]).await?;
+    ready(&cluster, "first").await?;
+    let script =
+        "printf written > /data/file && touch /part/f && busybox stat -c %u:%g /data/part/f";
+    has(&exec(&cluster, "first", script).await?, &["1000:2000"])?;
+    let context = driver.backend.state().last_context.clone();
+    for (key, value) in [("tier", "fast"), ("csi.storage.k8s.io/pod.name", "first")] {
+        ensure!(context.get(key).is_some_and(|found| found == value), "{context:?}");
+    }
+    let tokens = context.get("csi.storage.k8s.io/serviceAccount.tokens").context("no tokens")?;
+    ensure!(serde_json::from_str::<Value>(tokens)?["storage"]["token"].is_string(), "{tokens}");
+
+    apply(&cluster, &[pod("moving", "second", "n2")]).await?;
+    wait_for_event(&cluster, "second", "FailedAttachVolume", "Multi-Attach").await?;
+    cluster.quorate(&["delete", "pod", "first"]).await?.ok()?;
+    ready(&cluster, "second").await?;
+    wait_for_data(&cluster, "second").await?;
+    let history = driver.finish(&cluster).await?;
+    let on = |node: &str| {
+        let steps = ["attach", "stage", "publish", "unpublish", "unstage", "detach"];
+        steps.map(|step| format!("{step} {node}")).join(", ")
+    };
+    ensure!(history == format!("create, {}, {}, delete", on("n1"), on("n2")), "{history}");
+    Ok(())
+}
+
+async fn volume_is_expanded_and_measured(cluster: Arc<TestCluster>) -> Result<()> {
+    let driver = start_writer(&cluster, "growing").await?;
+    let fill = "busybox dd if=/dev/zero of=/data/large bs=1048576 count=6 2>&1";
+    has(&exec(&cluster, "growing", &format!("{fill}; true")).await?, &["No space left"])?;
+    apply(&cluster, &[claim("growing", "8Mi")]).await?;
+    let client = cluster.client()?;
+    let expanded = async || {
+        let found: PersistentVolumeClaim = client.get_as("default", "growing").await?;
+        let status = serde_json::to_value(found.status)?;
+        ensure!(status["capacity"]["storage"] == "8Mi", "{status}");
+        ensure!(status["conditions"][0].is_null(), "{status}");
+        ensure!(status["allocatedResourceStatuses"]["storage"].is_null(), "{status}");
+        Ok(())
+    };
+    cluster.wait("the PVC reports its new size", expanded).await?;
+    exec(&cluster, "growing", fill).await?;
+
+    let kubectl = Kubectl::newest(&cluster).await?;
+    let measured = async || {
+        let metrics = kubectl.ok(&["get", "--raw", "/api/v1/nodes/n1/proxy/metrics"]).await?;
+        let mut lines = metrics.lines().filter(|line| line.contains(r#"claim="growing""#));
+        let line = lines.find(|line| line.starts_with("kubelet_volume_stats_capacity_bytes"));
+        has(line.context("no such series")?, &[" 8388608"])
+    };
+    cluster.wait("the node reports the volume's capacity", measured).await?;
+    driver.finish(&cluster).await.map(drop)
+}
+
+async fn block_and_inline_volumes(cluster: Arc<TestCluster>) -> Result<()> {
+    let driver = Driver::install(&cluster, "raw").await?;
+    let mut disk = claim("raw", "4Mi");
+    disk["spec"]["volumeMode"] = json!("Block");
+    let mut user = pod("raw", "raw", "n1");
+    let inline = json!({
+        "driver": "raw", "volumeAttributes": {"tier": "scratch"},
+        "nodePublishSecretRef": {"name": "publish"},
+    });
+    user["spec"]["volumes"] = json!([
+        {"name": "data", "csi": inline},
+        {"name": "disk", "persistentVolumeClaim": {"claimName": "raw"}},
+    ]);
+    user["spec"]["containers"][0]["volumeDevices"] =
+        json!([{"name": "disk", "devicePath": "/dev/xvda"}]);
+    apply(&cluster, &[disk, user]).await?;
+    ready(&cluster, "raw").await?;
+    let script = "test -b /dev/xvda && printf written > /dev/xvda && busybox head -c 7 /dev/xvda \
+                  && busybox blockdev --getsize64 /dev/xvda && cat /proc/mounts";
+    has(&exec(&cluster, "raw", script).await?, &["written4194304", "csi /data tmpfs"])?;
+    driver.finish(&cluster).await.map(drop)
+}
+
+async fn hung_driver_blocks_only_its_pods(cluster: Arc<TestCluster>) -> Result<()> {
+    let hung = Driver::install(&cluster, "hung").await?;
+    let plugin = Arc::clone(hung.plugin("n1")?);
+    plugin.hung.send_replace(true);
+    apply(&cluster, &[claim("hung", "4Mi"), pod("hung", "blocked", "n1")]).await?;
+    let called = async || {
+        ensure!(plugin.hung_calls.load(Ordering::Relaxed) > 0, "no call has arrived");
+        Ok(())
+    };
+    cluster.wait("the agent calls the hung driver", called).await?;
+
+    // Another driver registers on that node, and serves a pod from start to end.
+    let history = start_writer(&cluster, "healthy").await?.finish(&cluster).await?;
+    ensure!(history == ONE_USE, "{history}");
+    ensure!(running(&cluster, "blocked").await?.is_empty(), "the pod runs without its volume");
+
+    plugin.hung.send_replace(false);
+    ready(&cluster, "blocked").await?;
+    hung.finish(&cluster).await.map(drop)
+}
+
+async fn mounts_outlive_the_agent(cluster: Arc<TestCluster>) -> Result<()> {
+    let driver = start_writer(&cluster, "lasting").await?;
+    let before = running(&cluster, "lasting").await?;
+    ensure!(before.len() == 1, "{before:?}");
+    cluster.kill("n1").await?;
+    cluster.start_again("n1")?;
+    // A second pod on the volume proves that the new agent has reconciled it.
+    apply(&cluster, &[pod("lasting", "reader", "n1")]).await?;
+    ready(&cluster, "reader").await?;
+    wait_for_data(&cluster, "reader").await?;
+    cluster.quorate(&["delete", "pod", "reader"]).await?.ok()?;
+    wait_for_data(&cluster, "lasting").await?;
+    ensure!(running(&cluster, "lasting").await? == before, "the container was restarted");
+
+    // Only the agent's own records can tell it what to unmount for a pod that is gone.
+    cluster.kill("n1").await?;
+    let force = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
+    cluster.client()?.delete(Pod::kind(), "default", "lasting", &force).await?;
+    cluster.start_again("n1")?;
+    let history = driver.finish(&cluster).await?;
+    let twice = "publish n1, publish n1, unpublish n1, unpublish n1";
+    ensure!(history == ONE_USE.replace("publish n1, unpublish n1", twice), "{history}");
+    Ok(())
+}
+
+/// As after a reboot, the mount points are empty directories, and the agent starts before the driver.
+async fn lost_mounts_are_restored(cluster: Arc<TestCluster>) -> Result<()> {
+    let mut driver = start_writer(&cluster, "rebooted").await?;
+    cluster.kill_node("n1").await?;
+    driver.stop_plugin("n1");
+    driver.backend.state().volumes.values_mut().for_each(backend::Volume::lose_mounts);
+    cluster.start_again("n1")?;
+    wait_for_event(&cluster, "rebooted", "FailedMount", "rebooted").await?;
+    ensure!(running(&cluster, "rebooted").await?.is_empty(), "the pod runs without its volume");
+
+    driver.start_plugin("n1")?;
+    wait_for_data(&cluster, "rebooted").await?;
+    let history = driver.finish(&cluster).await?;
+    let mount = "stage n1, publish n1";
+    ensure!(history == ONE_USE.replace(mount, &format!("{mount}, {mount}")), "{history}");
+    Ok(())
+}
