@@ -26,6 +26,9 @@ pub const DRIVER_VOLUME: &str = "driver.docker.quorate.dev";
 pub const CLEANUP_NODE: &str = "quorate.dev/cleanup-node";
 /// Annotation of a PV and its PVC: the Docker volume, which existed before them.
 pub const ADOPTED: &str = "quorate.dev/adopted";
+/// Annotation that lets `fsGroup` change a file system that others may use too. It is set on a PV, on
+/// a StorageClass for its new PVs, or on a pod for its inline `nfs` volumes.
+pub const APPLY_FS_GROUP: &str = "quorate.dev/apply-fs-group";
 /// Of classes whose volumes an administrator makes.
 pub const NO_PROVISIONER: &str = "kubernetes.io/no-provisioner";
 /// The class that every cluster has.
@@ -186,6 +189,13 @@ pub fn subdirectory_of(volume: &PersistentVolume) -> Option<(VolumeDriver, &str)
     device.truncate(device.len() - name.len());
     parent.add_mount_options(spec.mount_options.as_deref().unwrap_or_default());
     Some((parent, name))
+}
+
+/// Whether the object has the annotation [`APPLY_FS_GROUP`].
+#[must_use]
+pub fn allows_fs_group(meta: &ObjectMeta) -> bool {
+    let value = meta.annotations.as_ref().and_then(|all| all.get(APPLY_FS_GROUP));
+    value.is_some_and(|value| value == "true")
 }
 
 /// Whether the PV names a Docker volume that existed before it.
@@ -439,10 +449,14 @@ pub fn provision(
     {
         *device = format!("{}/{name}", device.trim_end_matches('/'));
     }
+    let mut annotations = BTreeMap::from([(PROVISIONED_BY.to_owned(), PROVISIONER.to_owned())]);
+    if allows_fs_group(&class.metadata) {
+        annotations.insert(APPLY_FS_GROUP.to_owned(), "true".to_owned());
+    }
     PersistentVolume {
         metadata: ObjectMeta {
             name: Some(name.clone()),
-            annotations: Some(BTreeMap::from([(PROVISIONED_BY.into(), PROVISIONER.into())])),
+            annotations: Some(annotations),
             finalizers: Some(vec![VOLUME_PROTECTION.into(), DATA_FINALIZER.into()]),
             ..ObjectMeta::default()
         },

@@ -97,6 +97,15 @@ fn data_goes_only_with_a_volume_that_is_deleted_unbound_and_says_so() {
 }
 
 #[test]
+fn class_passes_fs_group_consent_to_its_volumes() {
+    let mut class = class(PROVISIONER);
+    for (value, allows) in [("false", false), ("true", true)] {
+        class.metadata.annotations = Some([(APPLY_FS_GROUP.to_owned(), value.to_owned())].into());
+        assert_eq!(allows_fs_group(&provision(&claim(|_| {}), &class, "n1").metadata), allows);
+    }
+}
+
+#[test]
 fn the_newest_default_class_counts() {
     let named = |name: &str, created: &str, default: &str| -> StorageClass {
         serde_json::from_value(json!({

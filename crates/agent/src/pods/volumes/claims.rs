@@ -33,8 +33,14 @@ enum Source {
     },
 }
 
-/// A volume's source, and the settings that it cannot honour.
-type Resolved = (Source, Vec<&'static str>);
+/// A pod's volume, as this node provides it.
+struct Resolved {
+    source: Source,
+    /// The settings that it cannot honour.
+    ignored: Vec<String>,
+    /// Whether `fsGroup` may change it if a driver mounts it. Others may use that file system too.
+    allows_fs_group: bool,
+}
 
 /// The mount sources of the pod's PVCs and `nfs` volumes, by volume name. Creates missing Docker
 /// volumes. Set `first` if the pod has no containers yet; `fsGroup` is applied only then.
@@ -63,12 +69,15 @@ pub async fn mount_sources(
     for volume in volumes_of(pod) {
         let Some(nfs) = &volume.nfs else { continue };
         let driver = VolumeDriver::nfs(nfs, &[]).map_err(|e| volume_error(&volume.name, e))?;
-        let spec = for_pod(pod, &volume.name, String::new(), driver);
-        sources.push((volume.name.clone(), (Source::DockerVolume(spec), Vec::new())));
+        let resolved = Resolved {
+            source: Source::DockerVolume(for_pod(pod, &volume.name, String::new(), driver)),
+            ignored: Vec::new(),
+            allows_fs_group: storage::allows_fs_group(&pod.metadata),
+        };
+        sources.push((volume.name.clone(), resolved));
     }
     let mut places = BTreeMap::new();
-    for (volume, (source, ignored)) in sources {
-        let mut ignored: Vec<String> = ignored.into_iter().map(str::to_owned).collect();
+    for (volume, Resolved { source, mut ignored, allows_fs_group }) in sources {
         if let Source::Subdirectory(_, directory) = &source
             && context.runtime.runs_processes()
         {
@@ -80,7 +89,15 @@ pub async fn mount_sources(
             && context.runtime.runs_processes()
         {
             if folder.as_os_str().is_empty() {
-                let prepared = prepare_mounted(context, pod, &volume, name, first, &mut ignored);
+                let sets_group = first && sets_group(pod, &volume, allows_fs_group, &mut ignored);
+                if !first && !mounts::has_sub_path(pod, &volume) {
+                    // A backup may have mounted it too, and a container that restarts must not
+                    // inherit a broken mount.
+                    let unmounted = context.runtime.unmount_volumes(uid_of(pod), Some(name));
+                    unmounted.await.map_err(failed)?;
+                }
+                let prepared =
+                    prepare_mounted(context, pod, &volume, name, sets_group, &mut ignored);
                 if let Some(directory) = Box::pin(prepared).await? {
                     place = MountSource::Path(directory);
                 }
@@ -99,19 +116,32 @@ pub async fn mount_sources(
     Ok(places)
 }
 
-/// Applies `fsGroup` to the Docker volume `name`, which a driver mounts. If the pod has a subPath in
-/// it, keeps it mounted and returns its directory.
+/// Whether the pod's `fsGroup` is to be applied to a volume that a driver mounts.
+fn sets_group(pod: &Pod, volume: &str, is_allowed: bool, ignored: &mut Vec<String>) -> bool {
+    let Some(volume) = volumes_of(pod).find(|one| one.name == volume) else { return false };
+    let is_wanted = disk::fs_group(pod).is_some() && !mounts::is_read_only(volume);
+    if is_wanted && !is_allowed {
+        let object = if volume.nfs.is_some() { "the pod" } else { "its PersistentVolume" };
+        ignored.push(format!(
+            "fsGroup is not applied, because others may use this storage; to change the group of \
+             every file in it, annotate {object} with {}=true",
+            storage::APPLY_FS_GROUP
+        ));
+    }
+    is_wanted && is_allowed
+}
+
+/// Applies `fsGroup` to the Docker volume `name`, which a driver mounts, if `sets_group`. If the pod
+/// has a subPath in it, keeps it mounted and returns its directory.
 async fn prepare_mounted(
     context: &Context,
     pod: &Arc<Pod>,
     volume: &str,
     name: &str,
-    first: bool,
+    sets_group: bool,
     ignored: &mut Vec<String>,
 ) -> Result<Option<PathBuf>, StepError> {
     let (runtime, uid) = (&*context.runtime, uid_of(pod));
-    let is_read_only = volumes_of(pod).any(|one| one.name == volume && mounts::is_read_only(one));
-    let sets_group = first && disk::fs_group(pod).is_some() && !is_read_only;
     let has_sub_path = mounts::has_sub_path(pod, volume);
     let mut directory = None;
     if sets_group || has_sub_path {
@@ -138,8 +168,7 @@ async fn prepare_mounted(
         let unreachable = || volume_error(volume, format!("subPath: {NOT_VISIBLE}"));
         return directory.ok_or_else(unreachable).map(Some);
     }
-    // A backup may have mounted it too. A container that restarts must not inherit a broken mount.
-    if sets_group || !first {
+    if sets_group {
         runtime.unmount_volumes(uid, Some(name)).await.map_err(failed)?;
     }
     Ok(None)
@@ -176,8 +205,8 @@ pub async fn directory(
     if csi::serves(&lookup, pod, claim) {
         return Box::pin(csi::directory(context, pod, volume)).await;
     }
-    let (source, _) = source(pod, volume, claim, &lookup, &context.node_name).map_err(text)?;
-    match provide(context, volume, source).await.map_err(text)? {
+    let resolved = source(pod, volume, claim, &lookup, &context.node_name).map_err(text)?;
+    match provide(context, volume, resolved.source).await.map_err(text)? {
         MountSource::Volume { name, folder } if folder.as_os_str().is_empty() => {
             let mounted = mounter::mount(&*context.runtime, uid_of(pod), &name).await?;
             mounted.ok_or_else(|| NOT_VISIBLE.to_owned())
@@ -297,7 +326,7 @@ fn of_volume(
     let mount_options = spec.mount_options.as_deref().unwrap_or_default();
     let mut ignored = Vec::new();
     if spec.csi.as_ref().is_some_and(|csi| csi.read_only == Some(true)) {
-        ignored.push("csi.readOnly is not applied; set readOnly in the pod");
+        ignored.push("csi.readOnly is not applied; set readOnly in the pod".to_owned());
     }
     let mut mounted = false;
     let source = if let Some(docker) = storage::docker_volume(volume) {
@@ -343,9 +372,11 @@ fn of_volume(
         ));
     };
     if !mounted && !mount_options.is_empty() {
-        ignored.push("mountOptions are not applied to this type of PersistentVolume");
+        ignored.push("mountOptions are not applied to this type of PersistentVolume".to_owned());
     }
-    Ok((source, ignored))
+    let allows_fs_group =
+        matches!(source, Source::Subdirectory(..)) || storage::allows_fs_group(&volume.metadata);
+    Ok(Resolved { source, ignored, allows_fs_group })
 }
 
 #[cfg(test)]

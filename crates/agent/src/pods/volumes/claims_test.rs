@@ -43,12 +43,12 @@ fn volume(source: &Value) -> Value {
 
 fn look(objects: &[Value]) -> Result<Source, (&'static str, String)> {
     let lookup = SharedLookup(shared(objects));
-    source(&pod(), "data", "c", &lookup, "n1").map(|(source, _)| source).map_err(
-        |error| match error {
+    source(&pod(), "data", "c", &lookup, "n1").map(|resolved| resolved.source).map_err(|error| {
+        match error {
             StepError::Failed { reason, message } => (reason, message),
             StepError::Runtime(error) => panic!("{error}"),
-        },
-    )
+        }
+    })
 }
 
 #[test]
@@ -116,6 +116,26 @@ fn nfs_pv_becomes_per_pod_docker_volume() {
     assert_eq!(look(&[claim(Some("v")), nfs("s")]).unwrap(), Source::DockerVolume(spec));
     let (_, message) = look(&[claim(Some("v")), nfs("s,bind")]).unwrap_err();
     assert!(message.contains("nfs.server"), "{message}");
+}
+
+#[test]
+fn fs_group_changes_an_export_only_with_consent() {
+    let mut pod = pod();
+    pod.spec.as_mut().unwrap().security_context =
+        serde_json::from_value(json!({"fsGroup": 2000})).unwrap();
+    // The user of a PVC does not own the export.
+    pod.metadata.annotations = Some([(storage::APPLY_FS_GROUP.into(), "true".into())].into());
+    let decide = |volume: &Value| {
+        let lookup = SharedLookup(shared(&[claim(Some("v")), volume.clone()]));
+        let mut resolved = source(&pod, "data", "c", &lookup, "n1").ok().unwrap();
+        let sets = sets_group(&pod, "data", resolved.allows_fs_group, &mut resolved.ignored);
+        (sets, resolved.ignored.concat())
+    };
+    let mut export = volume(&json!({"nfs": {"path": "/x", "server": "s"}}));
+    let (sets, warning) = decide(&export);
+    assert!(!sets && warning.contains(storage::APPLY_FS_GROUP), "{warning}");
+    export["metadata"]["annotations"] = json!({storage::APPLY_FS_GROUP: "true"});
+    assert_eq!(decide(&export), (true, String::new()));
 }
 
 #[test]

@@ -74,13 +74,13 @@ const OWN_ANNOTATIONS: [(&str, &str); 3] = [
     ("Deployment", "rollback-on-failure rollback-target rolled-back"),
     (
         "Pod",
-        "fencing hold-output hollow-* host-tools hostname keep-image-volumes populate-volumes rebalance \
-         slot volume-owners",
+        "apply-fs-group fencing hold-output hollow-* host-tools hostname keep-image-volumes \
+         populate-volumes rebalance slot volume-owners",
     ),
     ("Service", "all-ports dns-aliases dns-prefer-ready dns-self"),
 ];
-const BOOLEAN_ANNOTATIONS: &str =
-    "all-ports dns-prefer-ready dns-self hold-output keep-image-volumes rollback-on-failure";
+const BOOLEAN_ANNOTATIONS: &str = "all-ports apply-fs-group dns-prefer-ready dns-self hold-output \
+                                   keep-image-volumes rollback-on-failure";
 
 const fn ignored(
     kind: &'static str,
