@@ -144,9 +144,12 @@ impl PvcBinder {
         // An unreserved PV lacks the data that the provisioner would copy.
         let copies = storage::has_data_source(claim)
             && class.as_ref().is_some_and(|class| storage::is_external(class));
+        // A staging PVC is overwritten and may be deleted, and an existing PV may have data.
+        let is_scratch = is_staging
+            && class.as_ref().is_none_or(|class| class.provisioner != storage::NO_PROVISIONER);
         let free = self.free_volume(claim, node.as_deref());
-        if let Some(volume) = free.filter(|volume| !copies || storage::claim_ref(volume).is_some())
-        {
+        let needs_new = copies || is_scratch;
+        if let Some(volume) = free.filter(|one| !needs_new || storage::claim_ref(one).is_some()) {
             self.bind(claim, &volume).await?;
             return Ok(None);
         }

@@ -54,7 +54,10 @@ impl VolumeLeases {
             == [Some(key.name.as_str()); 2];
         let current = storage::volume_of(&claim).unwrap_or_default();
         let is_expected = current == swap.from || Some(current) == new.metadata.name.as_deref();
-        let is_ready = is_marked && is_expected && is_swappable(&new, &claim, &staging);
+        // A quota counts the PVC's own class and size, whichever PV it has.
+        let is_alike = storage::class_of(&staging) == storage::class_of(&claim)
+            && storage::requested(&staging) <= storage::requested(&claim);
+        let is_ready = is_marked && is_expected && is_alike && is_swappable(&new, &claim, &staging);
         let is_begun = storage::is_bound_to(&new, &claim);
         is_ready.then_some(Ready { claim, staging, is_begun })
     }
