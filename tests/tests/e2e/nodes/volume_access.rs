@@ -75,7 +75,7 @@ async fn shared_pvcs_get_their_own_subdirectory(cluster: Arc<TestCluster>) -> Re
 }
 
 /// Appends the next number to /data/log, many times a second, also after a restart.
-const COUNTER: &str = "trap 'sleep 2; echo stopped > /data/last; exit' TERM; touch /data/log; \
+const COUNTER: &str = "trap 'sleep 1; echo stopped > /data/last; exit' TERM; touch /data/log; \
                        n=$(busybox wc -l < /data/log); \
                        while n=$((n + 1)); do echo $n >> /data/log; sleep 0.05; done";
 const FILL: &str = "cd /data; echo x > file; busybox ln file link; busybox truncate -s 64M sparse; \
@@ -113,7 +113,7 @@ async fn a_moved_volume_keeps_every_write(cluster: Arc<TestCluster>) -> Result<(
     let command = ["volume", "move", "data-counter-0", "--to", target];
 
     // A move that gives up after it has stopped the pod leaves that running where it was.
-    let impatient = [&command[..], &["--max-stop", "1500ms"]].concat();
+    let impatient = [&command[..], &["--max-stop", "1ms"]].concat();
     cluster.quorate(&impatient).await?.fails_with(&["--max-stop", "Nothing was moved"])?;
     let counted = cluster
         .wait("the pod runs again", async || {

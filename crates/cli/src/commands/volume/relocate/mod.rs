@@ -180,8 +180,15 @@ impl Move {
         for copy in &mut copies {
             Box::pin(self.copy_live(operation, copy, progress)).await?;
         }
+        for source in sources {
+            Box::pin(operation.hold(name_of(&source.claim.metadata), &source.volume)).await?;
+        }
+        let mut are_gone = Box::pin(self.stop_pods(operation, names)).await?;
         let stopped = async {
-            Box::pin(self.stop_pods(operation, sources, names)).await?;
+            while !are_gone {
+                sleep(POLL_INTERVAL).await;
+                are_gone = Box::pin(self.stop_pods(operation, names)).await?;
+            }
             progress.step("Stopped the pods");
             for copy in &copies {
                 copy.pass(operation, Pass::Final, progress).await?;
@@ -250,33 +257,22 @@ impl Move {
             copy.holders =
                 Box::pin(self.start_holders(operation, copy.source, &copy.staging)).await?;
         }
+        // This leaves little to flush while the pods are stopped.
+        Box::pin(copy.holders.flush(operation)).await?;
         progress.step(&format!("Copied {}", name_of(&copy.source.claim.metadata)));
         Ok(())
     }
 
-    /// Holds the PVCs, and returns once the agent has confirmed that none of their pods is left.
-    async fn stop_pods(
-        &self,
-        operation: &Operation,
-        sources: &[Source],
-        names: &BTreeSet<String>,
-    ) -> Result<()> {
-        for source in sources {
-            Box::pin(operation.hold(name_of(&source.claim.metadata), &source.volume)).await?;
+    /// Evicts the pods of held PVCs. Returns whether the agent has confirmed that none is left.
+    async fn stop_pods(&self, operation: &Operation, names: &BTreeSet<String>) -> Result<bool> {
+        let pods = placed_pods(operation, names).await?;
+        if let Some(why) = pods.iter().find_map(unstoppable) {
+            return Err(CliError::local(why));
         }
-        loop {
-            let pods = placed_pods(operation, names).await?;
-            if pods.is_empty() {
-                return Ok(());
-            }
-            if let Some(why) = pods.iter().find_map(unstoppable) {
-                return Err(CliError::local(why));
-            }
-            for object in pods.iter().filter(|object| !pod::is_deleting(object)) {
-                operation.stop(object, !self.disable_eviction, false).await?;
-            }
-            sleep(POLL_INTERVAL).await;
+        for object in pods.iter().filter(|object| !pod::is_deleting(object)) {
+            operation.stop(object, !self.disable_eviction, false).await?;
         }
+        Ok(pods.is_empty())
     }
 
     async fn wait_for_pods(

@@ -188,7 +188,11 @@ impl Operation {
     pub async fn stop(&self, object: &Pod, evict: bool, dry_run: bool) -> Result<()> {
         let name = object.metadata.name.as_deref().unwrap_or_default();
         let uid = object.metadata.uid.clone().unwrap_or_default();
-        let options = DeleteOptions { uid, evict, dry_run, ..DeleteOptions::default() };
+        // Without a grace period, the pod would be gone before its containers have stopped.
+        let own = object.spec.as_ref().and_then(|spec| spec.termination_grace_period_seconds);
+        let grace_seconds = (own == Some(0)).then_some(1);
+        let options =
+            DeleteOptions { uid, grace_seconds, evict, dry_run, ..DeleteOptions::default() };
         match self.client.delete(&kinds::POD, &self.namespace, name, &options).await {
             Err(error) if error.reason == "TooManyRequests" => Err(CliError::local(format!(
                 "cannot stop pod {name}: {}; --disable-eviction ignores PodDisruptionBudgets",

@@ -8,6 +8,7 @@ use quorate_objects::k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use quorate_objects::k8s_openapi::api::core::v1::{
     Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec,
 };
+use quorate_objects::k8s_openapi::api::storage::v1::StorageClass;
 use quorate_objects::k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::node_features::{self, Feature};
 use quorate_objects::{Selector, Typed, affinity, node, pod, quantity, storage, volume_access};
@@ -79,6 +80,7 @@ impl User {
 pub struct Survey {
     pub claims: Vec<PersistentVolumeClaim>,
     pub volumes: Vec<PersistentVolume>,
+    pub classes: Vec<StorageClass>,
     pub nodes: Vec<Node>,
     pub pods: Vec<Pod>,
     pub deployments: Vec<Deployment>,
@@ -92,6 +94,7 @@ impl Survey {
         Ok(Self {
             claims: list(client, namespace, "").await?,
             volumes: list(client, "", "").await?,
+            classes: list(client, "", "").await?,
             nodes: list(client, "", "").await?,
             pods: list(client, namespace, "").await?,
             deployments: list(client, namespace, "").await?,
@@ -114,6 +117,8 @@ impl Survey {
             })?;
             if source.node != target {
                 self.able_node(&source.node)?;
+                let checked = self.check_class(&source.claim, target);
+                checked.map_err(|why| format!("cannot move the PVC {name}: {why}"))?;
                 sources.push(source);
             }
         }
@@ -221,6 +226,23 @@ impl Survey {
         };
         let volume = name_of(&volume.metadata).to_owned();
         Ok(Source { claim: claim.clone(), volume, node: node.to_owned() })
+    }
+
+    /// Checks that the PVC's class still makes volumes that can take its copy.
+    fn check_class(&self, claim: &PersistentVolumeClaim, target: &str) -> Result<(), String> {
+        let name = storage::class_of(claim).unwrap_or_default();
+        let class = self.classes.iter().find(|class| name_of(&class.metadata) == name);
+        let class = class.filter(|class| class.provisioner == storage::PROVISIONER);
+        if class
+            .is_some_and(|class| local_node(&storage::provision(claim, class, target)).is_some())
+        {
+            return Ok(());
+        }
+        Err(format!(
+            "its StorageClass {name:?} does not exist, or makes no local volumes of {}; create such \
+             a class, or copy the data to a new PVC",
+            storage::PROVISIONER
+        ))
     }
 
     fn users(&self) -> Vec<User> {

@@ -20,16 +20,18 @@ fn ready_node(name: &str) -> Node {
 
 /// Nodes n1 and n2, and these local PVCs on n1.
 fn survey(names: &[&str]) -> Survey {
-    let class = typed(json!({"provisioner": storage::PROVISIONER}));
+    let class = typed(json!({"metadata": {"name": "local"}, "provisioner": storage::PROVISIONER}));
     let mut survey =
         Survey { nodes: vec![ready_node("n1"), ready_node("n2")], ..Survey::default() };
     for name in names {
         let claim = typed(json!({
-            "metadata": {"name": name, "uid": name}, "spec": {"volumeName": format!("pvc-{name}")},
+            "metadata": {"name": name, "uid": name},
+            "spec": {"volumeName": format!("pvc-{name}"), "storageClassName": "local"},
         }));
         survey.volumes.push(storage::provision(&claim, &class, "n1"));
         survey.claims.push(claim);
     }
+    survey.classes.push(class);
     survey
 }
 
@@ -88,6 +90,15 @@ fn refuses_pods_that_would_not_come_back() {
         let refused = plan(&survey, &["a"], "n2").unwrap_err();
         assert!(refused.contains(says), "{refused}");
     }
+}
+
+#[test]
+fn needs_a_class_of_local_volumes() {
+    let mut survey = survey(&["a"]);
+    survey.classes[0].parameters = typed(json!({"option.device": "/x"}));
+    assert!(plan(&survey, &["a"], "n2").unwrap_err().contains("StorageClass \"local\""));
+    survey.classes.clear();
+    assert!(plan(&survey, &["a"], "n2").unwrap_err().contains("StorageClass \"local\""));
 }
 
 #[test]

@@ -31,6 +31,10 @@ const OPTIONS: [&str; 12] = [
 ];
 /// rsync's exit code when files were deleted while it ran.
 const VANISHED: i32 = 24;
+/// rsync's exit code when it could not transfer some files, such as one that was being truncated.
+const PARTIAL: i32 = 23;
+/// What marks the errors of the target's side.
+const TARGET_ERRORS: [&str; 2] = ["[receiver]", "[generator]"];
 const DIFFERS: &str = "differs: ";
 /// How much of a program's output is kept.
 const MAX_OUTPUT_BYTES: usize = 2048;
@@ -56,10 +60,12 @@ impl Pass {
     }
 
     fn judge(self, sender: &Exited, receiver: &Exited) -> Result<()> {
-        let is_ok = |code: i32| code == 0 || (code == VANISHED && self == Self::Live);
+        let text = format!("{}{}", sender.text(), receiver.text());
+        let has_target_failed = TARGET_ERRORS.iter().any(|mark| text.contains(mark));
+        let is_change = |code: i32| code == VANISHED || (code == PARTIAL && !has_target_failed);
+        let is_ok = |code: i32| code == 0 || (self == Self::Live && is_change(code));
         if !is_ok(sender.code) || !is_ok(receiver.code) {
             let code = if is_ok(sender.code) { receiver.code } else { sender.code };
-            let text = format!("{}{}", sender.text(), receiver.text());
             return Err(CliError::local(format!("rsync exited with {code}: {}", text.trim())));
         }
         match sender.text().lines().find_map(|line| line.strip_prefix(DIFFERS)) {
@@ -195,6 +201,10 @@ mod tests {
         let fine = Exited::default();
         assert!(Pass::Live.judge(&exited(VANISHED, ""), &fine).is_ok());
         assert!(Pass::Final.judge(&exited(VANISHED, ""), &fine).is_err());
+        let truncated = exited(PARTIAL, "rsync: [sender] read errors mapping");
+        assert!(Pass::Live.judge(&truncated, &fine).is_ok());
+        assert!(Pass::Final.judge(&truncated, &fine).is_err());
+        assert!(Pass::Live.judge(&exited(PARTIAL, "rsync: [receiver] mkstemp"), &fine).is_err());
         assert!(Pass::Final.judge(&fine, &exited(11, "No space left")).is_err());
         assert!(Pass::Check.judge(&exited(0, "a warning\n"), &fine).is_ok());
         assert!(Pass::Check.judge(&exited(0, "differs: <f.st...... wal\n"), &fine).is_err());
