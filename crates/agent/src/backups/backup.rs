@@ -15,7 +15,7 @@ use super::volume::Volume;
 
 pub(super) struct Plan {
     pub job: u32,
-    /// Identifies the cluster and the PVC.
+    /// Identifies the cluster, the PVC and its PV.
     pub owner: String,
     pub time: Timestamp,
     pub keep: Keep,
@@ -36,7 +36,9 @@ pub(super) async fn run(
     }
     let earlier = earlier.unwrap_or_default();
     outcome.backups = Some(earlier.iter().take(MAX_LISTED).map(Snapshot::summary).collect());
-    let (saved, resumed) = hooks.around(volume.while_mounted(save(restic, &volume, plan))).await;
+    let number = earlier.first().map_or(0, Snapshot::number).saturating_add(1);
+    let saving = volume.while_mounted(save(restic, &volume, plan, number));
+    let (saved, resumed) = hooks.around(saving).await;
     drop(volume);
     let finished = Box::pin(finish(restic, plan, saved, &earlier, outcome)).await;
     match (finished, resumed) {
@@ -46,13 +48,18 @@ pub(super) async fn run(
 }
 
 /// Makes a snapshot, unless the volume is empty.
-async fn save(restic: &Restic<'_>, volume: &Volume, plan: &Plan) -> Result<bool, BackupError> {
+async fn save(
+    restic: &Restic<'_>,
+    volume: &Volume,
+    plan: &Plan,
+    number: u64,
+) -> Result<bool, BackupError> {
     if volume.is_empty().await? {
         return Ok(false);
     }
     let root = volume.metadata().await?;
     let tags = format!(
-        "job={},series={},root={}:{}:{:o}",
+        "job={},number={number},series={},root={}:{}:{:o}",
         plan.job,
         series(&plan.owner, &root),
         root.uid(),

@@ -151,7 +151,7 @@ impl VolumeBackups {
                 let hooks = Hooks::of(runtime, &self.data_dir, volume.pod()).await?;
                 let plan = backup::Plan {
                     job: task.id,
-                    owner: format!("{} {}", self.cluster, task.claim_uid),
+                    owner: format!("{} {} {}", self.cluster, task.claim_uid, volume.name()),
                     time: time.0,
                     keep: *keep,
                     verify: *verify,

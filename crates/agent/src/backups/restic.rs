@@ -59,6 +59,11 @@ impl Snapshot {
         self.tags.iter().flatten().find_map(|tag| tag.strip_prefix(name)?.strip_prefix('='))
     }
 
+    /// Its position in the repository's history; 0 if it was made with plain restic.
+    pub fn number(&self) -> u64 {
+        self.tag("number").and_then(|text| text.parse().ok()).unwrap_or_default()
+    }
+
     pub fn summary(&self) -> Backup {
         let series = self.tag("series").unwrap_or_default().to_owned();
         Backup { id: self.short_id.clone(), time: self.time.clone(), series, bytes: None }
@@ -91,11 +96,7 @@ impl Restic<'_> {
             }
             result => result?,
         };
-        let mut all: Vec<Snapshot> = serde_json::from_slice(&json).map_err(|error| {
-            BackupError::Other(format!("failed to parse restic's snapshots: {error}"))
-        })?;
-        all.sort_by_key(|snapshot| std::cmp::Reverse(snapshot.time.0));
-        Ok(Some(all))
+        parse_snapshots(&json).map(Some)
     }
 
     /// The total size of a snapshot's files.
@@ -194,6 +195,15 @@ impl Restic<'_> {
     }
 }
 
+/// Sorts by number, because a backup that a wrong clock dated in the future would stay the newest.
+fn parse_snapshots(json: &[u8]) -> Result<Vec<Snapshot>, BackupError> {
+    let mut all: Vec<Snapshot> = serde_json::from_slice(json).map_err(|error| {
+        BackupError::Other(format!("failed to parse restic's snapshots: {error}"))
+    })?;
+    all.sort_by_key(|snapshot| std::cmp::Reverse((snapshot.number(), snapshot.time.0)));
+    Ok(all)
+}
+
 pub(super) fn is_locked(error: &BackupError) -> bool {
     matches!(error, BackupError::Restic { message, .. } if message.contains("is already locked"))
 }
@@ -270,6 +280,18 @@ mod tests {
         assert!(!errors.only_vanished_files());
         assert!(errors.text.len() < 2 * MAX_MESSAGE_CHARS);
         assert!(!Errors::default().only_vanished_files());
+    }
+
+    #[test]
+    fn a_wrong_clock_does_not_reorder_backups() {
+        let made = [("manual", 2025, ""), ("ahead", 2036, "number=9"), ("last", 2026, "number=10")];
+        let json = made.map(|(id, year, tag)| {
+            let time = format!("{year}-01-01T00:00:00Z");
+            serde_json::json!({"id": id, "short_id": id, "time": time, "tags": [tag]})
+        });
+        let all = parse_snapshots(&serde_json::to_vec(&json).unwrap()).unwrap();
+        let ids: Vec<&str> = all.iter().map(|snapshot| snapshot.id.as_str()).collect();
+        assert_eq!(ids, ["last", "ahead", "manual"]);
     }
 
     #[test]

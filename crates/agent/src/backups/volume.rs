@@ -9,10 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
-use quorate_objects::pod;
 use quorate_objects::volume_backup::task::{Action, Task};
+use quorate_objects::{pod, storage};
 
 use super::{BackupError, blocking};
+use crate::assignments::SharedLookup;
+use crate::assignments::lookup::Lookup as _;
 use crate::pods::context::Context;
 use crate::pods::volumes::{claims, confined};
 
@@ -31,6 +33,7 @@ pub(super) struct RootMode {
 pub(super) struct Volume {
     context: Arc<Context>,
     pod: Arc<Pod>,
+    name: String,
     root: Arc<File>,
 }
 
@@ -51,7 +54,14 @@ impl Volume {
         let writable = matches!(task.action, Action::Restore { .. });
         let open = move || confined::open(&data_dir, &uid, &path, writable);
         let root = blocking("mount the volume, which needs root", FILE_TIMEOUT, open).await?;
-        Ok(Self { context: Arc::clone(context), pod, root: Arc::new(root) })
+        let claim = SharedLookup(context.objects.clone()).claim(&task.namespace, &task.claim);
+        let name = claim.as_deref().and_then(storage::volume_of).unwrap_or_default().to_owned();
+        Ok(Self { context: Arc::clone(context), pod, name, root: Arc::new(root) })
+    }
+
+    /// The name of its PV.
+    pub fn name(&self) -> &str {
+        &self.name
     }
 
     pub fn pod(&self) -> &Pod {
