@@ -214,6 +214,17 @@ fn consequences(name: &str, record: &Record, request: &Request, pods: &[Pod]) ->
     let mut lines = vec![format!(
         "The content of {name} will be replaced with {backup} of {source}. Its present volume is kept."
     )];
+    let earlier = newest
+        .filter(|_| request.backup.is_none())
+        .and_then(|newest| record.backups.iter().find(|one| one.series != newest.series));
+    lines.extend(earlier.map(|backup| {
+        format!(
+            "If the data was lost before that backup, pass --backup {}: the last one ({}) of the \
+             PVC's previous volume.",
+            backup.id,
+            time::format(backup.time.0)
+        )
+    }));
     for one in pods {
         let fate = match pod::controller_of(&one.metadata) {
             Some(_) => "replaced",
