@@ -27,6 +27,14 @@ def pods_of(cluster, service):
     return cluster.get("pods", "-n", "guestbook", "-l", f"compose.quorate.dev/service={service}")["items"]
 
 
+def test_the_overview_names_a_pvc_without_a_backup(page, screenshot):
+    page.goto("/ui/")
+    expect(card(page, "Volume backups summary")).to_contain_text(re.compile(r"0 of \d+ PVC.*\d+ unprotected"))
+    warning = re.compile("neither a replica nor a backup .*guestbook/guestbook-entries")
+    expect(page.get_by_role("main")).to_contain_text(warning)
+    screenshot(page, "overview-volumes")
+
+
 def test_a_project_has_its_services_urls_and_data(page, cluster, directory, screenshot):
     page.goto("/ui/")
     link(page, "Compose projects").click()

@@ -1,4 +1,5 @@
-//! End-to-end test of volume backups: hooks, retention, plain restic, and a restore onto another node.
+//! End-to-end test of volume backups: hooks, retention, plain restic, a restore onto another node, and
+//! a volume that has lost its data.
 
 use std::ffi::OsStr;
 use std::sync::Arc;
@@ -12,6 +13,8 @@ use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
 const CLAIM: &str = "data-ledger-0";
+const PRE_HOOK: &str =
+    "touch /data/frozen; while test -e /tmp/stall; do sleep 0.1; done; test ! -e /tmp/refuse";
 
 pub(super) fn cases() -> Vec<Case> {
     cases![a_backup_survives_its_node]
@@ -22,8 +25,8 @@ fn stateful_set() -> Value {
         "name": "main", "image": WEB_IMAGE, "command": ["sleep", "1000"],
         "volumeMounts": [{"name": "data", "mountPath": "/data"}],
         "env": [
-            {"name": "QUORATE_BACKUP_PRE", "value": "touch /data/frozen; test ! -e /data/refuse"},
-            {"name": "QUORATE_BACKUP_POST", "value": "rm /data/frozen"},
+            {"name": "QUORATE_BACKUP_PRE", "value": PRE_HOOK},
+            {"name": "QUORATE_BACKUP_POST", "value": "rm /data/frozen; echo >> /tmp/posts"},
         ],
     });
     let size = json!({"requests": {"storage": "1Gi"}});
@@ -47,6 +50,17 @@ async fn shell(cluster: &TestCluster, script: &str) -> Result<String> {
     cluster.quorate(&["exec", "ledger-0", "--", "sh", "-c", script]).await?.ok()
 }
 
+async fn status(cluster: &TestCluster) -> Result<Value> {
+    let listed = cluster.quorate(&["volume", "list", CLAIM, "-o", "json"]).await?.json()?;
+    Ok(listed[0]["status"].clone())
+}
+
+async fn expect_backups(cluster: &TestCluster, count: usize) -> Result<()> {
+    let status = status(cluster).await?;
+    ensure!(status["backups"].as_array().map(Vec::len) == Some(count), "{status}");
+    Ok(())
+}
+
 async fn a_backup_survives_its_node(cluster: Arc<TestCluster>) -> Result<()> {
     build_web_image(WEB_IMAGE).await?;
     let destination = tempfile::tempdir()?;
@@ -54,21 +68,20 @@ async fn a_backup_survives_its_node(cluster: Arc<TestCluster>) -> Result<()> {
     cluster.quorate(&["volume", "configure", &url]).await?.ok()?;
     cluster.apply(&stateful_set().to_string()).await?;
     let pods = cluster.wait_pods_ready("app=ledger", 1).await?;
-    let old_node = node_of(&pods[0]).to_owned();
+    let node = node_of(&pods[0]);
     let fill = "cd /data; echo first > rows; busybox ln -s /etc link; busybox chown 70:71 . rows; \
                 busybox chmod 750 .";
     shell(&cluster, fill).await?;
     cluster.quorate(&["volume", "backup", CLAIM]).await?.ok()?;
+    let status = status(&cluster).await?;
+    ensure!(status["lastVerified"].is_string() && status["offCluster"] == false, "{status}");
 
-    shell(&cluster, "echo second >> /data/rows; touch /data/refuse").await?;
+    shell(&cluster, "echo second >> /data/rows; touch /tmp/refuse").await?;
     let refused = cluster.quorate(&["volume", "backup", CLAIM]).await?;
     ensure!(refused.stderr.contains("QUORATE_BACKUP_PRE of container main failed"), "{refused}");
-    shell(&cluster, "test ! -e /data/frozen && rm /data/refuse").await?;
-    cluster.quorate(&["volume", "backup", CLAIM]).await?.ok()?;
-    let listed = cluster.quorate(&["volume", "list", CLAIM, "-o", "json"]).await?.json()?;
-    let status = &listed[0]["status"];
-    ensure!(status["backups"].as_array().map(Vec::len) == Some(1), "{status}");
-    ensure!(status["lastVerified"].is_string() && status["offCluster"] == false, "{status}");
+    shell(&cluster, "test ! -e /data/frozen && rm /tmp/refuse").await?;
+    crash_during_a_backup(&cluster, node).await?;
+    expect_backups(&cluster, 1).await?;
 
     let password = cluster.quorate(&["volume", "password", CLAIM]).await?.ok()?;
     let repository = format!("{url}/default/{CLAIM}");
@@ -77,7 +90,26 @@ async fn a_backup_survives_its_node(cluster: Arc<TestCluster>) -> Result<()> {
     let rows = process::run("restic", &dump, &env, None).await?.ok()?;
     ensure!(rows == "first\nsecond\n", "{rows}");
 
-    cluster.kill_node(&old_node).await?;
+    restore_elsewhere(&cluster, node).await?;
+    lose_the_data(&cluster).await
+}
+
+/// The next agent runs the post hook, and then makes the backup.
+async fn crash_during_a_backup(cluster: &TestCluster, node: &str) -> Result<()> {
+    shell(cluster, "rm /tmp/posts; touch /tmp/stall").await?;
+    let crash = async {
+        cluster.wait("the pre hook", async || shell(cluster, "test -e /data/frozen").await).await?;
+        cluster.kill(node).await?;
+        cluster.start_again(node)?;
+        cluster.wait("the post hook", async || shell(cluster, "test -e /tmp/posts").await).await?;
+        shell(cluster, "rm /tmp/stall").await
+    };
+    let (backup, _) = tokio::try_join!(cluster.quorate(&["volume", "backup", CLAIM]), crash)?;
+    backup.ok().map(drop)
+}
+
+async fn restore_elsewhere(cluster: &TestCluster, old_node: &str) -> Result<()> {
+    cluster.kill_node(old_node).await?;
     let lost = ["wait", &format!("node/{old_node}"), "--for=condition=Ready=Unknown"];
     cluster.quorate(&lost).await?.ok()?;
     let new_node = if old_node == "n1" { "n2" } else { "n1" };
@@ -87,7 +119,26 @@ async fn a_backup_survives_its_node(cluster: Arc<TestCluster>) -> Result<()> {
     let pods = cluster.wait_pods_ready("app=ledger", 1).await?;
     ensure!(node_of(&pods[0]) == new_node);
     let read = "cd /data; cat rows; busybox readlink link; busybox stat -c '%u:%g %a' .; ls frozen";
-    let found = shell(&cluster, read).await?;
+    let found = shell(cluster, read).await?;
     ensure!(found == "first\nsecond\n/etc\n70:71 750\nfrozen\n", "{found}");
+    Ok(())
+}
+
+/// Neither an empty volume nor a new one with other data makes the good backup expire.
+async fn lose_the_data(cluster: &TestCluster) -> Result<()> {
+    let good = status(cluster).await?["backups"][0]["id"].as_str().unwrap_or_default().to_owned();
+    shell(cluster, "rm /data/*").await?;
+    let empty = cluster.quorate(&["volume", "backup", CLAIM]).await?;
+    ensure!(empty.stderr.contains("the volume is empty, but has earlier backups"), "{empty}");
+    expect_backups(cluster, 1).await?;
+
+    // Without a running pod, a holder pod mounts the volume.
+    shell(cluster, "echo anew > /data/rows").await?;
+    cluster.quorate(&["scale", "statefulset/ledger", "--replicas", "0"]).await?.ok()?;
+    cluster.wait_pods_ready("app=ledger", 0).await?;
+    cluster.quorate(&["volume", "backup", CLAIM]).await?.ok()?;
+    expect_backups(cluster, 2).await?;
+    let asked = cluster.quorate(&["volume", "restore", CLAIM]).await?;
+    ensure!(asked.stderr.contains(&format!("pass --backup {good}")), "{asked}");
     Ok(())
 }
