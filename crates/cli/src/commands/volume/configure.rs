@@ -152,7 +152,8 @@ fn read_password(path: &Path) -> Result<String> {
     if size as u64 > MAX_PASSWORD_BYTES {
         return Err(invalid(format!("must be at most {MAX_PASSWORD_BYTES} bytes")));
     }
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    // An editor may have added a byte order mark or white space.
+    Ok(text.trim_start_matches('\u{feff}').trim().to_owned())
 }
 
 impl Password {
