@@ -7,6 +7,9 @@ use std::path::Path;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+/// The kernel's flag of a thread that will never return to its program.
+const PF_EXITING: u32 = 4;
+
 /// The processes in a cgroup and below it. One outside our PID namespace is listed as 0.
 fn processes(cgroup: &Path) -> Vec<i32> {
     let (mut found, mut dirs) = (Vec::new(), vec![cgroup.to_owned()]);
@@ -20,8 +23,21 @@ fn processes(cgroup: &Path) -> Vec<i32> {
     found
 }
 
-pub fn has_processes(cgroup: &Path) -> bool {
-    !processes(cgroup).is_empty()
+/// Whether a process may still write. One that is exiting cannot, although it stays in its cgroup
+/// while the kernel frees its memory, which takes seconds for a large database.
+pub fn has_live_processes(cgroup: &Path) -> bool {
+    processes(cgroup).into_iter().any(|pid| {
+        let mut threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        pid == 0 || threads.any(|thread| is_live(&thread.path()))
+    })
+}
+
+fn is_live(thread: &Path) -> bool {
+    let Ok(stat) = fs::read(thread.join("stat")) else { return false };
+    // The program chooses its name, which precedes these fields in parentheses.
+    let stat = String::from_utf8_lossy(&stat);
+    let flags = stat.rsplit_once(')').and_then(|(_, fields)| fields.split_whitespace().nth(6));
+    flags.and_then(|text| text.parse::<u32>().ok()).is_none_or(|flags| flags & PF_EXITING == 0)
 }
 
 /// Sends SIGKILL to every process, and returns whether there was one. Callers repeat this until
@@ -37,4 +53,30 @@ pub fn all(cgroup: &Path) -> bool {
         }
     }
     !found.is_empty()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+
+    use std::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn exiting_process_is_not_live() {
+        let cgroup = tempfile::tempdir().unwrap();
+        let mut process = std::process::Command::new("sleep").arg("600").spawn().unwrap();
+        fs::write(cgroup.path().join("cgroup.procs"), process.id().to_string()).unwrap();
+        let was_live = has_live_processes(cgroup.path());
+        all(cgroup.path());
+        // It stays in /proc until it is reaped.
+        let stat = format!("/proc/{}/stat", process.id());
+        while !fs::read_to_string(&stat).unwrap().contains(") Z ") {
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        let is_live = has_live_processes(cgroup.path());
+        process.wait().unwrap();
+        assert!(was_live && !is_live);
+    }
 }

@@ -148,9 +148,16 @@ impl Fencing {
         } else if is_running {
             self.register(uid(pod), cgroups, ip);
         } else {
-            // Another pod may get the IP.
+            self.release_ip(uid(pod));
+        }
+    }
+
+    /// Stops dropping the packets of a pod that has no sandbox, because another may get its IP.
+    pub fn release_ip(&self, uid: &str) {
+        let has_ip = self.state.borrow().leases.pods.get(uid).is_some_and(|one| one.ip.is_some());
+        if has_ip {
             self.update(|state| {
-                if let Some(lease) = state.leases.pods.get_mut(uid(pod)) {
+                if let Some(lease) = state.leases.pods.get_mut(uid) {
                     lease.ip = None;
                 }
             });

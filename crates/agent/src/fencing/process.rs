@@ -33,7 +33,7 @@ pub struct FenceOptions {
     pub data_dir: PathBuf,
     /// Name of the nftables table.
     pub table: String,
-    /// The watchdog device, which need not exist.
+    /// The watchdog device.
     pub watchdog: Option<PathBuf>,
 }
 
@@ -62,38 +62,49 @@ async fn serve(options: &FenceOptions, cancel: &CancellationToken) -> Leases {
     let dir = options.dir.as_path();
     let leases = watch::Sender::new(files::read::<Leases>(dir, files::LEASES).unwrap_or_default());
     let previous = files::read::<Safeguards>(dir, files::SAFEGUARDS).unwrap_or_default();
-    let safeguards = watch::Sender::new(Safeguards::default());
-    let mut watchdog = options.watchdog.as_deref().and_then(Watchdog::find);
-    let guard = async {
-        let Some(watchdog) = &mut watchdog else { return std::future::pending::<&str>().await };
-        // A process that was killed has left the timer running, and only its next owner can stop it.
-        let mut demand = if previous.watchdog_armed { Demand::Overdue } else { Demand::Idle };
-        loop {
-            watchdog.serve(demand).await;
-            report(dir, &safeguards, |state| {
-                state.watchdog_armed = watchdog.is_armed();
-                state.watchdog_error.clone_from(&watchdog.error);
-            });
-            sleep(KEEPALIVE_INTERVAL).await;
-            demand = demand_of(&leases.borrow());
-        }
+    let safeguards = watch::Sender::new(previous);
+    let done = CancellationToken::new();
+    let work = async {
+        let reason = tokio::select! {
+            biased;
+            reason = enforce(dir, &leases, cancel) => reason,
+            reason = expire_network(options, leases.subscribe(), &safeguards) => reason,
+            reason = until_abandoned(options, &leases) => reason,
+        };
+        info!(reason, "stopped enforcing leases");
+        done.cancel();
     };
-    let reason = tokio::select! {
-        biased;
-        reason = guard => reason,
-        reason = enforce(dir, &leases, cancel) => reason,
-        reason = expire_network(options, leases.subscribe(), &safeguards) => reason,
-        reason = until_abandoned(options, &leases) => reason,
-    };
-    info!(reason, "stopped enforcing leases");
-    if let Some(watchdog) = &mut watchdog {
-        watchdog.serve(Demand::Idle).await;
-    }
+    tokio::join!(drive_watchdog(options, &leases, &safeguards, &done), work);
     let _ = fs::remove_file(dir.join(files::SAFEGUARDS));
     if let Err(error) = network::remove(&options.table).await {
         warn!(%error, "failed to delete nftables table");
     }
     leases.send_replace(Leases::default())
+}
+
+/// Keeps the watchdog in step with the leases, and disarms it when they are `done`.
+async fn drive_watchdog(
+    options: &FenceOptions,
+    leases: &watch::Sender<Leases>,
+    safeguards: &watch::Sender<Safeguards>,
+    done: &CancellationToken,
+) {
+    let Some(mut watchdog) = options.watchdog.clone().map(Watchdog::new) else { return };
+    let was_armed = safeguards.borrow().watchdog_armed;
+    // A process that was killed has left the timer running, and only its next owner can stop it.
+    let mut demand = if was_armed { Demand::Overdue } else { Demand::Idle };
+    loop {
+        watchdog.serve(demand).await;
+        report(&options.dir, safeguards, |state| {
+            state.watchdog_armed = watchdog.is_armed();
+            state.watchdog_error.clone_from(&watchdog.error);
+        });
+        if timeout(KEEPALIVE_INTERVAL, done.cancelled()).await.is_ok() {
+            break;
+        }
+        demand = demand_of(&leases.borrow());
+    }
+    watchdog.serve(Demand::Idle).await;
 }
 
 fn report(dir: &Path, state: &watch::Sender<Safeguards>, change: impl FnOnce(&mut Safeguards)) {
@@ -106,7 +117,7 @@ fn report(dir: &Path, state: &watch::Sender<Safeguards>, change: impl FnOnce(&mu
 
 fn demand_of(leases: &Leases) -> Demand {
     let guarded = leases.pods.values().filter(|lease| lease.deadline.is_some());
-    let running: Vec<_> = guarded.filter(|lease| kill::has_processes(&lease.cgroup)).collect();
+    let running: Vec<_> = guarded.filter(|lease| kill::has_live_processes(&lease.cgroup)).collect();
     let now = leases::now();
     if running.is_empty() {
         Demand::Idle
@@ -175,7 +186,11 @@ async fn until_abandoned(options: &FenceOptions, leases: &watch::Sender<Leases>)
         // The disk may hang, which must not delay the enforcement.
         let check = move || (is_rolled_back(&dir, &data_dir), data_dir.exists());
         match quorate_host::spawn_blocking(check).await {
-            Ok((true, _)) => return "an agent without fencing has taken over",
+            Ok((true, _)) => {
+                // After another upgrade, these leases would count as expired.
+                let _ = fs::remove_file(options.dir.join(files::LEASES));
+                return "an agent without fencing has taken over";
+            }
             Ok((_, false)) if demand_of(&leases.borrow()) == Demand::Idle => {
                 return "the node is gone";
             }

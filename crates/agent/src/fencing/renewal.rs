@@ -129,7 +129,7 @@ impl Renewer {
         });
     }
 
-    /// Starts the fencing process if it is needed. Returns whether the node has fenced pods.
+    /// Starts the fencing process if it is needed. Returns whether it is.
     async fn supervise(&self) -> bool {
         self.fencing.update(|state| state.leases.prune());
         let leases = self.fencing.state.borrow().leases.clone();
@@ -144,7 +144,7 @@ impl Renewer {
             state.is_guarded = is_needed && error.is_none();
             (state.health.process_error, state.health.safeguards) = (error, safeguards);
         });
-        !leases.pods.is_empty()
+        is_needed
     }
 
     async fn ensure_process(&self, dir: &Path) -> io::Result<()> {

@@ -9,6 +9,8 @@ use tracing::{info, warn};
 
 use crate::network::command::run;
 
+/// The device that the systemd unit names. Unlike any other, it need not exist.
+const DEFAULT_DEVICE: &str = "/dev/watchdog0";
 /// Less than `fencing::MARGIN`, because the last keepalive may be just before a lease expires.
 const TIMEOUT_SECONDS: u64 = 4;
 const _: () = assert!(TIMEOUT_SECONDS < quorate_objects::fencing::MARGIN.as_secs());
@@ -26,6 +28,7 @@ pub enum Demand {
 
 pub struct Watchdog {
     device: PathBuf,
+    /// The directory with the attributes of all watchdogs.
     sysfs: PathBuf,
     /// The open device, while the watchdog is armed.
     armed: Option<File>,
@@ -34,20 +37,20 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// `None` if the machine has no such device. Does not open it.
-    pub fn find(device: &Path) -> Option<Self> {
-        let device = device.canonicalize().ok()?;
-        let sysfs = Path::new("/sys/class/watchdog").join(device.file_name()?);
-        Some(Self { device, sysfs, armed: None, error: None })
+    /// Does not open the device.
+    pub fn new(device: PathBuf) -> Self {
+        Self { device, sysfs: "/sys/class/watchdog".into(), armed: None, error: None }
     }
 
     pub fn is_armed(&self) -> bool {
         self.armed.is_some()
     }
 
-    /// Arms, feeds, starves or disarms the watchdog.
+    /// Arms, feeds, starves or disarms the watchdog. Must not be cancelled: that could kill `wdctl`
+    /// while it has the device open, and leave the timer running.
     pub async fn serve(&mut self, demand: Demand) {
-        if demand != Demand::Idle && self.armed.is_none() && self.error.is_none() {
+        let is_wanted = demand != Demand::Idle && self.armed.is_none() && self.error.is_none();
+        if is_wanted && (self.device != Path::new(DEFAULT_DEVICE) || self.device.exists()) {
             match self.arm().await {
                 Ok(file) => {
                     info!(device = %self.device.display(), "armed the watchdog");
@@ -74,26 +77,28 @@ impl Watchdog {
     }
 
     async fn arm(&self) -> Result<File, String> {
-        if self.attribute("nowayout")? != 0 {
+        let device = self.device.canonicalize().map_err(|error| error.to_string())?;
+        let sysfs = self.sysfs.join(device.file_name().unwrap_or_default());
+        if attribute(&sysfs, "nowayout")? != 0 {
             return Err("it could never be stopped again; load its module with nowayout=0".into());
         }
-        if self.attribute("timeout")? != TIMEOUT_SECONDS {
+        if attribute(&sysfs, "timeout")? != TIMEOUT_SECONDS {
             // The ioctl would need unsafe code.
             let (seconds, device) = (TIMEOUT_SECONDS.to_string(), self.device.to_string_lossy());
             let set = run("wdctl", &["--settimeout", seconds.as_str(), &*device]).await;
             set.map_err(|error| format!("failed to set its timeout: {error}"))?;
-            if self.attribute("timeout")? != TIMEOUT_SECONDS {
+            if attribute(&sysfs, "timeout")? != TIMEOUT_SECONDS {
                 return Err(format!("it is in use, or cannot time out after {seconds} s"));
             }
         }
         fs::OpenOptions::new().write(true).open(&self.device).map_err(|error| error.to_string())
     }
+}
 
-    fn attribute(&self, name: &str) -> Result<u64, String> {
-        let path = self.sysfs.join(name);
-        let value = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
-        value.ok_or_else(|| format!("failed to read {}", path.display()))
-    }
+fn attribute(sysfs: &Path, name: &str) -> Result<u64, String> {
+    let path = sysfs.join(name);
+    let value = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
+    value.ok_or_else(|| format!("failed to read {}", path.display()))
 }
 
 #[cfg(test)]
@@ -104,10 +109,11 @@ mod tests {
 
     /// A watchdog whose device is a regular file.
     fn fake(dir: &Path, nowayout: &str) -> Watchdog {
-        for (name, content) in [("device", ""), ("timeout", "4\n"), ("nowayout", nowayout)] {
-            fs::write(dir.join(name), content).unwrap();
-        }
-        Watchdog { device: dir.join("device"), sysfs: dir.to_owned(), armed: None, error: None }
+        fs::create_dir_all(dir.join("sys/device")).unwrap();
+        fs::write(dir.join("device"), "").unwrap();
+        fs::write(dir.join("sys/device/timeout"), "4\n").unwrap();
+        fs::write(dir.join("sys/device/nowayout"), nowayout).unwrap();
+        Watchdog { sysfs: dir.join("sys"), ..Watchdog::new(dir.join("device")) }
     }
 
     #[tokio::test]
@@ -134,5 +140,13 @@ mod tests {
         watchdog.serve(Demand::Leased).await;
         assert!(!watchdog.is_armed());
         assert!(watchdog.error.unwrap().contains("nowayout=0"));
+    }
+
+    #[tokio::test]
+    async fn reports_a_missing_device() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut watchdog = Watchdog::new(dir.path().join("mistyped"));
+        watchdog.serve(Demand::Leased).await;
+        assert!(watchdog.error.unwrap().contains("mistyped: No such file"));
     }
 }

@@ -61,6 +61,9 @@ impl Worker {
         let context = &self.context;
         let Some(pod) = assigned.filter(|pod| !fencing::is_force_deleted(&pod.metadata)) else {
             context.fencing.kill(&self.pod.uid);
+            if !any_running(present) {
+                context.fencing.release_ip(&self.pod.uid);
+            }
             return;
         };
         context.fencing.observe(pod, &context.cgroups, any_running(present), sandbox_ip(present));
