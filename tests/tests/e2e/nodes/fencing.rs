@@ -1,4 +1,4 @@
-//! End-to-end test of fencing: a stateful pod leaves a node whose agent hangs, and never runs twice.
+//! End-to-end tests of fencing: a stateful pod stops with its lease, and never runs twice.
 
 use std::sync::Arc;
 
@@ -9,16 +9,61 @@ use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::{TestCluster, process};
 use quorate_tests::cases;
 use quorate_tests::suite::Case;
+use tempfile::TempDir;
 
 pub(super) fn cases() -> Vec<Case> {
-    cases![a_fenced_pod_fails_over_and_never_runs_twice]
+    cases![a_fenced_pod_fails_over_and_never_runs_twice, a_lost_quorum_stops_a_fenced_pod]
 }
 
-const LEASE_SECONDS: usize = 8;
 const LINES_PER_SECOND: usize = 5;
 
 /// A StatefulSet whose container appends an ID of its own to a file that all nodes share.
-fn manifest(dir: &str) -> String {
+struct Writer {
+    dir: TempDir,
+    /// Where it first ran.
+    node: String,
+}
+
+impl Writer {
+    async fn start(cluster: &TestCluster, lease_seconds: usize) -> Result<Self> {
+        build_web_image(WEB_IMAGE).await?;
+        let dir = tempfile::tempdir()?;
+        cluster.apply(&manifest(&dir.path().display().to_string(), lease_seconds)).await?;
+        let pods = cluster.wait_pods_ready("app=fenced", 1).await?;
+        let this = Self { dir, node: node_of(pods.first().context("no pod")?).to_owned() };
+        this.wait_lines(cluster, 1).await?;
+        Ok(this)
+    }
+
+    fn lines(&self) -> Vec<String> {
+        let log = std::fs::read_to_string(self.dir.path().join("log")).unwrap_or_default();
+        log.lines().map(str::to_owned).collect()
+    }
+
+    /// One for the first container, and one for each change of the writing container.
+    fn turns(&self) -> usize {
+        let mut writers = self.lines();
+        writers.dedup();
+        writers.len()
+    }
+
+    async fn wait_lines(&self, cluster: &TestCluster, more: usize) -> Result<()> {
+        let enough = self.lines().len() + more;
+        let written = async || {
+            ensure!(self.lines().len() >= enough, "too few lines");
+            Ok(())
+        };
+        cluster.wait("the pod writes", written).await
+    }
+
+    async fn is_stopped(&self, cluster: &TestCluster) -> Result<()> {
+        let left = cluster.containers_of(&self.node).await?;
+        ensure!(left.iter().all(|container| !container.running), "still running: {left:#?}");
+        Ok(())
+    }
+}
+
+fn manifest(dir: &str, lease_seconds: usize) -> String {
     format!(
         r#"apiVersion: apps/v1
 kind: StatefulSet
@@ -29,7 +74,7 @@ spec:
   template:
     metadata:
       labels: {{app: fenced}}
-      annotations: {{quorate.dev/fencing: {LEASE_SECONDS}s}}
+      annotations: {{quorate.dev/fencing: {lease_seconds}s}}
     spec:
       terminationGracePeriodSeconds: 1
       volumes: [{{name: data, hostPath: {{path: "{dir}"}}}}]
@@ -45,63 +90,73 @@ spec:
     )
 }
 
-async fn a_fenced_pod_fails_over_and_never_runs_twice(cluster: Arc<TestCluster>) -> Result<()> {
-    build_web_image(WEB_IMAGE).await?;
-    let dir = tempfile::tempdir()?;
-    let log = || std::fs::read_to_string(dir.path().join("log")).unwrap_or_default();
-    // One for the first writer, and one for each change of writer.
-    let turns = || {
-        let mut writers: Vec<String> = log().lines().map(str::to_owned).collect();
-        writers.dedup();
-        writers.len()
-    };
-    cluster.apply(&manifest(&dir.path().display().to_string())).await?;
-    let pods = cluster.wait_pods_ready("app=fenced", 1).await?;
-    let node = node_of(pods.first().context("no pod")?);
+async fn wait_event(cluster: &TestCluster, reason: &str) -> Result<()> {
+    let recorded =
+        async || process::has(&cluster.quorate(&["get", "events"]).await?.ok()?, &[reason]);
+    cluster.wait(&format!("the Event {reason}"), recorded).await
+}
 
-    cluster.kill(&cluster.leader().await?).await?;
-    cluster.kill(node).await?;
-    let enough = log().lines().count() + LEASE_SECONDS * LINES_PER_SECOND;
-    cluster.heal().await?;
-    cluster
-        .wait("the pod outlives the lease that it had", async || {
-            ensure!(log().lines().count() > enough, "too few lines");
-            Ok(())
-        })
-        .await?;
-    ensure!(turns() == 1, "a failover or an agent restart has stopped the pod");
-
-    cluster.signal(node, Signal::SIGSTOP)?;
-    let moved = async {
-        let explained = async || {
-            let why = cluster.quorate(&["why", "pod/fenced-0"]).await?.ok()?;
-            process::has(&why, &["is unreachable", "The pod is fenced"])
-        };
-        cluster.wait("`why` announces the replacement", explained).await?;
-        let replaced = async || {
-            let pods = cluster.pods("app=fenced").await?;
-            ensure!(pods.iter().any(|pod| is_serving(pod) && node_of(pod) != node), "not moved");
-            ensure!(turns() > 1, "the replacement has not written");
-            Ok(())
-        };
-        cluster.wait("the pod runs on the other node", replaced).await?;
-        let left = cluster.containers_of(node).await?;
-        ensure!(left.iter().all(|container| !container.running), "still running: {left:#?}");
+async fn delete(cluster: &TestCluster) -> Result<()> {
+    cluster.quorate(&["delete", "statefulset", "fenced"]).await?.ok()?;
+    let gone = async || {
+        let left = cluster.containers().await?;
+        ensure!(left.is_empty(), "{left:#?}");
+        ensure!(cluster.pods("app=fenced").await?.is_empty(), "the pod is left");
         Ok(())
     };
-    let moved: Result<()> = Box::pin(moved).await;
-    cluster.signal(node, Signal::SIGCONT)?;
-    moved?;
-    cluster.wait_ready().await?;
-    process::has(&cluster.quorate(&["get", "events"]).await?.ok()?, &["Fenced"])?;
-    cluster.quorate(&["delete", "statefulset", "fenced"]).await?.ok()?;
+    cluster.wait("no container is left", gone).await
+}
+
+async fn a_fenced_pod_fails_over_and_never_runs_twice(cluster: Arc<TestCluster>) -> Result<()> {
+    const LEASE_SECONDS: usize = 10;
+    let writer = Writer::start(&cluster, LEASE_SECONDS).await?;
+    let node = writer.node.as_str();
+
+    // One after the other, so that neither eats into the other's lease on a busy machine.
+    cluster.kill(node).await?;
+    cluster.start_again(node)?;
+    let container_works = ["exec", "fenced-0", "--", "sh", "-c", ":"];
     cluster
-        .wait("no container is left", async || {
-            let left = cluster.containers().await?;
-            ensure!(left.is_empty(), "{left:#?}");
-            Ok(())
-        })
+        .wait("the agent is back", async || cluster.quorate(&container_works).await?.ok())
         .await?;
-    ensure!(turns() == 2, "two pods have written at once:\n{}", log());
+    cluster.kill(&cluster.leader().await?).await?;
+    writer.wait_lines(&cluster, LEASE_SECONDS * LINES_PER_SECOND).await?;
+    ensure!(writer.turns() == 1, "an agent restart or a failover has stopped the pod");
+    cluster.heal().await?;
+
+    // What stops the pod now is a process that has outlived the killed agent.
+    cluster.signal(node, Signal::SIGSTOP)?;
+    let explained = async || {
+        let why = cluster.quorate(&["why", "pod/fenced-0"]).await?.ok()?;
+        process::has(&why, &["is unreachable", "The pod is fenced"])
+    };
+    cluster.wait("`why` announces the replacement", explained).await?;
+    let replaced = async || {
+        let pods = cluster.pods("app=fenced").await?;
+        ensure!(pods.iter().any(|pod| is_serving(pod) && node_of(pod) != node), "not moved");
+        Ok(())
+    };
+    cluster.wait("the pod runs on the other node", replaced).await?;
+    writer.wait_lines(&cluster, 1).await?;
+    writer.is_stopped(&cluster).await?;
+
+    cluster.heal().await?;
+    wait_event(&cluster, "Fenced").await?;
+    delete(&cluster).await?;
+    ensure!(writer.turns() == 2, "two pods have written at once: {:?}", writer.lines());
     Ok(())
+}
+
+/// The agent still reaches the leader, which must grant nothing without its followers.
+async fn a_lost_quorum_stops_a_fenced_pod(cluster: Arc<TestCluster>) -> Result<()> {
+    let writer = Writer::start(&cluster, 5).await?;
+    let leader = cluster.leader().await?;
+    for follower in cluster.file()?.masters.iter().filter(|master| master.name != leader) {
+        cluster.signal(&follower.name, Signal::SIGSTOP)?;
+    }
+    cluster.wait("the pod is killed", async || writer.is_stopped(&cluster).await).await?;
+    cluster.heal().await?;
+    wait_event(&cluster, "LeaseExpired").await?;
+    writer.wait_lines(&cluster, 1).await?;
+    delete(&cluster).await
 }
