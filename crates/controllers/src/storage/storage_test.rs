@@ -488,3 +488,28 @@ async fn pvc_with_data_source_takes_no_empty_pv() {
     cluster.until("the PVC is lost", |c| phase(c, "data").as_deref() == Some("Lost")).await;
     leader.stop().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn upgrade_does_not_release_failed_pv() {
+    let cluster = Cluster::new(1).await;
+    let more = json!({
+        "hostPath": null, "csi": {"driver": DRIVER, "volumeHandle": "h"},
+        "persistentVolumeReclaimPolicy": "Delete",
+        "claimRef": {"namespace": "default", "name": "gone", "uid": "gone"},
+    });
+    cluster.create(static_volume("v", "disk", "1Gi", &more)).await;
+    let fail = |volume: &mut k8s_openapi::api::core::v1::PersistentVolume| {
+        volume.status.get_or_insert_default().phase = Some("Failed".to_owned());
+        true
+    };
+    let (kind, options) = (&kinds::PERSISTENT_VOLUME, WriteOptions::default());
+    cluster.registry.modify_status(kind, "", "v", &options, fail).await.unwrap();
+    let leader = start(&cluster).await;
+    let explained = |c: &Cluster| {
+        let message = volumes(c).first().map(|volume| volume["status"]["message"].to_string());
+        message.is_some_and(|text| text.contains("its data is kept"))
+    };
+    cluster.until("it says how to delete the data", explained).await;
+    assert_eq!(volumes(&cluster)[0]["status"]["phase"], "Failed");
+    leader.stop().await.unwrap();
+}

@@ -22,6 +22,10 @@ use crate::framework::queue::Key;
 /// How often the node that deletes a shared volume is checked.
 const CLEANUP_RECHECK: Duration = Duration::from_secs(10);
 
+/// The status message of a failed PV that its provisioner could delete.
+const KEPT: &str = "its data is kept; to let its provisioner delete it, set status.phase to Released \
+                    with `kubectl edit pv --subresource status`";
+
 /// Whether an external provisioner deletes the PV. It does so only in the phase `Released`.
 fn has_external_deleter(volume: &PersistentVolume) -> bool {
     let annotations = volume.metadata.annotations.as_ref();
@@ -72,7 +76,10 @@ impl Volumes {
                 self.context.delete(kind, &volume.metadata, None, propagation).await?;
                 Ok(None)
             }
-            Some("Delete") if has_external_deleter(volume) => Ok(None),
+            Some("Delete") if has_external_deleter(volume) => {
+                let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
+                Ok((phase == Some("Failed")).then(|| KEPT.to_owned()))
+            }
             Some(policy @ ("Delete" | "Recycle")) => {
                 let text = format!("reclaim policy {policy} is not supported for this volume");
                 self.context.event(volume, EventType::Warning, "VolumeFailedDelete", &text);
@@ -185,7 +192,9 @@ impl Controller for Volumes {
         let phase = self.phase(&volume);
         let known = volume.status.as_ref().and_then(|status| status.phase.as_deref());
         // A terminating PV needs its phase too: it may have been deleted before its PVC.
-        if has_external_deleter(&volume) && known != Some(phase) {
+        // One that release 0.2 marked as failed has kept its data, which an upgrade must not delete.
+        let is_kept = known == Some("Failed") && phase == "Released";
+        if has_external_deleter(&volume) && known != Some(phase) && !is_kept {
             self.set_phase(&volume, phase, None).await?;
             return Ok(Requeue::Done);
         }
