@@ -36,10 +36,13 @@ pub fn apply_fs_group(pod: &Pod, folder: &Path) -> io::Result<()> {
     if policy == Some("OnRootMismatch") && matches {
         return Ok(());
     }
-    safe_path::walk(folder, |path, found| match give_to_group(path, found, group) {
+    let give = |path: &Path, found: &fs::Metadata| match give_to_group(path, found, group) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         given => given.map(|()| true),
-    })
+    };
+    // The root comes last, so that `OnRootMismatch` repeats a walk that was interrupted.
+    safe_path::walk(folder, |path, found| Ok(path == folder || give(path, found)?))?;
+    give(folder, &fs::symlink_metadata(folder)?).map(drop)
 }
 
 /// Sets one entry's group and mode without following symlinks: a container may have replaced the
