@@ -1,6 +1,8 @@
 use std::fs;
 use std::time::Duration;
 
+use quorate_proto::csi::node_service_capability::rpc::Type as Capability;
+use quorate_proto::csi::volume_capability::AccessType;
 use tempfile::TempDir;
 use tonic::Code;
 
@@ -265,6 +267,41 @@ async fn expansion_is_made_once_and_reported() {
     assert_eq!(node.csi.report.borrow().expansions, [expected]);
     let bytes = node.csi.usage(&volume).await.unwrap().bytes.unwrap();
     assert_eq!((bytes.total, bytes.used, bytes.available), (9, 4, 0));
+}
+
+#[tokio::test]
+async fn only_capable_driver_applies_fs_group() {
+    for (capabilities, group) in [(vec![], ""), (vec![Capability::VolumeMountGroup], "7")] {
+        let mut node = Node::new();
+        node.fake.capabilities = capabilities;
+        node.fake.serve(&node.socket());
+        node.register().await;
+        let volume = PodVolume { fs_group: Some(7), ..volume("a", "h") };
+        assert_eq!(node.mount_under("", &volume).await.unwrap().has_group, !group.is_empty());
+        assert_eq!(node.calls(), "publish h", "the driver does not stage");
+        let capability = node.fake.published.lock()[0].volume_capability.clone().unwrap();
+        let Some(AccessType::Mount(mount)) = capability.access_type else { panic!("not a mount") };
+        assert_eq!(mount.volume_mount_group, group);
+    }
+}
+
+#[tokio::test]
+async fn failed_republish_keeps_the_mount() {
+    let mut node = Node::with_driver().await;
+    let (mounted, volume) = (node.mount("a", "h").await.unwrap(), volume("a", "h"));
+    node.csi = open(&node.root, "boot");
+    node.register().await;
+    assert!(node.csi.is_republish_due(&volume));
+    node.inject("publish h", Fault::Fail(Code::Internal));
+    let publish_secrets = Strings::from([("token".to_owned(), "renewed".to_owned())]);
+    let inputs = MountInputs { publish_secrets, ..MountInputs::default() };
+    node.csi.republish(&volume, inputs).await.unwrap_err();
+    assert_eq!(node.fake.published.lock()[1].secrets["token"], "renewed");
+    assert_eq!(node.csi.mounted(&volume).await.unwrap(), Some(mounted));
+
+    node.release("a").await.unwrap();
+    node.csi.republish(&volume, MountInputs::default()).await.unwrap_err();
+    assert_eq!(node.calls(), "stage h, publish h, publish h, unpublish h, unstage h");
 }
 
 #[test]

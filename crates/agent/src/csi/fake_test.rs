@@ -36,6 +36,8 @@ pub struct Fake {
     /// By call.
     pub faults: Arc<Mutex<BTreeMap<String, Fault>>>,
     pub node_id: String,
+    pub capabilities: Vec<rpc::Type>,
+    pub published: Arc<Mutex<Vec<pb::NodePublishVolumeRequest>>>,
     pub notified: Arc<Mutex<Vec<registration::RegistrationStatus>>>,
 }
 
@@ -48,6 +50,12 @@ impl Fake {
             calls: Arc::default(),
             faults: Arc::default(),
             node_id: "id".to_owned(),
+            capabilities: vec![
+                rpc::Type::StageUnstageVolume,
+                rpc::Type::GetVolumeStats,
+                rpc::Type::ExpandVolume,
+            ],
+            published: Arc::default(),
             notified: Arc::default(),
         }
     }
@@ -149,6 +157,7 @@ impl node_server::Node for Fake {
         request: Request<pb::NodePublishVolumeRequest>,
     ) -> Reply<pb::NodePublishVolumeResponse> {
         let request = request.into_inner();
+        self.published.lock().push(request.clone());
         self.mount("publish", &request.volume_id, &request.target_path).await
     }
 
@@ -181,12 +190,10 @@ impl node_server::Node for Fake {
         &self,
         _: Request<pb::NodeGetCapabilitiesRequest>,
     ) -> Reply<pb::NodeGetCapabilitiesResponse> {
-        let all =
-            [rpc::Type::StageUnstageVolume, rpc::Type::GetVolumeStats, rpc::Type::ExpandVolume];
-        let capabilities = all.map(|one| pb::NodeServiceCapability {
+        let capabilities = self.capabilities.iter().map(|&one| pb::NodeServiceCapability {
             r#type: Some(Type::Rpc(Rpc { r#type: one.into() })),
         });
-        Ok(Response::new(pb::NodeGetCapabilitiesResponse { capabilities: capabilities.into() }))
+        Ok(Response::new(pb::NodeGetCapabilitiesResponse { capabilities: capabilities.collect() }))
     }
 
     async fn node_get_info(

@@ -33,7 +33,7 @@ pub(super) struct State {
 
 pub(super) struct Volume {
     /// The tmpfs, or the loop device.
-    source: PathBuf,
+    pub source: PathBuf,
     /// Holds the loop device, which the kernel releases when it is closed.
     device: Option<File>,
     pub attached_to: Option<String>,

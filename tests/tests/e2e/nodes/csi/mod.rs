@@ -32,6 +32,8 @@ pub(super) fn cases() -> Vec<Case> {
         hung_driver_blocks_only_its_pods,
         mounts_outlive_the_agent,
         lost_mounts_are_restored,
+        // Last, because it removes the nodes.
+        purge_unmounts_and_keeps_the_data,
     ]
 }
 
@@ -284,5 +286,29 @@ async fn lost_mounts_are_restored(cluster: Arc<TestCluster>) -> Result<()> {
     let history = driver.finish(&cluster).await?;
     let mount = "stage n1, publish n1";
     ensure!(history == ONE_USE.replace(mount, &format!("{mount}, {mount}")), "{history}");
+    Ok(())
+}
+
+async fn purge_unmounts_and_keeps_the_data(cluster: Arc<TestCluster>) -> Result<()> {
+    let driver = start_writer(&cluster, "purged").await?;
+    let mut partial = pod("purged", "partial", "n1");
+    partial["spec"]["containers"][0]["volumeMounts"][0]["subPath"] = json!("part");
+    apply(&cluster, &[partial]).await?;
+    ready(&cluster, "partial").await?;
+    exec(&cluster, "partial", "printf written > /data/file").await?;
+    let kubelet = kubelet_dir(&cluster, "n1")?;
+    let data_dir = kubelet.parent().context("no data directory")?.to_string_lossy();
+    // The nodes share a Docker daemon, and `purge` removes the whole cluster from it.
+    cluster.kill("n1").await?;
+    cluster.kill("n2").await?;
+    cluster.quorate(&["purge", "--volumes", "--data-dir", &data_dir]).await?.ok()?;
+
+    let mounts = fs::read_to_string("/proc/self/mountinfo")?;
+    ensure!(!mounts.contains(&*data_dir) && !fs::exists(&kubelet)?, "{mounts}");
+    let source = driver.backend.state().volumes.values().next().map(|it| it.source.clone());
+    let source = source.context("the volume is gone")?;
+    for file in ["file", "part/file"] {
+        has(&fs::read_to_string(source.join(file))?, &["written"])?;
+    }
     Ok(())
 }
