@@ -49,7 +49,7 @@ heal() { # heal KIND MACHINE
     esac
 }
 
-last_server() { on "$1" tail -n 1 "/srv/shared/writes-m$1.jsonl" | jq -er .server; } # last_server MACHINE
+last_server() { on "$1" tail -n 1 "/srv/shared/writes-m$1.jsonl" | jq -r .server | grep .; } # last_server MACHINE
 
 has_new_server() { # has_new_server MACHINE OLD_SERVER
     local server

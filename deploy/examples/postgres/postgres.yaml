@@ -31,6 +31,8 @@ spec:
         - {name: POSTGRES_PASSWORD_FILE, value: /run/secrets/postgres/password}
         # By default, crash recovery opens every file twice, which is slow on a network file system.
         - {name: POSTGRES_INITDB_ARGS, value: --set recovery_init_sync_method=syncfs}
+        resources:
+          requests: {cpu: 500m, memory: 256Mi}
         readinessProbe:
           exec:
             command: [pg_isready, --host, 127.0.0.1, --username, postgres]
