@@ -29,7 +29,7 @@ pub enum CsiError {
         .0.display()
     )]
     NotMounted(PathBuf),
-    #[error("{} is still mounted after the driver's unmount", .0.display())]
+    #[error("{} is still mounted after the driver's unmount; check the driver's log, or unmount it", .0.display())]
     StillMounted(PathBuf),
     #[error("the file system at {} does not respond; check its storage", .0.display())]
     Hung(PathBuf),

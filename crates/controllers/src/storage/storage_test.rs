@@ -513,3 +513,29 @@ async fn upgrade_does_not_release_failed_pv() {
     assert_eq!(volumes(&cluster)[0]["status"]["phase"], "Failed");
     leader.stop().await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn mounted_csi_volume_is_not_released() {
+    let cluster = Cluster::new(1).await;
+    let leader = start(&cluster).await;
+    cluster.create(class("disk", DRIVER, "Delete", false)).await;
+    cluster.create(claim("data", &json!({"storageClassName": "disk"}))).await;
+    provision(&cluster).await;
+    let name = cluster.registry.cache().list(&kinds::NODE, None)[0].name().to_owned();
+    let report = async |in_use: Option<Vec<String>>| {
+        let set = |node: &mut k8s_openapi::api::core::v1::Node| {
+            node.status.get_or_insert_default().volumes_in_use.clone_from(&in_use);
+            true
+        };
+        let options = WriteOptions::default();
+        cluster.registry.modify_status(&kinds::NODE, "", &name, &options, set).await.unwrap();
+    };
+    report(Some(vec![format!("kubernetes.io/csi/{DRIVER}^h")])).await;
+    delete(&cluster, &kinds::PERSISTENT_VOLUME_CLAIM, "default", "data").await;
+    let status = |c: &Cluster| volumes(c)[0]["status"].clone();
+    cluster.until("it waits", |c| status(c)["message"].to_string().contains("to unmount")).await;
+    assert_ne!(status(&cluster)["phase"], "Released");
+    report(None).await;
+    cluster.until("it is released", |c| status(c)["phase"] == "Released").await;
+    leader.stop().await.unwrap();
+}

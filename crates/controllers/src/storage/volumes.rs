@@ -21,6 +21,8 @@ use crate::framework::queue::Key;
 
 /// How often the node that deletes a shared volume is checked.
 const CLEANUP_RECHECK: Duration = Duration::from_secs(10);
+/// How often a PV that waits to be unmounted is checked.
+const UNMOUNT_RECHECK: Duration = Duration::from_secs(2);
 
 /// The status message of a failed PV that its provisioner could delete.
 const KEPT: &str = "its data is kept; to let its provisioner delete it, set status.phase to Released \
@@ -64,6 +66,14 @@ impl Volumes {
                 .is_none_or(|named| Some(named) == own || Some(named) == replaced_by(volume))
         };
         if claim.is_some_and(has) { "Bound" } else { "Released" }
+    }
+
+    /// A node that may still have the CSI volume mounted.
+    fn mounting_node(&self, volume: &PersistentVolume) -> Option<String> {
+        let source = csi::source(volume)?;
+        let mut nodes = self.context.list::<Node>(None);
+        nodes.retain(|one| csi::is_in_use(one, source) && !node::is_out_of_service(one));
+        nodes.iter().filter_map(|one| one.metadata.name.clone()).min()
     }
 
     /// Applies the reclaim policy of a released PV. Returns a message if the policy is unsupported.
@@ -195,6 +205,14 @@ impl Controller for Volumes {
         // One that release 0.2 marked as failed has kept its data, which an upgrade must not delete.
         let is_kept = known == Some("Failed") && phase == "Released";
         if has_external_deleter(&volume) && known != Some(phase) && !is_kept {
+            // Its PVC can go once its pods have ended, which is before they are unmounted.
+            if phase == "Released"
+                && let Some(node) = self.mounting_node(&volume)
+            {
+                let text = format!("waiting for node {node} to unmount it before it is deleted");
+                self.set_phase(&volume, known.unwrap_or("Bound"), Some(text)).await?;
+                return Ok(Requeue::After(UNMOUNT_RECHECK));
+            }
             self.set_phase(&volume, phase, None).await?;
             return Ok(Requeue::Done);
         }
