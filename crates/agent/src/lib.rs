@@ -10,7 +10,7 @@ mod csi;
 mod data_dir;
 mod error;
 mod eviction;
-mod fencing;
+mod fence;
 mod host_files;
 mod images;
 mod log_links;
@@ -42,7 +42,7 @@ use tracing::{debug, info, warn};
 pub use data_dir::{known_masters, save_masters};
 pub use error::AgentError;
 pub use eviction::{EvictionOptions, Thresholds};
-pub use fencing::{FenceOptions, run_fence};
+pub use fence::{FenceOptions, run_fence};
 pub use host_files::clean_up_node;
 pub use log_links::remove_dangling as remove_dangling_log_links;
 pub use network::dns::{DnsOptions, run_dns};
@@ -134,7 +134,7 @@ pub struct AgentOptions {
     /// The `quorate` binary, whose commands `dns` and `fence` call [`run_dns`] and [`run_fence`].
     /// With `None` there is no DNS server, and fenced pods do not start.
     pub dns_program: Option<PathBuf>,
-    /// The watchdog device for fencing, which need not exist.
+    /// The watchdog device for fencing.
     pub watchdog: Option<PathBuf>,
     /// Called once the runtime has responded and the data directory is open. Does not wait for a
     /// master.

@@ -7,13 +7,13 @@ use std::sync::Arc;
 
 use tokio::sync::watch;
 
+use super::fencing::Fencing;
 use super::host_ports::HostPorts;
 use super::outbox::Outbox;
 use super::volumes::service_account::TokenCache;
 use crate::assignments::SharedAssignments;
 use crate::csi::Csi;
 use crate::eviction::{Evictions, PulledImages};
-use crate::fencing::Fencing;
 use crate::images::PushedImages;
 use crate::log_links::LogLinks;
 use crate::metrics::AgentMetrics;

@@ -7,6 +7,7 @@ pub mod context;
 pub mod env;
 mod etc_files;
 pub mod events;
+pub mod fencing;
 pub mod host_ports;
 pub mod manager;
 pub mod outbox;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
 
-use super::leases::{self, Leases};
 use crate::network::command::{CommandError, run_with};
+use crate::pods::fencing::leases::{self, Leases};
 
 /// Replaces the rules. Their deadlines are absolute, so a delay of this call cannot extend them, as
 /// it would extend the timeout of a set element.
@@ -45,8 +45,8 @@ fn rules(table: &str, leases: &Leases, booted: Duration) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::leases::Lease;
     use super::*;
+    use crate::pods::fencing::leases::Lease;
 
     #[test]
     fn drops_both_directions_from_the_deadline() {

@@ -2,15 +2,12 @@
 //! lease from the leader. See docs/fencing.md.
 //!
 //! Pod workers register their pods here, `renewal` obtains the leases, and a separate process
-//! (`process`) enforces them.
+//! (`crate::fence`) enforces them.
 
-mod files;
-mod kill;
-mod leases;
-mod network;
-mod process;
+pub mod files;
+pub mod kill;
+pub mod leases;
 mod renewal;
-mod watchdog;
 
 use std::collections::BTreeSet;
 use std::io;
@@ -25,7 +22,6 @@ use tokio::time::{Instant, timeout};
 
 use self::files::Safeguards;
 use self::leases::Leases;
-pub use self::process::{FenceOptions, run_fence};
 pub use self::renewal::Renewer;
 use crate::data_dir;
 use crate::resources::PodCgroups;

@@ -1,5 +1,8 @@
-//! The fencing process, which enforces the leases whatever happens to the agent or to Docker. It
-//! exists only while the node has fenced pods.
+//! The fencing process, `quorate fence`, which enforces the leases whatever happens to the agent or
+//! to Docker. It exists only while the node has fenced pods.
+
+mod network;
+mod watchdog;
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -11,11 +14,11 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
-use super::files::{self, Safeguards};
-use super::leases::{self, Leases};
-use super::watchdog::{Demand, Watchdog};
-use super::{kill, network};
+use self::watchdog::{Demand, Watchdog};
 use crate::assignments;
+use crate::pods::fencing::files::{self, Safeguards};
+use crate::pods::fencing::kill;
+use crate::pods::fencing::leases::{self, Leases};
 
 const ENFORCE_INTERVAL: Duration = Duration::from_millis(100);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(250);
