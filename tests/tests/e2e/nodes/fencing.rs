@@ -12,7 +12,11 @@ use quorate_tests::suite::Case;
 use tempfile::TempDir;
 
 pub(super) fn cases() -> Vec<Case> {
-    cases![a_fenced_pod_fails_over_and_never_runs_twice, a_lost_quorum_stops_a_fenced_pod]
+    cases![
+        a_fenced_pod_fails_over_and_never_runs_twice,
+        a_lost_quorum_stops_a_fenced_pod,
+        status_names_a_fenced_pod_that_cannot_move
+    ]
 }
 
 const LINES_PER_SECOND: usize = 5;
@@ -96,8 +100,8 @@ async fn wait_event(cluster: &TestCluster, reason: &str) -> Result<()> {
     cluster.wait(&format!("the Event {reason}"), recorded).await
 }
 
-async fn delete(cluster: &TestCluster) -> Result<()> {
-    cluster.quorate(&["delete", "statefulset", "fenced"]).await?.ok()?;
+async fn delete(cluster: &TestCluster, object: &str) -> Result<()> {
+    cluster.quorate(&["delete", object]).await?.ok()?;
     let gone = async || {
         let left = cluster.containers().await?;
         ensure!(left.is_empty(), "{left:#?}");
@@ -142,7 +146,7 @@ async fn a_fenced_pod_fails_over_and_never_runs_twice(cluster: Arc<TestCluster>)
 
     cluster.heal().await?;
     wait_event(&cluster, "Fenced").await?;
-    delete(&cluster).await?;
+    delete(&cluster, "statefulset/fenced").await?;
     ensure!(writer.turns() == 2, "two pods have written at once: {:?}", writer.lines());
     Ok(())
 }
@@ -158,5 +162,20 @@ async fn a_lost_quorum_stops_a_fenced_pod(cluster: Arc<TestCluster>) -> Result<(
     cluster.heal().await?;
     wait_event(&cluster, "LeaseExpired").await?;
     writer.wait_lines(&cluster, 1).await?;
-    delete(&cluster).await
+    delete(&cluster, "statefulset/fenced").await
+}
+
+async fn status_names_a_fenced_pod_that_cannot_move(cluster: Arc<TestCluster>) -> Result<()> {
+    build_web_image(WEB_IMAGE).await?;
+    let manifest = format!(
+        "apiVersion: v1\nkind: Pod\nmetadata: {{name: bare, annotations: {{quorate.dev/fencing: 1m}}}}\n\
+         spec: {{terminationGracePeriodSeconds: 1, containers: [{{name: web, image: '{WEB_IMAGE}'}}]}}\n"
+    );
+    cluster.apply(&manifest).await?;
+    let warned = async || {
+        let status = cluster.quorate(&["status"]).await?.stdout;
+        process::has(&status, &["pod default/bare: Fencing cannot move", "no controller"])
+    };
+    cluster.wait("`status` warns", warned).await?;
+    delete(&cluster, "pod/bare").await
 }
