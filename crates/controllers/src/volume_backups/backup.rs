@@ -84,6 +84,11 @@ impl VolumeBackups {
         let best = users
             .iter()
             .max_by_key(|object| (is_running(object), has_hooks(object), pod::is_ready(object)));
+        if let Some(starting) = best.filter(|best| !is_running(best) && has_hooks(best)) {
+            // It would start to write while a holder pod's backup reads, without its hooks.
+            let name = starting.metadata.name.as_deref().unwrap_or_default();
+            return Err(format!("pod {name} has backup hooks, but is not running"));
+        }
         job.pod = best.filter(|best| is_running(best)).and_then(|best| best.metadata.name.clone());
         // Elsewhere, a holder pod could take a ReadWriteOnce volume from a pod that is starting.
         let beside = best.and_then(|best| pod::node_name(best)).map(str::to_owned);
@@ -142,7 +147,10 @@ impl VolumeBackups {
             record.backups = with_sizes(listed, &record.backups);
         }
         if outcome.succeeded {
-            record.last_success = Some(job.started.clone());
+            // An empty volume satisfies its schedule. Without one, it still has no backup.
+            if outcome.backup.is_some() || job.request.is_none() {
+                record.last_success = Some(job.started.clone());
+            }
             record.off_cluster = outcome.off_cluster;
             record.failures = 0;
         } else {

@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use parking_lot::Mutex;
 use quorate_objects::volume_access::HOLD;
 use quorate_objects::volume_backup::task::Verify;
-use quorate_objects::volume_backup::{RESTORE, SCHEDULE};
+use quorate_objects::volume_backup::{BACKUP_REQUEST, PRE_HOOK, RESTORE, SCHEDULE};
 use quorate_registry::remote::BackupAgents;
 use quorate_registry::{DeleteOptions, WriteOptions};
 use serde_json::{Value, json};
@@ -95,6 +95,38 @@ async fn a_new_leader_continues_a_backup() {
     let _leader = lead(&cluster);
     cluster.until("the backup is recorded", |c| record(c).last_success.is_some()).await;
     assert_eq!((agents.tasks.lock().len(), record(&cluster).job), (1, None));
+}
+
+#[tokio::test]
+async fn an_empty_volume_gains_no_backup() {
+    let (cluster, _leader, agents) = start().await;
+    agents.succeed();
+    annotate(&cluster, BACKUP_REQUEST, "now").await;
+    let is_done =
+        |c: &Cluster| !agents.tasks.lock().is_empty() && !has_annotation(c, BACKUP_REQUEST);
+    cluster.until("the request is served", is_done).await;
+    assert_eq!((record(&cluster).last_success, record(&cluster).error), (None, None));
+}
+
+#[tokio::test]
+async fn the_hooks_of_a_starting_pod_are_not_skipped() {
+    let (cluster, _leader, agents) = start().await;
+    let node = node_of_pod(&cluster).unwrap();
+    cluster.change(&kinds::STATEFUL_SET, "db", |set| set["spec"]["replicas"] = json!(0)).await;
+    cluster.until("the pod is gone", |c| node_of_pod(c).is_none()).await;
+    cluster.silence(&[node.as_str()], true);
+    let container =
+        json!({"name": "c", "image": "a", "env": [{"name": PRE_HOOK, "value": "sync"}]});
+    let volume = json!({"name": "data", "persistentVolumeClaim": {"claimName": CLAIM}});
+    let starting = json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "default", "name": "starting"},
+        "spec": {"nodeName": node, "containers": [container], "volumes": [volume]},
+    });
+    cluster.create(starting).await;
+    annotate(&cluster, BACKUP_REQUEST, "now").await;
+    cluster.until("the backup fails", |c| record(c).error.is_some()).await;
+    assert!(record(&cluster).error.unwrap().contains("has backup hooks, but is not running"));
+    assert!(agents.tasks.lock().is_empty());
 }
 
 #[tokio::test]
