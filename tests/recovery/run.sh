@@ -105,14 +105,14 @@ continue_backups() {
     check "the guestbook takes another entry" sign 6 later-entry
     check "the volume is backed up" quorate volume backup guestbook-db-data -n guestbook
     check "restic reads the new entry" ws 'restic dump latest /guestbook.sql | grep -w later-entry'
+    check "the schedule uploads a cluster backup" eventually prints '^2$' clusters_in_s3
     # A master that shuts down transfers its leadership to one that has joined.
     check "m4 stops its master" on 4 systemctl stop quorate-master
     check "a master that joined leads" eventually status_has '.leader | test("m[56]")'
     check "m4 starts its master" on 4 systemctl start quorate-master
     check "the cluster is healthy" eventually healthy
     check "that master uploads" prints '^m[56]: uploaded to s3://backups/cluster/.*_m[56]_' quorate backup now
-    check "S3 has the backups of two clusters" prints '^2$' clusters_in_s3
-    check "those of the lost cluster remain" none_missing "$lost_objects" cluster
+    check "the lost cluster's backups remain" none_missing "$lost_objects" cluster
     check "so do its volume backups" none_missing "$lost_snapshots" volumes
 }
 
