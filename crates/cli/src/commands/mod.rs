@@ -4,6 +4,7 @@ mod cluster;
 pub(crate) mod compose;
 pub(crate) mod image;
 mod kubectl;
+mod release;
 mod volume;
 
 use std::process::ExitCode;

@@ -17,7 +17,6 @@ pub(super) mod leave;
 pub(super) mod members;
 pub(super) mod network;
 pub(super) mod purge;
-pub(super) mod release;
 pub(super) mod restore;
 pub(super) mod set_address;
 pub(super) mod snapshot;

@@ -8,7 +8,7 @@ use quorate_objects::k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use quorate_objects::volume_backup::{Record, Stage};
 use tokio::time::Instant;
 
-use crate::commands::cluster::release::is_older;
+use crate::commands::release::is_older;
 use crate::error::{CliError, Result};
 use crate::output::progress::Progress;
 
@@ -17,13 +17,13 @@ const FIRST_RELEASE: &str = "0.3.0";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_CONFLICTS: u32 = 10;
 
-/// An earlier master would ignore a request, and the hold of a restore.
+/// An earlier master would ignore a request, and the hold of a move or a restore.
 pub(super) async fn check_masters(client: &Client) -> Result<()> {
     let statuses = Box::pin(client.statuses()).await;
     let mut reachable = statuses.into_iter().filter_map(|(_, status)| status.ok());
     match reachable.find(|status| is_older(&status.version, FIRST_RELEASE)) {
         Some(old) => Err(CliError::local(format!(
-            "the master {} runs release {}, and volume backups need {FIRST_RELEASE}; upgrade all \
+            "the master {} runs release {}, and this command needs {FIRST_RELEASE}; upgrade all \
              masters first",
             old.name, old.version
         ))),

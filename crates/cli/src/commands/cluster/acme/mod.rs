@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 pub(super) use self::report::warnings;
-use super::release::is_older;
+use crate::commands::release::is_older;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::print;

@@ -3,8 +3,8 @@
 
 use serde::Serialize;
 
-use crate::commands::cluster::release::is_older;
 use crate::commands::cluster::status::{Master, Report};
+use crate::commands::release::is_older;
 use crate::output::table;
 
 /// The state of an upgrade, and its next step.
