@@ -99,7 +99,9 @@ impl PvcBinder {
             if was_bound {
                 self.set_phase(claim, "Lost", None).await?;
                 let text = format!("volume \"{name}\" is now bound to a different claim");
-                return Ok(Some(Pending::warning("ClaimMisbound", text)));
+                // A staging PVC is meant to lose its PV.
+                let operation = volume_access::operation_of(claim.metadata.labels.as_ref());
+                return Ok(operation.is_none().then(|| Pending::warning("ClaimMisbound", text)));
             }
             let text = format!("volume \"{name}\" already bound to a different claim.");
             return Ok(Some(Pending::warning("FailedBinding", text)));
