@@ -19,6 +19,15 @@ const TESTED_WITH_S3: [&str; 3] =
 /// The data of a Secret, which must be in no file on a master.
 const PASSWORD: &str = "correct-horse-battery-staple";
 const PASSWORD_BASE64: &str = "Y29ycmVjdC1ob3JzZS1iYXR0ZXJ5LXN0YXBsZQ==";
+/// A pod that writes a file to a local PVC, and ends.
+const WRITER_ON_M2: &str = "\
+    {apiVersion: v1, kind: PersistentVolumeClaim, metadata: {name: kept}, \
+     spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}}}\n---\n\
+    {apiVersion: v1, kind: Pod, metadata: {name: writer}, spec: {restartPolicy: Never, \
+     nodeSelector: {kubernetes.io/hostname: m2}, \
+     volumes: [{name: data, persistentVolumeClaim: {claimName: kept}}], \
+     containers: [{name: main, image: \"busybox:local\", command: [/bin/busybox, touch, /data/written], \
+     volumeMounts: [{name: data, mountPath: /data}]}]}}";
 
 pub async fn run(lab: &Lab) -> Result<()> {
     let mut walk =
@@ -35,6 +44,7 @@ pub async fn run(lab: &Lab) -> Result<()> {
     step("restore on new machines", Box::pin(walk.restore_on_new_machines())).await?;
     step("upgrade", Box::pin(walk.upgrade())).await?;
     step("leave", Box::pin(walk.leave())).await?;
+    step("leave with a volume", Box::pin(walk.leave_with_volume())).await?;
     let own =
         walk.manual.blocks().filter(|(heading, _)| !TESTED_WITH_S3.contains(&heading.as_str()));
     let skipped: Vec<_> = own.filter(|key| !walk.done.contains(*key)).collect();
@@ -305,6 +315,21 @@ impl Walk<'_> {
                          ls -d /etc/quorate/{machine.env,pki/ca.key} /var/lib/quorate/{master,agent}";
         let leftovers = self.lab.sh("m3", &format!("set +e; {leftovers}; true")).await?;
         ensure!(leftovers.is_empty(), "m3 has left these behind:\n{leftovers}");
+        Ok(())
+    }
+
+    async fn leave_with_volume(&self) -> Result<()> {
+        let lab = self.lab;
+        lab.sh("m1", &format!("echo '{WRITER_ON_M2}' | quorate apply -f -")).await?;
+        lab.until("m1", "quorate get pod writer | grep Completed").await?;
+        lab.sh("m1", "quorate delete pod writer").await?;
+        has(
+            &lab.sh("m2", "quorate leave --move-volumes-to m1").await?,
+            &["kept moved to node m1"],
+        )?;
+        lab.sh("m1", "ls /var/lib/docker/volumes/pvc-*/_data/written").await?;
+        let left = lab.sh("m2", "docker volume ls --quiet --filter name=pvc-").await?;
+        ensure!(left.is_empty(), "m2 still has the volume {left}");
         Ok(())
     }
 }

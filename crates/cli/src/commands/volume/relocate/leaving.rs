@@ -37,8 +37,8 @@ pub(crate) async fn claims_on(
     Ok(claims)
 }
 
-/// Moves all local PVCs of `node` to `target`, one application at a time. Nothing is moved unless all
-/// of them can be.
+/// Moves all local PVCs of `node` to `target`, one application at a time. All of them are checked
+/// before the first is moved.
 pub(crate) async fn move_all(client: &Client, node: &str, target: &str) -> Result<()> {
     if node == target {
         return Err(CliError::local("--move-volumes-to must name another node"));
@@ -49,13 +49,17 @@ pub(crate) async fn move_all(client: &Client, node: &str, target: &str) -> Resul
         let survey = Box::pin(Survey::read(client, &namespace, target)).await?;
         let refused = |why: String| CliError::local(format!("namespace {namespace}: {why}"));
         while let Some(first) = names.pop_first() {
-            let group =
-                survey.group(&BTreeSet::from([first]), survey.able_node(target).map_err(refused)?);
+            let group = survey.group(
+                &BTreeSet::from([first]),
+                survey.able_node(target).map_err(CliError::local)?,
+            );
             survey.plan(&group, target).map_err(refused)?;
             names.retain(|name| !group.contains(name));
-            let (claims, to) = (Vec::from_iter(group), target.to_owned());
+            let (claims, to) = (Vec::from_iter(group.clone()), target.to_owned());
             let one = Move { claims, to, max_stop, disable_eviction: false };
-            moves.push((Operation::new(client, &namespace), one));
+            let operation = Operation::new(client, &namespace);
+            Box::pin(one.check(&operation, &survey, &group)).await?;
+            moves.push((operation, one));
         }
     }
     for (operation, one) in moves {

@@ -20,7 +20,8 @@ use tokio::time::{Instant, sleep, timeout};
 pub(crate) use self::leaving::{claims_on, move_all};
 use self::operation::{Operation, POLL_INTERVAL};
 use self::plan::{Source, Survey, list, local_node, name_of, unstoppable};
-use self::rsync::{Holders, Pass};
+use self::rsync::{Holders, NO_SPACE, Pass};
+use super::request::check_masters;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::progress::Progress;
@@ -88,9 +89,7 @@ impl Move {
         if sources.is_empty() {
             return Ok(());
         }
-        for object in survey.pods_of(&moving) {
-            operation.stop(object, !self.disable_eviction, true).await?;
-        }
+        Box::pin(self.check(operation, &survey, &moving)).await?;
         let progress = &mut Progress::new();
         Box::pin(self.switch(operation, &sources, &moving, progress)).await?;
         let ready = survey.pods_of(&moving).filter(|object| pod::is_ready(object)).count();
@@ -104,6 +103,20 @@ impl Move {
                 let Source { volume, node, .. } = source;
                 print::line(&format!("kept the old data on node {node}: PV {volume} is retained"))?;
             }
+        }
+        Ok(())
+    }
+
+    /// Checks that the masters know moves, and will let the pods be stopped.
+    async fn check(
+        &self,
+        operation: &Operation,
+        survey: &Survey,
+        names: &BTreeSet<String>,
+    ) -> Result<()> {
+        Box::pin(check_masters(&operation.client)).await?;
+        for object in survey.pods_of(names) {
+            operation.stop(object, !self.disable_eviction, true).await?;
         }
         Ok(())
     }
@@ -172,8 +185,11 @@ impl Move {
             needed = needed.saturating_add(used).saturating_add(used / 10);
             if needed > free {
                 let (needed, free) = (size::bytes(needed), size::bytes(free));
-                let text = format!("node {} has {free} free, and the move needs {needed}", self.to);
-                return Err(CliError::local(text));
+                return Err(CliError::local(format!(
+                    "the move needs {needed}, and node {} has {free} left before it evicts pods; \
+                     free disk space there",
+                    self.to
+                )));
             }
             copies.push(Transfer { source, staging, holders });
         }
@@ -184,12 +200,15 @@ impl Move {
             Box::pin(operation.hold(name_of(&source.claim.metadata), &source.volume)).await?;
         }
         let mut are_gone = Box::pin(self.stop_pods(operation, names)).await?;
+        let had_pods = !are_gone;
         let stopped = async {
             while !are_gone {
                 sleep(POLL_INTERVAL).await;
                 are_gone = Box::pin(self.stop_pods(operation, names)).await?;
             }
-            progress.step("Stopped the pods");
+            if had_pods {
+                progress.step("Stopped the pods");
+            }
             for copy in &copies {
                 copy.pass(operation, Pass::Final, progress).await?;
                 copy.pass(operation, Pass::Check, progress).await?;
@@ -247,7 +266,10 @@ impl Move {
             }
             match copied {
                 Ok(()) => break,
-                Err(error) if attempt == MAX_ATTEMPTS => return Err(error),
+                // A full disk harms the target's other pods, so the copy must go at once.
+                Err(error) if attempt == MAX_ATTEMPTS || error.message().contains(NO_SPACE) => {
+                    return Err(error);
+                }
                 Err(error) => progress.note(&format!("warning: {}; continuing", error.message())),
             }
             sleep(RETRY_DELAY).await;

@@ -134,7 +134,16 @@ impl Operation {
         };
         let holder = serde_json::to_value(&holder)?;
         let created = self.client.create(&holder, &WriteOptions::default()).await;
-        created.map_err(|error| failed(&error.message))?;
+        created.map_err(|error| {
+            if error.message.contains("violates PodSecurity") {
+                return failed(&format!(
+                    "rsync must run as root to keep the files' owners; label the namespace {} with \
+                     pod-security.kubernetes.io/enforce=baseline for the move",
+                    self.namespace
+                ));
+            }
+            failed(&error.message)
+        })?;
         let deadline = Instant::now() + STEP_TIMEOUT;
         loop {
             let holder = self.client.get(&kinds::POD, &self.namespace, &name).await?;
@@ -195,7 +204,8 @@ impl Operation {
             DeleteOptions { uid, grace_seconds, evict, dry_run, ..DeleteOptions::default() };
         match self.client.delete(&kinds::POD, &self.namespace, name, &options).await {
             Err(error) if error.reason == "TooManyRequests" => Err(CliError::local(format!(
-                "cannot stop pod {name}: {}; --disable-eviction ignores PodDisruptionBudgets",
+                "cannot stop pod {name}: {}; `quorate volume move --disable-eviction` ignores \
+                 PodDisruptionBudgets",
                 error.message.trim_end_matches('.')
             ))),
             Err(error) if !error.is_not_found() && !error.is_conflict() => Err(error.into()),

@@ -116,7 +116,12 @@ impl Survey {
                 format!("cannot move the PVC {name}{which}: {why}")
             })?;
             if source.node != target {
-                self.able_node(&source.node)?;
+                self.able_node(&source.node).map_err(|why| {
+                    format!(
+                        "cannot read the PVC {name}: {why}; if its data is lost, use `quorate volume \
+                         restore`"
+                    )
+                })?;
                 let checked = self.check_class(&source.claim, target);
                 checked.map_err(|why| format!("cannot move the PVC {name}: {why}"))?;
                 sources.push(source);
@@ -176,9 +181,7 @@ impl Survey {
         let found = self.nodes.iter().find(|one| name_of(&one.metadata) == name);
         let found = found.ok_or_else(|| format!("node {name} not found"))?;
         if !node::is_ready(found) {
-            return Err(format!(
-                "node {name} is not ready; if its data is lost, use `quorate volume restore`"
-            ));
+            return Err(format!("node {name} is not ready"));
         }
         if !node_features::supports(found, Feature::VolumeAccess) {
             return Err(format!("the agent of node {name} cannot move volumes; upgrade it"));

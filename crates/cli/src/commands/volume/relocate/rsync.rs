@@ -35,6 +35,11 @@ const VANISHED: i32 = 24;
 const PARTIAL: i32 = 23;
 /// What marks the errors of the target's side.
 const TARGET_ERRORS: [&str; 2] = ["[receiver]", "[generator]"];
+/// In the output when the target's disk is full. The holder pods have no locale.
+pub const NO_SPACE: &str = "No space left on device";
+/// An agent by default evicts pods when less than the smaller of these is free.
+const RESERVE_PERCENT: u64 = 15;
+const MAX_RESERVE_BYTES: u64 = 2 << 30;
 const DIFFERS: &str = "differs: ";
 /// How much of a program's output is kept.
 const MAX_OUTPUT_BYTES: usize = 2048;
@@ -119,12 +124,12 @@ impl Holders {
         pass.judge(&sender, &receiver)
     }
 
-    /// The bytes that the source occupies, and those that are free on the target.
+    /// The bytes that the source occupies, and those that the target can spare.
     pub async fn space(&self, operation: &Operation) -> Result<(u64, u64)> {
         // `du` also fails when a file is deleted meanwhile, but still prints its sum.
         let script = format!("du -sxk {HOLDER_PATH} 2>&-");
         let used = run(operation, &self.source, &["sh", "-c", &script]).await?.text();
-        let stat = ["stat", "-f", "-c", "%a %S", HOLDER_PATH];
+        let stat = ["stat", "-f", "-c", "%a %b %S", HOLDER_PATH];
         let free = run(operation, &self.target, &stat).await?.text();
         let number = |text: &str, index: usize| {
             let word = text.split_whitespace().nth(index);
@@ -133,7 +138,10 @@ impl Holders {
             })
         };
         let used = number(&used, 0)?.saturating_mul(1024);
-        Ok((used, number(&free, 0)?.saturating_mul(number(&free, 1)?)))
+        let bytes = |index: usize| -> Result<u64> {
+            Ok(number(&free, index)?.saturating_mul(number(&free, 2)?))
+        };
+        Ok((used, spare(bytes(0)?, bytes(1)?)))
     }
 
     /// Writes the copy to the target's disk.
@@ -144,6 +152,11 @@ impl Holders {
         }
         Err(CliError::local(format!("failed to flush the copy: {}", synced.text().trim())))
     }
+}
+
+/// How much can be written to a disk without putting its node under `DiskPressure`.
+fn spare(free: u64, size: u64) -> u64 {
+    free.saturating_sub((size / 100 * RESERVE_PERCENT).min(MAX_RESERVE_BYTES))
 }
 
 async fn exec(operation: &Operation, pod: &str, command: &[&str]) -> Result<PodStream> {
@@ -194,6 +207,12 @@ async fn relay(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn eviction_threshold_is_not_spare() {
+        assert_eq!(spare(3 << 30, 1 << 40), 1 << 30);
+        assert_eq!((spare(200, 1000), spare(100, 1000)), (50, 0));
+    }
 
     #[test]
     fn only_a_live_pass_may_see_changes() {
