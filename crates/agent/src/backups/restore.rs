@@ -23,10 +23,12 @@ pub(super) async fn run(
                     StorageClass gives all PVCs the same directory";
         return Err(BackupError::Other(text.into()));
     }
+    // The root's only path is a symlink in /proc, which restic 0.17 and later would try to replace.
+    let target = format!(".quorate-restore-{:016x}", rand::random::<u64>());
     // Without a lock, so that neither a read-only key nor the lock of a lost node is in the way.
-    let arguments = ["--no-lock", "--verify", "--target", ".", snapshot.id.as_str()];
+    let arguments = ["--no-lock", "--verify", "--target", target.as_str(), snapshot.id.as_str()];
     volume.while_mounted(restic.run("restore", &arguments, Some(volume.root()), LONG)).await?;
-    volume.complete(snapshot.tag("root").and_then(parse_root)).await?;
+    volume.complete(target, snapshot.tag("root").and_then(parse_root)).await?;
     outcome.succeeded = true;
     outcome.backup = Some(snapshot.short_id.clone());
     Ok(())

@@ -4,7 +4,7 @@ use std::fs::{self, File, Metadata, Permissions};
 use std::io;
 use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::{PermissionsExt as _, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -105,7 +105,7 @@ impl Volume {
     pub async fn is_empty(&self) -> Result<bool, BackupError> {
         let root = Arc::clone(&self.root);
         let read = move || {
-            for entry in fs::read_dir(format!("/proc/self/fd/{}", root.as_raw_fd()))? {
+            for entry in fs::read_dir(path_of(&root))? {
                 if entry?.file_name() != "lost+found" {
                     return Ok(false);
                 }
@@ -115,18 +115,37 @@ impl Volume {
         blocking("read the volume", FILE_TIMEOUT, read).await
     }
 
-    /// Gives the root its owner and mode, and makes everything durable.
-    pub async fn complete(&self, wanted: Option<RootMode>) -> Result<(), BackupError> {
+    /// Moves the content of the subdirectory `restored` to the root, gives that its owner and mode,
+    /// and makes everything durable.
+    pub async fn complete(
+        &self,
+        restored: String,
+        wanted: Option<RootMode>,
+    ) -> Result<(), BackupError> {
         let root = Arc::clone(&self.root);
         let complete = move || {
+            move_up(&path_of(&root), &restored)?;
             if let Some(RootMode { uid, gid, mode }) = wanted {
                 fchown(&*root, Some(uid), Some(gid))?;
                 root.set_permissions(Permissions::from_mode(mode))?;
             }
             nix::unistd::syncfs(&*root).map_err(io::Error::from)
         };
-        blocking("set the volume's owner and sync it", SYNC_TIMEOUT, complete).await
+        blocking("move the restored files into place", SYNC_TIMEOUT, complete).await
     }
+}
+
+fn path_of(root: &File) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}", root.as_raw_fd()))
+}
+
+fn move_up(root: &Path, subdirectory: &str) -> io::Result<()> {
+    let from = root.join(subdirectory);
+    let names = fs::read_dir(&from)?.map(|entry| entry.map(|entry| entry.file_name()));
+    for name in names.collect::<io::Result<Vec<_>>>()? {
+        fs::rename(from.join(&name), root.join(&name))?;
+    }
+    fs::remove_dir(from)
 }
 
 fn is_running(object: &Pod, uid: &str) -> bool {

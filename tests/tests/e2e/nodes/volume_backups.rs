@@ -118,9 +118,9 @@ async fn restore_elsewhere(cluster: &TestCluster, old_node: &str) -> Result<()> 
     cluster.quorate(&["volume", "restore", CLAIM, "--node", new_node, "--yes"]).await?.ok()?;
     let pods = cluster.wait_pods_ready("app=ledger", 1).await?;
     ensure!(node_of(&pods[0]) == new_node);
-    let read = "cd /data; cat rows; busybox readlink link; busybox stat -c '%u:%g %a' .; ls frozen";
+    let read = "cd /data; cat rows; busybox readlink link; busybox stat -c '%u:%g %a' .; ls -A";
     let found = shell(cluster, read).await?;
-    ensure!(found == "first\nsecond\n/etc\n70:71 750\nfrozen\n", "{found}");
+    ensure!(found == "first\nsecond\n/etc\n70:71 750\nfrozen\nlink\nrows\n", "{found}");
     Ok(())
 }
 
