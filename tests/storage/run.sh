@@ -49,6 +49,8 @@ heal() { # heal KIND MACHINE
     esac
 }
 
+database_machine() { quorate get pod postgres-0 -o json | jq -r '.spec.nodeName[1:]'; }
+
 last_server() { on "$1" tail -n 1 "/srv/shared/writes-m$1.jsonl" | jq -r .server | grep .; } # last_server MACHINE
 
 has_new_server() { # has_new_server MACHINE OLD_SERVER
@@ -78,7 +80,7 @@ recovered() {
 
 fail_over() { # fail_over NUMBER KIND SECONDS
     local victim old start healed
-    victim=$(quorate get pod postgres-0 -o json | jq -r '.spec.nodeName[1:]')
+    victim=$(database_machine)
     old=$(last_server "$victim")
     step "fault $1 of $count, after $SECONDS s: $2 of m$victim"
     start=$(now)
@@ -90,6 +92,17 @@ fail_over() { # fail_over NUMBER KIND SECONDS
     check "m$victim rejoins, and the replicas heal" recovered
     printf '{"kind": "%s", "machine": "m%s", "start": %s, "healed": %s, "end": %s}\n' \
         "$2" "$victim" "$start" "$healed" "$(now)" >>"$out/faults.jsonl"
+}
+
+# As after a cut that is too short for a failover. Both containers hold the dead mount.
+break_mount() {
+    local node old
+    node=$(database_machine)
+    old=$(last_server "$node")
+    step "m$node loses its mount"
+    on "$node" systemctl restart gluster-mount
+    check "the database restarts" eventually has_new_server "$node" "$old"
+    check "the replicas heal" recovered
 }
 
 stop_client() { on "$1" systemctl stop client; }
@@ -131,6 +144,7 @@ step "the recipe"
 follow_recipe
 start_workload
 check "the clients write" recovered
+break_mount
 for i in "${!faults[@]}"; do fail_over $((i + 1)) "${faults[i]% *}" "${faults[i]#* }"; done
 collect
 python3 -B tests/storage/invariants.py "$out"

@@ -189,7 +189,9 @@ async fn start_container(
     let admitted = context.policy.admit(&context.objects, pod).await;
     admitted.map_err(|message| StepError::Failed { reason: POLICY_NOT_ENFORCED, message })?;
     let first = records.iter().all(|record| record.role == Role::Sandbox);
-    let mut claimed = claims::mount_sources(context, pod, first).await?;
+    // A debugger must find the pod as it is.
+    let stoppable: &[ContainerInfo] = if params.role == Role::Ephemeral { &[] } else { records };
+    let mut claimed = claims::mount_sources(context, pod, first, stoppable).await?;
     let extras = Box::pin(csi::provide(context, pod, &container, first, &mut claimed)).await?;
     let tokens = tokens(context, pod).await?;
     let mut values = node_values(context, None);

@@ -13,13 +13,13 @@ use quorate_objects::volume_access;
 use super::mounter::{self, NOT_VISIBLE};
 use super::paths::uid_of;
 use super::subdirectory::Subdirectory;
-use super::{csi, disk, host_path, is_external, mounts, secrets, volumes_of};
+use super::{csi, disk, host_path, is_external, mounts, remount, secrets, volumes_of};
 use crate::assignments::SharedLookup;
 use crate::assignments::lookup::Lookup;
 use crate::pods::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, StepError};
 use crate::pods::events::Recorder;
 use crate::pods::resolve::pod_ref;
-use crate::runtime::{MountSource, RuntimeError, VolumeSpec};
+use crate::runtime::{ContainerInfo, MountSource, RuntimeError, VolumeSpec};
 
 /// The storage that backs a volume on this node.
 #[derive(Debug, PartialEq, Eq)]
@@ -43,7 +43,8 @@ struct Resolved {
 }
 
 /// The mount sources of the pod's PVCs and `nfs` volumes, by volume name. Creates missing Docker
-/// volumes. Set `first` if the pod has no containers yet; `fsGroup` is applied only then.
+/// volumes. Set `first` if the pod has no containers yet; `fsGroup` is applied only then. The
+/// containers in `stoppable` are stopped if they hold on to a broken mount.
 ///
 /// A volume that a driver mounts has an empty `folder`, because its content is not there yet.
 ///
@@ -54,6 +55,7 @@ pub async fn mount_sources(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
     first: bool,
+    stoppable: &[ContainerInfo],
 ) -> Result<BTreeMap<String, MountSource>, StepError> {
     secrets::check_available(&context.objects.read(), pod).map_err(waiting)?;
     let lookup = SharedLookup(context.objects.clone());
@@ -83,6 +85,15 @@ pub async fn mount_sources(
         {
             let created = Box::pin(directory.create(&*context.runtime)).await;
             created.map_err(|error| waiting(format!("volume \"{volume}\": {error}")))?;
+        }
+        if let Source::DockerVolume(spec) | Source::Subdirectory(spec, _) = &source
+            && spec.pod_uid.is_some()
+            && !first
+        {
+            let released = remount::release_if_broken(context, pod, &volume, spec, stoppable);
+            if !Box::pin(released).await.map_err(failed)? {
+                return Err(waiting(format!("volume \"{volume}\": its mount is broken")));
+            }
         }
         let mut place = provide(context, &volume, source).await?;
         if let MountSource::Volume { name, folder } = &place

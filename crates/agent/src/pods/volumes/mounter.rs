@@ -48,6 +48,16 @@ pub async fn mount(
     }
 }
 
+/// Whether the directory is a mount whose server or FUSE daemon has disowned it.
+pub async fn is_broken(directory: &Path) -> bool {
+    use io::ErrorKind::{ConnectionAborted, NotConnected, StaleNetworkFileHandle};
+    let path = directory.to_owned();
+    let probed = probe(path.clone(), PROBE_TIMEOUT, move || fs::metadata(path).map(|_| true)).await;
+    probed.is_err_and(|e| {
+        matches!(e.kind(), ConnectionAborted | NotConnected | StaleNetworkFileHandle)
+    })
+}
+
 /// Whether the agent sees what the container sees, and not the empty mount point below it.
 fn is_visible(mounted: &MountedVolume) -> io::Result<bool> {
     let identity = |path: &Path| fs::metadata(path).map(|found| (found.dev(), found.ino()));
