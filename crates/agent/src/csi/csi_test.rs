@@ -192,7 +192,9 @@ async fn failed_unmount_keeps_data_and_attachment() {
         assert_eq!(node.in_use().len(), 1);
         node.heal();
     }
+    node.calls();
     node.release("a").await.unwrap();
+    assert_eq!(node.calls(), "unpublish h, unstage h");
     assert!(file.exists());
 }
 

@@ -57,9 +57,17 @@ impl Csi {
     }
 
     async fn release_locked(&self, id: &PublicationId) -> Result<(), CsiError> {
+        let was_published = self.entry(id).is_some_and(|(_, one)| one.state != State::Reserved);
         self.unpublish(id).await?;
-        if self.entry(id).is_some_and(|(volume, _)| volume.publications.len() == 1) {
-            self.unstage(id).await?;
+        if self.entry(id).is_some_and(|(volume, _)| volume.publications.len() == 1)
+            && let Err(error) = self.unstage(id).await
+        {
+            // The retry unpublishes again. Upstream's hostpath driver counts a volume that was
+            // published again after a power loss twice, and refuses to unstage it.
+            if was_published {
+                self.set_state(id, State::Uncertain);
+            }
+            return Err(error);
         }
         self.change(|ledger| {
             if let Some(volume) = ledger.volumes.get_mut(&id.volume) {
