@@ -14,6 +14,7 @@ use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
 use nix::mount::{MsFlags, mount, umount};
 use quorate_client::{DeleteOptions, ListOptions};
 use quorate_objects::Typed as _;
+use quorate_testkit::cluster::{is_serving, node_of};
 use quorate_testkit::docker::Container;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::has;
@@ -33,6 +34,7 @@ pub(super) fn cases() -> Vec<Case> {
         hung_driver_blocks_only_its_pods,
         mounts_outlive_the_agent,
         lost_mounts_are_restored,
+        fenced_pod_takes_its_volume_along,
         // Last, because it removes the nodes.
         purge_unmounts_and_keeps_the_data,
     ]
@@ -290,6 +292,44 @@ async fn lost_mounts_are_restored(cluster: Arc<TestCluster>) -> Result<()> {
     let history = driver.finish(&cluster).await?;
     let mount = "stage n1, publish n1";
     ensure!(history == ONE_USE.replace(mount, &format!("{mount}, {mount}")), "{history}");
+    Ok(())
+}
+
+/// The dead node still lists the volume as in use, so only fencing can detach it.
+async fn fenced_pod_takes_its_volume_along(cluster: Arc<TestCluster>) -> Result<()> {
+    let driver = Driver::install(&cluster, "fenced").await?;
+    let mut spec = pod("fenced", "fenced", "")["spec"].take();
+    spec["nodeSelector"] = json!({});
+    let labels = json!({"app": "fenced", "driver": "fenced"});
+    let metadata = json!({"labels": labels, "annotations": {"quorate.dev/fencing": "5s"}});
+    let set = json!({
+        "apiVersion": "apps/v1", "kind": "StatefulSet", "metadata": {"name": "fenced"},
+        "spec": {
+            "serviceName": "fenced", "selector": {"matchLabels": labels},
+            "template": {"metadata": metadata, "spec": spec},
+        },
+    });
+    apply(&cluster, &[claim("fenced", "4Mi"), set]).await?;
+    let pods = cluster.wait_pods_ready("app=fenced", 1).await?;
+    let old = node_of(pods.first().context("no pod")?);
+    let new = if old == "n1" { "n2" } else { "n1" };
+    exec(&cluster, "fenced-0", "printf written > /data/file").await?;
+
+    cluster.kill_node(old).await?;
+    driver.backend.state().volumes.values_mut().for_each(backend::Volume::lose_mounts);
+    let moved = async || {
+        let pods = cluster.pods("app=fenced").await?;
+        ensure!(pods.iter().any(|pod| is_serving(pod) && node_of(pod) == new), "not moved");
+        Ok(())
+    };
+    cluster.wait("the pod runs on the other node", moved).await?;
+    wait_for_data(&cluster, "fenced-0").await?;
+
+    cluster.start_again(old)?;
+    cluster.quorate(&["delete", "statefulset", "fenced", "--cascade=foreground"]).await?.ok()?;
+    let history = driver.finish(&cluster).await?;
+    let first = format!("attach {old}, stage {old}, publish {old}, detach {old}, attach");
+    ensure!(history == ONE_USE.replace("n1", new).replace("attach", &first), "{history}");
     Ok(())
 }
 
