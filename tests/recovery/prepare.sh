@@ -61,7 +61,10 @@ YAML
 }
 
 # The machines have no registry, and pushed images are in no backup.
-push_images() { connect_workstation && ws 'quorate image push -n guestbook postgres:18 redis:8 guestbook-web:1'; }
+push_images() {
+    eventually prints 'has 0 of [0-9] copies' quorate status || return
+    connect_workstation && ws 'quorate image push -n guestbook postgres:18 redis:8 guestbook-web:1'
+}
 
 prepare_recovery() { # prepare_recovery BINARY
     share_programs "$1"
