@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::domain::{rollback, volume_backup};
+use crate::domain::{fencing, rollback, volume_backup};
 use crate::kind::Kind;
 
 /// Annotations that are stored with a warning.
@@ -105,6 +105,8 @@ pub(super) fn warnings<'a>(
     annotations.filter_map(move |(name, value)| {
         let note = if name == rollback::ANNOTATION && matches!(kind, "DaemonSet" | "StatefulSet") {
             "only Deployments are rolled back automatically".to_owned()
+        } else if name == fencing::ANNOTATION && kind != "Pod" {
+            "set it on the pod template".to_owned()
         } else if let Some(why) = backup_note(kind, name, value) {
             why
         } else if let Some(own) = name.strip_prefix(OWN_PREFIX) {
@@ -168,6 +170,13 @@ mod tests {
         assert!(warnings(&kinds::DEPLOYMENT, &with("true")).is_empty());
         assert!(warnings(&kinds::DEPLOYMENT, &with("yes"))[0].contains("must be"));
         assert!(warnings(&kinds::DAEMON_SET, &with("true"))[0].contains("only Deployments"));
+    }
+
+    #[test]
+    fn fencing_belongs_on_the_pod_template() {
+        let fenced = json!({"metadata": {"annotations": {"quorate.dev/fencing": "true"}}});
+        assert!(warnings(&kinds::STATEFUL_SET, &fenced)[0].contains("on the pod template"));
+        assert!(warnings(&kinds::STATEFUL_SET, &json!({"spec": {"template": fenced}})).is_empty());
     }
 
     #[test]
