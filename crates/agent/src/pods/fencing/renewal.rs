@@ -135,7 +135,9 @@ impl Renewer {
         let leases = self.fencing.state.borrow().leases.clone();
         let Some(dir) = self.fencing.dir() else { return !leases.pods.is_empty() };
         // In case the fencing process is the one that hangs.
-        leases.enforce(leases::now());
+        for uid in leases.enforce(leases::now()) {
+            warn!(uid, "killed a pod whose lease has expired");
+        }
         let safeguards = files::read::<Safeguards>(&dir, files::SAFEGUARDS).unwrap_or_default();
         let is_needed = !leases.pods.is_empty() || safeguards.watchdog_armed;
         let result = if is_needed { self.ensure_process(&dir).await } else { Ok(()) };
