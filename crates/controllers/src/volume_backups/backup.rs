@@ -10,7 +10,7 @@ use quorate_objects::volume_backup::{
     BACKUP_REQUEST, Backup, BackupRequest, Job, Keep, POST_HOOK, PRE_HOOK, Policy, Record,
     Repository, Restore, Stage,
 };
-use quorate_objects::{pod, storage, time, volume_access};
+use quorate_objects::{fnv, pod, storage, time, volume_access};
 
 use super::{
     POLL, Progress, QUEUED, VolumeBackups, failure, holder, name_of, namespace_of, shortened,
@@ -27,6 +27,13 @@ impl VolumeBackups {
         claim: &PersistentVolumeClaim,
         mut record: Record,
     ) -> Result<Requeue, ControllerError> {
+        let destination = self.destination_hash(claim).unwrap_or(record.destination.clone());
+        if !record.destination.is_empty() && record.destination != destination {
+            // What the record knows is true only of the previous destination.
+            let Record { uid, restored, restore_error, .. } = record;
+            let fresh = Record { uid, destination, restored, restore_error, ..Record::default() };
+            return self.save(claim.clone(), &fresh).await;
+        }
         let request = BackupRequest::of(claim).map(|request| request.id);
         if request.is_none() {
             let policy = Policy::of(claim, self.namespace(claim).as_deref());
@@ -50,8 +57,14 @@ impl VolumeBackups {
         if !self.slots.acquire(namespace_of(claim), name_of(claim)) {
             return Ok(QUEUED);
         }
-        record.job = Some(job);
+        (record.job, record.destination) = (Some(job), destination);
         self.save(claim.clone(), &record).await
+    }
+
+    /// See [`Record::destination`]; `None` without a valid destination.
+    fn destination_hash(&self, claim: &PersistentVolumeClaim) -> Option<String> {
+        let repository = self.destination().ok()?.repository(namespace_of(claim), name_of(claim));
+        Some(format!("{:x}", fnv(repository.ok()?.root.as_bytes())))
     }
 
     fn settings(&self, claim: &PersistentVolumeClaim) -> Result<(Repository, Keep), String> {

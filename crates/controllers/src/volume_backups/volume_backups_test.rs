@@ -98,6 +98,23 @@ async fn a_new_leader_continues_a_backup() {
 }
 
 #[tokio::test]
+async fn a_new_destination_starts_without_backups() {
+    let (cluster, _leader, agents) = start().await;
+    agents.succeed();
+    annotate(&cluster, SCHEDULE, "@every 24h").await;
+    cluster.until("the backup is recorded", |c| record(c).last_success.is_some()).await;
+    *agents.outcome.lock() = None;
+    let mut secret =
+        cluster.registry.cache().get(&kinds::SECRET, SECRET.0, SECRET.1).unwrap().value();
+    secret["stringData"] = json!({"url": "/other"});
+    cluster.registry.update(secret, &WriteOptions::default()).await.unwrap();
+    let is_asked =
+        |_: &Cluster| agents.tasks.lock().iter().any(|task| task.1.starts_with("/other/"));
+    cluster.until("a backup to the new destination runs", is_asked).await;
+    assert_eq!(record(&cluster).last_success, None);
+}
+
+#[tokio::test]
 async fn an_empty_volume_gains_no_backup() {
     let (cluster, _leader, agents) = start().await;
     agents.succeed();

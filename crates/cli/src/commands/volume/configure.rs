@@ -55,6 +55,7 @@ impl Configure {
             return Err(CliError::local(NOT_CONFIGURED));
         }
         let mut secret = found.unwrap_or_default();
+        let previous = Destination::of(&secret).ok().map(|destination| destination.url);
         if let Some(url) = &self.url {
             check_masters(&client).await?;
             set_destination(&mut secret, url, password, |name| std::env::var(name).ok())?;
@@ -69,6 +70,9 @@ impl Configure {
             Box::pin(client.create(&value, &options)).await?;
         } else if self.url.is_some() || self.read_only.is_some() {
             Box::pin(client.update(&value, &options)).await?;
+        }
+        if let Some(previous) = previous.filter(|url| *url != destination.url) {
+            eprintln!("Warning: earlier backups stay in {previous}, and are no longer listed.");
         }
         describe(&destination, self.url.is_some())
     }

@@ -35,6 +35,8 @@ pub struct Backup {
 pub struct Record {
     /// The PVC's UID, so that a copy of the PVC does not inherit the record.
     pub uid: String,
+    /// A hash of the destination that the record describes; empty before the first backup job.
+    pub destination: String,
     /// The newest backups that the last job saw, newest first.
     pub backups: Vec<Backup>,
     /// When the last successful backup began.

@@ -89,7 +89,9 @@ pub fn request_recovery(claim: &mut PersistentVolumeClaim, namespace: Option<&Na
     // The first backup may be younger than the snapshot.
     let is_scheduled =
         storage::volume_of(claim).is_some() && matches!(Policy::of(claim, namespace), Ok(Some(_)));
-    if claim.metadata.deletion_timestamp.is_some() || (record.backups.is_empty() && !is_scheduled) {
+    // The record forgets its backups when the destination changes, even if it is changed back.
+    let is_known = !record.backups.is_empty() || !record.destination.is_empty();
+    if claim.metadata.deletion_timestamp.is_some() || !(is_known || is_scheduled) {
         return false;
     }
     Record { job: None, restored: None, restore_error: None, failures: 0, ..record }.store(claim);
