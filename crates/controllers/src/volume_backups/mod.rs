@@ -18,7 +18,7 @@ use quorate_objects::volume_backup::task::{Action, Outcome, Task};
 use quorate_objects::volume_backup::{
     self, Destination, Record, Repository, Restore, SECRET, Stage,
 };
-use quorate_objects::{kinds, node, pod, storage, time};
+use quorate_objects::{kinds, node, pod, storage, time, volume_protection};
 use quorate_registry::{EventType, ObjectEvent};
 
 use self::slots::Slots;
@@ -109,8 +109,7 @@ impl VolumeBackups {
     /// The node that has the PVC's data, if only one has.
     fn node_of(&self, claim: &PersistentVolumeClaim) -> Option<String> {
         let volume = self.context.get::<PersistentVolume>("", storage::volume_of(claim)?)?;
-        let data = storage::docker_volume(&volume)?;
-        (!storage::driver_of(&volume).shared && !data.node.is_empty()).then(|| data.node.to_owned())
+        volume_protection::home_node(&volume).map(str::to_owned)
     }
 
     /// Checks that a node can run a task now.

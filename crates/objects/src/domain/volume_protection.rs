@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Serialize;
 
@@ -107,6 +107,40 @@ fn is_on_one_node(volume: &PersistentVolume) -> bool {
             && requirement.operator == "In"
             && requirement.values.as_ref().is_some_and(|values| values.len() == 1)
     })
+}
+
+/// The only node that has the data of a Docker volume.
+#[must_use]
+pub fn home_node(volume: &PersistentVolume) -> Option<&str> {
+    let node = storage::docker_volume(volume)?.node;
+    (!node.is_empty() && !storage::driver_of(volume).shared).then_some(node)
+}
+
+/// Where a PVC's data is and how to get it back, if its [`home_node`] `home` is not ready. `node`
+/// is `None` if that Node was deleted.
+#[must_use]
+pub fn stranded(
+    claim: &PersistentVolumeClaim,
+    home: &str,
+    node: Option<&Node>,
+    now: Timestamp,
+) -> Option<String> {
+    let state = match node {
+        Some(node) if crate::node::is_ready(node) => return None,
+        Some(_) => "is not ready",
+        None => "was deleted",
+    };
+    let remedy = match Record::of(claim).backups.first() {
+        None => "it has no known backup".to_owned(),
+        Some(backup) => format!(
+            "if that machine is lost, run `quorate volume restore -n {} {} --node NODE` (the newest \
+             backup is {} old)",
+            claim.metadata.namespace.as_deref().unwrap_or_default(),
+            name(&claim.metadata),
+            crate::time::age(backup.time.0, now)
+        ),
+    };
+    Some(format!("on node {home}, which {state}; {remedy}"))
 }
 
 /// The word for a problem in metrics and JSON.

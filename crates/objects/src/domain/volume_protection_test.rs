@@ -110,3 +110,23 @@ fn output_is_bounded() {
     assert!(text.len() < 6_000 && !text.contains(char::is_control), "{text:?}");
     assert!(text.contains("40 more PVCs") && text.contains("and 40 more)"), "{text}");
 }
+
+#[test]
+fn a_stranded_claim_points_to_its_backup() {
+    let at = |second: i64| Timestamp::from_second(second).unwrap();
+    let backup = volume_backup::Backup {
+        id: "ab".into(),
+        time: Time(at(NOW - 23)),
+        series: String::new(),
+        bytes: None,
+    };
+    let saved = recorded("db", 23, Record { backups: vec![backup], ..Record::default() });
+    let gone = stranded(&saved, "n1", None, at(NOW)).unwrap();
+    assert!(gone.contains("was deleted") && gone.contains("restore -n shop db --node"), "{gone}");
+    let down = stranded(&claim("db", json!({})), "n1", Some(&Node::default()), at(NOW));
+    assert_eq!(down.unwrap(), "on node n1, which is not ready; it has no known backup");
+    let ready =
+        json!({"metadata": {}, "status": {"conditions": [{"type": "Ready", "status": "True"}]}});
+    let ready: Node = serde_json::from_value(ready).unwrap();
+    assert_eq!(stranded(&saved, "n1", Some(&ready), at(NOW)), None);
+}

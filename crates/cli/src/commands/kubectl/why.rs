@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::commands::kubectl::describe::Writer;
 use crate::commands::kubectl::events::sort;
-use crate::commands::kubectl::why_volumes::{self, UnboundClaim};
+use crate::commands::kubectl::why_volumes::{self, UnavailableClaim};
 use crate::context::{Context, list_all};
 use crate::error::{CliError, Result};
 use crate::json::{list, text};
@@ -42,7 +42,7 @@ struct Explanation {
     events: Vec<Value>,
     /// The pod's Node, if the user may read it.
     node_object: Option<Value>,
-    unbound_claims: Vec<UnboundClaim>,
+    unavailable_claims: Vec<UnavailableClaim>,
 }
 
 impl Why {
@@ -93,9 +93,9 @@ impl Explanation {
             "" => None,
             node => client.get(resource::by_name("nodes")?, "", node).await.ok().map(|n| n.value),
         };
-        let unbound_claims = Box::pin(why_volumes::unbound(client, pod.as_ref())).await;
+        let unavailable_claims = Box::pin(why_volumes::unavailable(client, pod.as_ref())).await;
         let (namespace, name) = (namespace.to_owned(), name.to_owned());
-        Ok(Self { namespace, name, pod, response, events, node_object, unbound_claims })
+        Ok(Self { namespace, name, pod, response, events, node_object, unavailable_claims })
     }
 
     fn decision(&self) -> Option<&v1::SchedulingDecision> {
@@ -182,7 +182,7 @@ impl Explanation {
             "conditions": self.conditions().collect::<Vec<_>>(),
             "outage": self.outage().map(|(reason, text)| json!({"reason": reason, "message": text})),
             "history": history.collect::<Vec<_>>(), "events": self.events,
-            "unboundClaims": self.unbound_claims,
+            "unavailableClaims": self.unavailable_claims,
         })
     }
 
@@ -205,7 +205,7 @@ impl Explanation {
                 &format!("{}: {}", text(condition, "/reason"), text(condition, "/message")),
             );
         }
-        for UnboundClaim { name, message } in &self.unbound_claims {
+        for UnavailableClaim { name, message } in &self.unavailable_claims {
             w.field("PVC", &format!("{name} is {message}"));
         }
         if let (Some(response), Some(decision)) = (&self.response, self.decision()) {

@@ -45,7 +45,7 @@ fn known(pod: Option<Value>, response: Option<v1::ExplainResponse>) -> Explanati
         response,
         events: vec![event],
         node_object: None,
-        unbound_claims: Vec::new(),
+        unavailable_claims: Vec::new(),
     }
 }
 

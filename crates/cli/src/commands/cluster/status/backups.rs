@@ -1,17 +1,11 @@
 //! Backups in the status report: whether any are kept off the cluster's machines, and the state of
 //! the PVCs. All of it is warnings, because `health` describes availability.
 
-use futures::future::join3;
-use quorate_client::Client;
 use quorate_client::v1::StatusResponse;
-use quorate_objects::k8s_openapi::api::core::v1::{
-    Namespace, PersistentVolume, PersistentVolumeClaim,
-};
-use quorate_objects::volume_protection::{Summary, assess, claims};
-use quorate_objects::{Typed, time};
+use quorate_objects::time;
+use quorate_objects::volume_protection::{Summary, claims};
 
 use super::report::Report;
-use super::try_list;
 
 /// Masters that support this cluster version report backups, certificates and encryption.
 pub const REPORTS_OPERATIONS: u32 = 3;
@@ -31,22 +25,6 @@ pub fn upload_warning(report: &Report) -> Option<String> {
          (docs/backup.md, \"S3\")"
             .to_owned()
     })
-}
-
-/// `None` if the master does not list PVCs, PVs and namespaces to this user in time.
-pub async fn volumes(client: &Client) -> Option<Summary> {
-    let lists = join3(
-        all::<PersistentVolumeClaim>(client),
-        all::<PersistentVolume>(client),
-        all::<Namespace>(client),
-    );
-    let (claims, volumes, namespaces) = Box::pin(lists).await;
-    Some(Summary::of(&assess(&claims?, &volumes?, &namespaces?, time::timestamp())))
-}
-
-async fn all<T: Typed>(client: &Client) -> Option<Vec<T>> {
-    let objects = try_list(client, T::kind()).await?;
-    Some(objects.iter().filter_map(|object| object.typed().ok()).collect())
 }
 
 fn age(made: i64, now: i64) -> String {

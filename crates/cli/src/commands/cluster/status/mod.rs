@@ -4,6 +4,7 @@
 mod api_address;
 mod attachments;
 mod backups;
+mod claims;
 mod fencing;
 mod health;
 mod problems;
@@ -127,7 +128,7 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
         (nodes, pods, ingresses) = match depth {
             Depth::Health => {
                 let lists = join3(list(&one, "nodes"), list(&one, "pods"), list(&one, "ingresses"));
-                let all = join3(lists, image::status_warning(&one), backups::volumes(&one));
+                let all = join3(lists, image::status_warning(&one), claims::list(&one));
                 let all = join(all, list(&one, "volumeattachments"));
                 let ((lists, warning, summary), listed) = Box::pin(all).await;
                 (images, volumes, attached) = (warning, summary, listed);
@@ -145,8 +146,8 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
     report.warnings.extend(acme::warnings(&ingresses));
     report.warnings.extend(images);
     report.warnings.extend(attachments::warnings(&attached, &nodes));
-    report.warnings.extend(volumes.iter().flat_map(|summary| summary.warnings()));
-    report.volumes = volumes;
+    report.warnings.extend(volumes.iter().flat_map(|all| all.warnings(&nodes)));
+    report.volumes = volumes.map(|all| all.summary);
     if let Some(MasterResponse { entry, answer, .. }) = floating {
         let name = answer.map(|status| status.name).map_err(|error| error.message);
         api_address::add(&mut report, entry.url, name);
