@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::{ListOptions, WriteOptions};
+use quorate_client::{DeleteOptions, ListOptions, WriteOptions};
 use quorate_objects::k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use quorate_objects::volume_backup::{self, Record, Stage, clear_restore, request_restore};
 use quorate_objects::{Typed as _, duration, names, node, pod, storage, time, volume_access};
@@ -75,13 +75,14 @@ impl Restore {
             node: self.node.clone(),
             ..Request::default()
         };
+        let mut is_new = false;
         let previous = match claim.get().await {
             Ok(found) => {
                 Box::pin(self.replace(claim, &found, &mut request)).await?;
                 storage::volume_of(&found).map(str::to_owned)
             }
             Err(error) if error.is_not_found() => {
-                request.recovery = true;
+                (request.recovery, is_new) = (true, true);
                 Box::pin(self.create(claim, &request)).await?;
                 None
             }
@@ -91,8 +92,25 @@ impl Restore {
         let is_done = |claim: &PersistentVolumeClaim| {
             !is_pending(claim) || Record::of(claim).restore_error.is_some()
         };
-        let done = claim.wait(self.timeout, is_done).await?;
-        self.report(&Record::of(&done), &request, is_pending(&done), previous.as_deref())
+        let undo = format!("quorate volume restore -n {} {} --cancel", claim.namespace, claim.name);
+        let done = tokio::select! {
+            done = Box::pin(claim.wait(self.timeout, is_done)) => done?,
+            _ = tokio::signal::ctrl_c() => {
+                let text = format!("interrupted; the restore continues unless you run `{undo}`");
+                return Err(CliError::local(text));
+            }
+        };
+        let record = Record::of(&done);
+        if let Some(error) = missing_backup(&record).filter(|_| is_new && is_pending(&done)) {
+            Box::pin(remove(claim, &done)).await?;
+            return Err(CliError::local(format!("{error}\nDeleted the new PVC {}.", claim.name)));
+        }
+        self.report(
+            &record,
+            &request,
+            is_pending(&done).then_some(undo.as_str()),
+            previous.as_deref(),
+        )
     }
 
     async fn create(&self, claim: Claim<'_>, request: &Request) -> Result<()> {
@@ -152,31 +170,48 @@ impl Restore {
         asked.await
     }
 
+    /// `cancel` is the command that withdraws the request, if that is still pending.
     fn report(
         &self,
         record: &Record,
         request: &Request,
-        is_pending: bool,
+        cancel: Option<&str>,
         previous: Option<&str>,
     ) -> Result<()> {
         let name = &self.claim;
-        let failure = match &record.restore_error {
-            Some(error) if is_pending => format!(
+        let failure = match (&record.restore_error, cancel) {
+            (Some(error), Some(cancel)) => format!(
                 "{error}\nThe leader keeps trying, and holds back the pods of {name}. To stop that, \
-                 delete the PVC, or run `quorate volume restore {name} --cancel`."
+                 delete the PVC, or run `{cancel}`."
             ),
             _ if record.restored.as_ref() != Some(&request.id) => {
                 "the restore was cancelled, or replaced by another".to_owned()
             }
-            Some(error) => format!("{error}\n{name} is unchanged."),
-            None => {
+            (Some(error), None) => format!("{error}\n{name} is unchanged."),
+            (None, _) => {
                 let kept =
-                    previous.map(|volume| format!("; its previous data is kept in pv/{volume}"));
+                    previous.map(|volume| format!("; its previous volume is kept as pv/{volume}"));
                 return print::line(&format!("{name} is restored{}", kept.unwrap_or_default()));
             }
         };
         Err(CliError::local(failure))
     }
+}
+
+/// The error of a restore that no retry can mend, because the repository lacks the backup.
+fn missing_backup(record: &Record) -> Option<&str> {
+    record.restore_error.as_deref().filter(|error| error.contains(" has no backup"))
+}
+
+/// Deletes a PVC that this command has created.
+async fn remove(claim: Claim<'_>, created: &PersistentVolumeClaim) -> Result<()> {
+    let uid = created.metadata.uid.clone().unwrap_or_default();
+    let options = DeleteOptions { uid, ..DeleteOptions::default() };
+    claim
+        .client
+        .delete(PersistentVolumeClaim::kind(), claim.namespace, claim.name, &options)
+        .await?;
+    Ok(())
 }
 
 fn cancel(claim: &mut PersistentVolumeClaim) -> Result<()> {
@@ -219,8 +254,9 @@ fn consequences(name: &str, record: &Record, request: &Request, pods: &[Pod]) ->
         .and_then(|newest| record.backups.iter().find(|one| one.series != newest.series));
     lines.extend(earlier.map(|backup| {
         format!(
-            "If the data was lost before that backup, pass --backup {}: the last one ({}) of the \
-             PVC's previous volume.",
+            "The PVC has had another volume before, which is normal after a move or a restore. Only \
+             if the present one began without the data, pass --backup {}: the last backup ({}) of \
+             the previous one.",
             backup.id,
             time::format(backup.time.0)
         )
@@ -239,4 +275,20 @@ fn consequences(name: &str, record: &Record, request: &Request, pods: &[Pod]) ->
         format!("Node {node} is not ready. Make sure that it is down, or its pods will run twice.")
     }));
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_missing_backup_is_final() {
+        let is_final = |error: &str| {
+            let record = Record { restore_error: Some(error.to_owned()), ..Record::default() };
+            missing_backup(&record).is_some()
+        };
+        assert!(is_final("on node n1: /backups/shop/dta has no backups"));
+        assert!(is_final("on node n1: /backups/shop/data has no backup deadbeef"));
+        assert!(!is_final("node n1 is not ready"));
+    }
 }

@@ -70,7 +70,7 @@ impl Move {
             result = Box::pin(self.execute(&operation)) => result,
             _ = tokio::signal::ctrl_c() => {
                 Box::pin(operation.end()).await?;
-                Err(CliError::local("interrupted; run the command again to see where the PVC is"))
+                Err(CliError::local("interrupted; `quorate get pods -o wide` shows on which node the PVC's pods run"))
             }
         }
     }
