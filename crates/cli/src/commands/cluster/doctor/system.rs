@@ -16,6 +16,9 @@ use crate::machine::SHUTDOWN_UNIT;
 const TIMEDATECTL_TIMEOUT: Duration = Duration::from_millis(700);
 /// Programs that the agent runs, with their Debian packages.
 const PROGRAMS: [(&str, &str); 2] = [("nft", "nftables"), ("iptables", "iptables")];
+/// Programs that only some features need, with those features. Each is its own Debian package.
+const OPTIONAL_PROGRAMS: [(&str, &str); 2] =
+    [("restic", "volume backups and restores"), ("rsync", "volume moves")];
 /// Kernel modules, with what needs them.
 const MODULES: [(&str, &str); 3] = [
     ("br_netfilter", "Services and NetworkPolicies between pods on one node"),
@@ -81,7 +84,7 @@ pub fn has_program(name: &str) -> bool {
     dirs.iter().any(|dir| dir.join(name).is_file())
 }
 
-/// Checks the programs and kernel features that pod networking needs.
+/// Checks the programs and kernel features that pod networking and volumes need.
 pub fn node_requirements() -> Vec<Finding> {
     let program = |(name, package): (&str, &str)| {
         if has_program(name) {
@@ -90,7 +93,13 @@ pub fn node_requirements() -> Vec<Finding> {
         let message = format!("{name} is not installed, and pod networking needs it");
         Finding::warning("programs", message, format!("install the package {package}"))
     };
-    PROGRAMS.into_iter().map(program).chain(kernel(Path::new("/"))).collect()
+    let optional = OPTIONAL_PROGRAMS.map(|(name, purpose)| {
+        if has_program(name) {
+            return Finding::ok("programs", format!("{name} is installed"));
+        }
+        Finding::skipped("programs", format!("{name} is not installed; {purpose} need it"))
+    });
+    PROGRAMS.into_iter().map(program).chain(optional).chain(kernel(Path::new("/"))).collect()
 }
 
 /// The lists of the running kernel's built-in and loadable modules; empty if there are none.
