@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use quorate_objects::volume_backup::task::{Action, MAX_LISTED, Outcome, VERIFY_PARTS, Verify};
 use quorate_objects::volume_backup::{
-    BACKUP_REQUEST, Backup, BackupRequest, Job, Keep, POST_HOOK, PRE_HOOK, Policy, Record,
+    BACKUP_REQUEST, Backup, BackupRequest, Job, Keep, POST_HOOK, PRE_HOOK, Policy, Problem, Record,
     Repository, Restore, Stage,
 };
 use quorate_objects::{fnv, pod, storage, time, volume_access};
@@ -157,6 +157,13 @@ impl VolumeBackups {
         record.job = None;
         record.error = outcome.error.as_deref().map(shortened);
         if let Some(listed) = outcome.backups {
+            if let Some(made) = listed.first().filter(|_| outcome.backup.is_some()) {
+                let volume = storage::volume_of(claim).unwrap_or_default();
+                record.note_series(volume, &made.series, job.request.is_some());
+                let text =
+                    record.recreated_after.clone().map(|id| Problem::Recreated(id).to_string());
+                self.warn(claim, "VolumeRecreated", text.as_deref());
+            }
             record.backups = with_sizes(listed, &record.backups);
         }
         if outcome.succeeded {

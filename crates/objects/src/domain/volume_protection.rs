@@ -151,6 +151,7 @@ pub fn reason(problem: &Problem) -> &'static str {
         Problem::Restoring => "Restoring",
         Problem::RestoreFailed(_) => "RestoreFailed",
         Problem::Failed(_) => "Failed",
+        Problem::Recreated(_) => "Recreated",
         Problem::Overdue => "Overdue",
         Problem::VerifyFailed(_) => "VerifyFailed",
     }

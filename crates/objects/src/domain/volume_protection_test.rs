@@ -130,3 +130,25 @@ fn a_stranded_claim_points_to_its_backup() {
     let ready: Node = serde_json::from_value(ready).unwrap();
     assert_eq!(stranded(&saved, "n1", Some(&ready), at(NOW)), None);
 }
+
+#[test]
+fn a_new_series_on_the_same_volume_is_a_problem() {
+    let time = Time(Timestamp::from_second(NOW).unwrap());
+    let backup = volume_backup::Backup { id: "ab".into(), time, series: "old".into(), bytes: None };
+    let reasons = |before: &str, later: &[(&str, bool)]| {
+        let mut record =
+            Record { volume: before.into(), backups: vec![backup.clone()], ..Record::default() };
+        for (series, is_requested) in later {
+            record.note_series("pv", series, *is_requested);
+            record
+                .backups
+                .insert(0, volume_backup::Backup { series: (*series).into(), ..backup.clone() });
+        }
+        let found = summary(&[recorded("db", 0, record)], docker(), json!({}));
+        found.problems.iter().map(|finding| finding.reason).collect::<Vec<_>>()
+    };
+    assert!(reasons("pv", &[("old", false)]).is_empty());
+    assert!(reasons("moved", &[("new", false)]).is_empty());
+    assert_eq!(reasons("pv", &[("new", true), ("new", false)]), ["Recreated"]);
+    assert!(reasons("pv", &[("new", false), ("new", true)]).is_empty());
+}

@@ -49,6 +49,9 @@ impl Backup {
         };
         let size = made.bytes.map(|bytes| format!(" ({})", size::bytes(bytes))).unwrap_or_default();
         print::line(&format!("{} is backed up as {}{size}", self.claim, made.id))?;
+        if let Some(id) = &record.recreated_after {
+            eprintln!("Warning: {}", volume_backup::Problem::Recreated(id.clone()));
+        }
         if !record.off_cluster {
             eprintln!("Warning: the backup is in a directory on the cluster's machines");
         }

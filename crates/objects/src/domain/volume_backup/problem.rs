@@ -19,6 +19,8 @@ pub enum Problem {
     InvalidPolicy(String),
     Restoring,
     RestoreFailed(String),
+    /// The ID of the last backup of the earlier data.
+    Recreated(String),
     Failed(String),
     Overdue,
     VerifyFailed(String),
@@ -31,6 +33,11 @@ impl fmt::Display for Problem {
             Self::Restoring => write!(f, "being restored"),
             Self::RestoreFailed(why) => write!(f, "the restore failed and will be retried: {why}"),
             Self::Failed(why) => write!(f, "the last backup failed: {why}"),
+            Self::Recreated(id) => write!(
+                f,
+                "its directory was created anew after backup {id}, so its data may be lost; restore \
+                 with --backup {id}, or accept the present data with `quorate volume backup`"
+            ),
             Self::Overdue => write!(f, "the backup is overdue"),
             Self::VerifyFailed(why) => write!(f, "the backups failed verification: {why}"),
         }
@@ -47,6 +54,11 @@ pub fn problem(
     let record = Record::of(claim);
     if annotation(&claim.metadata, RESTORE).is_some() {
         return Some(record.restore_error.map_or(Problem::Restoring, Problem::RestoreFailed));
+    }
+    if let Some(id) = &record.recreated_after
+        && storage::volume_of(claim) == Some(record.volume.as_str())
+    {
+        return Some(Problem::Recreated(id.clone()));
     }
     let policy = match Policy::of(claim, namespace) {
         Err(why) => return Some(Problem::InvalidPolicy(why)),

@@ -39,6 +39,11 @@ pub struct Record {
     pub destination: String,
     /// The newest backups that the last job saw, newest first.
     pub backups: Vec<Backup>,
+    /// The PV that the newest backup read.
+    pub volume: String,
+    /// The ID of the last backup before that PV's directory was created anew.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub recreated_after: Option<String>,
     /// When the last successful backup began.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_success: Option<Time>,
@@ -106,6 +111,16 @@ impl Record {
     /// Stores the record in the PVC.
     pub fn store(&self, claim: &mut PersistentVolumeClaim) {
         annotate(&mut claim.metadata, STATUS, self);
+    }
+
+    /// Notes a backup of `volume`, before [`Self::backups`] lists it. A new series on the same PV means
+    /// that the data was lost. A requested backup that finds no further loss accepts that.
+    pub fn note_series(&mut self, volume: &str, series: &str, is_requested: bool) {
+        let is_same = self.volume == volume;
+        let lost = self.backups.first().filter(|last| is_same && last.series != series);
+        let known = self.recreated_after.take().filter(|_| is_same && !is_requested);
+        self.recreated_after = known.or(lost.map(|last| last.id.clone()));
+        volume.clone_into(&mut self.volume);
     }
 
     /// The time until the next scheduled backup. Of missed ones, only one is made up for. A last
