@@ -107,8 +107,6 @@ pub(super) fn warnings<'a>(
             "only Deployments are rolled back automatically".to_owned()
         } else if name == fencing::ANNOTATION && kind != "Pod" {
             "set it on the pod template".to_owned()
-        } else if name == crate::fencing::ANNOTATION && kind != "Pod" {
-            "set it on the pods, in spec.template.metadata.annotations".to_owned()
         } else if let Some(why) = backup_note(kind, name, value) {
             why
         } else if let Some(own) = name.strip_prefix(OWN_PREFIX) {
@@ -164,14 +162,6 @@ mod tests {
         assert!(found[0].contains("dns-alias] is ignored") && found[0].contains("dns-aliases"));
         let found = warnings(&kinds::SERVICE, &service("quorate.dev/all-ports"));
         assert!(found[0].ends_with(r#"must be "true" or "false""#), "{found:?}");
-    }
-
-    #[test]
-    fn fencing_belongs_in_the_pod_template() {
-        let annotated = json!({"metadata": {"annotations": {"quorate.dev/fencing": "true"}}});
-        assert!(warnings(&kinds::STATEFUL_SET, &annotated)[0].contains("in spec.template"));
-        let set = json!({"spec": {"template": annotated}});
-        assert!(warnings(&kinds::STATEFUL_SET, &set).is_empty());
     }
 
     #[test]
