@@ -119,11 +119,11 @@ groups:
           summary: "The backup of PVC {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} is overdue"
           description: "Run `quorate volume backup` to see why."
       - alert: VolumeBackupFailing
-        expr: max without (instance, reason) (quorate_volume_backup_problem{reason=~"Failed|VerifyFailed|InvalidPolicy"}) == 1
+        expr: max without (instance, reason) (quorate_volume_backup_problem{reason=~"Failed|VerifyFailed|InvalidPolicy|Recreated"}) == 1
         for: 1h
         labels: {severity: warning}
         annotations:
-          summary: "Backups of PVC {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} keep failing, or fail verification"
+          summary: "Backups of PVC {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} keep failing, fail verification, or found its data lost"
           description: "`quorate status` shows the error."
       - alert: VolumeRestoreFailing
         expr: max without (instance, reason) (quorate_volume_backup_problem{reason="RestoreFailed"}) == 1

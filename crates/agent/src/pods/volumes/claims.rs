@@ -6,6 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use quorate_objects::storage::{self, VolumeDriver};
 use quorate_objects::volume_access;
@@ -13,7 +14,7 @@ use quorate_objects::volume_access;
 use super::mounter::{self, NOT_VISIBLE};
 use super::paths::uid_of;
 use super::subdirectory::Subdirectory;
-use super::{csi, disk, host_path, is_external, mounts, remount, secrets, volumes_of};
+use super::{csi, disk, host_path, is_external, mounts, recreated, remount, secrets, volumes_of};
 use crate::assignments::SharedLookup;
 use crate::assignments::lookup::Lookup;
 use crate::pods::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, StepError};
@@ -40,6 +41,8 @@ struct Resolved {
     ignored: Vec<String>,
     /// Whether `fsGroup` may change it if a driver mounts it. Others may use that file system too.
     allows_fs_group: bool,
+    /// When its PV was created.
+    provisioned: Option<Timestamp>,
 }
 
 /// The mount sources of the pod's PVCs and `nfs` volumes, by volume name. Creates missing Docker
@@ -75,11 +78,12 @@ pub async fn mount_sources(
             source: Source::DockerVolume(for_pod(pod, &volume.name, String::new(), driver)),
             ignored: Vec::new(),
             allows_fs_group: storage::allows_fs_group(&pod.metadata),
+            provisioned: None,
         };
         sources.push((volume.name.clone(), resolved));
     }
     let mut places = BTreeMap::new();
-    for (volume, Resolved { source, mut ignored, allows_fs_group }) in sources {
+    for (volume, Resolved { source, mut ignored, allows_fs_group, provisioned }) in sources {
         if let Source::Subdirectory(_, directory) = &source
             && context.runtime.runs_processes()
         {
@@ -112,10 +116,16 @@ pub async fn mount_sources(
                 if let Some(directory) = Box::pin(prepared).await? {
                     place = MountSource::Path(directory);
                 }
-            } else if first && disk::fs_group(pod).is_some() {
-                let applied = apply_fs_group(pod, folder).await;
-                applied
-                    .map_err(|e| volume_error(&volume, format!("failed to apply fsGroup: {e}")))?;
+            } else if first {
+                let now = quorate_objects::time::timestamp();
+                if let Some(why) = provisioned.and_then(|at| recreated::warning(folder, at, now)) {
+                    let text = format!("volume \"{volume}\": {why}");
+                    Recorder::new(context, pod_ref(pod)).warning(None, "VolumeRecreated", text);
+                }
+                if disk::fs_group(pod).is_some() {
+                    let failed = |e| volume_error(&volume, format!("failed to apply fsGroup: {e}"));
+                    apply_fs_group(pod, folder).await.map_err(failed)?;
+                }
             }
         }
         if first && !ignored.is_empty() {
@@ -387,7 +397,8 @@ fn of_volume(
     }
     let allows_fs_group =
         matches!(source, Source::Subdirectory(..)) || storage::allows_fs_group(&volume.metadata);
-    Ok(Resolved { source, ignored, allows_fs_group })
+    let provisioned = volume.metadata.creation_timestamp.as_ref().map(|time| time.0);
+    Ok(Resolved { source, ignored, allows_fs_group, provisioned })
 }
 
 #[cfg(test)]

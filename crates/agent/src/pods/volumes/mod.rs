@@ -15,6 +15,7 @@ mod mount_points;
 mod mounter;
 pub mod mounts;
 pub mod paths;
+mod recreated;
 mod remount;
 pub mod safe_path;
 mod secrets;
