@@ -15,7 +15,7 @@ mod server;
 mod versions;
 mod writes;
 
-pub use grpc::scheduler::Explain;
+pub use grpc::scheduler::{Explain, WhatIf};
 pub use middleware::{AuditFileOptions, AuditLog};
 pub use quorate_serve::auth::secret_token;
 pub use quorate_serve::limits::MAX_REQUEST_BYTES;

@@ -48,7 +48,7 @@ use crate::grpc::leader::Leader;
 use crate::grpc::objects::ObjectsService;
 use crate::grpc::objects_list;
 use crate::grpc::restore::RestoreService;
-use crate::grpc::scheduler::{Explain, SchedulerService};
+use crate::grpc::scheduler::{Explain, SchedulerService, WhatIf};
 use crate::middleware::{AuditLog, RequestFilterLayer};
 use crate::outbound::Outbound;
 use crate::prometheus;
@@ -102,6 +102,8 @@ pub struct ApiOptions {
     pub cluster_id: String,
     /// Implements `Scheduler.Explain` while this master is the leader.
     pub explain: Option<Explain>,
+    /// Implements `Scheduler.WhatIf` while this master is the leader.
+    pub what_if: Option<WhatIf>,
     /// The heartbeat interval for node agents.
     pub heartbeat_interval: Duration,
     /// Treats every etcd API client as a cluster admin. Has no effect with TLS.
@@ -127,6 +129,7 @@ impl ApiOptions {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             cluster_id: cluster_id.into(),
             explain: None,
+            what_if: None,
             heartbeat_interval: Duration::from_millis(500),
             etcd_admin: false,
             operations: Operations::default(),
@@ -268,7 +271,8 @@ impl Server {
     }
 
     fn scheduler(&self) -> SchedulerService {
-        SchedulerService { leader: self.leader(), explain: self.options.explain.clone() }
+        let (explain, what_if) = (self.options.explain.clone(), self.options.what_if.clone());
+        SchedulerService { leader: self.leader(), explain, what_if }
     }
 
     fn dashboard(&self) -> Dashboard {

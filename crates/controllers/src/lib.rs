@@ -30,6 +30,7 @@ pub use framework::error::LeaderError;
 pub use framework::metrics::ControllerMetrics;
 pub use load_balancer::api_address::ApiAddressHealth;
 pub use manager::{ControllerManager, LeaderOptions, Pause, PauseGuard, lead};
+pub use nodes::forecast::{Finding, FindingKind, Forecast, ForecastOptions, Forecaster, Voter};
 pub use rebalance::RebalanceOptions;
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ mod assets;
 mod elections;
 mod status;
 mod volumes;
+mod whatif;
 mod why;
 
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use status::Reporter;
 
 const STATUS: &str = "/ui/status";
 const VOLUMES: &str = "/ui/volumes";
+const WHAT_IF: &str = "/ui/whatif";
 const WHY: &str = "/ui/why";
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; \
                       img-src data:; form-action 'self'; base-uri 'none'; frame-ancestors 'none'";
@@ -37,6 +39,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; c
 pub fn grpc_method(path: &str) -> Option<&'static str> {
     match path {
         STATUS | VOLUMES => Some("/quorate.v1.Cluster/Status"),
+        WHAT_IF => Some("/quorate.v1.Scheduler/WhatIf"),
         WHY => Some("/quorate.v1.Scheduler/Explain"),
         _ => None,
     }
@@ -108,7 +111,10 @@ impl Dashboard {
         };
         let registry = self.registry.clone();
         let claims = move || async move { volumes::summary(registry).await.map(|it| json(&it)) };
-        router.route(STATUS, get(status)).route(VOLUMES, get(claims)).route(WHY, get(why))
+        let scheduler = Arc::clone(&self.scheduler);
+        let what_if = move || async move { whatif::verdict(&*scheduler).await.map(|it| json(&it)) };
+        let router = router.route(STATUS, get(status)).route(VOLUMES, get(claims));
+        router.route(WHAT_IF, get(what_if)).route(WHY, get(why))
     }
 
     /// Records elections until the store stops.

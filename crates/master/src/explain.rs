@@ -89,6 +89,6 @@ fn preemption(preemption: Preemption) -> v1::SchedulingPreemption {
     }
 }
 
-fn number(count: usize) -> u32 {
+pub fn number(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }

@@ -23,6 +23,7 @@ use crate::error::MasterError;
 use crate::explain::explain;
 use crate::founding::Founding;
 use crate::options::{MasterOptions, Prepared};
+use crate::whatif::what_if;
 use crate::{SHUTDOWN_TIMEOUT, operations};
 
 type TaskResult = Result<(), Box<dyn Error + Send + Sync>>;
@@ -127,6 +128,7 @@ async fn serve(
         tls,
         version: env!("CARGO_PKG_VERSION").to_owned(),
         explain: Some(explain(explainer)),
+        what_if: Some(what_if(registry.clone(), shared.clone(), options.forecast())),
         etcd_admin: args.etcd_admin,
         operations: operations::start(
             args,

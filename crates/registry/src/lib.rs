@@ -51,6 +51,7 @@ pub use sealer::{ActiveKey, Sealer};
 pub use warnings::Warnings;
 pub use write::allocation::held_keys as service_allocations;
 pub use write::delete::Deleted;
+pub use write::evict::TrialEvictions;
 pub use write::request_id::{RequestId, WriteEffect};
 pub use write::revocation::Issuance;
 

@@ -18,7 +18,7 @@ mod volume_binding;
 
 pub use decide::{Decision, Outcome, Policy, Unschedulable, decide};
 pub use metrics::SchedulerMetrics;
-pub use run::{SchedulerOptions, Standby, run};
+pub use run::{SchedulerOptions, Standby, load_snapshot, run};
 pub use snapshot::ClusterSnapshot;
 pub use trace::Explainer;
 

@@ -1,4 +1,5 @@
-//! gRPC service `quorate.v1.Scheduler`: explains the scheduling decision for a pod.
+//! gRPC service `quorate.v1.Scheduler`: explains the scheduling decision for a pod, and forecasts
+//! the loss of machines.
 
 use std::sync::Arc;
 
@@ -20,9 +21,17 @@ pub type Explain = Arc<
         + Sync,
 >;
 
+/// Computes a forecast on this master.
+pub type WhatIf = Arc<
+    dyn Fn(v1::WhatIfRequest) -> BoxFuture<'static, Result<v1::WhatIfResponse, RegistryError>>
+        + Send
+        + Sync,
+>;
+
 pub(crate) struct SchedulerService {
     pub leader: Leader,
     pub explain: Option<Explain>,
+    pub what_if: Option<WhatIf>,
 }
 
 #[tonic::async_trait]
@@ -45,6 +54,25 @@ impl Scheduler for SchedulerService {
             let missing = || unavailable("this master runs no scheduler");
             let explain = self.explain.as_ref().ok_or_else(missing)?;
             explain(r.namespace, r.name).await.map_err(registry_status)
+        };
+        within(&metadata, Effect::Read, answer).await.map(Response::new)
+    }
+
+    async fn what_if(
+        &self,
+        request: Request<v1::WhatIfRequest>,
+    ) -> Result<Response<v1::WhatIfResponse>, Status> {
+        let (metadata, _, r) = request.into_parts();
+        let answer = async {
+            // Only the leader knows which masters are working.
+            if !self.leader.is_local() {
+                let send = |channel, request| async {
+                    SchedulerClient::new(channel).what_if(request).await
+                };
+                return self.leader.forward(&metadata, Effect::Read, r, send).await;
+            }
+            let missing = || unavailable("this master runs no scheduler");
+            self.what_if.as_ref().ok_or_else(missing)?(r).await.map_err(registry_status)
         };
         within(&metadata, Effect::Read, answer).await.map(Response::new)
     }

@@ -44,6 +44,7 @@ async fn why_route_requires_grpc_method_permission() {
     let (code, refusal) = get_as_ann(&http, "/ui/why?namespace=default&name=web").await;
     assert_eq!(code, StatusCode::FORBIDDEN);
     assert!(refusal["message"].as_str().unwrap().contains("decisions"), "{refusal}");
+    assert_eq!(get_as_ann(&http, "/ui/whatif").await.0, StatusCode::FORBIDDEN);
     let rule = json!({"apiGroups": ["quorate.dev"], "resources": ["decisions"], "verbs": ["get"]});
     grant(&master, "decisions", rule).await;
     // The request passes authorization and fails validation.

@@ -33,6 +33,11 @@ pub enum Command {
     /// Queries every master directly, so it works without a leader. Exits with status 1 if the
     /// cluster has no quorum.
     Status(cluster::status::Status),
+    /// Show what would stop if a machine were lost, and the remedies
+    ///
+    /// Changes nothing. Examines the loss of each machine alone, or of the named ones together. Exits
+    /// with status 1 if a loss would cause an outage or lose data.
+    Whatif(cluster::whatif::Whatif),
     /// Create a new cluster with this machine as its first master
     ///
     /// Sets up a master (a control-plane replica) and a node agent as systemd services. Add more
@@ -190,6 +195,7 @@ impl Command {
             Self::Up(command) => Box::pin(command.run(context)).await,
             Self::Down(command) => Box::pin(command.run(context)).await,
             Self::Status(command) => Box::pin(command.run(context)).await,
+            Self::Whatif(command) => Box::pin(command.run(context)).await,
             Self::Init(command) => Box::pin(command.run(context)).await,
             Self::Join(command) => Box::pin(command.run(context)).await,
             Self::Leave(command) => Box::pin(command.run(context)).await,

@@ -11,6 +11,7 @@ use super::pause::Pause;
 use crate::api_access::ApiAccess;
 use crate::framework::metrics::ControllerMetrics;
 use crate::load_balancer::api_address::ApiAddressHealth;
+use crate::nodes::forecast::ForecastOptions;
 use crate::rebalance::RebalanceOptions;
 
 /// Options of the controller manager and the scheduler; the same on all masters.
@@ -48,6 +49,17 @@ pub struct LeaderOptions {
 }
 
 impl LeaderOptions {
+    /// The options that a forecast depends on.
+    #[must_use]
+    pub fn forecast(&self) -> ForecastOptions {
+        ForecastOptions {
+            scheduler: self.scheduler.clone(),
+            node_grace_seconds: self.node_grace.as_secs(),
+            default_unreachable_seconds: self.default_unreachable_seconds,
+            force_delete_seconds: self.force_delete_after.as_secs(),
+        }
+    }
+
     /// The metrics of the controllers and the scheduler that run with these options.
     #[must_use]
     pub fn collectors(&self) -> Vec<Arc<dyn Collect>> {

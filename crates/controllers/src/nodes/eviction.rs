@@ -77,7 +77,7 @@ impl TaintEviction {
 }
 
 /// Whether the pod's required anti-affinity also excludes pods from nodes other than its own.
-fn repels_beyond_node(object: &Pod) -> bool {
+pub(super) fn repels_beyond_node(object: &Pod) -> bool {
     let anti = object.spec.as_ref().and_then(|s| s.affinity.as_ref()?.pod_anti_affinity.as_ref());
     let terms = anti.and_then(|a| a.required_during_scheduling_ignored_during_execution.as_ref());
     terms.into_iter().flatten().any(|term| term.topology_key != HOSTNAME)

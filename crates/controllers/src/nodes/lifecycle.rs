@@ -86,6 +86,11 @@ struct ClusterHealth {
     most_isolated: bool,
 }
 
+/// Whether so many nodes are unreachable that no pod is evicted.
+pub(super) fn is_mass_outage(unreachable: usize, nodes: usize) -> bool {
+    nodes >= MASS_OUTAGE_MIN_NODES && unreachable * 100 > nodes * MASS_OUTAGE_PERCENT
+}
+
 /// Whether the eviction rate limit is reached, so that the next node's evictions must wait.
 fn eviction_limit_reached(nodes: &[Arc<Node>], now: Timestamp) -> bool {
     let recent = nodes.iter().filter(|node| {
@@ -199,7 +204,7 @@ impl NodeLifecycle {
                 self.heartbeat_age(name, now).silent() >= self.grace
             })
             .count();
-        nodes.len() >= MASS_OUTAGE_MIN_NODES && silent * 100 > nodes.len() * MASS_OUTAGE_PERCENT
+        is_mass_outage(silent, nodes.len())
     }
 
     fn verdict(

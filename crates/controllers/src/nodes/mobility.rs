@@ -81,7 +81,7 @@ fn pinned(context: &Context, object: &Pod, spec: &PodSpec, claims: &[Claim]) -> 
     // them without it.
     let labels = object.metadata.labels.as_ref();
     if labels.is_some_and(|labels| labels.contains_key(COMPOSE_PROJECT))
-        && let Some(path) = written_host_paths(spec).find(|path| !is_system_path(path))
+        && let Some(path) = host_data(spec).next()
     {
         return Some(format!("its data is in {path} on that node"));
     }
@@ -131,6 +131,11 @@ fn written_host_paths(spec: &PodSpec) -> impl Iterator<Item = &str> {
         let source = volume.host_path.as_ref()?;
         is_written(spec, volume).then_some(source.path.as_str())
     })
+}
+
+/// The host directories in which the pod may keep data.
+pub(super) fn host_data(spec: &PodSpec) -> impl Iterator<Item = &str> {
+    written_host_paths(spec).filter(|path| !is_system_path(path))
 }
 
 fn is_written(spec: &PodSpec, volume: &Volume) -> bool {

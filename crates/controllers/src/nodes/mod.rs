@@ -1,8 +1,9 @@
 //! Node controllers: node lifecycle, pod CIDR allocation, taint-based eviction, fencing and pod
-//! garbage collection.
+//! garbage collection, and forecasts of what they would do.
 
 mod eviction;
 mod fencing;
+pub(crate) mod forecast;
 mod health;
 mod lifecycle;
 mod mobility;

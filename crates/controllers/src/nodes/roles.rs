@@ -35,7 +35,7 @@ impl NodeRoles {
 }
 
 /// Whether one of the node's addresses or names is the host of a master's URL.
-fn is_on_master(node: &Node, urls: &[String]) -> bool {
+pub(super) fn is_on_master(node: &Node, urls: &[String]) -> bool {
     let mut addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
     addresses.any(|own| {
         let mut hosts =

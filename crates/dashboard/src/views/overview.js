@@ -26,6 +26,12 @@ import { namespaceHint } from "./shell.js";
  * @property {number} unprotectedCount
  * @property {string[]} warnings
  */
+/**
+ * @typedef {object} WhatIf What `/ui/whatif` returns.
+ * @property {string} verdict
+ * @property {boolean} critical
+ * @property {number} unexamined
+ */
 
 const MAX_NODES = 10;
 const LISTED_ELECTIONS = 5;
@@ -50,6 +56,16 @@ const reports = (status) => status.members.flatMap(({ details }) => details ?? [
 function controlPlaneTile(status) {
   const up = status.members.filter((master) => master.answers).length;
   return { detail: `${up} of ${status.members.length} up, term ${status.term}`, ...tolerance(status) };
+}
+
+/**
+ * @param {WhatIf} whatIf
+ * @returns {Health}
+ */
+function lossTile({ verdict, critical, unexamined }) {
+  const detail = verdict[0].toUpperCase() + verdict.slice(1);
+  if (critical) return { text: "At risk", tone: "warn", detail: `${detail}; see quorate whatif` };
+  return unexamined ? { text: "Unknown", tone: "neutral", detail } : { text: "Survivable", tone: "good", detail };
 }
 
 /**
@@ -184,6 +200,8 @@ export function overview(root, { namespace }, signal) {
   const usage = allNodesUsage(signal);
   /** @type {import("../lib/live.js").Source<Volumes>} */
   const volumes = poll(signal, 10_000, () => read("ui/volumes", { signal }));
+  /** @type {import("../lib/live.js").Source<WhatIf>} */
+  const whatIf = poll(signal, 10_000, () => read("ui/whatif", { signal }));
   const pods = watchTable(signal, collection("api/v1", "pods", namespace));
   const lists = workloadLists(signal, namespace);
   const problems = faultsCard(signal);
@@ -202,6 +220,7 @@ export function overview(root, { namespace }, signal) {
       [...warnings, ...(volumes.value?.warnings ?? []), ...noticeLines(notices, "warn")].map((text) => notice("warn", text)),
       h("div", { class: "tiles", "data-key": "tiles" },
         tile("Control plane", status && controlPlaneTile(status)),
+        whatIf.value && !whatIf.error && tile("Machine loss", lossTile(whatIf.value)),
         tile("Nodes", status && nodesTile(status, broken)),
         tile("Workloads", workloadTile(faults.filter(affectsWorkloads), pods.value?.rows.size, unread)),
         tile("Last backup", status && backupTile(status)),

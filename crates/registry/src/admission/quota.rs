@@ -5,6 +5,7 @@
 //! therefore cannot exceed the quota together.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
     Container, PersistentVolumeClaim, Pod, PodAffinityTerm, PodSpec, ResourceQuota,
@@ -166,6 +167,59 @@ impl QuotaCheck<'_> {
             counted.quotas.push((quota.key(), quota.revision, value));
         }
         Ok(counted)
+    }
+}
+
+/// A series of creations and deletions that is only tried out; nothing is written.
+#[derive(Default)]
+pub struct TrialCreations {
+    /// The usage of the quotas that the series has touched, by uid.
+    used: BTreeMap<String, Amounts>,
+}
+
+impl TrialCreations {
+    /// Charges a copy of the object to its quotas.
+    ///
+    /// # Errors
+    /// The message of a quota that refuses it.
+    pub fn create(&mut self, cache: &Cache, object: &Object) -> Result<(), String> {
+        let (quotas, amounts) = (self.quotas_of(cache, object), usage(object));
+        for (quota, known) in &quotas {
+            admit(quota, known.clone(), &amounts, object, true)?;
+        }
+        self.record(quotas, &amounts, Quantity::plus);
+        Ok(())
+    }
+
+    /// Returns the object's usage to its quotas.
+    pub fn release(&mut self, cache: &Cache, object: &Object) {
+        self.record(self.quotas_of(cache, object), &usage(object), Quantity::minus);
+    }
+
+    /// The quotas that count the object, with their usage so far.
+    fn quotas_of(&self, cache: &Cache, object: &Object) -> Vec<(Arc<ResourceQuota>, Amounts)> {
+        let all = cache.list(&kinds::RESOURCE_QUOTA, Some(object.namespace()));
+        let with_usage = |stored: &Arc<Object>| {
+            let quota = stored.typed::<ResourceQuota>().ok().filter(|it| applies(it, object))?;
+            let known = || cache.read(|view| known_usage(view, &quota));
+            let used = self.used.get(stored.uid()).cloned().unwrap_or_else(known);
+            Some((quota, used))
+        };
+        all.iter().filter_map(with_usage).collect()
+    }
+
+    fn record(
+        &mut self,
+        quotas: Vec<(Arc<ResourceQuota>, Amounts)>,
+        amounts: &Amounts,
+        change: fn(Quantity, Quantity) -> Quantity,
+    ) {
+        for (quota, mut used) in quotas {
+            for (name, total) in &mut used {
+                *total = change(*total, amounts.get(name).copied().unwrap_or_default());
+            }
+            self.used.insert(quota.metadata.uid.clone().unwrap_or_default(), used);
+        }
     }
 }
 

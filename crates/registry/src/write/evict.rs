@@ -1,5 +1,6 @@
 //! Eviction API: deletes a pod only if its PodDisruptionBudget allows it.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
@@ -11,6 +12,7 @@ use quorate_store::Consistency;
 use serde_json::{Value, json};
 
 use crate::admission::Operation;
+use crate::cache::Cache;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey};
 use crate::options::{DeleteOptions, WriteOptions};
@@ -108,10 +110,7 @@ impl Registry {
         object: &Pod,
         options: &DeleteOptions,
     ) -> Result<bool, RegistryError> {
-        let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
-        let budgets = self.inner.cache.list(&kinds::POD_DISRUPTION_BUDGET, Some(namespace));
-        let ours: Vec<Arc<Object>> =
-            budgets.into_iter().filter(|budget| selects(budget, object)).collect();
+        let ours = budgets_of(&self.inner.cache, object);
         let [budget] = ours.as_slice() else {
             if ours.is_empty() {
                 return Ok(true);
@@ -123,8 +122,7 @@ impl Registry {
             ));
         };
         let key = budget.key();
-        let node = pod::node_name(object).unwrap_or_default();
-        let ready = pod::is_ready(object) && !self.inner.cache.lost_nodes().contains(node);
+        let ready = is_serving(&self.inner.cache, object);
         let mut budget = Arc::clone(budget);
         for _ in 0..MAX_ATTEMPTS {
             let typed = budget.typed::<PodDisruptionBudget>()?;
@@ -175,6 +173,62 @@ impl Registry {
     }
 }
 
+/// A series of evictions that is only tried out; nothing is written.
+#[derive(Default)]
+pub struct TrialEvictions {
+    /// The budgets that the series has charged, by uid.
+    charged: HashMap<String, Box<PodDisruptionBudget>>,
+}
+
+impl TrialEvictions {
+    /// If the pod may be evicted, calls `replace`, which returns whether a ready pod takes its place.
+    ///
+    /// # Errors
+    /// The name of the budget that forbids the eviction, and why.
+    pub fn evict(
+        &mut self,
+        cache: &Cache,
+        object: &Pod,
+        replace: impl FnOnce() -> bool,
+    ) -> Result<(), (String, String)> {
+        let ours = if needs_budget(object) { budgets_of(cache, object) } else { Vec::new() };
+        let Some((budget, others)) = ours.split_first() else {
+            replace();
+            return Ok(());
+        };
+        let refusal = |why: String| (budget.name().to_owned(), why);
+        if let Some(other) = others.first() {
+            return Err(refusal(format!("the budget {} selects it too", other.name())));
+        }
+        let stored = budget.typed::<PodDisruptionBudget>();
+        let stored = stored.map_err(|error| refusal(error.to_string()))?;
+        let current = self.charged.get(budget.uid()).map_or(&*stored, |charged| &**charged);
+        let verdict = check_budget(current, object, is_serving(cache, object));
+        let verdict = verdict.map_err(|error| match error {
+            RegistryError::TooManyRequests { cause, .. } => refusal(cause),
+            other => refusal(other.to_string()),
+        })?;
+        if let (false, Verdict::Counted(mut counted)) = (replace(), verdict) {
+            let healthy = &mut counted.status.get_or_insert_default().current_healthy;
+            *healthy = healthy.map(|count| count - 1);
+            self.charged.insert(budget.uid().to_owned(), counted);
+        }
+        Ok(())
+    }
+}
+
+fn budgets_of(cache: &Cache, object: &Pod) -> Vec<Arc<Object>> {
+    let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
+    let budgets = cache.list(&kinds::POD_DISRUPTION_BUDGET, Some(namespace));
+    budgets.into_iter().filter(|budget| selects(budget, object)).collect()
+}
+
+/// Whether the pod is Ready and its node is reachable.
+fn is_serving(cache: &Cache, object: &Pod) -> bool {
+    let node = pod::node_name(object).unwrap_or_default();
+    pod::is_ready(object) && !cache.lost_nodes().contains(node)
+}
+
 /// The Eviction that admission plugins see.
 fn eviction(key: &ObjectKey, options: &DeleteOptions) -> Value {
     let mut delete = json!({});
@@ -209,7 +263,7 @@ fn selects(budget: &Object, object: &Pod) -> bool {
     })
 }
 
-/// `ready` is true if the pod is Ready and its node is reachable.
+/// For `ready`, see [`is_serving`].
 fn check_budget(
     budget: &PodDisruptionBudget,
     object: &Pod,

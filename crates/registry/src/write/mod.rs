@@ -7,7 +7,7 @@ mod batch;
 mod create;
 pub(crate) mod delete;
 pub(crate) mod events;
-mod evict;
+pub(crate) mod evict;
 mod prepare;
 mod purge;
 pub(crate) mod request_id;

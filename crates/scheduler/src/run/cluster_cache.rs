@@ -142,6 +142,17 @@ impl ClusterCache {
     }
 }
 
+/// A snapshot of the cluster as the watch cache shows it now, for trying out decisions.
+///
+/// # Errors
+/// If the watch cache is not synced.
+pub async fn load_snapshot(
+    registry: &Registry,
+    options: &SchedulerOptions,
+) -> Result<ClusterSnapshot, RegistryError> {
+    Ok(ClusterCache::start(registry, options).await?.snapshot)
+}
+
 /// A warm standby scheduler. It tracks the cluster before its master becomes the leader, so that
 /// scheduling can start without first listing all pods.
 pub struct Standby {

@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
 use self::cluster_cache::ClusterCache;
-pub use self::cluster_cache::Standby;
+pub use self::cluster_cache::{Standby, load_snapshot};
 use self::new_pods::AssumedPods;
 use self::observe::ClusterChanges;
 use crate::bind::{self, Attempt, BatchResult, CommitResult};

@@ -251,6 +251,7 @@ async fn a_dead_nodes_pods_come_back_elsewhere(cluster: Arc<TestCluster>) -> Res
     let mut on_n1 = cluster.containers_of("n1").await?;
     // Those of the case before may still be on their way out.
     on_n1.retain(|c| !c.labels.values().any(|value| value.starts_with("orphan-")));
+    forecasts_the_loss(&cluster, survivors.is_empty()).await?;
     cluster.kill_node("n2").await?;
     let pods = cluster
         .wait("four ready pods on n1", async || {
@@ -279,6 +280,31 @@ async fn a_dead_nodes_pods_come_back_elsewhere(cluster: Arc<TestCluster>) -> Res
                 left.iter().filter(|c| !c.labels.values().any(|value| keep.contains(value)));
             let stale: Vec<_> = stale.map(|c| &c.name).collect();
             ensure!(stale.is_empty(), "{stale:?}");
+            Ok(())
+        })
+        .await
+}
+
+/// `whatif` says that all pods of `moved` come back without n2, and that the quorum needs masters.
+async fn forecasts_the_loss(cluster: &TestCluster, has_outage: bool) -> Result<()> {
+    let output = cluster.quorate(&["whatif", "n2", "-o", "json"]).await?;
+    let forecast: serde_json::Value = serde_json::from_str(&output.stdout)?;
+    ensure!(output.code == Some(i32::from(forecast["critical"] == true)), "{output}");
+    let findings = forecast["losses"][0]["findings"].as_array().into_iter().flatten();
+    let own: Vec<_> = findings.filter(|it| it["object"] == "default/deployment/moved").collect();
+    ensure!(own.iter().all(|it| it["replicasLost"] == 0), "{output}");
+    ensure!(own.iter().any(|it| it["kind"] == "Outage") == has_outage, "{output}");
+
+    let masters: Vec<String> = cluster.file()?.masters.into_iter().map(|it| it.name).collect();
+    let all: Vec<&str> = ["whatif"].into_iter().chain(masters.iter().map(String::as_str)).collect();
+    let output = cluster.quorate(&all).await?;
+    ensure!(output.code == Some(1) && output.stdout.contains("Quorum: 0 of"), "{output}");
+    let output = cluster.quorate(&["whatif", "n9"]).await?;
+    ensure!(output.stderr.contains("no node or voting master is named \"n9\""), "{output}");
+    cluster
+        .wait("status shows the verdict", async || {
+            let status = cluster.quorate(&["status"]).await?.ok()?;
+            ensure!(status.contains("What if:   "), "{status}");
             Ok(())
         })
         .await

@@ -26,3 +26,4 @@ pub(super) mod up;
 pub(super) mod upgrade;
 pub(super) mod user;
 pub(super) mod version;
+pub(super) mod whatif;

@@ -10,6 +10,7 @@ mod health;
 mod problems;
 mod render;
 mod report;
+mod whatif;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -49,7 +50,7 @@ pub struct Status {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
+pub(super) enum Format {
     Json,
     Yaml,
 }
@@ -57,7 +58,8 @@ enum Format {
 impl Status {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let file = context.cluster()?;
-        let report = gather(&file, Depth::Health).await?;
+        let mut report = gather(&file, Depth::Health).await?;
+        report.what_if = whatif::verdict(&file, &report).await;
         let value = || serde_json::to_value(&report);
         match self.output {
             Some(Format::Json) => print::data(&print::to_json(&value()?)?)?,

@@ -25,6 +25,10 @@ pub fn render(report: &Report) -> String {
     let stale = if report.quorum { "" } else { " (last known state)" };
     line(&format!("Nodes:     {} of {} ready{stale}", report.nodes_ready, report.nodes_total));
     line(&format!("Tolerance: {}", tolerance(report)));
+    if let Some(what_if) = &report.what_if {
+        let hint = if what_if.critical { "; see `quorate whatif`" } else { "" };
+        line(&format!("What if:   {}{hint}", what_if.verdict));
+    }
     if let Some(api) = &report.api_address {
         let state = api.master.as_ref().map_or("unreachable".into(), |name| format!("on {name}"));
         line(&format!("API:       {} ({state})", api.url));

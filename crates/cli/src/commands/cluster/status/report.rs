@@ -108,6 +108,8 @@ pub struct Report {
     pub health: &'static str,
     /// How many more masters may die. Learners do not count.
     pub tolerance: usize,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub what_if: Option<WhatIf>,
     pub masters: Vec<Master>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub api_address: Option<ApiAddress>,
@@ -131,6 +133,14 @@ pub struct Report {
     pub problems: Vec<String>,
     /// What should be done, though the cluster is no less available for it.
     pub warnings: Vec<String>,
+}
+
+/// The verdict of `quorate whatif`.
+#[derive(Debug, Serialize)]
+pub struct WhatIf {
+    pub verdict: String,
+    /// Whether the loss of some machine would cause an outage or lose data.
+    pub critical: bool,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -306,6 +316,7 @@ pub fn build(
         backup_url: backups::url(&answers),
         last_uploaded_backup: uploads.max().filter(|time| *time != 0),
         volumes: None,
+        what_if: None,
         certificate_expires: masters.iter().filter_map(|master| master.certificate_expires).min(),
         encryption_key: most_current.map(|a| a.encryption_key.clone()).unwrap_or_default(),
         masters,

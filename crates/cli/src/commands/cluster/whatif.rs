@@ -1,0 +1,77 @@
+//! The `whatif` command: shows what the loss of machines would stop.
+
+use std::process::ExitCode;
+
+use clap::Args;
+use quorate_client::v1::{LossFinding, MachineLoss, WhatIfRequest, WhatIfResponse};
+use serde_json::{Value, json};
+
+use super::status::Format;
+use crate::context::Context;
+use crate::error::Result;
+use crate::output::print;
+
+/// Arguments of `quorate whatif`.
+#[derive(Args, Debug)]
+pub struct Whatif {
+    /// Nodes or masters that are lost together [default: each machine alone]
+    #[arg(value_name = "MACHINE")]
+    machines: Vec<String>,
+    /// Output format
+    #[arg(long, short)]
+    output: Option<Format>,
+}
+
+impl Whatif {
+    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+        let request = WhatIfRequest { machines: self.machines, verdict_only: false };
+        let response = context.client()?.what_if(request).await?;
+        match self.output {
+            Some(Format::Json) => print::data(&print::to_json(&to_json(&response))?)?,
+            Some(Format::Yaml) => print::data(&print::to_yaml(&to_json(&response))?)?,
+            None => print::text(&render(&response))?,
+        }
+        Ok(if response.critical { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    }
+}
+
+fn render(response: &WhatIfResponse) -> String {
+    let mut text = String::new();
+    for loss in response.losses.iter().filter(|loss| !loss.findings.is_empty()) {
+        let verb = if loss.machines.len() == 1 { "is" } else { "are" };
+        text += &format!("If {} {verb} lost:\n", loss.machines.join(" and "));
+        for LossFinding { kind, critical, object, message, remedy, .. } in &loss.findings {
+            let severity = if *critical { "critical" } else { "warning " };
+            let subject = if object.is_empty() { kind } else { object };
+            text += &format!("  {severity}  {subject}: {message}\n            Remedy: {remedy}\n");
+        }
+        if loss.omitted > 0 {
+            text += &format!("  {} more findings are not shown\n", loss.omitted);
+        }
+        text.push('\n');
+    }
+    text + &format!("Verdict: {}\n", response.verdict)
+}
+
+fn to_json(response: &WhatIfResponse) -> Value {
+    let finding = |it: &LossFinding| {
+        json!({
+            "kind": it.kind, "critical": it.critical, "object": it.object, "message": it.message,
+            "remedy": it.remedy, "recoverySeconds": it.recovery_seconds,
+            "replicasLost": it.replicas_lost,
+        })
+    };
+    let loss = |it: &MachineLoss| {
+        let findings: Value = it.findings.iter().map(finding).collect();
+        json!({
+            "machines": it.machines, "critical": it.critical, "findings": findings,
+            "omitted": it.omitted,
+        })
+    };
+    json!({
+        "verdict": response.verdict,
+        "critical": response.critical,
+        "unexamined": response.unexamined,
+        "losses": response.losses.iter().map(loss).collect::<Value>(),
+    })
+}

@@ -1,0 +1,181 @@
+//! Forecasts for `quorate whatif`: what would stop if machines were lost for good and nobody acted.
+//! It runs the outage policy, the scheduler and the eviction rules on a copy of the cluster's state,
+//! and writes nothing.
+
+mod budgets;
+mod data;
+mod finding;
+mod replacement;
+mod workloads;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Node;
+use quorate_objects::node;
+use quorate_registry::{Registry, RegistryError};
+use quorate_scheduler::{ClusterSnapshot, SchedulerOptions};
+
+pub use self::finding::{Finding, FindingKind};
+use super::lifecycle::is_mass_outage;
+use super::roles::is_on_master;
+use crate::framework::context::Context;
+
+/// A voting master.
+#[derive(Clone, Debug)]
+pub struct Voter {
+    pub name: String,
+    pub url: String,
+    /// Whether the leader is in contact with it.
+    pub working: bool,
+}
+
+/// The masters' settings that decide what happens in an outage; see [`crate::LeaderOptions`].
+#[derive(Clone, Debug)]
+pub struct ForecastOptions {
+    pub scheduler: SchedulerOptions,
+    pub node_grace_seconds: u64,
+    pub default_unreachable_seconds: Option<u64>,
+    pub force_delete_seconds: u64,
+}
+
+/// The cluster's state, from which any number of losses can be forecast.
+pub struct Forecaster {
+    context: Context,
+    options: ForecastOptions,
+    snapshot: ClusterSnapshot,
+    nodes: BTreeMap<String, Arc<Node>>,
+    /// Each voter, with the name of its machine.
+    voters: Vec<(String, Voter)>,
+}
+
+/// A [`Forecaster`] with the indexes that all losses share.
+pub struct Forecast<'a> {
+    cluster: &'a Forecaster,
+    replicas: workloads::Replicas,
+    data: data::Locations,
+}
+
+/// Why the cluster would not react to a loss at all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Standstill {
+    NoQuorum,
+    MassOutage,
+}
+
+/// The machines that are lost together.
+struct Loss<'a> {
+    machines: &'a BTreeSet<String>,
+    standstill: Option<Standstill>,
+}
+
+impl Forecaster {
+    /// Reads the cluster's state from the watch cache.
+    ///
+    /// # Errors
+    /// If the cache is not synced.
+    pub async fn load(
+        registry: &Registry,
+        options: ForecastOptions,
+        voters: Vec<Voter>,
+    ) -> Result<Self, RegistryError> {
+        let snapshot = quorate_scheduler::load_snapshot(registry, &options.scheduler).await?;
+        // It only reads, so it needs no term.
+        let context = Context::new(registry.clone(), 0, "whatif");
+        let named = |node: Arc<Node>| Some((node.metadata.name.clone()?, node));
+        let nodes = context.list::<Node>(None).into_iter().filter_map(named).collect();
+        let voters = voters.into_iter().map(|voter| (machine_of(&voter, &nodes), voter)).collect();
+        Ok(Self { context, options, snapshot, nodes, voters })
+    }
+
+    /// The names of all machines, those of the masters first.
+    #[must_use]
+    pub fn machines(&self) -> Vec<String> {
+        let masters: BTreeSet<&String> = self.voters.iter().map(|(machine, _)| machine).collect();
+        let others = self.nodes.keys().filter(|name| !masters.contains(name));
+        masters.iter().copied().chain(others).cloned().collect()
+    }
+
+    /// The machine of a node or a master.
+    #[must_use]
+    pub fn machine(&self, name: &str) -> Option<&str> {
+        let of_master = || self.voters.iter().find(|(_, voter)| voter.name == name);
+        let node = self.nodes.get_key_value(name).map(|(name, _)| name);
+        node.or_else(|| Some(&of_master()?.0)).map(String::as_str)
+    }
+
+    /// Prepares for losses of up to `most` machines. This and [`Forecast::of`] take CPU time in
+    /// proportion to the cluster's size, so call them on a blocking thread.
+    #[must_use]
+    pub fn prepare(&self, most: usize) -> Forecast<'_> {
+        let replicas = workloads::Replicas::count(&self.context);
+        Forecast { cluster: self, replicas, data: data::Locations::find(self, most) }
+    }
+
+    fn quorum(&self, machines: &BTreeSet<String>) -> Option<Finding> {
+        let stays =
+            |(machine, voter): &&(String, Voter)| voter.working && !machines.contains(machine);
+        let (all, left) = (self.voters.len(), self.voters.iter().filter(stays).count());
+        if left > all / 2 {
+            return None;
+        }
+        let remedy = if self.voters.iter().any(|(_, voter)| !voter.working) {
+            "bring back the masters that are down; `quorate status` names them".to_owned()
+        } else {
+            let needed = 2 * (all - left) + 1;
+            format!(
+                "run {needed} masters, each on its own machine: `quorate token create --role master`"
+            )
+        };
+        let message = format!(
+            "{left} of {all} masters would remain, which is no majority: the API accepts no writes, \
+             and no pod is replaced"
+        );
+        Some(Finding::new(FindingKind::Quorum, String::new(), message, remedy).critical())
+    }
+
+    fn is_mass_outage(&self, machines: &BTreeSet<String>) -> bool {
+        let lost =
+            self.nodes.iter().filter(|(name, it)| machines.contains(*name) || node::is_lost(it));
+        is_mass_outage(lost.count(), self.nodes.len())
+    }
+}
+
+impl Forecast<'_> {
+    /// What the loss of these machines at once would do, the critical findings first.
+    #[must_use]
+    pub fn of(&self, machines: &BTreeSet<String>) -> Vec<Finding> {
+        let cluster = self.cluster;
+        let mut findings = Vec::from_iter(cluster.quorum(machines));
+        let standstill = if findings.is_empty() {
+            cluster.is_mass_outage(machines).then_some(Standstill::MassOutage)
+        } else {
+            Some(Standstill::NoQuorum)
+        };
+        let loss = Loss { machines, standstill };
+        let displaced = replacement::simulate(cluster, &loss);
+        findings.extend(self.replicas.findings(&cluster.context, &displaced));
+        findings.extend(self.data.findings(cluster, &loss, &displaced));
+        findings.extend(budgets::findings(cluster, &loss));
+        findings.sort_by_key(|finding| (!finding.critical, finding.kind));
+        findings
+    }
+}
+
+/// A master shares its machine with the node of its name or its address. The processes of a local
+/// cluster share loopback addresses, and each counts as a machine.
+fn machine_of(voter: &Voter, nodes: &BTreeMap<String, Arc<Node>>) -> String {
+    let host = voter.url.split_once("://").map(|(_, host)| host.trim_end_matches('/'));
+    let address = host.and_then(|host| host.parse::<SocketAddr>().ok());
+    if nodes.contains_key(&voter.name) || address.is_some_and(|it| it.ip().is_loopback()) {
+        return voter.name.clone();
+    }
+    let found = nodes.iter().find(|(_, node)| is_on_master(node, std::slice::from_ref(&voter.url)));
+    found.map_or(&voter.name, |(name, _)| name).clone()
+}
+
+#[cfg(test)]
+mod forecast_test;
+#[cfg(test)]
+mod random_test;
