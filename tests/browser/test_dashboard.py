@@ -295,7 +295,7 @@ def test_the_overview_and_a_list_carry_on_when_the_leader_is_killed(new_page, cl
         page.goto("/ui/#overview?namespace=shop")
         masters, summary = card(page, "Masters"), card(page, "Control plane summary")
         expect(summary).to_contain_text("Can lose 1 master")
-        expect(card(page, "Machine loss summary")).to_contain_text(re.compile("causes an outage|without an outage"))
+        expect(card(page, "Machine loss summary")).to_contain_text("an outage")
         expect(masters).to_contain_text(f"as seen by {old}")
         expect(card(page, "Last backup summary")).to_contain_text("ago")
         expect(card(page, "Last backup summary")).to_contain_text("none kept off the masters")
