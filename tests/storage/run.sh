@@ -12,7 +12,7 @@ set -euo pipefail
 binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
 count=${1:-20} seed=${2:-$RANDOM}
 [[ $count =~ ^[1-9][0-9]*$ && $seed =~ ^[0-9]+$ ]] || { echo "usage: see the top of $0" >&2; exit 2; }
-out=$(realpath "${QUORATE_TEST_OUT:-$(mktemp -d -t quorate-chaos-storage.XXXXXX)}")
+out=$(realpath -m "${QUORATE_TEST_OUT:-$(mktemp -d -t quorate-chaos-storage.XXXXXX)}")
 cd "$(dirname "$0")/../.."
 # shellcheck source=tests/storage/prepare.sh
 . tests/storage/prepare.sh
