@@ -6,6 +6,7 @@ use clap::Args;
 use quorate_objects::duration;
 use quorate_objects::volume_backup::{self, BACKUP_REQUEST, BackupRequest, Record};
 
+use super::claim_name::parse_claim;
 use super::request::{Claim, check_masters, new_id};
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -14,7 +15,7 @@ use crate::output::{print, size};
 #[derive(Args, Debug)]
 pub struct Backup {
     /// Name of the PVC
-    #[arg(value_name = "PVC")]
+    #[arg(value_name = "PVC", value_parser = parse_claim)]
     claim: String,
     /// Afterwards, read and verify all of the PVC's backups
     #[arg(long)]

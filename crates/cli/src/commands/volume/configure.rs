@@ -10,6 +10,7 @@ use quorate_objects::k8s_openapi::ByteString;
 use quorate_objects::k8s_openapi::api::core::v1::Secret;
 use quorate_objects::volume_backup::{Destination, READ_ONLY, SECRET};
 
+use super::claim_name::parse_claim;
 use super::request::check_masters;
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -34,7 +35,7 @@ pub struct Configure {
 #[derive(Args, Debug)]
 pub struct Password {
     /// Name of the PVC, which need not exist
-    #[arg(value_name = "PVC")]
+    #[arg(value_name = "PVC", value_parser = parse_claim)]
     claim: Option<String>,
 }
 

@@ -11,6 +11,7 @@ use quorate_objects::time;
 use quorate_objects::volume_backup::{Policy, Record, problem};
 use serde::Serialize;
 
+use super::claim_name::parse_claim;
 use super::request::{Claim, activity};
 use crate::context::Context;
 use crate::error::Result;
@@ -23,7 +24,7 @@ const SERIES_CHARS: usize = 8;
 #[derive(Args, Debug)]
 pub struct List {
     /// List the backups of this PVC
-    #[arg(value_name = "PVC")]
+    #[arg(value_name = "PVC", value_parser = parse_claim)]
     claim: Option<String>,
     /// List the PVCs of all namespaces
     #[arg(long, short = 'A', conflicts_with = "claim")]
@@ -112,6 +113,7 @@ fn claim_rows(entries: &[Entry], with_namespace: bool, now: Timestamp) -> Vec<Ve
         let state = match &entry.problem {
             _ if record.job.is_some() => activity(record),
             Some(problem) => problem.as_str(),
+            None if record.error.is_some() => "the last backup failed",
             None if record.backups.is_empty() => "no backup",
             None if record.off_cluster => "ok",
             None => "only on the cluster's machines",

@@ -1,6 +1,7 @@
 //! The `volume` command: backs up, restores and moves the data of PVCs.
 
 mod backup;
+mod claim_name;
 mod configure;
 mod list;
 mod relocate;

@@ -10,6 +10,7 @@ use quorate_objects::volume_backup::{self, Record, Stage, clear_restore, request
 use quorate_objects::{Typed as _, duration, names, node, pod, storage, time, volume_access};
 use serde_json::json;
 
+use super::claim_name::parse_claim;
 use super::request::{Claim, check_masters, new_id};
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -21,13 +22,13 @@ type Request = volume_backup::Restore;
 #[derive(Args, Debug)]
 pub struct Restore {
     /// Name of the PVC
-    #[arg(value_name = "PVC")]
+    #[arg(value_name = "PVC", value_parser = parse_claim)]
     claim: String,
     /// ID of the backup [default: the newest]
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     backup: Option<String>,
     /// Use the backups of this PVC in the same namespace, which need not exist any longer
-    #[arg(long, value_name = "PVC", value_parser = parse_name)]
+    #[arg(long, value_name = "PVC", value_parser = parse_claim)]
     from: Option<String>,
     /// Create the volume on this node [default: the node of the present volume]
     #[arg(long, value_name = "NAME", value_parser = parse_name)]

@@ -6,6 +6,7 @@ use quorate_objects::kinds;
 use quorate_objects::volume_backup::{KEEP, SCHEDULE, annotation_error};
 use serde_json::{Map, Value, json};
 
+use super::claim_name::parse_claim;
 use crate::context::Context;
 use crate::error::Result;
 use crate::output::print;
@@ -14,7 +15,7 @@ use crate::output::print;
 #[command(group = ArgGroup::new("policy").args(["cron", "keep"]).required(true).multiple(true))]
 pub struct Schedule {
     /// Name of the PVC [default: all PVCs in the namespace that have no setting of their own]
-    #[arg(value_name = "PVC")]
+    #[arg(value_name = "PVC", value_parser = parse_claim)]
     claim: Option<String>,
     /// A schedule in UTC, such as "30 2 * * *", "@daily" or "@every 6h"; or "off"
     #[arg(long, value_name = "SCHEDULE", value_parser = |text: &str| checked(SCHEDULE, text))]

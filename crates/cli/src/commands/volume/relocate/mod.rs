@@ -21,6 +21,7 @@ pub(crate) use self::leaving::{claims_on, move_all};
 use self::operation::{Operation, POLL_INTERVAL};
 use self::plan::{Source, Survey, list, local_node, name_of, unstoppable};
 use self::rsync::{Holders, NO_SPACE, Pass};
+use super::claim_name::parse_claim;
 use super::request::check_masters;
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -43,7 +44,7 @@ const PROGRESS_STEP: u64 = 1 << 20;
 #[derive(Args, Debug)]
 pub struct Move {
     /// The PVCs; those that one pod uses must be moved together
-    #[arg(required = true, value_name = "PVC")]
+    #[arg(required = true, value_name = "PVC", value_parser = parse_claim)]
     claims: Vec<String>,
     /// The node to move them to
     #[arg(long, value_name = "NODE")]
