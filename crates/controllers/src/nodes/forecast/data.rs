@@ -8,7 +8,8 @@ use quorate_objects::volume_protection::Protection;
 use quorate_objects::{image_name, pod, storage, time};
 
 use super::finding::{Finding, FindingKind};
-use super::replacement::{Blocker, Cause, Displaced};
+use super::replacement::Displaced;
+use super::timetable::{Blocker, Cause};
 use super::workloads::workload_of;
 use super::{Forecaster, Loss};
 use crate::nodes::mobility;

@@ -6,6 +6,7 @@ mod budgets;
 mod data;
 mod finding;
 mod replacement;
+mod timetable;
 mod workloads;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,49 +1,25 @@
-//! Plays a loss through: when the outage policy gives up each pod, and where the scheduler puts its
-//! replacement.
+//! Plays a loss through: deletes the old pods by their timetables, and has the quotas and the scheduler
+//! decide on their replacements.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
-use k8s_openapi::api::storage::v1::CSIDriver;
-use quorate_objects::{csi, kinds, node, pod, storage, time};
+use k8s_openapi::api::core::v1::Pod;
+use quorate_objects::{kinds, pod, time};
 use quorate_registry::Object;
 use quorate_registry::quota::TrialCreations;
 use quorate_scheduler::snapshot::PodKey;
 use quorate_scheduler::{ClusterSnapshot, Outcome, decide};
 
+use super::timetable::{Blocker, Case, Cause, controller_kind, plan, unreachable};
 use super::{Forecaster, Loss, Standstill};
 use crate::framework::context::Context;
 use crate::nodes::eviction::repels_beyond_node;
-use crate::nodes::fencing;
-use crate::nodes::health::{self, NodeHealth};
-use crate::nodes::mobility::{self, Mobility};
-use crate::nodes::outage::{self, Facts, Obstacle, Outage};
+use crate::nodes::outage::Outage;
 
-/// Why a pod is not replaced.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Blocker {
-    Standstill(Standstill),
-    DaemonSet,
-    NoController,
-    /// Holds the outage policy's reason.
-    Pinned(String),
-    Tolerated,
-    /// A StatefulSet's pod keeps its name until its node is known to be off.
-    HoldsName,
-    /// Holds the PVC whose volume stays attached to the lost node.
-    Attached(String),
-    /// Holds the message of the scheduler or of a quota.
-    NoRoom(String),
-}
-
-/// Why a pod stops.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cause {
-    NodeLost,
-    Preempted,
-    LeaseExpired,
-}
+/// Appended to a pod's uid to make that of its replacement.
+const SUCCESSOR: &str = "-successor";
 
 /// A pod that the loss stops.
 pub(super) struct Displaced {
@@ -51,55 +27,6 @@ pub(super) struct Displaced {
     pub cause: Cause,
     /// The seconds from the loss until its replacement is placed.
     pub replaced: Result<u64, Blocker>,
-}
-
-/// A pod's timetable, in seconds from the loss.
-struct Case {
-    object: Arc<Object>,
-    pod: Arc<Pod>,
-    cause: Cause,
-    /// When its controller first tries to create a replacement.
-    due: Option<u64>,
-    /// When it is deleted; it then terminates until it is removed.
-    deleted: Option<u64>,
-    /// When it is deleted if it turns out to be in its replacement's way.
-    deleted_if_obstacle: Option<u64>,
-    /// The earliest time at which it is removed once it is deleted.
-    removable: Option<u64>,
-    /// Whether the quotas have admitted its replacement.
-    created: bool,
-    /// What keeps a replacement from starting even if it has a node.
-    attached: Option<String>,
-    replaced: Result<u64, Blocker>,
-}
-
-impl Case {
-    fn new(object: Arc<Object>, pod: Arc<Pod>, cause: Cause) -> Self {
-        Self {
-            object,
-            pod,
-            cause,
-            due: None,
-            deleted: None,
-            deleted_if_obstacle: None,
-            removable: None,
-            created: false,
-            attached: None,
-            replaced: Err(Blocker::NoController),
-        }
-    }
-
-    fn removed(&self) -> Option<u64> {
-        Some(self.deleted?.max(self.removable?))
-    }
-
-    fn is_waiting(&self, now: u64) -> bool {
-        self.replaced.is_err() && self.due.is_some_and(|due| due <= now)
-    }
-}
-
-fn controller_kind(object: &Pod) -> Option<&str> {
-    pod::controller_of(&object.metadata).map(|owner| owner.kind.as_str())
 }
 
 /// The active pods of a node.
@@ -112,7 +39,7 @@ pub(super) fn pods_on(context: &Context, node: &str) -> Vec<(Arc<Object>, Arc<Po
 /// The pod that a controller would create in place of this one.
 pub(super) fn successor(object: &Pod) -> Pod {
     let mut new = Pod { status: None, ..object.clone() };
-    new.metadata.uid.get_or_insert_default().push_str("-successor");
+    new.metadata.uid.get_or_insert_default().push_str(SUCCESSOR);
     if let Some(spec) = &mut new.spec {
         spec.node_name = None;
         // It gets new ephemeral volumes.
@@ -139,70 +66,6 @@ pub(super) fn place(
     let class = snapshot.class_of(new);
     snapshot.assume(PodKey::of(new), &class, &node);
     Ok(victims)
-}
-
-/// The node as the lifecycle controller would mark it.
-fn unreachable(object: &Node) -> Node {
-    let mut lost = object.clone();
-    if let Some(taints) = health::taints(object, NodeHealth::Unreachable) {
-        lost.spec.get_or_insert_default().taints = Some(taints);
-    }
-    if let Some(ready) = health::condition(object, NodeHealth::Unreachable) {
-        let conditions = lost.status.get_or_insert_default().conditions.get_or_insert_default();
-        conditions.retain(|condition| condition.type_ != node::READY);
-        conditions.push(ready);
-    }
-    lost
-}
-
-/// A PVC of the pod whose CSI volume is attached to one node at a time.
-fn attached_claim(context: &Context, object: &Pod) -> Option<String> {
-    let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
-    storage::claims_of(&successor(object)).find_map(|(_, name)| {
-        let claim = context.get::<PersistentVolumeClaim>(namespace, &name)?;
-        let volume = context.get::<PersistentVolume>("", storage::volume_of(&claim)?)?;
-        let driver = context.get::<CSIDriver>("", &csi::source(&volume)?.driver);
-        (csi::needs_attachment(driver.as_deref()) && !csi::is_multi_node(&volume)).then_some(name)
-    })
-}
-
-/// Applies the outage policy to a pod of a lost node.
-fn plan(cluster: &Forecaster, lost: &Node, outage: &Outage<'_>, mut case: Case) -> Case {
-    let (context, options, object) = (&cluster.context, &cluster.options, Arc::clone(&case.pod));
-    let mut facts = Facts {
-        pod: &object,
-        mobility: mobility::of(context, &object),
-        obstacle: None,
-        configured_seconds: options.default_unreachable_seconds,
-        fenced_after: fencing::replaced_after(context, &object, lost),
-    };
-    if let Some(wait) = facts.fenced_after {
-        let at = Some(wait.as_secs());
-        return Case { due: at, deleted: at, removable: at, ..case };
-    }
-    let grace = options.node_grace_seconds;
-    let after_grace = |seconds: i64| grace.saturating_add(u64::try_from(seconds).unwrap_or(0));
-    let verdict = outage::decide(outage, &facts);
-    case.deleted = verdict.evict_after.map(after_grace);
-    case.removable = Some(grace + options.force_delete_seconds);
-    case.attached = attached_claim(context, &object);
-    let blocker = match (controller_kind(&object), &facts.mobility) {
-        (Some(kind), _) if kind == kinds::DAEMON_SET.kind => Blocker::DaemonSet,
-        (None, _) => Blocker::NoController,
-        (_, Mobility::Pinned(why)) => Blocker::Pinned(why.clone()),
-        _ if verdict.reason == pod::REPLACING => {
-            facts.obstacle = Some(Obstacle::OldPod);
-            let deleted_if_obstacle = outage::decide(outage, &facts).evict_after.map(after_grace);
-            return Case { due: Some(grace), deleted_if_obstacle, ..case };
-        }
-        _ if case.deleted.is_none() => Blocker::Tolerated,
-        (Some(kind), _) if kind == kinds::STATEFUL_SET.kind => Blocker::HoldsName,
-        _ => return Case { due: case.deleted, ..case },
-    };
-    if controller_kind(&object) == Some(kinds::STATEFUL_SET.kind) {
-        case.removable = None;
-    }
-    Case { replaced: Err(blocker), ..case }
 }
 
 /// The pods that the loss stops, and what becomes of each.
@@ -282,20 +145,21 @@ impl Run<'_> {
             let times = self.cases.iter().flat_map(|case| [case.due, case.deleted, case.removed()]);
             let Some(next) = times.flatten().filter(|at| Some(*at) > now).min() else { return };
             now = Some(next);
-            let mut tried = BTreeSet::new();
-            loop {
+            // Preemption adds cases, which get their turn in a further pass.
+            let mut tried = 0;
+            while tried < self.cases.len() {
                 self.delete_old_pods(next);
-                let priority = |index: &usize| {
+                let untried = tried..self.cases.len();
+                tried = untried.end;
+                let mut waiting: Vec<_> =
+                    untried.filter(|it| self.cases[*it].is_waiting(next)).collect();
+                waiting.sort_by_key(|index| {
                     let spec = self.cases[*index].pod.spec.as_ref();
-                    std::cmp::Reverse(spec.and_then(|spec| spec.priority).unwrap_or_default())
-                };
-                let waiting = (0..self.cases.len()).filter(|it| self.cases[*it].is_waiting(next));
-                let Some(index) = waiting.filter(|it| !tried.contains(it)).min_by_key(priority)
-                else {
-                    break;
-                };
-                tried.insert(index);
-                self.replace(index, next);
+                    Reverse(spec.and_then(|spec| spec.priority).unwrap_or_default())
+                });
+                for index in waiting {
+                    self.replace(index, next);
+                }
             }
         }
     }
@@ -346,8 +210,9 @@ impl Run<'_> {
     }
 
     fn preempt(&mut self, victim: &PodKey, now: u64) {
-        let is_successor = |case: &&mut Case| PodKey::of(&successor(&case.pod)) == *victim;
-        if let Some(case) = self.cases.iter_mut().find(is_successor) {
+        if let Some(uid) = victim.uid.strip_suffix(SUCCESSOR)
+            && let Some(case) = self.cases.iter_mut().find(|case| case.object.uid() == uid)
+        {
             case.replaced = Err(Blocker::NoRoom("a pod of higher priority takes its place".into()));
             case.due = Some(now.saturating_add(1));
             return;

@@ -8,7 +8,8 @@ use quorate_objects::{kinds, pod, time};
 
 use super::Standstill;
 use super::finding::{Finding, FindingKind};
-use super::replacement::{Blocker, Cause, Displaced};
+use super::replacement::Displaced;
+use super::timetable::{Blocker, Cause};
 use crate::framework::context::Context;
 use crate::nodes::mobility;
 
