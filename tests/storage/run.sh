@@ -78,9 +78,14 @@ recovered() {
         eventually healthy
 }
 
+mount_instance() { on "$1" systemctl show --property InvocationID --value gluster-mount; } # mount_instance MACHINE
+
+has_new_mount() { [ "$(mount_instance "$1")" != "$2" ]; } # has_new_mount MACHINE OLD_INSTANCE
+
 fail_over() { # fail_over NUMBER KIND SECONDS
-    local victim old start healed
+    local victim old mount start healed
     victim=$(database_machine)
+    mount=$(mount_instance "$victim")
     old=$(last_server "$victim")
     step "fault $1 of $count, after $SECONDS s: $2 of m$victim"
     start=$(now)
@@ -89,6 +94,7 @@ fail_over() { # fail_over NUMBER KIND SECONDS
     sleep "$3"
     healed=$(now)
     heal "$2" "$victim"
+    check "the old pod's mount has ended" eventually has_new_mount "$victim" "$mount"
     check "m$victim rejoins, and the replicas heal" recovered
     printf '{"kind": "%s", "machine": "m%s", "start": %s, "healed": %s, "end": %s}\n' \
         "$2" "$victim" "$start" "$healed" "$(now)" >>"$out/faults.jsonl"
