@@ -1,6 +1,7 @@
 //! Status report: combines the masters' responses into leader, quorum, failure tolerance, node
 //! state and problems. It is also the schema of `status -o json`.
 
+use std::collections::HashMap;
 use std::path::Path;
 
 use quorate_client::v1::{Member, ProbeResponse, StatusResponse};
@@ -351,8 +352,22 @@ fn runs(process: &NodeEntry, node: &str) -> bool {
     }
 }
 
+/// By node, the number of pods that have not ended, and of the ready ones.
+fn pod_counts(pods: &[Object]) -> HashMap<&str, (usize, usize)> {
+    let mut counts = HashMap::<&str, (usize, usize)>::new();
+    for pod in pods {
+        if !["Succeeded", "Failed"].contains(&text(&pod.value, "/status/phase")) {
+            let (all, ready) = counts.entry(text(&pod.value, "/spec/nodeName")).or_default();
+            *all += 1;
+            *ready += usize::from(json::condition(&pod.value, "Ready"));
+        }
+    }
+    counts
+}
+
 fn node_rows(agents: &[(NodeEntry, Option<u32>)], nodes: &[Object], pods: &[Object]) -> Vec<Node> {
     let agent = |name: &str| agents.iter().find(|(entry, _)| runs(entry, name));
+    let counts = pod_counts(pods);
     let row = |object: &Object| {
         let conditions = json::list(&object.value, "/status/conditions");
         let ready = conditions.iter().find(|c| text(c, "/type") == "Ready");
@@ -361,10 +376,7 @@ fn node_rows(agents: &[(NodeEntry, Option<u32>)], nodes: &[Object], pods: &[Obje
         if object.value["spec"]["unschedulable"].as_bool() == Some(true) {
             status.push_str(",SchedulingDisabled");
         }
-        let own = |pod: &&Object| {
-            let done = ["Succeeded", "Failed"].contains(&text(&pod.value, "/status/phase"));
-            text(&pod.value, "/spec/nodeName") == object.name && !done
-        };
+        let (pods, pods_ready) = counts.get(object.name.as_str()).copied().unwrap_or_default();
         let addresses = json::list(&object.value, "/status/addresses");
         let internal = addresses.iter().find(|a| text(a, "/type") == "InternalIP");
         let message = ready.map(|c| text(c, "/message")).unwrap_or_default();
@@ -378,12 +390,8 @@ fn node_rows(agents: &[(NodeEntry, Option<u32>)], nodes: &[Object], pods: &[Obje
             version: text(&object.value, "/status/nodeInfo/kubeletVersion")
                 .trim_start_matches("quorate-")
                 .to_owned(),
-            pods: pods.iter().filter(own).count(),
-            pods_ready: pods
-                .iter()
-                .filter(own)
-                .filter(|pod| json::condition(&pod.value, "Ready"))
-                .count(),
+            pods,
+            pods_ready,
             pid: agent(&object.name).and_then(|(_, pid)| *pid),
             ours: agent(&object.name).is_some(),
             ..Node::default()
