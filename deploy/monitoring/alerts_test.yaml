@@ -39,7 +39,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, namespace: shop, persistentvolumeclaim: db}
             exp_annotations:
-              summary: Backups of PVC shop/db keep failing, or fail verification
+              summary: Backups of PVC shop/db keep failing, fail verification, or found its data lost
               description: "`quorate status` shows the error."
       - eval_time: 70m
         alertname: VolumeBackupOverdue
