@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -141,6 +141,9 @@ test-tutorial: deps ## Follows docs/tutorial.md on a workstation and three machi
 test-recovery: deps ## Follows docs/recovery.md: destroys three machines, and rebuilds the cluster and its volumes from S3
 	$(CARGO_BUILD)
 	QUORATE_BIN=$(BIN)/quorate tests/recovery/run.sh
+
+test-drills: dist ## Follows docs/drills.md with the Debian package, and kills what a fault could depend on to heal
+	QUORATE_TEST_OUT=$(CHAOS_OUT)/drills tests/drills/run.sh dist/quorate_*.deb
 
 test-network-faults: deps ## Breaks a machine's network in many ways; each must be repaired or named by 'status'
 	$(CARGO_BUILD)

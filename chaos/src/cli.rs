@@ -1,4 +1,4 @@
-//! Command line of `quorate chaos`: the `run`, `failover`, `soak`, `judge` and `scenarios` subcommands.
+//! Command line of `quorate chaos`.
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -14,7 +14,7 @@ use crate::failover::{self, FailureMode};
 use crate::plan::{Capabilities, Capability, Plan, SCENARIOS, SHORTEST_STEP};
 use crate::report::verdict_lines;
 use crate::run::{Cluster, Config, machines, run};
-use crate::{invariants, soak};
+use crate::{drill, invariants, soak};
 
 const DEFAULT_CLIENTS: u32 = 9;
 const DEFAULT_WINDOW: usize = 25;
@@ -29,6 +29,15 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
+    /// Inject faults into your application on a running cluster; exits with 1 if a probe is out of limits
+    #[command(args_override_self = true)]
+    Drill(Box<drill::DrillArgs>),
+    /// List the active faults of drills
+    #[command(args_override_self = true)]
+    List(drill::Access),
+    /// Heal the faults of all drills, and stop the drills
+    #[command(args_override_self = true)]
+    Stop(drill::Access),
     /// Start a local cluster, inject faults and check invariants; exits with 1 on a violation
     Run(Box<Run>),
     /// Measure the failover time: from the loss of the leader until clients are served again
@@ -211,6 +220,9 @@ impl Cli {
     /// When it cannot be carried out; a broken promise is no error but the exit code 1.
     pub async fn run(self) -> Result<ExitCode> {
         match self.command {
+            Command::Drill(args) => Box::pin(args.run()).await.map(exit_code),
+            Command::List(access) => drill::list(&access).await.map(|()| ExitCode::SUCCESS),
+            Command::Stop(access) => drill::stop(&access).await.map(|()| ExitCode::SUCCESS),
             Command::Run(args) => args.run().await,
             Command::Failover(args) => args.run().await,
             Command::Soak { minutes, clients, binary } => {

@@ -4,6 +4,7 @@
 
 pub mod cli;
 pub mod disk;
+mod drill;
 pub mod etcd;
 pub mod evidence;
 pub mod failover;

@@ -58,6 +58,8 @@ fn generate(
         field.set_type(Type::Bytes);
         field.type_name = None;
     }
-    tonic_prost_build::configure().bytes(".").codec_path("crate::codec::Codec").compile_fds(set)?;
+    // Unboxed, a fault would double the size of every message to an agent.
+    let builder = tonic_prost_build::configure().boxed(".quorate.v1.StreamRequest.kind.fault");
+    builder.bytes(".").codec_path("crate::codec::Codec").compile_fds(set)?;
     Ok(())
 }

@@ -1,7 +1,10 @@
-//! Run report: the terminal summary, `report.html`, `report.json`, and the files needed to check
-//! the run again (`evidence.json`) or repeat it (`plan.yaml`).
+//! Run report: the terminal summary, `report.html`, `report.json`, `junit.xml`, and the files needed
+//! to check the run again (`evidence.json`) or repeat it (`plan.yaml`).
 
+mod drill;
+mod junit;
 mod page;
+mod timeline;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -9,6 +12,7 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use serde::{Deserialize, Serialize};
 
+pub use self::drill::{Cause, DrillReport, ProbeSeries};
 use crate::evidence::{Evidence, MasterObservation};
 use crate::faults::InjectedFault;
 use crate::history::Nanos;
@@ -53,6 +57,9 @@ pub struct Report {
     pub error: Option<String>,
     /// What became of the invariants.
     pub verdicts: Vec<Verdict>,
+    /// Set for a drill, whose `plan` has no steps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub drill: Option<DrillReport>,
 }
 
 /// One leader's term, as observed.
@@ -121,6 +128,7 @@ impl Report {
             leaders: Vec::new(),
             error: None,
             verdicts: Vec::new(),
+            drill: None,
         }
     }
 
@@ -187,22 +195,29 @@ impl Report {
     /// # Errors
     /// When a file cannot be written.
     pub fn write(&self, dir: &Path, evidence: &Evidence) -> Result<()> {
-        let write = |name: &str, text: Vec<u8>| {
-            let path = dir.join(name);
-            std::fs::write(&path, text)
-                .with_context(|| format!("failed to write {}", path.display()))
-        };
-        write("report.json", serde_json::to_vec(self)?)?;
-        write("report.html", page::page(self).into_bytes())?;
-        write("evidence.json", serde_json::to_vec(evidence)?)?;
+        self.write_results(dir)?;
+        write_file(dir, "evidence.json", serde_json::to_vec(evidence)?)?;
         let plan = serde_json::to_value(&self.plan)?;
-        write("plan.yaml", serde_yaml_ng::to_string(&plan)?.into_bytes())
+        write_file(dir, "plan.yaml", serde_yaml_ng::to_string(&plan)?)
+    }
+
+    /// Writes the report's three forms into `dir`.
+    ///
+    /// # Errors
+    /// When a file cannot be written.
+    pub fn write_results(&self, dir: &Path) -> Result<()> {
+        write_file(dir, "report.json", serde_json::to_vec(self)?)?;
+        write_file(dir, "report.html", page::page(self))?;
+        write_file(dir, "junit.xml", junit::junit(self))
     }
 
     /// A few lines for the terminal.
     #[must_use]
     pub fn summary(&self) -> String {
         let mut lines = verdict_lines(&self.verdicts);
+        if let Some(drill) = &self.drill {
+            return [lines, self.drill_summary(drill)].concat().join("\n");
+        }
         let happened = self.happened();
         if happened == 0 {
             let why = self.faults.iter().find_map(|fault| fault.skipped.as_deref());
@@ -222,6 +237,17 @@ impl Report {
         lines.extend(self.error.iter().map(|error| format!("run incomplete: {error}")));
         lines.join("\n")
     }
+}
+
+/// Text that may stand between tags and in quoted attributes, in HTML and XML.
+fn escape(text: &str) -> String {
+    let text = text.replace(|c: char| c.is_control() && c != '\n', " ");
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+fn write_file(dir: &Path, name: &str, content: impl AsRef<[u8]>) -> Result<()> {
+    let path = dir.join(name);
+    std::fs::write(&path, content).with_context(|| format!("failed to write {}", path.display()))
 }
 
 /// One line per invariant, more for what was broken.

@@ -3,14 +3,10 @@
 use std::fmt::Write as _;
 
 use super::Report;
+use super::escape;
+use super::timeline::timeline;
 use crate::history::Nanos;
 use crate::invariants::{Outcome, any_violation};
-use crate::meter::Bucket;
-
-/// Width of the drawing, in its own units.
-const WIDTH: f64 = 1_000.0;
-/// Left margin for captions.
-const LEFT: f64 = 90.0;
 
 const STYLE: &str = "body{font:14px/1.45 system-ui,sans-serif;margin:2rem auto;max-width:1080px;\
     padding:0 1rem;color:#1b1f24;background:#fff}h1{font-size:1.5rem}h2{font-size:1.1rem;\
@@ -22,21 +18,28 @@ const STYLE: &str = "body{font:14px/1.45 system-ui,sans-serif;margin:2rem auto;m
     #2c323a}pre{background:#1d2126}svg text{fill:#dde1e6}.kept{color:#5fca8f}.violated{color:\
     #ff7a80}.open{color:#e5b567}}";
 
-/// Text that may stand between tags.
-fn escape(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
-}
-
 /// The whole page.
 pub(super) fn page(report: &Report) -> String {
     let (class, verdict) = headline(report);
     let mut html = format!(
         "<!doctype html><html lang=en><meta charset=utf-8><meta name=viewport \
-         content='width=device-width'><title>Quorate chaos, seed {seed}</title><style>{STYLE}\
-         </style><h1>Quorate chaos: <span class={class}>{verdict}</span></h1><p>{summary}</p>",
+         content='width=device-width'><title>{title}, seed {seed}</title><style>{STYLE}\
+         </style><h1>{title}: <span class={class}>{verdict}</span></h1><p>{summary}</p>",
+        title = if report.drill.is_some() { "Quorate drill" } else { "Quorate chaos" },
         seed = report.seed,
         summary = escape(report.summary().lines().last().unwrap_or_default()),
     );
+    if let Some(drill) = &report.drill {
+        let _ = write!(
+            html,
+            "<p class=muted>Drill {} of {}</p>",
+            escape(&drill.id),
+            escape(&drill.target)
+        );
+        if let Some(cause) = &drill.cause {
+            let _ = write!(html, "<pre>{}</pre>", escape(&cause.text()));
+        }
+    }
     if let Some(error) = &report.error {
         let _ = write!(html, "<h2>Run incomplete</h2><pre>{}</pre>", escape(error));
     }
@@ -54,7 +57,8 @@ fn headline(report: &Report) -> (&'static str, String) {
     let unchecked = report.count(|outcome| matches!(outcome, Outcome::NotChecked));
     let kept = report.count(|outcome| matches!(outcome, Outcome::Held));
     if any_violation(&report.verdicts) {
-        return ("violated", "an invariant was violated".to_owned());
+        let text = if report.drill.is_some() { "failed" } else { "an invariant was violated" };
+        return ("violated", text.to_owned());
     }
     if report.error.is_some() {
         return ("violated", "the run did not complete".to_owned());
@@ -63,103 +67,10 @@ fn headline(report: &Report) -> (&'static str, String) {
         return ("violated", "no fault was injected, so nothing was tested".to_owned());
     }
     match (open, unchecked) {
+        _ if report.drill.is_some() => ("kept", "passed".to_owned()),
         (0, 0) => ("kept", "all invariants held".to_owned()),
         (0, _) => ("kept", format!("{kept} invariants held, {unchecked} not checked")),
         _ => ("open", format!("{kept} invariants held, {open} undecided, {unchecked} not checked")),
-    }
-}
-
-/// Maps times to the drawing.
-struct Scale {
-    end: f64,
-}
-
-impl Scale {
-    fn x(&self, at: Nanos) -> f64 {
-        LEFT + (WIDTH - LEFT) * (at as f64 / self.end).clamp(0.0, 1.0)
-    }
-}
-
-fn timeline(report: &Report) -> String {
-    let last_fault = report.faults.iter().map(|fault| fault.until).max().unwrap_or(0);
-    let buckets = Nanos::try_from(report.buckets.len()).unwrap_or(0) * report.bucket_ms * 1_000_000;
-    let scale = Scale { end: last_fault.max(buckets).max(1) as f64 };
-    let mut svg = String::from("<svg viewBox='0 0 1000 330' role=img aria-label='timeline'>");
-    let throughput =
-        |bucket: &Bucket| f64::from(bucket.answered) * 1_000.0 / report.bucket_ms.max(1) as f64;
-    let latency = |bucket: &Bucket| bucket.slowest_us as f64 / 1_000.0;
-    let errors = |bucket: &Bucket| f64::from(bucket.refused + bucket.unknown);
-    for fault in &report.faults {
-        let (from, until) = (scale.x(fault.from), scale.x(fault.until));
-        let _ = write!(
-            svg,
-            "<rect x='{from:.1}' y='10' width='{:.1}' height='310' fill='#d04a4a' \
-             fill-opacity='.13'><title>{}</title></rect>",
-            (until - from).max(1.0),
-            escape(&fault.title())
-        );
-    }
-    chart(&mut svg, report, &scale, (20.0, "responses/s", "#2f6fb2", &throughput));
-    chart(&mut svg, report, &scale, (110.0, "latency, ms", "#7a4fb0", &latency));
-    chart(&mut svg, report, &scale, (200.0, "errors", "#c43b3b", &errors));
-    leader_terms(&mut svg, report, &scale);
-    svg.push_str(
-        "</svg><p class=muted>Red bands mark active faults; hover for details. Latency is the \
-         maximum per interval.</p>",
-    );
-    svg
-}
-
-type Line<'a> = (f64, &'a str, &'a str, &'a dyn Fn(&Bucket) -> f64);
-
-fn chart(
-    svg: &mut String,
-    report: &Report,
-    scale: &Scale,
-    (top, caption, colour, value): Line<'_>,
-) {
-    const HEIGHT: f64 = 70.0;
-    let most = report.buckets.iter().map(value).fold(1.0_f64, f64::max);
-    let mut path = String::new();
-    for (index, bucket) in report.buckets.iter().enumerate() {
-        let at = Nanos::try_from(index).unwrap_or(0) * report.bucket_ms * 1_000_000;
-        let y = top + HEIGHT - HEIGHT * value(bucket) / most;
-        let _ = write!(path, "{}{:.1},{y:.1}", if index == 0 { "M" } else { "L" }, scale.x(at));
-    }
-    let _ = write!(
-        svg,
-        "<path d='{path}' fill='none' stroke='{colour}' stroke-width='1.2'/><text x='0' y='{}' \
-         font-size='12'>{caption}</text><text x='0' y='{}' font-size='11'>max {most:.0}</text>",
-        top + 30.0,
-        top + 46.0
-    );
-}
-
-fn leader_terms(svg: &mut String, report: &Report, scale: &Scale) {
-    const COLOURS: [&str; 5] = ["#2f6fb2", "#2e8b57", "#b8860b", "#7a4fb0", "#4f6272"];
-    let _ = write!(svg, "<text x='0' y='303' font-size='12'>leader</text>");
-    for leader_term in &report.leaders {
-        let number =
-            report.masters.iter().position(|master| *master == leader_term.leader).unwrap_or(0);
-        let (from, until) = (scale.x(leader_term.from), scale.x(leader_term.until));
-        let _ = write!(
-            svg,
-            "<rect x='{from:.1}' y='290' width='{:.1}' height='18' fill='{}'><title>{}: leader in \
-             term {}</title></rect>",
-            (until - from).max(2.0),
-            COLOURS[number % COLOURS.len()],
-            escape(&leader_term.leader),
-            leader_term.term
-        );
-        if until - from > 40.0 {
-            let _ = write!(
-                svg,
-                "<text x='{:.1}' y='303' font-size='10' style='fill:#fff'>{} t{}</text>",
-                from + 3.0,
-                escape(&leader_term.leader),
-                leader_term.term
-            );
-        }
     }
 }
 
@@ -204,6 +115,12 @@ fn faults(report: &Report) -> String {
 }
 
 fn again(report: &Report) -> String {
+    if report.drill.is_some() {
+        let (seed, version) = (report.seed, escape(&report.version));
+        return format!(
+            "<pre>quorate chaos drill PLAN --seed {seed}</pre><p class=muted>Version {version}.</p>"
+        );
+    }
     format!(
         "<p>Repeat the same faults with the same seed on a new cluster (<code>plan.yaml</code> is \
          next to this page; process timing is not reproduced):</p><pre>quorate chaos run --plan \

@@ -40,6 +40,7 @@ fn report(outcome: Outcome) -> Report {
             observation(9, "m2", 2),
         ]),
         error: None,
+        drill: None,
         verdicts: vec![verdict],
     }
 }

@@ -79,6 +79,17 @@ impl Target {
     /// # Errors
     /// When it does not run as a whole.
     pub fn attach(dir: &Path, allowed: &Capabilities) -> Result<Self> {
+        let file = ClusterFile::load(dir)?;
+        if file.nodes.is_empty()
+            && allowed.contains(&Capability::Pods)
+            && file.masters.iter().all(|it| it.pid.is_none_or(|pid| pid == 0))
+        {
+            bail!(
+                "the cluster in {} was not started by `quorate up`, so this command cannot fault it; use \
+                 `quorate chaos drill`",
+                dir.display()
+            );
+        }
         let cluster = TestCluster::attach(dir)?;
         let nodes = cluster.file()?.nodes.into_iter().map(|node| node.name).collect();
         Ok(Self {

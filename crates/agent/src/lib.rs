@@ -10,6 +10,7 @@ mod csi;
 mod data_dir;
 mod error;
 mod eviction;
+mod faults;
 mod fence;
 mod host_files;
 mod images;
@@ -34,6 +35,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Taint;
+use quorate_objects::fault::Scope;
 use quorate_objects::net::Ipv4Net;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -42,6 +44,7 @@ use tracing::{debug, info, warn};
 pub use data_dir::{known_masters, save_masters};
 pub use error::AgentError;
 pub use eviction::{EvictionOptions, Thresholds};
+pub use faults::{FaultMode, run_fault};
 pub use fence::{FenceOptions, run_fence};
 pub use host_files::clean_up_node;
 pub use log_links::remove_dangling as remove_dangling_log_links;
@@ -136,6 +139,8 @@ pub struct AgentOptions {
     pub dns_program: Option<PathBuf>,
     /// The watchdog device for fencing.
     pub watchdog: Option<PathBuf>,
+    /// Whether drills may fault this node, and a master on its machine. Pods need no entry.
+    pub allowed_faults: Vec<Scope>,
     /// Called once the runtime has responded and the data directory is open. Does not wait for a
     /// master.
     pub on_ready: fn(),
@@ -171,6 +176,7 @@ impl AgentOptions {
             tls: None,
             dns_program: None,
             watchdog: None,
+            allowed_faults: Vec::new(),
             on_ready: || {},
         }
     }

@@ -13,7 +13,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use quorate_host::{boot_id, system_file};
 use quorate_objects::node_features::{self, Feature};
-use quorate_objects::{names, node, pod_network, quantity, runtime_handler};
+use quorate_objects::{fault, names, node, pod_network, quantity, runtime_handler};
 
 use crate::error::AgentError;
 use crate::network::floating;
@@ -72,7 +72,9 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
 fn features(address: IpAddr, has_disk: bool) -> Vec<Feature> {
     let has = |one: &Feature| match one {
         Feature::FloatingAddresses => floating::is_supported(address),
-        Feature::Fencing | Feature::PushedImages | Feature::VolumeBackups => has_disk,
+        Feature::Faults | Feature::Fencing | Feature::PushedImages | Feature::VolumeBackups => {
+            has_disk
+        }
         _ => true,
     };
     Feature::ALL.into_iter().filter(has).collect()
@@ -198,6 +200,8 @@ pub struct NodeProblems {
     pub public_key: Option<String>,
     /// Set if limits cannot be enforced because a cgroup controller is missing.
     pub unenforced_limits: Option<String>,
+    /// Describes the drill's fault that drains the node, while there is one.
+    pub drain: Option<String>,
     /// The runtime's version, set only if it has changed since the agent started.
     pub runtime_version: Option<String>,
     /// Set while available memory is below its eviction threshold.
@@ -304,7 +308,9 @@ pub fn conditions(
         (kind, Some(Reported { status, reason, message: trouble.clone() }))
     });
     let missing_controller = |message| Reported::failed("CgroupControllerMissing", message);
+    let drain = |title| Reported { message: Some(title), ..Reported::passed("FaultInjected") };
     let optional = [
+        (fault::DRAIN_CONDITION, problems.drain.clone().map(drain)),
         (pod_network::HEALTHY, problems.check.clone()),
         (pod_network::ENCRYPTED, problems.encryption.clone()),
         ("ResourceLimitsEnforced", problems.unenforced_limits.clone().map(missing_controller)),

@@ -22,6 +22,7 @@ use quorate_proto::v1::backups_server::BackupsServer;
 use quorate_proto::v1::cluster_server::ClusterServer;
 use quorate_proto::v1::credentials_server::CredentialsServer;
 use quorate_proto::v1::encryption_server::EncryptionServer;
+use quorate_proto::v1::faults_server::FaultsServer;
 use quorate_proto::v1::images_server::ImagesServer;
 use quorate_proto::v1::nodes_server::NodesServer;
 use quorate_proto::v1::objects_server::ObjectsServer;
@@ -44,6 +45,7 @@ use crate::grpc::backups::BackupsService;
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::credentials::CredentialsService;
 use crate::grpc::encryption::EncryptionService;
+use crate::grpc::faults::FaultsService;
 use crate::grpc::leader::Leader;
 use crate::grpc::objects::ObjectsService;
 use crate::grpc::objects_list;
@@ -64,6 +66,7 @@ const SERVICES: &[&str] = &[
     "quorate.v1.Cluster",
     "quorate.v1.Credentials",
     "quorate.v1.Encryption",
+    "quorate.v1.Faults",
     "quorate.v1.Images",
     "quorate.v1.Nodes",
     "quorate.v1.Objects",
@@ -322,8 +325,10 @@ impl Server {
             self.options.operations.clone();
         let credentials = CredentialsService { credentials, cancel: cancel.clone() };
         let images = ImagesServer::new(ImagesService::start(nodes.shared()));
+        let faults = FaultsService { shared: nodes.shared(), leader: self.leader() };
         let mut routes = Routes::builder();
         routes
+            .add_service(FaultsServer::new(faults))
             .add_service(BackupsServer::new(BackupsService { backups }))
             .add_service(CredentialsServer::new(credentials))
             .add_service(EncryptionServer::new(EncryptionService { encryption }))

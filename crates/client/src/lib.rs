@@ -6,6 +6,7 @@ mod admin;
 mod certificates;
 mod config;
 mod error;
+mod faults;
 mod images;
 mod masters;
 mod node;

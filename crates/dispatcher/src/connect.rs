@@ -15,7 +15,11 @@ pub async fn admit(
     options: &WriteOptions,
 ) -> Result<(), RegistryError> {
     let (subresource, connection) = match kind {
-        Kind::Logs(_) | Kind::NodeRead(_) | Kind::ImageStore(_) | Kind::VolumeBackup(_) => {
+        Kind::Logs(_)
+        | Kind::NodeRead(_)
+        | Kind::ImageStore(_)
+        | Kind::VolumeBackup(_)
+        | Kind::Fault(_) => {
             return Ok(());
         }
         Kind::Exec(exec) => {

@@ -9,6 +9,7 @@ pub mod claim;
 mod config_budget;
 pub mod connect;
 mod csi;
+pub mod faults;
 mod feeds;
 mod images;
 mod leases;
@@ -46,6 +47,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use feeds::Feeds;
 pub use images::ImagesService;
+pub use session::check_node;
 use table::SessionTable;
 use volume_backups::BackupRelay;
 
@@ -98,7 +100,7 @@ impl Shared {
             Kind::Exec(_) => ("create", "exec"),
             Kind::Attach(_) => ("create", "attach"),
             Kind::PortForward(_) => ("create", "portforward"),
-            Kind::NodeRead(_) | Kind::ImageStore(_) | Kind::VolumeBackup(_) => {
+            Kind::NodeRead(_) | Kind::ImageStore(_) | Kind::VolumeBackup(_) | Kind::Fault(_) => {
                 return Err(streams::not_a_pod_stream());
             }
         };

@@ -26,8 +26,12 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Labels in this domain are for administrators, as under Kubernetes' NodeRestriction.
 const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
 /// Conditions that are removed when an agent no longer reports them, as after a rollback.
-const OPTIONAL_CONDITIONS: [&str; 3] =
-    [pod_network::HEALTHY, pod_network::ENCRYPTED, "ResourceLimitsEnforced"];
+const OPTIONAL_CONDITIONS: [&str; 4] = [
+    quorate_objects::fault::DRAIN_CONDITION,
+    pod_network::HEALTHY,
+    pod_network::ENCRYPTED,
+    "ResourceLimitsEnforced",
+];
 /// The length of a WireGuard key in base64.
 const KEY_BYTES: usize = 44;
 

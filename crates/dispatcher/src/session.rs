@@ -91,7 +91,7 @@ fn check(shared: &Shared, register: &v1::Register) -> Result<(), Status> {
 }
 
 /// Checks that the caller may act as `node`: an agent only as its own node, an admin as any node.
-pub(crate) fn check_node(caller: Option<&User>, node: &str) -> Result<(), Status> {
+pub fn check_node(caller: Option<&User>, node: &str) -> Result<(), Status> {
     let user =
         caller.ok_or_else(|| status(Code::Unauthenticated, "Unauthorized", "Unauthorized"))?;
     if user.is_in(MASTERS) || user.node() == Some(node) {

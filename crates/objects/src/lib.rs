@@ -25,11 +25,11 @@ pub use domain::{
     withheld,
 };
 pub use domain::{csi, image_name, pod_extensions, pushed_image, rollback, volume_access};
+pub use domain::{fault, volume_backup, volume_protection};
 pub use domain::{
     fencing, flow_control, network_policy, node_features, pod_network, runtime_handler,
     service_account, signing_request,
 };
-pub use domain::{volume_backup, volume_protection};
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
 pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};
 pub use kinds::kinds;

@@ -12,6 +12,7 @@ use quorate_agent::{
     AgentOptions, DEFAULT_DOCKER, DEFAULT_LOG_DIR, DEFAULT_SHUTDOWN_GRACE_PERIOD, EvictionOptions,
     Reservation, Thresholds, parse_taint,
 };
+use quorate_objects::fault::Scope;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::quantity::Quantity;
 use quorate_pki::LiveTls;
@@ -105,6 +106,10 @@ pub struct AgentArgs {
     /// unit sets /dev/watchdog0
     #[arg(long, value_name = "DEVICE", env = "QUORATE_WATCHDOG")]
     watchdog: Option<PathBuf>,
+    /// Let `quorate chaos drill` cut off and drain this node (`node`), and kill, pause and cut off a
+    /// master on its machine (`master`) [default: neither]
+    #[arg(long, value_name = "TARGETS", env = "QUORATE_ALLOW_FAULTS", value_delimiter = ',', value_parser = parse_fault_scope)]
+    allow_faults: Vec<Scope>,
     /// Directory in which containers/ and pods/ link to the containers' logs
     #[arg(long, value_name = "DIR", default_value = DEFAULT_LOG_DIR)]
     log_dir: PathBuf,
@@ -149,6 +154,16 @@ fn parse_shutdown_grace_period(text: &str) -> Result<Duration, String> {
         return Err("must be between 1s and 20m; systemd forces a reboot after 30m".to_owned());
     }
     Ok(period)
+}
+
+/// An empty variable allows only what needs no consent.
+fn parse_fault_scope(text: &str) -> Result<Scope, String> {
+    match text.trim() {
+        "" => Ok(Scope::Pod),
+        "node" => Ok(Scope::Node),
+        "master" => Ok(Scope::Master),
+        _ => Err("expected node, master or node,master".to_owned()),
+    }
 }
 
 fn parse_label(text: &str) -> Result<(String, String), String> {
@@ -228,6 +243,7 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
         tls,
         dns_program: Some(crate::detached::PROGRAM.into()),
         watchdog: args.watchdog.filter(|device| device != Path::new("none")),
+        allowed_faults: args.allow_faults,
         on_ready: crate::systemd::ready,
         ..AgentOptions::new(&args.name, args.masters, data_dir, address)
     };

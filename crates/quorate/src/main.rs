@@ -4,6 +4,7 @@ mod agent;
 mod detached;
 mod dns;
 mod endpoint;
+mod fault;
 #[cfg(feature = "fault-injection")]
 mod fault_injection;
 mod fence;
@@ -51,6 +52,9 @@ enum Command {
     /// Enforce the leases of a node's fenced pods; the agent starts it
     #[command(hide = true)]
     Fence(fence::FenceArgs),
+    /// Carry out one fault of a drill, and heal it; the agent starts it
+    #[command(hide = true)]
+    Fault(fault::FaultArgs),
     /// Run a local API load balancer in the foreground
     Endpoint(Box<endpoint::EndpointArgs>),
     /// Stop this machine's pods gracefully, as happens by itself before a reboot; they stay stopped
@@ -74,6 +78,7 @@ fn main() -> ExitCode {
     match &cli.command {
         Command::Dns(args) => return dns::run(args),
         Command::Fence(args) => return fence::run(args),
+        Command::Fault(args) => return fault::run(args),
         _ => {}
     }
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
@@ -88,7 +93,9 @@ fn main() -> ExitCode {
         match cli.command {
             Command::Master(args) => daemon(args.log, master::run(args.master)).await,
             Command::Agent(args) => daemon(args.log, agent::run(*args)).await,
-            Command::Dns(_) | Command::Fence(_) => unreachable!("it has its own runtime"),
+            Command::Dns(_) | Command::Fence(_) | Command::Fault(_) => {
+                unreachable!("it has its own runtime")
+            }
             Command::Endpoint(args) => daemon(args.log, endpoint::run(*args)).await,
             Command::Shutdown(args) => {
                 exit_code(node_shutdown::run(args).await.map(|report| println!("{report}")))

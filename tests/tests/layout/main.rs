@@ -151,7 +151,10 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("quorate-testkit", &["quorate-client", "quorate-objects", "quorate-proto"]),
-    ("quorate-chaos", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
+    (
+        "quorate-chaos",
+        &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit", "quorate-yaml"],
+    ),
     (
         "quorate-simulator",
         &[

@@ -21,6 +21,7 @@ use tracing::{error, info, warn};
 use super::event::InternalEvent;
 use crate::AgentOptions;
 use crate::assignments::SharedAssignments;
+use crate::faults::Faults;
 use crate::network::services::table_name;
 use crate::pods::context::Context;
 use crate::pods::fencing::Renewer;
@@ -265,6 +266,24 @@ pub(super) fn renew_leases(
     // If the queue is full, the worker's periodic sync finds the change.
     let wake = move |uid| drop(internal.try_send(InternalEvent::Pod(uid)));
     tokio::spawn(cancel.clone().run_until_cancelled_owned(Box::pin(renewer.run(wake))));
+}
+
+/// Supervises the faults of drills, including those that an earlier agent started.
+pub(super) fn faults(
+    options: &AgentOptions,
+    cluster: &str,
+    context: &Arc<Context>,
+    internal: &mpsc::Sender<InternalEvent>,
+    cancel: &CancellationToken,
+) -> Option<Arc<Faults>> {
+    let faults = Faults::new(options, cluster, context)?;
+    let (supervised, internal) = (Arc::clone(&faults), internal.clone());
+    let work = async move {
+        let report = |title| async { drop(internal.send(InternalEvent::Drain(title)).await) };
+        supervised.supervise(report).await;
+    };
+    tokio::spawn(cancel.clone().run_until_cancelled_owned(Box::pin(work)));
+    Some(faults)
 }
 
 #[cfg(test)]

@@ -24,4 +24,6 @@ pub(crate) enum InternalEvent {
     TokenKeyChanged,
     /// A decision of the eviction monitor.
     Eviction(Notice),
+    /// A drill's drain has begun or ended.
+    Drain(Option<String>),
 }

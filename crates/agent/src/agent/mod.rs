@@ -31,6 +31,7 @@ use crate::csi::{Csi, Report};
 use crate::error::AgentError;
 use crate::eviction::PulledImages;
 use crate::eviction::monitor::{self, Notice};
+use crate::faults::Faults;
 use crate::images::PushedImages;
 use crate::log_links::LogLinks;
 use crate::machine::MachineId;
@@ -81,6 +82,7 @@ pub(crate) struct Agent {
     stats: Arc<Stats>,
     resumable: ResumableStreams,
     backups: Option<Arc<VolumeBackups>>,
+    faults: Option<Arc<Faults>>,
     machine_id: Arc<MachineId>,
     sessions: Sessions,
     /// The master URLs that the agent was started with.
@@ -282,6 +284,7 @@ impl Agent {
             stats,
             resumable: ResumableStreams::default(),
             backups: VolumeBackups::start(&context, cluster, &cancel),
+            faults: background::faults(options, cluster, &context, &internal, &cancel),
             machine_id: machine.id,
             sessions,
             configured: options.masters.clone(),
@@ -558,6 +561,7 @@ impl Agent {
                     self.problems.runtime_version = Some(version);
                 }
             }
+            InternalEvent::Drain(title) => self.problems.drain = title,
             InternalEvent::ComposeVolumes(found) => self.problems.compose_volumes = found,
             InternalEvent::Runtime(trouble) => {
                 // Reconnecting to the runtime means that its restart is over, which ends any
@@ -583,8 +587,8 @@ impl Agent {
         let pod = self.shared.read().pod(&request.namespace, &request.pod);
         let (runtime, node) = (self.runtime.clone(), self.node_name.clone());
         let blobs = self.context.images.as_ref().map(PushedImages::store);
-        let backups = self.backups.clone();
-        let sources = streams::NodeSources { stats: self.stats.clone(), blobs, backups };
+        let (backups, faults) = (self.backups.clone(), self.faults.clone());
+        let sources = streams::NodeSources { stats: self.stats.clone(), blobs, backups, faults };
         let resumable = self.resumable.clone();
         let serve = streams::serve(runtime, node, channel, pod, request, sources, resumable);
         // Stream errors are reported to the requester.

@@ -25,6 +25,7 @@ use tracing::debug;
 use super::resumable::{Input, ResumableStreams};
 use super::{image_store, volume_backup};
 use crate::backups::VolumeBackups;
+use crate::faults::Faults;
 use crate::images::BlobStore;
 use crate::pods::plan::{newest, previous};
 use crate::runtime::{
@@ -50,6 +51,8 @@ pub struct NodeSources {
     pub blobs: Option<Arc<BlobStore>>,
     /// `None` if the node has no disk.
     pub backups: Option<Arc<VolumeBackups>>,
+    /// `None` if the pods are simulated.
+    pub faults: Option<Arc<Faults>>,
 }
 
 pub(super) struct StreamError {
@@ -161,6 +164,14 @@ async fn handle(
         }
     } else if let Some(Kind::VolumeBackup(wanted)) = &request.kind {
         volume_backup::serve(sources.backups.as_ref(), wanted, &sink).await
+    } else if let (Some(Kind::Fault(task)), Some(faults)) = (&request.kind, &sources.faults) {
+        match Box::pin(faults.start(task, pod.as_deref())).await {
+            Ok(note) => {
+                sink.bytes(Output::Stdout, note.into()).await;
+                Ok(())
+            }
+            Err(message) => Err(StreamError::bad_request(message)),
+        }
     } else if let (Some(Kind::ImageStore(wanted)), Some(store)) = (&request.kind, sources.blobs) {
         image_store::serve(store, wanted.clone(), &mut input, &sink).await
     } else {
@@ -215,9 +226,8 @@ async fn dispatch(
         Some(Kind::PortForward(options)) => {
             port_forward(runtime, &records, options.port, input, sink).await
         }
-        Some(Kind::NodeRead(_) | Kind::ImageStore(_) | Kind::VolumeBackup(_)) | None => {
-            Err(unknown_kind())
-        }
+        Some(Kind::NodeRead(_) | Kind::ImageStore(_) | Kind::VolumeBackup(_) | Kind::Fault(_))
+        | None => Err(unknown_kind()),
     }
 }
 

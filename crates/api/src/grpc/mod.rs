@@ -8,6 +8,7 @@ pub(crate) mod convert;
 pub(crate) mod credentials;
 mod discovery;
 pub(crate) mod encryption;
+pub(crate) mod faults;
 mod join;
 pub(crate) mod leader;
 mod leave;

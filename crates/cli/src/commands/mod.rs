@@ -178,7 +178,7 @@ pub enum Command {
     /// for the local API load balancer, which fails over between masters, and one context per
     /// master.
     Kubeconfig(cluster::kubeconfig::Kubeconfig),
-    /// Run chaos tests: inject faults into a cluster and check what its clients observed
+    /// Inject faults: into your application (`drill`), or into a test cluster (`run`)
     Chaos(cluster::chaos::Chaos),
     /// Print a shell completion script
     ///
@@ -245,7 +245,7 @@ impl Command {
             Self::Why(command) => Box::pin(command.run(context)).await,
             Self::Wait(command) => Box::pin(command.run(context)).await,
             Self::Kubeconfig(command) => Box::pin(command.run(context)).await,
-            Self::Chaos(command) => command.run(),
+            Self::Chaos(command) => command.run(context),
             Self::Completion(command) => command.run(context),
             Self::Version(command) => Box::pin(command.run(context)).await,
         }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, NodeCondition, Taint};
+use quorate_objects::fault::{DRAIN_CONDITION, DRAIN_TAINT};
 use quorate_objects::node::{self, NETWORK_UNAVAILABLE, UNREACHABLE};
 use quorate_objects::{pod_network, time};
 
@@ -122,7 +123,10 @@ pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
             vec![(UNREACHABLE, "NoSchedule")]
         }
     };
-    for (kind, key) in [(NETWORK_UNAVAILABLE, NO_NETWORK)].into_iter().chain(PRESSURES) {
+    for (kind, key) in [(NETWORK_UNAVAILABLE, NO_NETWORK), (DRAIN_CONDITION, DRAIN_TAINT)]
+        .into_iter()
+        .chain(PRESSURES)
+    {
         if node::condition(node, kind).is_some_and(|c| c.status == "True") {
             wanted.push((key, "NoSchedule"));
         }
@@ -136,7 +140,7 @@ pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
                 && taint.effect == "NoSchedule"
                 && node::condition(node, kind).is_some()
         };
-        [UNREACHABLE, NOT_READY, NO_NETWORK].contains(&taint.key.as_str())
+        [UNREACHABLE, NOT_READY, NO_NETWORK, DRAIN_TAINT].contains(&taint.key.as_str())
             || PRESSURES.iter().any(follows)
     };
     let present = node.spec.as_ref().and_then(|s| s.taints.clone()).unwrap_or_default();

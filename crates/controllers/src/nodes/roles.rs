@@ -1,12 +1,12 @@
 //! Node role controller: labels the nodes that run on a master's machine as control plane.
 
-use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Node;
 use quorate_objects::kinds;
+use quorate_objects::node::is_on_master;
 use quorate_registry::{EventKind, ObjectEvent};
 
 use crate::api_access::ApiAccess;
@@ -32,19 +32,6 @@ impl NodeRoles {
     pub fn new(context: Arc<Context>, access: ApiAccess) -> Self {
         Self { context, access }
     }
-}
-
-/// Whether one of the node's addresses or names is the host of a master's URL.
-pub(super) fn is_on_master(node: &Node, urls: &[String]) -> bool {
-    let mut addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
-    addresses.any(|own| {
-        let mut hosts =
-            urls.iter().filter_map(|url| Some(url.split_once("://")?.1.trim_end_matches('/')));
-        hosts.any(|host| match host.parse::<SocketAddr>() {
-            Ok(master) => own.address.parse::<IpAddr>() == Ok(master.ip()),
-            Err(_) => host.rsplit_once(':').map_or(host, |(name, _)| name) == own.address,
-        })
-    })
 }
 
 /// Returns the node with the label added or removed, or `None` if nothing changes.

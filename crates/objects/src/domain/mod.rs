@@ -6,6 +6,7 @@ pub mod affinity;
 pub mod api_address;
 pub mod bootstrap_token;
 pub mod csi;
+pub mod fault;
 pub mod fencing;
 pub mod flow_control;
 pub mod image_name;

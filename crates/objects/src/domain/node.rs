@@ -1,5 +1,7 @@
 //! Node accessors: conditions, addresses, readiness and the unreachable taint.
 
+use std::net::{IpAddr, SocketAddr};
+
 use k8s_openapi::api::core::v1::{Node, NodeCondition};
 
 /// The condition that says whether a node takes part; the leader writes it.
@@ -59,4 +61,18 @@ pub fn is_out_of_service(node: &Node) -> bool {
 #[must_use]
 pub fn is_shutting_down(node: &Node) -> bool {
     condition(node, RUNTIME_READY).is_some_and(|ready| ready.reason.as_deref() == Some(SHUTDOWN))
+}
+
+/// Whether one of the node's addresses or names is the host of a master's URL.
+#[must_use]
+pub fn is_on_master(node: &Node, urls: &[String]) -> bool {
+    let mut addresses = node.status.iter().flat_map(|status| status.addresses.iter().flatten());
+    addresses.any(|own| {
+        let mut hosts =
+            urls.iter().filter_map(|url| Some(url.split_once("://")?.1.trim_end_matches('/')));
+        hosts.any(|host| match host.parse::<SocketAddr>() {
+            Ok(master) => own.address.parse::<IpAddr>() == Ok(master.ip()),
+            Err(_) => host.rsplit_once(':').map_or(host, |(name, _)| name) == own.address,
+        })
+    })
 }

@@ -16,6 +16,8 @@ pub enum Feature {
     Csi,
     /// Honours the pod annotations `devices.quorate.dev/*`.
     Devices,
+    /// Understands `StreamRequest.fault`.
+    Faults,
     /// Honours the pod annotation `quorate.dev/fencing`.
     Fencing,
     /// Can announce floating addresses.
@@ -44,11 +46,12 @@ pub enum Feature {
 
 impl Feature {
     /// Every feature, sorted by name as Kubernetes requires of the list.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::AllPorts,
         Self::ChunkedAssignments,
         Self::Csi,
         Self::Devices,
+        Self::Faults,
         Self::Fencing,
         Self::FloatingAddresses,
         Self::HeldOutput,
@@ -70,6 +73,7 @@ impl Feature {
             Self::ChunkedAssignments => "QuorateChunkedAssignments",
             Self::Csi => "QuorateCsi",
             Self::Devices => "QuorateDevices",
+            Self::Faults => "QuorateFaults",
             Self::Fencing => "QuorateFencing",
             Self::FloatingAddresses => "QuorateFloatingAddresses",
             Self::HeldOutput => "QuorateHeldOutput",

@@ -78,6 +78,7 @@ const EDIT_RESOURCES: &[(&str, &[&str])] = &[
             "pods/ephemeralcontainers",
             "pods/eviction",
             "pods/exec",
+            "pods/fault",
             "pods/portforward",
             "pods/proxy",
             "pods/resize",

@@ -43,7 +43,10 @@ pub fn wanted(path: &str) -> Option<Attributes> {
         ) => Some(of("update", "masters")),
         ("quorate.v1.Scheduler", _) => Some(of("get", "decisions")),
         // The handlers authorize these once the object is known.
-        ("quorate.v1.Images" | "quorate.v1.Objects" | "quorate.v1.Nodes", _) => None,
+        (
+            "quorate.v1.Faults" | "quorate.v1.Images" | "quorate.v1.Objects" | "quorate.v1.Nodes",
+            _,
+        ) => None,
         // An unlisted service defaults to administrators only.
         (service, _) if service.starts_with("quorate.") => Some(of("use", service)),
         // Health and reflection need no permission; the etcd services do their own authorization

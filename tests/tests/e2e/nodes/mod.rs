@@ -1,6 +1,7 @@
 //! Pods, volumes and failures on nodes.
 
 mod csi;
+mod drills;
 mod eviction;
 mod fencing;
 mod images;
@@ -22,6 +23,12 @@ use quorate_tests::suite::{self, own_machines};
 #[test]
 fn csi() -> Result<()> {
     suite::run(Options { masters: 1, nodes: 2, ..Options::default() }, [csi::cases()])
+}
+
+#[test]
+fn drills() -> Result<()> {
+    let environment = vec![("QUORATE_ALLOW_FAULTS".to_owned(), "master".to_owned())];
+    suite::run(Options { environment, ..Options::default() }, [drills::cases()])
 }
 
 #[test]

@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 const PF_EXITING: u32 = 4;
 
 /// The processes in a cgroup and below it. One outside our PID namespace is listed as 0.
-fn processes(cgroup: &Path) -> Vec<i32> {
+pub fn processes(cgroup: &Path) -> Vec<i32> {
     let (mut found, mut dirs) = (Vec::new(), vec![cgroup.to_owned()]);
     while let Some(dir) = dirs.pop() {
         let list = fs::read_to_string(dir.join("cgroup.procs")).unwrap_or_default();

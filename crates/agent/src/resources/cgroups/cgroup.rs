@@ -101,6 +101,11 @@ impl Cgroup {
         Self { mount, path: path.trim_matches('/').into() }
     }
 
+    /// The machine's cgroup with this path.
+    pub fn at(path: &str) -> Self {
+        Self::new(Mount::system(), path)
+    }
+
     /// The cgroup that a process is in.
     ///
     /// # Errors
@@ -124,7 +129,7 @@ impl Cgroup {
         self.mount.unified
     }
 
-    pub(super) fn child(&self, name: &str) -> Self {
+    pub fn child(&self, name: &str) -> Self {
         Self { mount: Arc::clone(&self.mount), path: self.path.join(name) }
     }
 
@@ -134,12 +139,12 @@ impl Cgroup {
     }
 
     /// The cgroup's absolute path within a hierarchy.
-    pub(super) fn path(&self) -> String {
+    pub fn path(&self) -> String {
         format!("/{}", self.path.display())
     }
 
     /// The cgroup's directory in the hierarchy of `controller`.
-    pub(super) fn dir(&self, controller: &str) -> PathBuf {
+    pub fn dir(&self, controller: &str) -> PathBuf {
         if self.mount.unified {
             self.mount.dir.join(&self.path)
         } else {
@@ -147,7 +152,7 @@ impl Cgroup {
         }
     }
 
-    pub(super) fn exists(&self) -> bool {
+    pub fn exists(&self) -> bool {
         self.dir("memory").is_dir()
     }
 
@@ -201,12 +206,30 @@ impl Cgroup {
     /// # Errors
     /// If the setting cannot be written.
     pub fn set_oom_group(&self, container_id: &str) -> io::Result<()> {
+        let Some(container) = self.of_container(container_id) else { return Ok(()) };
+        let file = container.file("memory.oom.group");
+        if self.mount.unified && file.exists() { write(&file, "1") } else { Ok(()) }
+    }
+
+    /// The cgroup of a container, if it is this one or an ancestor.
+    pub fn of_container(&self, container_id: &str) -> Option<Self> {
         let is_container = |path: &&Path| {
             path.file_name().is_some_and(|name| name.to_string_lossy().contains(container_id))
         };
-        let Some(path) = self.path.ancestors().find(is_container) else { return Ok(()) };
-        let file = self.mount.dir.join(path).join("memory.oom.group");
-        if self.mount.unified && file.exists() { write(&file, "1") } else { Ok(()) }
+        let path = self.path.ancestors().find(is_container)?.to_owned();
+        Some(Self { mount: Arc::clone(&self.mount), path })
+    }
+
+    /// Moves this process into a child, which is created if it is missing.
+    ///
+    /// # Errors
+    /// If this cgroup does not exist, or the kernel refuses.
+    pub fn enter_child(&self, name: &str) -> io::Result<()> {
+        let own = self.dir("memory");
+        fs::metadata(&own).map_err(|error| with_path(&own, &error))?;
+        let (child, pid) = (self.child(name), std::process::id().to_string());
+        child.create()?;
+        V1_CONTROLLERS.iter().try_for_each(|it| write(&child.dir(it).join("cgroup.procs"), &pid))
     }
 
     /// The cgroup's CPU shares; approximate on cgroup v2.
@@ -307,7 +330,7 @@ impl Cgroup {
 
     /// Removes the cgroup and its descendants from every hierarchy, except cgroups that have
     /// processes.
-    pub(super) fn remove(&self) {
+    pub fn remove(&self) {
         if self.mount.unified {
             return remove_empty(&self.dir("memory"));
         }

@@ -20,7 +20,6 @@ use quorate_scheduler::{ClusterSnapshot, SchedulerOptions};
 
 pub use self::finding::{Finding, FindingKind};
 use super::lifecycle::is_mass_outage;
-use super::roles::is_on_master;
 use crate::framework::context::Context;
 
 /// A voting master.
@@ -172,7 +171,8 @@ fn machine_of(voter: &Voter, nodes: &BTreeMap<String, Arc<Node>>) -> String {
     if nodes.contains_key(&voter.name) || address.is_some_and(|it| it.ip().is_loopback()) {
         return voter.name.clone();
     }
-    let found = nodes.iter().find(|(_, node)| is_on_master(node, std::slice::from_ref(&voter.url)));
+    let found =
+        nodes.iter().find(|(_, node)| node::is_on_master(node, std::slice::from_ref(&voter.url)));
     found.map_or(&voter.name, |(name, _)| name).clone()
 }
 

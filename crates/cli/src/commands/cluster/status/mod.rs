@@ -5,6 +5,7 @@ mod api_address;
 mod attachments;
 mod backups;
 mod claims;
+mod faults;
 mod fencing;
 mod health;
 mod problems;
@@ -59,7 +60,10 @@ impl Status {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let file = context.cluster()?;
         let mut report = gather(&file, Depth::Health).await?;
-        report.what_if = whatif::verdict(&file, &report).await;
+        let (what_if, faults) =
+            tokio::join!(whatif::verdict(&file, &report), faults::warnings(&file, &report));
+        report.what_if = what_if;
+        report.warnings.extend(faults);
         let value = || serde_json::to_value(&report);
         match self.output {
             Some(Format::Json) => print::data(&print::to_json(&value()?)?)?,

@@ -1,0 +1,245 @@
+//! The user's probes. Each sends requests at a fixed rate on new connections, and never retries.
+
+use std::net::{IpAddr, SocketAddr};
+use std::process::Stdio;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use k8s_openapi::api::core::v1::Service;
+use quorate_client::Client;
+use tokio::io::AsyncReadExt as _;
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, timeout};
+
+use super::limits::Tally;
+use super::plan::{Http, Probe};
+use crate::history::Clock;
+use crate::meter::{CallKind, Meter};
+
+/// Only this much of a response or a command's errors is read.
+const MAX_BODY_BYTES: usize = 1 << 20;
+const MAX_ERROR_CHARS: usize = 200;
+
+pub struct Prober {
+    pub probe: Probe,
+    pub meter: Meter,
+    http: reqwest::Client,
+    tally: Mutex<Tally>,
+    /// Where its Service is reached.
+    entry: Mutex<Option<SocketAddr>>,
+}
+
+impl Prober {
+    pub fn new(probe: Probe) -> Result<Arc<Self>> {
+        // reqwest needs a process-wide provider. The error says that one is installed already.
+        let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
+        let mut builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
+        builder = builder.pool_max_idle_per_host(0).no_proxy();
+        let url =
+            probe.http.as_ref().and_then(|http| http.url.as_deref().filter(|_| !http.insecure));
+        // Without verification, a machine needs no CA certificates.
+        let verifies = url.is_some_and(|url| url.to_lowercase().starts_with("https"));
+        builder = builder.danger_accept_invalid_certs(!verifies);
+        let headers = probe.http.as_ref().map(Http::header_map).transpose()?.unwrap_or_default();
+        let http = builder.default_headers(headers).build()?;
+        Ok(Arc::new(Self {
+            probe,
+            meter: Meter::default(),
+            http,
+            tally: Mutex::default(),
+            entry: Mutex::default(),
+        }))
+    }
+
+    pub fn tally(&self) -> MutexGuard<'_, Tally> {
+        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn entry(&self) -> MutexGuard<'_, Option<SocketAddr>> {
+        self.entry.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Chooses the way into the probe's Service. Like a load balancer outside the cluster, it avoids
+    /// the node that is about to be cut off.
+    pub async fn aim(
+        &self,
+        client: &Client,
+        namespace: &str,
+        nodes: &[IpAddr],
+        avoid: Option<IpAddr>,
+    ) -> Result<()> {
+        let Some((name, port)) = self.probe.service() else { return Ok(()) };
+        let entries = async { entries(&client.get_as(namespace, name).await?, port, nodes) };
+        let entries = entries.await.with_context(|| format!("probe {}", self.probe.name))?;
+        *self.entry() =
+            entries.iter().find(|entry| Some(entry.ip()) != avoid).or(entries.first()).copied();
+        Ok(())
+    }
+
+    /// What it requests, without credentials.
+    pub fn destination(&self) -> String {
+        let Probe { http, tcp, command, .. } = &self.probe;
+        if let Some(url) = http.as_ref().and_then(|http| reqwest::Url::parse(&self.url(http)).ok())
+        {
+            return format!("GET {}{}", url.origin().ascii_serialization(), url.path());
+        }
+        match (tcp, command) {
+            (Some(_), _) => format!("connect to {}", self.address()),
+            (_, command) => format!("run {:?}", command.as_deref().unwrap_or_default()),
+        }
+    }
+
+    /// The host that it connects to, if that is an IP address which cannot change.
+    pub fn fixed_host(&self) -> Option<IpAddr> {
+        let url = self.probe.http.as_ref().and_then(|http| http.url.clone());
+        let address = self
+            .probe
+            .tcp
+            .as_ref()
+            .and_then(|tcp| Some(format!("tcp://{}", tcp.address.as_ref()?)));
+        reqwest::Url::parse(&url.or(address)?)
+            .ok()?
+            .host_str()?
+            .trim_matches(['[', ']'])
+            .parse()
+            .ok()
+    }
+
+    fn address(&self) -> String {
+        let given = self.probe.tcp.as_ref().and_then(|tcp| tcp.address.clone());
+        given.or_else(|| self.entry().map(|entry| entry.to_string())).unwrap_or_default()
+    }
+
+    fn url(&self, http: &Http) -> String {
+        let of_service =
+            || format!("http://{}{}", self.address(), http.path.as_deref().unwrap_or("/"));
+        http.url.clone().unwrap_or_else(of_service)
+    }
+
+    /// Runs until it is dropped.
+    pub async fn run(self: Arc<Self>, clock: Clock) {
+        let mut ticks = tokio::time::interval(self.probe.interval());
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut requests = JoinSet::new();
+        loop {
+            ticks.tick().await;
+            while requests.try_join_next().is_some() {}
+            requests.spawn(Arc::clone(&self).measure(clock));
+        }
+    }
+
+    async fn measure(self: Arc<Self>, clock: Clock) {
+        let (sent, limit) = (clock.now(), self.probe.timeout);
+        let result = match timeout(limit, Box::pin(self.request())).await {
+            Ok(result) => result.map_err(|error| one_line(&error.root_cause().to_string())),
+            Err(_) => Err(format!("no response within {limit:?}")),
+        };
+        let ended = clock.now();
+        self.meter.count(
+            sent,
+            ended,
+            if result.is_ok() { CallKind::Answered } else { CallKind::Refused },
+        );
+        self.tally().add(&self.probe, sent, Duration::from_nanos(ended - sent), result);
+    }
+
+    async fn request(&self) -> Result<()> {
+        match (&self.probe.http, self.probe.command.as_deref()) {
+            (Some(http), _) => self.get(http).await,
+            (_, Some([program, arguments @ ..])) => execute(program, arguments).await,
+            _ => Ok(tokio::net::TcpStream::connect(self.address()).await.map(drop)?),
+        }
+    }
+
+    async fn get(&self, http: &Http) -> Result<()> {
+        let mut response =
+            self.http.get(self.url(http)).send().await.map_err(reqwest::Error::without_url)?;
+        let status = response.status();
+        if !http
+            .status
+            .map_or((200..400).contains(&status.as_u16()), |wanted| wanted == status.as_u16())
+        {
+            bail!("HTTP status {status}");
+        }
+        let mut body = Vec::new();
+        while body.len() < MAX_BODY_BYTES
+            && let Some(chunk) = response.chunk().await.map_err(reqwest::Error::without_url)?
+        {
+            body.extend_from_slice(&chunk);
+        }
+        match &http.contains {
+            Some(text) if !String::from_utf8_lossy(&body).contains(text) => {
+                bail!("the response lacks {text:?}")
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Kills a command's process group when dropped, and with it whatever a shell has started.
+struct ProcessGroup(Option<i32>);
+
+impl Drop for ProcessGroup {
+    fn drop(&mut self) {
+        if let Some(id) = self.0 {
+            // It is empty if the command has left nothing behind.
+            let _ =
+                nix::sys::signal::killpg(nix::unistd::Pid::from_raw(id), nix::sys::signal::SIGKILL);
+        }
+    }
+}
+
+async fn execute(program: &str, arguments: &[String]) -> Result<()> {
+    let mut command = tokio::process::Command::new(program);
+    command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
+    let spawned = command.process_group(0).spawn();
+    let mut child = spawned.map_err(|error| anyhow::anyhow!("failed to run {program}: {error}"))?;
+    let _group = ProcessGroup(child.id().and_then(|id| id.try_into().ok()));
+    let mut errors = Vec::new();
+    if let Some(stderr) = child.stderr.take() {
+        stderr.take(MAX_BODY_BYTES as u64).read_to_end(&mut errors).await?;
+    }
+    let status = child.wait().await?;
+    let errors = String::from_utf8_lossy(&errors);
+    anyhow::ensure!(
+        status.success(),
+        "{status} {}",
+        errors.lines().next_back().unwrap_or_default()
+    );
+    Ok(())
+}
+
+fn one_line(text: &str) -> String {
+    text.trim().chars().filter(|c| !c.is_control()).take(MAX_ERROR_CHARS).collect()
+}
+
+/// The addresses of a Service's port: its load balancer's, or else its NodePorts, or else its ClusterIP.
+fn entries(service: &Service, wanted: Option<u16>, nodes: &[IpAddr]) -> Result<Vec<SocketAddr>> {
+    let spec = service.spec.clone().unwrap_or_default();
+    let ports = spec.ports.unwrap_or_default();
+    let port = match (wanted, ports.as_slice()) {
+        (None, [only]) => Some(only),
+        _ => ports.iter().find(|port| wanted.map(i32::from) == Some(port.port)),
+    };
+    let port = port.with_context(|| {
+        format!(
+            "port: set it to one of the Service's, {:?}",
+            ports.iter().map(|it| it.port).collect::<Vec<_>>()
+        )
+    })?;
+    let ingress = service
+        .status
+        .iter()
+        .flat_map(|it| &it.load_balancer)
+        .flat_map(|it| it.ingress.iter().flatten());
+    let balancers: Vec<IpAddr> = ingress.filter_map(|it| it.ip.as_ref()?.parse().ok()).collect();
+    let (hosts, number) = match port.node_port {
+        _ if !balancers.is_empty() => (balancers, port.port),
+        Some(node_port) => (nodes.to_vec(), node_port),
+        None => (spec.cluster_ip.iter().filter_map(|ip| ip.parse().ok()).collect(), port.port),
+    };
+    anyhow::ensure!(!hosts.is_empty(), "the Service has no address; use url or address");
+    let number = u16::try_from(number)?;
+    Ok(hosts.into_iter().map(|host| SocketAddr::new(host, number)).collect())
+}

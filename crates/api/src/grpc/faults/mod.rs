@@ -1,0 +1,194 @@
+//! gRPC service `quorate.v1.Faults`: authorizes and records the faults of chaos drills. Machines carry
+//! them out, and heal one as soon as its record is gone or cannot be read.
+
+mod inject;
+mod record;
+mod safety;
+mod validate;
+
+use quorate_dispatcher::{Shared, check_node};
+use quorate_objects::fault::{FaultKind, Scope};
+use quorate_objects::{kinds, names};
+use quorate_proto::v1;
+use quorate_proto::v1::faults_server::Faults;
+use quorate_registry::{Consistency, EventRecord, EventType};
+use quorate_serve::auth::call::{authenticated, caller, require};
+use quorate_serve::auth::{Attributes, User};
+use quorate_serve::error::{bad_request, registry_status};
+use quorate_serve::limits::{Effect, within};
+use tonic::{Request, Response, Status};
+
+use self::record::{Record, Records};
+use super::leader::Leader;
+
+const MAX_FAILURE_CHARS: usize = 300;
+
+pub(crate) struct FaultsService {
+    pub shared: Shared,
+    pub leader: Leader,
+}
+
+/// The permission to start and stop faults in one pod, node or master; in all, if `name` is empty.
+fn permission(scope: Scope, namespace: &str, name: &str) -> Attributes {
+    let (group, resource, subresource) = match scope {
+        Scope::Pod => ("", "pods", "fault"),
+        Scope::Node => ("quorate.dev", "nodefaults", ""),
+        Scope::Master => ("quorate.dev", "masterfaults", ""),
+    };
+    Attributes {
+        verb: "create".into(),
+        group: group.into(),
+        resource: resource.into(),
+        subresource: subresource.into(),
+        namespace: namespace.into(),
+        name: name.into(),
+        ..Attributes::default()
+    }
+}
+
+impl FaultsService {
+    fn records(&self) -> Records<'_> {
+        Records(&self.shared.registry)
+    }
+
+    async fn sync(&self) -> Result<(), Status> {
+        self.shared.registry.sync_cache(Consistency::Linearizable).await.map_err(registry_status)
+    }
+
+    fn allows(&self, user: &User, wanted: &Attributes) -> bool {
+        self.shared.auth.authorize(user, wanted).allowed
+    }
+
+    /// The records that match the filter, and that the user could have started.
+    async fn select(&self, user: &User, filter: &v1::FaultFilter) -> Result<Vec<Record>, Status> {
+        if !filter.namespace.is_empty() && names::dns1123_label(&filter.namespace).is_err() {
+            return Err(bad_request("namespace: not a valid name"));
+        }
+        self.sync().await?;
+        let mut records = self.records().all();
+        records.retain(|record| {
+            let fault = record.fault();
+            let matches = match filter.drill.as_str() {
+                "" => filter.namespace.is_empty() || filter.namespace == fault.namespace,
+                drill => drill == fault.drill,
+            };
+            let scope = fault.kind.parse().map_or(Scope::Master, FaultKind::scope);
+            matches && self.allows(user, &permission(scope, &fault.namespace, &fault.target))
+        });
+        Ok(records)
+    }
+
+    fn response(&self, records: Vec<Record>, namespace: &str) -> v1::ListFaultsResponse {
+        let (stop_revision, stopped_by) = self.records().last_stop(namespace).unwrap_or_default();
+        let faults = records.into_iter().map(|record| record.state).collect();
+        v1::ListFaultsResponse { faults, stop_revision, stopped_by }
+    }
+
+    async fn stop_all(
+        &self,
+        user: &User,
+        filter: v1::FaultFilter,
+    ) -> Result<v1::ListFaultsResponse, Status> {
+        let mut records = self.select(user, &filter).await?;
+        if filter.drill.is_empty() {
+            let operates_machines = filter.namespace.is_empty()
+                && [Scope::Node, Scope::Master]
+                    .iter()
+                    .any(|scope| self.allows(user, &permission(*scope, "", "")));
+            if !operates_machines {
+                let wanted = permission(Scope::Pod, &filter.namespace, "");
+                require(&self.shared.auth, Some(user), &wanted)?;
+            }
+            self.records().note_stop(&filter.namespace, &user.name).await?;
+        }
+        for record in &mut records {
+            if record.is_over() {
+                self.records().remove(record).await?;
+            } else {
+                self.records().stop(record).await?;
+            }
+        }
+        Ok(self.response(records, &filter.namespace))
+    }
+
+    async fn answer_machine(&self, request: v1::ConfirmFaultRequest) -> Result<bool, Status> {
+        self.sync().await?;
+        let is_meant =
+            |it: &Record| it.token == request.token && it.state.node == request.node_name;
+        let Some(record) = self.records().all().into_iter().find(is_meant) else {
+            return Ok(false);
+        };
+        if !request.ended {
+            return Ok(!record.is_over() && !record.state.stopping);
+        }
+        let failure: String = request.failure.chars().take(MAX_FAILURE_CHARS).collect();
+        if self.records().finish(&record, &failure).await? {
+            let how = match (failure.as_str(), record.state.stopping) {
+                ("", false) => "as planned".to_owned(),
+                ("", true) => "on request".to_owned(),
+                (failure, _) => format!("early: {failure}"),
+            };
+            let text = format!("{} ended {how}", record.fault().kind);
+            self.record_event(&record.state, EventType::Normal, "FaultHealed", text);
+        }
+        Ok(false)
+    }
+
+    /// Records an Event about the fault's pod, or else its node.
+    fn record_event(&self, state: &v1::ActiveFault, level: EventType, reason: &str, text: String) {
+        let (registry, fault) = (&self.shared.registry, state.fault.as_ref());
+        let object = match fault.filter(|fault| !fault.namespace.is_empty()) {
+            Some(fault) => registry.cache().get(&kinds::POD, &fault.namespace, &fault.target),
+            None => registry.cache().get(&kinds::NODE, "", &state.node),
+        };
+        if let Some(object) = object {
+            registry
+                .events()
+                .record(EventRecord::about(&object, level, reason, text, "chaos", None));
+        }
+    }
+}
+
+#[tonic::async_trait]
+impl Faults for FaultsService {
+    async fn inject(
+        &self,
+        request: Request<v1::InjectFaultRequest>,
+    ) -> Result<Response<v1::ActiveFault>, Status> {
+        let caller = caller(&request);
+        let (metadata, _, r) = request.into_parts();
+        let work = Box::pin(self.start(authenticated(caller.as_deref())?, r));
+        within(&metadata, Effect::Write, work).await.map(Response::new)
+    }
+
+    async fn list(
+        &self,
+        request: Request<v1::FaultFilter>,
+    ) -> Result<Response<v1::ListFaultsResponse>, Status> {
+        let caller = caller(&request);
+        let (metadata, _, r) = request.into_parts();
+        let work = self.select(authenticated(caller.as_deref())?, &r);
+        let records = within(&metadata, Effect::Read, work).await?;
+        Ok(Response::new(self.response(records, &r.namespace)))
+    }
+
+    async fn stop(
+        &self,
+        request: Request<v1::FaultFilter>,
+    ) -> Result<Response<v1::ListFaultsResponse>, Status> {
+        let caller = caller(&request);
+        let (metadata, _, r) = request.into_parts();
+        let work = Box::pin(self.stop_all(authenticated(caller.as_deref())?, r));
+        within(&metadata, Effect::Write, work).await.map(Response::new)
+    }
+
+    async fn confirm(
+        &self,
+        request: Request<v1::ConfirmFaultRequest>,
+    ) -> Result<Response<v1::ConfirmFaultResponse>, Status> {
+        check_node(caller(&request).as_deref(), &request.get_ref().node_name)?;
+        let (metadata, _, r) = request.into_parts();
+        let wanted = within(&metadata, Effect::Read, Box::pin(self.answer_machine(r))).await?;
+        Ok(Response::new(v1::ConfirmFaultResponse { wanted }))
+    }
+}
