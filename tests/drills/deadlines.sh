@@ -27,7 +27,7 @@ deploy_victims() {
     ws quorate create namespace lab
     for kind in "${lasting[@]}" "${instant[@]}"; do
         sed "/^---/,\$d; /readinessProbe/d; s/\bweb\b/$kind/g; s/replicas: 3/replicas: 1/; s/sleep 4/true/
-            s/^      containers:/      nodeName: m2\n&/" "$here/web.yaml" | ws quorate apply -n lab -f -
+            s/^      containers:/      nodeName: m2\n&/" "$here/web.yaml" | ws quorate apply -n lab -f - || return
     done
     on 1 systemd-run --quiet busybox httpd -f -p 7777
 }
@@ -47,7 +47,7 @@ start_drill() { # start_drill KIND
         partition) fields+=", selector: app=$1, addresses: [192.0.2.1]" ;;
         *) fields+=", selector: app=$1" ;;
     esac
-    ws tee "$1.yaml" >/dev/null <<<"{rest: 200ms, probes: [{name: idle, command: [sleep, '0']}], steps: [{fault: $1, $fields}]}"
+    ws tee "$1.yaml" >/dev/null <<<"{rest: 200ms, probes: [{name: idle, command: [sleep, '0'], interval: 200ms}], steps: [{fault: $1, $fields}]}"
     ws quorate chaos drill "$1.yaml" -n lab --yes --out "$1" &>"$out/$1.log" &
     drills+=($!)
 }

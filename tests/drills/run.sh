@@ -19,24 +19,22 @@ mkdir -p "$out"
 ws() { on 9 env "QUORATE_CLUSTER=${user:-admin}" "$@"; }
 
 install_product() {
-    lab boot "m$1"
+    lab boot "m$1" || return
     if [[ $product == *.deb ]]; then
         on "$1" dpkg --install /srv/shared/quorate.deb
     else
         on "$1" install /srv/shared/quorate /srv/shared/quorate-chaos /usr/local/bin/
-    fi
+    fi || return
     on "$1" sh -c 'tar -C /usr -c bin/busybox | docker import - busybox:local'
 }
 
 add_user() { # add_user NAME OPTION...
-    quorate user add "$@" --output-dir "$1" >/dev/null
-    on 1 tar -c "$1" | on 9 tar -x
+    quorate user add "$@" --output-dir "$1" >/dev/null && on 1 tar -c "$1" | on 9 tar -x
 }
 
 deploy() { # deploy NAMESPACE [SED_SCRIPT]
-    ws quorate create namespace "$1"
-    sed "${2:-}" "$here/web.yaml" | ws quorate apply -n "$1" -f -
-    ws quorate rollout status deployment/web -n "$1"
+    ws quorate create namespace "$1" && sed "${2:-}" "$here/web.yaml" | ws quorate apply -n "$1" -f - || return
+    ws quorate rollout status deployment/web -n "$1" --timeout 2m || return
     # Without a readiness probe, Ready does not mean that it serves.
     sleep 5
 }
@@ -55,8 +53,8 @@ prepare() {
     check "three machines have the product" everywhere install_product
     check "so has the workstation" install_product 9
     create_cluster
-    check "the application starts" deploy shop
     check "the workstation has an administrator" add_user admin --role cluster-admin
+    check "the application starts" deploy shop
     check "and a user of the namespace" add_user alice --role edit -n shop
 }
 

@@ -394,6 +394,13 @@ impl DrillPlan {
         }
         for (index, step) in plan.steps.iter().enumerate() {
             step.check().with_context(|| format!("steps[{index}]"))?;
+            let misses =
+                |probe: &&Probe| !step.fault.is_instant() && probe.interval() > step.duration();
+            if let Some(Probe { name, .. }) = plan.probes.iter().find(misses) {
+                bail!(
+                    "steps[{index}]: duration: probe {name} could miss it; make it at least that probe's interval"
+                );
+            }
         }
         Ok(plan)
     }

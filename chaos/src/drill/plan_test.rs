@@ -50,6 +50,7 @@ fn errors_name_the_field() {
         (PROBE, "{fault: kill-pod, service: 'a,b=c'}", "service: not a valid name"),
         (PROBE, "{fault: partition}", "set with or addresses"),
         (PROBE, "", "steps: give between"),
+        ("{name: a, command: [x], interval: 11s}", "{fault: pause-pod}", "probe a could miss it"),
         ("", STEP, "probes: give between"),
         ("{name: a}", STEP, "probes[0]: set exactly one of"),
         ("{name: a, http: {url: web}}", STEP, "probes[0]: http: url: expected"),

@@ -21,7 +21,7 @@ use super::diagnosis::Incident;
 use super::faults::{Choice, Chooser};
 use super::limits::{self, Tally};
 use super::nodes::Drain;
-use super::plan::{DrillPlan, Step};
+use super::plan::{DrillPlan, Probe, Step};
 use super::pods::Pods;
 use super::probe::Prober;
 use super::stop::{self, HEAL_TIMEOUT, POLL_INTERVAL};
@@ -381,7 +381,11 @@ impl Drill {
         machine: Option<&v1::Fault>,
         limit: Duration,
     ) -> Result<Ending> {
-        let (deadline, rest) = (Instant::now() + limit + self.plan.rest, nanos(self.plan.rest));
+        let probes = || self.plan.probes.iter();
+        // A request that hangs must have the time to fail, and every probe to send another.
+        let rest = probes().map(|probe| probe.timeout).fold(self.plan.rest, Duration::max);
+        let interval = probes().map(Probe::interval).max().unwrap_or_default();
+        let (deadline, rest) = (Instant::now() + limit + rest + interval, nanos(rest));
         let (mut good_since, mut is_back) = (self.clock.now(), machine.is_none());
         let mut problem = "a probe has not finished a request".to_owned();
         while Instant::now() < deadline {
