@@ -87,7 +87,7 @@ fn finding(name: String, ready: usize, stopped: &[&Displaced]) -> Option<Finding
             let after = time::duration(i64::try_from(seconds?).unwrap_or(i64::MAX));
             let rest = blocked.map(|(why, _)| format!(". {replicas_lost} would not return: {why}"));
             let text = format!("{what}, and is replaced after {after}{}", rest.unwrap_or_default());
-            (text, shorten_outage(first, ready, is_job))
+            (text, shorten_outage(first, ready, is_job, seconds?))
         }
     };
     Some(Finding {
@@ -99,8 +99,11 @@ fn finding(name: String, ready: usize, stopped: &[&Displaced]) -> Option<Finding
     })
 }
 
+/// How long a fenced pod takes to be replaced, by default.
+const FENCING_SECONDS: u64 = 15;
+
 /// The remedy for an outage that ends by itself.
-fn shorten_outage(first: &Displaced, ready: usize, is_job: bool) -> &'static str {
+fn shorten_outage(first: &Displaced, ready: usize, is_job: bool, seconds: u64) -> &'static str {
     if first.cause == Cause::Preempted {
         "add capacity, or raise its priority"
     } else if is_job {
@@ -109,6 +112,8 @@ fn shorten_outage(first: &Displaced, ready: usize, is_job: bool) -> &'static str
         "spread the replicas with a topologySpreadConstraint on kubernetes.io/hostname"
     } else if quorate_objects::fencing::lease(&first.pod.metadata).is_some() {
         "its clients must retry for that long"
+    } else if seconds <= FENCING_SECONDS {
+        "run two or more replicas"
     } else {
         "run two or more replicas; if it must run only once, fencing replaces it after 15 s (docs/fencing.md)"
     }
