@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Packs release binaries as a Debian package, a tarball and a container image, with checksums.
+# Packs release binaries as a Debian package, a tarball and a container image, with checksums. Their debug
+# information goes into a package of its own.
 #
 #   deploy/package/build.sh BINARY_DIR OUTPUT_DIR
 set -euo pipefail
@@ -15,6 +16,21 @@ name=quorate-$version-linux-$architecture
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 rm -f "$out"/quorate[-_]* "$out/SHA256SUMS"
+
+# Debuggers, perf and Rust's backtraces find the debug information by the binary's build ID.
+split_debug_information() {
+    local program id file
+    mkdir "$work/bin"
+    for program in quorate quorate-chaos; do
+        id=$(readelf --notes "$binaries/$program" | sed -n 's/^ *Build ID: //p')
+        file=$work/debug/usr/lib/debug/.build-id/${id:0:2}/${id:2}.debug
+        mkdir -p "${file%/*}"
+        objcopy --only-keep-debug --compress-debug-sections "$binaries/$program" "$file"
+        chmod 644 "$file"
+        objcopy --strip-debug "$binaries/$program" "$work/bin/$program"
+    done
+    binaries=$work/bin
+}
 
 # stage PREFIX: everything but the units, laid out as under /usr.
 stage() {
@@ -54,7 +70,15 @@ deb() {
     sed -e "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@DEPENDS@/${depends#*=}/" \
         -e "s/@SIZE@/$(du -sk "$root" | cut -f 1)/" deploy/package/control >"$root/DEBIAN/control"
     (cd "$root" && find lib usr -type f -exec md5sum {} + >DEBIAN/md5sums)
-    dpkg-deb --root-owner-group -Zgzip --build "$root" "$out/quorate_${version}_$architecture.deb" >/dev/null
+    dpkg-deb --root-owner-group -Zxz --build "$root" "$out/quorate_${version}_$architecture.deb" >/dev/null
+}
+
+debug_deb() {
+    local root=$work/debug
+    mkdir "$root/DEBIAN"
+    sed -e "s/@VERSION@/$version/; s/@ARCHITECTURE@/$architecture/; s/@SIZE@/$(du -sk "$root" | cut -f 1)/" \
+        deploy/package/control-dbgsym >"$root/DEBIAN/control"
+    dpkg-deb --root-owner-group -Zgzip -z1 --build "$root" "$out/quorate-dbgsym_${version}_$architecture.deb" >/dev/null
 }
 
 # The binary and this system's C and C++ runtime libraries, with their licences.
@@ -72,8 +96,10 @@ image() {
     docker save "quorate:$version" | gzip >"$out/$name-image.tar.gz"
 }
 
+split_debug_information
 tarball
 deb
+debug_deb
 image
 cd "$out"
 sha256sum quorate[-_]* | tee SHA256SUMS

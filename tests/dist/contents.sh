@@ -23,6 +23,9 @@ check "the package contains no QUORATE_DEFECT" lacks QUORATE_DEFECT "$root"/usr/
 check "quorate contains no QUORATE_CLOCK_FILE" lacks QUORATE_CLOCK_FILE "$quorate"
 dynamic=$(readelf --dynamic "$root"/usr/bin/*)
 check "RocksDB is linked statically, and there is no rpath" lacks 'rocksdb|RPATH|RUNPATH' <<<"$dynamic"
+check "the binaries have no debug information" lacks '\.debug_line' <<<"$(readelf --sections "$root"/usr/bin/*)"
+id=$(readelf --notes "$quorate" | sed -n 's/^ *Build ID: //p')
+check "quorate-dbgsym has it" prints "\.build-id/${id:0:2}/${id:2}\.debug" dpkg-deb --contents "$dist"/quorate-dbgsym_*.deb
 features=$(cargo tree --locked --package quorate --edges normal --format '{p} {f}')
 check "no test feature is enabled" lacks 'test-util|fault-injection|quorate-.*[ ,]testing' <<<"$features"
 
