@@ -90,6 +90,18 @@ is_stopped_early() { # is_stopped_early STEP MACHINE KIND
     prints "^healed $3" ws quorate chaos stop && none_in_effect "$2" "$3" rules && wait $job
 }
 
+# A user who may fault only nodes cannot end a drill of pods, but its terminal can.
+ends_with_its_terminal() {
+    local job
+    ws quorate apply -f - <<<'{apiVersion: rbac.authorization.k8s.io/v1, kind: ClusterRole, metadata: {name: nodes},
+        rules: [{apiGroups: [quorate.dev], resources: [nodefaults], verbs: [create]}]}' && add_user sre --role nodes || return
+    plan '{fault: dns-failure, duration: 10m}' | fails 'did not complete: .*interrupted' drill hangup shop --yes &
+    job=$!
+    eventually prints dns-failure ws quorate chaos list && user=sre ws quorate chaos stop || return
+    sleep 1
+    ws pkill -HUP --exact quorate-chaos && wait $job && no_fault
+}
+
 heals_without_quorum() {
     local job
     plan '{fault: pause-master, master: m3, duration: 10m}' | fails 'no master with a quorum' drill quorum shop --yes &
@@ -115,6 +127,8 @@ safety() {
     user=alice check "a namespace's user runs a drill there" drill alice shop --yes < <(plan '{fault: pause-pod, duration: 2s}')
     check "it leaves Events" prints 'FaultInjected.*pause-pod.*by alice' ws quorate get events -n shop
     check "and an audit line" has_audit_line
+    user=alice check "that user can stop drills" ws quorate chaos stop
+    check "a drill ends with its terminal, not on a stranger's request" ends_with_its_terminal
     check "another namespace has a single replica on m2" deploy other 's/replicas: 3/replicas: 1/; s/^      containers:/      nodeName: m2\n&/'
     user=alice check "the user cannot fault it" refuses 'forbidden' '{fault: kill-pod}' other
     user=alice check "or a node" refuses 'cannot create resource "nodefaults"' '{fault: cut-node}'

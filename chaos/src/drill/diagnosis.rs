@@ -14,7 +14,7 @@ pub struct Incident<'a> {
     pub victims: &'a [PodView],
     /// All pods of the target, with their history.
     pub pods: &'a [PodView],
-    /// When the failed requests were sent.
+    /// When the requests were sent that failed beyond a limit; empty if only the latency is out of limits.
     pub failures: &'a [Nanos],
 }
 
@@ -24,6 +24,21 @@ fn cause(reason: &str, message: String, remedy: &str) -> Cause {
 
 impl Incident<'_> {
     pub fn cause(&self) -> Option<Cause> {
+        if self.failures.is_empty() {
+            let remedy = match self.kind {
+                FaultKind::CpuPressure => {
+                    "raise the pods' CPU request and limit, add replicas, or raise max-latency"
+                }
+                _ => {
+                    "add replicas, let a readinessProbe take a slow pod out of its Service, or raise max-latency"
+                }
+            };
+            return Some(cause(
+                "SlowResponses",
+                format!("the application kept serving during {}, but too slowly", self.kind),
+                remedy,
+            ));
+        }
         let first = |check: fn(&Self, &PodView) -> Option<Cause>| {
             self.victims.iter().find_map(|victim| check(self, victim))
         };
@@ -51,12 +66,12 @@ impl Incident<'_> {
             ),
             (_, Scope::Node) => cause(
                 "ReplicasOnOneNode",
-                format!("all {count} replicas of {workload} were on node {}", victim.node),
+                format!("the {count} replicas of {workload} were all on node {}", victim.node),
                 "spread them with topologySpreadConstraints or a pod anti-affinity",
             ),
             _ => cause(
                 "AllReplicasHit",
-                format!("the step hit all {count} replicas of {workload}"),
+                format!("the step hit every replica of {workload}"),
                 "lower the step's pods, or allow for the outage with max-recovery",
             ),
         })
@@ -85,7 +100,6 @@ impl Incident<'_> {
         let (name, workload) = (&victim.name, &victim.workload);
         let was_ready = self.failures.iter().any(|at| current.serving_since(*at).is_some());
         Some(match (self.kind, victim.readiness_delay) {
-            _ if self.failures.is_empty() => return None,
             (FaultKind::DeletePod | FaultKind::DrainNode, _) => cause(
                 "AbruptShutdown",
                 format!(
@@ -158,6 +172,10 @@ mod tests {
         assert_eq!(reason(PausePod, 1, &steady(false), 12), "NoReadinessProbe");
         assert_eq!(reason(PausePod, 1, &steady(true), 12), "SlowReadinessProbe");
         assert_eq!(reason(PausePod, 1, &replaced(true), 15), "");
+        let pods = steady(true);
+        let slow =
+            Incident { kind: PausePod, started: 10, victims: &pods, pods: &pods, failures: &[] };
+        assert_eq!(slow.cause().unwrap().reason, "SlowResponses");
         assert_eq!(reason(KillMaster, 0, &steady(false), 12), "");
     }
 }

@@ -1,5 +1,6 @@
 //! Turns a step into faults: chooses its pods, node or master, and has the cluster check the choice.
 
+use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::net::IpAddr;
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -8,8 +9,6 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_client::{Client, ListOptions, v1};
 use quorate_objects::fault::{FaultKind, MAX_PER_NAMESPACE, Scope};
 use quorate_objects::{Selector, pod};
-use rand::rngs::StdRng;
-use rand::seq::SliceRandom as _;
 
 use super::nodes;
 use super::plan::{Step, Workload};
@@ -31,7 +30,7 @@ pub struct Chooser {
     pub allow_outages: bool,
     /// Addresses that probes depend on. Their nodes are cut off only if the step names them.
     pub spared: Vec<IpAddr>,
-    pub random: StdRng,
+    pub seed: u64,
 }
 
 /// The faults of one step, which the cluster has accepted in a dry run.
@@ -50,14 +49,30 @@ impl Choice {
     pub fn targets(&self) -> Vec<String> {
         self.faults.iter().map(|fault| fault.target.clone()).collect()
     }
+
+    /// The targets, with the other side of a network fault apart.
+    pub fn describe_targets(&self) -> String {
+        let (mut own, in_pods) =
+            (self.targets(), self.faults.iter().all(|it| !it.namespace.is_empty()));
+        let others = own.split_off(if in_pods { self.victims.len() } else { own.len() });
+        let others =
+            if others.is_empty() { String::new() } else { format!("; with {}", others.join(", ")) };
+        own.join(", ") + &others
+    }
 }
 
 impl Chooser {
-    pub async fn choose(&mut self, step: &Step) -> Result<Choice> {
+    /// The choice for a step changes only if the pods do.
+    pub async fn choose(&self, index: usize, step: &Step) -> Result<Choice> {
         let labels = step.narrowing().labels();
         let mut pods = self.pods.serving(&Selector::parse(&labels)?);
         ensure!(!pods.is_empty(), "no Ready pod of the target matches {labels:?}");
-        pods.shuffle(&mut self.random);
+        let rank = |pod: &PodView| {
+            let mut hasher = DefaultHasher::new();
+            (self.seed, index, &pod.name).hash(&mut hasher);
+            hasher.finish()
+        };
+        pods.sort_by_cached_key(rank);
         match step.fault.scope() {
             Scope::Pod => self.check(self.in_pods(step, pods).await?).await,
             Scope::Node => self.in_node(step, &pods).await,
@@ -69,8 +84,7 @@ impl Chooser {
     }
 
     async fn check(&self, mut choice: Choice) -> Result<Choice> {
-        let checks =
-            choice.faults.iter().map(|fault| self.client.inject_fault(fault.clone(), true));
+        let checks = choice.faults.iter().map(|fault| self.client.check_fault(fault.clone()));
         for checked in join_all(checks).await {
             match checked {
                 Ok(accepted) => {
@@ -100,7 +114,7 @@ impl Chooser {
             target: target.to_owned(),
             duration_ms: u32::try_from(step.duration().as_millis()).unwrap_or(u32::MAX),
             container: step.container.clone().unwrap_or_default(),
-            percent: step.percent.unwrap_or(default_percent),
+            percent: step.percent.map_or(default_percent, |percent| percent.0),
             threads: step.threads.unwrap_or(if kind == FaultKind::CpuPressure {
                 DEFAULT_THREADS
             } else {

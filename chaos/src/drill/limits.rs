@@ -49,7 +49,15 @@ impl Tally {
     /// The limit that is exceeded. Percentages refer to the requests of a step that takes `planned`, or
     /// to those so far if they are more.
     pub fn violation(&self, probe: &Probe, planned: Duration) -> Option<String> {
-        let total = self.requests.max(planned.div_duration_f64(probe.interval()) as usize);
+        self.too_many_errors(probe, planned).or_else(|| self.too_slow(probe, planned))
+    }
+
+    fn total(&self, probe: &Probe, planned: Duration) -> usize {
+        self.requests.max(planned.div_duration_f64(probe.interval()) as usize)
+    }
+
+    pub fn too_many_errors(&self, probe: &Probe, planned: Duration) -> Option<String> {
+        let total = self.total(probe, planned);
         let (errors, first) = (self.errors, self.first_error.as_deref().unwrap_or_default());
         if let Some(limit) = error_limit(probe).filter(|limit| errors as f64 > limit.of(total)) {
             let requests = self.requests;
@@ -57,12 +65,16 @@ impl Tally {
                 "{errors} of {requests} requests failed, and max-errors is {limit}; the first: {first}"
             ));
         }
-        if let Some(limit) = probe.max_recovery.filter(|limit| self.recovery() > *limit) {
-            return Some(format!(
-                "requests still failed after max-recovery, {limit:?}; the first of {errors}: {first}"
-            ));
-        }
-        let limit = probe.max_latency.filter(|_| self.slow as f64 > SLOW_SHARE.of(total))?;
+        let limit = probe.max_recovery.filter(|limit| self.recovery() > *limit)?;
+        Some(format!(
+            "requests still failed after max-recovery, {limit:?}; the first of {errors}: {first}"
+        ))
+    }
+
+    fn too_slow(&self, probe: &Probe, planned: Duration) -> Option<String> {
+        let limit = probe
+            .max_latency
+            .filter(|_| self.slow as f64 > SLOW_SHARE.of(self.total(probe, planned)))?;
         let (slow, slowest) = (self.slow, self.slowest.as_millis());
         Some(format!(
             "{slow} requests, over {SLOW_SHARE}, took longer than max-latency, {limit:?}; the slowest {slowest} ms"
@@ -77,7 +89,7 @@ fn error_limit(probe: &Probe) -> Option<Amount> {
 
 pub fn describe(probe: &Probe) -> String {
     let limits = [
-        error_limit(probe).map(|limit| format!("at most {limit} errors")),
+        error_limit(probe).map(|limit| format!("errors up to {limit}")),
         probe.max_latency.map(|limit| format!("95% of responses within {limit:?}")),
         probe.max_recovery.map(|limit| format!("recovery within {limit:?}")),
     ];

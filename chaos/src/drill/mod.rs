@@ -11,7 +11,7 @@ mod probe;
 mod run;
 mod stop;
 
-use std::io::IsTerminal as _;
+use std::io::{IsTerminal as _, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -40,6 +40,12 @@ pub(crate) struct Access {
 }
 
 impl Access {
+    /// The variables that point a command probe's `quorate` and `kubectl` at the same cluster.
+    fn environment(&self) -> probe::Environment {
+        let variables = [("QUORATE_CLUSTER", &self.cluster), ("KUBECONFIG", &self.kubeconfig)];
+        variables.into_iter().filter_map(|(name, path)| Some((name, path.clone()?))).collect()
+    }
+
     /// Also returns the kubeconfig's namespace.
     fn connect(&self) -> Result<(Client, Option<String>)> {
         let options = ClientOptions { timeout: REQUEST_TIMEOUT, ..ClientOptions::default() };
@@ -91,7 +97,15 @@ impl DrillArgs {
         };
         let namespace = namespace.cloned().or(default).unwrap_or_else(|| "default".to_owned());
         let seed = self.seed.unwrap_or_else(|| rand::random::<u32>().into());
-        let mut drill = Drill::prepare(client, plan, namespace, seed, self.allow_outages).await?;
+        let drill = Drill::prepare(
+            client,
+            plan,
+            namespace,
+            seed,
+            self.allow_outages,
+            self.access.environment(),
+        )
+        .await?;
         println!("{}", drill.preview().await?);
         if self.dry_run {
             return Ok(true);
@@ -103,9 +117,15 @@ impl DrillArgs {
         let writable = std::fs::create_dir_all(&out).and_then(|()| tempfile::tempfile_in(&out));
         writable.with_context(|| format!("--out: failed to write to {}", out.display()))?;
         let report = Box::pin(drill.run(&crate::interrupt::token()?)).await;
-        println!("\n{}", report.summary());
-        report.write_results(&out)?;
-        println!("{}", out.join("report.html").display());
+        let written = report.write_results(&out);
+        // The terminal may be gone.
+        let _ = writeln!(
+            std::io::stdout(),
+            "\n{}\n{}",
+            report.summary(),
+            out.join("report.html").display()
+        );
+        written?;
         Ok(!report.failed())
     }
 }

@@ -97,16 +97,7 @@ impl Drain {
             return Some("the node never got its taint".to_owned());
         };
         let first = remaining.first()?;
-        Some(format!(
-            "{} pods were not evicted, such as {}/{}; see their disruption budgets",
-            remaining.len(),
-            first.namespace,
-            first.name
-        ))
-    }
-
-    pub fn has_begun(&self) -> bool {
-        self.remaining.is_some()
+        Some(format!("a disruption budget keeps pod {}/{} there", first.namespace, first.name))
     }
 }
 

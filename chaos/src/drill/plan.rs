@@ -18,7 +18,7 @@ const MAX_PROBES: usize = 20;
 const MAX_STEPS: usize = 100;
 /// Limit on a probe's requests in flight, which is its timeout divided by its interval.
 const MAX_IN_FLIGHT: u32 = 200;
-const PROJECT_LABEL: &str = "compose.quorate.dev/project";
+pub const PROJECT_LABEL: &str = "compose.quorate.dev/project";
 const SERVICE_LABEL: &str = "compose.quorate.dev/service";
 
 /// A value that the plan writes as text, such as `5s` or `10%`.
@@ -67,6 +67,16 @@ impl FromText for Quantity {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+pub struct Percent(pub u32);
+
+impl FromText for Percent {
+    fn from_text(text: &str) -> Result<Self, String> {
+        let number = text.trim_end_matches('%').parse().ok().filter(|it| (1..=100).contains(it));
+        number.map(Self).ok_or_else(|| "expected a whole number between 1 and 100".to_owned())
+    }
+}
+
 /// A number of pods or requests.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Amount {
@@ -86,7 +96,9 @@ impl FromText for Amount {
                 .map(Self::Percent),
             None => text.parse().ok().map(Self::Count),
         };
-        amount.ok_or_else(|| "expected a whole number, or a percentage such as 5%".to_owned())
+        amount.ok_or_else(|| {
+            "expected a whole number, or a percentage between 0% and 100%".to_owned()
+        })
     }
 }
 
@@ -303,7 +315,8 @@ pub struct Step {
     #[serde(default, deserialize_with = "text")]
     pub pods: Option<Amount>,
     pub container: Option<String>,
-    pub percent: Option<u32>,
+    #[serde(default, deserialize_with = "text")]
+    pub percent: Option<Percent>,
     pub threads: Option<u32>,
     #[serde(default, deserialize_with = "text")]
     pub size: Option<Quantity>,

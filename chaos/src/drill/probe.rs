@@ -1,6 +1,7 @@
 //! The user's probes. Each sends requests at a fixed rate on new connections, and never retries.
 
 use std::net::{IpAddr, SocketAddr};
+use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -13,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, timeout};
 
 use super::limits::Tally;
-use super::plan::{Http, Probe};
+use super::plan::{Http, PROJECT_LABEL, Probe};
 use crate::history::Clock;
 use crate::meter::{CallKind, Meter};
 
@@ -21,17 +22,34 @@ use crate::meter::{CallKind, Meter};
 const MAX_BODY_BYTES: usize = 1 << 20;
 const MAX_ERROR_CHARS: usize = 200;
 
+/// Variables for a command, beside those of this process.
+pub type Environment = Vec<(&'static str, PathBuf)>;
+
 pub struct Prober {
     pub probe: Probe,
     pub meter: Meter,
     http: reqwest::Client,
+    environment: Environment,
     tally: Mutex<Tally>,
     /// Where its Service is reached.
-    entry: Mutex<Option<SocketAddr>>,
+    entry: Mutex<Option<Entry>>,
+}
+
+#[derive(Clone, Copy)]
+struct Entry {
+    address: SocketAddr,
+    is_cluster_ip: bool,
 }
 
 impl Prober {
-    pub fn new(probe: Probe) -> Result<Arc<Self>> {
+    pub fn new(probe: Probe, environment: Environment) -> Result<Arc<Self>> {
+        if let Some(program) = probe.command.iter().flatten().next() {
+            anyhow::ensure!(
+                is_program(program),
+                "probe {}: command: {program:?} was not found",
+                probe.name
+            );
+        }
         // reqwest needs a process-wide provider. The error says that one is installed already.
         let _ = tokio_rustls::rustls::crypto::ring::default_provider().install_default();
         let mut builder = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
@@ -47,6 +65,7 @@ impl Prober {
             probe,
             meter: Meter::default(),
             http,
+            environment,
             tally: Mutex::default(),
             entry: Mutex::default(),
         }))
@@ -56,7 +75,7 @@ impl Prober {
         self.tally.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn entry(&self) -> MutexGuard<'_, Option<SocketAddr>> {
+    fn entry(&self) -> MutexGuard<'_, Option<Entry>> {
         self.entry.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -70,22 +89,37 @@ impl Prober {
         avoid: Option<IpAddr>,
     ) -> Result<()> {
         let Some((name, port)) = self.probe.service() else { return Ok(()) };
-        let entries = async { entries(&client.get_as(namespace, name).await?, port, nodes) };
+        let entries = async {
+            // Compose publishes a service's ports through a second Service.
+            let published = client.get_as::<Service>(namespace, &format!("{name}-published")).await;
+            let is_of_compose =
+                |it: &Service| it.metadata.labels.iter().any(|all| all.contains_key(PROJECT_LABEL));
+            match published.ok().filter(is_of_compose).and_then(|it| entries(&it, port, nodes).ok())
+            {
+                Some(found) => Ok(found),
+                None => entries(&client.get_as(namespace, name).await?, port, nodes),
+            }
+        };
         let entries = entries.await.with_context(|| format!("probe {}", self.probe.name))?;
-        *self.entry() =
-            entries.iter().find(|entry| Some(entry.ip()) != avoid).or(entries.first()).copied();
+        *self.entry() = entries
+            .iter()
+            .find(|entry| Some(entry.address.ip()) != avoid)
+            .or(entries.first())
+            .copied();
         Ok(())
     }
 
     /// What it requests, without credentials.
     pub fn destination(&self) -> String {
         let Probe { http, tcp, command, .. } = &self.probe;
+        let is_internal = self.entry().is_some_and(|entry| entry.is_cluster_ip);
+        let note = if is_internal { ", a ClusterIP that only nodes reach" } else { "" };
         if let Some(url) = http.as_ref().and_then(|http| reqwest::Url::parse(&self.url(http)).ok())
         {
-            return format!("GET {}{}", url.origin().ascii_serialization(), url.path());
+            return format!("GET {}{}{note}", url.origin().ascii_serialization(), url.path());
         }
         match (tcp, command) {
-            (Some(_), _) => format!("connect to {}", self.address()),
+            (Some(_), _) => format!("connect to {}{note}", self.address()),
             (_, command) => format!("run {:?}", command.as_deref().unwrap_or_default()),
         }
     }
@@ -108,7 +142,7 @@ impl Prober {
 
     fn address(&self) -> String {
         let given = self.probe.tcp.as_ref().and_then(|tcp| tcp.address.clone());
-        given.or_else(|| self.entry().map(|entry| entry.to_string())).unwrap_or_default()
+        given.or_else(|| self.entry().map(|entry| entry.address.to_string())).unwrap_or_default()
     }
 
     fn url(&self, http: &Http) -> String {
@@ -147,7 +181,9 @@ impl Prober {
     async fn request(&self) -> Result<()> {
         match (&self.probe.http, self.probe.command.as_deref()) {
             (Some(http), _) => self.get(http).await,
-            (_, Some([program, arguments @ ..])) => execute(program, arguments).await,
+            (_, Some([program, arguments @ ..])) => {
+                execute(program, arguments, &self.environment).await
+            }
             _ => Ok(tokio::net::TcpStream::connect(self.address()).await.map(drop)?),
         }
     }
@@ -190,8 +226,18 @@ impl Drop for ProcessGroup {
     }
 }
 
-async fn execute(program: &str, arguments: &[String]) -> Result<()> {
+fn is_program(name: &str) -> bool {
+    let path = std::env::var_os("PATH").unwrap_or_default();
+    if name.contains('/') {
+        Path::new(name).is_file()
+    } else {
+        std::env::split_paths(&path).any(|dir| dir.join(name).is_file())
+    }
+}
+
+async fn execute(program: &str, arguments: &[String], environment: &Environment) -> Result<()> {
     let mut command = tokio::process::Command::new(program);
+    command.envs(environment.iter().cloned());
     command.args(arguments).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let spawned = command.process_group(0).spawn();
     let mut child = spawned.map_err(|error| anyhow::anyhow!("failed to run {program}: {error}"))?;
@@ -215,7 +261,7 @@ fn one_line(text: &str) -> String {
 }
 
 /// The addresses of a Service's port: its load balancer's, or else its NodePorts, or else its ClusterIP.
-fn entries(service: &Service, wanted: Option<u16>, nodes: &[IpAddr]) -> Result<Vec<SocketAddr>> {
+fn entries(service: &Service, wanted: Option<u16>, nodes: &[IpAddr]) -> Result<Vec<Entry>> {
     let spec = service.spec.clone().unwrap_or_default();
     let ports = spec.ports.unwrap_or_default();
     let port = match (wanted, ports.as_slice()) {
@@ -234,6 +280,7 @@ fn entries(service: &Service, wanted: Option<u16>, nodes: &[IpAddr]) -> Result<V
         .flat_map(|it| &it.load_balancer)
         .flat_map(|it| it.ingress.iter().flatten());
     let balancers: Vec<IpAddr> = ingress.filter_map(|it| it.ip.as_ref()?.parse().ok()).collect();
+    let is_cluster_ip = balancers.is_empty() && port.node_port.is_none();
     let (hosts, number) = match port.node_port {
         _ if !balancers.is_empty() => (balancers, port.port),
         Some(node_port) => (nodes.to_vec(), node_port),
@@ -241,5 +288,8 @@ fn entries(service: &Service, wanted: Option<u16>, nodes: &[IpAddr]) -> Result<V
     };
     anyhow::ensure!(!hosts.is_empty(), "the Service has no address; use url or address");
     let number = u16::try_from(number)?;
-    Ok(hosts.into_iter().map(|host| SocketAddr::new(host, number)).collect())
+    Ok(hosts
+        .into_iter()
+        .map(|host| Entry { address: SocketAddr::new(host, number), is_cluster_ip })
+        .collect())
 }

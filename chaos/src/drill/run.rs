@@ -10,8 +10,6 @@ use futures::future::join_all;
 use quorate_client::{Client, ClientError, v1};
 use quorate_objects::Selector;
 use quorate_objects::fault::{FaultKind, Scope};
-use rand::SeedableRng as _;
-use rand::rngs::StdRng;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
@@ -23,7 +21,7 @@ use super::limits::{self, Tally};
 use super::nodes::Drain;
 use super::plan::{DrillPlan, Probe, Step};
 use super::pods::Pods;
-use super::probe::Prober;
+use super::probe::{Environment, Prober};
 use super::stop::{self, HEAL_TIMEOUT, POLL_INTERVAL};
 use crate::faults::InjectedFault;
 use crate::history::{Clock, Nanos};
@@ -38,7 +36,6 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(30);
 pub struct Drill {
     client: Client,
     plan: DrillPlan,
-    seed: u64,
     clock: Clock,
     chooser: Chooser,
     probers: Vec<Arc<Prober>>,
@@ -69,25 +66,28 @@ impl Drill {
         namespace: String,
         seed: u64,
         allow_outages: bool,
+        environment: Environment,
     ) -> Result<Self> {
         let (clock, labels) = (Clock::start(), plan.target.labels());
         let (pods, watch) = Pods::watch(&client, &namespace, &labels, clock).await?;
+        let matching =
+            if labels.is_empty() { String::new() } else { format!(" that matches {labels:?}") };
         ensure!(
             pods.count_serving() > 0,
-            "target: no Ready pod in namespace {namespace} matches {labels:?}; see `quorate get pods -n {namespace} --show-labels`"
+            "target: namespace {namespace} has no Ready pod{matching}; see `quorate get pods -n {namespace} --show-labels`"
         );
-        let probers: Vec<_> =
-            plan.probes.iter().cloned().map(Prober::new).collect::<Result<_>>()?;
+        let prober = |probe: &Probe| Prober::new(probe.clone(), environment.clone());
+        let probers: Vec<_> = plan.probes.iter().map(prober).collect::<Result<_>>()?;
         let chooser = Chooser {
             client: client.clone(),
             drill: format!("{:08x}", rand::random::<u32>()),
             spared: probers.iter().filter_map(|prober| prober.fixed_host()).collect(),
-            random: StdRng::seed_from_u64(seed),
+            seed,
             namespace,
             pods,
             allow_outages,
         };
-        Ok(Self { client, plan, seed, clock, chooser, probers, stop_revision: 0, _watch: watch })
+        Ok(Self { client, plan, clock, chooser, probers, stop_revision: 0, _watch: watch })
     }
 
     pub fn id(&self) -> &str {
@@ -102,7 +102,11 @@ impl Drill {
     }
 
     fn filter(&self) -> v1::FaultFilter {
-        v1::FaultFilter { namespace: self.chooser.namespace.clone(), drill: self.id().to_owned() }
+        v1::FaultFilter {
+            namespace: self.chooser.namespace.clone(),
+            drill: self.id().to_owned(),
+            faults_machines: self.plan.steps.iter().any(|step| step.fault.scope() != Scope::Pod),
+        }
     }
 
     async fn aim_probes(&self, avoid: Option<IpAddr>) -> Result<()> {
@@ -120,14 +124,14 @@ impl Drill {
     }
 
     /// Checks every step against the cluster as it is now, and describes the drill.
-    pub async fn preview(&mut self) -> Result<String> {
+    pub async fn preview(&self) -> Result<String> {
         self.aim_probes(None).await?;
         let (cluster, ready) =
             (self.client.status().await?.cluster_id, self.chooser.pods.count_serving());
         let mut text = format!(
             "Drill {} on cluster {cluster}, seed {}\nTarget: {} ({ready} Ready)\nProbes:\n",
             self.id(),
-            self.seed,
+            self.chooser.seed,
             self.target()
         );
         for prober in &self.probers {
@@ -140,11 +144,13 @@ impl Drill {
                 probe.interval()
             )?;
         }
-        text.push_str("Steps (pods and unnamed nodes are chosen again when a step starts):");
+        text.push_str(
+            "Steps (if pods are replaced meanwhile, a step may hit others, or another node):",
+        );
         for (index, step) in self.plan.steps.iter().enumerate() {
             let choice = self
                 .chooser
-                .choose(step)
+                .choose(index, step)
                 .await
                 .with_context(|| format!("steps[{index}] ({})", step.fault))?;
             write!(
@@ -152,7 +158,7 @@ impl Drill {
                 "\n  {}. {}: {}",
                 index + 1,
                 describe(step, &choice),
-                choice.targets().join(", ")
+                choice.describe_targets()
             )?;
             choice.notes.iter().try_for_each(|note| write!(text, "\n     Note: {note}"))?;
         }
@@ -161,7 +167,7 @@ impl Drill {
 
     pub async fn run(mut self, cancel: &CancellationToken) -> Report {
         let plan = Plan {
-            seed: self.seed,
+            seed: self.chooser.seed,
             service_flows: false,
             ordinary_clients: false,
             steps: Vec::new(),
@@ -229,19 +235,18 @@ impl Drill {
         cancel: &CancellationToken,
     ) -> Result<bool> {
         let choice =
-            cancel.run_until_cancelled(self.choose(step)).await.context("interrupted")??;
+            cancel.run_until_cancelled(self.choose(index, step)).await.context("interrupted")??;
         self.aim_probes(choice.cut_off).await?;
         let masters =
             if step.fault.scope() == Scope::Pod { None } else { Some(self.count_masters().await) };
         let baseline = Baseline { pods: self.chooser.pods.count_serving(), masters };
         self.active_faults().await?;
         ensure!(!cancel.is_cancelled(), "interrupted");
-        eprintln!("{}. {}: {}", index + 1, describe(step, &choice), choice.targets().join(", "));
+        eprintln!("{}. {}: {}", index + 1, describe(step, &choice), choice.describe_targets());
         self.probers.iter().for_each(|prober| *prober.tally() = Tally::default());
         let (started, mut healed) = (self.clock.now(), None);
         // Never abandoned halfway, so that healing finds every fault.
-        let calls =
-            choice.faults.iter().map(|fault| self.client.inject_fault(fault.clone(), false));
+        let calls = choice.faults.iter().map(|fault| self.client.inject_fault(fault.clone()));
         let results = join_all(calls).await;
         let is_injected = results.iter().any(Result::is_ok);
         let ending = async {
@@ -270,8 +275,13 @@ impl Drill {
             skipped: (!is_injected).then(|| "it was refused".to_owned()),
         });
         if matches!(ending, Ok(Ending::OutOfLimits)) {
+            let planned = step.duration() + self.plan.rest;
+            let failing = self
+                .probers
+                .iter()
+                .filter(|it| it.tally().too_many_errors(&it.probe, planned).is_some());
             let failures: Vec<Nanos> =
-                self.probers.iter().flat_map(|it| it.tally().failure_times.clone()).collect();
+                failing.flat_map(|it| it.tally().failure_times.clone()).collect();
             let (victims, pods) = (&choice.victims, &self.chooser.pods.all());
             details.cause =
                 Incident { kind: step.fault, started, victims, pods, failures: &failures }.cause();
@@ -289,10 +299,10 @@ impl Drill {
         }
     }
 
-    async fn choose(&mut self, step: &Step) -> Result<Choice> {
+    async fn choose(&self, index: usize, step: &Step) -> Result<Choice> {
         let deadline = Instant::now() + REFUSAL_TIMEOUT;
         loop {
-            match self.chooser.choose(step).await {
+            match self.chooser.choose(index, step).await {
                 Err(_) if Instant::now() < deadline => sleep(Duration::from_secs(1)).await,
                 result => return result,
             }
@@ -302,7 +312,7 @@ impl Drill {
     fn violations(&self, planned: Duration) -> impl Iterator<Item = String> {
         self.probers.iter().filter_map(move |prober| {
             let violation = prober.tally().violation(&prober.probe, planned)?;
-            Some(format!("probe {}: {violation}", prober.probe.name))
+            Some(format!("probe {} ({}): {violation}", prober.probe.name, prober.destination()))
         })
     }
 
@@ -357,12 +367,10 @@ impl Drill {
             }
             sleep(POLL_INTERVAL).await;
         }
-        if let Some((drain, shortfall)) = drain.as_ref().and_then(|it| Some((it, it.shortfall()?)))
-        {
-            ensure!(drain.has_begun(), "{shortfall}; give the step a longer duration");
-            eprintln!("   {shortfall}");
+        match drain.as_ref().and_then(Drain::shortfall) {
+            Some(shortfall) => bail!("the drain did not finish in its duration: {shortfall}"),
+            None => Ok(()),
         }
-        Ok(())
     }
 
     async fn count_masters(&self) -> usize {
@@ -391,7 +399,7 @@ impl Drill {
         while Instant::now() < deadline {
             self.active_faults().await?;
             if let Some(fault) = machine.filter(|_| !is_back) {
-                let accepted = self.client.inject_fault(fault.clone(), true).await;
+                let accepted = self.client.check_fault(fault.clone()).await;
                 is_back = accepted.is_ok() && Some(self.count_masters().await) >= baseline.masters;
                 (good_since, problem) = (
                     self.clock.now(),
@@ -408,8 +416,14 @@ impl Drill {
                 let tally = prober.tally();
                 if let Some((_, last)) = tally.failing.filter(|(_, last)| *last > good_since) {
                     let error = tally.first_error.as_deref().unwrap_or_default();
-                    (good_since, problem) =
-                        (last, format!("probe {} fails: {error}", prober.probe.name));
+                    (good_since, problem) = (
+                        last,
+                        format!(
+                            "probe {} ({}) fails: {error}",
+                            prober.probe.name,
+                            prober.destination()
+                        ),
+                    );
                 }
                 have_succeeded &= tally.last_success > Some(good_since);
             }
@@ -445,7 +459,7 @@ impl Drill {
                     (tally.errors, tally.recovery().as_secs_f64(), tally.slowest.as_millis());
                 let _ = write!(
                     promise,
-                    " Measured: {errors} errors over {recovery:.1} s, slowest response {slowest} ms."
+                    " Measured: errors {errors}, recovery {recovery:.1} s, slowest response {slowest} ms."
                 );
             }
             verdict(&format!("probe {}", prober.probe.name), promise, outcome, tally.requests)
@@ -478,7 +492,7 @@ fn describe(step: &Step, choice: &Choice) -> String {
     let fault = choice.faults.first().cloned().unwrap_or_default();
     let strength = match step.fault {
         FaultKind::PacketLoss | FaultKind::MemoryPressure => format!(" of {}%", fault.percent),
-        FaultKind::CpuPressure => format!(" of {} threads", fault.threads),
+        FaultKind::CpuPressure => format!(" (threads: {})", fault.threads),
         FaultKind::DiskPressure => format!(" of {} MiB in {:?}", fault.bytes >> 20, fault.path),
         _ => String::new(),
     };

@@ -22,7 +22,7 @@ pub fn title(active: &v1::ActiveFault) -> String {
 
 fn connect(access: &Access) -> Result<(Client, v1::FaultFilter)> {
     let namespace = access.namespace.clone().unwrap_or_default();
-    Ok((access.connect()?.0, v1::FaultFilter { namespace, drill: String::new() }))
+    Ok((access.connect()?.0, v1::FaultFilter { namespace, ..v1::FaultFilter::default() }))
 }
 
 pub(crate) async fn list(access: &Access) -> Result<()> {
@@ -42,10 +42,10 @@ pub(crate) async fn list(access: &Access) -> Result<()> {
         };
         let drill = active.fault.as_ref().map_or("", |fault| &fault.drill);
         println!(
-            "{} on {}, by {} in drill {drill}: {state}",
+            "{} by {} in drill {drill}, on node {}: {state}",
             title(&active),
-            active.node,
-            active.user
+            active.user,
+            active.node
         );
     }
     Ok(())
@@ -55,16 +55,14 @@ pub(crate) async fn stop(access: &Access) -> Result<()> {
     let (client, filter) = connect(access)?;
     let healed = heal(&client, filter).await?;
     healed.iter().for_each(|title| println!("healed {title}"));
-    println!("No fault is active, and running drills stop.");
+    println!("Stopped the faults and drills that you may stop.");
     Ok(())
 }
 
 /// Stops the matching faults, and waits for their machines. Returns the titles of those that were active.
 pub async fn heal(client: &Client, filter: v1::FaultFilter) -> Result<Vec<String>> {
     let stopped = match client.stop_faults(filter.clone()).await {
-        Err(error) if error.code == quorate_client::Code::PermissionDenied => {
-            return Err(error).context("to stop the drills of one namespace, name it with -n");
-        }
+        Err(error) if error.is_not_found() || error.code == quorate_client::Code::PermissionDenied => return Err(error.into()),
         other => other.with_context(|| {
             format!("failed to stop the faults; each heals at its deadline, or after {CONFIRM_TIMEOUT:?} without a quorum")
         })?,

@@ -86,9 +86,10 @@ impl Report {
         let mut lines: Vec<String> = drill.cause.iter().map(Cause::text).collect();
         lines.extend(self.error.iter().map(|error| format!("The drill did not complete: {error}")));
         lines.push(format!(
-            "{}: {} faults in {} s; {} requests succeeded, {} failed; seed {}",
+            "{}: {} {} in {} s; including the recovery, {} requests succeeded and {} failed; seed {}",
             if drill.passed { "PASSED" } else { "FAILED" },
             self.happened(),
+            if self.happened() == 1 { "fault" } else { "faults" },
             self.seconds,
             total.answered,
             total.refused,

@@ -7,21 +7,27 @@ use crate::transport::call::{RetryPolicy, call};
 use crate::{Client, ClientError, ClientOptions};
 
 impl Client {
-    /// Starts a fault, or with `dry_run` checks that it would start.
+    /// Starts a fault.
     ///
     /// # Errors
     /// `Refused` if it is unsafe or its machine does not allow it; what every call can meet.
-    pub async fn inject_fault(
-        &self,
-        fault: v1::Fault,
-        dry_run: bool,
-    ) -> Result<v1::ActiveFault, ClientError> {
-        let request = v1::InjectFaultRequest { fault: Some(fault), dry_run };
+    pub async fn inject_fault(&self, fault: v1::Fault) -> Result<v1::ActiveFault, ClientError> {
         // The master waits for the agent, which starts a process.
         let options =
             ClientOptions { attempt_timeout: self.options.timeout, ..self.options.clone() };
-        call(&self.pool, &options, "inject fault", RetryPolicy::Idempotent, request, |c, r| async {
+        call(&self.pool, &options, "inject fault", RetryPolicy::Idempotent, fault, |c, r| async {
             FaultsClient::new(c).inject(r).await
+        })
+        .await
+    }
+
+    /// Checks that a fault would start.
+    ///
+    /// # Errors
+    /// As [`Self::inject_fault`].
+    pub async fn check_fault(&self, fault: v1::Fault) -> Result<v1::ActiveFault, ClientError> {
+        call(&self.pool, &self.options, "check fault", RetryPolicy::Safe, fault, |c, r| async {
+            FaultsClient::new(c).check(r).await
         })
         .await
     }

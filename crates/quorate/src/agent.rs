@@ -162,7 +162,7 @@ fn parse_fault_scope(text: &str) -> Result<Scope, String> {
         "" => Ok(Scope::Pod),
         "node" => Ok(Scope::Node),
         "master" => Ok(Scope::Master),
-        _ => Err("expected node, master or node,master".to_owned()),
+        _ => Err("this flag and QUORATE_ALLOW_FAULTS take node, master or node,master".to_owned()),
     }
 }
 

@@ -42,6 +42,16 @@ impl Action {
         }
     }
 
+    /// Whether the pod or container that it affects has stopped.
+    pub fn is_moot(&self) -> bool {
+        match self {
+            Self::PauseContainer(cgroup) => !cgroup.exists(),
+            Self::Firewall(firewall) => firewall.sandbox.is_some_and(|it| !it.is_alive()),
+            Self::Load(load) => !load.sandbox.is_alive(),
+            Self::KillContainer(_) | Self::Pause(_) | Self::KillMaster { .. } => false,
+        }
+    }
+
     pub async fn apply(&self, limit: std::time::Duration) -> Result<(), String> {
         match self {
             Self::KillContainer(cgroup) => drop(kill::all(cgroup)),

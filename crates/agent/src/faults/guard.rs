@@ -99,9 +99,10 @@ async fn hold(
         None => None,
     };
     announce(None);
+    let is_moot = || !record.actions.is_empty() && record.actions.iter().all(Action::is_moot);
     let deadline = async {
         // In short steps, because timers stand still while the machine is suspended.
-        while !remaining().is_zero() {
+        while !remaining().is_zero() && !is_moot() {
             sleep(remaining().min(POLL_INTERVAL)).await;
         }
     };

@@ -13,11 +13,14 @@ tokio::task_local! {
 
 /// The target object of one request, as far as it is known. Clones share state.
 #[derive(Clone)]
-pub struct Target(Arc<Mutex<Option<Attributes>>>);
+pub struct Target {
+    object: Arc<Mutex<Option<Attributes>>>,
+    annotations: Arc<Mutex<Vec<(&'static str, String)>>>,
+}
 
 impl Target {
     pub fn new(known: Option<Attributes>) -> Self {
-        Self(Arc::new(Mutex::new(known)))
+        Self { object: Arc::new(Mutex::new(known)), annotations: Arc::default() }
     }
 
     /// Runs a request's handler, which fills in the target if there is one.
@@ -26,7 +29,18 @@ impl Target {
     }
 
     pub fn take(&self) -> Option<Attributes> {
-        self.0.lock().take()
+        self.object.lock().take()
+    }
+
+    pub fn take_annotations(&self) -> Vec<(&'static str, String)> {
+        std::mem::take(&mut self.annotations.lock())
+    }
+
+    /// Adds an annotation to the request's audit event.
+    pub fn annotate(key: &'static str, value: &str) {
+        let add = |target: &Self| target.annotations.lock().push((key, value.to_owned()));
+        // A no-op outside a request.
+        let _ = CURRENT.try_with(|target| target.as_ref().map(add));
     }
 
     /// Records the request's first authorization check as its target, unless the target is already
@@ -50,6 +64,6 @@ impl Target {
 
     fn update(change: impl FnOnce(&mut Option<Attributes>)) {
         // A no-op outside a request.
-        let _ = CURRENT.try_with(|target| target.as_ref().map(|it| change(&mut it.0.lock())));
+        let _ = CURRENT.try_with(|target| target.as_ref().map(|it| change(&mut it.object.lock())));
     }
 }

@@ -106,9 +106,9 @@ async fn a_fault_ends_by_itself_or_on_request(cluster: &TestCluster) -> Result<(
         let status = cluster.quorate(&["exec", pod, "--", "cat", "/proc/1/status"]).await?.ok()?;
         anyhow::Ok(status.contains("T (stopped)"))
     };
-    client.inject_fault(pause("long", 600_000), false).await?;
-    client.inject_fault(pause("long", 600_000), false).await.context("a repeated request")?;
-    let second = client.inject_fault(pause("other", 1_000), false).await;
+    client.inject_fault(pause("long", 600_000)).await?;
+    client.inject_fault(pause("long", 600_000)).await.context("a repeated request")?;
+    let second = client.inject_fault(pause("other", 1_000)).await;
     ensure!(
         second.as_ref().is_err_and(|error| error.message.contains("one fault at a time")),
         "{second:?}"
@@ -117,7 +117,7 @@ async fn a_fault_ends_by_itself_or_on_request(cluster: &TestCluster) -> Result<(
     cluster.quorate(&["chaos", "stop"]).await?.ok()?;
     ensure!(!is_paused().await?);
 
-    client.inject_fault(pause("short", 1_000), false).await?;
+    client.inject_fault(pause("short", 1_000)).await?;
     let ended = async || {
         ensure!(client.list_faults(v1::FaultFilter::default()).await?.faults.is_empty());
         Ok(())
@@ -144,6 +144,6 @@ async fn what_would_harm_others_is_refused(cluster: &TestCluster) -> Result<()> 
         .quorate(&["user", "add", "viewer", "--role", "view", "--output-dir", &directory])
         .await?
         .ok()?;
-    let stop = ["chaos", "stop", "-n", "default", "--cluster", &directory];
+    let stop = ["chaos", "stop", "--cluster", &directory];
     cluster.quorate(&stop).await?.fails_with(&["pods/fault"]).map(drop)
 }

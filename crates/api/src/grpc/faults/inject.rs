@@ -1,4 +1,4 @@
-//! Handler of `Faults.Inject`.
+//! Handler of `Faults.Inject` and `Faults.Check`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +10,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
 use quorate_registry::{Consistency, DeleteOptions, EventType};
 use quorate_serve::auth::call::require;
-use quorate_serve::auth::{Attributes, User};
+use quorate_serve::auth::{Attributes, Target, User};
 use quorate_serve::error::{bad_request, registry_status, status};
 use quorate_serve::limits::Effect;
 use tonic::metadata::MetadataMap;
@@ -30,10 +30,12 @@ impl FaultsService {
     pub(super) async fn start(
         &self,
         user: &User,
-        request: v1::InjectFaultRequest,
+        mut fault: v1::Fault,
+        dry_run: bool,
     ) -> Result<v1::ActiveFault, Status> {
-        let mut fault = request.fault.unwrap_or_default();
         let kind = validate::kind_of(&fault).map_err(bad_request)?;
+        Target::annotate("quorate.dev/fault", kind.name());
+        Target::annotate("quorate.dev/drill", &fault.drill);
         let wanted = permission(kind.scope(), &fault.namespace, &fault.target);
         require(&self.shared.auth, Some(user), &wanted)?;
         self.sync().await?;
@@ -48,8 +50,8 @@ impl FaultsService {
         let existing = self.records().all().into_iter().find(|record| record.name == name);
         let is_repeat = |it: &Record| *it.fault() == fault && it.state.user == user.name;
         let repeated = match existing {
-            Some(record) if is_repeat(&record) && !request.dry_run => Some(record),
-            other => self.make_room(other, &fault, request.dry_run).await.map(|()| None)?,
+            Some(record) if is_repeat(&record) && !dry_run => Some(record),
+            other => self.make_room(other, &fault, dry_run).await.map(|()| None)?,
         };
         let mut state = v1::ActiveFault {
             ends_ms: record::now_ms() + i64::from(fault.duration_ms),
@@ -59,10 +61,10 @@ impl FaultsService {
             ..v1::ActiveFault::default()
         };
         if kind == FaultKind::DeletePod {
-            return self.delete_pod(user, &fault, &state, request.dry_run).await.map(|()| state);
+            return self.delete_pod(user, &fault, &state, dry_run).await.map(|()| state);
         }
         (task.fault, task.masters) = (Some(fault), members(&self.shared.store.status()));
-        if request.dry_run {
+        if dry_run {
             state.note = quorate_dispatcher::faults::start(&self.shared, &state.node, task).await?;
             return Ok(state);
         }
@@ -94,9 +96,13 @@ impl FaultsService {
     ) -> Result<(), Status> {
         if let Some(record) = existing.as_ref().filter(|record| !record.is_over()) {
             let (other, user) = (record.fault(), &record.state.user);
+            let each = if fault.namespace.is_empty() {
+                "the cluster has one node or master"
+            } else {
+                "a pod has one"
+            };
             return Err(refused(format!(
-                "{} of {} by {user} is active, and a pod, like all machines together, has one fault at \
-                 a time; wait for it, or run `quorate chaos stop`",
+                "{} of {} by {user} is active, and {each} fault at a time; wait for it, or run `quorate chaos stop`",
                 other.kind, other.target
             )));
         }

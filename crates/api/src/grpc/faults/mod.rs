@@ -14,14 +14,15 @@ use quorate_proto::v1::faults_server::Faults;
 use quorate_registry::{Consistency, EventRecord, EventType};
 use quorate_serve::auth::call::{authenticated, caller, require};
 use quorate_serve::auth::{Attributes, User};
-use quorate_serve::error::{bad_request, registry_status};
+use quorate_serve::error::{bad_request, registry_status, status};
 use quorate_serve::limits::{Effect, within};
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
-use self::record::{Record, Records};
+use self::record::{Audience, Record, Records};
 use super::leader::Leader;
 
 const MAX_FAILURE_CHARS: usize = 300;
+const MAX_STOPPED_NAMESPACES: usize = 100;
 
 pub(crate) struct FaultsService {
     pub shared: Shared,
@@ -78,10 +79,42 @@ impl FaultsService {
         Ok(records)
     }
 
-    fn response(&self, records: Vec<Record>, namespace: &str) -> v1::ListFaultsResponse {
-        let (stop_revision, stopped_by) = self.records().last_stop(namespace).unwrap_or_default();
+    fn response(&self, records: Vec<Record>, filter: &v1::FaultFilter) -> v1::ListFaultsResponse {
+        let (stop_revision, stopped_by) = self.records().last_stop(filter).unwrap_or_default();
         let faults = records.into_iter().map(|record| record.state).collect();
         v1::ListFaultsResponse { faults, stop_revision, stopped_by }
+    }
+
+    /// The drills that a user's Stop applies to: those whose faults the user could start.
+    fn audiences(&self, user: &User, namespace: &str) -> Result<Vec<Audience>, Status> {
+        let (auth, cache) = (&self.shared.auth, self.shared.registry.cache());
+        if !namespace.is_empty() {
+            require(auth, Some(user), &permission(Scope::Pod, namespace, ""))?;
+            let missing = || {
+                status(
+                    Code::NotFound,
+                    "NotFound",
+                    format!("namespace {namespace:?} does not exist"),
+                )
+            };
+            cache.get(&kinds::NAMESPACE, "", namespace).ok_or_else(missing)?;
+            return Ok(vec![Audience::Namespace(namespace.to_owned())]);
+        }
+        let may = |scope, namespace: &str| self.allows(user, &permission(scope, namespace, ""));
+        if may(Scope::Pod, "") {
+            return Ok(vec![Audience::All]);
+        }
+        let namespaces = cache.list(&kinds::NAMESPACE, None);
+        let own = namespaces.iter().filter(|it| may(Scope::Pod, it.name()));
+        let mut found: Vec<_> = own.map(|it| Audience::Namespace(it.name().to_owned())).collect();
+        found
+            .extend((may(Scope::Node, "") || may(Scope::Master, "")).then_some(Audience::Machines));
+        if found.is_empty() {
+            require(auth, Some(user), &permission(Scope::Pod, "", ""))?;
+        } else if found.len() > MAX_STOPPED_NAMESPACES {
+            return Err(bad_request("namespace: you may stop drills in too many; name one"));
+        }
+        Ok(found)
     }
 
     async fn stop_all(
@@ -91,15 +124,9 @@ impl FaultsService {
     ) -> Result<v1::ListFaultsResponse, Status> {
         let mut records = self.select(user, &filter).await?;
         if filter.drill.is_empty() {
-            let operates_machines = filter.namespace.is_empty()
-                && [Scope::Node, Scope::Master]
-                    .iter()
-                    .any(|scope| self.allows(user, &permission(*scope, "", "")));
-            if !operates_machines {
-                let wanted = permission(Scope::Pod, &filter.namespace, "");
-                require(&self.shared.auth, Some(user), &wanted)?;
+            for audience in self.audiences(user, &filter.namespace)? {
+                self.records().note_stop(&audience, &user.name).await?;
             }
-            self.records().note_stop(&filter.namespace, &user.name).await?;
         }
         for record in &mut records {
             if record.is_over() {
@@ -108,7 +135,7 @@ impl FaultsService {
                 self.records().stop(record).await?;
             }
         }
-        Ok(self.response(records, &filter.namespace))
+        Ok(self.response(records, &filter))
     }
 
     async fn answer_machine(&self, request: v1::ConfirmFaultRequest) -> Result<bool, Status> {
@@ -153,12 +180,22 @@ impl FaultsService {
 impl Faults for FaultsService {
     async fn inject(
         &self,
-        request: Request<v1::InjectFaultRequest>,
+        request: Request<v1::Fault>,
     ) -> Result<Response<v1::ActiveFault>, Status> {
         let caller = caller(&request);
-        let (metadata, _, r) = request.into_parts();
-        let work = Box::pin(self.start(authenticated(caller.as_deref())?, r));
+        let (metadata, _, fault) = request.into_parts();
+        let work = Box::pin(self.start(authenticated(caller.as_deref())?, fault, false));
         within(&metadata, Effect::Write, work).await.map(Response::new)
+    }
+
+    async fn check(
+        &self,
+        request: Request<v1::Fault>,
+    ) -> Result<Response<v1::ActiveFault>, Status> {
+        let caller = caller(&request);
+        let (metadata, _, fault) = request.into_parts();
+        let work = Box::pin(self.start(authenticated(caller.as_deref())?, fault, true));
+        within(&metadata, Effect::Read, work).await.map(Response::new)
     }
 
     async fn list(
@@ -169,7 +206,7 @@ impl Faults for FaultsService {
         let (metadata, _, r) = request.into_parts();
         let work = self.select(authenticated(caller.as_deref())?, &r);
         let records = within(&metadata, Effect::Read, work).await?;
-        Ok(Response::new(self.response(records, &r.namespace)))
+        Ok(Response::new(self.response(records, &r)))
     }
 
     async fn stop(

@@ -17,7 +17,7 @@ use tonic::Status;
 
 const NAMESPACE: &str = "kube-system";
 const PREFIX: &str = "quorate-fault.";
-/// The Lease that a Stop of all drills rewrites; with a suffix, that of one namespace.
+/// Prefix of the Leases that a Stop rewrites.
 const STOP: &str = "quorate-fault-stop";
 /// Holds the `ActiveFault`, in base64.
 const STATE: &str = "quorate.dev/fault";
@@ -92,8 +92,22 @@ fn annotations(state: &v1::ActiveFault, expires_ms: i64) -> BTreeMap<String, Str
     [(STATE.to_owned(), state), (EXPIRES.to_owned(), expires_ms.to_string())].into()
 }
 
-fn stop_name(namespace: &str) -> String {
-    if namespace.is_empty() { STOP.to_owned() } else { format!("{STOP}.{namespace}") }
+/// The drills that a Stop applies to.
+pub enum Audience {
+    All,
+    Namespace(String),
+    /// Those that fault nodes or masters.
+    Machines,
+}
+
+impl Audience {
+    fn lease_name(&self) -> String {
+        match self {
+            Self::All => STOP.to_owned(),
+            Self::Namespace(name) => format!("{STOP}.{name}"),
+            Self::Machines => format!("{STOP}-machines"),
+        }
+    }
 }
 
 /// `None` if the Lease is gone, or has been replaced.
@@ -172,8 +186,8 @@ impl Records<'_> {
         Ok(state != record.state && self.save(record, &state, now_ms()).await?)
     }
 
-    pub async fn note_stop(&self, namespace: &str, user: &str) -> Result<(), Status> {
-        let name = stop_name(namespace);
+    pub async fn note_stop(&self, audience: &Audience, user: &str) -> Result<(), Status> {
+        let name = audience.lease_name();
         if let Some(old) = self.0.cache().get(&kinds::LEASE, NAMESPACE, &name) {
             self.delete(&name, old.uid()).await?;
         }
@@ -185,10 +199,13 @@ impl Records<'_> {
         }
     }
 
-    /// The revision and the user of the latest Stop that applies to a namespace.
-    pub fn last_stop(&self, namespace: &str) -> Option<(u64, String)> {
-        let find = |namespace| self.0.cache().get(&kinds::LEASE, NAMESPACE, &stop_name(namespace));
-        let latest = ["", namespace].into_iter().filter_map(find).max_by_key(|it| it.revision)?;
+    /// The revision and the user of the latest Stop that applies to a drill.
+    pub fn last_stop(&self, drill: &v1::FaultFilter) -> Option<(u64, String)> {
+        let audiences = [Audience::All, Audience::Namespace(drill.namespace.clone())];
+        let audiences =
+            audiences.into_iter().chain(drill.faults_machines.then_some(Audience::Machines));
+        let find = |it: Audience| self.0.cache().get(&kinds::LEASE, NAMESPACE, &it.lease_name());
+        let latest = audiences.filter_map(find).max_by_key(|it| it.revision)?;
         let user = latest.typed::<Lease>().ok()?.spec.as_ref()?.holder_identity.clone()?;
         Some((latest.revision, user))
     }

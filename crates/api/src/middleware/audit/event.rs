@@ -86,6 +86,9 @@ impl PendingEvent {
             event["annotations"] =
                 json!({"quorate.dev/omitted-failed-logins": omitted.to_string()});
         }
+        for (key, value) in self.target.take_annotations() {
+            event["annotations"][key] = value.into();
+        }
         self.log.record(&event);
     }
 
