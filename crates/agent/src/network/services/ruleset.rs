@@ -20,6 +20,9 @@ const DESTINATION: &str = "ip daddr . meta l4proto . th dport";
 const DESTINATION_TYPE: &str = "ipv4_addr . inet_proto . inet_service";
 /// Maximum number of clients tracked per endpoint for session affinity.
 const MAX_AFFINITY_CLIENTS: u32 = 65_535;
+/// A frontend with up to this many endpoints gets a rule for each, instead of a map. The kernel and `nft`
+/// go through all maps of a table for each change, and for each new map.
+const MAX_ENDPOINTS_AS_RULES: usize = 8;
 
 /// Everything about the node that the rules depend on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -195,11 +198,7 @@ impl Ruleset {
             let options =
                 format!("flags dynamic,timeout; timeout {seconds}s; size {MAX_AFFINITY_CLIENTS};");
             txn.push("add set", &format!("{name} {{ type ipv4_addr; {options} }}"));
-            let dnat = match key.1 {
-                Protocol::Any => format!("dnat to {}", backend.ip()),
-                protocol => format!("meta l4proto {protocol} dnat to {backend}"),
-            };
-            txn.chain(name, "", &[format!("update @{name} {{ ip saddr }}"), dnat]);
+            txn.chain(name, "", &[format!("update @{name} {{ ip saddr }}"), dnat(key.1, *backend)]);
         }
         let Some(new) = new else { return };
         if has_chain(&new) {
@@ -290,6 +289,13 @@ fn sticky_endpoints(
     all.map(|backend| (endpoint_name(key, *backend, seconds), (*backend, seconds))).collect()
 }
 
+fn dnat(protocol: Protocol, backend: SocketAddrV4) -> String {
+    match protocol {
+        Protocol::Any => format!("dnat to {}", backend.ip()),
+        protocol => format!("meta l4proto {protocol} dnat to {backend}"),
+    }
+}
+
 /// Rules that send a connection to one of `backends`.
 fn pick(key: Key, frontend: &Frontend, backends: &BTreeSet<SocketAddrV4>) -> Vec<String> {
     let random = |kind: &str, choices: Vec<String>| {
@@ -304,6 +310,14 @@ fn pick(key: Key, frontend: &Frontend, backends: &BTreeSet<SocketAddrV4>) -> Vec
         return vec!["drop".to_owned()];
     }
     let Some(seconds) = frontend.affinity_seconds else {
+        if backends.len() <= MAX_ENDPOINTS_AS_RULES {
+            // Each rule takes an equal share of what the rules before it have left.
+            let rule = |(left, backend): (usize, &SocketAddrV4)| match left {
+                1 => dnat(key.1, *backend),
+                _ => format!("numgen random mod {left} == 0 {}", dnat(key.1, *backend)),
+            };
+            return (1..=backends.len()).rev().zip(backends).map(rule).collect();
+        }
         if key.1 == Protocol::Any {
             let targets = backends.iter().map(|backend| backend.ip().to_string());
             return vec![format!("dnat to {}", random("map", targets.collect()))];
