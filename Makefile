@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -195,6 +195,20 @@ bench-control-plane: ## Pod throughput, memory and failover against Kubernetes a
 	deploy/install-nomad.sh
 	$(BENCH_BUILD)
 	$(BENCH_RUN) control-plane --json $(CARGO_TARGET_DIR)/bench-control-plane.json $(CONTROL_PLANE)
+
+SMALL_CLUSTER = $(BENCH_RUN) control-plane --only kubernetes,quorate --nodes 3 --pods 100 --clients 4
+
+bench-small: ## A small cluster against etcd and Kubernetes: idle, and on slow disks; SMALL="--rounds 3" for options
+	deploy/install-deps.sh --build
+	deploy/install-etcd.sh
+	deploy/install-kube-apiserver.sh
+	$(BENCH_BUILD)
+	$(SMALL_CLUSTER) --idle-seconds 60 $(SMALL)
+	$(SMALL_CLUSTER) --idle-seconds 60 --sync-ms 2 $(SMALL)
+	$(SMALL_CLUSTER) --sync-ms 20 $(SMALL)
+	for ms in 2 20; do \
+	    $(BENCH_RUN) store --loads puts --clients 1,64 --watchers 0 --sync-ms $$ms --out $(CARGO_TARGET_DIR)/bench-small-$$ms $(SMALL); \
+	done
 
 bench-scheduler: ## Pods decided about per second, by size of the cluster (about a minute)
 	$(BENCH_CARGO) bench $(BENCH_PACKAGES) --bench scheduler --bench binding -- --json $(CARGO_TARGET_DIR)/bench-scheduler.json

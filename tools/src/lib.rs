@@ -2,6 +2,7 @@
 
 pub mod comparison;
 pub mod driver;
+pub mod hardware;
 pub mod masters;
 pub mod processes;
 pub mod report;

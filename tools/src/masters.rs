@@ -5,13 +5,20 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use quorate_testkit::{Certificates, Options, TestCluster};
 
+use crate::hardware::{self, Hardware};
+
 /// Starts three masters of `binary`. They make no scheduled backups, because the other systems make
 /// none.
 ///
 /// # Errors
 /// When the cluster does not become ready.
-pub async fn start(binary: &Path) -> Result<TestCluster> {
-    let options = Options { nodes: 0, binary: Some(binary.to_owned()), ..Options::default() };
+pub async fn start(binary: &Path, hardware: &mut Hardware) -> Result<TestCluster> {
+    let options = Options {
+        nodes: 0,
+        links: hardware.is_simulated(),
+        binary: Some(binary.to_owned()),
+        ..Options::default()
+    };
     let cluster = TestCluster::start(options).await?;
     // `quorate up` has no flag for backups, so the masters are restarted with one.
     let masters = cluster.file()?.masters;
@@ -19,11 +26,16 @@ pub async fn start(binary: &Path) -> Result<TestCluster> {
         cluster.kill(&master.name).await?;
     }
     for master in &masters {
+        hardware.add_disk(&master.data_dir)?;
         let command = cluster.command_of(&master.name)?;
         let args = command.iter().map(String::as_str).chain(["--backup-interval", "0"]);
         cluster.remember_command(&master.name, args);
         cluster.start_again(&master.name)?;
     }
+    hardware::delay(
+        cluster.links(),
+        &Vec::from_iter(masters.into_iter().map(|master| master.name)),
+    );
     cluster.wait_ready().await?;
     Ok(cluster)
 }
@@ -34,12 +46,12 @@ pub fn certificates(cluster: &TestCluster) -> Certificates {
     Certificates::in_dir(&cluster.dir().join("pki"), "admin")
 }
 
-/// The masters' client URLs.
+/// The masters' client URLs, past any proxy.
 ///
 /// # Errors
 /// When the cluster file cannot be read.
 pub fn urls(cluster: &TestCluster) -> Result<Vec<String>> {
-    Ok(cluster.file()?.masters.into_iter().map(|master| master.url).collect())
+    Ok(cluster.file_behind_links()?.masters.into_iter().map(|master| master.url).collect())
 }
 
 /// The masters' process ids, in the order of [`urls`].

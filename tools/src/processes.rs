@@ -18,6 +18,14 @@ impl Processes {
         self.0.iter().map(|pid| process::cpu_seconds(*pid)).sum()
     }
 
+    /// What they have caused to be written to disks, in MB. The kernel counts whole pages.
+    ///
+    /// # Errors
+    /// When a process is gone.
+    pub fn written_mb(&self) -> Result<f64> {
+        Ok(self.sum("io", "\nwrite_bytes:")? / 1e6)
+    }
+
     /// Resident memory in MB.
     ///
     /// # Errors
@@ -35,15 +43,17 @@ impl Processes {
     }
 
     fn memory_mb(&self, field: &str) -> Result<f64> {
-        let of =
-            |pid: &i32| kibibytes(*pid, field).with_context(|| format!("process {pid} exited"));
-        Ok(self.0.iter().map(of).sum::<Result<f64>>()? * 1024.0 / 1e6)
+        Ok(self.sum("status", field)? * 1024.0 / 1e6)
     }
-}
 
-fn kibibytes(pid: i32, field: &str) -> Option<f64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-    status.split_once(field)?.1.split_whitespace().next()?.parse().ok()
+    /// Adds up the number after `field` in a file of each process.
+    fn sum(&self, file: &str, field: &str) -> Result<f64> {
+        let number = |pid: i32| -> Option<f64> {
+            let text = std::fs::read_to_string(format!("/proc/{pid}/{file}")).ok()?;
+            text.split_once(field)?.1.split_whitespace().next()?.parse().ok()
+        };
+        self.0.iter().map(|pid| number(*pid).with_context(|| format!("process {pid} exited"))).sum()
+    }
 }
 
 /// The first line that `program --version` prints.

@@ -169,7 +169,10 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("quorate-fuzz", &["quorate-api", "quorate-compose", "quorate-objects", "quorate-registry"]),
-    ("quorate-tools", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
+    (
+        "quorate-tools",
+        &["quorate-chaos", "quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"],
+    ),
     ("quorate-tests", &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"]),
     (
         "quorate",

@@ -52,7 +52,7 @@ impl EtcdCluster {
     /// # Errors
     /// When etcd is not installed, or no ports are free.
     pub fn start(links: bool) -> Result<Self> {
-        Self::of("etcd".into(), 3, links, None)
+        Self::of("etcd".into(), 3, links, None, |_| Ok(()))
     }
 
     /// Starts `e1` alone, which never lags and never loses an election.
@@ -60,23 +60,35 @@ impl EtcdCluster {
     /// # Errors
     /// As [`Self::start`].
     pub fn single() -> Result<Self> {
-        Self::of("etcd".into(), 1, false, None)
+        Self::of("etcd".into(), 1, false, None, |_| Ok(()))
     }
 
-    /// Starts three members of [`recent_program`], with mTLS on the client and peer ports.
+    /// Starts three members of [`recent_program`], with mTLS on the client and peer ports. `prepare` is
+    /// first called with the data directory of each.
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub fn recent_with_tls(certificates: Certificates) -> Result<Self> {
-        Self::of(recent_program()?, 3, false, Some(certificates))
+    pub fn recent_with_tls(
+        certificates: Certificates,
+        links: bool,
+        prepare: impl FnMut(&Path) -> Result<()>,
+    ) -> Result<Self> {
+        Self::of(recent_program()?, 3, links, Some(certificates), prepare)
     }
 
-    fn of(program: PathBuf, members: u16, links: bool, tls: Option<Certificates>) -> Result<Self> {
+    fn of(
+        program: PathBuf,
+        members: u16,
+        links: bool,
+        tls: Option<Certificates>,
+        mut prepare: impl FnMut(&Path) -> Result<()>,
+    ) -> Result<Self> {
         let ports = PortBase::reserve(members)?;
         let dir = tempfile::Builder::new().prefix("quorate-etcd-").tempdir()?;
         let processes = Processes::default();
         let links = links.then(|| links_of(members, ports.number(), Arc::clone(&processes)));
         let cluster = Self { program, members, tls, processes, links, ports, dir };
+        (1..=members).try_for_each(|number| prepare(&cluster.data(number)))?;
         cluster.spawn_all()?;
         Ok(cluster)
     }
@@ -102,7 +114,7 @@ impl EtcdCluster {
             }
             // If HTTP shares a TLS port with gRPC, etcd serves both from Go's slower HTTP/2 server,
             // and advises against that. Versions before 3.5.8 ignore the variable, but not the flag.
-            let http = SocketAddr::new(client.ip(), client.port() + PROXY_PORT_OFFSET);
+            let http = SocketAddr::new(client.ip(), client.port() + PROXY_PORT_OFFSET / 2);
             command.env("ETCD_LISTEN_CLIENT_HTTP_URLS", self.url(http));
         }
         let child = command

@@ -7,6 +7,7 @@ use anyhow::{Result, bail};
 use quorate_testkit::etcd::{self, EtcdCluster};
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::{Certificates, Daemon, kube_apiserver, wait_for};
+use quorate_tools::hardware::Hardware;
 use quorate_tools::processes::version;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -40,15 +41,15 @@ pub async fn versions() -> Result<String> {
 
 impl Kubernetes {
     /// Starts etcd and the API servers. The other components follow once those are ready.
-    pub async fn start() -> Result<Self> {
+    pub async fn start(hardware: &mut Hardware) -> Result<Self> {
         let dir = tempfile::Builder::new().prefix("quorate-kubernetes-").tempdir()?;
         let certificates = Certificates::issue(&dir.path().join("pki"), "127.0.0.1").await?;
-        let etcd = EtcdCluster::recent_with_tls(certificates.clone())?;
+        let etcd = hardware.start_etcd(certificates.clone())?;
         let ports = PortBase::reserve(3)?;
         let mut plane =
             Self { masters: Vec::new(), daemons: Vec::new(), etcd, certificates, ports, dir };
-        let members = plane.etcd.urls().into_iter().zip(plane.etcd.pids().into_values());
-        for (index, (etcd_url, etcd_pid)) in members.enumerate() {
+        let members = plane.etcd.servers().into_iter().zip(plane.etcd.pids().into_values());
+        for (index, ((_, etcd_url), etcd_pid)) in members.enumerate() {
             let api = Client::new(plane.url(index), &plane.certificates)?;
             plane.masters.push(Master { api, pids: vec![etcd_pid] });
             plane.spawn(index, "kube-apiserver", &plane.apiserver_flags(index, &etcd_url))?;

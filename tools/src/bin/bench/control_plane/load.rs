@@ -14,6 +14,7 @@ use super::poll;
 
 /// How long a failing creation is repeated, and a pod of the warm-up may wait for a node.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const LONE_PODS: usize = 15;
 
 /// Calls `create` for each number below `count`, from `clients` clients that are spread over the
 /// masters. A client repeats a failed call, as it would after a 429 or a change of leader.
@@ -54,6 +55,20 @@ pub async fn warm_up<P: ControlPlane>(plane: &P) -> Result<()> {
         poll::until("the first pod is bound", Instant::now(), RETRY_TIMEOUT, is_bound).await
     };
     try_join_all(plane.masters().iter().enumerate().map(schedule)).await.map(drop)
+}
+
+/// The median time from a pod's request until it has a node, in milliseconds. The pods go through the
+/// masters in turn.
+pub async fn one_at_a_time<P: ControlPlane>(plane: &P) -> Result<f64> {
+    let mut times = Vec::new();
+    for (number, master) in plane.masters().iter().cycle().take(LONE_PODS).enumerate() {
+        let (name, start) = (format!("lone-{number}"), Instant::now());
+        P::Pods::create(&master.api, &name).await?;
+        let is_bound = async || P::Pods::is_bound(&master.api, &name).await;
+        poll::until("the pod is bound", start, RETRY_TIMEOUT, is_bound).await?;
+        times.push(start.elapsed().as_secs_f64() * 1e3);
+    }
+    Ok(quorate_metrics::percentile(&times, 0.5))
 }
 
 /// Waits until all pods of the load that began at `start` have reached `stage`.

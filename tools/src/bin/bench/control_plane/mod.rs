@@ -4,6 +4,7 @@
 
 mod failover;
 mod http;
+mod idle;
 mod interface;
 mod kubernetes;
 mod load;
@@ -23,6 +24,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use quorate_testkit::process;
 use quorate_tools::comparison::Comparison;
 use quorate_tools::driver::{self, JsonOption, Results, VersusOption};
+use quorate_tools::hardware::{Hardware, HardwareOption};
 use quorate_tools::processes::{Processes, version};
 use serde_json::Value;
 
@@ -80,6 +82,11 @@ pub struct Args {
     /// Number of rounds; each starts every system afresh
     #[arg(long, default_value = "1")]
     rounds: NonZero<usize>,
+    /// Also watch the masters for this long once the pods are there; 0 skips that
+    #[arg(long, default_value = "0")]
+    idle_seconds: u64,
+    #[command(flatten)]
+    hardware: HardwareOption,
     #[command(flatten)]
     json: JsonOption,
 }
@@ -126,8 +133,10 @@ impl fmt::Display for Report {
 pub async fn run(args: &Args) -> Result<()> {
     let (nodes, pods) = (args.nodes.get(), args.pods.get());
     // The failover test creates pods too.
-    let capacity = nodes.saturating_mul(NODE_PODS - 10);
+    let capacity = nodes.saturating_mul(NODE_PODS - 30);
     ensure!(pods <= capacity, "--pods {pods}: {nodes} nodes take at most {capacity} pods");
+    let is_supported = args.hardware.sync_ms.is_none() || !args.only.contains(&System::Nomad);
+    ensure!(is_supported, "--sync-ms does not cover Nomad; add --only kubernetes,quorate");
     let mut versions = BTreeMap::new();
     for system in args.only.iter().copied().chain(args.versus.binary()?.map(|_| System::Versus)) {
         let version = match system {
@@ -147,11 +156,15 @@ async fn run_rounds(args: &Args, results: &mut Comparison<System>) -> Result<()>
     for (round, system) in results.schedule(args.rounds.get()) {
         eprintln!("round {round} of {}: {system}", args.rounds);
         let mut record = |name: &str, unit, value| results.add(system, name, unit, value);
+        let mut hardware = Hardware::new(args.hardware);
         let outcome = match system {
-            System::Kubernetes => run_one(Kubernetes::start().await?, args, &mut record).await,
-            System::Nomad => run_one(Nomad::start().await?, args, &mut record).await,
+            System::Kubernetes => {
+                run_one(Kubernetes::start(&mut hardware).await?, hardware, args, &mut record).await
+            }
+            System::Nomad => run_one(Nomad::start().await?, hardware, args, &mut record).await,
             System::Versus | System::Quorate => {
-                run_one(Quorate::start(&args.binary(system)?).await?, args, &mut record).await
+                let plane = Quorate::start(&args.binary(system)?, &mut hardware).await?;
+                run_one(plane, hardware, args, &mut record).await
             }
         };
         outcome.with_context(|| format!("failed to measure {system}"))?;
@@ -163,8 +176,13 @@ async fn run_rounds(args: &Args, results: &mut Comparison<System>) -> Result<()>
 type Record<'a> = dyn FnMut(&str, &'static str, f64) + 'a;
 
 /// One system in one round.
-async fn run_one(mut plane: impl ControlPlane, args: &Args, record: &mut Record<'_>) -> Result<()> {
-    match measure(&mut plane, args, record).await {
+async fn run_one(
+    mut plane: impl ControlPlane,
+    hardware: Hardware,
+    args: &Args,
+    record: &mut Record<'_>,
+) -> Result<()> {
+    match measure(&mut plane, &hardware, args, record).await {
         Ok(()) => Ok(()),
         Err(error) => bail!("{error:#}\n{}", plane.logs().await),
     }
@@ -172,6 +190,7 @@ async fn run_one(mut plane: impl ControlPlane, args: &Args, record: &mut Record<
 
 async fn measure<P: ControlPlane>(
     plane: &mut P,
+    hardware: &Hardware,
     args: &Args,
     record: &mut Record<'_>,
 ) -> Result<()> {
@@ -197,6 +216,11 @@ async fn measure<P: ControlPlane>(
     }
     record_memory(&masters, "with nodes and pods", record).await?;
     load::verify(plane, pods).await?;
+
+    if args.idle_seconds > 0 {
+        idle::measure(&masters, hardware, Duration::from_secs(args.idle_seconds), record).await?;
+    }
+    record("one pod created and bound, median", "ms", load::one_at_a_time(plane).await?);
 
     let gaps = failover::measure(plane).await?;
     record("leader killed to next write", "ms", gaps.write.as_secs_f64() * 1e3);

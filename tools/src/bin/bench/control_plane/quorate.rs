@@ -5,6 +5,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, Result};
 use quorate_testkit::{Daemon, TestCluster};
+use quorate_tools::hardware::Hardware;
 use quorate_tools::masters;
 
 use super::http::Client;
@@ -18,8 +19,8 @@ pub struct Quorate {
 }
 
 impl Quorate {
-    pub async fn start(binary: &Path) -> Result<Self> {
-        let cluster = masters::start(binary).await?;
+    pub async fn start(binary: &Path, hardware: &mut Hardware) -> Result<Self> {
+        let cluster = masters::start(binary, hardware).await?;
         let certificates = masters::certificates(&cluster);
         let mut all = Vec::new();
         for (url, pid) in masters::urls(&cluster)?.into_iter().zip(masters::pids(&cluster)?) {

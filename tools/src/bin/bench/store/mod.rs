@@ -22,6 +22,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use quorate_testkit::{etcd, process};
 use quorate_tools::driver::{self, VersusOption};
+use quorate_tools::hardware::{Hardware, HardwareOption};
 use quorate_tools::processes::version;
 
 use report::{MachineBaseline, Report};
@@ -67,7 +68,9 @@ pub struct Args {
     /// Number of keys for the large-store test; 0 skips this test
     #[arg(long, default_value_t = 50_000)]
     keys: usize,
-    /// Run only the loads and the test of --watchers
+    #[command(flatten)]
+    hardware: HardwareOption,
+    /// Run only the loads and the test of --watchers; implied by --sync-ms
     #[arg(long)]
     quick: bool,
     /// Measure only this system, apart from that of --versus
@@ -116,9 +119,10 @@ async fn run_rounds(
 
 /// One system in one round.
 async fn measure(kind: System, program: &Path, args: &Args, report: &mut Report) -> Result<()> {
+    let hardware = Hardware::new(args.hardware);
     let mut servers = match kind {
-        System::Etcd => Servers::start_etcd().await?,
-        System::Versus | System::Quorate => Servers::start_quorate(kind, program).await?,
+        System::Etcd => Servers::start_etcd(hardware).await?,
+        System::Versus | System::Quorate => Servers::start_quorate(kind, program, hardware).await?,
     };
     let processes = servers.processes()?;
     let resident = || processes.resident_mb();
@@ -143,7 +147,7 @@ async fn measure(kind: System, program: &Path, args: &Args, report: &mut Report)
     }
     report.add(kind, "memory after that, three servers", "MB", resident()?);
     report.add(kind, "the same without pages of files", "MB", processes.anonymous_mb()?);
-    if args.quick {
+    if args.quick || args.hardware.sync_ms.is_some() {
         return servers.stop();
     }
     if args.watchers_on_one > 0 {

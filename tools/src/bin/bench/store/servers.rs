@@ -8,6 +8,7 @@ use quorate_proto::etcd::etcdserverpb::StatusRequest;
 use quorate_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
 use quorate_testkit::etcd::EtcdCluster;
 use quorate_testkit::{Certificates, TestCluster, wait_for};
+use quorate_tools::hardware::Hardware;
 use quorate_tools::masters;
 use quorate_tools::processes::Processes;
 use tempfile::TempDir;
@@ -59,34 +60,48 @@ pub struct LoadStats {
 pub struct Servers {
     pub kind: System,
     pub all: Vec<Server>,
+    _hardware: Hardware,
     cluster: Cluster,
 }
 
 impl Servers {
     /// Starts three members of etcd, and waits until each answers a linearizable read.
-    pub async fn start_etcd() -> Result<Self> {
+    pub async fn start_etcd(mut hardware: Hardware) -> Result<Self> {
         let pki = tempfile::Builder::new().prefix("quorate-etcd-pki-").tempdir()?;
         let certificates = Certificates::issue(pki.path(), "127.0.0.1").await?;
-        let etcd = Box::new(EtcdCluster::recent_with_tls(certificates.clone())?);
-        let urls = etcd.urls();
-        Self::serving(System::Etcd, urls, &certificates, Cluster::Etcd { etcd, _pki: pki }).await
+        let etcd = Box::new(hardware.start_etcd(certificates.clone())?);
+        let urls = etcd.servers().into_iter().map(|(_, url)| url).collect();
+        Self::serving(
+            System::Etcd,
+            urls,
+            &certificates,
+            hardware,
+            Cluster::Etcd { etcd, _pki: pki },
+        )
+        .await
     }
 
     /// The same for three masters of `binary`.
-    pub async fn start_quorate(kind: System, binary: &Path) -> Result<Self> {
-        let cluster = masters::start(binary).await?;
+    pub async fn start_quorate(
+        kind: System,
+        binary: &Path,
+        mut hardware: Hardware,
+    ) -> Result<Self> {
+        let cluster = masters::start(binary, &mut hardware).await?;
         let (urls, certificates) = (masters::urls(&cluster)?, masters::certificates(&cluster));
-        Self::serving(kind, urls, &certificates, Cluster::Quorate(Box::new(cluster))).await
+        Self::serving(kind, urls, &certificates, hardware, Cluster::Quorate(Box::new(cluster)))
+            .await
     }
 
     async fn serving(
         kind: System,
         urls: Vec<String>,
         certificates: &Certificates,
+        hardware: Hardware,
         cluster: Cluster,
     ) -> Result<Self> {
         let all = urls.into_iter().map(|url| Server::new(url, certificates));
-        let servers = Self { kind, all: all.collect::<Result<_>>()?, cluster };
+        let servers = Self { kind, all: all.collect::<Result<_>>()?, _hardware: hardware, cluster };
         servers.wait_serving().await?;
         Ok(servers)
     }
@@ -178,7 +193,7 @@ impl Servers {
     }
 
     pub fn stop(self) -> Result<()> {
-        match self.cluster {
+        match &self.cluster {
             Cluster::Etcd { etcd, .. } => etcd.kill(),
             // Dropping it stops it.
             Cluster::Quorate(_) => Ok(()),
