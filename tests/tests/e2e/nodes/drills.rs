@@ -1,5 +1,7 @@
 //! End-to-end tests of `quorate chaos drill` on a local cluster. `make test-drills` covers installed machines.
 
+use std::sync::Arc;
+
 use anyhow::{Context as _, Result, ensure};
 use quorate_client::v1;
 use quorate_testkit::TestCluster;
@@ -65,18 +67,18 @@ async fn drill(
     Ok((output, serde_json::from_slice(&report).unwrap_or_default()))
 }
 
-async fn two_replicas_pass_and_one_fails_with_its_cause(cluster: &TestCluster) -> Result<()> {
-    deploy(cluster, "pair", 2).await?;
+async fn two_replicas_pass_and_one_fails_with_its_cause(cluster: Arc<TestCluster>) -> Result<()> {
+    deploy(&cluster, "pair", 2).await?;
     let steps =
         "{fault: kill-pod}, {fault: disk-pressure, size: 1Mi, duration: 1s}, {fault: kill-master}";
-    let (output, report) = drill(cluster, "pair", "max-recovery: 1m", steps).await?;
+    let (output, report) = drill(&cluster, "pair", "max-recovery: 1m", steps).await?;
     output.ok()?;
     ensure!(report["drill"]["passed"] == true && report["faults"][2].is_object(), "{report}");
     cluster.wait_ready().await?;
 
-    deploy(cluster, "single", 1).await?;
+    deploy(&cluster, "single", 1).await?;
     let steps = "{fault: packet-loss, percent: 100, duration: 10m}, {fault: kill-pod}";
-    let (output, report) = drill(cluster, "single", "max-errors: 2", steps).await?;
+    let (output, report) = drill(&cluster, "single", "max-errors: 2", steps).await?;
     ensure!(
         output.code == Some(1) && report["drill"]["cause"]["reason"] == "SingleReplica",
         "{output}"
@@ -89,8 +91,8 @@ async fn two_replicas_pass_and_one_fails_with_its_cause(cluster: &TestCluster) -
     Ok(())
 }
 
-async fn a_fault_ends_by_itself_or_on_request(cluster: &TestCluster) -> Result<()> {
-    deploy(cluster, "paused", 1).await?;
+async fn a_fault_ends_by_itself_or_on_request(cluster: Arc<TestCluster>) -> Result<()> {
+    deploy(&cluster, "paused", 1).await?;
     let pods = cluster.pods("app=paused").await?;
     let (pod, client) = (name(pods.first().context("no pod")?), cluster.client()?);
     let pause = |id: &str, duration_ms| v1::Fault {
@@ -127,15 +129,15 @@ async fn a_fault_ends_by_itself_or_on_request(cluster: &TestCluster) -> Result<(
     Ok(())
 }
 
-async fn what_would_harm_others_is_refused(cluster: &TestCluster) -> Result<()> {
-    deploy(cluster, "plain", 1).await?;
+async fn what_would_harm_others_is_refused(cluster: Arc<TestCluster>) -> Result<()> {
+    deploy(&cluster, "plain", 1).await?;
     let refusals = [
         ("{fault: cut-node}", "node faults are not enabled"),
         ("{fault: memory-pressure}", "has no memory limit"),
         ("{fault: disk-pressure, size: 1Pi}", "size: at most"),
     ];
     for (step, message) in refusals {
-        let (output, _) = drill(cluster, "plain", "", step).await?;
+        let (output, _) = drill(&cluster, "plain", "", step).await?;
         ensure!(output.code == Some(1) && output.to_string().contains(message), "{output}");
     }
     let dir = tempfile::tempdir()?;
