@@ -46,7 +46,7 @@ struct Resolved {
 }
 
 /// The mount sources of the pod's PVCs and `nfs` volumes, by volume name. Creates missing Docker
-/// volumes. Set `first` if the pod has no containers yet; `fsGroup` is applied only then. The
+/// volumes. Set `first` if the pod has no containers yet; `fsGroup` is applied only then, and to a recreated volume. The
 /// containers in `stoppable` are stopped if they hold on to a broken mount.
 ///
 /// A volume that a driver mounts has an empty `folder`, because its content is not there yet.
@@ -116,13 +116,15 @@ pub async fn mount_sources(
                 if let Some(directory) = Box::pin(prepared).await? {
                     place = MountSource::Path(directory);
                 }
-            } else if first {
+            } else {
+                // Even if the pod has had containers: they may have been on the node's old disk.
                 let now = quorate_objects::time::timestamp();
-                if let Some(why) = provisioned.and_then(|at| recreated::warning(folder, at, now)) {
+                let warning = provisioned.and_then(|at| recreated::warning(folder, at, now));
+                if let Some(why) = &warning {
                     let text = format!("volume \"{volume}\": {why}");
                     Recorder::new(context, pod_ref(pod)).warning(None, "VolumeRecreated", text);
                 }
-                if disk::fs_group(pod).is_some() {
+                if (first || warning.is_some()) && disk::fs_group(pod).is_some() {
                     let failed = |e| volume_error(&volume, format!("failed to apply fsGroup: {e}"));
                     apply_fs_group(pod, folder).await.map_err(failed)?;
                 }

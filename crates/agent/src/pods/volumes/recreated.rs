@@ -12,7 +12,9 @@ const JUST_NOW: SignedDuration = SignedDuration::from_mins(1);
 /// The text of a warning if `folder` is empty and new, although its PV is not.
 pub(super) fn warning(folder: &Path, provisioned: Timestamp, now: Timestamp) -> Option<String> {
     let is_empty = std::fs::read_dir(folder).ok()?.next().is_none();
-    let changed = Timestamp::try_from(std::fs::metadata(folder).ok()?.modified().ok()?).ok()?;
+    let metadata = std::fs::metadata(folder).ok()?;
+    let changed =
+        Timestamp::try_from(metadata.created().or_else(|_| metadata.modified()).ok()?).ok()?;
     let is_recreated = is_empty
         && now.duration_since(changed) < JUST_NOW
         && changed.duration_since(provisioned) > FIRST_USE;
