@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Handle;
 
 /// How often the detector wakes up.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Shorter stalls are not logged: less than half of the election timeout.
 const THRESHOLD: Duration = Duration::from_millis(400);
 

@@ -14,7 +14,7 @@ use quorate_net_util::Backoff;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 
 use super::{Io, Peer, Peers};
 
@@ -51,7 +51,7 @@ impl BeaconSender {
 }
 
 async fn serve(mut subscribers: mpsc::Receiver<Box<dyn Io>>) {
-    let mut tasks = JoinSet::new();
+    let (mut tasks, start) = (JoinSet::new(), Instant::now());
     while let Some(mut subscriber) = subscribers.recv().await {
         while tasks.try_join_next().is_some() {}
         if tasks.len() >= MAX_SUBSCRIBERS {
@@ -60,8 +60,12 @@ async fn serve(mut subscribers: mpsc::Receiver<Box<dyn Io>>) {
         }
         // The task exits when its connection fails; the follower then resubscribes.
         tasks.spawn(async move {
+            // All subscribers have the same schedule, so that the thread wakes once for them.
+            let mut ticks = interval_at(start, INTERVAL);
+            ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+            ticks.tick().await;
             while let Ok(Ok(())) = timeout(IO_TIMEOUT, send(&mut subscriber)).await {
-                sleep(INTERVAL).await;
+                ticks.tick().await;
             }
         });
     }

@@ -4,7 +4,7 @@
 //! during the stall. etcd gets the same effect by counting ticks. Safety never depends on this
 //! clock.
 //!
-//! A pending [`Sleep`] reads the clock every [`STEP`], and Raft's ticker always has one pending. A
+//! A pending [`Sleep`] reads the clock about every [`STEP`], and Raft's ticker always has one pending. A
 //! much longer gap between two readings is therefore a stall.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};
@@ -18,6 +18,9 @@ use parking_lot::Mutex;
 use quorate_process_local::ProcessLocal;
 
 const STEP: Duration = Duration::from_millis(50);
+/// The longest sleep between two readings. It exceeds Raft's tick and the interval of beacons, so that
+/// neither costs an idle master a second wake-up.
+const MAX_SLEEP: Duration = Duration::from_millis(61);
 
 static LAST_READING: ProcessLocal<Mutex<RunningInstant>> = ProcessLocal::new(|| {
     let now = Instant::now();
@@ -117,7 +120,7 @@ impl Future for Sleep {
             if left.is_zero() {
                 return Poll::Ready(());
             }
-            self.step = Some(Box::pin(tokio::time::sleep(left.min(STEP))));
+            self.step = Some(Box::pin(tokio::time::sleep(left.min(MAX_SLEEP))));
         }
     }
 }
