@@ -21,7 +21,7 @@ use nix::sys::signal::Signal;
 use quorate_objects::fault::{FaultKind, Scope};
 use quorate_objects::names;
 use quorate_proto::v1;
-use tokio::sync::{Mutex, Notify};
+use tokio::sync::{Notify, RwLock};
 use tracing::warn;
 
 pub use self::guard::run_fault;
@@ -50,8 +50,8 @@ pub struct Faults {
     data_dir: PathBuf,
     /// The directory and the name of the node's certificate.
     certificate: Option<(PathBuf, String)>,
-    /// Held while a record has no process yet, so that a sweep does not take it for abandoned.
-    starting: Mutex<()>,
+    /// Read-locked while a record has no process yet, so that a sweep does not take it for abandoned.
+    starting: RwLock<()>,
     started: Notify,
 }
 
@@ -67,7 +67,7 @@ impl Faults {
             data_dir: context.data_dir.clone()?,
             certificate: tls
                 .and_then(|(dir, name)| Some((dir.canonicalize().ok()?, name.to_owned()))),
-            starting: Mutex::default(),
+            starting: RwLock::default(),
             started: Notify::new(),
         }))
     }
@@ -77,7 +77,6 @@ impl Faults {
         let fault = task.fault.clone().unwrap_or_default();
         let kind: FaultKind = fault.kind.parse()?;
         self.check_consent(kind, task.has_master)?;
-        let _starting = self.starting.lock().await;
         let root =
             data_dir::create_memory_dir(&self.data_dir).map_err(|e| e.to_string())?.join(DIR);
         let is_dry_run = task.token.is_empty();
@@ -112,9 +111,12 @@ impl Faults {
                 exempt: kind == FaultKind::CutNode,
             },
         };
-        let dir = root.join(&task.token);
-        let saved =
-            fs::create_dir_all(&dir).and_then(|()| files::write(&dir, record::FILE, &record));
+        let (dir, _starting) = (root.join(&task.token), self.starting.read().await);
+        let saved = match fs::create_dir_all(&root).and_then(|()| fs::create_dir(&dir)) {
+            // A repeated request has overtaken this one.
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(note),
+            created => created.and_then(|()| files::write(&dir, record::FILE, &record)),
+        };
         self.started.notify_one();
         saved.map_err(|error| format!("failed to record the fault: {error}"))?;
         process::start(&self.program, &dir, FaultMode::Inject).await.map(|_| note)
@@ -140,7 +142,7 @@ impl Faults {
     pub async fn supervise<F: Future<Output = ()>>(&self, report: impl Fn(Option<String>) -> F) {
         let mut reported = None;
         loop {
-            let starting = self.starting.lock().await;
+            let starting = self.starting.write().await;
             let root = data_dir::memory_dir(&self.data_dir).map(|dir| dir.join(DIR));
             let dirs = root.as_deref().map(directories).unwrap_or_default();
             let mut drain = None;
