@@ -45,6 +45,27 @@ fn full_sync_replaces_and_delta_adds() {
 }
 
 #[test]
+fn slice_change_names_its_old_and_new_service() {
+    let slice = |service: &str| {
+        let json = json!({"kind": "EndpointSlice", "addressType": "IPv4", "endpoints": [],
+            "metadata": {"name": "s", "namespace": "d",
+                "labels": {"kubernetes.io/service-name": service}}});
+        v1::Object { json: json.to_string().into(), ..object("EndpointSlice", "s", "1") }
+    };
+    let mut all = Assignments::default();
+    let mut changed = |message| -> Vec<String> {
+        let change = all.apply(message).unwrap();
+        change.endpoints.into_iter().map(|(_, name)| name).collect()
+    };
+    assert_eq!(changed(message(1, true, vec![slice("a")])), ["a"]);
+    assert!(changed(message(1, false, vec![slice("a")])).is_empty());
+    assert_eq!(changed(message(1, false, vec![slice("b")])), ["a", "b"]);
+    let v1::Object { kind, namespace, name, uid, .. } = slice("b");
+    let removed = vec![v1::ObjectKey { kind, namespace, name, uid }];
+    assert_eq!(changed(v1::Assignments { removed, ..message(1, false, Vec::new()) }), ["b"]);
+}
+
+#[test]
 fn routes_update_incrementally_and_persist() {
     let route = |node: &str, range: &str| v1::NodeRoute {
         node: node.into(),

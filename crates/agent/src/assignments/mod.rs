@@ -2,6 +2,7 @@
 //! It is persisted, so that the node keeps working without a control plane and across agent
 //! restarts. Secrets are persisted in memory only (`secrets.rs`).
 
+mod change;
 pub mod fence;
 pub mod lookup;
 pub mod policies;
@@ -27,6 +28,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 use tracing::{error, warn};
 
+pub use self::change::{Change, service_of};
 use self::fence::{Fence, Rejection};
 use self::lookup::Lookup;
 use self::policies::Policies;
@@ -63,27 +65,6 @@ pub struct NodeRoute {
 
 /// Routes to other nodes, by node name.
 pub type NodeRoutes = BTreeMap<String, NodeRoute>;
-
-/// The parts of the cache that a message changed.
-#[derive(Debug, Default, Clone, PartialEq, Eq)]
-pub struct Change {
-    /// Pods were added, updated or removed.
-    pub pods: bool,
-    /// ConfigMaps, Secrets or PVCs changed.
-    pub configs: bool,
-    /// PersistentVolumes, CSIDrivers, VolumeAttachments or the Node's volumes in use changed.
-    pub volumes: bool,
-    /// Services or EndpointSlices changed.
-    pub services: bool,
-    /// This node's Node object changed.
-    pub node: bool,
-    /// Routes to other nodes changed.
-    pub routes: bool,
-    /// NetworkPolicies or their peers changed.
-    pub policies: bool,
-    /// [`Assignments::is_confirmed`] became true with this message.
-    pub confirmed: bool,
-}
 
 /// An object, both as received and decoded.
 #[derive(Debug, Clone)]
@@ -332,7 +313,9 @@ impl Assignments {
                 change.pods |= same && self.pods.remove(&key).is_some();
             }
             "Service" => change.services |= self.services.remove(&key).is_some(),
-            "EndpointSlice" => change.services |= self.slices.remove(&key).is_some(),
+            "EndpointSlice" => {
+                change.note_slice(self.slices.remove(&key).map(|held| held.typed).as_deref())
+            }
             "ConfigMap" => change.configs |= self.config_maps.remove(&key).is_some(),
             "Secret" => change.configs |= self.secrets.remove(&key).is_some(),
             "PersistentVolumeClaim" => change.configs |= self.claims.remove(&key).is_some(),
@@ -361,8 +344,7 @@ impl Assignments {
             record: Record,
             flag: &mut bool,
         ) {
-            let metadata = &record.header.metadata;
-            let key = (metadata.namespace.clone(), metadata.name.clone());
+            let key = record.key();
             if map.get(&key).is_some_and(|present| present.record.json() == record.json()) {
                 return;
             }
@@ -373,7 +355,15 @@ impl Assignments {
         match record.header.kind.as_str() {
             "Pod" => insert(&mut self.pods, record, &mut change.pods),
             "Service" => insert(&mut self.services, record, &mut change.services),
-            "EndpointSlice" => insert(&mut self.slices, record, &mut change.services),
+            "EndpointSlice" => {
+                let (key, mut changed) = (record.key(), false);
+                let old = self.slices.get(&key).map(|held| Arc::clone(&held.typed));
+                insert(&mut self.slices, record, &mut changed);
+                if changed {
+                    change.note_slice(old.as_deref());
+                    change.note_slice(self.slices.get(&key).map(|held| &*held.typed));
+                }
+            }
             "ConfigMap" => insert(&mut self.config_maps, record, &mut change.configs),
             "Secret" => insert(&mut self.secrets, record, &mut change.configs),
             "PersistentVolumeClaim" => insert(&mut self.claims, record, &mut change.configs),
@@ -464,6 +454,11 @@ impl Assignments {
     #[must_use]
     pub fn policies(&self) -> Option<Arc<Policies>> {
         self.policies.clone()
+    }
+
+    #[must_use]
+    pub fn service(&self, key: &Key) -> Option<&Service> {
+        self.services.get(key).map(|held| &*held.typed)
     }
 
     #[must_use]

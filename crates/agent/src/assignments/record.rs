@@ -38,6 +38,10 @@ impl Record {
         parse().inspect_err(|error| tracing::warn!(%error, "failed to parse assigned object")).ok()
     }
 
+    pub fn key(&self) -> super::Key {
+        (self.header.metadata.namespace.clone(), self.header.metadata.name.clone())
+    }
+
     pub fn json(&self) -> &[u8] {
         self.json.get().as_bytes()
     }

@@ -20,7 +20,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::{debug, warn};
 
-use super::services::table::SERVICE_NAME;
+use crate::assignments::service_of;
 
 /// Connection limits: the total across all ports, and the timeout of each connection.
 const MAX_CONNECTIONS: usize = 256;
@@ -52,10 +52,8 @@ pub fn build(services: &[Arc<Service>], slices: &[Arc<EndpointSlice>], node: &st
         })?;
         let port = u16::try_from(spec.health_check_node_port?).ok().filter(|port| *port != 0)?;
         let meta = &service.metadata;
-        let own = slices.iter().filter(|slice| {
-            let name = slice.metadata.labels.as_ref().and_then(|labels| labels.get(SERVICE_NAME));
-            slice.metadata.namespace == meta.namespace && name == meta.name.as_ref()
-        });
+        let identity = meta.namespace.as_deref().zip(meta.name.as_deref());
+        let own = slices.iter().filter(|slice| service_of(slice) == identity);
         let ready = own.flat_map(|slice| slice.endpoints.iter().flatten()).filter(|endpoint| {
             endpoint.node_name.as_deref() == Some(node)
                 && endpoint.conditions.as_ref().and_then(|c| c.ready).unwrap_or(true)
@@ -183,7 +181,8 @@ mod tests {
         });
         let slice = json!({
             "addressType": "IPv4",
-            "metadata": {"name": "web-1", "namespace": "d", "labels": {SERVICE_NAME: "web"}},
+            "metadata": {"name": "web-1", "namespace": "d",
+                "labels": {"kubernetes.io/service-name": "web"}},
             "endpoints": [
                 {"addresses": ["10.1.1.2"], "nodeName": "n1"},
                 {"addresses": ["10.1.2.2"], "nodeName": "n2", "conditions": {"ready": false, "serving": true}},

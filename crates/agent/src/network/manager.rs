@@ -279,10 +279,10 @@ impl NetworkManager {
     pub fn apply_change(&self, change: &Change, shared: &SharedAssignments) {
         let overlay = (change.routes || change.configs)
             && publish(&self.overlay, Settings::of(&shared.read()));
-        if change.services || overlay || change.confirmed {
+        if change.services || !change.endpoints.is_empty() || overlay || change.confirmed {
             self.update_services(shared);
         }
-        self.dns.apply_change(change);
+        self.dns.apply_change(change, &shared.read());
         if change.pods || change.policies || change.node || overlay || change.confirmed {
             self.policy.wake();
         }

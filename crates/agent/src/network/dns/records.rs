@@ -12,8 +12,8 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use serde::{Deserialize, Serialize};
 
 use super::swarm::{self, Tasks};
+use crate::assignments::service_of;
 
-const SERVICE_NAME_LABEL: &str = "kubernetes.io/service-name";
 /// Service annotation: comma-separated aliases for the Service in its namespace.
 const ALIASES_ANNOTATION: &str = "quorate.dev/dns-aliases";
 /// Annotation for a Service that publishes unready addresses. If "true", they are published only
@@ -92,9 +92,8 @@ pub fn build(
 ) -> Records {
     let mut by_service: HashMap<(&str, &str), Vec<&EndpointSlice>> = HashMap::new();
     for slice in slices {
-        if let Some(name) = slice.metadata.labels.as_ref().and_then(|l| l.get(SERVICE_NAME_LABEL)) {
-            let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
-            by_service.entry((namespace, name)).or_default().push(slice);
+        if let Some(service) = service_of(slice) {
+            by_service.entry(service).or_default().push(slice);
         }
     }
     let mut records = Records { pod_cidrs, ..Records::default() };
@@ -127,6 +126,12 @@ pub fn build(
         }
     }
     records
+}
+
+/// Whether the Service's records depend on its EndpointSlices.
+pub(super) fn names_endpoints(service: &Service) -> bool {
+    let cluster_ip = service.spec.as_ref().and_then(|spec| spec.cluster_ip.as_deref());
+    cluster_ip == Some("None") || swarm::project_of(service).is_some()
 }
 
 pub(super) fn annotation<'a>(service: &'a Service, key: &str) -> Option<&'a str> {

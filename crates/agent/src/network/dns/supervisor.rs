@@ -19,7 +19,7 @@ use tracing::{debug, warn};
 
 use super::{compose, files, local_addresses, records};
 use crate::AgentOptions;
-use crate::assignments::{Change, SharedAssignments};
+use crate::assignments::{Assignments, Change, SharedAssignments};
 use crate::network::bridge::NetworkState;
 use crate::runtime::docker::spec::Owner;
 
@@ -75,8 +75,10 @@ impl ClusterDns {
     }
 
     /// Schedules an update of the zone file if the change can affect it.
-    pub fn apply_change(&self, change: &Change) {
-        if change.services || change.pods || change.routes || change.node {
+    pub fn apply_change(&self, change: &Change, assignments: &Assignments) {
+        let mut services = change.endpoints.iter().filter_map(|key| assignments.service(key));
+        let endpoints = services.any(records::names_endpoints);
+        if change.services || endpoints || change.pods || change.routes || change.node {
             self.dirty.notify_one();
         }
     }

@@ -7,7 +7,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::network::dns::records::build;
+use crate::network::dns::records::{build, names_endpoints};
 
 fn service(name: &str, spec: Value) -> Arc<Service> {
     let object = json!({"metadata": {"name": name, "namespace": "default"}, "spec": spec});
@@ -244,6 +244,7 @@ fn compose_services_have_swarm_names() {
         {"addresses": ["10.2.0.3"], "conditions": {"serving": false}},
     ]);
     let slices = [slice("my-db", &json!([]), endpoints)];
+    assert!(names_endpoints(&db));
     let zone = Zone::new(build(&[Arc::new(db)], &slices, BTreeSet::new()));
     let find = |name: &str| zone.look_up(&in_default(name), RecordType::A);
     for name in ["tasks.my-db", "tasks.my_db", "tasks.my_shop_my_db"] {
@@ -252,4 +253,16 @@ fn compose_services_have_swarm_names() {
     assert_eq!(find("my_shop_my_db"), Answer::Addresses(ips(&[[10, 1, 0, 7]])));
     assert_eq!(find("tasks.other_my_db"), Answer::NxDomain);
     assert_eq!(look_up(&in_default("tasks.web")), Answer::NxDomain, "not a Compose service");
+}
+
+#[test]
+fn names_endpoints_is_true_when_slices_change_the_records() {
+    let slices = [slice("s", &json!([]), json!([{"addresses": ["10.2.0.1"]}]))];
+    let external = json!({"type": "ExternalName", "externalName": "example.org"});
+    for spec in [json!({"clusterIP": "10.1.0.5"}), json!({"clusterIP": "None"}), external] {
+        let services = [service("s", spec)];
+        let file =
+            |slices| serde_json::to_value(build(&services, slices, BTreeSet::new())).unwrap();
+        assert_eq!(names_endpoints(&services[0]), file(&slices[..]) != file(&[]), "{services:?}");
+    }
 }

@@ -12,12 +12,11 @@ use quorate_objects::api_address;
 use quorate_objects::load_balancer::{self, RESERVED_PORTS, floating_address};
 use quorate_objects::net::Ipv4Net;
 
+use crate::assignments::service_of;
 use crate::network::dns::fittest;
 
 /// Service annotation. If "true", the ClusterIP also forwards unlisted ports to the endpoints.
 const ALL_PORTS_ANNOTATION: &str = "quorate.dev/all-ports";
-/// EndpointSlice label that names the owning Service.
-pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 /// The Service whose endpoints are the masters.
 const API_SERVICE: &str = "default/kubernetes";
 /// Kubernetes' default and maximum for `sessionAffinityConfig.clientIP.timeoutSeconds`.
@@ -204,9 +203,8 @@ pub fn build(
 ) -> Plan {
     let mut by_service: HashMap<Identity<'_>, Vec<&EndpointSlice>> = HashMap::new();
     for slice in slices {
-        if let Some(name) = slice.metadata.labels.as_ref().and_then(|l| l.get(SERVICE_NAME)) {
-            let namespace = slice.metadata.namespace.as_deref().unwrap_or_default();
-            by_service.entry((namespace, name)).or_default().push(slice);
+        if let Some(service) = service_of(slice) {
+            by_service.entry(service).or_default().push(slice);
         }
     }
     let reserved = services.iter().find_map(|service| api_address::published(service));

@@ -20,7 +20,8 @@ fn slice() -> Arc<EndpointSlice> {
     let terminating = json!({"ready": false, "serving": true, "terminating": true});
     let slice = json!({
         "addressType": "IPv4",
-        "metadata": {"name": "web-1", "namespace": "d", "labels": {SERVICE_NAME: "web"}},
+        "metadata": {"name": "web-1", "namespace": "d",
+            "labels": {"kubernetes.io/service-name": "web"}},
         "ports": [{"name": "http", "port": 8080}, {"name": "dns", "port": 5353, "protocol": "UDP"}],
         "endpoints": [
             {"addresses": ["10.1.2.3"], "nodeName": "n2", "conditions": {"ready": true}},
