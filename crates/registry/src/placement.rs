@@ -63,6 +63,11 @@ impl PlacementChannel {
         tokio::time::timeout(PLACEMENT_TIMEOUT, answered).await.ok()?.ok()
     }
 
+    /// Whether a scheduler runs on this master.
+    pub(crate) fn is_open(&self) -> bool {
+        self.0.read().as_ref().is_some_and(|decider| !decider.is_closed())
+    }
+
     /// Replaces the channel; the caller receives all new pods from now on.
     pub(crate) fn subscribe(&self) -> mpsc::Receiver<NewPod> {
         let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);

@@ -8,31 +8,8 @@ use k8s_openapi::api::core::v1::{EnvFromSource, EnvVar, Pod, PodSpec};
 use quorate_objects::service_account::{ROOT_CA, is_token_volume};
 use quorate_objects::{Kind, kinds, storage};
 
+use crate::object::reference_scan::may_have_references;
 use crate::object::{Object, ObjectKey};
-
-/// A pod whose JSON has none of these fields, and no ConfigMap volume but the token volume,
-/// references only the CA certificate's ConfigMap.
-const REFERENCE_FIELDS: [&str; 8] = [
-    "secret",
-    "nodePublishSecretRef",
-    "persistentVolumeClaim",
-    "ephemeral",
-    "imagePullSecrets",
-    "envFrom",
-    "valueFrom",
-    "automountServiceAccountToken",
-];
-/// The ConfigMap source of the token volume, as it is stored.
-const TOKEN_VOLUME_SOURCE: &[u8] =
-    br#""configMap":{"items":[{"key":"ca.crt","path":"ca.crt"}],"name":"kube-root-ca.crt"}"#;
-
-/// Whether the pod must be decoded to find its references.
-fn may_have_references(object: &Object) -> bool {
-    let json: &[u8] = &object.json;
-    let mut config_maps = memchr::memmem::find_iter(json, b"\"configMap\"");
-    config_maps.any(|at| !json[at..].starts_with(TOKEN_VOLUME_SOURCE))
-        || REFERENCE_FIELDS.iter().any(|member| object.mentions(member))
-}
 
 /// The ConfigMaps, Secrets and PVCs that a pod needs on its node. Pods on a `hollow` node are
 /// simulated and never call the API, so they need no CA certificate.

@@ -412,6 +412,18 @@ async fn superseded_object_is_not_kept_decoded() {
 }
 
 #[tokio::test]
+async fn transient_read_does_not_keep_a_pod_decoded() {
+    let f = fixture().await;
+    let revision = f.create(pod("p")).await.unwrap().revision;
+    f.registry.cache().wait(revision, Duration::from_secs(10)).await.unwrap();
+    let object = f.registry.cache().get(&kinds::POD, "default", "p").unwrap();
+    let read = || object.transient_pod().unwrap();
+    assert!(!Arc::ptr_eq(&read(), &read()));
+    let kept = object.typed::<Pod>().unwrap();
+    assert!(Arc::ptr_eq(&read(), &kept));
+}
+
+#[tokio::test]
 async fn finalizers_block_deletion() {
     let f = fixture().await;
     let mut value = config_map("a", "1");

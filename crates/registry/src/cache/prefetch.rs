@@ -1,8 +1,8 @@
-//! Prefetcher: decodes pods and nodes in the background on every master, once they have been
-//! unchanged for a short time.
+//! Prefetcher: decodes nodes, and pods that reference other objects, in the background on every
+//! master, once they have been unchanged for a short time.
 //!
-//! A new leader's scheduler and node sessions read all of them before the first pod is bound.
-//! Decoding 100,000 pods at that point would take longer than the election.
+//! A new leader's node sessions read all of them before they send assignments. Decoding them at
+//! that point would take longer than the election.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::object::Object;
+use crate::object::reference_scan::may_have_references;
 
 /// How long an object must stay unchanged before it is worth decoding.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
@@ -49,7 +50,9 @@ async fn run(mut noted: mpsc::Receiver<QueuedObject>) {
         // Skip objects that have been replaced and dropped. `decode_ahead` skips those that only
         // the history still holds.
         let Some(object) = object.upgrade() else { continue };
-        object.decode_ahead();
+        if *object.kind == kinds::NODE || may_have_references(&object) {
+            object.decode_ahead();
+        }
         decoded += 1;
         if decoded % DECODES_PER_YIELD == 0 {
             tokio::task::yield_now().await;

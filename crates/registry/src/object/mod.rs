@@ -8,6 +8,7 @@ pub(crate) mod partial_decode;
 pub(crate) mod patch_operations;
 pub(crate) mod pod_status_patch;
 pub(crate) mod precondition;
+pub(crate) mod reference_scan;
 mod typed_cache;
 
 use std::borrow::Cow;
@@ -19,7 +20,7 @@ use bytes::{BufMut as _, Bytes, BytesMut};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::jiff::Timestamp;
-use quorate_objects::{FieldSelector, Kind, Typed, custom};
+use quorate_objects::{FieldSelector, Kind, Typed, custom, kinds};
 use serde_json::{Map, Value};
 
 use self::partial_decode::{FieldOffsets, Fields, ScannedObject};
@@ -67,8 +68,7 @@ impl ObjectKey {
         let rest = std::str::from_utf8(key).ok()?.strip_prefix(PREFIX)?;
         let (resource, rest) = rest.split_once('/')?;
         let (plural, group) = resource.split_once('.').unwrap_or((resource, ""));
-        let kind =
-            quorate_objects::kinds::find(|kind| kind.plural == plural && kind.group == group)?;
+        let kind = kinds::find(|kind| kind.plural == plural && kind.group == group)?;
         let (namespace, name) = if kind.namespaced { rest.split_once('/')? } else { ("", rest) };
         Some(Self::new(kind, namespace, name))
     }
@@ -376,6 +376,17 @@ impl Object {
             RegistryError::Internal(format!("failed to decode {}: {error}", self.kind.kind))
         })?);
         self.typed.keep(decoded).downcast::<T>().map_err(|_| wrong())
+    }
+
+    /// The decoded pod, for a reader that needs it only once: it is not added to the cache.
+    ///
+    /// # Errors
+    /// The same as [`Self::typed`].
+    pub fn transient_pod(&self) -> Result<Arc<Pod>, RegistryError> {
+        if *self.kind != kinds::POD || self.typed.get().is_some() {
+            return self.typed();
+        }
+        Pod::from_json(&self.json_to_decode()).map(Arc::new).map_err(|e| broken(self.kind, &e))
     }
 
     /// Caches a pod that the writer has already decoded, after setting its resourceVersion.

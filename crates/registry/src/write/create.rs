@@ -246,7 +246,8 @@ impl Registry {
         if let Some((definition, revision)) = self.definition_revision(key, bypass_cache).await? {
             txn.expect(definition.store_key(), revision);
         }
-        let mut pod = as_pod(kind, value, new.decoded.take());
+        let places = self.inner.placements.is_open();
+        let mut pod = places.then(|| as_pod(kind, value, new.decoded.take())).flatten();
         let unbound_status = pod.as_ref().and_then(|_| value.get("status").cloned());
         // Schedule last, after all other checks have passed. A retry leaves the pod to the
         // scheduler's regular queue.

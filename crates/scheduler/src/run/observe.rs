@@ -67,7 +67,10 @@ impl ClusterCache {
         match object.kind.kind {
             "Node" if *object.kind == kinds::NODE => self.observe_node(object, deleted, seen),
             "Pod" if *object.kind == kinds::POD => {
-                if let Ok(pod) = readable(object.typed::<Pod>()) {
+                // The snapshot keeps what it needs of a bound pod, and a standby has no other reader.
+                let is_bound = object.field("spec.nodeName").is_some_and(|node| !node.is_empty());
+                let pod = if is_bound { object.transient_pod() } else { object.typed::<Pod>() };
+                if let Ok(pod) = readable(pod) {
                     self.observe_pod(pod, object.revision, deleted, seen);
                 }
             }
