@@ -148,8 +148,10 @@ impl Controller for TaintEviction {
             return Vec::new();
         }
         if *object.kind == kinds::POD {
-            let bound = object.field("spec.nodeName").is_some_and(|node| !node.is_empty());
-            return if bound { vec![key_of(object)] } else { Vec::new() };
+            let name = object.field("spec.nodeName").unwrap_or_default();
+            let node = self.context.get::<Node>("", name);
+            let matters = node.is_some_and(|node| executes(&node) || is_marked(object));
+            return if matters { vec![key_of(object)] } else { Vec::new() };
         }
         if *object.kind != kinds::NODE {
             return Vec::new();

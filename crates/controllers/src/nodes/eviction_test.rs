@@ -37,6 +37,22 @@ fn clock_rollback_does_not_delay_eviction() {
     assert_eq!(left(UNREACHABLE, "NoExecute", -3600, Some(Some(300))), Some(300));
 }
 
+#[tokio::test]
+async fn pod_is_pinned_only_if_no_node_of_a_large_cluster_suits() {
+    let cluster = Cluster::new(0).await;
+    for number in 10..50 {
+        cluster.create(crate::fake::node(&format!("n{number}"))).await;
+    }
+    let context = Context::new(cluster.registry.clone(), 1, "test");
+    let is_pinned = |wanted: &str| {
+        let spec = json!({"containers": [], "nodeName": "n10",
+            "nodeSelector": {"kubernetes.io/hostname": wanted}});
+        let object: Pod = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+        matches!(mobility::of(&context, &object), Mobility::Pinned(_))
+    };
+    assert_eq!(["n10", "n11", "n49", "none"].map(is_pinned), [true, false, false, true]);
+}
+
 /// Runs the workloads on n1, and then adds n2.
 async fn cluster_with(workloads: Vec<Value>, pods: usize) -> (Cluster, ControllerManager) {
     let cluster = Cluster::new(1).await;

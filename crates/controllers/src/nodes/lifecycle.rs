@@ -114,6 +114,8 @@ pub struct NodeLifecycle {
     /// grace period.
     first_seen: Mutex<HashMap<String, Instant>>,
     asked: tokio::sync::Mutex<PeerReport>,
+    /// The last evaluation that deferred evictions, with its time.
+    deferring: Mutex<Option<(Instant, ClusterHealth)>>,
 }
 
 impl NodeLifecycle {
@@ -123,7 +125,7 @@ impl NodeLifecycle {
         let heartbeats = context.registry().heartbeats();
         let (begun, first_seen) = (Instant::now(), Mutex::default());
         let asked = tokio::sync::Mutex::new(PeerReport { at: begun, silent: HashMap::new() });
-        Self { context, heartbeats, grace, begun, first_seen, asked }
+        Self { context, heartbeats, grace, begun, first_seen, asked, deferring: Mutex::default() }
     }
 
     /// How often nodes are checked.
@@ -234,6 +236,20 @@ impl NodeLifecycle {
             most_isolated: most_isolated(nodes),
         }
     }
+
+    /// The situation for one node's verdict. One that defers evictions is reused for a monitor period, so
+    /// that the outage of thousands of nodes does not scan all nodes for each. One that allows them never is.
+    fn current_situation(&self, now: Instant) -> ClusterHealth {
+        let is_recent = |at: Instant| now.saturating_duration_since(at) < self.monitor_period();
+        if let Some((_, situation)) = self.deferring.lock().filter(|(at, _)| is_recent(*at)) {
+            return situation;
+        }
+        let situation = self.situation(&self.context.list::<Node>(None), now);
+        if situation.most_unreachable || situation.eviction_limit_reached {
+            *self.deferring.lock() = Some((now, situation));
+        }
+        situation
+    }
 }
 
 /// Classifies a node by its heartbeats. `situation` scans all nodes, so it is called only if this
@@ -341,8 +357,7 @@ impl Controller for NodeLifecycle {
             self.query_peers(&key.name).await;
         }
         let now = Instant::now();
-        let situation = || self.situation(&self.context.list::<Node>(None), now);
-        let verdict = self.verdict(&node, situation, now);
+        let verdict = self.verdict(&node, || self.current_situation(now), now);
         let mut node = Node::clone(&node);
         if let Some(condition) = condition(&node, verdict) {
             let ready = condition.status == "True";

@@ -207,6 +207,31 @@ async fn healthy_node_needs_no_cluster_scan() {
     assert_eq!(verdict, NodeHealth::Ready);
 }
 
+#[tokio::test]
+async fn only_a_situation_that_defers_evictions_is_reused() {
+    let cluster = crate::fake::Cluster::new(0).await;
+    let context = Arc::new(Context::new(cluster.registry.clone(), 1, "test"));
+    let lifecycle = NodeLifecycle::new(context, Duration::from_secs(3600));
+    let now = Instant::now();
+    let is_limited = |at| lifecycle.current_situation(at).eviction_limit_reached;
+    assert!(!is_limited(now));
+    for name in ["a", "b", "c"] {
+        let mut node = crate::fake::node(name);
+        let added = time::format(time::timestamp());
+        node["spec"]["taints"] =
+            json!([{"key": UNREACHABLE, "effect": "NoExecute", "timeAdded": added}]);
+        cluster.create(node).await;
+    }
+    assert!(is_limited(now), "the limit applies at once");
+    cluster.change(&kinds::NODE, "a", |node| node["spec"]["taints"] = json!([])).await;
+    let is_cleared = |c: &crate::fake::Cluster| {
+        c.get(&kinds::NODE, "a").is_some_and(|node| node["spec"]["taints"][0].is_null())
+    };
+    cluster.until("the taint is gone", is_cleared).await;
+    assert!(is_limited(now));
+    assert!(!is_limited(now + lifecycle.monitor_period()));
+}
+
 #[test]
 fn pressure_taints_follow_node_conditions() {
     for (kind, key) in PRESSURES {

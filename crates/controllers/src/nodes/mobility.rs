@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
     Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, PodTemplateSpec,
     ReplicationController, Volume,
 };
-use quorate_objects::{Typed, affinity, pod, storage};
+use quorate_objects::{Typed, affinity, kinds, pod, storage};
 
 use crate::framework::context::Context;
 use crate::workloads::replicated::Replicated;
@@ -19,6 +19,8 @@ const COMPOSE_PROJECT: &str = "compose.quorate.dev/project";
 const SYSTEM_DIRS: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
 /// The prefix of the taints that follow from a node's current state.
 const STATE_TAINTS: &str = "node.kubernetes.io/";
+/// How many nodes are tried before all of them are listed.
+const NODES_TRIED_FIRST: usize = 16;
 
 /// How freely a pod can leave its node. Each string is a reason, shown to users after "because".
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,12 +90,24 @@ fn pinned(context: &Context, object: &Pod, spec: &PodSpec, claims: &[Claim]) -> 
     if template_names_node(context, object) {
         return Some("its template sets nodeName".to_owned());
     }
+    let is_other = |node: &Node| node.metadata.name != spec.node_name;
+    let admits = |node: &Node| affinity::allows(spec, node) && tolerates_reservations(object, node);
+    let suits = |node: &Node| {
+        is_other(node) && admits(node) && claims.iter().all(|claim| claim.reaches(node))
+    };
+    // This runs for each pod of a failed node, and one of the first nodes usually suits.
+    let first = context.registry().cache().read(|view| -> Vec<_> {
+        view.iter(&kinds::NODE, None).take(NODES_TRIED_FIRST).cloned().collect()
+    });
+    if first.iter().any(|node| node.typed::<Node>().is_ok_and(|node| suits(&node))) {
+        return None;
+    }
     let mut others = context.list::<Node>(None);
-    others.retain(|node| node.metadata.name != spec.node_name);
+    others.retain(|node| is_other(node));
     if others.is_empty() {
         return Some("the cluster has no other node".to_owned());
     }
-    others.retain(|node| affinity::allows(spec, node) && tolerates_reservations(object, node));
+    others.retain(|node| admits(node));
     if others.is_empty() {
         return Some("no other node matches its node selector, affinity and tolerations".into());
     }
