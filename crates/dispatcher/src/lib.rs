@@ -12,6 +12,7 @@ mod csi;
 pub mod faults;
 mod feeds;
 mod images;
+mod leadership;
 mod leases;
 mod policy;
 mod projection;
@@ -132,7 +133,8 @@ impl NodesService {
         heartbeat_interval: Duration,
         cancel: CancellationToken,
     ) -> Self {
-        let (table, cluster_id) = (Arc::default(), cluster_id.into());
+        let (table, cluster_id) =
+            (Arc::new(SessionTable::new(heartbeat_interval)), cluster_id.into());
         let feeds = Feeds::start(registry.clone(), cancel.clone());
         let registrations = Arc::new(Semaphore::new(MAX_CONCURRENT_REGISTRATIONS));
         let shared = Shared {
@@ -150,6 +152,12 @@ impl NodesService {
             reports: Arc::default(),
             cancel,
         };
+        let (table, permits) = (Arc::clone(&shared.table), Arc::clone(&shared.sync_permits));
+        let changes = shared.store.leadership();
+        // Task "leadership announcer": runs until shutdown, which also ends all sessions.
+        tokio::spawn(shared.cancel.clone().run_until_cancelled_owned(async move {
+            leadership::follow(changes, || leadership::wake_sessions(&table, &permits)).await;
+        }));
         let backups = Arc::new(BackupRelay(shared.clone()));
         let weak = Arc::downgrade(&backups);
         shared.registry.set_backup_agents(weak);

@@ -270,27 +270,30 @@ async fn read(
 async fn follow(shared: &Shared, session: &Session, registration: &Registration) -> Status {
     let mut changes = shared.store.leadership();
     loop {
+        // Limit concurrency: thousands of sessions may resync after a leader change.
+        let mut sync = SyncPermit::take(&shared.sync_permits).await;
         let now = changes.borrow_and_update().clone();
         if now.ready.is_some() {
             tokio::select! {
-                () = assignments::caught_up(shared) => {}
+                () = sync.wait_for(assignments::caught_up(shared)) => {}
                 more = changes.changed() => match more {
                     Ok(()) => continue,
                     Err(_) => return unavailable(SHUTDOWN_MESSAGE),
                 }
             }
         }
-        // Limit concurrency: thousands of sessions may resync after a leader change.
-        let mut sync = SyncPermit::take(&shared.sync_permits).await;
         let news = ToAgent::Leadership(leadership(&now));
         if sync.wait_for(session.send(news)).await.is_none() {
             return session.reason();
         }
+        let Some(term) = now.ready else {
+            drop(sync);
+            while *changes.borrow() == now {
+                session.leadership_changed.notified().await;
+            }
+            continue;
+        };
         let lead = async {
-            let Some(term) = now.ready else {
-                drop(sync);
-                return std::future::pending().await;
-            };
             // Skip the write if possible: a new leader handles thousands of nodes at once, and
             // nearly all are unchanged.
             if !registration.is_written(&shared.registry) {

@@ -12,7 +12,7 @@ use quorate_proto::v1::master_message::Message;
 use quorate_registry::Heartbeats;
 use quorate_serve::error::{status, unavailable};
 use quorate_store::Term;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, Streaming};
 
@@ -20,10 +20,6 @@ use crate::claim::NodeClaim;
 
 /// Messages buffered for an agent before the sender blocks.
 const OUTGOING_BUFFER: usize = 32;
-/// If one agent process runs many nodes, a message from any of them counts as a heartbeat for all,
-/// so that a busy process keeps all its nodes alive. This is the minimum interval between such
-/// updates.
-const PROCESS_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(100);
 /// How long an agent may take to report the objects it holds; after that it is sent everything.
 const HOLDING_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -56,6 +52,8 @@ pub struct Session {
     last_heartbeat: Mutex<Instant>,
     /// The agent's latest list of the objects it holds.
     pub holding: watch::Sender<v1::Holding>,
+    /// See [`crate::leadership`].
+    pub leadership_changed: Notify,
     /// Calls that wait for the agent to open its end of a stream, by id.
     streams: Mutex<HashMap<u64, oneshot::Sender<AgentEnd>>>,
 }
@@ -144,20 +142,24 @@ pub(crate) struct SessionTable {
     sessions: Mutex<HashMap<String, Arc<Session>>>,
     /// Agent processes that run many nodes, keyed by `Register.process`.
     processes: Mutex<HashMap<String, Process>>,
+    /// If one agent process runs many nodes, a message from any of them counts as a heartbeat for all,
+    /// so that a busy process keeps all its nodes alive. This is the minimum interval between such
+    /// updates.
+    process_interval: Duration,
     /// Incremented for each new session, to wake callers of `find`.
     begun: watch::Sender<u64>,
     next_id: AtomicU64,
 }
 
-impl Default for SessionTable {
-    fn default() -> Self {
+impl SessionTable {
+    pub fn new(heartbeat_interval: Duration) -> Self {
         let begun = watch::Sender::new(0);
         let (sessions, processes) = Default::default();
-        Self { sessions, processes, begun, next_id: AtomicU64::new(1) }
+        // Shorter than the interval, so that an idle process's heartbeat counts even if it is early.
+        let process_interval = heartbeat_interval * 3 / 4;
+        Self { sessions, processes, process_interval, begun, next_id: AtomicU64::new(1) }
     }
-}
 
-impl SessionTable {
     /// Records a heartbeat for the session's node and for all other nodes of the same agent
     /// process.
     pub fn record_heartbeat(&self, session: &Session, heartbeats: &Heartbeats) {
@@ -178,7 +180,7 @@ impl SessionTable {
         let Some(process) = processes.get_mut(&session.process) else { return Vec::new() };
         if process
             .last_heartbeat
-            .is_some_and(|last| now.saturating_duration_since(last) < PROCESS_HEARTBEAT_INTERVAL)
+            .is_some_and(|last| now.saturating_duration_since(last) < self.process_interval)
         {
             return Vec::new();
         }
@@ -210,6 +212,7 @@ impl SessionTable {
             last_heartbeat: Mutex::new(Instant::now()),
             features,
             holding: watch::Sender::default(),
+            leadership_changed: Notify::new(),
             streams: Mutex::default(),
         });
         let mut sessions = self.sessions.lock();
@@ -256,6 +259,10 @@ impl SessionTable {
         // Dropping the senders fails all requests that are waiting for a stream.
         session.streams.lock().clear();
         current
+    }
+
+    pub fn all(&self) -> Vec<Arc<Session>> {
+        self.sessions.lock().values().cloned().collect()
     }
 
     /// The node's current session, without waiting.
