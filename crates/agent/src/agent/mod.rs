@@ -328,7 +328,7 @@ impl Agent {
             node: true,
             routes: true,
             policies: true,
-            confirmed: false,
+            ..Default::default()
         });
         // Read before the first status report, which must list the volumes that are still mounted.
         let mut csi = self.context.csi.as_ref().map(|csi| csi.subscribe());
@@ -336,7 +336,9 @@ impl Agent {
         for event in early {
             self.event(event)?;
         }
-        let mut round = tokio::time::interval(ORPHAN_SCAN_INTERVAL);
+        // Jitter, so that the hollow nodes of a process do not scan together.
+        let first = Instant::now() + ORPHAN_SCAN_INTERVAL.mul_f64(rand::random_range(0.0..1.0));
+        let mut round = tokio::time::interval_at(first, ORPHAN_SCAN_INTERVAL);
         let (cancel, outbox) = (self.cancel.clone(), self.outbox.clone());
         let (mut network, mut problems) = (self.net.state.clone(), self.net.problems.clone());
         let mut phase = self.context.shutdown.subscribe();

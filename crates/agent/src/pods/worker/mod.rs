@@ -37,6 +37,8 @@ use crate::shutdown::Phase;
 
 /// Interval of the periodic resync, in case an event was lost.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
+/// The same for a simulated runtime, whose process may have more than 100,000 pods.
+const HOLLOW_RESYNC_INTERVAL: Duration = Duration::from_mins(10);
 /// Delay before retrying after a runtime error.
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Attempts before a FailedMount Event; a PVC's volume is usually available by then.
@@ -203,7 +205,11 @@ impl Worker {
                     return Ok(Some(RESYNC_INTERVAL));
                 }
                 self.refresh_volumes(&pod).await;
-                Ok(Some(time_until(wake).min(self.resize.retry_in().unwrap_or(RESYNC_INTERVAL))))
+                let retry = self.resize.retry_in();
+                if wake.is_none() && retry.is_none() && !self.context.runtime.runs_processes() {
+                    return Ok(Some(HOLLOW_RESYNC_INTERVAL));
+                }
+                Ok(Some(time_until(wake).min(retry.unwrap_or(RESYNC_INTERVAL))))
             }
             Step::Stop(ids) if over => self.stop_for_good(&records, ids).await,
             step => self.run_step(&pod, &records, &step).await,

@@ -66,6 +66,11 @@ pub trait ControlPlane {
     async fn wait_ready(&mut self) -> Result<()>;
     /// Adds simulated nodes, and waits until all are schedulable.
     async fn add_nodes(&mut self, count: usize) -> Result<()>;
+
+    /// Sets the nice value of the process that simulates the nodes, if there is one.
+    fn renice_nodes(&self, _nice: i32) -> Result<()> {
+        Ok(())
+    }
     /// The index of the master that leads both the store and the scheduler.
     async fn leader(&self) -> Result<usize>;
     /// The ends of the logs, for error messages.

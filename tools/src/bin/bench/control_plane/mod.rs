@@ -202,6 +202,9 @@ async fn measure<P: ControlPlane>(
     record_memory(&masters, "with nodes", record).await?;
 
     let pods = args.pods.get();
+    // Real agents have CPUs of their own. With only one process's share, thousands of them fall behind
+    // the clients until their connections time out.
+    plane.renice_nodes(-10)?;
     // A profiler can be attached when this line appears.
     eprintln!("  creating pods; masters' process ids: {:?}", masters.0);
     let (start, cpu_before) = (Instant::now(), masters.cpu_seconds()?);
@@ -214,6 +217,7 @@ async fn measure<P: ControlPlane>(
         let cpu = (masters.cpu_seconds()? - cpu_before) * 1e3 / pods as f64;
         record(&format!("CPU time per pod until {stage}, three masters"), "ms", cpu);
     }
+    plane.renice_nodes(0)?;
     record_memory(&masters, "with nodes and pods", record).await?;
     load::verify(plane, pods).await?;
 

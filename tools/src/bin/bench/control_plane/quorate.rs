@@ -2,6 +2,7 @@
 //! pods as running.
 
 use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context as _, Result};
 use quorate_testkit::{Daemon, TestCluster};
@@ -65,6 +66,17 @@ impl ControlPlane for Quorate {
         ];
         self.agents = Some(Daemon::start(self.cluster.binary(), &args, dir.join("log"))?);
         rest::wait_for_nodes(&self.masters[0].api, count).await
+    }
+
+    fn renice_nodes(&self, nice: i32) -> Result<()> {
+        let Some(agents) = &self.agents else { return Ok(()) };
+        let threads = std::fs::read_dir(format!("/proc/{}/task", agents.pid()))?;
+        let threads = threads.flatten().map(|thread| thread.file_name());
+        let mut renice = Command::new("renice");
+        let output = renice.args(["--priority", &nice.to_string()]).args(threads).output();
+        // It fails without root, and for a thread that has just exited.
+        eprint!("{}", String::from_utf8_lossy(&output.context("failed to run renice")?.stderr));
+        Ok(())
     }
 
     async fn leader(&self) -> Result<usize> {
