@@ -76,8 +76,12 @@ def test_rolling_back(page, cluster, screenshot, plural, name):
     button(row(page, "#1"), "Roll back").click()
     expect(page.get_by_role("dialog").locator("ins")).to_have_text(IMAGE)
     screenshot(page, f"history-{plural}")
-    confirm(page, "Roll back")
+    # The open dialog also shows a change that arrives later.
+    cluster.run("rollout", "restart", f"{plural}/{name}", "-n", "shop")
+    expect(page.get_by_role("dialog")).to_contain_text("restartedAt")
     expect(row(page, "Current")).to_contain_text("#3")
+    confirm(page, "Roll back")
+    expect(row(page, "Current")).to_contain_text("#4")
     assert template() == original
 
 

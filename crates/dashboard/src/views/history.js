@@ -72,12 +72,17 @@ function undo({ kind, path, object }, { number, template, cause }) {
     }
     reportSuccess(await write("PATCH", path, patch, "application/json-patch+json"), `Rolling ${name} back to revision ${number}.`);
   };
-  openDialog({
+  const difference = h("div");
+  const dialog = openDialog({
     title: `Roll ${name} back to revision ${number}?`,
-    body: [h("p", {}, "The pod template changes as follows:"), h("div", {}, changes(object().spec.template, template))],
+    body: [h("p", {}, "The pod template changes as follows:"), difference],
     confirm: "Roll back",
     submit,
   });
+  // The workload is polled apart from its revisions, so it can be older than the table.
+  const closed = new AbortController();
+  dialog.addEventListener("close", () => closed.abort());
+  draw(closed.signal, difference, () => changes(object().spec.template, template));
 }
 
 /** @type {import("./object.js").Tab} */
