@@ -19,6 +19,7 @@ use crate::net::ports;
 use crate::process;
 
 const NAMESPACES: &str = "/var/run/netns";
+const LINKS: &str = "/sys/class/net";
 pub(super) const CGROUP_ROOT: &str = "/sys/fs/cgroup";
 /// Timeout for killed processes to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -43,7 +44,7 @@ fn dirs() -> PathBuf {
 /// range of ports. Returns their names.
 pub(super) fn remove_stale(own: u16) -> Result<Vec<String>> {
     let mut removed = Vec::new();
-    let links = entries(Path::new("/sys/class/net"));
+    let links = entries(Path::new(LINKS));
     let all = links.into_iter().chain(all_hosts());
     let bases: BTreeSet<u16> = all.filter_map(|name| network::base_of(&name)).collect();
     for base in bases {
@@ -58,21 +59,27 @@ pub(super) fn remove_stale(own: u16) -> Result<Vec<String>> {
 
 /// Removes a bridge with all its hosts.
 pub(super) fn remove(bridge: &str) -> Result<()> {
-    for name in hosts_of(bridge) {
-        kill_all(&name)?;
-        let dir = dir(&name);
+    let hosts = hosts_of(bridge);
+    for name in &hosts {
+        kill_all(name)?;
+        let dir = dir(name);
         unmount_under(&dir, None)?;
         if dir.exists() {
             fs::remove_dir_all(&dir)
                 .with_context(|| format!("failed to remove {}", dir.display()))?;
         }
-        remove_cgroup(&name);
-        if namespace(&name).exists() {
-            run(&["ip", "netns", "delete", &name])?;
+        remove_cgroup(name);
+    }
+    // Before the namespaces: the kernel removes their links only later, when the next cluster
+    // may already need the names.
+    let prefix = format!("{bridge}.");
+    for link in entries(Path::new(LINKS)) {
+        if link == bridge || link.starts_with(&prefix) {
+            run(&["ip", "link", "delete", &link])?;
         }
     }
-    if Path::new("/sys/class/net").join(bridge).exists() {
-        run(&["ip", "link", "delete", bridge])?;
+    for name in hosts.iter().filter(|name| namespace(name).exists()) {
+        run(&["ip", "netns", "delete", name])?;
     }
     let delete = [&["iptables", "-w", "5", "-D"], &network::accept(bridge)[..]].concat();
     while network::is_filtered() && run(&delete).is_ok() {}
