@@ -49,6 +49,7 @@ async fn events_identify_objects_over_rest_and_grpc() {
         client.get(&kinds::SECRET, "default", "a").await.unwrap();
         client.get(&kinds::SECRET, "default", "x\ny").await.unwrap_err();
         client.get(&kinds::NAMESPACE, "", "default").await.unwrap();
+        client.list_images("default", false).await.unwrap();
         for (method, path, body) in [
             ("POST", SECRETS, secret("b").to_string()),
             ("GET", SECRETS, String::new()),

@@ -33,6 +33,7 @@ const UNAUDITED_PREFIXES: &[&str] = &[
     "/quorate.v1.Nodes/Logs",
     "/quorate.v1.Nodes/GetUsage",
     "/quorate.v1.Nodes/RenewLeases",
+    "/quorate.v1.Images/List",
     "/quorate.v1.Faults/Check",
     "/quorate.v1.Faults/List",
     "/quorate.v1.Faults/Confirm",
