@@ -9,6 +9,7 @@ use quorate_client::{Body, ClusterFile};
 use quorate_objects::time;
 
 use super::finding::Finding;
+use super::network;
 use crate::commands::cluster::status::{self, Master, Report};
 
 /// The `Date` header has a resolution of a second, and a request may take another.
@@ -28,10 +29,18 @@ pub async fn check(file: &ClusterFile, findings: &mut Vec<Finding>) -> Option<Re
             return None;
         }
     };
+    findings.extend(network::round_trips(&unlisted_masters(file, &report)).await);
     let reachable = report.masters.iter().filter(|master| master.reachable);
     findings.extend(join_all(reachable.map(|master| Box::pin(clock(file, master)))).await);
     findings.extend(health(&report));
     Some(report)
+}
+
+/// The URLs of masters that joined after the cluster file was written.
+fn unlisted_masters(file: &ClusterFile, report: &Report) -> Vec<String> {
+    let is_listed = |url: &str| file.masters.iter().any(|listed| listed.url == url);
+    let masters = report.masters.iter().filter(|it| it.reachable && !is_listed(&it.url));
+    masters.map(|master| master.url.clone()).collect()
 }
 
 /// The problems and warnings of `status` include their remedies.
@@ -85,6 +94,8 @@ fn skew(name: &str, date: &str, now: i64) -> Finding {
 
 #[cfg(test)]
 mod tests {
+    use quorate_client::MasterEntry;
+
     use super::super::finding::{Level, passed};
     use super::*;
 
@@ -94,6 +105,19 @@ mod tests {
         assert_eq!(skew("m1", date, 101).level, Level::Ok);
         assert_eq!(skew("m1", date, 130).message, "the clock of m1 is 30s behind this machine's");
         assert_eq!(skew("m1", "", 0).level, Level::Skipped);
+    }
+
+    #[test]
+    fn a_master_that_joined_later_is_measured_too() {
+        let listed = MasterEntry { url: "m1".into(), ..MasterEntry::default() };
+        let file = ClusterFile { masters: vec![listed], ..ClusterFile::default() };
+        let masters = [("m1", true), ("m2", true), ("m3", false)].map(|(url, reachable)| Master {
+            url: url.into(),
+            reachable,
+            ..Master::default()
+        });
+        let report = Report { masters: masters.into(), ..Report::default() };
+        assert_eq!(unlisted_masters(&file, &report), ["m2"]);
     }
 
     #[test]
