@@ -284,8 +284,10 @@ on() {
     pid=$(init_pid "$1") || die "$1 is not running"
     # Until then, that process still sees this system's files.
     [ "$(cat "/proc/$pid/comm")" = systemd ] || die "$1 is still booting"
-    exec nsenter --target "$pid" --all env -i --chdir /root HOME=/root LANG=C.UTF-8 \
-        PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin "${@:2}"
+    # `timeout 0` only forks and waits. nsenter would also stop when its child does, and never continue; systemd
+    # stops all processes for a moment when the machine shuts down.
+    exec nsenter --target "$pid" --all --no-fork timeout --foreground 0 \
+        env -i --chdir /root HOME=/root LANG=C.UTF-8 PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin "${@:2}"
 }
 
 signal_init() { is_off "$1" || kill -s "$2" "$(init_pid "$1")"; }
