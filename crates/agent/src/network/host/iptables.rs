@@ -5,10 +5,13 @@
 //! a machine, and stay when the agents exit.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+use tokio::time::timeout;
 use tracing::info;
 
 use crate::network::command::{CommandError, run};
+use crate::runtime::Runtime;
 
 /// Bit of the connection mark that the nftables rules set on connections to a Service.
 pub const SERVICE_MARK: &str = "0x4000";
@@ -40,6 +43,11 @@ const RULES: [(&str, &str, &str); 12] = [
 const DOCKER_CHAINS: [(&str, &str); 3] =
     [("filter", "DOCKER-USER"), ("filter", "DOCKER"), ("nat", "DOCKER")];
 
+/// The chain that Docker leaves to others.
+const USER_CHAIN: &str = "DOCKER-USER";
+/// How long a Docker that does not answer may delay the repair of the other rules.
+const DOCKER_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Pairs of a table and a chain or rule.
 type Entries = BTreeSet<(String, String)>;
 
@@ -57,15 +65,24 @@ impl Default for Iptables {
 
 impl Iptables {
     /// Adds missing chains and rules, continuing past any that fail.
-    pub async fn repair(&mut self) -> Result<(), String> {
+    pub async fn repair(&mut self, docker: &dyn Runtime) -> Result<(), String> {
         let (chains, rules) = parse(&run("iptables-save", &[]).await?);
         self.chains.extend(chains.iter().filter(|(_, chain)| chain.starts_with("DOCKER")).cloned());
+        // A starting Docker deletes its chains, and exits if another program creates one before it
+        // does. It answers only after that.
+        let may_be_starting = !self.chains.is_subset(&chains)
+            && !matches!(timeout(DOCKER_TIMEOUT, docker.info()).await, Ok(Ok(_)));
         for (table, chain) in self.chains.difference(&chains) {
-            // Docker or another agent may just have created it. Otherwise its rules fail below.
-            let _ = iptables(table, "-N", chain).await;
+            if chain == USER_CHAIN || !may_be_starting {
+                // Docker or another agent may just have created it. Otherwise its rules fail below.
+                let _ = iptables(table, "-N", chain).await;
+            }
         }
         let mut result = Ok(());
         for (table, position, rule) in RULES {
+            if may_be_starting && rule.ends_with(" -j DOCKER") {
+                continue;
+            }
             // Fall back to `-C`, because other iptables versions may print the rule differently.
             if rules.contains(&(table.into(), rule.into()))
                 || iptables(table, "-C", rule).await.is_ok()

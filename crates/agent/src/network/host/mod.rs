@@ -57,7 +57,8 @@ impl Host {
             self.state.send_if_modified(|state| std::mem::replace(&mut state.mtu, mtu) != mtu);
             sysctl::repair();
             let devices = netlink::existing_links(&self.tunnels.borrow_and_update());
-            let result = iptables.repair().await.and(firewalld.repair(&devices).await);
+            let result =
+                iptables.repair(&*self.runtime).await.and(firewalld.repair(&devices).await);
             publish(&self.state, HostState { mtu, trusted_tunnel: firewalld.trusts_tunnel });
             if let Some(error) = result.as_ref().err().filter(|e| logged.as_ref() != Some(*e)) {
                 warn!(error, "failed to admit pod traffic in the firewall; it may be dropped");

@@ -59,6 +59,7 @@ async fn run(lab: &Lab) -> Result<()> {
         lab.sh(VICTIM, &fault.replace("BRIDGE", BRIDGE)).await?;
         within_deadline(fault, async || test.pods_work().await).await?;
     }
+    Box::pin(chains_are_left_to_a_starting_docker(lab)).await?;
     Box::pin(test.publish_host_port()).await?;
     for (hook, rule, message) in NAMED {
         lab.healthy(&MACHINES).await?;
@@ -74,6 +75,22 @@ async fn run(lab: &Lab) -> Result<()> {
     lab.healthy(&MACHINES).await?;
     ensure!(test.containers().await? == test.containers, "containers were restarted");
     Ok(())
+}
+
+/// A stopped Docker without its chain looks like one that is about to create it.
+async fn chains_are_left_to_a_starting_docker(lab: &Lab) -> Result<()> {
+    let nat_has = async |text: &str| {
+        lab.sh(VICTIM, &format!("iptables -t nat -S | grep -x -e '{text}'")).await.map(drop)
+    };
+    let (chain, own_rule) = ("-N DOCKER", "-A POSTROUTING -o qr+ -j ACCEPT");
+    // In one transaction, so that no repair comes in between.
+    let remove =
+        "iptables-save -t nat | grep -v -e DOCKER -e 'POSTROUTING -o qr+' | iptables-restore";
+    lab.sh(VICTIM, &format!("pkill -STOP -x dockerd && {remove}")).await?;
+    within_deadline("rules without Docker", async || nat_has(own_rule).await).await?;
+    ensure!(nat_has(chain).await.is_err(), "the agent created Docker's chain");
+    lab.sh(VICTIM, "pkill -CONT -x dockerd").await?;
+    within_deadline("Docker's chain", async || nat_has(chain).await).await
 }
 
 async fn within_deadline(fault: &str, check: impl AsyncFnMut() -> Result<()>) -> Result<()> {
