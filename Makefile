@@ -166,7 +166,7 @@ lint: deps ## Format, linters and type checkers of all languages, licences and b
 	cargo fmt --all --check
 	deploy/lint/run
 	"$$(deploy/install-promtool.sh)" test rules deploy/monitoring/alerts_test.yaml
-	$(CARGO) clippy --workspace --all-targets -- -D warnings
+	$(CARGO) clippy --workspace --all-targets --features quorate-fuzz/libfuzzer -- -D warnings
 	$(DENY) check bans licenses sources
 
 advisories: ## Checks dependencies against the advisory database (downloads it)

@@ -5,10 +5,18 @@ mod query;
 #[allow(dead_code)]
 #[path = "../../../crates/agent/src/network/dns/records.rs"]
 mod records;
+#[allow(dead_code)]
+#[path = "../../../crates/agent/src/network/dns/swarm.rs"]
+mod swarm;
 mod upstream;
 #[allow(dead_code)]
 #[path = "../../../crates/agent/src/network/dns/zone.rs"]
 mod zone;
+
+/// Only building records needs this, and the target's zone is given.
+mod compose {
+    pub const PROJECT_LABEL: &str = "";
+}
 
 use std::net::Ipv4Addr;
 use std::sync::LazyLock;
@@ -22,6 +30,7 @@ use self::upstream::Upstream;
 use self::zone::Zone;
 
 const DOMAIN: &str = "cluster.local";
+const PORT: u16 = 53;
 const MAX_MESSAGE_BYTES: usize = 65_535;
 /// Separates the query from the upstream server's response in an input.
 const SEPARATOR: &[u8] = b"UPSTREAM";
@@ -44,6 +53,7 @@ static ZONE: LazyLock<Zone> = LazyLock::new(|| {
             "loop.default": {"ExternalName": ["loop.default.svc.cluster.local", []]},
         },
         "aliases": {"www.default": ["web.default"]},
+        "tasks": {"web.default": {"project": "my_shop", "addresses": ["10.2.0.7", "10.2.0.8"]}},
         "pod_cidrs": ["10.2.0.0/24"],
         "bare_name_clients": {CLIENT.to_string(): "default"},
     });
