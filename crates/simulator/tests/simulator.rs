@@ -144,11 +144,14 @@ fn fault_ranges_are_checked() -> Result<()> {
     Ok(())
 }
 
+/// One job, so that the reported failure is that of the first failing seed, not of the fastest.
+/// In some seeds a defect stops the cluster, and the run ends before its history is checked.
 #[test]
 #[ignore = "searches seeds: run `make test-slow`"]
 fn lost_writes_are_found() -> Result<()> {
     for defect in ["skip-sync", "early-acknowledgement"] {
-        let campaign = format!("campaign --from 1 --seconds 600 --shrink-runs 0 --defect {defect}");
+        let campaign =
+            format!("campaign --from 1 --jobs 1 --seconds 600 --shrink-runs 0 --defect {defect}");
         let text = simulator(&campaign, 1)?;
         let is_violated = |invariant: &&str| text.contains(&format!("VIOLATED  {invariant}"));
         ensure!(
