@@ -21,6 +21,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
+use crate::net::listener::Listener;
 use crate::net::sockets;
 
 /// Everybody who is no process of the cluster.
@@ -181,7 +182,7 @@ impl Proxy {
                 sleep(PROBE_INTERVAL).await;
                 continue;
             }
-            match TcpListener::bind(self.destination.advertised).await {
+            match Listener::bind(self.destination.advertised).await {
                 Ok(listener) => self.serve(listener).await,
                 Err(error) => {
                     eprintln!(
@@ -195,7 +196,7 @@ impl Proxy {
     }
 
     /// Returns, with the listener and all connections closed, when the master is gone.
-    async fn serve(&self, listener: TcpListener) {
+    async fn serve(&self, listener: Listener) {
         let gone = CancellationToken::new();
         let mut connections = JoinSet::new();
         let mut rules = self.rules.subscribe();

@@ -10,7 +10,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A server that sends back what it gets.
 async fn echo(address: SocketAddr) -> Result<JoinSet<()>> {
-    let listener = TcpListener::bind(address).await?;
+    let listener = Listener::bind(address).await?;
     let mut tasks = JoinSet::new();
     tasks.spawn(async move {
         let mut connections = JoinSet::new();
@@ -134,7 +134,8 @@ async fn a_dead_server_refuses_through_the_proxy_too() -> Result<()> {
     ensure!(matches!(end, Ok(0) | Err(_)), "{end:?}");
     // From the moment that the connection has broken, not some time later.
     let refused = TcpStream::connect(advertised).await;
-    ensure!(refused.is_err_and(|error| error.kind() == io::ErrorKind::ConnectionRefused));
+    let kind = refused.as_ref().err().map(io::Error::kind);
+    ensure!(kind == Some(io::ErrorKind::ConnectionRefused), "{refused:?}");
     let _server = echo(real).await?;
     let mut stream = connect(advertised).await?;
     exchange(&mut stream, "two").await

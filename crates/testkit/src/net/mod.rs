@@ -5,6 +5,7 @@
 pub(crate) mod closed;
 pub mod http;
 pub mod links;
+mod listener;
 mod namespace;
 pub mod ports;
 mod sockets;

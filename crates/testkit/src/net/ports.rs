@@ -7,6 +7,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail};
 use nix::fcntl::{Flock, FlockArg};
 
+use crate::net::listener::stop_listening;
+
 /// First port base that is tried; below the range of ephemeral ports.
 const FIRST_BASE: u16 = 21_000;
 /// Distance of two bases: a cluster uses base for its API load balancer, base + 100 for its failover
@@ -71,7 +73,7 @@ fn ports(base: u16, masters: u16) -> impl Iterator<Item = u16> {
 
 /// Does nobody listen there?
 pub(crate) fn is_free(address: impl ToSocketAddrs) -> bool {
-    TcpListener::bind(address).is_ok()
+    TcpListener::bind(address).inspect(stop_listening).is_ok()
 }
 
 fn lock_dir() -> Result<PathBuf> {
