@@ -52,15 +52,19 @@
   ansible.builtin.include_tasks: init.yml
   when: quorate_is_new and inventory_hostname == quorate_control
 
-- name: Join one machine at a time
-  ansible.builtin.include_tasks: join.yml
-  loop: "{{ ansible_play_hosts }}"
-  loop_control:
-    loop_var: quorate_machine
-  when:
-    - inventory_hostname == quorate_machine
-    - inventory_hostname != quorate_control
-    - not quorate_is_member
+# Ansible runs includes in the order in which the hosts reach them, and an include cannot have a `throttle` itself.
+- name: Join in the inventory's order
+  throttle: 1
+  block:
+    - name: Join one machine at a time
+      ansible.builtin.include_tasks: join.yml
+      loop: "{{ ansible_play_hosts }}"
+      loop_control:
+        loop_var: quorate_machine
+      when:
+        - inventory_hostname == quorate_machine
+        - inventory_hostname != quorate_control
+        - not quorate_is_member
 
 - name: Wait until the cluster is healthy with the started services
   ansible.builtin.include_tasks: healthy.yml

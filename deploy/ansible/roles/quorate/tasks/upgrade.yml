@@ -20,12 +20,16 @@
   loop_control:
     loop_var: quorate_round
 
-- name: Restart one agent at a time
-  ansible.builtin.include_tasks: restart_agent.yml
-  loop: "{{ ansible_play_hosts }}"
-  loop_control:
-    loop_var: quorate_machine
-  when: inventory_hostname == quorate_machine and quorate_agent_is_old
+# As for the joins in cluster.yml.
+- name: Restart agents in the inventory's order
+  throttle: 1
+  block:
+    - name: Restart one agent at a time
+      ansible.builtin.include_tasks: restart_agent.yml
+      loop: "{{ ansible_play_hosts }}"
+      loop_control:
+        loop_var: quorate_machine
+      when: inventory_hostname == quorate_machine and quorate_agent_is_old
 
 - name: Finalize the upgrade
   ansible.builtin.command:
