@@ -94,6 +94,9 @@ impl Objects for ObjectsService {
         let kind = self.kind(&metadata, r.kind.as_ref(), false).await?;
         self.require(caller.as_deref(), kind, ["watch", &r.namespace, "", ""])?;
         let (fields, converted) = fields(kind, &r.field_selector)?;
+        if r.linearizable {
+            within(&metadata, Effect::Read, self.catch_up().map_err(registry_status)).await?;
+        }
         let options = WatchOptions {
             kind: Some(kind.stored),
             namespace: some(r.namespace),

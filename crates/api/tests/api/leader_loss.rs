@@ -8,6 +8,8 @@ use axum::http::{Method, Request};
 use http_body_util::BodyExt as _;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use quorate_client::{Client, ClientOptions, Event, WatchOptions};
+use quorate_objects::kinds;
 use quorate_proto::failover::WATCH_POSITION;
 use quorate_proto::v1;
 use quorate_proto::v1::objects_client::ObjectsClient;
@@ -86,4 +88,15 @@ async fn failover_proxy_keeps_its_watch() {
         let frame = soon("an event", proxied.frame()).await.expect("the watch has ended");
         text.push_str(&String::from_utf8_lossy(frame.unwrap().data_ref().unwrap()));
     }
+}
+
+#[tokio::test]
+async fn client_takes_the_existing_objects_from_a_current_master() {
+    let (stale, current) = (cut_off_master().await, Master::start().await);
+    current.add(config_map("a", "2")).await;
+    let client = Client::new(vec![stale.url(), current.url()], ClientOptions::default()).unwrap();
+    let options = WatchOptions { namespace: "default".into(), ..WatchOptions::default() };
+    let first = soon("an object", client.watch(&kinds::CONFIG_MAP, options).next()).await.unwrap();
+    let Event::Added(object) = first else { panic!("{first:?}") };
+    assert_eq!(object.value["data"], config_map("a", "2")["data"]);
 }

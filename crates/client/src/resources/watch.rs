@@ -38,7 +38,7 @@ pub struct WatchOptions {
     /// `spec.nodeName=n1`
     pub fields: String,
     /// Changes strictly after this revision; 0: what is there comes first, as
-    /// [`Event::Added`], ended by an [`Event::Bookmark`].
+    /// [`Event::Added`], ended by an [`Event::Bookmark`]. That read is linearizable.
     pub revision: u64,
     /// When no master answers for this long, the watch ends with an error.
     pub retry_timeout: Duration,
@@ -112,6 +112,7 @@ impl Client {
             field_selector: options.fields,
             revision: options.revision,
             structured: false,
+            linearizable: false,
         };
         let cursor = Cursor {
             complete: options.revision,
@@ -185,7 +186,10 @@ impl Watch {
 
     async fn open(&mut self) -> Result<(), ClientError> {
         let master = self.client.pool.get(self.next_master);
-        let request = v1::WatchRequest { revision: self.cursor.complete, ..self.request.clone() };
+        let revision = self.cursor.complete;
+        // Callers act on the initial objects, so those must not come from a master that is behind.
+        let linearizable = revision == 0;
+        let request = v1::WatchRequest { revision, linearizable, ..self.request.clone() };
         let mut objects =
             ObjectsClient::new(master.channel()).max_decoding_message_size(MAX_RESPONSE_BYTES);
         let opened = objects.watch(Request::new(request));
