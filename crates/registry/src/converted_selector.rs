@@ -11,7 +11,8 @@ use serde_json::Value;
 use crate::cache::watcher::{EventKind, ObjectEvent};
 use crate::error::RegistryError;
 use crate::object::Object;
-use crate::registry::{List, Registry, check_fields};
+use crate::pagination::List;
+use crate::registry::{Registry, check_fields};
 
 /// The part of a field selector that applies after conversion.
 #[derive(Debug)]

@@ -28,6 +28,7 @@ use crate::metrics::Metrics;
 use crate::object::partial_decode::ScannedObject;
 use crate::object::{Object, ObjectKey, scan_metadata};
 use crate::options::{ListOptions, ListRevision, RegistryOptions};
+use crate::pagination::{List, Page};
 use crate::peer_query::{self, PeerTopic, Query, Responder};
 use crate::placement::{NewPod, PlacementChannel};
 use crate::remote::{Aggregator, BackupAgents, Remote};
@@ -64,19 +65,6 @@ pub(crate) struct Inner {
     pub caught_up: AtomicBool,
     /// See [`Registry::failed`].
     pub failure: watch::Receiver<Option<String>>,
-}
-
-/// The result of a list request.
-#[derive(Clone, Debug)]
-pub struct List {
-    /// The revision of the list. A watch from this revision misses no change.
-    pub revision: u64,
-    /// Sorted by namespace and name.
-    pub items: Vec<Arc<Object>>,
-    /// Set if there are more pages.
-    pub continue_token: Option<String>,
-    /// The number of objects on later pages; known only for lists without selectors.
-    pub remaining: Option<usize>,
 }
 
 impl Registry {
@@ -320,34 +308,14 @@ impl Registry {
         consistency: Consistency,
     ) -> Result<List, RegistryError> {
         check_fields(Some(kind), &options.fields)?;
-        let page = options.continue_token.as_deref().map(Page::parse).transpose()?;
-        let exactly = match (&page, options.at) {
-            (Some(page), _) => Some(page.revision).filter(|revision| *revision != Page::NEWEST),
-            (None, ListRevision::Exactly(revision)) => Some(revision),
-            _ => None,
-        };
-        match (exactly, options.at) {
+        let page = Page::requested(options)?;
+        match (page.revision(), options.at) {
             (Some(revision), _) | (None, ListRevision::NotOlderThan(revision)) => {
                 self.inner.cache.wait(revision, self.inner.options.request_timeout).await?;
             }
             _ => self.sync_cache(consistency).await?,
         }
-        let (objects, revision) = self.inner.cache.objects_at(kind, namespace, exactly)?;
-        let limit = if options.limit == 0 { usize::MAX } else { options.limit };
-        let everything = options.labels.is_everything() && options.fields.is_everything();
-        let mut matching = objects.into_iter().filter(|object| {
-            page.as_ref().is_none_or(|page| page.is_before(object))
-                && options.labels.matches(object.labels())
-                && object.matches_fields(&options.fields)
-        });
-        let items: Vec<_> = matching.by_ref().take(limit).collect();
-        // Without selectors, counting the rest is cheap. With selectors, only check for one more
-        // match.
-        let rest = if everything { matching.count() } else { matching.take(1).count() };
-        let last = items.last().filter(|_| rest > 0);
-        let continue_token = last.map(|last| Page::after(last, revision).token());
-        let remaining = Some(rest).filter(|rest| everything && *rest > 0);
-        Ok(List { revision, items, continue_token, remaining })
+        page.read(&self.inner.cache, kind, namespace, options)
     }
 
     /// Starts a watch for a part of this master; see [`WatchOptions`]. If the cache has to relist, the
@@ -447,56 +415,4 @@ pub(crate) fn check_fields(
         }
     }
     Ok(())
-}
-
-/// A decoded continue token. All pages of a list are served at the first page's revision.
-struct Page {
-    revision: u64,
-    namespace: String,
-    name: String,
-}
-
-impl ListOptions {
-    /// A token that continues at the same object as `continue_token`, but at the newest revision.
-    #[must_use]
-    pub fn inconsistent_token(&self) -> Option<String> {
-        let page = Page::parse(self.continue_token.as_deref()?).ok()?;
-        Some(Page { revision: Page::NEWEST, ..page }.token())
-    }
-}
-
-impl Page {
-    /// The revision of a page that is not tied to the pages before it.
-    const NEWEST: u64 = 0;
-
-    fn after(last: &Object, revision: u64) -> Self {
-        let (namespace, name) = (last.namespace().to_owned(), last.name().to_owned());
-        Self { revision, namespace, name }
-    }
-
-    fn token(&self) -> String {
-        let Self { revision, namespace, name } = self;
-        // Without a number, so that masters of release 0.2 refuse it and do not list revision 0.
-        let revision = if *revision == Self::NEWEST { String::new() } else { revision.to_string() };
-        format!("{revision}:{namespace}/{name}")
-    }
-
-    fn parse(token: &str) -> Result<Self, RegistryError> {
-        let parse = || {
-            let (revision, place) = token.split_once(':')?;
-            let (namespace, name) = place.split_once('/')?;
-            Some(Self {
-                revision: if revision.is_empty() { Self::NEWEST } else { revision.parse().ok()? },
-                namespace: namespace.to_owned(),
-                name: name.to_owned(),
-            })
-        };
-        parse().ok_or_else(|| {
-            RegistryError::BadRequest("continue key is not valid: unrecognized token format".into())
-        })
-    }
-
-    fn is_before(&self, object: &Object) -> bool {
-        (object.namespace(), object.name()) > (&self.namespace, &self.name)
-    }
 }

@@ -3,6 +3,7 @@
 
 use serde_json::json;
 
+use super::listing::ListRange;
 use super::*;
 use crate::LeaderLossSignal;
 use crate::{EventKind, ObjectWatcher, WatchOptions};
@@ -50,7 +51,8 @@ async fn relist_emits_delete_for_recreated_object() {
     ];
     assert_eq!(seen, wanted.map(|(kind, uid)| (kind, uid.to_owned())));
     let uids = |revision: Option<u64>| {
-        let (objects, _) = cache.objects_at(&kinds::CONFIG_MAP, None, revision).unwrap();
+        let range = ListRange::all(&kinds::CONFIG_MAP, None, revision);
+        let objects = cache.objects_at(range, usize::MAX).unwrap().objects;
         objects.iter().map(|object| object.uid().to_owned()).collect::<Vec<_>>()
     };
     assert_eq!(uids(Some(3)), ["u1", "u2", "u3"]);
@@ -75,7 +77,7 @@ async fn relist_ends_client_watches_and_refuses_skipped_revisions() {
         assert!(matches!(watcher.next().await, Err(RegistryError::Gone { oldest: 9, .. })));
     }
     assert!(matches!(start(6), Err(RegistryError::Gone { .. })));
-    let listed = cache.objects_at(&kinds::CONFIG_MAP, None, Some(6));
+    let listed = cache.objects_at(ListRange::all(&kinds::CONFIG_MAP, None, Some(6)), usize::MAX);
     assert!(matches!(listed, Err(RegistryError::Gone { .. })));
 
     cache.apply(10, list(&[("kept", "u1", 10)]).into_iter().map(|(key, it)| (key, 10, Some(it))));

@@ -1,11 +1,13 @@
 //! Indexer: the cached objects at one revision, indexed by kind, namespace, owner and node.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Node;
 use quorate_objects::{Kind, kinds, node};
 
+use super::listing::SortKey;
 use crate::object::{Object, ObjectKey};
 
 type Indexed = HashMap<String, BTreeMap<ObjectKey, Arc<Object>>>;
@@ -49,6 +51,24 @@ impl View {
             None => (None, Some(all.flat_map(BTreeMap::values))),
         };
         one.into_iter().chain(many.into_iter().flatten()).flat_map(BTreeMap::values)
+    }
+
+    /// The objects of [`Self::iter`] that sort after `after`, found without visiting the others.
+    pub(super) fn iter_after<'a>(
+        &'a self,
+        kind: &'static Kind,
+        namespace: Option<&'a str>,
+        after: SortKey<'a>,
+    ) -> impl Iterator<Item = &'a Arc<Object>> {
+        let only = namespace.filter(|ns| kind.namespaced && !ns.is_empty());
+        let first = after.0.max(only.unwrap_or_default());
+        let all = self.objects.get(kind).into_iter();
+        all.flat_map(move |namespaces| namespaces.range::<str, _>((Included(first), Unbounded)))
+            .take_while(move |(namespace, _)| only.is_none_or(|only| only == namespace.as_str()))
+            .flat_map(move |(namespace, names)| {
+                let start = if namespace == after.0 { Excluded(after.1) } else { Unbounded };
+                names.range::<str, _>((start, Unbounded)).map(|(_, object)| object)
+            })
     }
 
     /// The dependents of the object with `uid` in `namespace`. An owner reference can name any uid,

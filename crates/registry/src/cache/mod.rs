@@ -3,6 +3,7 @@
 
 mod history;
 pub(crate) mod indexer;
+pub(crate) mod listing;
 pub(crate) mod pending_writes;
 pub(crate) mod position;
 mod prefetch;
@@ -262,49 +263,6 @@ impl Cache {
         self.revision.send_replace(revision);
     }
 
-    /// All objects of a kind, optionally in one namespace, sorted by namespace and name. A past
-    /// `revision` is served by undoing the later changes in the history.
-    pub(crate) fn objects_at(
-        &self,
-        kind: &'static Kind,
-        namespace: Option<&str>,
-        revision: Option<u64>,
-    ) -> Result<(Vec<Arc<Object>>, u64), RegistryError> {
-        let state = self.state.read();
-        let newest = state.view.revision;
-        let revision = revision.unwrap_or(newest);
-        state.history.check_known(revision)?;
-        let mut before = BTreeMap::new();
-        if let Some(ring) = state.history.rings.get(kind) {
-            if revision < ring.floor {
-                return Err(RegistryError::Gone { requested: revision, oldest: ring.floor });
-            }
-            let start = ring.changes.partition_point(|change| change.revision <= revision);
-            for Change { old, new, .. } in ring.changes.range(start..) {
-                // The first change after `revision` holds the object's state at `revision`.
-                if let Some(object) = old.as_ref().or(new.as_ref()) {
-                    before.entry((object.namespace(), object.name())).or_insert(old.as_ref());
-                }
-            }
-        }
-        let then = |object| match before.get(&place(object)) {
-            None => Some(Arc::clone(object)),
-            Some(old) => old.cloned(),
-        };
-        let mut list: Vec<_> = state.view.iter(kind, namespace).filter_map(then).collect();
-        let here = namespace.filter(|ns| kind.namespaced && !ns.is_empty());
-        let deleted = before.values().flatten().filter(|old| {
-            here.is_none_or(|ns| ns == old.namespace())
-                && state.view.get(kind, old.namespace(), old.name()).is_none()
-        });
-        let length = list.len();
-        list.extend(deleted.map(|old| Arc::clone(old)));
-        if list.len() > length {
-            list.sort_unstable_by(|a, b| place(a).cmp(&place(b)));
-        }
-        Ok((list, revision))
-    }
-
     /// The matching objects, with the revision and sequence number from which a watch continues
     /// without a gap.
     pub(crate) fn list_and_cursor(
@@ -371,10 +329,6 @@ impl Cache {
         };
         Ok((found, seq, revision))
     }
-}
-
-fn place(object: &Arc<Object>) -> (&str, &str) {
-    (object.namespace(), object.name())
 }
 
 /// A watcher's position in the change history.

@@ -7,6 +7,7 @@ use std::time::Duration;
 use quorate_objects::{FieldSelector, Kind, Selector};
 use tokio::sync::watch;
 
+use super::listing::ListRange;
 use crate::cache::position::WatchPosition;
 use crate::cache::{Cache, Change, Cursor};
 use crate::error::RegistryError;
@@ -161,7 +162,8 @@ impl ObjectWatcher {
         let WatchPosition { listing, revision, delivered } = position;
         if listing && let Some(kind) = self.options.kind {
             let namespace = self.options.namespace.as_deref();
-            let (list, _) = self.cache.objects_at(kind, namespace, Some(revision))?;
+            let range = ListRange::all(kind, namespace, Some(revision));
+            let list = self.cache.objects_at(range, usize::MAX)?.objects;
             self.queue_list(list, revision);
         }
         // Reads until the next revision is complete.
