@@ -14,6 +14,7 @@ use quorate_store::{Alarm, AlarmKind, Store as _};
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::peer::failure_detector::silence;
+use crate::raft::read_state::read_state;
 use crate::recovery::rebuild;
 use crate::store::RaftStore;
 
@@ -75,7 +76,7 @@ async fn replicate_log_and_step_down(store: &RaftStore, election: Duration) {
         if let Err(error) = store.transfer_if_leader().await {
             tracing::debug!(%error, "failed to transfer leadership");
         }
-    } else if store.raft.with_raft_state(silence).await.is_ok_and(|time| time > election * 3 / 2) {
+    } else if read_state(&store.raft, silence).await.is_ok_and(|time| time > election * 3 / 2) {
         // Use pre-vote, which fails while a leader exists. The call fails only if Raft has stopped.
         let _ = store.raft.trigger().elect(true).await;
     }

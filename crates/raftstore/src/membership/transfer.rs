@@ -11,6 +11,7 @@ use quorate_store::{Alarm, AlarmKind, MemberId};
 
 use super::{AdminError, Members};
 use crate::raft::leadership::replaced;
+use crate::raft::read_state::read_state;
 use crate::raft::types::{TypeConfig, Vote};
 
 /// Timeout for querying a transfer target's state.
@@ -104,7 +105,7 @@ impl Members {
     /// should have requested, which makes it step down, and then campaigns in the following term.
     async fn undo_transfer(&self, vote: Vote, target: MemberId) {
         let read =
-            self.raft.with_raft_state(|state| (*state.vote_ref(), state.log_ids.last().copied()));
+            read_state(&self.raft, |state| (*state.vote_ref(), state.log_ids.last().copied()));
         let Ok((now, last_log_id)) = read.await else { return };
         if now != vote {
             return;

@@ -26,6 +26,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::suspicion::SuspicionTimeout;
 use super::{Peer, Peers, beacon};
+use crate::raft::read_state::read_state;
 use crate::raft::types::{Membership, StoredMembership, TypeConfig, Vote};
 use crate::raft::{Raft, codec, running_clock};
 use crate::reads::quorum::is_quorum;
@@ -179,7 +180,7 @@ impl FailureDetector {
     async fn heartbeats_missed(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
         let (mut agreed, mut backoff) = (None, Backoff::new(MIN_POLL_DELAY, MAX_RETRY_DELAY));
         loop {
-            let silent = self.raft.with_raft_state(silence).await.ok()?;
+            let silent = read_state(&self.raft, silence).await.ok()?;
             let overdue = self.timeout.current();
             if silent < overdue {
                 leader.suspected_term.store(0, Relaxed);
@@ -256,7 +257,7 @@ impl FailureDetector {
         // Read the local log after the others' states, since the leader's last entries may still be
         // arriving. Otherwise two followers could each compare a stale local log with the other's
         // newer one, and both defer.
-        let last = self.raft.with_raft_state(|state| state.log_ids.last().copied()).await.ok()?;
+        let last = read_state(&self.raft, |state| state.log_ids.last().copied()).await.ok()?;
         let better = others
             .into_iter()
             .filter(|(_, state)| !state.corrupt)

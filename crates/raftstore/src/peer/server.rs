@@ -25,6 +25,7 @@ use crate::membership::{self, Members};
 use crate::peer::query::QueryHandler;
 use crate::raft::Raft;
 use crate::raft::codec;
+use crate::raft::read_state::read_state;
 use crate::raft::types::TypeConfig;
 use crate::reads::{ReadIndex, quorum};
 use crate::state::State;
@@ -268,13 +269,11 @@ impl Peer for Handlers {
         &self,
         _request: Request<pb::StateRequest>,
     ) -> Result<Response<pb::StateReply>, Status> {
-        let (vote, last, silence) = self
-            .raft
-            .with_raft_state(|state| {
-                (*state.vote_ref(), state.log_ids.last().copied(), silence(state))
-            })
-            .await
-            .map_err(stopped)?;
+        let (vote, last, silence) = read_state(&self.raft, |state| {
+            (*state.vote_ref(), state.log_ids.last().copied(), silence(state))
+        })
+        .await
+        .map_err(stopped)?;
         let broken = |error| Status::internal(format!("cannot read the state: {error}"));
         let instances = self.state.machine.instances().map_err(broken)?.into_iter();
         let (revision, content) = self.state.machine.content();

@@ -3,6 +3,7 @@
 
 pub(crate) mod codec;
 pub(crate) mod leadership;
+pub(crate) mod read_state;
 pub(crate) mod running_clock;
 mod runtime;
 pub(crate) mod timers;

@@ -14,12 +14,13 @@ use quorate_proto::peer::Confirmation;
 use quorate_store::MemberId;
 
 use crate::raft::Raft;
+use crate::raft::read_state::read_state;
 use crate::raft::types::{Membership, TypeConfig, Vote};
 
 /// This member's ID and current term. Queries Raft directly, because its metrics may lag behind a
 /// vote that it has already sent.
 pub(crate) async fn confirmation(raft: &Raft) -> Result<Confirmation, Fatal<TypeConfig>> {
-    let term = raft.with_raft_state(|state| state.vote_ref().leader_id.term).await?;
+    let term = read_state(raft, |state| state.vote_ref().leader_id.term).await?;
     Ok(Confirmation { member: *raft.node_id(), term })
 }
 
@@ -28,7 +29,7 @@ pub(crate) async fn confirmation(raft: &Raft) -> Result<Confirmation, Fatal<Type
 /// sender.
 pub(crate) async fn confirmed_index(raft: &Raft, other: Confirmation) -> Option<u64> {
     let pair = [*raft.node_id(), other.member];
-    let index = raft.with_raft_state(move |state| {
+    let index = read_state(raft, move |state| {
         let leads = state.server_state == ServerState::Leader
             && *state.vote_ref() == Vote::new_committed(other.term, pair[0]);
         // A leader's commit index may be incomplete until it has committed an entry in its own

@@ -13,6 +13,7 @@ use quorate_store::{
 };
 
 use crate::RaftStore;
+use crate::raft::read_state::read_state;
 use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
 use crate::write::outcome::ProposeError;
 
@@ -234,7 +235,7 @@ fn stall(cluster: &Cluster, i: usize) -> std::sync::mpsc::Sender<()> {
     let (stalled, until_then) = std::sync::mpsc::channel::<()>();
     let raft = cluster.store(i).raft.clone();
     cluster.nodes[i].runtime.as_ref().unwrap().spawn(async move {
-        raft.with_raft_state(move |_| until_then.recv().unwrap_err()).await.unwrap();
+        read_state(&raft, move |_| until_then.recv().unwrap_err()).await.unwrap();
     });
     stalled
 }
