@@ -10,6 +10,7 @@ pub mod observer;
 pub mod pods;
 pub mod progress;
 mod stalls;
+mod warm_up;
 mod window;
 
 use std::path::{Path, PathBuf};

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::cron::Cron;
 use super::observer::Observer;
 use super::stalls::StallDetector;
-use super::{Run, flows, pods};
+use super::{Run, flows, pods, warm_up};
 use crate::evidence::{
     Container, CronRuns, DiskSwap, Evidence, FlowStep, QuietStep, SteadyWindow, StepExits,
     TrafficWindow,
@@ -26,8 +26,6 @@ use crate::workload::flows::Flows;
 use crate::workload::ordinary::OrdinaryClients;
 use crate::workload::{self, History, RunningClients};
 
-/// Work without faults before the first one.
-const WARM_UP: Duration = Duration::from_secs(1);
 /// A window of a run.
 pub(super) struct Window<'a> {
     pub(super) run: &'a mut Run,
@@ -54,6 +52,8 @@ pub(super) struct Window<'a> {
     spared_disks: bool,
     /// Had nobody a reason to want another leader?
     quiet: bool,
+    /// The number of acknowledged writes when the last step was healed; `None` if it had no rest.
+    writes_at_heal: Option<usize>,
 }
 
 impl<'a> Window<'a> {
@@ -77,6 +77,7 @@ impl<'a> Window<'a> {
             spared_containers: true,
             spared_disks: true,
             quiet: false,
+            writes_at_heal: None,
         }
     }
 
@@ -113,16 +114,12 @@ impl<'a> Window<'a> {
         let seed = self.run.report.seed.wrapping_add(first as u64);
         let mut running = RunningClients::start(load, seed, &self.history, client, etcd).await?;
         self.stalls.take_ms();
-        sleep(WARM_UP).await;
-        let mut result = Ok(());
+        let mut result = self.warm_up(interrupted).await;
         for (number, step) in (first..).zip(steps) {
-            if interrupted.is_cancelled() || self.run.is_over() {
+            if result.is_err() || interrupted.is_cancelled() || self.run.is_over() {
                 break;
             }
             result = self.step(number, step, &observer, interrupted).await;
-            if result.is_err() {
-                break;
-            }
         }
         self.run.progress.line("healing faults and waiting for convergence");
         let stopped = Box::pin(self.stop_ordinary_clients(ordinary)).await;
@@ -144,6 +141,29 @@ impl<'a> Window<'a> {
         }
         pods::remove_jobs(&self.target).await?;
         self.history.clean_up(&self.target.client(0)?, self.target.etcd(0)?).await
+    }
+
+    async fn warm_up(&self, interrupted: &CancellationToken) -> Result<()> {
+        sleep(warm_up::DURATION).await;
+        self.wait_for_writes(0, interrupted).await
+    }
+
+    /// A power cut can lose only writes that are newer than the last recovery, so it waits for some. A
+    /// step without rest asks for a fault during the recovery.
+    async fn prepare_power_cut(&mut self, step: &Step, interrupted: &CancellationToken) {
+        if step.faults.iter().any(|fault| matches!(fault, Fault::PowerCut { .. }))
+            && let Some(since) = self.writes_at_heal
+            && let Err(error) = self.wait_for_writes(since, interrupted).await
+        {
+            // The convergence check judges whether the cluster recovers.
+            self.run.progress.line(&format!("warning: {error:#}"));
+        }
+    }
+
+    async fn wait_for_writes(&self, since: usize, interrupted: &CancellationToken) -> Result<()> {
+        let writes = || self.history.acknowledged_writes() - since;
+        let wait = warm_up::wait_for_writes(self.run.config.clients, warm_up::TIMEOUT, writes);
+        interrupted.run_until_cancelled(wait).await.unwrap_or(Ok(()))
     }
 
     async fn start_ordinary_clients(&self) -> Result<Option<OrdinaryClients>> {
@@ -202,6 +222,7 @@ impl<'a> Window<'a> {
         observer: &Observer,
         interrupted: &CancellationToken,
     ) -> Result<()> {
+        self.prepare_power_cut(step, interrupted).await;
         // What an earlier fault has begun may go on for a while.
         let containers =
             if self.spared_containers { pods::steady(&self.target).await } else { None };
@@ -237,6 +258,7 @@ impl<'a> Window<'a> {
         let flow_step =
             self.flows.as_ref().zip(active).map(|(flows, fault)| flows.step(&names, fault.from));
         self.heal(step, first, heals).await.with_context(|| format!("failed to heal: {names}"))?;
+        self.writes_at_heal = (step.rest_ms > 0).then(|| self.history.acknowledged_writes());
         pause(step.rest_ms, interrupted).await;
         // As a supervisor does: a master that ended later because of its disk runs again.
         let ended = self.target.restart_exited().await?;

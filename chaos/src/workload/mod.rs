@@ -160,6 +160,11 @@ impl History {
         lock(&self.reached).iter().min().copied()
     }
 
+    /// The number of writes that have been acknowledged so far.
+    pub(crate) fn acknowledged_writes(&self) -> usize {
+        lock(&self.writes).acknowledged.len()
+    }
+
     /// The names of all pods that the watcher has seen so far, by UID.
     pub(crate) fn pod_names(&self) -> BTreeMap<String, String> {
         lock(&self.pods).iter().map(|pod| (pod.uid.clone(), pod.name.clone())).collect()

@@ -97,8 +97,28 @@ async fn power_cuts_and_new_members_keep_every_promise() -> Result<()> {
         ensure!(happened >= faults, "{scenario}: {happened} faults\n{output}");
         let promises = ["no lost acknowledged write", "members agree", "locks are fenced"];
         kept(&output, &report, &promises)?;
+        if scenario == "power" {
+            let answers = answers_before_each_fault(&report)?;
+            ensure!(answers.iter().all(|count| *count >= 20), "{answers:?}\n{output}");
+        }
     }
     Ok(())
+}
+
+/// For each fault, the number of requests that were answered since the one before was healed.
+fn answers_before_each_fault(report: &Value) -> Result<Vec<u64>> {
+    let bucket_ns = report["bucketMs"].as_u64().context("bucketMs")? * 1_000_000;
+    let buckets = report["buckets"].as_array().context("buckets")?;
+    let index = |time: &Value| -> Result<usize> {
+        Ok(usize::try_from(time.as_u64().context("a fault's time")? / bucket_ns)?)
+    };
+    let (mut answers, mut healed) = (Vec::new(), 0);
+    for fault in report["faults"].as_array().context("faults")? {
+        let between = buckets.iter().take(index(&fault["from"])? + 1).skip(healed);
+        answers.push(between.filter_map(|bucket| bucket["answered"].as_u64()).sum());
+        healed = index(&fault["until"])?;
+    }
+    Ok(answers)
 }
 
 /// Nodes on hosts of their own, whose Docker daemons die and hang.
