@@ -1,14 +1,16 @@
-//! Pages of a list: continue tokens, and filling a page with the objects that match.
+//! List requests and their pages: continue tokens, and filling a page with the objects that match.
 
 use std::sync::Arc;
 
 use quorate_objects::Kind;
+use quorate_store::Consistency;
 
 use crate::cache::Cache;
 use crate::cache::listing::{ListRange, sort_key};
 use crate::error::RegistryError;
 use crate::object::Object;
 use crate::options::{ListOptions, ListRevision};
+use crate::registry::{Registry, check_fields};
 
 /// The result of a list request.
 #[derive(Clone, Debug)]
@@ -23,6 +25,30 @@ pub struct List {
     pub remaining: Option<usize>,
 }
 
+impl Registry {
+    /// Lists the matching objects of a kind. A `namespace` of `None` or "" means all namespaces.
+    ///
+    /// # Errors
+    /// [`RegistryError::Unavailable`] if a linearizable read finds no quorum.
+    pub async fn list(
+        &self,
+        kind: &'static Kind,
+        namespace: Option<&str>,
+        options: &ListOptions,
+        consistency: Consistency,
+    ) -> Result<List, RegistryError> {
+        check_fields(Some(kind), &options.fields)?;
+        let page = Page::requested(options)?;
+        match (page.revision, options.at) {
+            (Some(revision), _) | (None, ListRevision::NotOlderThan(revision)) => {
+                self.inner.cache.wait(revision, self.inner.options.request_timeout).await?;
+            }
+            _ => self.sync_cache(consistency).await?,
+        }
+        page.read(&self.inner.cache, kind, namespace, options)
+    }
+}
+
 impl ListOptions {
     /// A token that continues at the same object as `continue_token`, but at the newest revision.
     #[must_use]
@@ -33,7 +59,7 @@ impl ListOptions {
 }
 
 /// Where a page starts. All pages of a list are served at the first page's revision.
-pub(crate) struct Page {
+struct Page {
     /// `None` means the newest revision.
     revision: Option<u64>,
     /// With `name`, the last object of the page before. Both are empty for the first page.
@@ -43,7 +69,7 @@ pub(crate) struct Page {
 
 impl Page {
     /// The page that `options` ask for.
-    pub fn requested(options: &ListOptions) -> Result<Self, RegistryError> {
+    fn requested(options: &ListOptions) -> Result<Self, RegistryError> {
         if let Some(token) = &options.continue_token {
             return Self::parse(token);
         }
@@ -54,12 +80,8 @@ impl Page {
         Ok(Self { revision, namespace: String::new(), name: String::new() })
     }
 
-    pub fn revision(&self) -> Option<u64> {
-        self.revision
-    }
-
     /// Reads the page. The cache must have reached its revision.
-    pub fn read(
+    fn read(
         &self,
         cache: &Cache,
         kind: &'static Kind,

@@ -1,5 +1,5 @@
-//! [`Registry`] handle: its shared state, the read path (get, list, watch), and the load and commit
-//! steps that all writes use.
+//! [`Registry`] handle: its shared state, get and watch, and the load and commit steps that all
+//! writes use.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
@@ -27,8 +27,7 @@ use crate::leader_monitor::LeaderMonitor;
 use crate::metrics::Metrics;
 use crate::object::partial_decode::ScannedObject;
 use crate::object::{Object, ObjectKey, scan_metadata};
-use crate::options::{ListOptions, ListRevision, RegistryOptions};
-use crate::pagination::{List, Page};
+use crate::options::RegistryOptions;
 use crate::peer_query::{self, PeerTopic, Query, Responder};
 use crate::placement::{NewPod, PlacementChannel};
 use crate::remote::{Aggregator, BackupAgents, Remote};
@@ -294,28 +293,6 @@ impl Registry {
         self.sync_cache(consistency).await?;
         let found = self.inner.cache.get(kind, namespace, name);
         found.ok_or_else(|| ObjectKey::new(kind, namespace, name).not_found())
-    }
-
-    /// Lists the matching objects of a kind. A `namespace` of `None` or "" means all namespaces.
-    ///
-    /// # Errors
-    /// [`RegistryError::Unavailable`] if a linearizable read finds no quorum.
-    pub async fn list(
-        &self,
-        kind: &'static Kind,
-        namespace: Option<&str>,
-        options: &ListOptions,
-        consistency: Consistency,
-    ) -> Result<List, RegistryError> {
-        check_fields(Some(kind), &options.fields)?;
-        let page = Page::requested(options)?;
-        match (page.revision(), options.at) {
-            (Some(revision), _) | (None, ListRevision::NotOlderThan(revision)) => {
-                self.inner.cache.wait(revision, self.inner.options.request_timeout).await?;
-            }
-            _ => self.sync_cache(consistency).await?,
-        }
-        page.read(&self.inner.cache, kind, namespace, options)
     }
 
     /// Starts a watch for a part of this master; see [`WatchOptions`]. If the cache has to relist, the
