@@ -25,6 +25,10 @@ const BIND_RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// How many ranges for pods there are to choose from, in 10.128.0.0/10.
 const POD_RANGES: u16 = 64;
+/// The distance between a cluster's successive choices of a pod CIDR. A CIDR counts as taken only
+/// once an agent has created its network, so clusters on nearby ports that start together must not
+/// fall back to the same one. Odd, so that every CIDR is tried.
+const POD_RANGE_STRIDE: u16 = 25;
 
 /// The options that `up` was given for a new cluster.
 #[derive(Clone, Debug)]
@@ -104,7 +108,7 @@ pub fn plan(dir: &Path, wanted: &ClusterOptions) -> ClusterSpec {
 
 /// The `turn`-th choice of a range for pods: clusters with other ports begin with another one.
 fn pod_range(base: u16, turn: u16) -> Ipv4Net {
-    let turn = (base / 200 + turn) % POD_RANGES;
+    let turn = (base / 200 + turn * POD_RANGE_STRIDE) % POD_RANGES;
     Ipv4Net::new(Ipv4Addr::from_bits((10 << 24) + ((128 + u32::from(turn)) << 16)), 16)
 }
 

@@ -48,6 +48,29 @@ fn pod_and_service_addresses_never_overlap() {
 }
 
 #[test]
+fn clusters_that_start_together_fall_back_to_different_pod_cidrs() {
+    let bases: Vec<u16> = (7000..9000).step_by(200).collect();
+    let mut taken: Vec<(String, Ipv4Net)> = Vec::new();
+    // In each round, the networks of all earlier rounds are left over.
+    for _ in 0..5 {
+        let chosen: std::collections::BTreeSet<_> =
+            bases.iter().map(|base| free_pod_range(*base, &taken).unwrap()).collect();
+        assert_eq!(chosen.len(), bases.len(), "{chosen:?}");
+        taken.extend(chosen.iter().map(|cidr| ("left".to_owned(), cidr.parse().unwrap())));
+    }
+}
+
+#[test]
+fn the_last_free_pod_cidr_is_found() {
+    let cidr = |n: u16| format!("10.{n}.0.0/16");
+    for free in 128..192 {
+        let others = (128..192).filter(|n| *n != free);
+        let taken: Vec<_> = others.map(|n| ("left".to_owned(), cidr(n).parse().unwrap())).collect();
+        assert_eq!(free_pod_range(7000, &taken).unwrap(), cidr(free));
+    }
+}
+
+#[test]
 fn command_lines() {
     let spec = plan(Path::new("/c"), &wanted(7000));
     let args = master_args(Path::new("/c"), &spec, &spec.masters[0]).unwrap().join(" ");
