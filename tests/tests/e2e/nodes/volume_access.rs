@@ -114,13 +114,16 @@ async fn a_moved_volume_keeps_every_write(cluster: Arc<TestCluster>) -> Result<(
 
     // A move that gives up after it has stopped the pod leaves that running where it was.
     let impatient = [&command[..], &["--max-stop", "1ms"]].concat();
+    let stopped = field(&cluster, "pod/counter-0", ".metadata.uid").await?;
     cluster.quorate(&impatient).await?.fails_with(&["--max-stop", "Nothing was moved"])?;
-    let counted = cluster
-        .wait("the pod runs again", async || {
-            sh(&cluster, "counter-0", "rm /data/last && cat /data/log && sleep 0.3").await
+    cluster
+        .wait("the pod is replaced", async || {
+            ensure!(field(&cluster, "pod/counter-0", ".metadata.uid").await? != stopped);
+            Ok(())
         })
         .await?;
     ensure!(node_of(&cluster.wait_pods_ready("app=counter", 1).await?[0]) == source);
+    let counted = sh(&cluster, "counter-0", "rm /data/last && cat /data/log && sleep 0.3").await?;
 
     has(&cluster.quorate(&command).await?.ok()?, &["moved to node", target])?;
     ensure!(node_of(&cluster.wait_pods_ready("app=counter", 1).await?[0]) == target);
