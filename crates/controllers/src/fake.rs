@@ -27,7 +27,7 @@ pub struct Cluster {
     pub registry: Registry,
     pub cancel: CancellationToken,
     /// Nodes whose agents send no heartbeats and do no work.
-    pub dead: Arc<Mutex<HashSet<String>>>,
+    dead: Arc<Mutex<HashSet<String>>>,
     /// Pods of these images never become ready.
     pub broken: Arc<Mutex<HashSet<String>>>,
     /// Docker volumes that agents have removed.
@@ -220,11 +220,14 @@ impl Cluster {
 }
 
 /// Records a heartbeat unless the node is in `dead`. Returns whether it was recorded.
+///
+/// The heartbeat is dated ahead, so that a test that is short of CPU loses no node by accident.
+/// [`Cluster::silence`] resets the date.
 fn heartbeat(registry: &Registry, node: &str, dead: &Mutex<HashSet<String>>) -> bool {
     let dead = dead.lock();
     let heard = !dead.contains(node);
     if heard {
-        registry.heartbeats().record(node);
+        registry.heartbeats().record_all([node], Instant::now() + WAIT_TIMEOUT);
     }
     heard
 }

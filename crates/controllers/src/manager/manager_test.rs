@@ -135,11 +135,11 @@ async fn replaces_pods_of_dead_node_until_recovery() {
     let leader = start_ready(&cluster).await;
     cluster.create(deployment("web", 4, "a")).await;
     cluster.until("it is ready", |c| c.ready() == 4 && on_node(c, "n2") == 2).await;
-    cluster.dead.lock().insert("n2".into());
+    cluster.silence(&["n2"], true);
     cluster.until("all run on n1", |c| on_node(c, "n1") == 4 && c.ready() == 4).await;
     let deleting = cluster.registry.cache().pods_on("n2");
     assert_eq!(deleting.len(), 2, "the objects stay until the agent has its say");
-    cluster.dead.lock().clear();
+    cluster.silence(&["n2"], false);
     cluster.until("the old ones are gone", |c| c.registry.cache().pods_on("n2").is_empty()).await;
     cluster
         .until("n2 is ready and has no taints", |c| {
@@ -159,7 +159,7 @@ async fn dead_node_stays_unreachable_after_leader_change() {
     let old = start_ready(&cluster).await;
     let find = |c: &Cluster, name: &str| c.registry.cache().get(&kinds::NODE, "", name).unwrap();
     let is_lost = |c: &Cluster, name: &str| c.registry.cache().lost_nodes().contains(name);
-    cluster.dead.lock().insert("n2".into());
+    cluster.silence(&["n2"], true);
     cluster.until("n2 is lost", |c| is_lost(c, "n2")).await;
     old.stop().await.unwrap();
     cluster.settle().await;
@@ -167,10 +167,10 @@ async fn dead_node_stays_unreachable_after_leader_change() {
     cluster.store.set_term(cluster.term() + 1);
     let new = start(&cluster);
     // Once n3 is marked unreachable, the new leader's initial grace period has ended.
-    cluster.dead.lock().insert("n3".into());
+    cluster.silence(&["n3"], true);
     cluster.until("n3 is lost", |c| is_lost(c, "n3")).await;
     assert_eq!(find(&cluster, "n2").revision, before, "nobody has called it anything else");
-    cluster.dead.lock().clear();
+    cluster.silence(&["n2", "n3"], false);
     cluster.until("n2 is back", |c| !is_lost(c, "n2")).await;
     new.stop().await.unwrap();
 }
@@ -200,9 +200,9 @@ async fn pods_on_unreachable_node_are_unavailable() {
     };
     cluster.until("two may go", |c| available(c, 4, 2)).await;
     let before: HashSet<_> = cluster.active().iter().map(|p| p.metadata.uid.clone()).collect();
-    cluster.dead.lock().insert("n2".into());
+    cluster.silence(&["n2"], true);
     cluster.until("none may go", |c| available(c, 2, 0)).await;
-    cluster.dead.lock().clear();
+    cluster.silence(&["n2"], false);
     cluster.until("two may go again", |c| available(c, 4, 2)).await;
     let after: HashSet<_> = cluster.active().iter().map(|p| p.metadata.uid.clone()).collect();
     assert_eq!(before, after);

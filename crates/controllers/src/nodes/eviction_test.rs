@@ -132,7 +132,7 @@ async fn short_outage_deletes_no_pods() {
         expected.map(|(_, app, reason)| (app.to_owned(), reason.to_owned())).into();
     let before = names(&cluster);
     cluster.broken.lock().insert("slow".into());
-    cluster.dead.lock().insert("n1".into());
+    cluster.silence(&["n1"], true);
     cluster.until("every pod has its verdict", |c| verdicts(c) == expected).await;
     cluster.until("two replacements exist", |c| c.active().len() == before.len() + 2).await;
     assert_eq!(cluster.ready(), 0);

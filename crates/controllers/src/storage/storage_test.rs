@@ -143,7 +143,7 @@ async fn immediate_binding_with_retain_keeps_data() {
     cluster.create(class("fast", storage::PROVISIONER, "Delete", false)).await;
     cluster.create(claim("lost", &json!({"storageClassName": "fast"}))).await;
     cluster.until("it is bound", |c| phase(c, "lost").as_deref() == Some("Bound")).await;
-    cluster.dead.lock().insert("n1".to_owned());
+    cluster.silence(&["n1"], true);
     delete(&cluster, &kinds::NODE, "", "n1").await;
     delete(&cluster, &kinds::PERSISTENT_VOLUME_CLAIM, "default", "lost").await;
     cluster.until("the volume is gone", |c| volumes(c).is_empty()).await;

@@ -193,20 +193,20 @@ async fn stateful_set_never_duplicates_pod_identity() {
     let find = |c: &Cluster| c.registry.cache().get(&kinds::POD, "default", "db-0");
     let before = find(&cluster).unwrap();
     let node = before.field("spec.nodeName").unwrap().to_owned();
-    cluster.dead.lock().insert(node.clone());
+    cluster.silence(&[&node], true);
     cluster.until("it is being deleted", |c| find(c).unwrap().is_deleting()).await;
     // Meanwhile, a Deployment's pods, which have no fixed names, start on the other node.
     cluster.create(crate::fake::deployment("web", 2, "a")).await;
     let web = |c: &Cluster| ready_names(c).iter().filter(|name| name.starts_with("web")).count();
     cluster.until("others run", |c| web(c) == 2).await;
     assert_eq!(find(&cluster).unwrap().uid(), before.uid(), "the name is still held");
-    cluster.dead.lock().clear();
+    cluster.silence(&[&node], false);
     let new = |c: &Cluster| find(c).is_some_and(|object| object.uid() != before.uid());
     cluster.until("a new one", |c| new(c) && ready_names(c).contains(&"db-0".into())).await;
     // The out-of-service taint confirms that nothing runs on the node, which frees the name.
     let object = find(&cluster).unwrap();
     let node = object.field("spec.nodeName").unwrap().to_owned();
-    cluster.dead.lock().insert(node.clone());
+    cluster.silence(&[&node], true);
     cluster.until("it is being deleted", |c| find(c).is_none_or(|p| p.is_deleting())).await;
     cluster
         .registry
@@ -257,7 +257,7 @@ async fn daemon_set_covers_existing_and_new_nodes() {
         .await;
     // A DaemonSet pod is neither evicted nor replaced when its node is unreachable.
     let before: HashSet<_> = cluster.active().iter().map(|p| p.metadata.uid.clone()).collect();
-    cluster.dead.lock().insert("n4".into());
+    cluster.silence(&["n4"], true);
     let lost = |c: &Cluster| {
         let node = c.registry.cache().get(&kinds::NODE, "", "n4").unwrap().value();
         node["status"]["conditions"][0]["status"] == json!("Unknown")
@@ -324,7 +324,7 @@ async fn failure_policy_ignores_node_loss() {
     cluster.create(evicted_at_once(job("sum", "runs", &spec))).await;
     cluster.until("it runs", |c| c.ready() == 1).await;
     let before = cluster.active().remove(0);
-    cluster.dead.lock().insert(pod::node_name(&before).unwrap().to_owned());
+    cluster.silence(&[pod::node_name(&before).unwrap()], true);
     let new = |c: &Cluster| {
         let active = c.active();
         active.iter().any(|new| pod::is_ready(new) && new.metadata.uid != before.metadata.uid)
@@ -369,7 +369,7 @@ async fn job_survives_node_failure() {
     cluster.create(evicted_at_once(job("long", "runs", &json!({})))).await;
     cluster.until("it runs", |c| c.ready() == 1).await;
     let node = pod::node_name(&cluster.active()[0]).unwrap().to_owned();
-    cluster.dead.lock().insert(node.clone());
+    cluster.silence(&[&node], true);
     cluster
         .until("it runs elsewhere", |c| {
             let active = c.active();

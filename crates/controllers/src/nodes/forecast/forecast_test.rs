@@ -69,11 +69,14 @@ async fn on_first_node(objects: Vec<Value>, pods: usize) -> (Cluster, Controller
 async fn add_ready_node(cluster: &Cluster, name: &str) {
     cluster.add_node(name).await;
     resize_node(cluster, name, "a", json!({"cpu": "1"})).await;
-    let is_usable = |c: &Cluster| {
-        let node = c.registry.cache().get(&kinds::NODE, "", name).unwrap().typed::<Node>().unwrap();
-        node::is_ready(&node) && crate::nodes::taints_of(&node).is_empty()
-    };
-    cluster.until("the node is ready", is_usable).await;
+    cluster.until("the node is ready", |c| is_usable(c, name)).await;
+}
+
+/// Whether the node is ready and has no taints.
+pub(super) fn is_usable(cluster: &Cluster, name: &str) -> bool {
+    let node = cluster.registry.cache().get(&kinds::NODE, "", name).unwrap();
+    let node = node.typed::<Node>().unwrap();
+    node::is_ready(&node) && crate::nodes::taints_of(&node).is_empty()
 }
 
 fn lines(findings: &[Finding]) -> Vec<String> {

@@ -13,7 +13,7 @@ use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::forecast_test::{anti_affinity, bare_pod, forecast, resize_node};
+use super::forecast_test::{anti_affinity, bare_pod, forecast, is_usable, resize_node};
 use super::*;
 use crate::fake::{self, Cluster, deployment, job, stateful_set};
 use crate::{ControllerManager, LeaderOptions};
@@ -121,6 +121,8 @@ async fn compare(seed: u64) -> Vec<Finding> {
     }
     let leader =
         ControllerManager::start(cluster.registry.clone(), cluster.term(), fake::options());
+    let are_usable = |c: &Cluster| (1..=nodes).all(|n| is_usable(c, &format!("n{n}")));
+    cluster.until(&format!("seed {seed}: all nodes are ready"), are_usable).await;
     let mut pods = 0;
     for (object, replicas) in workloads(&mut rng, nodes, zones) {
         if object["metadata"]["name"] == "seats" {
@@ -147,7 +149,7 @@ async fn compare(seed: u64) -> Vec<Finding> {
         assert_eq!(outage(app).is_some(), !survivors.contains_key(app), "seed {seed}: {app}");
     }
 
-    cluster.dead.lock().insert(lost.clone());
+    cluster.silence(&[&lost], true);
     let is_up_soon = |app: &&String| outage(app).is_none_or(|it| it.recovery_seconds == Some(2));
     let soon: Vec<&String> = before.keys().filter(is_up_soon).collect();
     let what = format!("seed {seed}: without {lost}, {soon:?} serve at once; {findings:#?}");
