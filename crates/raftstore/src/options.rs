@@ -218,9 +218,7 @@ impl Options {
         let (election_min, election_max) = self.election_range();
         openraft::Config {
             cluster_name: self.cluster_id.clone(),
-            // Used only as the heartbeat timeout; see `peer/heartbeat.rs`.
-            heartbeat_interval: millis(self.heartbeat * 3).min(election_min.saturating_sub(1)),
-            enable_heartbeat: false,
+            heartbeat_interval: millis(self.heartbeat),
             election_timeout_min: election_min,
             election_timeout_max: election_max,
             max_payload_entries: 512,
@@ -234,8 +232,8 @@ impl Options {
             // `peer/heartbeat.rs` checks the quorum.
             quorum_loss_probe_interval: None,
             enable_pre_vote: Some(true),
-            backoff: "20ms 40ms 80ms ..500ms".into(),
-            // Applied state is not flushed immediately, so a restarted leader must be re-elected.
+            backoff: Some("20ms 40ms 80ms ..500ms".into()),
+            // A restarted leader would campaign without a pre-vote, and depose its successor.
             enable_leader_restore: Some(false),
             // Resend missing entries to a follower that returns with an older copy of its
             // directory. One that lost all its data is rejected earlier; see

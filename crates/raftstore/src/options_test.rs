@@ -38,7 +38,7 @@ fn timeouts_scale_with_heartbeat_interval() {
     for (election, heartbeat) in [(1_000, 100), (2_000, 200)] {
         let options = options(election, heartbeat);
         let config = options.raft_config().expect("a configuration");
-        assert!(config.heartbeat_interval >= 2 * heartbeat, "the timeout of a heartbeat");
+        assert_eq!(config.heartbeat_interval, heartbeat);
         assert_eq!(options.timers().scale(DEFAULT_HEARTBEAT), options.heartbeat);
     }
     assert_eq!(options(50, 10).timers().scale(DEFAULT_HEARTBEAT), DEFAULT_HEARTBEAT);

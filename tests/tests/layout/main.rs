@@ -9,8 +9,6 @@ use cargo_metadata::{DependencyKind, MetadataCommand};
 
 /// Crates of ours, and the crates of ours that each may depend on directly.
 const LAYERS: &[(&str, &[&str])] = &[
-    // Put in the place of openraft's histograms; nobody of ours uses it.
-    ("base2histogram", &[]),
     // Stands in for getrandom 0.2 below ring, and uses the real 0.3.
     ("getrandom", &["getrandom"]),
     // Stands in for turmoil below mad-turmoil.

@@ -118,6 +118,7 @@ impl LogStore {
     }
 
     /// The index of the next entry to be appended.
+    #[cfg(test)]
     pub(crate) fn next_index(&self) -> u64 {
         self.shared.tail.lock().last().map_or(0, |last| last.index + 1)
     }

@@ -1,18 +1,15 @@
 //! Leadership transfer. Once it starts, the leader accepts no writes and sends no heartbeats, so
-//! the target is health-checked first, and a transfer that times out is rolled back.
+//! the target is health-checked first, and openraft holds a new election if the transfer times out.
 
 use std::cmp::Reverse;
 use std::time::Duration;
 
 use openraft::RaftMetrics;
-use openraft::async_runtime::WatchReceiver as _;
-use openraft::raft::VoteRequest;
 use quorate_store::{Alarm, AlarmKind, MemberId};
 
 use super::{AdminError, Members};
 use crate::raft::leadership::replaced;
-use crate::raft::read_state::read_state;
-use crate::raft::types::{TypeConfig, Vote};
+use crate::raft::types::TypeConfig;
 
 /// Timeout for querying a transfer target's state.
 const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -20,7 +17,7 @@ const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 const MAX_LAG: u64 = 4096;
 /// How long writes stay paused waiting for the target to take over.
 const WRITE_PAUSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// How much longer the leader waits after that before it aborts the transfer.
+/// How much longer the leader waits after that before it reports a failure.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Members {
@@ -31,7 +28,7 @@ impl Members {
         }
         let target = self.successor(to).await?;
         let members = self.clone();
-        // Spawn, so that cancelling the caller cannot skip the rollback.
+        // Spawn, so that cancelling the caller does not resume writes early.
         let transfer = tokio::spawn(async move { members.transfer_to(target).await });
         transfer.await.map_err(|error| AdminError::Unknown(error.to_string()))?
     }
@@ -84,7 +81,6 @@ impl Members {
         let timers = self.peers.timers;
         // Pause writes until another master is the leader.
         let pause = self.proposer.pause().await;
-        let vote = self.raft.server_metrics().borrow_watched().vote;
         let trigger = self.raft.trigger().transfer_leader(target).await;
         trigger.map_err(|error| AdminError::Unavailable(error.to_string()))?;
         let mut changed = std::pin::pin!(replaced(&self.raft, self.id));
@@ -96,26 +92,6 @@ impl Members {
         if tokio::time::timeout(timers.scale(TRANSFER_TIMEOUT), changed).await.is_ok() {
             return Ok(());
         }
-        self.undo_transfer(vote, target).await;
         Err(AdminError::Unavailable("leadership transfer timed out".into()))
-    }
-
-    /// Aborts a transfer. openraft keeps a leader in the transferring state for the rest of its
-    /// term, and does not let a leader campaign. So this member grants the vote that `target`
-    /// should have requested, which makes it step down, and then campaigns in the following term.
-    async fn undo_transfer(&self, vote: Vote, target: MemberId) {
-        let read =
-            read_state(&self.raft, |state| (*state.vote_ref(), state.log_ids.last().copied()));
-        let Ok((now, last_log_id)) = read.await else { return };
-        if now != vote {
-            return;
-        }
-        tracing::warn!("leadership transfer timed out; starting a new election");
-        let vote = Vote::new(vote.leader_id.term + 1, target);
-        let request = VoteRequest { vote, last_log_id, leadership_transfer: true };
-        // Both calls fail only if Raft has stopped.
-        if self.raft.vote(request).await.is_ok() {
-            let _ = self.raft.trigger().elect(false).await;
-        }
     }
 }

@@ -48,13 +48,8 @@ impl Members {
             let voters: Vec<_> = membership.voter_ids().collect();
             self.check_move(id, &info, &voters).await?;
         }
-        // Route first: committing the change may need this member's own acknowledgement.
-        self.peers.set_route(id, info.clone());
         let nodes = ChangeMembers::SetNodes([(id, info.clone())].into());
-        if let Err(error) = self.raft.change_membership(nodes, true).await {
-            self.peers.set_route(id, old.clone());
-            return Err(error.into());
-        }
+        self.raft.change_membership(nodes, true).await?;
         tracing::info!(id, name = info.name, peer_url = info.peer_url, "updated a member");
         Ok(member(id, &info, membership))
     }

@@ -1,4 +1,4 @@
-//! Heartbeat task: sends the leader's heartbeats, and pauses them when no quorum responds (CheckQuorum).
+//! Heartbeat task: pauses the leader's heartbeats when no quorum responds (CheckQuorum).
 //!
 //! A leader that can send but not receive commits nothing, yet its heartbeats keep the followers from
 //! replacing it. openraft's own check begins when the lease ends, so it also deposes a healthy leader whose
@@ -15,10 +15,7 @@ use super::suspicion::SuspicionTimeout;
 use crate::options::Options;
 use crate::raft::Raft;
 
-/// openraft uses one setting for both the heartbeat interval and the heartbeat timeout, so replies
-/// would always time out on a link whose round trip is near the interval. That setting is therefore
-/// used only as the timeout, and this task provides the interval. It runs on every master, and
-/// records late ticks as stalls.
+/// Runs on every master, and also records late ticks as stalls.
 pub(crate) struct HeartbeatTask {
     pub raft: Raft,
     pub peers: Arc<Peers>,
@@ -46,9 +43,6 @@ impl HeartbeatTask {
             let paused = self.check.tick(is_unanswered);
             // Linearizable reads send heartbeats too, so the transport enforces the pause.
             self.peers.heartbeats_paused.store(paused, Relaxed);
-            if is_leader && !paused && self.raft.trigger().heartbeat().await.is_err() {
-                return;
-            }
         }
     }
 }

@@ -132,9 +132,6 @@ pub(crate) struct Peers {
     /// The runtime that drives the connections, whichever runtime uses them first.
     runtime: Handle,
     peers: Mutex<HashMap<MemberId, Arc<Peer>>>,
-    /// Each member's current address for Raft RPCs. Needed because openraft keeps its clients when
-    /// a URL changes.
-    routes: Mutex<HashMap<MemberId, MemberNode>>,
     /// The latest term whose leader was detected as failed; 0 for none.
     gone_term: AtomicU64,
 }
@@ -178,7 +175,6 @@ impl Peers {
             tls,
             runtime: Handle::current(),
             peers: Mutex::new(HashMap::new()),
-            routes: Mutex::default(),
             gone_term: AtomicU64::new(0),
         }))
     }
@@ -194,18 +190,6 @@ impl Peers {
         let peer = Arc::new(self.create(id, &info.peer_url)?);
         peers.insert(id, Arc::clone(&peer));
         Ok(peer)
-    }
-
-    /// Sets a member's address for Raft RPCs.
-    pub(crate) fn set_route(&self, id: MemberId, node: MemberNode) {
-        self.routes.lock().insert(id, node);
-    }
-
-    /// The connections for Raft RPCs to a member.
-    pub(crate) fn route(&self, id: MemberId) -> Result<Arc<Peer>, Status> {
-        let node = self.routes.lock().get(&id).cloned();
-        let node = node.ok_or_else(|| Status::unavailable("the member's address is unknown"))?;
-        self.get(id, &node)
     }
 
     /// Calls all `members` concurrently. Omits those that fail or exceed `timeout`, which is scaled

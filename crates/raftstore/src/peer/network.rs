@@ -14,8 +14,8 @@ use openraft::errors::{
 };
 use openraft::network::{RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use quorate_net_util::never_sent;
 use quorate_proto::peer as pb;
@@ -38,6 +38,9 @@ type Request = AppendEntriesRequest<TypeConfig>;
 const MAX_APPENDS_IN_FLIGHT: usize = 64;
 /// A replication stream is dropped if a reply takes longer than this.
 const APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+/// A heartbeat stream is dropped if a reply takes longer than this: over twice the supported
+/// round-trip time.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_millis(225);
 
 /// Creates the RPC clients for openraft's tasks.
 pub(crate) struct NetworkFactory {
@@ -51,18 +54,18 @@ pub(crate) struct NetworkFactory {
 enum Purpose {
     /// Uses the bulk connection.
     Replication,
-    /// Uses the urgent connection and openraft's timeout.
+    /// Uses the urgent connection.
     Heartbeat,
 }
 
 impl NetworkFactory {
     fn network(&self, target: MemberId, node: &MemberNode, purpose: Purpose) -> Network {
-        self.peers.set_route(target, node.clone());
         Network {
             peers: Arc::clone(&self.peers),
             corrupt: Arc::clone(&self.corrupt),
             id: self.id,
             target,
+            peer: self.peers.get(target, node),
             purpose,
             stream: None,
         }
@@ -87,6 +90,8 @@ pub(crate) struct Network {
     corrupt: Arc<AtomicBool>,
     id: MemberId,
     target: MemberId,
+    /// An error if the member's URL is invalid.
+    peer: Result<Arc<Peer>, Status>,
     purpose: Purpose,
     /// The open append stream. It is reused across openraft's sessions, which end after every
     /// heartbeat and whenever writes pause.
@@ -94,7 +99,6 @@ pub(crate) struct Network {
 }
 
 struct AppendStream {
-    peer: Arc<Peer>,
     generation: Generation,
     requests: mpsc::Sender<pb::AppendRequest>,
     replies: Streaming<pb::AppendReply>,
@@ -113,7 +117,7 @@ fn malformed(error: Malformed) -> RpcError {
 
 impl Network {
     fn peer(&self) -> Result<Arc<Peer>, RpcError> {
-        self.peers.route(self.target).map_err(|status| rpc_error(&status))
+        self.peer.clone().map_err(|status| rpc_error(&status))
     }
 
     fn timeout(&self, action: RPCTypes, timeout: Duration) -> RpcError {
@@ -160,7 +164,7 @@ impl Network {
         let open = client.append(ReceiverStream::new(outgoing));
         match timeout(limit, open).await {
             Ok(Ok(response)) => {
-                Ok(AppendStream { peer, generation, requests, replies: response.into_inner() })
+                Ok(AppendStream { generation, requests, replies: response.into_inner() })
             }
             Ok(Err(status)) => Err(rpc_error(&status)),
             Err(_) => Err(self.timeout(RPCTypes::AppendEntries, limit)),
@@ -183,7 +187,7 @@ struct Session<'s, S> {
 }
 
 impl<S: Stream<Item = Request> + Unpin> Session<'_, S> {
-    async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
+    async fn next(&mut self) -> Option<Result<AppendResult<TypeConfig>, RpcError>> {
         if self.failed {
             return None;
         }
@@ -204,7 +208,7 @@ impl<S: Stream<Item = Request> + Unpin> Session<'_, S> {
         step
     }
 
-    async fn step(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, RpcError>> {
+    async fn step(&mut self) -> Option<Result<AppendResult<TypeConfig>, RpcError>> {
         loop {
             if self.exhausted && self.outstanding == 0 {
                 return None;
@@ -249,23 +253,20 @@ impl RaftNetworkV2<TypeConfig> for Network {
         &mut self,
         request: Request,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RpcError> {
+    ) -> Result<AppendResult<TypeConfig>, RpcError> {
         let input = futures::stream::once(std::future::ready(request));
         let mut replies = self.stream_append(input, option).await?;
-        let reply = replies.next().await.unwrap_or_else(|| {
-            Err(rpc_error(&Status::unavailable("the append stream was closed")))
-        });
-        reply.map(AppendEntriesResponse::from)
+        replies
+            .next()
+            .await
+            .unwrap_or_else(|| Err(rpc_error(&Status::unavailable("the append stream was closed"))))
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         mut input: S,
-        option: RPCOption,
-    ) -> BoxFuture<
-        's,
-        Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcError>>, RpcError>,
-    >
+        _option: RPCOption,
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
         S: Stream<Item = Request> + OptionalSend + Unpin + 'static,
     {
@@ -276,13 +277,11 @@ impl RaftNetworkV2<TypeConfig> for Network {
                     let reason = "heartbeats are paused because no quorum responds";
                     return Err(RPCError::Network(NetworkError::from_string(reason)));
                 }
-                Purpose::Heartbeat => option.soft_ttl(),
+                Purpose::Heartbeat => self.peers.timers.scale(HEARTBEAT_TIMEOUT),
             };
             let mut outstanding = 0;
             let peer = self.peer()?;
-            let is_current = |open: &AppendStream| {
-                Arc::ptr_eq(&open.peer, &peer) && open.generation == peer.generation()
-            };
+            let is_current = |open: &AppendStream| open.generation == peer.generation();
             let stream = match self.stream.take().filter(is_current) {
                 Some(stream) => stream,
                 None => {

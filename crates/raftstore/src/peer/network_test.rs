@@ -6,6 +6,7 @@ use tokio::io::AsyncReadExt as _;
 use tokio::net::TcpListener;
 
 use super::*;
+use crate::raft::timers::Timers;
 use crate::raft::types::MemberInfo;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
@@ -26,7 +27,7 @@ async fn first_heartbeat_does_not_wait_for_response() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let peer_url = format!("http://{}", listener.local_addr().unwrap());
     let info = MemberNode::new(MemberInfo { name: "m2".into(), peer_url, ..MemberInfo::default() });
-    let peers = Peers::new("test", None, Default::default()).unwrap();
+    let peers = Peers::new("test", None, Timers::new(Duration::from_secs(1))).unwrap();
     let factory = NetworkFactory { peers, id: 1, corrupt: Arc::default() };
     let mut network = factory.network(2, &info, Purpose::Heartbeat);
     // A peer that reads everything and never responds.

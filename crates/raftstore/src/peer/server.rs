@@ -7,6 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
+use openraft::raft::VoteRequest;
 use quorate_proto::peer as pb;
 use quorate_proto::peer::peer_server::{Peer, PeerServer as Service};
 use quorate_store::NEWEST_VERSION;
@@ -131,8 +132,7 @@ impl Peer for Handlers {
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteReply>, Status> {
-        self.admitted()?;
-        let request = codec::vote_request_from(request.into_inner())?;
+        let request = self.vote_request(request.into_inner()).await?;
         let response = self.raft.vote(request).await.map_err(stopped)?;
         Ok(Response::new(codec::vote_reply_to(&response)))
     }
@@ -141,8 +141,7 @@ impl Peer for Handlers {
         &self,
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteReply>, Status> {
-        self.admitted()?;
-        let request = codec::vote_request_from(request.into_inner())?;
+        let request = self.vote_request(request.into_inner()).await?;
         let response = self.raft.pre_vote(request).await.map_err(stopped)?;
         Ok(Response::new(codec::vote_reply_to(&response)))
     }
@@ -345,6 +344,15 @@ impl Handlers {
         answers: impl Stream<Item = Result<T, Status>> + Send + 'static,
     ) -> Response<BoxStream<T>> {
         Response::new(Box::pin(answers.take_until(self.cancel.clone().cancelled_owned())))
+    }
+
+    async fn vote_request(
+        &self,
+        request: pb::VoteRequest,
+    ) -> Result<VoteRequest<TypeConfig>, Status> {
+        self.admitted()?;
+        let own = read_state(&self.raft, |state| *state.vote_ref()).await.map_err(stopped)?;
+        Ok(codec::vote_request_from(request, own)?)
     }
 
     fn admitted(&self) -> Result<(), Status> {

@@ -172,14 +172,14 @@ pub(crate) fn append_request_from(
     })
 }
 
-type StreamAppendResult = openraft::raft::StreamAppendResult<crate::raft::types::TypeConfig>;
+type AppendResult = openraft::raft::AppendResult<crate::raft::types::TypeConfig>;
 
-pub(crate) fn append_reply_to(result: StreamAppendResult) -> pb::AppendReply {
-    use openraft::raft::StreamAppendError as E;
+pub(crate) fn append_reply_to(result: AppendResult) -> pb::AppendReply {
+    use openraft::raft::AppendError as E;
     use pb::append_reply::Refusal;
     match result {
         Ok(matched) => pb::AppendReply { matched: matched.map(log_id_to), refusal: None },
-        Err(E::Conflict(id)) => {
+        Err(E::Conflict { log_id: id, .. }) => {
             pb::AppendReply { matched: None, refusal: Some(Refusal::Conflict(log_id_to(id))) }
         }
         Err(E::HigherVote(vote)) => {
@@ -188,12 +188,12 @@ pub(crate) fn append_reply_to(result: StreamAppendResult) -> pb::AppendReply {
     }
 }
 
-pub(crate) fn append_reply_from(reply: pb::AppendReply) -> Result<StreamAppendResult, Malformed> {
-    use openraft::raft::StreamAppendError as E;
+pub(crate) fn append_reply_from(reply: pb::AppendReply) -> Result<AppendResult, Malformed> {
+    use openraft::raft::AppendError as E;
     use pb::append_reply::Refusal;
     Ok(match reply.refusal {
         None => Ok(reply.matched.map(log_id_from)),
-        Some(Refusal::Conflict(id)) => Err(E::Conflict(log_id_from(id))),
+        Some(Refusal::Conflict(id)) => Err(E::Conflict { log_id: log_id_from(id), hint: None }),
         Some(Refusal::HigherVote(vote)) => Err(E::HigherVote(vote_from(Some(vote))?)),
     })
 }
@@ -205,15 +205,19 @@ pub(crate) fn vote_request_to(request: &VoteRequest) -> pb::VoteRequest {
     pb::VoteRequest {
         vote: Some(vote_to(&request.vote)),
         last: request.last_log_id.map(log_id_to),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
-pub(crate) fn vote_request_from(request: pb::VoteRequest) -> Result<VoteRequest, Malformed> {
+/// `own` is the receiver's vote: the wire format overrides the lease of whichever leader it follows.
+pub(crate) fn vote_request_from(
+    request: pb::VoteRequest,
+    own: Vote,
+) -> Result<VoteRequest, Malformed> {
     Ok(VoteRequest {
         vote: vote_from(request.vote)?,
         last_log_id: request.last.map(log_id_from),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer_from: request.leadership_transfer.then_some(own),
     })
 }
 

@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use quorate_process_local::ProcessLocal;
 
 const STEP: Duration = Duration::from_millis(50);
-/// The longest sleep between two readings. It exceeds Raft's tick and the interval of beacons, so that
-/// neither costs an idle master a second wake-up.
+/// The longest sleep between two readings. It exceeds the interval of beacons, so that they cost an
+/// idle master no second wake-up.
 const MAX_SLEEP: Duration = Duration::from_millis(61);
 
 static LAST_READING: ProcessLocal<Mutex<RunningInstant>> = ProcessLocal::new(|| {
@@ -54,6 +54,14 @@ impl openraft::Instant for RunningInstant {
         let mut last = LAST_READING.get().lock();
         *last = last.next(Instant::now());
         *last
+    }
+
+    fn checked_add(&self, time: Duration) -> Option<Self> {
+        Some(Self { running: self.running.checked_add(time)?, real: self.real.checked_add(time)? })
+    }
+
+    fn checked_sub(&self, time: Duration) -> Option<Self> {
+        Some(Self { running: self.running.checked_sub(time)?, real: self.real.checked_sub(time)? })
     }
 }
 
@@ -90,6 +98,14 @@ impl AddAssign<Duration> for RunningInstant {
 impl SubAssign<Duration> for RunningInstant {
     fn sub_assign(&mut self, time: Duration) {
         *self = *self - time;
+    }
+}
+
+/// Background task that reads the clock regularly. A member that does not campaign has no Raft timer,
+/// so its idle time would count as a stall, and its leader's lease would hardly expire.
+pub(crate) async fn keep_running() {
+    loop {
+        sleep(Duration::from_secs(3600)).await;
     }
 }
 

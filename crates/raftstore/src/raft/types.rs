@@ -82,7 +82,9 @@ impl openraft::RaftTypeConfig for TypeConfig {
     /// scheduler writes.
     type LeaderId = leader_id_std::LeaderId<u64, MemberId>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Proposal, MemberId, MemberNode>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<MemberId, MemberNode>;
+    type Payload = Payload;
     type Entry =
         openraft::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
     type Responder<T>
@@ -101,7 +103,7 @@ pub(crate) type CommittedLeaderId = openraft::type_config::alias::CommittedLeade
 pub(crate) type LogId = openraft::type_config::alias::LogIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::type_config::alias::VoteOf<TypeConfig>;
 pub(crate) type Entry = openraft::type_config::alias::EntryOf<TypeConfig>;
-pub(crate) type Payload = openraft::EntryPayload<Proposal, MemberId, MemberNode>;
+pub(crate) type Payload = openraft::EntryPayload<Proposal, Membership>;
 pub(crate) type Membership = openraft::Membership<MemberId, MemberNode>;
 pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;

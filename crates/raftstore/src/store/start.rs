@@ -36,6 +36,7 @@ use crate::peer::server::{Handlers, PeerServer};
 use crate::peer::suspicion::SuspicionTimeout;
 use crate::raft::Raft;
 use crate::raft::leadership::LeadershipTask;
+use crate::raft::running_clock;
 use crate::raft::types::MemberNode;
 use crate::reads::ReadIndex;
 use crate::state::{ReplicatedState, State};
@@ -240,6 +241,7 @@ impl RaftStore {
             check: QuorumCheck::new(options),
         };
         self.spawn_while_running(heartbeats.run());
+        self.spawn_while_running(running_clock::keep_running());
         self.spawn_while_running(disk_stall::watch(Arc::clone(self), election));
         self.spawn_while_running(cluster_version::establish(Arc::clone(self)));
         let own = options.initial_members.iter().find(|member| member.name == options.name);

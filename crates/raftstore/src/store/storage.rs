@@ -40,15 +40,6 @@ pub(crate) async fn open_storage(
             LogStore::open(&data_dir.join("log"), &cache, Arc::clone(&metrics), fatal.clone())?;
         let (state, snapshots) = (data_dir.join("state"), data_dir.join("snapshots"));
         let state = State::open(&state, &snapshots, &cache, metrics, fatal)?;
-        if state.next_index() > log.next_index() {
-            // Committed entries can be applied before they are in the local log, and then be lost
-            // from it in a crash. The log then restarts after the state, so a new member could not
-            // catch up from an older snapshot.
-            let built = state.snapshots.build(&state.backend);
-            built.map_err(|error| {
-                RaftStoreError::io("cannot build a snapshot in", &snapshots, error)
-            })?;
-        }
         sync_names(&data_dir)?;
         Ok(Storage { reader: log.reader(), log, writer, state })
     };
@@ -73,9 +64,6 @@ async fn drop_contradicted_entries(storage: &mut Storage) -> io::Result<()> {
         return Ok(());
     }
     tracing::warn!(index, "dropping log entries that conflict with the applied state");
-    let state = Arc::clone(&storage.state);
-    let build = move || state.snapshots.build(&state.backend);
-    quorate_host::spawn_blocking(build).await.map_err(io::Error::other)??;
     storage.log.truncate_after(Some(applied)).await?;
     storage.log.purge(applied).await
 }
