@@ -60,7 +60,7 @@ pub struct MasterArgs {
     /// (`quorate members add`); --initial-masters lists the existing masters and this one
     #[arg(long)]
     pub(crate) join: bool,
-    /// Replace this master's state with a copy from a peer before starting (after a CORRUPT alarm)
+    /// Replace this master's data with a copy from a peer before starting, if `quorate status` asks for that
     #[arg(long)]
     pub(crate) rebuild: bool,
     /// Storage quota in MiB. At this size only writes that free space or keep workloads running are

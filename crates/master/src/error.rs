@@ -62,6 +62,8 @@ pub enum MasterError {
     Rebuild(#[source] RaftStoreError),
     #[error("failed to start the store")]
     StoreStart(#[source] RaftStoreError),
+    #[error("failed to record damage for repair; check the disk")]
+    RecordDamage(#[source] RaftStoreError),
     #[error("starting the store")]
     StoreStartPanicked(#[source] JoinError),
     #[error("the store stopped: {0}")]

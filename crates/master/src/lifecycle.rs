@@ -43,11 +43,12 @@ pub struct Listeners {
 pub enum End {
     /// The token was cancelled.
     Cancelled,
-    /// Its disk is nearly full. Start it again, with [`MasterOptions::wait_for_disk_space`].
-    StepAside,
+    /// Its disk is nearly full, or a repair of its data needs a restart. Start it again, with
+    /// [`MasterOptions::wait_for_disk_space`].
+    Restart,
 }
 
-/// Runs a master until `cancel` is cancelled, its disk is nearly full, or an essential part fails.
+/// Runs a master until `cancel` is cancelled, it needs a restart, or an essential part fails.
 /// In each case it shuts all parts down. Needs a multi-threaded runtime if the [`RaftThread`](crate::RaftThread) is a real one.
 ///
 /// # Errors
@@ -73,9 +74,8 @@ async fn start_and_serve(
     // In-flight calls need the store and the caches, so these stop after the API server.
     let base = CancellationToken::new();
     if args.rebuild {
-        let rebuilt = quorate_raftstore::rebuild(&store_options).await;
-        let rebuilt = rebuilt.map_err(MasterError::Rebuild)?;
-        tracing::info!(rebuilt.revision, "rebuilt local state from a peer");
+        Box::pin(quorate_raftstore::rebuild(&store_options)).await.map_err(MasterError::Rebuild)?;
+        tracing::info!("rebuilt local state from a peer");
     }
     let mut start = raft.handle.spawn(RaftStore::start(store_options, base.clone()));
     let store = tokio::select! {
@@ -89,8 +89,13 @@ async fn start_and_serve(
         }
     };
     let end = Box::pin(serve(&args, &store, prepared, api, &cancel, base)).await;
+    // Damage can make any part fail before the store asks for the restart.
+    let end = match store.record_damage().map_err(MasterError::RecordDamage)? {
+        true => Ok(End::Restart),
+        false => end,
+    };
     drop((store, raft));
-    end
+    end.map(|end| if cancel.is_cancelled() { End::Cancelled } else { end })
 }
 
 /// Serves clients and agents, and leads when it is this master's turn; then shuts the store down.
@@ -155,7 +160,7 @@ async fn serve(
         tokio::spawn(async move { Ok(lead(leadership, led, options, cancel).await?) });
     let end = tokio::select! {
         () = shutdown.cancelled() => Ok(End::Cancelled),
-        () = store.should_step_aside() => Ok(End::StepAside),
+        () = store.should_restart() => Ok(End::Restart),
         reason = store.fatal() => Err(MasterError::StoreStopped(reason)),
         reason = registry.failed() => Err(MasterError::RegistryFailed(reason)),
         ended = &mut api => Err(ended_early("the API server", ended)),
@@ -168,7 +173,7 @@ async fn serve(
     wait_ended([("API server", api), ("controller manager", lead)]).await;
     base.cancel();
     store.shutdown().await;
-    end.map(|end| if shutdown.is_cancelled() { End::Cancelled } else { end })
+    end
 }
 
 /// Finishes `init --from-snapshot` before anything is served. Returns the master's end, if that comes
@@ -183,6 +188,7 @@ async fn prepare_rebuilt(
         biased;
         () = finish_rebuild(&args.data_dir, registry) => None,
         () = shutdown.cancelled() => Some(Ok(End::Cancelled)),
+        () = store.should_restart() => Some(Ok(End::Restart)),
         reason = store.fatal() => Some(Err(MasterError::StoreStopped(reason))),
         reason = registry.failed() => Some(Err(MasterError::RegistryFailed(reason))),
     }

@@ -1,8 +1,10 @@
 //! The options of a master: its validated flags, and what it loads before its ports open.
 
+use std::sync::Arc;
+
 use quorate_api::AuditLog;
 use quorate_operations::backup::BackupOptions;
-use quorate_raftstore::Options;
+use quorate_raftstore::{FindBackup, Options};
 
 use crate::args::{MasterArgs, check_api_address, store_options};
 use crate::error::MasterError;
@@ -45,8 +47,10 @@ impl MasterOptions {
         let secrets = Secrets::load(&args).await?;
         let founding =
             Founding::examine(installation, args.tls_dir.as_deref(), &args.cluster_id, args.join);
-        let store_options = store_options(&args, &founding, secrets.gate());
+        let mut store_options = store_options(&args, &founding, secrets.gate());
         let backup = args.backup.options(&store_options, secrets.keys.clone())?;
+        let backups = backup.clone();
+        store_options.find_backup = FindBackup(Arc::new(move |cluster| backups.newest(cluster)));
         let audit = args.audit.open()?;
         let prepared = Prepared { secrets, backup, audit, founding, on_ready: Box::new(on_ready) };
         Ok(Self { args, store_options, prepared, raft })

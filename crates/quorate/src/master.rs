@@ -55,16 +55,16 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
     };
     match quorate_master::run(options, listeners, signal).await? {
         End::Cancelled => Ok(()),
-        End::StepAside => Err(restart()).context("failed to restart"),
+        End::Restart => Err(restart()).context("failed to restart"),
     }
 }
 
-/// Replaces this process by a new one with the same arguments, which waits for disk space. Returns
-/// only on failure.
+/// Replaces this process by a new one with the same arguments, except `--rebuild`, which is done.
+/// Returns only on failure.
 fn restart() -> io::Error {
     // The binary may have been replaced on disk by one that the operator has not started yet.
     let own = std::env::current_exe().ok().filter(|path| path.exists());
-    let mut args = std::env::args_os();
+    let mut args = std::env::args_os().filter(|arg| arg != "--rebuild");
     let mut command = std::process::Command::new(own.unwrap_or_else(|| "/proc/self/exe".into()));
     command.arg0(args.next().unwrap_or_default()).args(args).exec()
 }

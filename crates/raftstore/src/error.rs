@@ -50,6 +50,9 @@ pub enum RaftStoreError {
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },
+    /// Data is damaged, and no other member provides it.
+    #[error("this master's data is corrupt ({damage}); {obstacle}")]
+    NoCopy { damage: String, obstacle: String },
     /// A directory or a snapshot was written by a newer release.
     #[error("cannot open {}: {reason}", path.display())]
     TooNew {

@@ -66,6 +66,8 @@ pub enum Defect {
     EarlyAcknowledgement,
     /// Fences are ignored, so controller and scheduler writes from an old term still apply.
     IgnoreFence,
+    /// A log is taken to be complete if it opens, so a damaged disk drops acknowledged writes.
+    TrustLog,
 }
 
 impl Defect {

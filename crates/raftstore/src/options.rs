@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_host::Bound;
@@ -55,6 +56,16 @@ pub enum AutoCompaction {
     Age(Duration),
 }
 
+/// Finds the newest backup of the cluster with the given incarnation, to name it when data is lost.
+#[derive(Clone)]
+pub struct FindBackup(pub Arc<dyn Fn(Option<u64>) -> Option<PathBuf> + Send + Sync>);
+
+impl std::fmt::Debug for FindBackup {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("FindBackup")
+    }
+}
+
 /// Options of a [`crate::RaftStore`].
 #[derive(Debug)]
 pub struct Options {
@@ -99,8 +110,11 @@ pub struct Options {
     pub auto_compaction: AutoCompaction,
     /// How often the leader compares the members' state hashes.
     pub check_every: Duration,
-    /// How often a member reads its whole state and verifies it against its stored hash.
+    /// How often a member reads and verifies all its data.
     pub scrub_every: Duration,
+    /// Repairs within 24 hours after which a member with further damage is left out.
+    pub max_repairs: usize,
+    pub find_backup: FindBackup,
     /// Whether this master is joining an existing cluster that has already added it as a member.
     pub join: bool,
     /// Whether this start may bootstrap the cluster if no initial member has data. False for a
@@ -143,6 +157,8 @@ impl Options {
             auto_compaction: AutoCompaction::Age(Duration::from_secs(600)),
             check_every: Duration::from_secs(10),
             scrub_every: Duration::from_secs(3600),
+            max_repairs: 3,
+            find_backup: FindBackup(Arc::new(|_| None)),
             join: false,
             may_found: true,
             founding_version: NEWEST_VERSION,
@@ -235,9 +251,8 @@ impl Options {
             backoff: Some("20ms 40ms 80ms ..500ms".into()),
             // A restarted leader would campaign without a pre-vote, and depose its successor.
             enable_leader_restore: Some(false),
-            // Resend missing entries to a follower that returns with an older copy of its
-            // directory. One that lost all its data is rejected earlier; see
-            // `membership/bootstrap.rs`.
+            // Lets the leader refill a follower that has lost entries. Refusing would undo no
+            // acknowledgement; `repair/vote_guard.rs` is what keeps the loss out of elections.
             allow_log_reversion: Some(true),
             ..openraft::Config::default()
         }

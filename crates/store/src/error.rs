@@ -41,7 +41,7 @@ pub enum StoreError {
     )]
     NoSpace(String),
     /// This member's data has diverged from the other members', so it serves no requests.
-    #[error("this member's data is corrupt: {0}; rebuild it from the other members")]
+    #[error("this member's data is corrupt: {0}; use another member")]
     Corrupt(String),
     #[error("member {0:x} not found")]
     MemberNotFound(MemberId),

@@ -25,8 +25,8 @@ pub use command::*;
 pub use error::StoreError;
 pub use lessor::{LeaseChange, Lessor, NotLeading, Revocation, grant_lease};
 pub use machine::{
-    Compaction, Entry, Restart, SKIPPED_REVISIONS, SnapshotHeader, StateMachine, Sweep,
-    check_command, check_known, drop_reads, needs_space, reads_only, scan_snapshot_file,
+    Compaction, Entry, Restart, SKIPPED_REVISIONS, SnapshotHeader, StateHash, StateMachine, Sweep,
+    check_command, check_known, drop_reads, needs_space, reads_only, scan_snapshot_file, scrub,
     single_operations, verify_snapshot_file,
 };
 pub use memory::{MemoryBackend, MemoryStore, MemoryView};

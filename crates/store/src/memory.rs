@@ -312,6 +312,8 @@ impl Store for MemoryStore {
             alarms: self.alarms().borrow().clone(),
             cluster_version: self.machine.cluster().version,
             disk_stalled: false,
+            damage: None,
+            warnings: Vec::new(),
         }
     }
 

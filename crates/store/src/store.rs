@@ -119,6 +119,10 @@ pub struct StoreStatus {
     /// A write to this member's log has been blocked for seconds, so it cannot contribute to a
     /// quorum.
     pub disk_stalled: bool,
+    /// What is wrong with this member's data, or with the leader's comparison of all members' data.
+    pub damage: Option<String>,
+    /// Recent repairs and possible losses, one sentence each.
+    pub warnings: Vec<String>,
 }
 
 impl StoreStatus {

@@ -311,6 +311,8 @@ impl ClusterService {
             options: self.master_options.clone(),
             ignored_options: self.registry.ignored_options(),
             supports_failover: true,
+            damage: s.damage.clone().unwrap_or_default(),
+            warnings: s.warnings.clone(),
             ..v1::StatusResponse::default()
         };
         response.alarms.extend(s.disk_stalled.then(|| "DISK_STALLED".to_owned()));

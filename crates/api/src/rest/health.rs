@@ -80,7 +80,7 @@ async fn problem(rest: &Rest, check: &str) -> Option<&'static str> {
         "caches" => (!rest.registry.cache().synced(), "watch cache not synced yet"),
         "data" => (
             rest.store.status().own_alarms().any(|kind| kind == AlarmKind::Corrupt),
-            "data diverged from the other masters; restart this master with --rebuild",
+            "this master's data needs repair; see `quorate status`",
         ),
         "leader" => {
             (!has_leader(&*rest.store).await, "no leader is reachable; writes are unavailable")

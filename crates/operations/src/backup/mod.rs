@@ -50,6 +50,17 @@ pub struct BackupOptions {
     pub verifier: Verifier,
 }
 
+impl BackupOptions {
+    /// The newest local backup of this incarnation of the cluster. Needs no store.
+    #[must_use]
+    pub fn newest(&self, incarnation: Option<u64>) -> Option<PathBuf> {
+        let directory = Directory::new(self.directory.clone(), "", self.disk_reserve);
+        let cluster = cluster_tag(&self.cluster_id, incarnation);
+        let newest = directory.list().ok()?.into_iter().rfind(|it| it.name.cluster == cluster)?;
+        Some(directory.path_of(&newest.name))
+    }
+}
+
 /// One master's backups.
 pub struct Backups {
     store: SharedStore,

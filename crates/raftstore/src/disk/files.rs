@@ -1,4 +1,4 @@
-//! File helpers for the data directory: owner-only permissions, and idempotent removal.
+//! File helpers for the data directory.
 
 use std::fs::Permissions;
 use std::os::unix::fs::PermissionsExt as _;
@@ -22,4 +22,20 @@ pub(crate) fn remove(path: &Path) -> std::io::Result<()> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(()),
         removed => removed,
     }
+}
+
+/// Reads a file; `None` if it does not exist. One with a bad sector reads as empty, which no format
+/// here accepts.
+pub(crate) fn read(path: &Path) -> std::io::Result<Option<Vec<u8>>> {
+    match std::fs::read(path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => Ok(Some(Vec::new())),
+        read => read.map(Some),
+    }
+}
+
+/// Total size of the files in a directory, ignoring files deleted concurrently.
+pub(crate) fn directory_bytes(directory: &Path) -> u64 {
+    let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
+    entries.flatten().filter_map(|entry| entry.metadata().ok()).map(|file| file.len()).sum()
 }

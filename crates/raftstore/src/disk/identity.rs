@@ -1,5 +1,5 @@
 //! Data directory identity and lock: `identity.json` records which cluster and member own the
-//! directory, and a lock file keeps a second process out.
+//! directory, `identity.copy.json` repairs it, and a lock file keeps a second process out.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions, TryLockError};
@@ -13,12 +13,19 @@ use quorate_store::{
 };
 use serde::{Deserialize, Serialize};
 
-use crate::disk::files::PRIVATE_FILE;
+use crate::disk::checked_json::{self, Decoded};
+use crate::disk::files::{self, PRIVATE_FILE};
 use crate::error::RaftStoreError;
+use crate::log::extent_path;
 use crate::options::{Options, initial_nodes};
 use crate::peer::Peers;
 use crate::raft::types::{MemberInfo, MemberNode};
+use crate::recovery::restore::remove;
+use crate::repair::journal::JOURNAL;
 
+const FILE: &str = "identity.json";
+/// Written before [`FILE`]. Release 0.3 and earlier leave it alone, so it can be stale.
+const COPY: &str = "identity.copy.json";
 /// Marker file written once a member learns that it was removed. Without it, the member would serve
 /// stale data after each restart by its supervisor, until it detected the removal again.
 pub(crate) const REMOVED: &str = "removed";
@@ -143,7 +150,7 @@ impl Identity {
 
     /// The other members as last recorded, or the other initial members if none are recorded yet.
     pub(crate) fn others(&self, options: &Options) -> BTreeMap<MemberId, MemberNode> {
-        if self.peers.is_empty() {
+        if self.peers.is_empty() && self.incarnation.is_none() {
             let mut initial = initial_nodes(&options.initial_members);
             initial.retain(|_, info| info.name != self.name);
             return initial;
@@ -155,42 +162,75 @@ impl Identity {
         self.peers.iter().map(node).collect()
     }
 
-    /// Reads `identity.json`; `None` if the file does not exist.
+    /// Reads `identity.json`, or its copy if that is damaged; `None` if the directory is new.
     pub(crate) fn read(directory: &Path) -> Result<Option<Self>, RaftStoreError> {
-        let path = directory.join("identity.json");
-        match std::fs::read(&path) {
-            Ok(bytes) => {
-                if let Ok(Versioned { version }) = serde_json::from_slice(&bytes)
-                    && version > NEWEST_VERSION
-                {
-                    let path = directory.to_owned();
-                    return Err(RaftStoreError::TooNew { path, reason: too_new(version) });
-                }
-                let damaged = |error: serde_json::Error| RaftStoreError::Damaged {
-                    path,
-                    reason: error.to_string(),
-                };
-                serde_json::from_slice(&bytes).map(Some).map_err(damaged)
+        let progress = |it: &Self| (it.member_id, it.version, it.incarnation, !it.peers.is_empty());
+        let has_data = ["log", "state"].iter().any(|name| directory.join(name).exists());
+        let copy = Self::read_file(directory, COPY).ok().flatten().map(|(copy, _)| copy);
+        match (Self::read_file(directory, FILE), copy) {
+            (Ok(Some((found, true))), Some(copy))
+                if copy.instance == found.instance && progress(&copy) > progress(&found) =>
+            {
+                Ok(Some(copy))
             }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(RaftStoreError::io("cannot read", &path, error)),
+            (Ok(None), copy) => Ok(copy.filter(|_| has_data)),
+            (Err(RaftStoreError::Damaged { .. }), Some(copy)) => Ok(Some(copy)),
+            (found, _) => Ok(found?.map(|(found, _)| found)),
         }
+    }
+
+    /// Also returns whether the file has a checksum.
+    fn read_file(directory: &Path, name: &str) -> Result<Option<(Self, bool)>, RaftStoreError> {
+        let path = directory.join(name);
+        let read =
+            files::read(&path).map_err(|error| RaftStoreError::io("cannot read", &path, error));
+        let Some(bytes) = read? else { return Ok(None) };
+        let damaged = |error: std::io::Error| RaftStoreError::Damaged {
+            path: path.clone(),
+            reason: error.to_string(),
+        };
+        let Decoded { value, is_checked } = checked_json::decode(&bytes).map_err(damaged)?;
+        if let Ok(Versioned { version }) = Versioned::deserialize(&value)
+            && version > NEWEST_VERSION
+        {
+            let path = directory.to_owned();
+            return Err(RaftStoreError::TooNew { path, reason: too_new(version) });
+        }
+        let identity = serde_json::from_value(value).map_err(|error| damaged(error.into()))?;
+        Ok(Some((identity, is_checked)))
+    }
+
+    /// Names an identity file of a used directory that is missing or damaged.
+    pub(crate) fn damage(directory: &Path) -> Option<String> {
+        for name in [FILE, COPY] {
+            match Self::read_file(directory, name) {
+                Ok(Some((_, true))) => {}
+                Ok(None) | Err(RaftStoreError::Damaged { .. }) => {
+                    return Some(format!("{name} is missing or damaged"));
+                }
+                // An older release wrote it, or the error says nothing about its content.
+                Ok(Some((_, false))) | Err(_) => break,
+            }
+        }
+        None
     }
 
     /// Checks the directory's identity against `self`, or writes `self` if the directory is new.
     /// Also returns whether it was new. The member ID on disk takes precedence over the position in
     /// the list of initial masters.
     pub(crate) fn claim(self, directory: &Path) -> Result<(Self, bool), RaftStoreError> {
-        let path = directory.join("identity.json");
+        let path = directory.join(FILE);
         if let Some(found) = Self::read(directory)? {
             found.check(&self, directory)?;
+            found.write_to(directory)?;
             return Ok((found, false));
         }
         if directory.join("log").exists() {
             let reason = "the file is missing, but a Raft log exists".into();
             return Err(RaftStoreError::Damaged { path, reason });
         }
-        self.write(&path)?;
+        forget_previous_owner(directory)?;
+        self.write_to(directory)?;
         Ok((self, true))
     }
 
@@ -212,19 +252,24 @@ impl Identity {
         Ok(())
     }
 
-    /// Writes this identity to `identity.json` in `directory`.
+    /// Writes this identity to both files in `directory`, unless they hold it already.
     pub(crate) fn write_to(&self, directory: &Path) -> Result<(), RaftStoreError> {
-        self.write(&directory.join("identity.json"))
+        for path in [COPY, FILE].map(|name| directory.join(name)) {
+            let failed = |error| RaftStoreError::io("cannot write", &path, error);
+            let json = checked_json::encode(self).map_err(failed)?;
+            if !std::fs::read(&path).is_ok_and(|present| present == json) {
+                replace_file(&path, &json, PRIVATE_FILE).map_err(failed)?;
+            }
+        }
+        Ok(())
     }
+}
 
-    fn write(&self, path: &Path) -> Result<(), RaftStoreError> {
-        let json = serde_json::to_vec_pretty(self).map_err(|error| RaftStoreError::Damaged {
-            path: path.to_owned(),
-            reason: error.to_string(),
-        })?;
-        replace_file(path, &json, PRIVATE_FILE)
-            .map_err(|error| RaftStoreError::io("cannot write", path, error))
-    }
+/// Removes the records about an earlier member's data from a directory that has no identity.
+pub(crate) fn forget_previous_owner(directory: &Path) -> Result<(), RaftStoreError> {
+    let records =
+        [directory.join(COPY), directory.join(JOURNAL), extent_path(&directory.join("log"))];
+    records.iter().try_for_each(|path| remove(path))
 }
 
 #[cfg(test)]

@@ -52,3 +52,28 @@ fn newer_directory_is_refused_unmodified() {
     assert!(error.to_string().contains("use a newer release"), "{error}");
     assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
 }
+
+#[test]
+fn copy_repairs_any_flipped_bit() {
+    let dir = tempfile::tempdir().unwrap();
+    let (own, _) = identity("c1", "m2").claim(dir.path()).unwrap();
+    let whole = std::fs::read(dir.path().join(FILE)).unwrap();
+    for bit in 0..whole.len() * 8 {
+        let mut bytes = whole.clone();
+        bytes[bit / 8] ^= 1 << (bit % 8);
+        std::fs::write(dir.path().join(FILE), bytes).unwrap();
+        assert_eq!(Identity::read(dir.path()).unwrap().as_ref(), Some(&own), "bit {bit}");
+    }
+    own.claim(dir.path()).unwrap();
+    assert_eq!(std::fs::read(dir.path().join(FILE)).unwrap(), whole);
+}
+
+#[test]
+fn file_of_an_older_release_overrides_the_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let (own, _) = identity("c1", "m2").claim(dir.path()).unwrap();
+    let rewritten = Identity { member_id: 1, ..own };
+    std::fs::write(dir.path().join(FILE), serde_json::to_vec(&rewritten).unwrap()).unwrap();
+    assert_eq!(Identity::read(dir.path()).unwrap(), Some(rewritten));
+    assert_eq!(Identity::damage(dir.path()), None);
+}

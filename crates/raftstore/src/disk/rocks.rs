@@ -4,11 +4,11 @@
 use std::path::Path;
 
 use rocksdb::{
-    BlockBasedOptions, BottommostLevelCompaction, Cache, CompactOptions, DBRecoveryMode, Options,
+    BlockBasedOptions, BottommostLevelCompaction, Cache, CompactOptions, DBRecoveryMode,
+    DBWithThreadMode, Options, ThreadMode,
 };
 
 use crate::disk::files::private_directory;
-use crate::disk::torn_write;
 use crate::error::RaftStoreError;
 
 /// Size limits of one database.
@@ -21,22 +21,57 @@ pub(crate) struct Sizes {
     pub wal: u64,
 }
 
-/// Creates the database directory if needed and repairs a torn WAL. Call before opening.
+/// Creates the database directory if needed. Call before opening.
 pub(crate) fn prepare(directory: &Path) -> Result<(), RaftStoreError> {
     private_directory(directory)
-        .map_err(|error| RaftStoreError::io("cannot create", directory, error))?;
-    torn_write::truncate_torn_tail(directory)
-        .map_err(|error| RaftStoreError::io("cannot repair the WAL in", directory, error))
+        .map_err(|error| RaftStoreError::io("cannot create", directory, error))
+}
+
+/// Whether `directory` holds a database, or the remains of one.
+pub(crate) fn exists(directory: &Path) -> std::io::Result<bool> {
+    let is_data = |path: &Path| {
+        path.ends_with("CURRENT") || path.extension().is_some_and(|it| it == "sst" || it == "log")
+    };
+    Ok(directory.try_exists()?
+        && std::fs::read_dir(directory)?.flatten().any(|entry| is_data(&entry.path())))
+}
+
+/// Options for reading a database that may be in use. All files are opened at once, so their later
+/// deletion does no harm.
+pub(crate) fn read_only_options() -> Options {
+    let mut options = Options::default();
+    options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
+    options.set_track_and_verify_wals_in_manifest(true);
+    options.set_max_open_files(-1);
+    options.set_max_file_opening_threads(1);
+    options
+}
+
+/// Keeps RocksDB from deleting files until it is dropped.
+pub(crate) struct KeptFiles<'a, T: ThreadMode>(&'a DBWithThreadMode<T>);
+
+impl<'a, T: ThreadMode> KeptFiles<'a, T> {
+    pub(crate) fn of(db: &'a DBWithThreadMode<T>) -> Result<Self, RaftStoreError> {
+        db.disable_file_deletions().map_err(|error| RaftStoreError::database(db.path(), error))?;
+        Ok(Self(db))
+    }
+}
+
+impl<T: ThreadMode> Drop for KeptFiles<'_, T> {
+    fn drop(&mut self) {
+        if let Err(error) = self.0.enable_file_deletions() {
+            tracing::error!(%error, "failed to resume the deletion of obsolete files");
+        }
+    }
 }
 
 /// Adds database-wide options to the default column family's; RocksDB uses one type for both.
 pub(crate) fn database_options(sizes: &Sizes, mut options: Options) -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
-    // A torn tail is normal after a crash and is tolerated; a bad record in the middle is not.
-    // Tracking WALs in the manifest also detects a missing WAL file. Both require WAL recycling to
-    // be off.
-    options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
+    // No recovery mode can tell a torn write from damage; `repair/inspect.rs` has done that before.
+    // Tracking WALs in the manifest detects a missing older one, and needs WAL recycling to be off.
+    options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);
     options.set_recycle_log_file_num(0);
     options.set_max_total_wal_size(sizes.wal);

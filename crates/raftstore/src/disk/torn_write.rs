@@ -3,10 +3,10 @@
 //!
 //! RocksDB tolerates a last record that is cut short by the end of the file, but not one in which
 //! some sectors read as zeros; a disk may persist the file length and the sectors in any order.
-//! Nothing in such a record was reported as durable, and refusing to open the database would keep a
+//! The log's extent shows whether it may have been acknowledged. Refusing to open the database would keep a
 //! cluster down after all its machines lost power at once. So the record is truncated first, as
 //! etcd does (`isTornEntry`). Each record is synced before the next is written, so damage followed
-//! by a later record is real corruption; it is left in place, and RocksDB refuses to open.
+//! by a later record is real corruption; it is left in place, for the inspection to find.
 
 use std::fs::{self, OpenOptions};
 use std::io;

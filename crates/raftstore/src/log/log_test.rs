@@ -43,7 +43,7 @@ fn entry(term: u64, index: u64) -> Entry {
 }
 
 fn open(dir: &Path) -> (LogStore, WriterThread) {
-    LogStore::open(dir, &cache(), Arc::default(), Fatal::new()).unwrap()
+    LogStore::open(&dir.join("log"), &cache(), Arc::default(), Fatal::new()).unwrap()
 }
 
 async fn append(log: &mut LogStore, entries: impl IntoIterator<Item = Entry>) {
@@ -152,14 +152,9 @@ async fn rejects_append_with_gap() {
 /// Simulates a crash by copying the open database's files. Returns the copy and its WAL's path.
 fn crashed_copy(from: &Path) -> (tempfile::TempDir, PathBuf) {
     let copy = tempfile::tempdir().unwrap();
-    for file in std::fs::read_dir(from).unwrap() {
-        let file = file.unwrap();
-        if file.file_name() != "LOCK" {
-            std::fs::copy(file.path(), copy.path().join(file.file_name())).unwrap();
-        }
-    }
+    crate::tests::accidents_test::copy(&from.join("."), copy.path());
     let is_wal = |path: &PathBuf| path.extension().is_some_and(|extension| extension == "log");
-    let wals = std::fs::read_dir(copy.path()).unwrap().map(|file| file.unwrap().path());
+    let wals = std::fs::read_dir(copy.path().join("log")).unwrap().map(|file| file.unwrap().path());
     let wal = wals.filter(is_wal).max_by_key(|path| path.metadata().unwrap().len()).unwrap();
     (copy, wal)
 }
@@ -168,20 +163,28 @@ fn crashed_copy(from: &Path) -> (tempfile::TempDir, PathBuf) {
 async fn torn_tail_loses_only_last_entry() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _writer) = open(dir.path());
+    log.save_vote(&Vote::new(1, 1)).await.unwrap();
     for index in 0..10 {
         append(&mut log, [entry(1, index)]).await;
     }
     let (copy, wal) = crashed_copy(dir.path());
     let whole = std::fs::metadata(&wal).unwrap().len();
     std::fs::OpenOptions::new().write(true).open(&wal).unwrap().set_len(whole - 7).unwrap();
-    let (log, _writer) = open(copy.path());
+    let doubt = Some(Promise { certain: Some(log_id(1, 8)), possible: Some(log_id(1, 9)) });
+    assert_eq!(verify(copy.path()).unwrap().doubt, doubt);
+    close(open(copy.path()));
+    let (mut log, _writer) = open(copy.path());
     assert_eq!(indexes(&log, 0, 100).await, (0..9).collect::<Vec<_>>());
+    assert_eq!(*log.reader().doubt().borrow(), doubt, "a restart forgets it");
+    append(&mut log, [entry(2, 9)]).await;
+    assert_eq!(*log.reader().doubt().borrow(), None);
 }
 
 #[tokio::test]
-async fn mid_wal_corruption_fails_open() {
+async fn mid_wal_corruption_is_damage() {
     let dir = tempfile::tempdir().unwrap();
     let (mut log, _writer) = open(dir.path());
+    log.save_vote(&Vote::new(1, 1)).await.unwrap();
     for index in 0..10 {
         append(&mut log, [entry(1, index)]).await;
     }
@@ -190,9 +193,55 @@ async fn mid_wal_corruption_fails_open() {
     let middle = bytes.len() / 2;
     bytes[middle] ^= 0xff;
     std::fs::write(&wal, bytes).unwrap();
-    let opened = LogStore::open(copy.path(), &cache(), Arc::default(), Fatal::new());
-    let error = opened.map(|_| ()).unwrap_err();
-    assert!(matches!(error, RaftStoreError::Database { .. }), "{error}");
+    let error = verify(copy.path()).unwrap_err().to_string();
+    assert!(error.contains("synced up to entry 8"), "{error}");
+    std::fs::remove_file(copy.path().join("log.extent")).unwrap();
+    assert!(verify(copy.path()).unwrap_err().to_string().contains("Corruption"));
+}
+
+fn verify(dir: &Path) -> io::Result<StoredLog> {
+    StoredLog::verify(&dir.join("log"), &mut drop)
+}
+
+fn close((log, writer): (LogStore, WriterThread)) {
+    drop(log);
+    writer.join();
+}
+
+#[tokio::test]
+async fn vote_outlives_log_and_one_extent_copy() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut log, writer) = open(dir.path());
+    log.save_vote(&Vote::new(7, 2)).await.unwrap();
+    close((log, writer));
+    std::fs::remove_dir_all(dir.path().join("log")).unwrap();
+    let mut extent = std::fs::read(dir.path().join("log.extent")).unwrap();
+    extent[6] ^= 1;
+    std::fs::write(dir.path().join("log.extent"), extent).unwrap();
+    assert_eq!(open(dir.path()).0.reader().read_vote().await.unwrap(), Some(Vote::new(7, 2)));
+}
+
+#[tokio::test]
+async fn adopts_log_that_an_older_release_wrote() {
+    let dir = tempfile::tempdir().unwrap();
+    // Such a release writes only the database.
+    let write = |term, indexes: std::ops::Range<u64>| {
+        let (db, mut batch) =
+            (DB::open_default(dir.path().join("log")).unwrap(), rocksdb::WriteBatch::default());
+        batch.put(keys::VOTE, codec::vote_to(&Vote::new(term, 1)).encode_to_vec());
+        batch.delete_range(&keys::entry(indexes.start)[..], &keys::AFTER_ENTRIES);
+        for index in indexes {
+            batch.put(keys::entry(index), codec::entry_to(&entry(term, index)).encode_to_vec());
+        }
+        db.write(batch).unwrap();
+    };
+    for (term, indexes) in [(1, 0..10), (2, 4..6), (3, 6..20)] {
+        write(term, indexes.clone());
+        let found = verify(dir.path()).unwrap();
+        let expected = (Some(log_id(term, indexes.end - 1)), Some(Vote::new(term, 1)), None);
+        assert_eq!((found.last, found.vote, found.doubt), expected);
+        close(open(dir.path()));
+    }
 }
 
 #[tokio::test]
@@ -200,7 +249,7 @@ async fn failed_log_write_is_fatal() {
     let dir = tempfile::tempdir().unwrap();
     let fatal = Fatal::new();
     let (mut log, _writer) =
-        LogStore::open(dir.path(), &cache(), Arc::default(), fatal.clone()).unwrap();
+        LogStore::open(&dir.path().join("log"), &cache(), Arc::default(), fatal.clone()).unwrap();
     append(&mut log, [entry(1, 0)]).await;
     log.shared.broken.store(true, std::sync::atomic::Ordering::Relaxed);
     let (done, durable) = TypeConfig::oneshot();

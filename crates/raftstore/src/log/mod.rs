@@ -1,10 +1,13 @@
 //! Raft log storage: openraft's `RaftLogStorage` (entries and the vote) on a dedicated RocksDB.
 //!
 //! Invariant: a write that was reported as complete survives a machine crash. A single thread
-//! ([`writer`]) writes everything queued as one batch with one fsync.
+//! ([`writer`]) writes everything queued as one batch and syncs it, together with the [`extent`].
 
+mod extent;
 mod keys;
+mod promise;
 mod sizes;
+mod stored;
 mod tail;
 mod writer;
 
@@ -22,7 +25,7 @@ use parking_lot::Mutex;
 use prost::Message as _;
 use quorate_store::Term;
 use rocksdb::{Cache, DB, Direction, IteratorMode};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::disk::rocks::{self, Sizes};
 use crate::error::RaftStoreError;
@@ -30,8 +33,11 @@ use crate::fatal::Fatal;
 use crate::metrics::Metrics;
 use crate::raft::codec;
 use crate::raft::types::{Entry, LogId, TypeConfig, Vote};
+pub(crate) use extent::extent_path;
+pub(crate) use promise::{Promise, unbounded};
+pub(crate) use stored::{StoredLog, keep_promises};
 use tail::Tail;
-use writer::{Change, Job};
+use writer::{Change, Job, Writer};
 
 /// Maximum number of jobs queued for the writer.
 const QUEUE_CAPACITY: usize = 4096;
@@ -46,6 +52,8 @@ const SIZES: Sizes = Sizes { write_buffer: 4 << 20, write_buffers: 3, wal: 64 <<
 struct Shared {
     db: DB,
     tail: Mutex<Tail>,
+    /// What this member may have acknowledged beyond the end of the synced log.
+    doubt: watch::Sender<Option<Promise>>,
     metrics: Arc<Metrics>,
     /// Incremented before and after each write, so it is odd during one.
     write_steps: std::sync::atomic::AtomicU64,
@@ -66,6 +74,17 @@ pub(crate) struct LogReader {
     shared: Arc<Shared>,
 }
 
+/// A handle for giving up entries that are in doubt. It does not keep the log open.
+#[derive(Clone)]
+pub(crate) struct DoubtWriter(mpsc::WeakSender<Job>);
+
+impl DoubtWriter {
+    /// Records that nothing after `last` was committed.
+    pub(crate) async fn lower(&self, last: Option<LogId>) -> io::Result<()> {
+        write(&self.0.upgrade().ok_or_else(stopped)?, Change::LowerDoubt(last)).await
+    }
+}
+
 /// Handle of the writer thread, which exits when the [`LogStore`] is dropped.
 pub(crate) struct WriterThread(quorate_host::Thread);
 
@@ -79,7 +98,8 @@ impl WriterThread {
 }
 
 impl LogStore {
-    /// Opens or creates the log in `directory`.
+    /// Opens or creates the log in `directory`. Whatever it has lost becomes its doubt; call
+    /// [`StoredLog::verify`] first to leave a damaged log as it is.
     pub(crate) fn open(
         directory: &Path,
         cache: &Cache,
@@ -90,21 +110,21 @@ impl LogStore {
         let options = rocks::database_options(&SIZES, rocks::family_options(&SIZES, cache, false));
         rocks::prepare(directory)?;
         let db = DB::open(&options, directory).map_err(database)?;
-        let tail = load(&db)
-            .map_err(|error| RaftStoreError::io("cannot read the log in", directory, error))?;
+        let failed = |error| RaftStoreError::io("cannot open the log in", directory, error);
+        let (stored, extent) = StoredLog::adopt(&db).map_err(failed)?;
+        let tail = Tail::new(TAIL_BYTES, stored.vote, stored.committed, stored.purged, stored.last);
         let shared = Arc::new(Shared {
             db,
             tail: Mutex::new(tail),
+            doubt: watch::Sender::new(stored.doubt),
             metrics,
             write_steps: 0.into(),
             #[cfg(test)]
             broken: std::sync::atomic::AtomicBool::new(false),
         });
         let (queue, jobs) = mpsc::channel(QUEUE_CAPACITY);
-        let write = {
-            let shared = Arc::clone(&shared);
-            move || writer::run(&shared, jobs, &fatal)
-        };
+        let writer = Writer::open(Arc::clone(&shared), &stored, extent).map_err(failed)?;
+        let write = move || writer.run(jobs, &fatal);
         let thread = quorate_host::spawn_thread("raft-log-writer", write).map_err(|error| {
             RaftStoreError::io("cannot start the log writer thread for", directory, error)
         })?;
@@ -114,7 +134,7 @@ impl LogStore {
     /// Whether no vote or entry has ever been written.
     pub(crate) fn is_pristine(&self) -> bool {
         let tail = self.shared.tail.lock();
-        tail.vote.is_none() && tail.last().is_none()
+        tail.vote.is_none() && tail.last().is_none() && self.shared.doubt.borrow().is_none()
     }
 
     /// The index of the next entry to be appended.
@@ -125,44 +145,48 @@ impl LogStore {
 
     /// The term of the persisted vote, or 0 if there is none.
     pub(crate) fn term(&self) -> Term {
-        self.shared.tail.lock().vote.map_or(0, |vote| vote.leader_id.term)
+        self.reader().term()
     }
 
     pub(crate) fn reader(&self) -> LogReader {
         LogReader { shared: Arc::clone(&self.shared) }
     }
 
-    async fn enqueue(&self, job: Job) -> io::Result<()> {
-        self.queue.send(job).await.map_err(|_| io::Error::other("the log writer has stopped"))
-    }
-
-    /// Queues a change and waits until it is on disk.
-    async fn write(&self, change: Change) -> io::Result<()> {
-        let (done, result) = TypeConfig::oneshot();
-        self.enqueue(Job { change, done: IOFlushed::signal(done) }).await?;
-        result.await.map_err(|_| io::Error::other("the log writer has stopped"))?
+    pub(crate) fn doubt_writer(&self) -> DoubtWriter {
+        DoubtWriter(self.queue.downgrade())
     }
 }
 
-fn load(db: &DB) -> io::Result<Tail> {
-    let get = |key| db.get(key).map_err(io::Error::other);
-    let vote = get(keys::VOTE)?.map(|bytes| codec::decode_vote(&bytes)).transpose()?;
-    let purged = get(keys::PURGED)?.map(|bytes| codec::decode_log_id(&bytes)).transpose()?;
-    let committed = get(keys::COMMITTED)?.map(|bytes| codec::decode_log_id(&bytes)).transpose()?;
-    let mut newest = db.iterator(IteratorMode::From(&keys::AFTER_ENTRIES, Direction::Reverse));
-    let last = match newest.next().transpose().map_err(io::Error::other)? {
-        Some((key, value)) if keys::index(&key).is_some() => {
-            Some(codec::decode_entry(value.into_vec().into())?.log_id)
-        }
-        _ => None,
-    };
-    let last = last.max(purged);
-    // The commit index may have been saved before the entries up to it, so clamp it to the last
-    // entry. All entries on disk are committed in that case.
-    Ok(Tail::new(TAIL_BYTES, vote, committed.min(last), purged, last))
+fn stopped() -> io::Error {
+    io::Error::other("the log writer has stopped")
+}
+
+/// Queues a change and waits until it is on disk.
+async fn write(queue: &mpsc::Sender<Job>, change: Change) -> io::Result<()> {
+    let (done, result) = TypeConfig::oneshot();
+    queue.send(Job { change, done: IOFlushed::signal(done) }).await.map_err(|_| stopped())?;
+    result.await.map_err(|_| stopped())?
 }
 
 impl LogReader {
+    /// The term of the persisted vote, or 0 if there is none.
+    pub(crate) fn term(&self) -> Term {
+        self.shared.tail.lock().vote.map_or(0, |vote| vote.leader_id.term)
+    }
+
+    pub(crate) fn last(&self) -> Option<LogId> {
+        self.shared.tail.lock().last()
+    }
+
+    pub(crate) fn doubt(&self) -> watch::Receiver<Option<Promise>> {
+        self.shared.doubt.subscribe()
+    }
+
+    /// Keeps RocksDB from deleting files until the result is dropped.
+    pub(crate) fn keep_files(&self) -> Result<impl Sized, RaftStoreError> {
+        rocks::KeptFiles::of(&self.shared.db)
+    }
+
     /// An ID for the disk write in progress, if any.
     pub(crate) fn write_in_progress(&self) -> Option<u64> {
         let steps = self.shared.write_steps.load(std::sync::atomic::Ordering::Relaxed);
@@ -303,7 +327,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.write(Change::Vote(codec::vote_to(vote).encode_to_vec())).await?;
+        write(&self.queue, Change::Vote(*vote)).await?;
         self.shared.tail.lock().vote = Some(*vote);
         Ok(())
     }
@@ -334,26 +358,24 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             let ticket = tail.ticket();
             for entry in entries {
                 let bytes = codec::entry_to(&entry).encode_to_vec();
-                let index = entry.log_id.index;
+                let id = entry.log_id;
                 tail.append(entry, bytes.len(), ticket)?;
-                encoded.push((index, bytes));
+                encoded.push((id, bytes));
             }
             ticket
         };
         let change = Change::Append { entries: encoded, ticket };
-        self.enqueue(Job { change, done: callback }).await
+        self.queue.send(Job { change, done: callback }).await.map_err(|_| stopped())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
-        let first = last_log_id.map_or(0, |id| id.index + 1);
         self.shared.tail.lock().truncate(last_log_id);
-        self.write(Change::Truncate { first }).await
+        write(&self.queue, Change::Truncate(last_log_id)).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.shared.tail.lock().purge(log_id);
-        let purged = codec::log_id_to(log_id).encode_to_vec();
-        self.write(Change::Purge { last: log_id.index, purged }).await
+        write(&self.queue, Change::Purge(log_id)).await
     }
 }
 

@@ -1,20 +1,23 @@
-//! Raft log writer thread: drains its queue into one write batch, fsyncs once, and only then
-//! reports the writes as durable.
+//! Raft log writer thread: drains its queue into one write batch, syncs it and the extent
+//! concurrently, and only then reports the writes as durable.
 
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use openraft::storage::IOFlushed;
 use prost::Message as _;
-use rocksdb::{WriteBatch, WriteOptions};
+use rocksdb::WriteBatch;
 use tokio::sync::mpsc;
 
-use super::{Shared, keys};
+use super::extent::{Extent, ExtentFile};
+use super::stored::put_doubt;
+use super::{Promise, Shared, StoredLog, keys};
 use crate::failpoint::{self, Defect};
 use crate::fatal::Fatal;
 use crate::raft::codec;
-use crate::raft::types::TypeConfig;
+use crate::raft::types::{LogId, TypeConfig, Vote};
 
 /// Size in bytes at which a batch is full.
 const BATCH_BYTES: usize = 4 << 20;
@@ -31,73 +34,151 @@ pub(super) struct Job {
 }
 
 pub(super) enum Change {
-    /// An encoded vote.
-    Vote(Vec<u8>),
-    /// Encoded entries with their indexes; the ticket tells the tail what is durable.
-    Append { entries: Vec<(u64, Vec<u8>)>, ticket: u64 },
-    /// Remove `first` and everything after it.
-    Truncate { first: u64 },
-    /// Remove entries up to and including `last`, and store `purged`, its encoded log ID.
-    Purge { last: u64, purged: Vec<u8> },
+    Vote(Vote),
+    /// Encoded entries with their IDs; the ticket tells the tail what is durable.
+    Append {
+        entries: Vec<(LogId, Vec<u8>)>,
+        ticket: u64,
+    },
+    /// Remove everything after this entry.
+    Truncate(Option<LogId>),
+    /// Remove entries up to and including this one.
+    Purge(LogId),
+    /// Give up the entries in doubt after this one.
+    LowerDoubt(Option<LogId>),
 }
 
-impl Change {
-    /// Adds the change to the batch. Changes are added in queue order, so later ones override
-    /// earlier ones.
-    fn put(&self, batch: &mut WriteBatch) {
-        match self {
-            Self::Vote(vote) => batch.put(keys::VOTE, vote),
-            Self::Append { entries, .. } => {
-                for (index, entry) in entries {
-                    batch.put(keys::entry(*index), entry);
+pub(super) struct Writer {
+    shared: Arc<Shared>,
+    file: ExtentFile,
+    /// Describes the log with the batch that is being built.
+    extent: Extent,
+    /// Unlike the extent's count, this includes that batch.
+    truncations: u64,
+}
+
+impl Writer {
+    /// Makes the extent file and the database agree. The file comes first, because the database then
+    /// requires it.
+    pub(super) fn open(shared: Arc<Shared>, log: &StoredLog, extent: Extent) -> io::Result<Self> {
+        let file = ExtentFile::create(shared.db.path(), &extent)?;
+        let mut writer = Self { shared, file, extent, truncations: extent.truncations };
+        writer.write(log.metadata())?;
+        if !log.is_adopted() {
+            // Otherwise, losing the WAL with the extent would look like an older release's log.
+            writer.shared.db.flush().map_err(io::Error::other)?;
+        }
+        Ok(writer)
+    }
+
+    /// Runs until the queue is closed or a write fails.
+    pub(super) fn run(mut self, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal) {
+        let (shared, mut group) = (Arc::clone(&self.shared), Vec::new());
+        while let Some(first) = quorate_host::blocking_recv(&mut jobs) {
+            let mut batch = WriteBatch::default();
+            self.put(&first.change, &mut batch);
+            group.push(first);
+            while group.len() < BATCH_JOBS && batch.size_in_bytes() < BATCH_BYTES {
+                let Ok(job) = jobs.try_recv() else { break };
+                self.put(&job.change, &mut batch);
+                group.push(job);
+            }
+            put_committed(&shared, &mut batch);
+            let (before, after) = failpoints(&group);
+            if Defect::EarlyAcknowledgement.is_present() {
+                report(&shared, group.drain(..));
+                quorate_host::sleep(DEFECT_DELAY);
+            }
+            let begin = Instant::now();
+            failpoint::pass(before);
+            if let Err(error) = self.write(batch) {
+                return fail(group, jobs, fatal, &error);
+            }
+            failpoint::pass(after);
+            shared.metrics.log_sync.observe(begin.elapsed());
+            shared.metrics.log_groups.inc();
+            report(&shared, group.drain(..));
+        }
+        if let Err(error) = self.close(fatal.sign().is_some()) {
+            tracing::warn!(%error, "failed to close the raft log cleanly");
+        }
+    }
+
+    fn close(&mut self, is_damaged: bool) -> io::Result<()> {
+        let mut batch = WriteBatch::default();
+        if put_committed(&self.shared, &mut batch) {
+            self.write(batch)?;
+        }
+        if is_damaged {
+            // The extent and the WAL can still be rewritten from memory.
+            self.extent.replace(self.shared.db.path())?;
+            self.shared.db.flush().map_err(io::Error::other)?;
+        }
+        Ok(())
+    }
+
+    /// Adds a change to the batch. Changes are added in queue order, so later ones override earlier
+    /// ones.
+    fn put(&mut self, change: &Change, batch: &mut WriteBatch) {
+        let Extent { vote, promise, doubt, .. } = &mut self.extent;
+        match change {
+            Change::Vote(new) => {
+                batch.put(keys::VOTE, codec::vote_to(new).encode_to_vec());
+                *vote = Some(*new);
+            }
+            Change::Append { entries, .. } => {
+                for (id, entry) in entries {
+                    batch.put(keys::entry(id.index), entry);
+                    promise.possible = Some(*id);
                 }
             }
-            Self::Truncate { first } => {
-                batch.delete_range(keys::entry(*first).as_slice(), &keys::AFTER_ENTRIES);
+            Change::Truncate(last) => {
+                let first = keys::entry(last.map_or(0, |id| id.index + 1));
+                batch.delete_range(first.as_slice(), &keys::AFTER_ENTRIES);
+                self.truncations += 1;
+                batch.put(keys::TRUNCATIONS, self.truncations.encode_to_vec());
+                *promise = promise.up_to(*last);
             }
-            Self::Purge { last, purged } => {
-                batch.put(keys::PURGED, purged);
-                batch.delete_range(keys::entry(0), keys::entry(last + 1));
+            Change::Purge(last) => {
+                batch.put(keys::PURGED, codec::log_id_to(*last).encode_to_vec());
+                batch.delete_range(keys::entry(0), keys::entry(last.index + 1));
+                promise.possible = promise.possible.max(Some(*last));
             }
+            Change::LowerDoubt(last) => *doubt = doubt.map(|doubt| doubt.up_to(*last)),
         }
     }
-}
 
-/// Runs until the queue is closed or a write fails.
-pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal) {
-    let mut group = Vec::new();
-    while let Some(first) = quorate_host::blocking_recv(&mut jobs) {
-        let mut batch = WriteBatch::default();
-        first.change.put(&mut batch);
-        group.push(first);
-        while group.len() < BATCH_JOBS && batch.size_in_bytes() < BATCH_BYTES {
-            let Ok(job) = jobs.try_recv() else { break };
-            job.change.put(&mut batch);
-            group.push(job);
+    fn write(&mut self, mut batch: WriteBatch) -> io::Result<()> {
+        #[cfg(test)]
+        if self.shared.broken.load(Relaxed) {
+            return Err(io::Error::other("a broken disk"));
         }
-        put_committed(shared, &mut batch);
-        let (before, after) = failpoints(&group);
-        if Defect::EarlyAcknowledgement.is_present() {
-            report(shared, group.drain(..));
-            quorate_host::sleep(DEFECT_DELAY);
+        let (last, had_doubt) = (self.extent.promise.possible, self.extent.doubt);
+        if let Some(doubt) = had_doubt {
+            self.extent.doubt = doubt.beyond(last);
+            put_doubt(&mut batch, self.extent.doubt);
         }
-        let begin = Instant::now();
-        failpoint::pass(before);
-        match write(shared, batch) {
-            Ok(()) => {
-                failpoint::pass(after);
-                shared.metrics.log_sync.observe(begin.elapsed());
-                shared.metrics.log_groups.inc();
-                report(shared, group.drain(..));
-            }
-            Err(error) => return fail(group, jobs, fatal, &error),
+        self.shared.write_steps.fetch_add(1, Relaxed);
+        let written = self.write_and_sync(batch);
+        self.shared.write_steps.fetch_add(1, Relaxed);
+        written?;
+        (self.extent.promise, self.extent.truncations) = (Promise::exactly(last), self.truncations);
+        if had_doubt.is_some() {
+            self.shared.doubt.send_replace(self.extent.doubt);
         }
+        Ok(())
     }
-    let mut batch = WriteBatch::default();
-    if put_committed(shared, &mut batch)
-        && let Err(error) = write(shared, batch)
-    {
-        tracing::warn!(%error, "failed to save the commit index; the next start replays more");
+
+    /// The WAL is written before the extent, so a killed process leaves nothing in doubt.
+    fn write_and_sync(&mut self, batch: WriteBatch) -> io::Result<()> {
+        let db = &self.shared.db;
+        db.write(batch).map_err(io::Error::other)?;
+        if Defect::SkipSync.is_present() {
+            return Ok(());
+        }
+        self.extent.sequence = db.latest_sequence_number();
+        self.file.commit(&self.extent, || db.flush_wal(true).map_err(io::Error::other))?;
+        quorate_host::synced(db.path())
     }
 }
 
@@ -105,27 +186,12 @@ pub(super) fn run(shared: &Shared, mut jobs: mpsc::Receiver<Job>, fatal: &Fatal)
 fn failpoints(group: &[Job]) -> (&'static str, &'static str) {
     match group.first().map(|job| &job.change) {
         Some(Change::Vote(_)) => ("vote-before-sync", "vote-after-sync"),
-        Some(Change::Purge { .. }) => ("purge-before-sync", "purge-after-sync"),
-        Some(Change::Truncate { .. }) => ("truncate-before-sync", "truncate-after-sync"),
-        Some(Change::Append { .. }) | None => ("append-before-sync", "append-after-sync"),
+        Some(Change::Purge(_)) => ("purge-before-sync", "purge-after-sync"),
+        Some(Change::Truncate(_)) => ("truncate-before-sync", "truncate-after-sync"),
+        Some(Change::Append { .. } | Change::LowerDoubt(_)) | None => {
+            ("append-before-sync", "append-after-sync")
+        }
     }
-}
-
-fn write(shared: &Shared, batch: WriteBatch) -> io::Result<()> {
-    #[cfg(test)]
-    if shared.broken.load(Relaxed) {
-        return Err(io::Error::other("a broken disk"));
-    }
-    let sync = !Defect::SkipSync.is_present();
-    let mut options = WriteOptions::default();
-    options.set_sync(sync);
-    shared.write_steps.fetch_add(1, Relaxed);
-    let mut written = shared.db.write_opt(batch, &options).map_err(io::Error::other);
-    if sync && written.is_ok() {
-        written = quorate_host::synced(shared.db.path());
-    }
-    shared.write_steps.fetch_add(1, Relaxed);
-    written
 }
 
 fn put_committed(shared: &Shared, batch: &mut WriteBatch) -> bool {

@@ -2,8 +2,8 @@
 //! from them.
 //!
 //! Ordinary maintenance frees the same data, but only when that is worth the I/O. A value lives on
-//! in the Raft log and its WAL, in state files that have not been rewritten, and in the Raft
-//! snapshot, whose hard links keep replaced files.
+//! in the Raft log and its WAL, in state files that have not been rewritten, in the Raft
+//! snapshot, whose hard links keep replaced files, and in files that a repair has set aside.
 
 use std::time::Duration;
 
@@ -11,7 +11,9 @@ use openraft::async_runtime::WatchReceiver as _;
 use quorate_store::{Store as _, StoreError};
 use tokio::time::Instant;
 
+use crate::disk::files;
 use crate::maintenance::log_purge::{index, replicated};
+use crate::repair::refill::SET_ASIDE;
 use crate::store::RaftStore;
 
 /// Timeout of each wait: for a snapshot, for lagging members, and for readers of an old state.
@@ -21,12 +23,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 impl RaftStore {
     /// Implements [`quorate_store::Store::erase_compacted`].
     pub(crate) async fn erase(&self) -> Result<(), StoreError> {
+        // The files that were set aside may be needed until this member has caught up.
+        self.read_revision().await?;
         self.swept(self.state.machine.compact_revision()).await?;
         let sequence = self.state.backend.sequence();
         self.purge_applied_log().await?;
-        let log = self.log.clone();
+        let (log, set_aside) = (self.log.clone(), self.data_dir.join(SET_ASIDE));
         self.blocking(move |_| {
-            log.compact_files().map_err(|e| StoreError::Internal(e.to_string()))
+            log.compact_files()
+                .and_then(|()| files::remove(&set_aside))
+                .map_err(|e| StoreError::Internal(e.to_string()))
         })
         .await?;
         // RocksDB retains data that is visible to an open view, such as a running backup's.

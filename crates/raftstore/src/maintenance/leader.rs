@@ -1,14 +1,11 @@
 //! Periodic maintenance on the leader: promotes learners that have caught up, clears stale alarms,
-//! compacts history, and compares the members' state hashes to detect corruption.
+//! and compacts history.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_proto::peer as pb;
-use quorate_store::{
-    Alarm, AlarmKind, Command, CommandKind, CompactRequest, MemberId, Revision, Store as _, Term,
-};
+use quorate_store::{AlarmKind, Command, CommandKind, CompactRequest, Revision, Store as _, Term};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use crate::options::AutoCompaction;
@@ -18,7 +15,6 @@ use crate::store::RaftStore;
 const TICK_INTERVAL: Duration = Duration::from_millis(100);
 /// Number of age-based compactions per retention period.
 const COMPACTIONS_PER_RETENTION: u32 = 10;
-const STATE_QUERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// A member that has not responded to the leader for this long is considered down.
 const MEMBER_DOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -26,7 +22,6 @@ const MEMBER_DOWN_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) struct LeaderMaintenance {
     pub store: Arc<RaftStore>,
     pub compaction: AutoCompaction,
-    pub check_every: Duration,
 }
 
 impl LeaderMaintenance {
@@ -35,7 +30,6 @@ impl LeaderMaintenance {
         let mut tick = interval(TICK_INTERVAL);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut compactor = Compactor::new(self.compaction);
-        let mut check_at = Instant::now() + self.check_every;
         let mut leads_since = Instant::now();
         loop {
             tick.tick().await;
@@ -51,10 +45,6 @@ impl LeaderMaintenance {
             let due = compactor.due(state.machine.revision(), state.machine.compact_revision());
             if let Some(revision) = due {
                 self.compact(revision, term).await;
-            }
-            if Instant::now() >= check_at {
-                check_at = Instant::now() + self.check_every;
-                compare(&self.store).await;
             }
         }
     }
@@ -138,52 +128,6 @@ impl Compactor {
         };
         (target > compacted).then_some(target)
     }
-}
-
-/// Compares the members' state hashes at equal revisions, and raises the CORRUPT alarm for any
-/// member that differs from the majority.
-pub(crate) async fn compare(store: &RaftStore) {
-    let others = store.others();
-    let members = others.iter().map(|(id, info)| (*id, info));
-    let replies = store.peers.states(members, STATE_QUERY_TIMEOUT).await;
-    let equal = |(id, reply): (MemberId, pb::StateReply)| {
-        // The leader has a hash for the follower's revision, unless that revision is too old.
-        let ours = store.state.machine.content_at(reply.revision)?;
-        Some((id, ours == reply.content))
-    };
-    let answers: Vec<(MemberId, bool)> = replies.into_iter().filter_map(equal).collect();
-    let agree = answers.iter().filter(|(_, equal)| *equal).count() + 1;
-    for id in diverged_members(&answers, store.id, agree * 2 > others.len() + 1) {
-        let alarm = Alarm { member: id, kind: AlarmKind::Corrupt.into() };
-        if store.alarms().borrow().contains(&alarm) {
-            continue;
-        }
-        tracing::error!(member = id, "member state diverged from the majority; raising CORRUPT");
-        if let Err(error) = store.set_alarm(alarm, true).await {
-            tracing::warn!(%error, "failed to raise the CORRUPT alarm");
-        }
-    }
-}
-
-/// The members to mark as corrupt. If a majority agrees with the leader, these are the members that
-/// differ. If all respondents, and at least two, differ from the leader, it is the leader.
-/// Otherwise the result is inconclusive and empty.
-fn diverged_members(
-    answers: &[(MemberId, bool)],
-    leader: MemberId,
-    majority: bool,
-) -> Vec<MemberId> {
-    let differ: Vec<_> = answers.iter().filter(|(_, equal)| !equal).map(|(id, _)| *id).collect();
-    if majority {
-        return differ;
-    }
-    if differ.len() >= 2 && differ.len() == answers.len() {
-        return vec![leader];
-    }
-    if !differ.is_empty() {
-        tracing::error!("member states diverged, with no majority to identify the corrupt member");
-    }
-    Vec::new()
 }
 
 #[cfg(test)]

@@ -30,16 +30,3 @@ async fn age_compaction_retains_recent_revisions() {
     young.note(7, now);
     assert_eq!(young.due(2000, 0), None, "a new leader waits until it knows");
 }
-
-#[test]
-fn divergence_is_attributed_only_by_majority() {
-    let judge = |answers: &[(MemberId, bool)], members: usize| {
-        let agree = answers.iter().filter(|(_, equal)| *equal).count() + 1;
-        diverged_members(answers, 1, agree * 2 > members)
-    };
-    assert_eq!(judge(&[(2, true), (3, false)], 3), [3]);
-    assert_eq!(judge(&[(2, false), (3, false)], 3), [1]);
-    assert_eq!(judge(&[(2, false)], 3), Vec::<MemberId>::new());
-    assert_eq!(judge(&[(2, false)], 2), Vec::<MemberId>::new());
-    assert_eq!(judge(&[(2, true), (3, false), (4, false)], 5), Vec::<MemberId>::new());
-}

@@ -1,7 +1,6 @@
 //! Background maintenance: history compaction and garbage collection, log purging, erasure, the
-//! storage quota, and checks for corruption and a hung disk.
+//! storage quota, and the check for a hung disk.
 
-pub(crate) mod corruption;
 pub(crate) mod disk_stall;
 mod erase;
 pub(crate) mod leader;

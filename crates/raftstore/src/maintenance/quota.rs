@@ -77,8 +77,9 @@ impl Pressure {
 fn serving<'a>(
     states: impl IntoIterator<Item = &'a (MemberId, pb::StateReply)>,
 ) -> impl Iterator<Item = MemberId> {
-    let usable =
-        |state: &pb::StateReply| state.admitted && !(state.ends || state.corrupt || state.disk_low);
+    let usable = |state: &pb::StateReply| {
+        state.admitted && !(state.ends || state.corrupt || state.disk_low || state.doubt.is_some())
+    };
     states.into_iter().filter(move |(_, state)| usable(state)).map(|(id, _)| *id)
 }
 
@@ -184,7 +185,7 @@ pub(crate) async fn measure(store: &RaftStore) -> (Pressure, Pressure) {
         let is_changing = members.get_joint_config().len() > 1;
         if free < reserve && !is_changing && is_spare(&voters, &others) {
             tracing::error!(free, reserve, "disk nearly full; going offline until space is freed");
-            store.step_aside.cancel();
+            store.restart.cancel();
             // The remaining members decide whether the cluster is full.
             pressure = Pressure::Low;
         }

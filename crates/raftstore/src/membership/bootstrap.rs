@@ -175,7 +175,9 @@ pub(crate) async fn admit(
     let name = nodes.get(&store.id).map(|info| info.name.clone()).unwrap_or_default();
     let mut told = false;
     loop {
-        let replies = query_states(&store.peers, store.id, &nodes).await;
+        let mut replies = query_states(&store.peers, store.id, &nodes).await;
+        // A damaged master may have lost this member's registration.
+        replies.retain(|reply| !reply.corrupt);
         let version = replies.iter().map(newest_version).fold(newest, ClusterVersion::min);
         let answers: Vec<_> = replies.into_iter().map(PeerState::new).collect();
         let late = begin.elapsed() >= BOOTSTRAP_WAIT;
@@ -228,7 +230,7 @@ async fn form(store: &RaftStore, nodes: Option<BTreeMap<MemberId, MemberNode>>) 
 /// detects a replaced data directory. Then publishes the name and URLs in `own`, because etcd
 /// clients add members without a name or client URL.
 pub(crate) async fn register(store: Arc<RaftStore>, own: Option<InitialMember>) {
-    let request = RegisterRequest { member: store.id, instance: store.instance };
+    let request = RegisterRequest { member: store.id, instance: store.identity.lock().instance };
     loop {
         let mut leadership = store.leadership.subscribe();
         // Cannot fail: the store owns the sender.
@@ -270,11 +272,8 @@ pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
         };
         let applied = store.state.membership_index();
         let replies = query_states(&store.peers, store.id, &nodes).await;
-        // Removal revokes a master's certificate, after which peers refuse its queries. Write no
-        // marker: the data is still valid if only the certificate needs replacing.
         if store.peers.is_revoked() {
-            let removed = RaftStoreError::Removed { name };
-            return store.fatal.signal(format!("this master's certificate is revoked: {removed}"));
+            return exit_as_revoked(&store);
         }
         let given_up = replies.iter().any(|reply| epoch::of(reply.member) > epoch::of(store.id));
         let newer = replies.into_iter().filter(|reply| reply.membership_index >= applied);
@@ -296,6 +295,13 @@ pub(crate) async fn notice_removal(store: Arc<RaftStore>, name: String) {
         }
         tokio::time::sleep(REMOVAL_CHECK_INTERVAL).await;
     }
+}
+
+/// Removal revokes a master's certificate, after which peers refuse its queries. Writes no marker: the
+/// data is still valid if only the certificate needs replacing.
+pub(crate) fn exit_as_revoked(store: &RaftStore) {
+    let removed = RaftStoreError::Removed { name: store.name.clone() };
+    store.fatal.signal(format!("this master's certificate is revoked: {removed}"));
 }
 
 #[cfg(test)]

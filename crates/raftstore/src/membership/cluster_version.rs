@@ -54,10 +54,12 @@ pub(crate) async fn establish(store: Arc<RaftStore>) {
 }
 
 /// Background task that keeps `identity.json` and the peer credentials up to date.
-pub(crate) async fn record(store: Arc<RaftStore>, mut stored: Identity) {
+pub(crate) async fn record(store: Arc<RaftStore>) {
+    let mut doubt = store.guard.doubt.clone();
     let mut cluster = store.state.machine.watch_cluster();
     let mut server = store.raft.server_metrics();
     loop {
+        let stored = store.identity.lock().clone();
         let info = *cluster.borrow_and_update();
         let members = Arc::clone(&server.borrow_and_update().membership_config);
         let members = members.membership();
@@ -67,7 +69,9 @@ pub(crate) async fn record(store: Arc<RaftStore>, mut stored: Identity) {
             incarnation: info.incarnation.or(stored.incarnation),
             ..stored.clone()
         };
-        if members.get_node(&store.id).is_some() {
+        store.peers.credentials.set(store.id, identity.cluster());
+        // A log that has lost entries may end in an old membership.
+        if doubt.borrow_and_update().is_none() && members.get_node(&store.id).is_some() {
             let others = members.nodes().filter(|(id, _)| **id != store.id);
             let known = others.map(|(id, info)| KnownPeer {
                 id: *id,
@@ -76,8 +80,10 @@ pub(crate) async fn record(store: Arc<RaftStore>, mut stored: Identity) {
                 voter: members.voter_ids().any(|voter| voter == *id),
             });
             identity.peers = known.collect();
+        } else if stored.peers.is_empty() {
+            // An incarnation without peers would stand for a sole master.
+            identity.incarnation = stored.incarnation;
         }
-        store.peers.credentials.set(store.id, identity.cluster());
         if identity != stored {
             let (file, directory) = (identity.clone(), store.data_dir.clone());
             match quorate_host::spawn_blocking(move || file.write_to(&directory)).await {
@@ -85,12 +91,13 @@ pub(crate) async fn record(store: Arc<RaftStore>, mut stored: Identity) {
                 Err(error) => {
                     return store.fatal.signal(format!("failed to write identity.json: {error}"));
                 }
-                Ok(Ok(())) => stored = identity,
+                Ok(Ok(())) => *store.identity.lock() = identity,
             }
         }
         tokio::select! {
             // Cannot fail: the store owns the sender.
             _ = cluster.changed() => {}
+            _ = doubt.changed() => {}
             changed = server.changed() => if changed.is_err() { return },
         }
     }

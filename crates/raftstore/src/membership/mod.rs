@@ -306,7 +306,12 @@ impl Members {
         let deadline = Instant::now() + self.peers.timers.scale(REACHABLE_TIMEOUT);
         loop {
             let states = query_states(&self.peers, self.id, &asked).await;
-            let there = states.iter().filter(|state| state.admitted && !state.ends).count();
+            let there = states
+                .iter()
+                .filter(|state| {
+                    state.admitted && !(state.ends || state.corrupt) && state.doubt.is_none()
+                })
+                .count();
             let answering = there + usize::from(ids.contains(&self.id) && !*self.ends.borrow());
             // Retry, since a connection may need to be re-established.
             if answering > ids.len() / 2 || Instant::now() >= deadline {

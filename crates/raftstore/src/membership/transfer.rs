@@ -5,11 +5,12 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use openraft::RaftMetrics;
-use quorate_store::{Alarm, AlarmKind, MemberId};
+use quorate_store::MemberId;
 
 use super::{AdminError, Members};
 use crate::raft::leadership::replaced;
 use crate::raft::types::TypeConfig;
+use crate::repair::alarm::corrupt_alarm;
 
 /// Timeout for querying a transfer target's state.
 const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
@@ -61,11 +62,11 @@ impl Members {
     ) -> Result<(), AdminError> {
         let node = metrics.membership_config.membership().get_node(&id);
         let node = node.ok_or(AdminError::NotFound(id))?;
-        let corrupt = Alarm { member: id, kind: AlarmKind::Corrupt.into() };
-        let is_corrupt = self.alarms.borrow().contains(&corrupt);
+        let is_corrupt = self.alarms.borrow().contains(&corrupt_alarm(id));
         let last = metrics.last_log_index.unwrap_or(0);
         let problem = match self.peers.states([(id, node)], STATE_QUERY_TIMEOUT).await.pop() {
-            _ if is_corrupt => "its data is corrupt; rebuild it first",
+            _ if is_corrupt => "its data is corrupt",
+            Some((_, state)) if state.corrupt || state.doubt.is_some() => "its data needs repair",
             None => "it is unreachable",
             Some((_, state)) if state.ends => "it is shutting down",
             Some((_, state)) if !state.admitted => "it has no data",

@@ -30,6 +30,7 @@ use crate::raft::read_state::read_state;
 use crate::raft::types::{Membership, StoredMembership, TypeConfig, Vote};
 use crate::raft::{Raft, codec, running_clock};
 use crate::reads::quorum::is_quorum;
+use crate::repair::vote_guard::VoteGuard;
 use crate::state::State;
 
 /// Initial and maximum backoff for reconnecting to a leader whose port is open but not serving. The
@@ -61,6 +62,7 @@ pub(crate) struct FailureDetector {
     pub raft: Raft,
     pub peers: Arc<Peers>,
     pub state: Arc<State>,
+    pub guard: VoteGuard,
     pub id: MemberId,
     /// Time without a heartbeat or a beacon after which the leader is suspected.
     pub timeout: Arc<SuspicionTimeout>,
@@ -224,7 +226,7 @@ impl FailureDetector {
         let mut metrics = self.raft.server_metrics();
         let mut vote = before;
         for round in 0..MAX_ELECTION_ROUNDS {
-            if self.state.corrupt.load(Relaxed) {
+            if self.state.corrupt.load(Relaxed) || self.guard.doubt().is_some() {
                 return;
             }
             let Some(better) = self.better_claims(others).await else { return };
@@ -260,7 +262,7 @@ impl FailureDetector {
         let last = read_state(&self.raft, |state| state.log_ids.last().copied()).await.ok()?;
         let better = others
             .into_iter()
-            .filter(|(_, state)| !state.corrupt)
+            .filter(|(_, state)| !state.corrupt && state.doubt.is_none())
             .map(|(id, state)| (state.last.map(codec::log_id_from), id))
             .filter(|(theirs, id)| *theirs > last || (*theirs == last && *id < self.id));
         Some(u32::try_from(better.count()).unwrap_or(1))

@@ -26,9 +26,11 @@ use tonic::{Status, Streaming};
 
 use super::snapshot::{self, Snapshot};
 use super::{Client, Generation, Peer, Peers};
+use crate::fatal::Fatal;
 use crate::raft::codec::{self, Malformed};
 use crate::raft::running_clock::timeout;
 use crate::raft::types::{MemberNode, TypeConfig, Vote};
+use crate::repair::vote_guard::VoteGuard;
 use crate::state::SnapshotData;
 
 type RpcError = RPCError<TypeConfig>;
@@ -48,6 +50,8 @@ pub(crate) struct NetworkFactory {
     pub id: MemberId,
     /// Whether this member's CORRUPT alarm is active.
     pub corrupt: Arc<AtomicBool>,
+    pub guard: VoteGuard,
+    pub fatal: Fatal,
 }
 
 #[derive(Clone, Copy)]
@@ -63,6 +67,8 @@ impl NetworkFactory {
         Network {
             peers: Arc::clone(&self.peers),
             corrupt: Arc::clone(&self.corrupt),
+            guard: self.guard.clone(),
+            fatal: self.fatal.clone(),
             id: self.id,
             target,
             peer: self.peers.get(target, node),
@@ -88,6 +94,8 @@ impl RaftNetworkFactory<TypeConfig> for NetworkFactory {
 pub(crate) struct Network {
     peers: Arc<Peers>,
     corrupt: Arc<AtomicBool>,
+    guard: VoteGuard,
+    fatal: Fatal,
     id: MemberId,
     target: MemberId,
     /// An error if the member's URL is invalid.
@@ -313,6 +321,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.guard.check(request.last_log_id).map_err(|status| rpc_error(&status))?;
         let mut request = codec::vote_request_to(&request);
         request.leadership_transfer |=
             request.vote.is_some_and(|vote| self.peers.ignores_lease(vote.term));
@@ -327,6 +336,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RpcError> {
+        self.guard.check(request.last_log_id).map_err(|status| rpc_error(&status))?;
         let request = codec::vote_request_to(&request);
         let reply =
             self.call(RPCTypes::Vote, &option, |mut client| async move {
@@ -350,7 +360,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
         let peer = self.peer().map_err(StreamingError::from)?;
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
-            sent = snapshot::send(&self.peers, &peer, vote, snapshot) => {
+            sent = snapshot::send(&self.peers, &peer, vote, snapshot, self.fatal.clone()) => {
                 let reply = sent.map_err(|status| rpc_error(&status))?;
                 Ok(SnapshotResponse::new(codec::vote_from(reply.vote).map_err(malformed)?))
             }

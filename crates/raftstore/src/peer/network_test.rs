@@ -28,7 +28,9 @@ async fn first_heartbeat_does_not_wait_for_response() {
     let peer_url = format!("http://{}", listener.local_addr().unwrap());
     let info = MemberNode::new(MemberInfo { name: "m2".into(), peer_url, ..MemberInfo::default() });
     let peers = Peers::new("test", None, Timers::new(Duration::from_secs(1))).unwrap();
-    let factory = NetworkFactory { peers, id: 1, corrupt: Arc::default() };
+    let guard = VoteGuard::new(tokio::sync::watch::channel(None).1, false);
+    let factory =
+        NetworkFactory { peers, id: 1, corrupt: Arc::default(), guard, fatal: Fatal::new() };
     let mut network = factory.network(2, &info, Purpose::Heartbeat);
     // A peer that reads everything and never responds.
     let hear = async {

@@ -10,7 +10,7 @@ use futures::{Stream, StreamExt as _};
 use openraft::raft::VoteRequest;
 use quorate_proto::peer as pb;
 use quorate_proto::peer::peer_server::{Peer, PeerServer as Service};
-use quorate_store::NEWEST_VERSION;
+use quorate_store::{Leadership, NEWEST_VERSION, StateHash};
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -20,15 +20,20 @@ use tonic::{Request, Response, Status, Streaming};
 use super::beacon::BeaconSender;
 use super::failure_detector::silence;
 use super::{forward_stream, listener, snapshot};
+use crate::fatal::Fatal;
 use crate::leases::Leases;
+use crate::log::LogReader;
 use crate::maintenance::quota::SpacePressure;
 use crate::membership::{self, Members};
 use crate::peer::query::QueryHandler;
 use crate::raft::Raft;
 use crate::raft::codec;
 use crate::raft::read_state::read_state;
-use crate::raft::types::TypeConfig;
+use crate::raft::types::{LogId, TypeConfig, Vote};
 use crate::reads::{ReadIndex, quorum};
+use crate::repair::inspect::Findings;
+use crate::repair::sign::{Sign, contradicts};
+use crate::repair::vote_guard::VoteGuard;
 use crate::state::State;
 use crate::write::forward::LocalProposer;
 
@@ -56,6 +61,12 @@ pub(crate) struct Handlers {
     /// Whether this master knows that the cluster exists, even if it has no data.
     pub joins: bool,
     pub space: Arc<SpacePressure>,
+    pub log: LogReader,
+    pub guard: VoteGuard,
+    pub leadership: watch::Receiver<Leadership>,
+    /// What the data directory holds, if this master runs on a scratch store.
+    pub quarantine: Option<Findings>,
+    pub fatal: Fatal,
     pub cancel: CancellationToken,
 }
 
@@ -106,10 +117,15 @@ impl Peer for Handlers {
         request: Request<Streaming<pb::AppendRequest>>,
     ) -> Result<Response<Self::AppendStream>, Status> {
         self.admitted()?;
-        let requests = request.into_inner().scan((), |(), request| {
+        let requests = request.into_inner().scan(self.clone(), |this, request| {
             std::future::ready(match request {
                 Ok(request) => match codec::append_request_from(request) {
-                    Ok(request) => Some(request),
+                    Ok(request) => {
+                        let ids = request.entries.iter().map(|entry| entry.log_id);
+                        let checked =
+                            this.check_leader(request.vote, ids.chain(request.prev_log_id));
+                        checked.is_ok().then_some(request)
+                    }
                     Err(error) => {
                         tracing::error!(%error, "rejected a malformed AppendEntries request");
                         None
@@ -155,7 +171,8 @@ impl Peer for Handlers {
         let request = request.into_inner();
         // Only the target refuses. Other members get the request too, so that they can vote for the
         // target immediately.
-        if request.to == self.members.id && self.state.corrupt.load(Relaxed) {
+        let is_unfit = self.state.corrupt.load(Relaxed) || self.guard.doubt().is_some();
+        if request.to == self.members.id && is_unfit {
             return Err(Status::failed_precondition("this member's data is corrupt"));
         }
         let from = codec::vote_from(request.from)?;
@@ -187,6 +204,7 @@ impl Peer for Handlers {
     ) -> Result<Response<pb::SnapshotReply>, Status> {
         self.admitted()?;
         let (vote, snapshot) = snapshot::receive(&self.state, request.into_inner()).await?;
+        self.check_leader(vote, snapshot.meta.last_log_id.into_iter())?;
         let response = self.raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
         Ok(Response::new(pb::SnapshotReply { vote: Some(codec::vote_to(&response.vote)) }))
     }
@@ -268,6 +286,8 @@ impl Peer for Handlers {
         &self,
         _request: Request<pb::StateRequest>,
     ) -> Result<Response<pb::StateReply>, Status> {
+        // Read before the log, so that entries that arrive meanwhile show in at least one of them.
+        let doubt = self.guard.doubt();
         let (vote, last, silence) = read_state(&self.raft, |state| {
             (*state.vote_ref(), state.log_ids.last().copied(), silence(state))
         })
@@ -275,7 +295,11 @@ impl Peer for Handlers {
         .map_err(stopped)?;
         let broken = |error| Status::internal(format!("cannot read the state: {error}"));
         let instances = self.state.machine.instances().map_err(broken)?.into_iter();
-        let (revision, content) = self.state.machine.content();
+        let (applied, StateHash { revision, content }) = self.state.position();
+        let (vote, last, doubt) = match &self.quarantine {
+            Some(found) => (found.log.vote.unwrap_or(vote), found.last(), found.log.doubt),
+            None => (vote, last, doubt),
+        };
         Ok(Response::new(pb::StateReply {
             member: *self.raft.node_id(),
             vote: Some(codec::vote_to(&vote)),
@@ -297,6 +321,9 @@ impl Peer for Handlers {
             space_pressure: self.space.own_pressure(),
             disk_low: self.space.is_disk_low(),
             corrupt: self.state.corrupt.load(Relaxed),
+            applied: applied.map(codec::log_id_to),
+            doubt: doubt.map(Into::into),
+            leads: self.leadership.borrow().ready.is_some(),
         }))
     }
 
@@ -351,8 +378,31 @@ impl Handlers {
         request: pb::VoteRequest,
     ) -> Result<VoteRequest<TypeConfig>, Status> {
         self.admitted()?;
+        self.guard.check(request.last.map(codec::log_id_from))?;
         let own = read_state(&self.raft, |state| *state.vote_ref()).await.map_err(stopped)?;
         Ok(codec::vote_request_from(request, own)?)
+    }
+
+    /// Refuses a leader whose log, of which `ids` are a part, lacks the last entry applied here. Raft
+    /// itself refuses a deposed leader, whose log may rightly differ.
+    fn check_leader(
+        &self,
+        leader: Vote,
+        mut ids: impl Iterator<Item = LogId>,
+    ) -> Result<(), Status> {
+        let term = leader.leader_id.term;
+        if let (Some(applied), _) = self.state.position()
+            && ids.any(|id| contradicts(id, applied))
+            && term >= self.log.term().max(applied.leader_id.term)
+        {
+            self.fatal.signal_damage(Sign::Contradicted { term, index: applied.index });
+        }
+        match self.fatal.sign() {
+            Some(sign @ Sign::Contradicted { .. }) => {
+                Err(Status::failed_precondition(sign.to_string()))
+            }
+            _ => Ok(()),
+        }
     }
 
     fn admitted(&self) -> Result<(), Status> {
@@ -360,7 +410,7 @@ impl Handlers {
             return Ok(());
         }
         Err(Status::unavailable(
-            "this master has an empty data directory and has not joined the cluster yet",
+            "this master's data directory is empty or damaged, so it takes no part in Raft yet",
         ))
     }
 }

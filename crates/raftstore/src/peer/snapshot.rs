@@ -17,6 +17,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use super::{Peer, Peers};
+use crate::fatal::Fatal;
 use crate::raft::codec;
 use crate::raft::types::{TypeConfig, Vote};
 use crate::state::{Digest, ReceivedFile, SnapshotData, State, snapshot_meta};
@@ -62,13 +63,17 @@ pub(super) async fn send(
     peer: &Peer,
     vote: Vote,
     snapshot: Snapshot,
+    fatal: Fatal,
 ) -> Result<pb::SnapshotReply, Status> {
     let (member, index) = (peer.id, snapshot.meta.last_log_id.map(|id| id.index));
     let mut client = peer.separate();
     // Check reachability first, so that a member that is down neither delays log purging nor floods
     // the log output.
     let answer = timeout(STALL_TIMEOUT, client.state(pb::StateRequest {})).await;
-    answer.map_err(|_| Status::deadline_exceeded("the member is unreachable"))??;
+    let answer = answer.map_err(|_| Status::deadline_exceeded("the member is unreachable"))??;
+    if !answer.get_ref().admitted {
+        return Err(Status::unavailable("the member accepts no entries yet"));
+    }
     let (_transfer, begin) = (Transfer::begin(peers), Instant::now());
     tracing::info!(member, index, "snapshot transfer started");
     let compress = Feature::CompressedSnapshots.is_enabled(peers.credentials.cluster().version);
@@ -79,6 +84,7 @@ pub(super) async fn send(
     quorate_host::spawn_blocking(move || {
         if let Err(error) = read(vote, &snapshot, compress, &chunks, &report) {
             tracing::error!(%error, "failed to read the snapshot");
+            fatal.check_for_damage(&error);
         }
     });
     let sent = tokio::select! {
@@ -164,7 +170,7 @@ pub(super) async fn receive(
     let vote = codec::vote_from(header.vote)?;
     let meta = snapshot_meta(header)?;
     tracing::info!(index = meta.last_log_id.map(|id| id.index), "receiving a snapshot");
-    let received = ReceivedFile { path: state.snapshots.name("receiving") };
+    let mut received = ReceivedFile { path: state.snapshots.name("receiving"), checksum: 0 };
     let disk = |error| Status::internal(format!("cannot store the snapshot: {error}"));
     let mut file = File::create(&received.path).map_err(disk)?;
     let mut digest = Digest::new();
@@ -182,6 +188,7 @@ pub(super) async fn receive(
     if trailer.checksum != digest.checksum {
         return Err(Status::data_loss("snapshot checksum mismatch"));
     }
+    received.checksum = digest.checksum;
     Ok((vote, Snapshot { meta, snapshot: SnapshotData::Received(received) }))
 }
 

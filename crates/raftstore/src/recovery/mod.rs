@@ -1,7 +1,6 @@
-//! Disaster recovery on a stopped master: restore from a snapshot file, rebuild from a peer, and
+//! Disaster recovery on a stopped master: restore from a snapshot file, and
 //! recovery from quorum loss. Also the trial restore that verifies backups.
 
 pub(crate) mod quorum_loss;
-pub(crate) mod rebuild;
 pub(crate) mod restore;
 pub(crate) mod trial;

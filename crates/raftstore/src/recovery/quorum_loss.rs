@@ -15,7 +15,7 @@ use futures::TryStreamExt as _;
 use futures::future::join_all;
 use openraft::storage::{RaftLogReader as _, RaftLogStorage as _, RaftStateMachine as _};
 use quorate_fs_util::replace_file;
-use quorate_store::{Alarm, AlarmKind, MemberId, Restart};
+use quorate_store::{MemberId, Restart};
 use tokio::net::TcpStream;
 use tonic::transport::Uri;
 
@@ -27,7 +27,11 @@ use crate::fatal::Fatal;
 use crate::membership::epoch;
 use crate::raft::types::{MemberInfo, MemberNode, Membership, Payload, StoredMembership, log_id};
 use crate::recovery::restore::begin_log_after;
-use crate::state::{ReplicatedState, State, StateMeta};
+use crate::repair::alarm::corrupt_alarm;
+use crate::repair::inspect::inspect_stopped;
+use crate::repair::journal::Journal;
+use crate::repair::sign::Sign;
+use crate::state::{Depth, ReplicatedState, StateMeta};
 use crate::store::storage::{Storage, open_storage};
 
 /// Exceeds the number of elections that the other masters can have held without the survivor.
@@ -60,6 +64,10 @@ pub async fn recover(data_dir: &Path, dry_run: bool) -> Result<Survivor, RaftSto
     if data_dir.join(REMOVED).exists() {
         return Err(RaftStoreError::Removed { name: identity.name });
     }
+    let findings = inspect_stopped(data_dir, Depth::Records)?;
+    if !findings.is_intact() {
+        return Err(corrupt(&identity.name, findings));
+    }
     let mut storage = open_storage(data_dir, Fatal::new()).await?;
     let recovered = async {
         let (survivor, own) = examine(data_dir, &identity, &mut storage).await?;
@@ -71,6 +79,7 @@ pub async fn recover(data_dir: &Path, dry_run: bool) -> Result<Survivor, RaftSto
             force_single_member(&mut storage, member_id, own).await.map_err(failed)?;
             Identity { member_id, peers: Vec::new(), ..identity }.write_to(data_dir)?;
             failpoint::hit("recover-after-identity").map_err(failed)?;
+            Journal::open(data_dir).set_sign(None)?;
             std::fs::remove_file(mark).map_err(failed)?;
             File::open(data_dir).and_then(|directory| directory.sync_all()).map_err(failed)?;
         }
@@ -110,11 +119,8 @@ async fn examine(
     }
     let log = storage.log.get_log_state().await.map_err(unreadable)?;
     let applied = *storage.state.applied().borrow();
-    let hole = log.last_purged_log_id.is_some_and(|purged| purged.index >= applied.next_index);
-    if hole || !is_consistent(&storage.state, identity.member_id).map_err(unreadable)? {
-        return refuse(format!(
-            "the data of {name} is corrupt; recover from another master, or restore a snapshot"
-        ));
+    if storage.state.machine.alarms().borrow().contains(&corrupt_alarm(identity.member_id)) {
+        return Err(corrupt(&name, Sign::Diverged));
     }
     let (term, index) = (applied.term, applied.next_index.saturating_sub(1))
         .max(log.last_log_id.map_or((0, 0), |last| (last.leader_id.term, last.index)));
@@ -141,10 +147,10 @@ async fn listens(member: &MemberInfo) -> bool {
     )
 }
 
-fn is_consistent(state: &State, member: MemberId) -> io::Result<bool> {
-    let alarm = Alarm { member, kind: AlarmKind::Corrupt.into() };
-    let accused = state.machine.alarms().borrow().contains(&alarm);
-    Ok(!accused && state.machine.scrub().map_err(io::Error::other)?)
+fn corrupt(name: &str, damage: impl std::fmt::Display) -> RaftStoreError {
+    RaftStoreError::NoRecovery(format!(
+        "the data of {name} is corrupt ({damage}); recover from another master, or restore a snapshot"
+    ))
 }
 
 /// Makes `id` the only member. Safe to rerun after an interruption at any point.

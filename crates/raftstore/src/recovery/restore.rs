@@ -14,7 +14,7 @@ use quorate_store::{
 use rocksdb::Cache;
 
 use crate::disk::files;
-use crate::disk::identity::{DirectoryLock, Identity};
+use crate::disk::identity::{DirectoryLock, Identity, forget_previous_owner};
 use crate::error::RaftStoreError;
 use crate::fatal::Fatal;
 use crate::log::LogStore;
@@ -22,6 +22,7 @@ use crate::options::{Options, initial_nodes, position};
 use crate::raft::codec::decode_log_id;
 use crate::raft::types::{LogId, Membership, StoredMembership, Vote, log_id};
 use crate::state::{APPLIED, RocksBackend, Sink, StateMeta};
+use crate::store::storage::blocking;
 
 /// A small block cache suffices: these databases are written once and read once.
 pub(super) const CACHE_BYTES: usize = 1 << 20;
@@ -60,6 +61,7 @@ pub async fn restore(
             data_dir.display()
         )));
     }
+    forget_previous_owner(data_dir)?;
     let id = position(&options.initial_members, &options.name);
     let membership = Membership::new(
         vec![initial_nodes(&options.initial_members).into_keys().collect()],
@@ -161,8 +163,9 @@ pub(crate) async fn with_log<T>(
     work: impl AsyncFnOnce(&mut LogStore) -> io::Result<T>,
 ) -> Result<T, RaftStoreError> {
     let directory = data_dir.join("log");
-    let cache = Cache::new_lru_cache(CACHE_BYTES);
-    let (mut log, writer) = LogStore::open(&directory, &cache, Arc::default(), Fatal::new())?;
+    let (path, cache) = (directory.clone(), Cache::new_lru_cache(CACHE_BYTES));
+    let open = move || LogStore::open(&path, &cache, Arc::default(), Fatal::new());
+    let (mut log, writer) = blocking(open).await?;
     let done = work(&mut log).await;
     drop(log);
     let ended = quorate_host::spawn_blocking(move || writer.join()).await;

@@ -2,7 +2,7 @@
 //!
 //! There can be two generations of column families, `a.*` and `b.*`; a key in the default family
 //! names the live one. Installing a snapshot fills the other generation and then flips that key, so
-//! one synced write is the commit point. If a crash leaves part of the other generation behind, it
+//! one flushed write is the commit point. If a crash leaves part of the other generation behind, it
 //! is dropped at the next start.
 
 use std::io;
@@ -22,6 +22,7 @@ use super::sst_loader::SstLoader;
 use crate::disk::files;
 use crate::disk::rocks::{self, Sizes};
 use crate::error::RaftStoreError;
+use crate::fatal::Fatal;
 
 pub(super) type Db = DBWithThreadMode<MultiThreaded>;
 pub(super) type Family<'a> = Arc<BoundColumnFamily<'a>>;
@@ -95,6 +96,8 @@ pub(crate) struct RocksBackend {
     present: ReadOptions,
     /// Read-locked while a view collects its column families; write-locked to switch generations.
     live: RwLock<Generation>,
+    /// Is told of failed reads, whoever asked for them.
+    pub(super) fatal: Fatal,
 }
 
 pub(super) fn failed(error: rocksdb::Error) -> BackendError {
@@ -127,6 +130,7 @@ impl RocksBackend {
             cache: cache.clone(),
             present: ReadOptions::default(),
             live: RwLock::new(Generation::A),
+            fatal: Fatal::new(),
         };
         backend.recover().map_err(|error| RaftStoreError::Database {
             path: path.to_owned(),
@@ -197,9 +201,11 @@ impl RocksBackend {
         crate::failpoint::hit("state-install-before-flip")
             .map_err(|error| BackendError::new(error.to_string()))?;
         let mut live = self.live.write();
-        let mut synced = WriteOptions::default();
-        synced.set_sync(true);
-        self.db.put_opt(LIVE_GENERATION_KEY, new.name(), &synced).map_err(failed)?;
+        // Bypass the WAL, so that the manifest alone orders the switch after the new files.
+        let mut unlogged = WriteOptions::default();
+        unlogged.disable_wal(true);
+        self.db.put_opt(LIVE_GENERATION_KEY, new.name(), &unlogged).map_err(failed)?;
+        self.db.flush().map_err(failed)?;
         *live = new;
         drop(live);
         crate::failpoint::hit("state-install-after-flip")
@@ -236,7 +242,11 @@ impl RocksBackend {
     }
 
     fn view_of(&self, generation: Generation) -> Result<RocksView<'_>, BackendError> {
-        Ok(RocksView { families: self.families(generation)?, snapshot: self.db.snapshot() })
+        Ok(RocksView {
+            families: self.families(generation)?,
+            snapshot: self.db.snapshot(),
+            fatal: Some(&self.fatal),
+        })
     }
 
     /// Size of the SST files and memtables, in bytes.
@@ -268,6 +278,11 @@ impl RocksBackend {
         Ok(())
     }
 
+    /// Keeps RocksDB from deleting files until the result is dropped.
+    pub(crate) fn keep_files(&self) -> Result<impl Sized, RaftStoreError> {
+        rocks::KeptFiles::of(&self.db)
+    }
+
     /// The sequence number of the last write.
     pub(crate) fn sequence(&self) -> u64 {
         self.db.latest_sequence_number()
@@ -288,7 +303,7 @@ impl RocksBackend {
     }
 }
 
-/// A RocksDB checkpoint, opened read-only.
+/// A RocksDB checkpoint, or the flushed part of a database, opened read-only.
 pub(crate) struct Checkpoint {
     db: Db,
     live: Generation,
@@ -296,17 +311,23 @@ pub(crate) struct Checkpoint {
 
 impl Checkpoint {
     pub(crate) fn open(path: &Path) -> Result<Self, BackendError> {
-        let mut options = database_options();
-        options.create_if_missing(false);
-        options.create_missing_column_families(false);
+        let options = rocks::read_only_options();
         let names = Db::list_cf(&options, path).map_err(failed)?;
         let db = Db::open_cf_for_read_only(&options, path, names, false).map_err(failed)?;
         let live = live_generation(&db)?.unwrap_or(Generation::A);
         Ok(Self { db, live })
     }
 
+    pub(super) fn is_empty(&self) -> Result<bool, BackendError> {
+        Ok(self.db.live_files().map_err(failed)?.is_empty())
+    }
+
     pub(crate) fn view(&self) -> Result<RocksView<'_>, BackendError> {
-        Ok(RocksView { families: families(&self.db, self.live)?, snapshot: self.db.snapshot() })
+        Ok(RocksView {
+            families: families(&self.db, self.live)?,
+            snapshot: self.db.snapshot(),
+            fatal: None,
+        })
     }
 
     /// Passes every record to `sink`, until it returns `Break`.
@@ -387,12 +408,23 @@ fn families(
 pub(crate) struct RocksView<'a> {
     families: [Family<'a>; Keyspace::COUNT],
     snapshot: SnapshotWithThreadMode<'a, Db>,
+    /// `None` for a checkpoint.
+    fatal: Option<&'a Fatal>,
+}
+
+fn read_failed(fatal: Option<&Fatal>, error: rocksdb::Error) -> BackendError {
+    if let Some(fatal) = fatal {
+        fatal.check_for_damage(&error);
+    }
+    failed(error)
 }
 
 impl View for RocksView<'_> {
     fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
-        let value =
-            self.snapshot.get_pinned_cf(&self.families[slot(space)], key).map_err(failed)?;
+        let value = self
+            .snapshot
+            .get_pinned_cf(&self.families[slot(space)], key)
+            .map_err(|error| read_failed(self.fatal, error))?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 
@@ -408,6 +440,8 @@ impl View for RocksView<'_> {
             return Ok(());
         }
         let mut options = ReadOptions::default();
+        // A checkpoint is read once.
+        options.fill_cache(self.fatal.is_some());
         options.set_iterate_lower_bound(start);
         if let Some(end) = end {
             options.set_iterate_upper_bound(end);
@@ -427,7 +461,7 @@ impl View for RocksView<'_> {
                 Direction::Backward => iterator.prev(),
             }
         }
-        iterator.status().map_err(failed)
+        iterator.status().map_err(|error| read_failed(self.fatal, error))
     }
 }
 
@@ -442,7 +476,10 @@ impl Backend for RocksBackend {
 
     fn get(&self, space: Keyspace, key: &[u8]) -> Result<Option<Bytes>, BackendError> {
         let family = family(&self.db, self.live.read().families()[slot(space)])?;
-        let value = self.db.get_pinned_cf_opt(&family, key, &self.present).map_err(failed)?;
+        let value = self
+            .db
+            .get_pinned_cf_opt(&family, key, &self.present)
+            .map_err(|error| read_failed(Some(&self.fatal), error))?;
         Ok(value.map(|value| Bytes::copy_from_slice(&value)))
     }
 

@@ -6,6 +6,7 @@ mod backend;
 mod meta;
 mod snapshot;
 mod sst_loader;
+mod verify;
 
 use std::io;
 use std::path::Path;
@@ -17,7 +18,9 @@ use futures::{FutureExt as _, Stream, StreamExt as _};
 use openraft::OptionalSend;
 use openraft::storage::{ApplyResponder, EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use parking_lot::Mutex;
-use quorate_store::{Backend as _, BackendError, CommandResult, StateMachine, StoreError};
+use quorate_store::{
+    Backend as _, BackendError, CommandResult, StateHash, StateMachine, StoreError,
+};
 use rocksdb::Cache;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -31,6 +34,7 @@ use apply_batch::{ApplyBatch, payload_bytes};
 pub(crate) use backend::{RocksBackend, Sink};
 pub(crate) use meta::{APPLIED, StateMeta};
 pub(crate) use snapshot::{Digest, ReceivedFile, SnapshotData, Snapshots, snapshot_meta};
+pub(crate) use verify::{Depth, verify_snapshots, verify_state};
 
 /// Maximum number of entries applied in one batch.
 const GROUP_ENTRIES: usize = 512;
@@ -69,6 +73,7 @@ pub(crate) struct State {
     pub snapshots: Snapshots,
     applied: watch::Sender<Applied>,
     meta: Mutex<StateMeta>,
+    position: Mutex<(Option<LogId>, StateHash)>,
     applier: Applier,
     pub metrics: Arc<Metrics>,
     /// Whether this member's CORRUPT alarm is active. If so, it refuses requests and avoids
@@ -86,12 +91,15 @@ impl State {
         metrics: Arc<Metrics>,
         fatal: Fatal,
     ) -> Result<Arc<Self>, RaftStoreError> {
-        let backend = Arc::new(RocksBackend::open(directory, cache)?);
+        let mut backend = RocksBackend::open(directory, cache)?;
+        backend.fatal = fatal.clone();
+        let backend = Arc::new(backend);
         let damaged = |reason: String| RaftStoreError::Damaged { path: directory.into(), reason };
         let machine = StateMachine::open(Arc::clone(&backend), RING_EVENTS)
             .map_err(|error| damaged(error.to_string()))?;
         let meta = StateMeta::load(&backend.view()).map_err(|error| damaged(error.to_string()))?;
         Ok(Arc::new(Self {
+            position: Mutex::new((meta.applied, machine.content())),
             machine,
             snapshots: Snapshots::open(snapshots)?,
             applied: watch::Sender::new(meta.applied.into()),
@@ -109,6 +117,18 @@ impl State {
     /// The last applied membership.
     pub(crate) fn membership(&self) -> Membership {
         self.meta.lock().membership.membership().clone()
+    }
+
+    /// The last applied entry, and the state's hash after exactly that entry.
+    pub(crate) fn position(&self) -> (Option<LogId>, StateHash) {
+        *self.position.lock()
+    }
+
+    fn publish(&self, meta: StateMeta) {
+        let applied = meta.applied;
+        *self.meta.lock() = meta;
+        *self.position.lock() = (applied, self.machine.content());
+        self.applied.send_replace(applied.into());
     }
 
     /// The log index of the last applied membership.
@@ -207,9 +227,7 @@ impl State {
         );
         self.metrics.apply.observe(begin.elapsed());
         trace_fences(&entries, &fences, &results, before);
-        let applied = meta.applied.into();
-        *self.meta.lock() = meta;
-        self.applied.send_replace(applied);
+        self.publish(meta);
         let mut results = results.into_iter();
         for ((_, responder), count) in items.into_iter().zip(counts) {
             let results = results.by_ref().take(count).collect();
@@ -235,9 +253,7 @@ impl State {
         };
         self.machine.replace(swap).map_err(io::Error::other)?;
         self.metrics.snapshot_install.observe(begin.elapsed());
-        let loaded = StateMeta::load(&self.backend.view())?;
-        self.applied.send_replace(loaded.applied.into());
-        *self.meta.lock() = loaded;
+        self.publish(StateMeta::load(&self.backend.view())?);
         // The snapshot arrived as records, so build a local checkpoint that can be sent to other
         // members.
         self.snapshots.build(&self.backend)?;
@@ -251,7 +267,7 @@ impl State {
     }
 }
 
-/// Gaps are not asserted: a damaged log can have them, and openraft's storage suite applies them.
+/// Gaps are not asserted: openraft's storage suite applies them.
 fn assert_apply_order(applied: Option<LogId>, items: &[EntryResponder<TypeConfig>]) {
     let mut previous = applied.map(|id| id.index);
     for (entry, _) in items {

@@ -56,6 +56,8 @@ impl Drop for CheckpointDir {
 #[derive(Debug)]
 pub(crate) struct ReceivedFile {
     pub path: PathBuf,
+    /// The checksum of what was written to it.
+    pub checksum: u64,
 }
 
 impl Drop for ReceivedFile {
@@ -195,7 +197,7 @@ fn supersede(
     Some(new)
 }
 
-fn read_meta(path: &Path) -> Option<SnapshotMeta> {
+pub(super) fn read_meta(path: &Path) -> Option<SnapshotMeta> {
     let name = path.file_name()?.to_str()?;
     if name.starts_with("building") || name.starts_with("receiving") {
         return None;
@@ -240,6 +242,11 @@ impl SnapshotData {
             return Err(io::Error::other("only a locally built snapshot can be sent"));
         };
         let checkpoint = Checkpoint::open(&dir.path).map_err(io::Error::other)?;
+        // A shortened manifest opens as an older state, which would be fatal for the receiver.
+        let found = checkpoint.view().ok().map(|view| StateMeta::load(&view)).transpose()?;
+        if found.is_none_or(|found| found.snapshot_meta() != dir.meta) {
+            return Err(io::Error::other(quorate_store::BackendError::new("corrupt snapshot")));
+        }
         let mut digest = Digest::new();
         let mut chunk = Vec::with_capacity(CHUNK_BYTES);
         let mut open = true;
@@ -276,12 +283,16 @@ impl SnapshotData {
             Ok(())
         };
         let result = match self {
-            Self::Received(file) => {
-                let file = File::open(&file.path)?;
-                let mut records = RecordReader(BufReader::with_capacity(CHUNK_BYTES, file));
+            Self::Received(received) => {
+                let file = File::open(&received.path)?;
+                let mut records =
+                    RecordReader(BufReader::with_capacity(CHUNK_BYTES, file), Digest::new());
                 let source = |sink: Sink<'_>| {
                     while let Some((space, key, value)) = records.record()? {
                         sink(space, &key, &value)?;
+                    }
+                    if records.1.checksum != received.checksum {
+                        return Err(io::Error::other("corrupt file of received records"));
                     }
                     Ok(())
                 };
@@ -321,7 +332,8 @@ fn encode_record(chunk: &mut Vec<u8>, space: u8, key: &[u8], value: &[u8]) {
 /// Keyspace, key and value.
 type Record = (Keyspace, Vec<u8>, Vec<u8>);
 
-struct RecordReader<R>(R);
+/// Reads records, and keeps a digest of their bytes.
+struct RecordReader<R>(R, Digest);
 
 impl<R: io::Read> RecordReader<R> {
     fn record(&mut self) -> io::Result<Option<Record>> {
@@ -336,6 +348,7 @@ impl<R: io::Read> RecordReader<R> {
             .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "unknown key space"))?;
         let key = self.bytes(u32::from_le_bytes([k0, k1, k2, k3]))?;
         let value = self.bytes(u32::from_le_bytes([v0, v1, v2, v3]))?;
+        [&header[..], &key, &value].into_iter().for_each(|bytes| self.1.update(bytes));
         Ok(Some((space, key, value)))
     }
 

@@ -27,6 +27,7 @@ use crate::metrics::Gauges;
 use crate::peer::Client;
 use crate::raft::leadership;
 use crate::raft::types::MemberNode;
+use crate::repair::alarm::corrupt_alarm;
 
 #[async_trait]
 impl Store for RaftStore {
@@ -89,10 +90,17 @@ impl Store for RaftStore {
     }
 
     fn incarnation(&self) -> Option<u64> {
-        self.state.machine.cluster().incarnation
+        self.cluster().incarnation
     }
 
     fn status(&self) -> StoreStatus {
+        let (damage, mut alarms) = (self.own_damage(), self.alarms().borrow().clone());
+        // Local damage is not replicated: its alarm must work without a quorum.
+        if damage.is_some() && !alarms.contains(&corrupt_alarm(self.id)) {
+            alarms.push(corrupt_alarm(self.id));
+        }
+        let mut warnings = self.journal.warnings();
+        warnings.extend(self.scrub_failure.lock().clone());
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -138,8 +146,10 @@ impl Store for RaftStore {
             state_bytes: self.state.backend.disk_bytes(),
             state_bytes_in_use: self.state.backend.live_bytes(),
             budget_bytes: self.budget,
-            alarms: self.alarms().borrow().clone(),
-            cluster_version: self.state.machine.cluster().version,
+            alarms,
+            damage: damage.or_else(|| self.unconfirmed.lock().clone()),
+            warnings,
+            cluster_version: self.cluster().version,
             disk_stalled: self.disk_stalled.load(Relaxed),
         }
     }
@@ -239,6 +249,7 @@ impl Store for RaftStore {
     }
 
     async fn hash_kv(&self, revision: Revision) -> Result<HashKv, StoreError> {
+        self.check_not_corrupt()?;
         self.blocking(move |state| state.machine.hash_kv(revision)).await
     }
 

@@ -2,10 +2,11 @@
 //! retries, and shuts down gracefully.
 
 mod api;
+mod open;
 mod start;
 pub(crate) mod storage;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -19,18 +20,20 @@ use quorate_net_util::never_sent;
 use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
 use quorate_store::{
-    ClusterVersion, Command, CommandKind, CommandResult, Feature, Leadership, LeaseId, Member,
-    MemberId, Op, Revision, StoreError, TxnRequest, check_command,
+    ClusterInfo, ClusterVersion, Command, CommandKind, CommandResult, Feature, Leadership, LeaseId,
+    Member, MemberId, Op, Revision, StoreError, TxnRequest, check_command,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::disk::identity::DirectoryLock;
+use crate::disk::files::directory_bytes;
+use crate::disk::identity::{DirectoryLock, Identity};
+use crate::error::RaftStoreError;
 use crate::fatal::Fatal;
 use crate::leases::Leases;
-use crate::log::{LogReader, WriterThread};
+use crate::log::{LogReader, Promise, WriterThread};
 use crate::maintenance::quota::SpacePressure;
 use crate::membership::{self, AdminError, Members};
 use crate::peer::query::QueryHandler;
@@ -40,6 +43,8 @@ use crate::raft::Raft;
 use crate::raft::leadership::{self, LeaderRetry};
 use crate::raft::types::MemberNode;
 use crate::reads::ReadIndex;
+use crate::repair::journal::Journal;
+use crate::repair::vote_guard::VoteGuard;
 use crate::state::State;
 use crate::write::forward::{LeaderForwarder, LocalProposer};
 use crate::write::outcome::{Applied, ProposeError};
@@ -70,8 +75,18 @@ pub struct RaftStore {
     pub(crate) leases: Leases,
     pub(crate) members: Members,
     pub(crate) answers: QueryHandler,
-    /// The data directory's random instance ID.
-    pub(crate) instance: u64,
+    /// As last written to the data directory.
+    pub(crate) identity: Mutex<Identity>,
+    pub(crate) guard: VoteGuard,
+    pub(crate) journal: Arc<Journal>,
+    /// Whether this is a scratch store; see [`crate::repair::quarantine`].
+    pub(crate) is_quarantined: bool,
+    /// The last report about a quarantine or a doubt.
+    pub(crate) damage: Mutex<Option<String>>,
+    /// What the leader's last comparison of the members left open.
+    pub(crate) unconfirmed: Mutex<Option<String>>,
+    /// Why the last scrub reached no result.
+    pub(crate) scrub_failure: Mutex<Option<String>>,
     /// Whether this member may participate in Raft; see [`crate::membership::bootstrap`].
     pub(crate) admitted: watch::Sender<bool>,
     /// Whether this member is shutting down.
@@ -86,8 +101,8 @@ pub struct RaftStore {
     pub(crate) disk_stalled: AtomicBool,
     pub(crate) budget: u64,
     pub(crate) disk_reserve: u64,
-    /// Cancelled when this member should go offline because its disk is nearly full.
-    pub(crate) step_aside: CancellationToken,
+    /// See [`Self::should_restart`].
+    pub(crate) restart: CancellationToken,
     /// Minimum lease TTL, in seconds. A shorter lease could expire during a leader election.
     pub(crate) min_lease_ttl: i64,
     pub(crate) leadership: Arc<watch::Sender<Leadership>>,
@@ -119,10 +134,24 @@ impl RaftStore {
         async move { fatal.wait().await }
     }
 
-    /// Resolves when this master's disk is nearly full and the others have a quorum without it. It
-    /// should then shut down, and [wait for space](crate::wait_for_disk_space).
-    pub async fn should_step_aside(&self) {
-        self.step_aside.cancelled().await;
+    /// Resolves when this master should shut down and start again: before and after a repair, and to
+    /// [wait for space](crate::wait_for_disk_space) if its disk is nearly full.
+    pub async fn should_restart(&self) {
+        self.restart.cancelled().await;
+    }
+
+    /// Call after [`Self::shutdown`]. If there was a sign of damage, leaves it for the next start to
+    /// examine, and returns true.
+    ///
+    /// # Errors
+    /// If the data directory cannot be written.
+    pub fn record_damage(&self) -> Result<bool, RaftStoreError> {
+        let Some(sign) = self.fatal.sign().filter(|_| !self.is_quarantined) else {
+            return Ok(false);
+        };
+        self.journal.set_sign(Some(sign))?;
+        // Both files may be damaged.
+        self.identity.lock().write_to(&self.data_dir).map(|()| true)
     }
 
     /// A hash over the applied state, equal on all masters that have applied the same entries.
@@ -131,15 +160,6 @@ impl RaftStore {
     /// If the state cannot be read.
     pub fn hash(&self) -> Result<u64, StoreError> {
         self.state.machine.hash().map_err(|error| StoreError::Internal(error.to_string()))
-    }
-
-    /// Reads the whole state and checks it against the hash maintained during apply. Returns false
-    /// on a mismatch.
-    ///
-    /// # Errors
-    /// If the state cannot be read.
-    pub async fn scrub(&self) -> Result<bool, StoreError> {
-        self.blocking(|state| Ok(state.machine.scrub()?)).await
     }
 
     /// Marks this master as shutting down, so that peers stop counting it in quorum safety checks.
@@ -326,10 +346,18 @@ impl RaftStore {
     /// Fails while this member's CORRUPT alarm is active.
     fn check_not_corrupt(&self) -> Result<(), StoreError> {
         if self.state.corrupt.load(Relaxed) {
-            let reason = "it differs from the other members' data or was changed on disk";
+            let reason = "see `quorate status` for its repair";
             return Err(StoreError::Corrupt(reason.into()));
         }
         Ok(())
+    }
+
+    fn cluster(&self) -> ClusterInfo {
+        if self.is_quarantined {
+            self.identity.lock().cluster()
+        } else {
+            self.state.machine.cluster()
+        }
     }
 
     fn leader_url(&self) -> Option<String> {
@@ -434,7 +462,11 @@ impl RaftStore {
     }
 
     /// Waits until every write acknowledged before this call is applied locally.
-    async fn catch_up(&self) -> Result<(), StoreError> {
+    pub(crate) async fn catch_up(&self) -> Result<(), StoreError> {
+        // A read relies on this member's term, which it may have forgotten.
+        if self.guard.doubt().is_some_and(Promise::is_unknown) {
+            return Err(self.unavailable(self.own_damage()));
+        }
         let mut search = self.search();
         loop {
             let asked = self.reads.applied_index();
@@ -465,7 +497,11 @@ impl RaftStore {
     ) -> Result<T, StoreError> {
         let state = Arc::clone(&self.state);
         let done = quorate_host::spawn_blocking(move || work(&state)).await;
-        done.map_err(|error| StoreError::Internal(error.to_string()))?
+        let done = done.map_err(|error| StoreError::Internal(error.to_string()))?;
+        if let Err(StoreError::Internal(error)) = &done {
+            self.fatal.check_for_damage(error);
+        }
+        done
     }
 
     /// Like [`Self::blocking`], with a concurrency limit so that client scans cannot starve the
@@ -491,7 +527,8 @@ impl RaftStore {
         {
             return bytes;
         }
-        let bytes = ["log", "state"].iter().map(|name| size(&self.data_dir.join(name))).sum();
+        let bytes =
+            ["log", "state"].iter().map(|name| directory_bytes(&self.data_dir.join(name))).sum();
         *disk = Some((Instant::now(), bytes));
         bytes
     }
@@ -504,10 +541,4 @@ fn has_small_result(txn: &TxnRequest) -> bool {
         Some(Op::DeleteRange(delete)) => !delete.prev_kv,
         _ => false,
     })
-}
-
-/// Total size of the files in a directory, ignoring files deleted concurrently.
-fn size(directory: &Path) -> u64 {
-    let Ok(entries) = std::fs::read_dir(directory) else { return 0 };
-    entries.flatten().filter_map(|entry| entry.metadata().ok()).map(|file| file.len()).sum()
 }

@@ -9,39 +9,37 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver as _;
 use parking_lot::Mutex;
 use quorate_host::{Bound, Listener};
-use quorate_store::{Leadership, MemberId, Term};
+use quorate_store::{Leadership, MemberId};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use crate::disk::identity::{DirectoryLock, Identity, RECOVERING, REMOVED};
+use crate::disk::identity::{DirectoryLock, RECOVERING, REMOVED};
 use crate::error::RaftStoreError;
-use crate::fatal::Fatal;
+use crate::failpoint::Defect;
 use crate::leases::{self, Leases};
-use crate::log::{LogReader, WriterThread};
+use crate::log::{Promise, extent_path};
 use crate::maintenance::leader::LeaderMaintenance;
 use crate::maintenance::log_purge::LogPurger;
 use crate::maintenance::quota::QuotaMonitor;
-use crate::maintenance::{corruption, disk_stall, mvcc_gc};
+use crate::maintenance::{disk_stall, mvcc_gc};
 use crate::membership::Members;
-use crate::membership::bootstrap::{admit, find_id, notice_removal, register};
+use crate::membership::bootstrap::{admit, notice_removal, register};
 use crate::membership::cluster_version;
-use crate::options::{Options, PeerListen, initial_nodes, position};
-use crate::peer::Peers;
+use crate::options::{Options, PeerListen, initial_nodes};
 use crate::peer::failure_detector::FailureDetector;
 use crate::peer::heartbeat::{HeartbeatTask, QuorumCheck};
-use crate::peer::network::NetworkFactory;
 use crate::peer::query::QueryHandler;
 use crate::peer::server::{Handlers, PeerServer};
 use crate::peer::suspicion::SuspicionTimeout;
-use crate::raft::Raft;
 use crate::raft::leadership::LeadershipTask;
 use crate::raft::running_clock;
 use crate::raft::types::MemberNode;
 use crate::reads::ReadIndex;
-use crate::state::{ReplicatedState, State};
+use crate::repair::inspect::Findings;
+use crate::repair::{alarm, compare, doubt, quarantine, scrub, vote_guard};
 use crate::store::RaftStore;
-use crate::store::storage::{Storage, open_storage};
+use crate::store::open::{Claimed, Opened};
 use crate::write::forward::{LeaderForwarder, LocalProposer};
 
 impl RaftStore {
@@ -56,12 +54,12 @@ impl RaftStore {
         cancel: CancellationToken,
     ) -> Result<Arc<Self>, RaftStoreError> {
         options.validate()?;
-        let config = options.raft_config()?;
         let data_dir = &options.data_dir;
         // A sole master has no peers to wait for, so fail immediately. Write nothing, since the
         // disk may just not be mounted.
         let alone = options.initial_members.len() == 1;
-        if alone && options.cluster_exists() && !data_dir.join("log").exists() {
+        let log = data_dir.join("log");
+        if alone && options.cluster_exists() && !log.exists() && !extent_path(&log).exists() {
             return Err(RaftStoreError::AlreadyBootstrapped {
                 name: options.name,
                 path: options.data_dir,
@@ -78,23 +76,41 @@ impl RaftStore {
         }
         // Bind first, so that a port conflict leaves no identity or databases behind.
         let listener = listen(&options.peer_listen)?;
-        let opened = Opened::open(&options, config, lock).await?;
-        let (reader, pristine) = (opened.reader.clone(), opened.pristine);
-        let identity = opened.identity.clone();
-        let store = Arc::new(Self::on(opened, &options));
-        store.spawn_peer_service(listener);
-        store.spawn_while_running(cluster_version::record(Arc::clone(&store), identity));
-        store.spawn_tasks(&options, reader);
+        let claimed = Claimed::claim(&options).await?;
+        let opened = Box::pin(claimed.open(&options)).await?;
+        let (surveyor, doubt) = (claimed.surveyor(&options), opened.doubt.clone());
+        let (findings, pristine) = (opened.quarantine.clone(), opened.pristine);
+        let store = Arc::new(Self::on(claimed, opened, lock, &options));
+        store.spawn_peer_service(listener, findings.clone());
+        store.spawn_shutdown(cancel);
+        let this = || Arc::clone(&store);
+        if let Some(findings) = findings {
+            store.spawn_while_running(quarantine::run(
+                this(),
+                findings,
+                surveyor,
+                options.max_repairs,
+            ));
+            return Ok(store);
+        }
+        store.spawn_while_running(cluster_version::record(this()));
+        store.spawn_tasks(&options);
         if pristine {
             let nodes = nodes_around(store.id, &options);
-            store.spawn_while_running(admit(Arc::clone(&store), nodes, options.founding_version));
+            store.spawn_while_running(admit(this(), nodes, options.founding_version));
+        } else if !Defect::TrustLog.is_present() {
+            store.spawn_while_running(vote_guard::ask_witnesses(this()));
         }
-        store.spawn_shutdown(cancel);
+        if store.guard.doubt().is_some() {
+            store.spawn_while_running(doubt::resolve(this(), surveyor, doubt));
+        }
         Ok(store)
     }
 
-    fn on(opened: Opened, options: &Options) -> Self {
-        let Opened { identity, peers, raft, state, .. } = opened;
+    fn on(claimed: Claimed, opened: Opened, lock: DirectoryLock, options: &Options) -> Self {
+        let Claimed { identity, peers, journal } = claimed;
+        let Opened { raft, state, guard, .. } = opened;
+        let knows_vote = !guard.doubt().is_some_and(Promise::is_unknown);
         let id = identity.member_id;
         // Use a separate token: a graceful shutdown needs the tasks to outlive the caller's
         // cancellation.
@@ -131,10 +147,16 @@ impl RaftStore {
             members,
             answers: QueryHandler::default(),
             min_lease_ttl: min_lease_ttl(options.election_timeout),
-            instance: identity.instance,
-            admitted: watch::Sender::new(!opened.pristine),
+            admitted: watch::Sender::new(!opened.pristine && knows_vote),
             ends,
             joins: options.cluster_exists() || identity.incarnation.is_some(),
+            identity: Mutex::new(identity),
+            guard,
+            journal,
+            is_quarantined: opened.quarantine.is_some(),
+            damage: Mutex::default(),
+            unconfirmed: Mutex::default(),
+            scrub_failure: Mutex::default(),
             founding_version: OnceLock::new(),
             space: Arc::default(),
             suspicion: Arc::new(SuspicionTimeout::new(
@@ -144,20 +166,20 @@ impl RaftStore {
             disk_stalled: false.into(),
             budget: options.size_budget,
             disk_reserve: options.disk_reserve,
-            step_aside: CancellationToken::new(),
+            restart: CancellationToken::new(),
             leadership: Arc::new(watch::Sender::new(leadership)),
             log: opened.reader,
             fatal: opened.fatal,
             cancel,
             tasks: TaskTracker::new(),
             writer: Mutex::new(Some(opened.writer)),
-            lock: Mutex::new(Some(opened.lock)),
+            lock: Mutex::new(Some(lock)),
             disk: Mutex::new(None),
             stopped: tokio::sync::Mutex::new(false),
         }
     }
 
-    fn spawn_peer_service(&self, listener: Listener) {
+    fn spawn_peer_service(&self, listener: Listener, quarantine: Option<Findings>) {
         let handlers = Handlers {
             raft: self.raft.clone(),
             state: Arc::clone(&self.state),
@@ -169,8 +191,13 @@ impl RaftStore {
             process: rand::random_range(1..=u64::MAX),
             admitted: self.admitted.subscribe(),
             ends: self.ends.subscribe(),
-            joins: self.joins,
+            joins: self.joins || self.is_quarantined,
             space: Arc::clone(&self.space),
+            log: self.log.clone(),
+            guard: self.guard.clone(),
+            leadership: self.leadership.subscribe(),
+            quarantine,
+            fatal: self.fatal.clone(),
             cancel: self.cancel.clone(),
         };
         // A failure of the peer server is fatal, since it cuts this master off.
@@ -182,13 +209,14 @@ impl RaftStore {
         });
     }
 
-    fn spawn_tasks(self: &Arc<Self>, options: &Options, log: LogReader) {
+    fn spawn_tasks(self: &Arc<Self>, options: &Options) {
         let election = options.election_timeout;
         // If this task dies, a failed leader is still detected by the election timeout.
         let watch = FailureDetector {
             raft: self.raft.clone(),
             peers: Arc::clone(&self.peers),
             state: Arc::clone(&self.state),
+            guard: self.guard.clone(),
             id: self.id,
             timeout: Arc::clone(&self.suspicion),
         };
@@ -207,15 +235,12 @@ impl RaftStore {
             self.request_timeout,
         );
         self.spawn_while_running(leases);
-        let duties = LeaderMaintenance {
-            store: Arc::clone(self),
-            compaction: options.auto_compaction,
-            check_every: options.check_every,
-        };
+        let duties =
+            LeaderMaintenance { store: Arc::clone(self), compaction: options.auto_compaction };
         self.spawn_while_running(duties.run());
         let trim = LogPurger {
             raft: self.raft.clone(),
-            log,
+            log: self.log.clone(),
             peers: Arc::clone(&self.peers),
             state: Arc::clone(&self.state),
             data_dir: self.data_dir.clone(),
@@ -228,11 +253,10 @@ impl RaftStore {
         let sweep = mvcc_gc::run(Arc::clone(&self.state), self.fatal.clone(), self.cancel.clone());
         self.tasks.spawn(sweep);
         self.spawn_while_running(QuotaMonitor { store: Arc::clone(self), rewritten: 0 }.run());
-        self.spawn_while_running(corruption::watch(
-            Arc::clone(self),
-            options.scrub_every,
-            election,
-        ));
+        self.spawn_while_running(alarm::watch(Arc::clone(self), election));
+        self.spawn_while_running(alarm::clear_after_refill(Arc::clone(self)));
+        self.spawn_while_running(scrub::run(Arc::clone(self), options.scrub_every));
+        self.spawn_while_running(compare::run(Arc::clone(self), options.check_every));
         let heartbeats = HeartbeatTask {
             raft: self.raft.clone(),
             peers: Arc::clone(&self.peers),
@@ -300,71 +324,9 @@ impl RaftStore {
     }
 }
 
-/// The opened data directory and the Raft node running on it.
-struct Opened {
-    identity: Identity,
-    peers: Arc<Peers>,
-    raft: Raft,
-    state: Arc<State>,
-    reader: LogReader,
-    writer: WriterThread,
-    /// The term of the persisted vote.
-    term: Term,
-    /// Whether the log was empty, with no vote or entries.
-    pristine: bool,
-    fatal: Fatal,
-    lock: DirectoryLock,
-}
-
-impl Opened {
-    /// Claims the data directory, opens its databases, and starts Raft on them.
-    async fn open(
-        options: &Options,
-        config: openraft::Config,
-        lock: DirectoryLock,
-    ) -> Result<Self, RaftStoreError> {
-        let peers = Peers::new(&options.cluster_id, options.tls.clone(), options.timers())?;
-        let identity = identify(options, &peers).await?;
-        let id = identity.member_id;
-        peers.credentials.set(id, identity.cluster());
-        let fatal = Fatal::new();
-        let Storage { log, reader, writer, state } =
-            open_storage(&options.data_dir, fatal.clone()).await?;
-        let (pristine, term) = (log.is_pristine(), log.term());
-        let network =
-            NetworkFactory { peers: Arc::clone(&peers), id, corrupt: Arc::clone(&state.corrupt) };
-        let applied = ReplicatedState(Arc::clone(&state));
-        let raft = Raft::new(id, Arc::new(config), network, log, applied)
-            .await
-            .map_err(|error| RaftStoreError::Raft(error.to_string()))?;
-        knows(&raft, term, options.request_timeout).await?;
-        Ok(Self { identity, peers, raft, state, reader, writer, term, pristine, fatal, lock })
-    }
-}
-
-/// Waits until Raft's metrics show the persisted term. They start at term 0, so clients would
-/// otherwise see this master's term go backwards.
-async fn knows(raft: &Raft, term: Term, limit: Duration) -> Result<(), RaftStoreError> {
-    let told =
-        raft.wait(Some(limit)).metrics(|now| now.current_term >= term, "the stored vote").await;
-    told.map(drop).map_err(|error| RaftStoreError::Raft(error.to_string()))
-}
-
 /// 1.5 times the election timeout, rounded up to whole seconds, as in etcd.
 fn min_lease_ttl(election: Duration) -> i64 {
     i64::try_from((election * 3 / 2).as_secs_f64().ceil() as u64).unwrap_or(i64::MAX).max(1)
-}
-
-/// Loads the data directory's identity, or creates one if the directory is new.
-async fn identify(options: &Options, peers: &Peers) -> Result<Identity, RaftStoreError> {
-    let member_id = match Identity::read(&options.data_dir)? {
-        Some(found) => found.member_id,
-        None if options.join => {
-            find_id(peers, &options.name, &initial_nodes(&options.initial_members)).await?
-        }
-        None => position(&options.initial_members, &options.name),
-    };
-    Ok(Identity::new(options, member_id).claim(&options.data_dir)?.0)
 }
 
 /// The initial members, with this master under its real ID. The others' position-based IDs may be

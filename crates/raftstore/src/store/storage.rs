@@ -43,13 +43,18 @@ pub(crate) async fn open_storage(
         sync_names(&data_dir)?;
         Ok(Storage { reader: log.reader(), log, writer, state })
     };
-    let opened: Result<Storage, RaftStoreError> = quorate_host::spawn_blocking(open)
-        .await
-        .map_err(|error| RaftStoreError::Raft(format!("failed to open the databases: {error}")))?;
-    let mut storage = opened?;
+    let mut storage = blocking(open).await?;
     let dropped = drop_contradicted_entries(&mut storage).await;
     dropped.map_err(|error| RaftStoreError::io("cannot repair the log in", directory, error))?;
     Ok(storage)
+}
+
+/// Runs `work` on the blocking pool.
+pub(crate) async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, RaftStoreError> + Send + 'static,
+) -> Result<T, RaftStoreError> {
+    let done = quorate_host::spawn_blocking(work).await;
+    done.map_err(|error| RaftStoreError::Raft(format!("a storage task failed: {error}")))?
 }
 
 /// Drops log entries that conflict with a state copied from another member. If the log has a

@@ -23,13 +23,13 @@ async fn stop(cluster: &mut Cluster, i: usize) {
     until("its log is closed", async || with_log(&log, async |_| Ok(())).await.ok()).await;
 }
 
-fn copy(from: &Path, to: &Path) {
+pub(crate) fn copy(from: &Path, to: &Path) {
     assert!(
         std::process::Command::new("cp").arg("-a").args([from, to]).status().unwrap().success()
     );
 }
 
-async fn write(cluster: &Cluster, i: usize, key: &str) {
+pub(super) async fn write(cluster: &Cluster, i: usize, key: &str) {
     until("a write", async || cluster.put(i, key, "v").await.ok()).await;
 }
 
@@ -175,12 +175,12 @@ async fn rebuild_uses_recorded_peers_and_drops_stale_tail() {
 
     let mut options = cluster.options(first);
     options.initial_members.retain(|member| member.name == options.name);
-    let rebuilt = until("rebuilt", async || crate::rebuild(&options).await.ok()).await;
+    until("rebuilt", async || crate::rebuild(&options).await.ok()).await;
     let mut storage =
         crate::store::storage::open_storage(&dir, crate::fatal::Fatal::new()).await.unwrap();
     let last = storage.log.get_log_state().await.unwrap().last_log_id;
-    assert_eq!(last, Some(log_id(rebuilt.term, rebuilt.index)));
-    assert_eq!(storage.log.next_index(), rebuilt.index + 1);
+    assert_eq!(last, storage.state.position().0);
+    assert_eq!(storage.log.next_index(), storage.state.next_index());
     drop(storage);
     cluster.restart(first).await;
     write(&cluster, first, "again").await;
@@ -214,7 +214,7 @@ async fn full_disk_member_stays_offline_unless_needed() {
         options.disk_reserve = if options.name == "m3" { 1 << 60 } else { 0 };
     })
     .await;
-    tokio::time::timeout(TIMEOUT, cluster.store(2).should_step_aside()).await.unwrap();
+    tokio::time::timeout(TIMEOUT, cluster.store(2).should_restart()).await.unwrap();
     stop(&mut cluster, 2).await;
     write(&cluster, 0, "k").await;
     let options = cluster.options(2);

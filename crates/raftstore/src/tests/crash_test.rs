@@ -99,7 +99,11 @@ async fn acknowledged_writes_survive_crash_at_any_failpoint() {
         // At most one unacknowledged write, which was in flight, may have been stored.
         assert!(found.kvs.len() <= acknowledged.len() + 1, "{place}:{visit}");
         assert_eq!(found.revision, found.kvs.len() as u64 + 1, "{place}:{visit}: a write twice");
-        assert!(store.scrub().await.unwrap(), "{place}:{visit}");
+        assert!(
+            quorate_store::scrub(&store.state.backend.view(), &mut drop).unwrap(),
+            "{place}:{visit}"
+        );
+        assert_eq!(store.status().warnings, [""; 0], "{place}:{visit}: a crash is no damage");
         store.txn(TxnRequest::put("after", "v")).await.unwrap();
         store.shutdown().await;
     }

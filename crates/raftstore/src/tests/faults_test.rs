@@ -32,7 +32,7 @@ async fn tamper(cluster: &Cluster, i: usize, key: &str) {
 async fn is_corrupt(cluster: &Cluster, i: usize) {
     let id = cluster.store(i).id();
     until("the alarm is raised", async || {
-        let alarms = cluster.store(i).alarms().borrow().clone();
+        let alarms = cluster.store(i).status().alarms;
         let ours =
             |alarm: &quorate_store::Alarm| alarm.member == id && alarm.kind() == AlarmKind::Corrupt;
         alarms.iter().any(ours).then_some(())
@@ -51,9 +51,8 @@ async fn is_corrupt(cluster: &Cluster, i: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn scrub_detects_corruption_and_rebuild_repairs_it() {
-    let mut cluster =
-        Cluster::start(|options| options.scrub_every = Duration::from_millis(200)).await;
+async fn changed_value_is_found_at_startup_and_repaired() {
+    let mut cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.equal_hashes().await;
@@ -66,52 +65,27 @@ async fn scrub_detects_corruption_and_rebuild_repairs_it() {
     let (leader, _) = cluster.leader().await;
     assert_ne!(leader, victim);
     cluster.put(leader, "k2", "v").await.unwrap();
-    // A restart alone does not clear the alarm.
-    cluster.kill(victim);
-    cluster.restart(victim).await;
-    is_corrupt(&cluster, victim).await;
-    cluster.kill(victim);
-    let restored =
-        until("rebuilt", async || match crate::rebuild(&cluster.options(victim)).await {
-            Ok(restored) => Some(restored),
-            Err(error) => {
-                eprintln!("{error}");
-                None
-            }
-        })
-        .await;
-    assert!(restored.index > 0);
-    // An interrupted rebuild can be rerun.
-    let dir = cluster.data_dir(victim);
-    std::fs::rename(dir.join("state"), dir.join("state.old")).unwrap();
-    crate::rebuild(&cluster.options(victim)).await.unwrap();
-    cluster.restart(victim).await;
-    until("it serves again", async || {
-        let read = RangeRequest::key("k2");
-        let read = move |store: Arc<crate::RaftStore>| async move {
-            store.range(read, Consistency::Linearizable).await
-        };
-        cluster.on(victim, read).await.ok().filter(|response| response.count == 1)
-    })
-    .await;
-    cluster.equal_hashes().await;
+    cluster.repaired(victim, 1).await;
+    assert_eq!(cluster.get(victim, "k").await.as_deref(), Some("v"));
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leader_detects_diverged_member() {
+async fn diverged_member_is_found_and_repaired() {
     let mut cluster =
         Cluster::start(|options| options.check_every = Duration::from_millis(200)).await;
     let (leader, _) = cluster.leader().await;
     cluster.put(leader, "k", "v").await.unwrap();
     cluster.equal_hashes().await;
     let victim = cluster.other_than(leader);
-    cluster.kill(victim);
-    tamper(&cluster, victim, "k").await;
-    cluster.restart(victim).await;
-    // The next write to the key makes the state hashes diverge.
-    cluster.put(leader, "k", "w").await.unwrap();
+    // A write that only the victim applies puts it at a revision that the leader never had.
+    let command = Some(quorate_store::TxnRequest::put("k", "w").into());
+    let entry = quorate_store::Entry { term: 0, index: 0, command };
+    cluster.store(victim).state.machine.apply(&[entry], Vec::new()).unwrap();
+    cluster.put(leader, "k2", "v").await.unwrap();
     is_corrupt(&cluster, victim).await;
+    cluster.repaired(victim, 1).await;
+    assert_eq!(cluster.get(victim, "k").await.as_deref(), Some("v"));
     cluster.stop().await;
 }
 

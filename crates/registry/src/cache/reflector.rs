@@ -61,6 +61,8 @@ pub(crate) async fn run(
         };
         match result {
             Ok(()) => {}
+            // The store reports and repairs its own damage.
+            Err(SyncError::Store(StoreError::Corrupt(_))) => {}
             Err(SyncError::Store(error)) => {
                 if matches!(error, StoreError::Compacted(_)) {
                     listed = false;

@@ -5,6 +5,7 @@ use super::apply_error::ApplyError;
 use super::check::{self, needs_space};
 use super::codec::Counters;
 use super::overlay::Overlay;
+use super::state_hashes::StateHash;
 use super::txn::{self, Changes};
 use super::{compact, instances, leases, requests, restore};
 use crate::MAX_TXN_READ_BYTES;
@@ -30,8 +31,8 @@ pub(super) struct ApplyBatch<'v, V: View> {
     counters: Counters,
     events: Vec<(Revision, Vec<Event>)>,
     leases: Vec<LeaseChange>,
-    /// The content hash after each revision in `events`.
-    contents: Vec<u64>,
+    /// The state hash after each log entry, with its index.
+    contents: Vec<(u64, StateHash)>,
 }
 
 /// The results of a batch, other than its backend writes.
@@ -39,7 +40,7 @@ pub(super) struct Applied {
     pub counters: Counters,
     pub events: Vec<(Revision, Vec<Event>)>,
     pub leases: Vec<LeaseChange>,
-    pub contents: Vec<u64>,
+    pub contents: Vec<(u64, StateHash)>,
 }
 
 impl<'v, V: View> ApplyBatch<'v, V> {
@@ -50,10 +51,15 @@ impl<'v, V: View> ApplyBatch<'v, V> {
     pub fn apply(&mut self, entry: &Entry) -> Result<CommandResult, BackendError> {
         // Advance the term first, so that the fence is also checked against this entry's term.
         self.counters.term = self.counters.term.max(entry.term);
-        match &entry.command {
-            Some(command) => self.command(command),
-            None => Ok(self.result(None, None)),
-        }
+        let result = match &entry.command {
+            Some(command) => self.command(command)?,
+            None => self.result(None, None),
+        };
+        // One log entry can hold many commands.
+        self.contents.pop_if(|(index, _)| *index == entry.index);
+        let Counters { revision, content, .. } = self.counters;
+        self.contents.push((entry.index, StateHash { revision, content }));
+        Ok(result)
     }
 
     fn command(&mut self, command: &Command) -> Result<CommandResult, BackendError> {
@@ -162,7 +168,6 @@ impl<'v, V: View> ApplyBatch<'v, V> {
             self.counters.revision += 1;
             self.counters.content = self.counters.content.wrapping_add(content);
             self.events.push((self.counters.revision, events));
-            self.contents.push(self.counters.content);
         }
     }
 

@@ -23,14 +23,23 @@ pub(super) fn present(view: &impl View) -> Result<u64, BackendError> {
     Ok(hash.digest())
 }
 
-/// Recomputes the sum of all record hashes, for comparison with the sum that `apply` maintains.
-pub(super) fn content(view: &impl View) -> Result<u64, BackendError> {
+/// Reads every record, and passes its size to `pace`. Returns false if the current records do not
+/// match the hash that `apply` maintains.
+///
+/// # Errors
+/// If the storage fails.
+pub fn scrub(view: &impl View, pace: &mut dyn FnMut(usize)) -> Result<bool, BackendError> {
     let mut sum = 0u64;
-    view.scan(Keyspace::Latest, &[], None, Direction::Forward, &mut |key, record| {
-        sum = sum.wrapping_add(record_hash(key, record));
-        ControlFlow::Continue(())
-    })?;
-    Ok(sum)
+    for space in Keyspace::ALL {
+        view.scan(space, &[], None, Direction::Forward, &mut |key, record| {
+            if space == Keyspace::Latest {
+                sum = sum.wrapping_add(record_hash(key, record));
+            }
+            pace(key.len() + record.len());
+            ControlFlow::Continue(())
+        })?;
+    }
+    Ok(Counters::load(view)?.content == sum)
 }
 
 /// Hashes a key and its record. A sum of these hashes can be updated incrementally.

@@ -43,9 +43,11 @@ pub use check::{check_command, check_known, needs_space, reads_only, single_oper
 use codec::Counters;
 use compact::Sweeper;
 pub use compact::{Compaction, Sweep};
+pub use hash::scrub;
 use history::{BackendHistory, Published};
 use overlay::Overlay;
 use record_cache::RecordCache;
+pub use state_hashes::StateHash;
 use state_hashes::StateHashes;
 pub use txn::drop_reads;
 pub use verify::{SnapshotHeader, scan_snapshot_file, verify_snapshot_file};
@@ -121,7 +123,7 @@ impl<B: Backend> StateMachine<B> {
         let committed = self.commit(counters.clone(), entries, extra);
         let (group, results) = committed.inspect_err(|_| self.recent.clear())?;
         let Applied { counters: after, events, leases, contents } = group;
-        self.contents.lock().push(after.revision, contents);
+        self.contents.lock().extend(contents);
         self.lessor.change(leases);
         self.publish_alarms(&after.alarms);
         self.sweeper.compacted(after.compact_revision);
@@ -309,7 +311,9 @@ impl<B: Backend> StateMachine<B> {
             })?;
             Ok(counters.compact_revision)
         })?;
-        self.contents.lock().reset(counters.revision, counters.content);
+        self.contents
+            .lock()
+            .reset(StateHash { revision: counters.revision, content: counters.content });
         self.publish_alarms(&counters.alarms);
         self.hub.reset(counters.revision);
         self.publish_cluster(&counters)
@@ -342,13 +346,18 @@ impl<B: Backend> StateMachine<B> {
 
     /// The current revision and its content hash, which `apply` maintains incrementally. Replicas
     /// at the same revision have the same hash.
-    pub fn content(&self) -> (Revision, u64) {
+    pub fn content(&self) -> StateHash {
         self.contents.lock().last()
     }
 
-    /// The content hash at a recent revision, or `None` if it is too old or in the future.
-    pub fn content_at(&self, revision: Revision) -> Option<u64> {
-        self.contents.lock().at(revision)
+    /// The state hash after a recently applied log entry.
+    pub fn hash_at_index(&self, index: u64) -> Option<StateHash> {
+        self.contents.lock().find(|at, _| at == index)
+    }
+
+    /// The state hash at a recent revision with which a log entry ended.
+    pub fn hash_at_revision(&self, revision: Revision) -> Option<StateHash> {
+        self.contents.lock().find(|_, hash| hash.revision == revision)
     }
 
     /// Prepares the state for a new membership: clears alarms and registrations, and writes `extra`
@@ -377,16 +386,6 @@ impl<B: Backend> StateMachine<B> {
             ops.extend(extra);
             self.backend.commit(Batch { ops })
         })
-    }
-
-    /// Rehashes all current records and compares the result with the hash that `apply` maintains.
-    /// Returns false if the data was changed outside `apply`.
-    ///
-    /// # Errors
-    /// If the storage fails.
-    pub fn scrub(&self) -> Result<bool, BackendError> {
-        let view = self.backend.view();
-        Ok(Counters::load(&view)?.content == hash::content(&view)?)
     }
 
     /// Hashes everything that can be read or watched at `revision` (0: the current one). Replicas

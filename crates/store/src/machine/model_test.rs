@@ -530,7 +530,7 @@ proptest! {
         }
         let ids: Vec<_> = model.leases.iter().copied().collect();
         prop_assert_eq!(machine.lessor().ids(), ids);
-        prop_assert!(machine.scrub().unwrap(), "the hash of the content");
+        prop_assert!(crate::scrub(&crate::Backend::view(&**machine.backend()), &mut drop).unwrap(), "the hash of the content");
         // A restart changes nothing.
         let reopened = StateMachine::open(machine.backend().clone(), 0).unwrap();
         prop_assert_eq!(reopened.hash(), machine.hash());
@@ -558,9 +558,9 @@ proptest! {
         prop_assert_eq!(&apart.backend().dump(), &dump);
         prop_assert_eq!(&grouped.backend().dump(), &dump);
         prop_assert_eq!(apart.hash(), together.hash());
-        for revision in 1..=together.revision() {
-            prop_assert_eq!(apart.content_at(revision), together.content_at(revision));
-            prop_assert!(apart.content_at(revision).is_some());
+        for Entry { index, .. } in &log {
+            prop_assert_eq!(apart.hash_at_index(*index), together.hash_at_index(*index));
+            prop_assert!(apart.hash_at_index(*index).is_some());
         }
         prop_assert_eq!(grouped.hash(), together.hash());
     }

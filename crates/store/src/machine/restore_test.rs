@@ -59,7 +59,7 @@ fn large_restore_applies_at_one_revision() {
     assert_eq!(commit(&mut rig, request).revision, revision);
     let expected = ["b=".to_owned(), format!("c={large}")];
     assert!(contents(&rig, 0) == expected);
-    assert!(rig.machine.scrub().unwrap());
+    assert!(crate::scrub(&crate::Backend::view(&**rig.machine.backend()), &mut drop).unwrap());
 
     // A key that was deleted and put in one revision survives a compaction at and after it.
     let later = rig.put("d", "1");

@@ -1,41 +1,49 @@
-//! Ring buffer of state hashes for recent revisions. The corruption check uses it to compare
-//! members at a revision that all of them have applied.
+//! Ring buffer of state hashes for recent log entries. The divergence check uses it to compare
+//! members at an entry that both have applied.
 
 use std::collections::VecDeque;
 
 use crate::types::Revision;
 
-/// Revisions whose state hash is kept, at 8 bytes each.
-const MAX_HASHES: usize = 32_768;
+/// Log entries whose state hash is kept, at 24 bytes each.
+const MAX_HASHES: usize = 16_384;
 
-/// The state hashes of the latest revisions, without gaps.
+/// Summarizes the state. It is equal on all replicas that have applied the same entries.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StateHash {
+    pub revision: Revision,
+    /// The sum of the hashes of all current records.
+    pub content: u64,
+}
+
+/// The state hash after each of the latest log entries, with its index.
 #[derive(Default)]
 pub(super) struct StateHashes {
-    newest: Revision,
-    hashes: VecDeque<u64>,
+    last: StateHash,
+    entries: VecDeque<(u64, StateHash)>,
 }
 
 impl StateHashes {
-    /// Appends the hashes of consecutive revisions, the last of which is `newest`.
-    pub fn push(&mut self, newest: Revision, hashes: Vec<u64>) {
-        self.newest = newest;
-        self.hashes.extend(hashes);
-        let excess = self.hashes.len().saturating_sub(MAX_HASHES);
-        self.hashes.drain(..excess);
+    pub fn extend(&mut self, hashes: Vec<(u64, StateHash)>) {
+        for (index, hash) in hashes {
+            if self.entries.len() == MAX_HASHES {
+                self.entries.pop_front();
+            }
+            self.entries.push_back((index, hash));
+            self.last = hash;
+        }
     }
 
-    pub fn reset(&mut self, revision: Revision, hash: u64) {
-        self.newest = revision;
-        self.hashes.clear();
-        self.hashes.push_back(hash);
+    pub fn reset(&mut self, hash: StateHash) {
+        self.last = hash;
+        self.entries.clear();
     }
 
-    pub fn last(&self) -> (Revision, u64) {
-        (self.newest, self.hashes.back().copied().unwrap_or(0))
+    pub fn last(&self) -> StateHash {
+        self.last
     }
 
-    pub fn at(&self, revision: Revision) -> Option<u64> {
-        let back = usize::try_from(self.newest.checked_sub(revision)?).ok()?;
-        self.hashes.get(self.hashes.len().checked_sub(back + 1)?).copied()
+    pub fn find(&self, wanted: impl Fn(u64, StateHash) -> bool) -> Option<StateHash> {
+        self.entries.iter().rfind(|(index, hash)| wanted(*index, *hash)).map(|(_, hash)| *hash)
     }
 }

@@ -8,8 +8,10 @@ use quorate_client::v1::StatusResponse;
 
 use super::report::{Master, Node};
 
-fn alarm_message(master: &str, alarm: &str) -> String {
+fn alarm_message(master: &str, alarm: &str, damage: &str) -> String {
     match alarm {
+        "CORRUPT" if !damage.is_empty() => format!("{master} needs repair (CORRUPT): {damage}"),
+        // Release 0.3 does not repair itself.
         "CORRUPT" => format!(
             "{master} has diverged from the other masters (CORRUPT) and refuses requests: stop \
              it, then restart it with `quorate master --rebuild` and its usual flags"
@@ -82,6 +84,10 @@ fn quorum_problem(
         ));
     }
     match leader {
+        None if there.iter().any(|master| !master.damage.is_empty()) => Some(
+            "no leader: none is elected while that could lose acknowledged writes; see below"
+                .into(),
+        ),
         None => Some(
             "no leader: an election is in progress or cannot be won; retry in a second, then \
              check the masters' logs"
@@ -115,8 +121,11 @@ pub fn problems(
             unreachable_remedy(master, &restart, quorum)
         ));
     }
-    for master in masters {
-        problems.extend(master.alarms.iter().map(|alarm| alarm_message(&master.name, alarm)));
+    for Master { name, alarms, damage, .. } in masters {
+        problems.extend(alarms.iter().map(|alarm| alarm_message(name, alarm, damage)));
+        if !damage.is_empty() && !alarms.iter().any(|alarm| alarm == "CORRUPT") {
+            problems.push(format!("{name}: {damage}"));
+        }
     }
     if let Some(problem) = quorum_problem(dir, masters, &restart, quorum, leader) {
         problems.insert(if quorum { problems.len() } else { 0 }, problem);

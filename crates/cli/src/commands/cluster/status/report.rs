@@ -174,6 +174,9 @@ pub struct Master {
     pub resident_bytes: u64,
     /// "NOSPACE", "CORRUPT".
     pub alarms: Vec<String>,
+    /// What is wrong with its data; shown among the problems.
+    #[serde(skip)]
+    pub damage: String,
     /// Its newest verified backup, in Unix seconds.
     pub last_backup: Option<i64>,
     /// 0 if it makes no scheduled backups.
@@ -215,6 +218,7 @@ impl Master {
             disk_bytes: status.map_or(0, |s| s.disk_bytes),
             resident_bytes: status.map_or(0, |s| s.resident_bytes),
             alarms: status.map(|s| s.alarms.clone()).unwrap_or_default(),
+            damage: status.map(|s| s.damage.clone()).unwrap_or_default(),
             last_backup: status.map(|s| s.last_backup).filter(|time| *time != 0),
             backup_interval_seconds: status.map_or(0, |s| s.backup_interval_seconds),
             certificate_expires: status.map(|s| s.certificate_expires).filter(|time| *time != 0),

@@ -72,6 +72,17 @@ fn an_alarm_is_a_problem_with_a_remedy() {
     assert_eq!(r.tolerance, 0, "a corrupt master is no spare");
 }
 
+#[test]
+fn damage_is_a_problem_with_or_without_alarm() {
+    for alarms in [vec!["CORRUPT".to_owned()], Vec::new()] {
+        let damage = "waiting for m9".to_owned();
+        let m1 = master("m1", Ok(StatusResponse { alarms, damage, ..answer("m1", "follower", 5) }));
+        let r = report(vec![m1, alive("m2", "leader"), alive("m3", "follower")]);
+        assert_eq!((r.health, r.problems.len()), ("degraded", 1), "{:?}", r.problems);
+        assert!(r.problems[0].ends_with("waiting for m9"), "{:?}", r.problems);
+    }
+}
+
 fn probed(asked: MasterResponse, read_error: &str, unreachable: &[&str]) -> MasterResponse {
     let unreachable = unreachable.iter().map(|name| (*name).to_owned()).collect();
     MasterResponse {

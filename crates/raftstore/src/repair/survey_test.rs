@@ -1,0 +1,58 @@
+use super::*;
+use crate::log::unbounded;
+use crate::raft::codec::log_id_to;
+use crate::raft::types::log_id;
+
+fn at(index: u64) -> Option<LogId> {
+    Some(log_id(1, index))
+}
+
+fn torn() -> Promise {
+    Promise { certain: at(5), possible: at(9) }
+}
+
+fn synced() -> Promise {
+    Promise::exactly(at(9))
+}
+
+/// The verdict for a member whose log ends at 5. Each peer is its last index and its doubt.
+fn judge(doubt: Promise, peers: &[(u64, Option<Promise>)], silent: usize) -> Verdict {
+    let answer = |(last, doubt): &(u64, Option<Promise>)| {
+        let (last, doubt) = (at(*last).map(log_id_to), doubt.map(Into::into));
+        (MemberNode::default(), pb::StateReply { last, doubt, ..Default::default() })
+    };
+    let answers = peers.iter().map(answer).collect();
+    Survey { answers, silent: vec!["m9".into(); silent] }.judge(at(5), doubt)
+}
+
+#[test]
+fn one_holder_is_enough() {
+    assert_eq!(judge(synced(), &[(9, None)], 1), Verdict::Held);
+    assert_eq!(judge(synced(), &[(9, None), (0, Some(synced()))], 0), Verdict::Held);
+}
+
+#[test]
+fn silent_voter_keeps_doubt_open() {
+    assert_eq!(judge(torn(), &[(5, None)], 1), Verdict::Undecided);
+    assert_eq!(judge(torn(), &[(5, None); 3], 1), Verdict::Undecided);
+    assert_eq!(judge(Promise::exactly(unbounded()), &[(99, None)], 1), Verdict::Undecided);
+}
+
+#[test]
+fn entries_of_a_minority_are_dropped() {
+    let dropped = Verdict::Uncommitted { last: at(7), is_torn: false };
+    assert_eq!(judge(synced(), &[(7, None), (2, None)], 0), dropped);
+}
+
+#[test]
+fn write_torn_everywhere_is_dropped() {
+    let dropped = Verdict::Uncommitted { last: at(5), is_torn: true };
+    assert_eq!(judge(torn(), &[(5, Some(torn())); 2], 0), dropped);
+    assert_eq!(judge(torn(), &[], 0), dropped);
+}
+
+#[test]
+fn entries_synced_by_a_quorum_are_lost() {
+    assert_eq!(judge(synced(), &[(0, Some(synced())), (5, None)], 0), Verdict::Lost);
+    assert_eq!(judge(synced(), &[], 0), Verdict::Lost);
+}
