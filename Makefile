@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
 
-.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -56,7 +56,7 @@ test-dist: dist clients ## Tests the Debian package: under systemd, and with the
 	rm -r $(UNPACKED)
 
 # The commit of the last release.
-RELEASED := b68891b
+RELEASED := 1b057ef
 
 test-upgrade: deps ## Upgrades a cluster of the last release under load, rolls back, upgrades again, finalizes
 	old=$${QUORATE_OLD_BIN:-$$(deploy/build-old-release.sh $(RELEASED))}; \
@@ -91,6 +91,16 @@ simulate: ## Simulates clusters under faults on all cores, for a minute; SIMULAT
 	$(CARGO) build --workspace --bin quorate-simulator
 	$(BIN)/quorate-simulator campaign $(SIMULATE)
 
+DAMAGES ?= 2000
+DAMAGE_CAMPAIGN := $(BIN)/quorate-simulator campaign --damage-only --seconds 7200
+
+simulate-damage: ## Simulates 2,000 disk damages, then finds the write that a master loses if it trusts its log
+	@deploy/install-deps.sh --build
+	$(CARGO) build --workspace --bin quorate-simulator
+	$(DAMAGE_CAMPAIGN) --damages $(DAMAGES) $(SIMULATE)
+	{ $(DAMAGE_CAMPAIGN) --defect trust-log --from 1 --count 8 --keep-going --shrink-runs 0 || true; } | \
+	    grep 'FAILED: .*no lost acknowledged write'
+
 # Fixed seeds, so that a build is comparable with the one before, and a fresh one, which is
 # printed. About ten minutes; each run leaves its folder in $(CHAOS_OUT).
 CHAOS_OUT ?= /tmp/quorate-chaos
@@ -111,6 +121,7 @@ chaos: deps ## Breaks clusters on purpose, and judges what clients saw
 	$(CHAOS)/network --scenario network --nodes 2 --seed 5
 	$(CHAOS)/clocks --scenario clocks --nodes 2 --seed 5
 	$(CHAOS)/disk --scenario disk --seed 6
+	$(CHAOS)/damage --scenario damage --seed 6
 	$(CHAOS)/members --scenario members --seed 7
 	$(CHAOS)/random --random --steps 12 --seed 8
 	$(CHAOS)/fresh --random --steps 12

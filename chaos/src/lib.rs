@@ -3,6 +3,7 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 pub mod cli;
+pub mod damage;
 pub mod disk;
 mod drill;
 pub mod etcd;

@@ -98,6 +98,9 @@ pub struct Evidence {
     /// When masters were given an empty or an older disk.
     #[serde(default)]
     pub disk_swaps: Vec<DiskSwap>,
+    /// When masters had a damaged disk, and so could restart themselves under the same process ID.
+    #[serde(default)]
+    pub repairs: Vec<DiskSwap>,
     /// Checks made during operators' faults.
     #[serde(default)]
     pub checks: Vec<Check>,
@@ -281,7 +284,7 @@ pub struct StatusSample {
     pub down: Vec<String>,
 }
 
-/// A period in which a master may have run on an empty or an older disk.
+/// A period in which a master may have run on an empty, an older or a damaged disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DiskSwap {
     /// Which master.

@@ -1,5 +1,6 @@
 //! Fault injection: applies the faults of a plan to the cluster, and heals them afterwards.
 
+mod damage;
 pub mod operators;
 mod stall;
 
@@ -20,6 +21,7 @@ use crate::disk::DiskFault;
 use crate::history::Nanos;
 use crate::plan::{Direction, Fault, PartitionFrom, Selector, Torn};
 use crate::target::Target;
+use crate::workload::History;
 use operators::Undo;
 
 /// The record of a fault that was injected, or skipped.
@@ -127,6 +129,7 @@ impl Heal {
 /// When it cannot be carried out; then nothing has to be healed but what `heals` holds.
 pub async fn inject(
     target: &Target,
+    history: &History,
     fault: &Fault,
     random: &mut StdRng,
     heals: &mut Vec<Heal>,
@@ -166,6 +169,9 @@ pub async fn inject(
         | Fault::FailWrites(_)
         | Fault::FullDisk { .. }
         | Fault::SlowDisk { .. } => disks(target, fault, random, heals).await,
+        Fault::Damage(fault) => {
+            Box::pin(damage::inject(target, history, fault, random, heals)).await
+        }
         Fault::FlipBit(_) | Fault::Wipe(_) | Fault::Replace(_) | Fault::Grow => {
             members(target, fault, random, heals).await
         }

@@ -4,6 +4,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use crate::damage::{DamageKind, FileClass};
+
 /// A group of faults, named for what the cluster must support.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum)]
 pub enum Capability {
@@ -146,6 +148,40 @@ pub enum Torn {
     Zeros,
 }
 
+/// How a master is stopped before its disk is damaged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Stop {
+    /// It runs on, and loses power when the fault is over.
+    No,
+    /// SIGTERM.
+    Terminate,
+    /// SIGKILL.
+    #[default]
+    Kill,
+    /// A power cut with torn writes.
+    PowerCut,
+}
+
+/// The options of [`Fault::Damage`].
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct DamageFault {
+    /// The master whose file is damaged.
+    pub who: Selector,
+    /// How it is stopped.
+    #[serde(default)]
+    pub stop: Stop,
+    /// Whether a minority misses writes first, and the rest is stopped with the victim. The victim
+    /// and that minority then start before the others.
+    #[serde(default)]
+    pub behind: bool,
+    /// The class of the file; a random one by default.
+    pub file: Option<FileClass>,
+    /// What happens to the file; random by default.
+    pub how: Option<DamageKind>,
+}
+
 /// One fault.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -220,6 +256,9 @@ pub enum Fault {
     },
     /// A bit of a database flips while its master is down; the master is replaced afterwards.
     FlipBit(Selector),
+    /// A file of a master is damaged, and the master must repair itself. Random plans do not have
+    /// this fault.
+    Damage(DamageFault),
     /// A master finds its disk empty; it is replaced afterwards.
     Wipe(Selector),
     /// A master is removed for good, and a new one is added in its place.
@@ -373,6 +412,7 @@ impl Fault {
             Self::Cut { .. } | Self::Bridge | Self::Slow { .. } => &[Capability::Network],
             Self::SlowDisk { .. } => &[Capability::Disks],
             Self::PowerCut { .. }
+            | Self::Damage(_)
             | Self::FailSyncs(_)
             | Self::FailWrites(_)
             | Self::FullDisk { .. } => &[Capability::Disks, Capability::Processes],
@@ -490,6 +530,10 @@ impl fmt::Display for Fault {
                 write!(f, "{delay_ms} ms per sync on the disk of {who}")
             }
             Self::FlipBit(who) => write!(f, "flip a bit on the disk of {who}"),
+            Self::Damage(DamageFault { who, behind, .. }) => {
+                let lag = if *behind { " while another master is behind" } else { "" };
+                write!(f, "damage a file of {who}{lag}")
+            }
             Self::Wipe(who) => write!(f, "wipe the disk of {who}"),
             Self::Replace(who) => write!(f, "replace {who}"),
             Self::Grow => write!(f, "add a master for a while"),

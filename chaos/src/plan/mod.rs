@@ -12,7 +12,9 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 use serde::{Deserialize, Serialize};
 
-pub use fault::{Capabilities, Capability, Direction, Fault, PartitionFrom, Selector, Torn};
+pub use fault::{
+    Capabilities, Capability, DamageFault, Direction, Fault, PartitionFrom, Selector, Stop, Torn,
+};
 pub use random::SHORTEST_STEP;
 pub use scenarios::SCENARIOS;
 
@@ -51,9 +53,15 @@ impl Step {
             "steps: flip-bit must be the only fault in its step, because it counts as the loss of \
              a disk"
         );
-        for fault in
-            self.faults.iter().filter(|fault| fault.needs().contains(&Capability::Operators))
-        {
+        for fault in &self.faults {
+            let master = match fault {
+                Fault::Damage(DamageFault { behind: true, stop: Stop::No, .. }) => {
+                    bail!("steps: damage with behind stops all masters; remove \"stop: no\"")
+                }
+                Fault::Damage(damage) => Some(&damage.who),
+                _ if fault.needs().contains(&Capability::Operators) => fault.operators_master(),
+                _ => continue,
+            };
             ensure!(
                 self.faults.len() == 1,
                 "steps: \"{fault}\" must be the only fault in its step"
@@ -61,10 +69,7 @@ impl Step {
             let one = |who: &Selector| {
                 who.is_master() && !matches!(who, Selector::Majority | Selector::All)
             };
-            ensure!(
-                fault.operators_master().is_none_or(one),
-                "steps: \"{fault}\" must target exactly one master"
-            );
+            ensure!(master.is_none_or(one), "steps: \"{fault}\" must target exactly one master");
         }
         Ok(())
     }

@@ -160,6 +160,20 @@ pub const SCENARIOS: &[(&str, &str, &str)] = &[
          - {faults: [{flip-bit: follower}], hold-ms: 1500, rest-ms: 1000}\n",
     ),
     (
+        // Three damages for each master, which is as often as it repairs itself in a day.
+        "damage",
+        "damaged files on one master at a time, also while another is behind; each repairs itself",
+        "- {faults: [{damage: {who: m2, behind: true, file: wal, how: cut}}], hold-ms: 4000}\n\
+         - {faults: [{damage: {who: m1, stop: terminate, file: sst}}]}\n\
+         - {faults: [{damage: {who: m3, stop: no}}]}\n\
+         - {faults: [{damage: {who: m1, behind: true, file: wal, how: revert}}], hold-ms: 4000}\n\
+         - {faults: [{damage: {who: m2, stop: power-cut, file: extent}}]}\n\
+         - {faults: [{damage: {who: m3, file: manifest}}]}\n\
+         - {faults: [{damage: {who: m1, file: identity}}]}\n\
+         - {faults: [{damage: {who: m2, stop: no, file: wal}}]}\n\
+         - {faults: [{damage: {who: m3, stop: power-cut, behind: true}}], hold-ms: 4000}\n",
+    ),
+    (
         "power",
         "power loss on all masters, three times",
         "- {faults: [{power-cut: {who: all}}], hold-ms: 200, rest-ms: 1000}\n\

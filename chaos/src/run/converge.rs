@@ -15,6 +15,7 @@ use tonic::transport::ClientTlsConfig;
 
 use super::observer;
 use super::{Window, pods};
+use crate::damage::FULL_TOLERANCE;
 use crate::etcd::Etcd;
 use crate::evidence::{Convergence, Evidence, MemberContents};
 use crate::target::Target;
@@ -95,6 +96,22 @@ impl Window<'_> {
         self.final_state().await
     }
 
+    /// Waits until a damaged master has repaired itself. Also compares the replicas, because a later
+    /// repair would hide a difference.
+    pub(super) async fn wait_for_repair(&mut self) -> Result<()> {
+        let target = self.target.clone();
+        let mut members = Vec::new();
+        self.goal(FULL_TOLERANCE, async || {
+            target.has_full_tolerance().await?;
+            members = hashes(&target).await?;
+            Ok(())
+        })
+        .await;
+        self.evidence.members.extend(members);
+        ensure!(!has_missed_goal(&self.evidence), "the cluster did not recover from the damage");
+        Ok(())
+    }
+
     /// Everything that every member holds, at the same revision.
     async fn members(&mut self) {
         let target = self.target.clone();
@@ -110,7 +127,7 @@ impl Window<'_> {
             Ok(())
         })
         .await;
-        self.evidence.members = members;
+        self.evidence.members.extend(members);
     }
 
     async fn final_state(&mut self) -> Result<()> {
@@ -154,7 +171,9 @@ pub async fn goal(
     });
 }
 
-pub(super) fn has_missed_goal(evidence: &Evidence) -> bool {
+/// Whether a goal was not reached in time.
+#[must_use]
+pub fn has_missed_goal(evidence: &Evidence) -> bool {
     evidence.convergence.iter().any(|goal| goal.took_ms.is_none())
 }
 

@@ -174,8 +174,12 @@ async fn run_status(target: &Target, clock: Clock) -> Option<StatusSample> {
     })
 }
 
-fn is_admitted(status: &StatusResponse) -> bool {
-    status.members.iter().any(|member| member.name == status.name)
+/// Whether a master's status describes the cluster. That of a master on an empty disk does not, nor
+/// that of a damaged one on its empty scratch store.
+#[must_use]
+pub fn is_admitted(status: &StatusResponse) -> bool {
+    let is_scratch = !status.damage.is_empty() && status.term == 0;
+    !is_scratch && status.members.iter().any(|member| member.name == status.name)
 }
 
 async fn containers(

@@ -194,7 +194,9 @@ impl<'a> Window<'a> {
         for fault in &step.faults {
             let from = self.run.clock.now();
             let target = self.target.clone();
-            let injected = faults::inject(&target, fault, &mut self.run.random, &mut heals).await;
+            let injected =
+                faults::inject(&target, &self.history, fault, &mut self.run.random, &mut heals)
+                    .await;
             let (victims, skipped) = match injected {
                 Ok(victims) => (victims, None),
                 Err(error) => (Vec::new(), Some(format!("{error:#}"))),
@@ -306,7 +308,17 @@ impl<'a> Window<'a> {
                 }));
             }
         }
-        healed.inspect(|()| self.target.fault_state().begin(false))
+        healed?;
+        self.target.fault_state().begin(false);
+        if let ([Fault::Damage(_)], [injected]) = (&step.faults[..], &self.injected[first..])
+            && let Some(master) = injected.victims.first().cloned()
+        {
+            let from = injected.from;
+            let repaired = Box::pin(self.wait_for_repair()).await;
+            self.evidence.repairs.push(DiskSwap { master, from, until: self.run.clock.now() });
+            repaired?;
+        }
+        Ok(())
     }
 
     /// Notes what has come of a step for those whom it spared.

@@ -15,6 +15,7 @@ use serde_json::json;
 use tokio::time::timeout;
 
 use super::{ATTEMPT_TIMEOUT, CALL_TIMEOUT, Target, client};
+use crate::damage::has_full_tolerance;
 use crate::evidence::{Check, CheckKind};
 
 const MARKER: &str = "quorate-chaos-founded";
@@ -28,6 +29,8 @@ pub(crate) struct FaultState {
     pub(crate) checks: Vec<Check>,
     /// Masters that were started on an empty disk.
     pub(crate) empty_disks: BTreeSet<String>,
+    /// The victim of each disk damage so far.
+    pub(crate) damaged: Vec<String>,
     /// Counts the calls of [`FaultState::begin`].
     pub(crate) phase: u64,
     /// Is the harness's own list of masters and their processes out of date?
@@ -91,6 +94,13 @@ impl Target {
             .await?;
         }
         Ok(())
+    }
+
+    /// See [`has_full_tolerance`].
+    pub(crate) async fn has_full_tolerance(&self) -> Result<()> {
+        let clients: Result<Vec<_>> =
+            self.masters().iter().map(|it| self.observer_of(it)).collect();
+        has_full_tolerance(&clients?).await
     }
 
     /// Masters that cannot take part: dead, paused, or on an empty disk.

@@ -39,9 +39,12 @@ enum Command {
 /// The options that a campaign passes on to its runs.
 #[derive(Args, Clone, Debug)]
 struct Common {
-    /// Break the masters on purpose: skip-sync, early-acknowledgement or ignore-fence
+    /// Break the masters on purpose: skip-sync, early-acknowledgement, ignore-fence or trust-log
     #[arg(long)]
     defect: Option<String>,
+    /// Inject many disk damages, and no other faults
+    #[arg(long)]
+    damage_only: bool,
     /// Directory for the machines' files; should be in memory, with 1 GiB free
     #[arg(long, value_name = "DIR", default_value = "/dev/shm")]
     scratch: PathBuf,
@@ -52,6 +55,10 @@ struct Common {
 }
 
 impl Common {
+    fn plan(&self, seed: u64) -> Plan {
+        if self.damage_only { Plan::damage_only(seed) } else { Plan::new(seed) }
+    }
+
     fn inject_defect(&self) -> Result<()> {
         let Some(defect) = &self.defect else { return Ok(()) };
         quorate_master::inject_defect(defect)
@@ -106,7 +113,7 @@ fn run_seed(args: RunArgs) -> Result<bool> {
     nix::unistd::alarm::set(common.timeout);
     common.inject_defect()?;
     let scratch = Scratch::create(&common.scratch)?;
-    let mut plan = Plan::new(seed);
+    let mut plan = common.plan(seed);
     if let Some(numbers) = &only {
         plan.keep_only(numbers).context("--only")?;
     }
@@ -127,7 +134,7 @@ fn run_seed(args: RunArgs) -> Result<bool> {
     if json {
         println!("{}", serde_json::to_string(&report)?);
     } else {
-        report.print();
+        report.print(&common.plan(seed));
     }
     if let Some(path) = &trace {
         world::trace::close_copy().with_context(|| trace_flag(path))?;

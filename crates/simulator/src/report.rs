@@ -1,5 +1,6 @@
 //! The result of a run, and how it is printed.
 
+use quorate_chaos::damage::Damage;
 use serde::{Deserialize, Serialize};
 
 use crate::plan::Plan;
@@ -25,6 +26,8 @@ pub struct Report {
     pub simulated_seconds: f64,
     /// The numbers of the faults that were injected.
     pub faults: Vec<usize>,
+    /// The disk damages among them. Each has changed a file.
+    pub damages: Vec<Damage>,
     pub violations: Vec<Violation>,
     /// The invariants that held, each with the number of facts that it was checked on.
     pub held: Vec<(String, usize)>,
@@ -66,8 +69,8 @@ impl Report {
     }
 
     /// Prints the cluster's settings, the timeline and the invariants.
-    pub fn print(&self) {
-        let Plan { masters, nodes, founding, store, clients, physics, .. } = Plan::new(self.seed);
+    pub fn print(&self, plan: &Plan) {
+        let Plan { masters, nodes, founding, store, clients, physics, .. } = plan;
         println!("{masters} masters ({founding:?}), {nodes} nodes, {clients} clients");
         println!("{physics:?}, {store:?}");
         for line in &self.timeline {

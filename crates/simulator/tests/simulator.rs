@@ -60,6 +60,14 @@ fn a_restarted_node_displaces_its_old_session() -> Result<()> {
 }
 
 #[test]
+fn damaged_masters_repair_themselves() -> Result<()> {
+    let text =
+        simulator("campaign --damage-only --from 1 --jobs 1 --damages 1 --shrink-runs 0", 0)?;
+    ensure!(text.contains("1 seeds") && text.contains("25 damages"), "{text}");
+    Ok(())
+}
+
+#[test]
 fn an_unknown_defect_is_refused() -> Result<()> {
     let text = simulator("campaign --defect none", 2)?;
     ensure!(text.contains("--defect: expected skip-sync"), "{text}");

@@ -283,6 +283,12 @@ mod fault_injection {
 
     #[tokio::test]
     #[ignore = "may take minutes: run `make test-slow`"]
+    async fn a_damaged_log_that_is_trusted_is_caught() -> Result<()> {
+        is_caught("trust-log", &["--scenario", "damage"], "no lost acknowledged write").await
+    }
+
+    #[tokio::test]
+    #[ignore = "may take minutes: run `make test-slow`"]
     async fn an_ignored_fence_is_caught() -> Result<()> {
         let plan = ["--scenario", "transfers", "--nodes", "1"];
         is_caught("ignore-fence", &plan, "deposed leaders decide nothing").await

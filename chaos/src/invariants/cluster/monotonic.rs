@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::evidence::{Evidence, MasterObservation};
+use crate::evidence::{DiskSwap, Evidence, MasterObservation};
 use crate::invariants::{Findings, Invariant};
 
 pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
@@ -17,10 +17,11 @@ fn check(evidence: &Evidence) -> Findings {
     let mut last: BTreeMap<&str, &MasterObservation> = BTreeMap::new();
     for now in &evidence.masters {
         let Some(before) = last.insert(&now.master, now) else { continue };
-        let same_life = now.pid == before.pid;
-        let swapped = evidence.disk_swaps.iter().any(|swap| {
+        let overlaps = |swap: &DiskSwap| {
             swap.master == now.master && swap.from <= now.at && before.at <= swap.until
-        });
+        };
+        let same_life = now.pid == before.pid && !evidence.repairs.iter().any(overlaps);
+        let swapped = evidence.disk_swaps.iter().any(overlaps);
         findings.expect(now.term >= before.term || (swapped && !same_life), || {
             format!("{}: term decreased from {} to {}", now.master, before.term, now.term)
         });

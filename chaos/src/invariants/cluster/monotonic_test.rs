@@ -33,3 +33,13 @@ fn a_term_may_go_back_only_with_the_disk() {
     };
     assert_eq!([replaced("m1", 5), replaced("m2", 5), replaced("m1", 11)], [0, 1, 1]);
 }
+
+#[test]
+fn a_repair_counts_as_a_restart() {
+    let repaired = |after| {
+        let mut evidence = masters(&[(1, 2, 5), after]);
+        evidence.repairs.push(DiskSwap { master: "m1".into(), from: 0, until: 1 });
+        violations(&INVARIANT, &evidence).len()
+    };
+    assert_eq!([repaired((1, 2, 3)), repaired((1, 1, 5))], [0, 1]);
+}

@@ -15,6 +15,7 @@ use crate::{Common, DEFAULT_TIMEOUT_SECONDS, ranges};
 pub(super) fn arguments(seed: u64, only: Option<&[usize]>, common: &Common) -> Vec<String> {
     let mut arguments = vec!["run".to_owned(), seed.to_string()];
     arguments.extend(common.defect.iter().map(|defect| format!("--defect={defect}")));
+    arguments.extend(common.damage_only.then(|| "--damage-only".to_owned()));
     if common.timeout != DEFAULT_TIMEOUT_SECONDS {
         arguments.push(format!("--timeout={}", common.timeout));
     }

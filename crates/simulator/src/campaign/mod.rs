@@ -2,12 +2,14 @@
 
 pub mod child;
 mod shrink;
+mod tally;
 
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 use parking_lot::Mutex;
+use quorate_chaos::damage::Damage;
 
 use crate::Common;
 use crate::plan::Plan;
@@ -30,8 +32,11 @@ pub struct CampaignArgs {
     /// Run at most this many seeds; skipped ones do not count
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
+    /// Start no seed after this many disk damages, and fail if there were fewer
+    #[arg(long, value_name = "COUNT")]
+    damages: Option<usize>,
     /// Skip the seeds that plan fewer faults than this
-    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    #[arg(long, value_name = "COUNT", default_value_t = 0, conflicts_with = "damage_only")]
     #[arg(value_parser = clap::value_parser!(u8).range(..=MAX_MIN_FAULTS))]
     min_faults: u8,
     /// Run each seed twice, and fail if the traces differ
@@ -55,6 +60,7 @@ struct Progress {
     seeds: Box<dyn Iterator<Item = u64> + Send>,
     runs: usize,
     faults: usize,
+    damages: Vec<Damage>,
     simulated_seconds: f64,
     failures: Vec<Report>,
 }
@@ -68,11 +74,13 @@ pub fn run(args: &CampaignArgs) -> Result<bool> {
     let first = args.from.unwrap_or_else(|| rand::random_range(0..MAX_RANDOM_SEED));
     let min_faults = usize::from(args.min_faults);
     let count = args.count.and_then(|count| usize::try_from(count).ok()).unwrap_or(usize::MAX);
-    let has_enough_faults = move |seed: &u64| Plan::new(*seed).faults().count() >= min_faults;
+    let has_enough_faults =
+        move |seed: &u64| Plan::new(*seed).fault_numbers().count() >= min_faults;
     let progress = Mutex::new(Progress {
         seeds: Box::new((first..u64::MAX).filter(has_enough_faults).take(count)),
         runs: 0,
         faults: 0,
+        damages: Vec::new(),
         simulated_seconds: 0.0,
         failures: Vec::new(),
     });
@@ -87,7 +95,7 @@ pub fn run(args: &CampaignArgs) -> Result<bool> {
         let workers: Vec<_> = (0..jobs).map(|job| scope.spawn(move || work(job))).collect();
         workers.into_iter().filter_map(|worker| worker.join().ok()).collect::<Result<()>>()
     })?;
-    let Progress { runs, faults, simulated_seconds, failures, .. } = progress.into_inner();
+    let Progress { runs, faults, damages, simulated_seconds, failures, .. } = progress.into_inner();
     ensure!(runs > 0, "no seed ran; lower --from or --min-faults, or raise --seconds");
     let seconds = uptime()? - start;
     println!(
@@ -95,7 +103,15 @@ pub fn run(args: &CampaignArgs) -> Result<bool> {
          {seconds:.0} s, with {jobs} jobs",
         failures.len()
     );
+    if !damages.is_empty() {
+        tally::print(&damages);
+    }
     let passed = failures.is_empty();
+    let (done, wanted) = (damages.len(), args.damages.unwrap_or(0));
+    ensure!(
+        !passed || done >= wanted,
+        "only {done} of {wanted} damages; raise --seconds or --count"
+    );
     // A timeout depends on the real machine, so no command would repeat it.
     if let Some(failure) = failures.into_iter().find(|failure| !failure.has_timed_out()) {
         pin_to_cpu(0)?;
@@ -109,7 +125,8 @@ fn work(args: &CampaignArgs, common: &Common, progress: &Mutex<Progress>, end: f
         let next = {
             let mut progress = progress.lock();
             let go_on = args.keep_going || progress.failures.is_empty();
-            progress.seeds.next().filter(|_| go_on)
+            let is_done = args.damages.is_some_and(|count| progress.damages.len() >= count);
+            progress.seeds.next().filter(|_| go_on && !is_done)
         };
         let Some(seed) = next else { break };
         let report = match args.twice {
@@ -124,6 +141,7 @@ fn work(args: &CampaignArgs, common: &Common, progress: &Mutex<Progress>, end: f
         let mut progress = progress.lock();
         progress.runs += 1;
         progress.faults += faults;
+        progress.damages.extend_from_slice(&report.damages);
         progress.simulated_seconds += report.simulated_seconds;
         if !report.violations.is_empty() {
             progress.failures.push(report);
@@ -142,6 +160,10 @@ fn run_twice(seed: u64, common: &Common) -> Result<Report> {
     };
     let ((mut report, first), (repeated, second)) = (run()?, run()?);
     if report.has_timed_out() || repeated.has_timed_out() {
+        return Ok(if report.violations.is_empty() { repeated } else { report });
+    }
+    // Which files exist, and their bytes, depend on RocksDB's threads, which are not simulated.
+    if repeated.damages != report.damages {
         return Ok(if report.violations.is_empty() { repeated } else { report });
     }
     if repeated.trace_hash != report.trace_hash {

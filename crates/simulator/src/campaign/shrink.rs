@@ -4,14 +4,14 @@ use anyhow::{Context as _, Result};
 
 use super::child;
 use crate::Common;
-use crate::plan::Plan;
 use crate::report::Report;
 
 /// Shrinks a failure, and prints its timeline and the command that repeats it.
 pub(super) fn explain(mut failure: Report, max_runs: usize, common: &Common) -> Result<()> {
     let seed = failure.seed;
     let invariant = failure.violations.first().context("nothing to shrink")?.invariant.clone();
-    let mut faults: Vec<usize> = Plan::new(seed).faults().map(|fault| fault.number).collect();
+    let plan = common.plan(seed);
+    let mut faults: Vec<usize> = plan.fault_numbers().collect();
     let all = faults.len();
     println!("shrinking seed {seed}, which plans {all} faults");
     // Leaves out ever smaller runs of faults, from the end, as long as the same invariant is violated.
@@ -35,7 +35,7 @@ pub(super) fn explain(mut failure: Report, max_runs: usize, common: &Common) -> 
         size /= 2;
     }
     println!("shrank from {all} to {} faults in {runs} runs{remark}", faults.len());
-    failure.print();
+    failure.print(&plan);
     let program = std::env::current_exe()?;
     let only = (faults.len() < all).then_some(&faults[..]);
     let arguments = child::arguments(seed, only, common).join(" ");

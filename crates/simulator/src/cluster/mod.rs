@@ -17,6 +17,7 @@ use quorate_pki::{CertificateAuthority, LiveTls, Profile, Tls};
 
 use crate::plan::{Founding, Plan, StoreSettings};
 use crate::world::Machine;
+pub use programs::SCRUB_INTERVAL;
 use programs::{Bootstrap, client_url};
 
 /// Machines that can replace a master.

@@ -21,7 +21,7 @@ const CLUSTER_ID: &str = "simulated";
 const CLIENT_PORT: u16 = 7001;
 const PEER_PORT: u16 = 7101;
 const FOUNDING_PERMIT: &str = "founding-permit";
-const SCRUB_INTERVAL: Duration = Duration::from_secs(7);
+pub const SCRUB_INTERVAL: Duration = Duration::from_secs(7);
 const NODE_CPU_MILLIS: i64 = 2_000;
 const NODE_MEMORY_BYTES: i64 = 4 << 30;
 
@@ -67,7 +67,7 @@ pub(super) fn master(
         Bootstrap::List => {}
         Bootstrap::Joiner => flags.push("--join".to_owned()),
         Bootstrap::Founder => {
-            let data = machine.directory().join("data");
+            let data = machine.data_directory();
             std::fs::create_dir_all(&data)?;
             std::fs::write(data.join(FOUNDING_PERMIT), "")?;
         }
@@ -98,6 +98,7 @@ async fn run_master(
         unusual.founding_version = version;
     }
     unusual.scrub_every = SCRUB_INTERVAL;
+    unusual.max_repairs = usize::MAX;
     let listeners = Listeners { api: listen(api).await?, peer: listen(peer).await? };
     quorate_master::run(options, listeners, launch.terminate).await?;
     Ok(())

@@ -48,8 +48,10 @@ pub(super) async fn inject_all(
     sleep(Duration::from_secs(1)).await;
     for step in &plan.steps {
         let start = Instant::now();
-        let is_calm =
-            start >= *injector.disturbed_until.borrow() && injector.operator.borrow().is_finished();
+        // A damage may stop the leader at any time.
+        let is_calm = plan.damages.is_empty()
+            && start >= *injector.disturbed_until.borrow()
+            && injector.operator.borrow().is_finished();
         let before = observer.unanimous_term(cluster).filter(|_| is_calm);
         join_all(step.faults.iter().map(|fault| injector.inject(fault))).await;
         sleep_until(start + Duration::from_millis(step.length_ms)).await;

@@ -18,6 +18,8 @@ pub(super) async fn check(
     evidence: &mut Evidence,
 ) -> Result<()> {
     let client = cluster.client(0)?;
+    // This also waits out the alarm of a master whose last write is in doubt. Until then, a majority
+    // may need the master that is cut off below.
     goal(evidence, "all masters follow a working leader", CONVERGENCE_TIMEOUT, async || {
         all_follow_one_leader(cluster).await
     })
@@ -64,7 +66,7 @@ pub(super) async fn check(
         Ok(())
     })
     .await;
-    evidence.members = members;
+    evidence.members.extend(members);
     evidence.nodes = pods::offers(&client).await?;
     goal(evidence, "the final state is read", CONVERGENCE_TIMEOUT, async || {
         etcd.move_on();

@@ -1,6 +1,7 @@
 //! One run: starts a cluster and its clients, injects the plan's faults, lets the cluster recover, and
 //! hands the evidence to the chaos harness's checkers.
 
+mod damage;
 mod faults;
 mod isolation;
 mod liveness;
@@ -14,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use quorate_chaos::damage::Damage;
 use quorate_chaos::evidence::{Evidence, StepExits};
 use quorate_chaos::history::Clock;
 use quorate_chaos::invariants::{self, Outcome, Verdict};
@@ -40,7 +42,7 @@ pub fn run(seed: u64, plan: Plan, directory: &Path, log: Option<&str>) -> Result
             (record, completed, trace::finish())
         }
     };
-    let (Record { mut evidence, faults }, completed, (trace_hash, timeline)) =
+    let (Record { mut evidence, faults, damages }, completed, (trace_hash, timeline)) =
         world.run(script).with_context(|| format!("the run panicked: {:?}", logs::panics()))?;
     logs::move_into(&mut evidence);
     evidence.ends = machines.iter().map(|machine| exits(machine)).collect();
@@ -63,7 +65,7 @@ pub fn run(seed: u64, plan: Plan, directory: &Path, log: Option<&str>) -> Result
     }
     let simulated_seconds = world::elapsed().as_secs_f64();
     let trace_hash = format!("{trace_hash:016x}");
-    Ok(Report { trace_hash, simulated_seconds, faults, timeline, ..report })
+    Ok(Report { trace_hash, simulated_seconds, faults, damages, timeline, ..report })
 }
 
 fn exits(machine: &Machine) -> StepExits {
@@ -76,6 +78,7 @@ fn exits(machine: &Machine) -> StepExits {
 struct Record {
     evidence: Evidence,
     faults: Vec<usize>,
+    damages: Vec<Damage>,
 }
 
 async fn script(
@@ -101,13 +104,22 @@ async fn script(
     let churn = tokio::spawn(workloads::churn(cluster.client(2)?, room));
 
     trace::event("run", "safety phase");
-    let operator = faults::inject_all(&cluster, &observer, plan, record).await;
-    churn.abort();
+    let faults = async {
+        let operator = faults::inject_all(&cluster, &observer, plan, record).await;
+        churn.abort();
+        operator.await?
+    };
+    let (operated, damaged) = tokio::join!(faults, damage::inject_all(&cluster, &history, plan));
+    let damaged = damaged.context("failed to damage a disk")?;
+    record.faults.extend(damaged.faults);
+    record.damages = damaged.damages;
+    record.evidence.convergence.extend(damaged.evidence.convergence);
+    record.evidence.members.extend(damaged.evidence.members);
 
     trace::event("run", "liveness phase");
     let evidence = &mut record.evidence;
     let recovered = async {
-        operator.await??;
+        operated?;
         liveness::check(&cluster, &history, &mut clients, room, plan.isolated, evidence).await
     };
     let recovered = Box::pin(recovered).await;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use anyhow::Result;
 use quorate_chaos::evidence::{Check, CheckKind, Evidence, MarkerRead, MasterObservation};
 use quorate_chaos::history::{Clock, Nanos};
+use quorate_chaos::run::observer::is_admitted;
 use quorate_chaos::target::{has_marker, leads};
 use quorate_client::Client;
 use tokio::task::JoinSet;
@@ -102,9 +103,7 @@ impl Subject {
 
     async fn read_status(&self, pid: u32) {
         let Some((_, Ok(status))) = self.client.statuses().await.pop() else { return };
-        // A master that is not admitted, such as one on an empty disk, says nothing of the cluster.
-        let is_admitted = status.members.iter().any(|member| member.name == status.name);
-        if self.machine.pid() != Some(pid) || !is_admitted {
+        if self.machine.pid() != Some(pid) || !is_admitted(&status) {
             return;
         }
         let (mut seen, at, leads) = (self.seen.borrow_mut(), self.clock.now(), leads(&status));

@@ -6,18 +6,15 @@
 //! check that they are.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use std::{fs, io};
 
-use rand::Rng as _;
 use rand::rngs::StdRng;
 
 use super::machine::{Condition, Machine};
+use super::synced_log::{LOG, SyncedLog};
 
-/// The Raft log, below a machine's directory.
-const LOG: &str = "data/log";
 const COPY_ATTEMPTS: usize = 1000;
 const HANG_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -36,13 +33,19 @@ pub(super) struct Disk {
     /// The number of the directory that holds the files.
     generation: u32,
     power_losses: u32,
-    /// The synced length of each write-ahead log file.
-    durable: BTreeMap<OsString, u64>,
+    flushes: u64,
+    durable: SyncedLog,
 }
 
 impl Disk {
     pub(super) fn new(root: PathBuf) -> io::Result<Self> {
-        let disk = Self { root, generation: 0, power_losses: 0, durable: BTreeMap::new() };
+        let disk = Self {
+            root,
+            generation: 0,
+            power_losses: 0,
+            flushes: 0,
+            durable: SyncedLog::default(),
+        };
         fs::create_dir_all(disk.directory())?;
         Ok(disk)
     }
@@ -66,6 +69,7 @@ impl Disk {
                 && copy(&old, &new, &before).is_ok()
                 && tree(&old).is_ok_and(|after| after == before)
             {
+                self.durable.follow_copy(&old, &new)?;
                 return Ok(old);
             }
             drop(fs::remove_dir_all(&new));
@@ -75,27 +79,23 @@ impl Disk {
 
     /// Makes everything durable.
     pub(super) fn flush(&mut self) -> io::Result<()> {
-        self.durable = wal_lengths(&self.directory().join(LOG))?;
+        self.flushes += 1;
+        self.durable = SyncedLog::read(&self.directory())?;
         Ok(())
     }
 
-    /// Keeps none, half or all of each file's unsynced bytes.
     pub(super) fn lose_unsynced(&mut self, random: &mut StdRng) -> io::Result<()> {
         self.power_losses += 1;
-        let (log, halves) = (self.directory().join(LOG), random.random_range(0..=2));
-        for (name, length) in wal_lengths(&log)? {
-            let durable = self.durable.get(&name).copied().unwrap_or(0).min(length);
-            let kept = durable + (length - durable) * halves / 2;
-            fs::OpenOptions::new().write(true).open(log.join(name))?.set_len(kept)?;
-        }
+        self.durable.lose_unsynced(&self.directory(), random)?;
         self.flush()
     }
 }
 
 /// Blocks the calling thread for one sync of `directory`.
 pub(super) fn sync(machine: &Machine, directory: &Path, latency: Duration) -> io::Result<()> {
-    let is_log = directory == machine.directory().join(LOG);
-    let written = if is_log { wal_lengths(directory)? } else { BTreeMap::new() };
+    let root = machine.directory();
+    let written = (directory == root.join(LOG)).then(|| SyncedLog::read(&root)).transpose()?;
+    let flushes = machine.disk().flushes;
     let slower = machine.find(|condition| match condition {
         Condition::Disk(DiskFault::Slow { ms }) => Some(Duration::from_millis(*ms)),
         _ => None,
@@ -110,7 +110,11 @@ pub(super) fn sync(machine: &Machine, directory: &Path, latency: Duration) -> io
     if machine.has(&Condition::Disk(DiskFault::Failing)) {
         return Err(nix::errno::Errno::EIO.into());
     }
-    machine.disk().durable.extend(written);
+    let mut disk = machine.disk();
+    // A flush in the meantime has made something newer durable, such as a damage.
+    if let Some(written) = written.filter(|_| disk.flushes == flushes) {
+        disk.durable = written;
+    }
     Ok(())
 }
 
@@ -136,23 +140,4 @@ fn copy(from: &Path, to: &Path, tree: &Tree) -> io::Result<()> {
         Some(_) => fs::copy(from.join(path), to.join(path)).map(drop),
         None => fs::create_dir(to.join(path)),
     })
-}
-
-/// The lengths of RocksDB's write-ahead log files in `directory`, which need not exist.
-fn wal_lengths(directory: &Path) -> io::Result<BTreeMap<OsString, u64>> {
-    let mut lengths = BTreeMap::new();
-    let entries = match fs::read_dir(directory) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(lengths),
-        entries => entries?,
-    };
-    for entry in entries {
-        let entry = entry?;
-        // RocksDB deletes old files in the background.
-        if entry.path().extension().is_some_and(|extension| extension == "log")
-            && let Ok(metadata) = entry.metadata()
-        {
-            lengths.insert(entry.file_name(), metadata.len());
-        }
-    }
-    Ok(lengths)
 }

@@ -54,6 +54,8 @@ pub enum Condition {
     Disk(DiskFault),
     /// The process is restarted without its data disk.
     EmptyDisk,
+    /// A file is damaged, so the process may restart itself.
+    Damaged,
     ClockOffset {
         seconds: i64,
     },
@@ -122,6 +124,16 @@ impl Machine {
     /// Where the machine's files are, until its process ends.
     pub fn directory(&self) -> PathBuf {
         self.disk().directory()
+    }
+
+    /// The data directory below [`Self::directory`].
+    pub fn data_directory(&self) -> PathBuf {
+        self.directory().join("data")
+    }
+
+    /// Makes the files durable as they are now.
+    pub fn flush_disk(&self) -> io::Result<()> {
+        self.disk().flush()
     }
 
     /// Starts `program`, and restarts it whenever it exits.
@@ -217,8 +229,9 @@ impl Machine {
     }
 
     pub(super) fn record_exit(&self, exit: anyhow::Result<()>, terminated: bool) {
+        let may_return = terminated || self.has(&Condition::Damaged);
         let mut state = self.state.lock();
-        let expected = state.may_exit || state.is_retiring || terminated && exit.is_ok();
+        let expected = state.may_exit || state.is_retiring || may_return && exit.is_ok();
         let reason = exit.map_or_else(|error| format!("{error:#}"), |()| "no error".to_owned());
         trace::event_with_detail(&self.name, "exited", &reason);
         if !expected {

@@ -8,6 +8,7 @@ mod machine;
 mod network;
 mod ports;
 mod process;
+mod synced_log;
 mod system;
 mod thread;
 pub mod trace;

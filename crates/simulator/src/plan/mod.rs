@@ -1,5 +1,7 @@
 //! The plan of a run: everything that a seed decides before the world starts.
 
+mod damage;
+
 use std::ops::RangeInclusive;
 
 use anyhow::{Result, bail};
@@ -7,11 +9,15 @@ use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 
 use crate::world::{Direction, DiskFault, LinkFault, Physics, Stop, Threads};
+pub use damage::{DamageFault, Situation};
 
 /// The length of the safety phase.
 pub const SAFETY_PHASE_MS: u64 = 20_000;
 /// After this long without a fault, no earlier one can still cause an election.
 pub const CALM_MS: u64 = 3_000;
+/// The disk damages of a run that has other faults too, and of one that has none.
+const MIXED_DAMAGES: usize = 4;
+const DENSE_DAMAGES: usize = 25;
 
 /// Whom a link fault separates its victim from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -118,6 +124,7 @@ pub struct Plan {
     pub pause_ms: u64,
     pub physics: Physics,
     pub steps: Vec<Step>,
+    pub damages: Vec<DamageFault>,
     /// Chooses a master that is cut off from the others in the liveness phase.
     pub isolated: Option<usize>,
 }
@@ -125,7 +132,7 @@ pub struct Plan {
 impl Plan {
     pub fn new(seed: u64) -> Self {
         let random = &mut StdRng::seed_from_u64(seed);
-        Self {
+        let mut plan = Self {
             masters: pick(random, [3, 3, 3, 5]),
             nodes: pick(random, [1, 2, 3]),
             founding: pick(random, [Founding::List, Founding::Init]),
@@ -141,7 +148,31 @@ impl Plan {
                 sync_ms: pick(random, [0, 4, 20]),
             },
             steps: steps(random),
+            damages: Vec::new(),
             isolated: random.random_bool(0.25).then(|| random.random_range(0..60)),
+        };
+        // Not drawn, so that the seed shows whether its run repeats exactly.
+        if seed % 5 == 2 {
+            let numbers = (plan.fault_numbers().count()..).take(MIXED_DAMAGES);
+            plan.damages = numbers.map(|number| DamageFault::new(random, number, false)).collect();
+        }
+        plan
+    }
+
+    /// A plan with many disk damages and no other faults, on a cluster that is cheap to simulate.
+    pub fn damage_only(seed: u64) -> Self {
+        let (plan, random) = (Self::new(seed), &mut StdRng::seed_from_u64(!seed));
+        let snapshot_every = pick(random, [None, Some(60), Some(60), Some(300)]);
+        Self {
+            masters: pick(random, [3, 3, 3, 3, 3, 3, 3, 5]),
+            nodes: 1,
+            store: StoreSettings { snapshot_every, ..plan.store },
+            clients: 3,
+            pause_ms: 200,
+            physics: Physics { tick_ms: 4, ..plan.physics },
+            steps: Vec::new(),
+            damages: (0..DENSE_DAMAGES).map(|it| DamageFault::new(random, it, true)).collect(),
+            ..plan
         }
     }
 
@@ -150,18 +181,21 @@ impl Plan {
     /// # Errors
     /// If the plan has no fault with one of the numbers.
     pub fn keep_only(&mut self, ranges: &[RangeInclusive<usize>]) -> Result<()> {
-        let count = self.faults().count();
+        let count = self.fault_numbers().count();
         if let Some(number) = ranges.iter().map(|range| *range.end()).find(|last| *last >= count) {
             bail!("this seed has no fault {number}; its faults are 0 to {}", count - 1);
         }
+        let is_kept = |number: usize| ranges.iter().any(|range| range.contains(&number));
+        self.damages.retain(|damage| is_kept(damage.number));
         for step in &mut self.steps {
-            step.faults.retain(|fault| ranges.iter().any(|range| range.contains(&fault.number)));
+            step.faults.retain(|fault| is_kept(fault.number));
         }
         Ok(())
     }
 
-    pub fn faults(&self) -> impl Iterator<Item = &Fault> {
-        self.steps.iter().flat_map(|step| &step.faults)
+    pub fn fault_numbers(&self) -> impl Iterator<Item = usize> {
+        let faults = self.steps.iter().flat_map(|step| &step.faults).map(|fault| fault.number);
+        faults.chain(self.damages.iter().map(|damage| damage.number))
     }
 }
 
