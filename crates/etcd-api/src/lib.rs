@@ -126,7 +126,7 @@ impl Etcd {
     /// `cancel` fires.
     ///
     /// # Errors
-    /// If users and roles cannot be read.
+    /// If users and roles cannot be read from an intact store.
     pub async fn start(
         store: SharedStore,
         options: EtcdOptions,
@@ -146,7 +146,11 @@ impl Etcd {
             hasher: Hasher::default(),
             cancel,
         };
-        etcd.read_users().await?;
+        match etcd.read_users().await {
+            // A damaged master must still start, to report its repair. It refuses etcd clients.
+            Err(status) if status.code() == tonic::Code::DataLoss => {}
+            read => read?,
+        }
         tokio::spawn(etcd.clone().watch_users());
         Ok(etcd)
     }

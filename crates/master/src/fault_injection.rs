@@ -14,7 +14,7 @@ impl MasterOptions {
 
 /// A name that [`inject_defect`] does not know.
 #[derive(Debug, thiserror::Error)]
-#[error("expected skip-sync, early-acknowledgement or ignore-fence")]
+#[error("expected skip-sync, early-acknowledgement, ignore-fence or trust-log")]
 pub struct UnknownDefect;
 
 /// Breaks the store of every master in this process.
@@ -26,6 +26,7 @@ pub fn inject_defect(name: &str) -> Result<(), UnknownDefect> {
         "skip-sync" => Defect::SkipSync,
         "early-acknowledgement" => Defect::EarlyAcknowledgement,
         "ignore-fence" => Defect::IgnoreFence,
+        "trust-log" => Defect::TrustLog,
         _ => return Err(UnknownDefect),
     };
     tracing::error!(?defect, "FAULT INJECTION: the store is broken on purpose");

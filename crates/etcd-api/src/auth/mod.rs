@@ -54,7 +54,7 @@ impl Auth for Etcd {
         request: Request<pb::AuthStatusRequest>,
     ) -> Result<Response<pb::AuthStatusResponse>, Status> {
         self.guard(&request).await?.manage()?;
-        let view = self.auth.view();
+        let view = self.auth.view()?;
         Ok(Response::new(pb::AuthStatusResponse {
             header: self.header_now(),
             enabled: view.state.enabled,

@@ -95,7 +95,7 @@ impl Etcd {
             tokio::select! {
                 () = self.cancel.cancelled() => return,
                 result = self.watch_users_once() => {
-                    if let Err(status) = result {
+                    if let Err(status) = result && status.code() != tonic::Code::DataLoss {
                         tracing::warn!(error = status.message(), "failed to watch etcd API users; retrying");
                     }
                 }
@@ -152,7 +152,7 @@ impl Etcd {
 
     /// Resolves a token to its user's permissions.
     pub(crate) fn rights(&self, token: Option<&str>) -> Result<Rights, Status> {
-        let view = self.auth.view();
+        let view = self.auth.view()?;
         if !view.state.enabled {
             return Ok(Rights::All);
         }

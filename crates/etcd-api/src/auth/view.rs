@@ -38,22 +38,24 @@ pub(crate) struct AuthCache(Arc<watch::Sender<CacheState>>);
 
 #[derive(Default)]
 struct CacheState {
-    view: Arc<AuthView>,
+    /// `None` until the users have been read.
+    view: Option<Arc<AuthView>>,
     /// Whether the cache has been synced by a linearizable read since this master started.
     caught_up: bool,
 }
 
 impl AuthCache {
-    pub(crate) fn view(&self) -> Arc<AuthView> {
-        Arc::clone(&self.0.borrow().view)
+    /// Fails if the store has been corrupt since this master started.
+    pub(crate) fn view(&self) -> Result<Arc<AuthView>, tonic::Status> {
+        self.0.borrow().view.clone().ok_or_else(crate::error::corrupt)
     }
 
     /// Replaces the cached view if `view` is newer.
     pub(crate) fn offer(&self, view: AuthView) {
         self.0.send_if_modified(|known| {
-            let newer = view.revision > known.view.revision;
+            let newer = known.view.as_ref().is_none_or(|known| view.revision > known.revision);
             if newer {
-                known.view = Arc::new(view);
+                known.view = Some(Arc::new(view));
             }
             newer
         });

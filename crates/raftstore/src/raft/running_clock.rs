@@ -4,7 +4,7 @@
 //! during the stall. etcd gets the same effect by counting ticks. Safety never depends on this
 //! clock.
 //!
-//! A pending [`Sleep`] reads the clock about every [`STEP`], and Raft's ticker always has one pending. A
+//! A pending [`Sleep`] reads the clock about every [`STEP`], and [`keep_running`] always has one pending. A
 //! much longer gap between two readings is therefore a stall.
 
 use std::ops::{Add, AddAssign, Sub, SubAssign};

@@ -1,6 +1,7 @@
 //! Failures, membership and data of the control plane.
 
 mod backups;
+mod damage;
 mod encryption;
 mod failover;
 mod members;
@@ -29,5 +30,8 @@ fn restore() -> Result<()> {
 
 #[test]
 fn sick_masters() -> Result<()> {
-    suite::run(Options { nodes: 0, clocks: true, ..Options::default() }, [sick_masters::cases()])
+    suite::run(
+        Options { nodes: 0, clocks: true, ..Options::default() },
+        [sick_masters::cases(), damage::cases()],
+    )
 }
