@@ -58,7 +58,7 @@ pub enum MasterError {
     )]
     AuditFile { path: PathBuf, source: io::Error },
 
-    #[error("failed to rebuild the state")]
+    #[error("failed to rebuild the state (remove --rebuild to start without that)")]
     Rebuild(#[source] RaftStoreError),
     #[error("failed to start the store")]
     StoreStart(#[source] RaftStoreError),

@@ -46,7 +46,8 @@ pub enum RaftStoreError {
     },
     /// A file or directory is corrupt.
     #[error(
-        "{} is corrupt: {reason}; restore the directory, or remove this member and add it again",
+        "{} is corrupt: {reason}; move the data directory away and run `quorate join` with a \
+         master token, or restore a backup if this is the only master",
         path.display()
     )]
     Damaged { path: PathBuf, reason: String },

@@ -173,6 +173,10 @@ impl Identity {
             {
                 Ok(Some(copy))
             }
+            (Ok(None), None) if directory.join("log").exists() => {
+                let reason = "the file is missing, but a Raft log exists".into();
+                Err(RaftStoreError::Damaged { path: directory.join(FILE), reason })
+            }
             (Ok(None), copy) => Ok(copy.filter(|_| has_data)),
             (Err(RaftStoreError::Damaged { .. }), Some(copy)) => Ok(Some(copy)),
             (found, _) => Ok(found?.map(|(found, _)| found)),
@@ -219,15 +223,10 @@ impl Identity {
     /// Also returns whether it was new. The member ID on disk takes precedence over the position in
     /// the list of initial masters.
     pub(crate) fn claim(self, directory: &Path) -> Result<(Self, bool), RaftStoreError> {
-        let path = directory.join(FILE);
         if let Some(found) = Self::read(directory)? {
             found.check(&self, directory)?;
             found.write_to(directory)?;
             return Ok((found, false));
-        }
-        if directory.join("log").exists() {
-            let reason = "the file is missing, but a Raft log exists".into();
-            return Err(RaftStoreError::Damaged { path, reason });
         }
         forget_previous_owner(directory)?;
         self.write_to(directory)?;

@@ -17,6 +17,7 @@ use crate::raft::types::{LogId, Vote};
 use crate::store::RaftStore;
 
 pub(crate) const IN_DOUBT: &str = "its log may lack entries that it acknowledged";
+pub(super) const LOST_EXTENT: &str = "log.extent is missing or damaged";
 
 /// Background task that runs until this member has no doubt.
 pub(crate) async fn resolve(store: Arc<RaftStore>, mut surveyor: Surveyor, log: DoubtWriter) {
@@ -33,6 +34,11 @@ pub(crate) async fn resolve(store: Arc<RaftStore>, mut surveyor: Surveyor, log: 
                     }
                     if doubt.is_unknown() {
                         abstain_until(&store, survey.term()).await?;
+                        tracing::warn!(damage = LOST_EXTENT, "repaired damaged data");
+                        store
+                            .journal
+                            .record_repair(LOST_EXTENT.into())
+                            .map_err(io::Error::other)?;
                     }
                     log.lower(last).await
                 };
@@ -46,7 +52,7 @@ pub(crate) async fn resolve(store: Arc<RaftStore>, mut surveyor: Surveyor, log: 
         store.report_damage(format!("{IN_DOUBT}; {obstacle}"));
         tokio::time::sleep(SURVEY_INTERVAL).await;
     }
-    tracing::info!("the log is complete; taking part in elections again");
+    tracing::info!("settled the end of the log; taking part in elections again");
 }
 
 fn report_possible_loss(store: &RaftStore, last: Option<LogId>, doubt: Promise) -> io::Result<()> {

@@ -152,10 +152,15 @@ pub(crate) fn diagnose(
     max_repairs: usize,
 ) -> Result<Findings, RaftStoreError> {
     let sign = journal.sign();
-    let is_small = directory_bytes(&data_dir.join(Part::State.name())) < SMALL_STATE_BYTES;
+    let state_bytes = directory_bytes(&data_dir.join(Part::State.name()));
+    let is_small = state_bytes < SMALL_STATE_BYTES;
     let depth = if is_small || sign.is_some() { Depth::Records } else { Depth::Metadata };
     let mut found = inspect_stopped(data_dir, depth)?;
     match sign {
+        None if state_bytes == 0 && found.is_intact() && found.log.last.is_some() => {
+            tracing::warn!("the state is missing; restoring it from the local log and snapshot");
+            journal.record_repair("state: it was missing".into())?;
+        }
         None => {}
         Some(Sign::Unreadable(_)) if !found.is_intact() => {}
         // The error was transient, or the shutdown has rewritten the file from memory.

@@ -114,8 +114,8 @@ impl Journal {
         let (count, content) = (self.recent_repairs(), self.content.lock());
         let repaired = content.repairs.iter().rfind(|event| event.is_recent()).map(|last| {
             format!(
-                "repairs of its data in the last 24 hours: {count} (the last: {}); check the disk \
-                 and `dmesg` on its machine",
+                "data repairs in the last 24 hours: {count} (the last: {}); check the disk \
+                 and `dmesg`",
                 last.reason
             )
         });

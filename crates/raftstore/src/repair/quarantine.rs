@@ -30,11 +30,12 @@ pub(crate) async fn run(
         |what: &str| store.report_damage(format!("its data is corrupt ({findings}); {what}"));
     if let Some(sign @ Sign::Contradicted { .. }) = store.journal.sign() {
         return store.report_damage(format!(
-            "{sign}, so the other masters have lost writes. To keep this master's history, stop all \
-             masters and run `quorate recover` on it; to keep theirs, restart it with --rebuild"
+            "{sign}, so the other masters have lost writes. To keep this master's history, run \
+             `quorate backup now`, stop all masters and run `quorate recover` on it; to keep theirs, \
+             restart it with --rebuild"
         ));
     }
-    report("it is being repaired from the other masters");
+    report("trying to repair it from the other masters");
     let mut backoff = Backoff::new(SURVEY_INTERVAL, MAX_RETRY_DELAY);
     while store.journal.recent_repairs() < max_repairs {
         let recorded = match refill(&store.data_dir, &findings, &mut surveyor).await {

@@ -53,10 +53,18 @@ pub async fn rebuild(options: &Options) -> Result<(), RaftStoreError> {
     let journal = Arc::new(Journal::open(data_dir));
     let (directory, read) = (data_dir.clone(), Arc::clone(&journal));
     let mut findings = blocking(move || diagnose(&directory, &read, usize::MAX)).await?;
+    let damage = (!findings.is_intact()).then(|| findings.to_string());
     findings.mark_damaged(data_dir, Part::State, "--rebuild was given")?;
-    refill(data_dir, &findings, &mut surveyor).await?;
-    journal.reset()?;
-    journal.record_repair(findings.to_string())
+    refill(data_dir, &findings, &mut surveyor).await.map_err(|error| match error {
+        RaftStoreError::NoCopy { .. } if damage.is_none() => {
+            RaftStoreError::Fetch("none is running with an intact, current state".into())
+        }
+        error => error,
+    })?;
+    if journal.recent_repairs() >= options.max_repairs {
+        journal.reset()?;
+    }
+    damage.map_or(Ok(()), |damage| journal.record_success(damage))
 }
 
 /// Fails with [`RaftStoreError::NoCopy`] or [`RaftStoreError::Fetch`] if the peers are the obstacle.
@@ -73,7 +81,15 @@ pub(crate) async fn refill(
     let needed = findings.log.purged.max(findings.applied);
     let sources = if log || state { sources(&survey, needed) } else { Vec::new() };
     if (log && findings.log.doubt.is_some_and(is_unproven)) || (state && sources.is_empty()) {
-        let obstacle = survey.obstacle(&surveyor.restore_advice());
+        let mut advice = surveyor.restore_advice();
+        if !log && findings.log.purged.is_none() {
+            advice = format!(
+                "its log is complete, so stop it, move state/ and snapshots/ out of {} and start \
+                 it, which loses nothing; failing that, {advice}",
+                data_dir.display()
+            );
+        }
+        let obstacle = survey.obstacle(&advice);
         return Err(RaftStoreError::NoCopy { damage: findings.to_string(), obstacle });
     }
     let term = stage_state(data_dir, &surveyor.peers, sources, needed).await?;

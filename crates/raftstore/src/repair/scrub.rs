@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 
+use super::doubt::LOST_EXTENT;
 use super::inspect::{Part, inspect};
 use super::refill::SET_ASIDE;
 use super::sign::Sign;
@@ -71,7 +72,7 @@ fn find_damage(
         return Ok(Some(found.to_string()));
     }
     let describe = |doubt: Promise| match doubt.is_unknown() {
-        true => "log.extent is missing or damaged".to_owned(),
+        true => LOST_EXTENT.to_owned(),
         false => "log: its last write is missing".to_owned(),
     };
     let doubt = found.log.doubt.filter(|_| !had_doubt);

@@ -96,9 +96,13 @@ impl Surveyor {
     pub(super) fn restore_advice(&self) -> String {
         let backup = match (self.find_backup.0)(self.peers.credentials.cluster().incarnation) {
             Some(path) => format!("the backup {}", path.display()),
-            None => "a backup (this master has none of its own)".to_owned(),
+            None => "a backup (this master has made none of this cluster)".to_owned(),
         };
-        format!("restore {backup} as in docs/recovery.md, \"A master's data is corrupt\"")
+        let recover = match self.is_alone() {
+            true => "",
+            false => "run `quorate recover` on an intact master, or ",
+        };
+        format!("{recover}restore {backup} (docs/recovery.md, \"A master's data is corrupt\")")
     }
 }
 

@@ -207,7 +207,8 @@ async fn damaged_majority_stops_and_names_backup() {
     for i in 0..3 {
         cluster.restart(i).await;
     }
-    cluster.reports(0, "no master has an intact copy: restore the backup /backups/newest").await;
+    cluster.reports(0, "no master has an intact copy").await;
+    cluster.reports(0, "restore the backup /backups/newest").await;
     assert_no_leader(&cluster).await;
     assert_eq!(fs::read(wal(&cluster.data_dir(0))).unwrap(), damaged);
     cluster.stop().await;
@@ -255,6 +256,15 @@ async fn sole_master_cuts_only_its_last_write() {
     assert_eq!(cluster.get(0, "acked").await.as_deref(), Some("v"));
     assert_eq!(cluster.get(0, "last").await, None);
     assert!(cluster.store(0).status().warnings[0].contains("possible loss"));
+
+    cluster.close(0).await;
+    fs::remove_file(dir.join("state/CURRENT")).unwrap();
+    let error = RaftStore::start(cluster.options(0), Default::default()).await.unwrap_err();
+    assert!(error.to_string().contains("its log is complete"), "{error}");
+    fs::remove_dir_all(dir.join("state")).unwrap();
+    cluster.restart(0).await;
+    assert_eq!(cluster.get(0, "acked").await.as_deref(), Some("v"));
+    assert!(cluster.store(0).status().warnings[0].contains("state: it was missing"));
     cluster.stop().await;
 }
 
@@ -307,7 +317,7 @@ async fn failing_disk_is_left_out_until_rebuilt() {
     failpoint::arm(None);
     crate::rebuild(&cluster.options(1)).await.unwrap();
     cluster.restart(1).await;
-    cluster.repaired(1, 1).await;
+    cluster.repaired(1, 0).await;
     assert_eq!(cluster.get(1, "acked").await.as_deref(), Some("v"));
     cluster.stop().await;
 }

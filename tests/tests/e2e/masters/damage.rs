@@ -38,7 +38,7 @@ async fn a_lost_log_is_reported_and_repaired(cluster: Arc<TestCluster>) -> Resul
     let process = cluster.pids()?["m2"];
 
     cluster.start_again("m1")?;
-    reports(&["healthy", "m2: repairs of its data in the last 24 hours: 1"]).await?;
+    reports(&["healthy", "m2: data repairs in the last 24 hours: 1"]).await?;
     ensure!(cluster.pids()?["m2"] == process, "the repair needed a supervisor");
     for master in ["m2", "m3"] {
         cluster.client_of(master, TIMEOUT)?.get_as::<ConfigMap>("default", "acknowledged").await?;
