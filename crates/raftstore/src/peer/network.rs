@@ -106,6 +106,16 @@ pub(crate) struct Network {
     stream: Option<AppendStream>,
 }
 
+/// openraft does not notice a panic in the task that owns this client, and would lead on without
+/// replicating to the member.
+impl Drop for Network {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.fatal.signal(format!("the Raft task for member {} panicked", self.target));
+        }
+    }
+}
+
 struct AppendStream {
     generation: Generation,
     requests: mpsc::Sender<pb::AppendRequest>,
@@ -272,7 +282,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
 
     fn stream_append<'s, S>(
         &'s mut self,
-        mut input: S,
+        input: S,
         _option: RPCOption,
     ) -> BoxFuture<'s, Result<BoxStream<'s, Result<AppendResult<TypeConfig>, RpcError>>, RpcError>>
     where
@@ -287,7 +297,8 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 }
                 Purpose::Heartbeat => self.peers.timers.scale(HEARTBEAT_TIMEOUT),
             };
-            let mut outstanding = 0;
+            // The input may end before its first request, and panics if it is polled again.
+            let (mut input, mut outstanding) = (input.fuse(), 0);
             let peer = self.peer()?;
             let is_current = |open: &AppendStream| open.generation == peer.generation();
             let stream = match self.stream.take().filter(is_current) {
@@ -312,7 +323,7 @@ impl RaftNetworkV2<TypeConfig> for Network {
                 let reply = session.next().await?;
                 Some((reply, session))
             });
-            Ok(Box::pin(replies) as BoxStream<'s, _>)
+            Ok(Box::pin(replies.fuse()) as BoxStream<'s, _>)
         })
     }
 

@@ -49,3 +49,26 @@ async fn first_heartbeat_does_not_wait_for_response() {
     let (_connection, sent) = tokio::time::timeout(TIMEOUT, both).await.unwrap();
     assert!(sent.is_err(), "nobody has answered");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn empty_session_ends_and_task_panic_is_fatal() {
+    let cluster = crate::tests::cluster_test::Cluster::start(|_| {}).await;
+    let (store, fatal) = (cluster.store(0), Fatal::new());
+    let (peers, guard) = (Arc::clone(&store.peers), store.guard.clone());
+    let factory =
+        NetworkFactory { peers, id: 1, corrupt: Arc::default(), guard, fatal: fatal.clone() };
+    cluster.put(0, "k", "v").await.unwrap();
+    let (id, node) = store.others().remove(0);
+    let mut network = factory.network(id, &node, Purpose::Replication);
+    let input = Box::pin(stream::unfold((), |()| async { None::<(Request, ())> }));
+    let replies = network.stream_append(input, RPCOption::new(TIMEOUT)).await.unwrap();
+    assert_eq!(replies.count().await, 0);
+
+    let task = tokio::spawn(async move {
+        let _network = network;
+        panic!("a bug in replication");
+    });
+    assert!(task.await.is_err());
+    assert!(tokio::time::timeout(TIMEOUT, fatal.wait()).await.unwrap().contains("panicked"));
+    cluster.stop().await;
+}

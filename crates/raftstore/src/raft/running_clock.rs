@@ -45,7 +45,8 @@ impl RunningInstant {
         let gap = real.saturating_duration_since(self.real);
         // On average, a stall begins in the middle of a step.
         let ran = if gap > STEP * 2 { STEP / 2 } else { gap };
-        Self { running: self.running + ran, real }
+        // The threads of a simulated process read the time out of order.
+        Self { running: self.running + ran, real: self.real + gap }
     }
 }
 
@@ -184,6 +185,14 @@ mod tests {
         let stalled = late.next(late.real + Duration::from_secs(60));
         assert!(stalled > late && stalled - late < STEP);
         assert_eq!(stalled.real - late.real, Duration::from_secs(60));
+    }
+
+    /// openraft spins on a deadline that compares as later, but leaves no time to sleep.
+    #[test]
+    fn readings_out_of_order_reach_deadline() {
+        let start = RunningInstant::now();
+        let again = start.next(start.real + STEP).next(start.real).next(start.real + STEP);
+        assert_eq!(again, start + STEP);
     }
 
     #[tokio::test]

@@ -443,7 +443,9 @@ async fn leader_clears_alarm_of_removed_member() {
 async fn leader_completes_abandoned_joint_consensus() {
     let cluster = Cluster::start(|_| {}).await;
     let (leader, _) = cluster.leader().await;
-    let removed = cluster.store(cluster.other_than(leader)).id();
+    // A change of one voter needs no joint consensus, except in release 0.3, so remove two.
+    let kept = std::collections::BTreeSet::from([cluster.store(leader).id()]);
+    let only_leader = openraft::ChangeMembers::ReplaceAllVoters(kept.clone());
     let configurations = |i: usize| {
         let metrics = cluster.store(i).raft_metrics();
         metrics.membership_config.membership().get_joint_config().clone()
@@ -462,17 +464,15 @@ async fn leader_completes_abandoned_joint_consensus() {
         tokio::select! {
             biased;
             () = joint => true,
-            _ = store.raft.change_membership(
-                openraft::ChangeMembers::RemoveVoters([removed].into()), false,
-            ) => false,
+            _ = store.raft.change_membership(only_leader, false) => false,
         }
     });
     assert!(change.await, "the change was not caught half way");
     // The full metrics lag behind the server metrics above, so they may briefly still show only the
     // old voter set.
-    until("one set of voters without the removed one", async || {
+    until("one set of voters without the removed ones", async || {
         match configurations(leader).as_slice() {
-            [voters] => (!voters.contains(&removed)).then_some(()),
+            [voters] => (*voters == kept).then_some(()),
             _ => None,
         }
     })
