@@ -64,7 +64,11 @@ impl Machine {
         match read {
             Ok(identity) => Ok(Some(identity)),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-            Err(error) => Err(CliError::local(format!("cannot read {}: {error}", path.display()))),
+            Err(error) => Err(CliError::local(format!(
+                "cannot read {}: {error}; if it is damaged and a restart does not repair it, move its \
+                 directory away and run `quorate join`",
+                path.display()
+            ))),
         }
     }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use openraft::raft::VoteRequest;
 use quorate_store::Term;
 
+use super::refill::REBUILT_MARKER;
 use super::survey::{SURVEY_INTERVAL, Surveyor, Verdict};
 use crate::log::{DoubtWriter, Promise};
 use crate::membership::epoch::NO_MEMBER;
@@ -34,11 +35,7 @@ pub(crate) async fn resolve(store: Arc<RaftStore>, mut surveyor: Surveyor, log: 
                     }
                     if doubt.is_unknown() {
                         abstain_until(&store, survey.term()).await?;
-                        tracing::warn!(damage = LOST_EXTENT, "repaired damaged data");
-                        store
-                            .journal
-                            .record_repair(LOST_EXTENT.into())
-                            .map_err(io::Error::other)?;
+                        report_lost_extent(&store)?;
                     }
                     log.lower(last).await
                 };
@@ -53,6 +50,15 @@ pub(crate) async fn resolve(store: Arc<RaftStore>, mut surveyor: Surveyor, log: 
         tokio::time::sleep(SURVEY_INTERVAL).await;
     }
     tracing::info!("settled the end of the log; taking part in elections again");
+}
+
+fn report_lost_extent(store: &RaftStore) -> io::Result<()> {
+    // A refill has just counted the same incident.
+    if store.data_dir.join(REBUILT_MARKER).exists() {
+        return Ok(());
+    }
+    tracing::warn!(damage = LOST_EXTENT, "repaired damaged data");
+    store.journal.record_repair(LOST_EXTENT.into()).map_err(io::Error::other)
 }
 
 fn report_possible_loss(store: &RaftStore, last: Option<LogId>, doubt: Promise) -> io::Result<()> {

@@ -64,7 +64,7 @@ pub(crate) async fn run(
     }
     report(&format!(
         "it is left out after {max_repairs} repairs in 24 hours, because the disk of {} keeps \
-         failing: replace the disk and run `quorate join` there, or restart it with --rebuild to \
+         failing: stop it, replace the disk and run `quorate join`, or restart it with --rebuild to \
          try again",
         store.data_dir.display()
     ));

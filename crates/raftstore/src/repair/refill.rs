@@ -116,7 +116,7 @@ pub(crate) async fn refill(
         std::fs::rename(data_dir.join(NEW_STATE), state).map_err(failed)?;
         replace_file(&data_dir.join(REBUILT_MARKER), b"", PRIVATE_FILE).map_err(failed)?;
     }
-    tracing::warn!(damage = %findings, set_aside = %aside.display(), "repaired damaged data");
+    tracing::warn!(reason = %findings, set_aside = %aside.display(), "replaced data from an intact copy");
     Ok(())
 }
 

@@ -100,9 +100,11 @@ impl Surveyor {
         };
         let recover = match self.is_alone() {
             true => "",
-            false => "run `quorate recover` on an intact master, or ",
+            false => "run `quorate recover` if any master is intact, or else ",
         };
-        format!("{recover}restore {backup} (docs/recovery.md, \"A master's data is corrupt\")")
+        format!(
+            "{recover}restore {backup} offline (docs/recovery.md, \"A master's data is corrupt\")"
+        )
     }
 }
 
@@ -141,6 +143,8 @@ impl Survey {
             return format!("no master has an intact copy: {last_resort}");
         }
         let silent = self.silent.join(", ");
+        let has_leader = self.answers.iter().any(|(_, reply)| reply.leads);
+        let last_resort = if has_leader { "run `quorate members remove`" } else { last_resort };
         format!("waiting for {silent}: start all masters; if that is impossible, {last_resort}")
     }
 }

@@ -84,10 +84,9 @@ fn quorum_problem(
         ));
     }
     match leader {
-        None if there.iter().any(|master| !master.damage.is_empty()) => Some(
-            "no leader: none is elected while that could lose acknowledged writes; see below"
-                .into(),
-        ),
+        _ if !quorum && there.iter().any(|master| !master.damage.is_empty()) => {
+            Some("no quorum: a master that needs repair does not count; see below".into())
+        }
         None => Some(
             "no leader: an election is in progress or cannot be won; retry in a second, then \
              check the masters' logs"
