@@ -11,6 +11,7 @@ use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
 async fn attempt(cluster: &Cluster, i: usize, dry_run: bool) -> Result<Survivor, RaftStoreError> {
     until("the killed have let go", async || {
         for dead in (0..3).filter(|i| !cluster.alive().contains(i)) {
+            cluster.wait_closed(dead).await;
             let peer_url = cluster.members[dead].peer_url.clone();
             if listens(&MemberInfo { peer_url, ..MemberInfo::default() }).await {
                 return None;

@@ -130,6 +130,7 @@ impl Cluster {
     pub async fn restart(&mut self, i: usize) {
         use RaftStoreError as E;
         assert!(self.nodes[i].store.is_none());
+        self.wait_closed(i).await;
         let runtime = runtime();
         // Retry until the killed member's threads have exited and released its port and locks.
         let store = until("the member starts", async || {
@@ -152,6 +153,18 @@ impl Cluster {
         let node = &mut self.nodes[i];
         node.store = None;
         node.runtime.take().unwrap().shutdown_background();
+    }
+
+    /// Waits until a killed member's threads have closed its files. Unlike a killed process, they can
+    /// still write until then, which would look like damage.
+    pub async fn wait_closed(&self, i: usize) {
+        let dir = self.data_dir(i);
+        until("its files are closed", async || {
+            let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+            let mut paths = open.filter_map(|fd| std::fs::read_link(fd.path()).ok());
+            (!paths.any(|path| path.starts_with(&dir))).then_some(())
+        })
+        .await;
     }
 
     pub fn store(&self, i: usize) -> Arc<RaftStore> {

@@ -33,13 +33,7 @@ impl Cluster {
     /// Kills a member, and waits until its threads have closed its files.
     async fn close(&mut self, i: usize) {
         self.kill(i);
-        let dir = self.data_dir(i);
-        until("its files are closed", async || {
-            let open = fs::read_dir("/proc/self/fd").unwrap().flatten();
-            let mut paths = open.filter_map(|fd| fs::read_link(fd.path()).ok());
-            (!paths.any(|path| path.starts_with(&dir))).then_some(())
-        })
-        .await;
+        self.wait_closed(i).await;
     }
 
     /// Restarts the members that ask for it, as a master does, until `check` holds.

@@ -220,11 +220,8 @@ async fn member_with_wiped_disk_is_refused() {
     // Without the check, the first member would bootstrap again and the last one would vote.
     for i in [0, 2] {
         cluster.kill(i);
-        until("the directory is gone", async || {
-            let _ = std::fs::remove_dir_all(cluster.data_dir(i));
-            (!cluster.data_dir(i).exists()).then_some(())
-        })
-        .await;
+        cluster.wait_closed(i).await;
+        std::fs::remove_dir_all(cluster.data_dir(i)).unwrap();
         cluster.restart(i).await;
         let reason = tokio::time::timeout(TIMEOUT, cluster.store(i).fatal()).await.unwrap();
         assert!(reason.contains("its data was lost"), "{reason}");
@@ -247,11 +244,8 @@ async fn isolated_wiped_first_member_does_not_rebootstrap() {
     all_have_registered(&cluster).await;
     cluster.equal_hashes().await;
     (0..3).for_each(|i| cluster.kill(i));
-    until("the directory is gone", async || {
-        let _ = std::fs::remove_dir_all(cluster.data_dir(0));
-        (!cluster.data_dir(0).exists()).then_some(())
-    })
-    .await;
+    cluster.wait_closed(0).await;
+    std::fs::remove_dir_all(cluster.data_dir(0)).unwrap();
     cluster.restart(0).await;
     // The member must keep waiting, even past the bootstrap wait.
     tokio::time::sleep(BOOTSTRAP_WAIT + Duration::from_secs(1)).await;
