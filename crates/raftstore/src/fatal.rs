@@ -3,7 +3,7 @@
 
 use tokio::sync::watch;
 
-use crate::repair::sign::Sign;
+use crate::sign::Sign;
 
 /// Stores the first fatal error and the first sign of damage, and wakes all waiters.
 #[derive(Clone, Debug)]

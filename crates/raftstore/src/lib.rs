@@ -16,7 +16,7 @@ mod peer;
 mod raft;
 mod reads;
 mod recovery;
-mod repair;
+mod sign;
 mod state;
 mod store;
 #[cfg(test)]
@@ -29,7 +29,7 @@ pub use failpoint::Defect;
 pub use maintenance::quota::wait_for_disk_space;
 pub use options::{AutoCompaction, FindBackup, InitialMember, Options, PeerListen};
 pub use recovery::quorum_loss::{Survivor, recover};
+pub use recovery::repair::refill::rebuild;
 pub use recovery::restore::{SnapshotInfo, restore, verify};
 pub use recovery::trial::trial_restore;
-pub use repair::refill::rebuild;
 pub use store::RaftStore;

@@ -252,7 +252,7 @@ impl Options {
             // A restarted leader would campaign without a pre-vote, and depose its successor.
             enable_leader_restore: Some(false),
             // Lets the leader refill a follower that has lost entries. Refusing would undo no
-            // acknowledgement; `repair/vote_guard.rs` is what keeps the loss out of elections.
+            // acknowledgement; `recovery/repair/vote_guard.rs` is what keeps the loss out of elections.
             allow_log_reversion: Some(true),
             ..openraft::Config::default()
         }

@@ -20,8 +20,8 @@ use crate::log::extent_path;
 use crate::options::{Options, initial_nodes};
 use crate::peer::Peers;
 use crate::raft::types::{MemberInfo, MemberNode};
+use crate::recovery::repair::journal::JOURNAL;
 use crate::recovery::restore::remove;
-use crate::repair::journal::JOURNAL;
 
 const FILE: &str = "identity.json";
 /// Written before [`FILE`]. Release 0.3 and earlier leave it alone, so it can be stale.

@@ -69,7 +69,7 @@ impl<T: ThreadMode> Drop for KeptFiles<'_, T> {
 pub(crate) fn database_options(sizes: &Sizes, mut options: Options) -> Options {
     options.create_if_missing(true);
     options.create_missing_column_families(true);
-    // No recovery mode can tell a torn write from damage; `repair/inspect.rs` has done that before.
+    // No recovery mode can tell a torn write from damage; `recovery/repair/inspect.rs` has done that before.
     // Tracking WALs in the manifest detects a missing older one, and needs WAL recycling to be off.
     options.set_wal_recovery_mode(DBRecoveryMode::PointInTime);
     options.set_track_and_verify_wals_in_manifest(true);

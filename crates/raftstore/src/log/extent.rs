@@ -9,11 +9,12 @@ use std::io;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use prost::Message as _;
 use quorate_fs_util::replace_file;
+use quorate_host::{blocking_recv, spawn_thread};
 use quorate_proto::peer as pb;
+use tokio::sync::mpsc::{Receiver, Sender, channel};
 
 use super::promise::Promise;
 use crate::disk::files::{self, PRIVATE_FILE};
@@ -86,7 +87,7 @@ impl Extent {
 /// The open file, with a thread that syncs it while the log's writer syncs the WAL.
 pub(super) struct ExtentFile {
     file: Arc<File>,
-    requests: SyncSender<()>,
+    requests: Sender<()>,
     results: Receiver<io::Result<()>>,
 }
 
@@ -94,24 +95,27 @@ impl ExtentFile {
     pub(super) fn create(directory: &Path, extent: &Extent) -> io::Result<Self> {
         extent.replace(directory)?;
         let file = Arc::new(OpenOptions::new().write(true).open(extent_path(directory))?);
-        let ((requests, requested), (report, results)) = (sync_channel(1), sync_channel(1));
+        let ((requests, mut requested), (report, results)) = (channel(1), channel(1));
         let synced = Arc::clone(&file);
-        // Like RocksDB's threads, it is a real one in the simulator too. It exits when this is dropped.
-        std::thread::Builder::new().name("raft-log-extent".into()).spawn(move || {
-            while requested.recv().is_ok() && report.send(synced.sync_data()).is_ok() {}
+        // The thread exits when this is dropped. One request is in flight at a time.
+        spawn_thread("raft-log-extent", move || {
+            while blocking_recv(&mut requested).is_some()
+                && report.try_send(synced.sync_data()).is_ok()
+            {}
         })?;
         Ok(Self { file, requests, results })
     }
 
     /// Writes `extent`, and syncs it concurrently with `sync_wal`.
     pub(super) fn commit(
-        &self,
+        &mut self,
         extent: &Extent,
         sync_wal: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         self.file.write_all_at(&extent.encode(), 0)?;
-        self.requests.send(()).map_err(io::Error::other)?;
+        self.requests.try_send(()).map_err(io::Error::other)?;
         let wal = sync_wal();
-        self.results.recv().map_err(io::Error::other)?.and(wal)
+        let synced = blocking_recv(&mut self.results);
+        synced.ok_or_else(|| io::Error::other("the extent thread has exited"))?.and(wal)
     }
 }

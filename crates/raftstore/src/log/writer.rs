@@ -61,14 +61,17 @@ impl Writer {
     /// Makes the extent file and the database agree. The file comes first, because the database then
     /// requires it.
     pub(super) fn open(shared: Arc<Shared>, log: &StoredLog, extent: Extent) -> io::Result<Self> {
-        let file = ExtentFile::create(shared.db.path(), &extent)?;
-        let mut writer = Self { shared, file, extent, truncations: extent.truncations };
-        writer.write(log.metadata())?;
+        let db = &shared.db;
+        extent.replace(db.path())?;
+        db.write(log.metadata()).and_then(|()| db.flush_wal(true)).map_err(io::Error::other)?;
         if !log.is_adopted() {
             // Otherwise, losing the WAL with the extent would look like an older release's log.
-            writer.shared.db.flush().map_err(io::Error::other)?;
+            db.flush().map_err(io::Error::other)?;
         }
-        Ok(writer)
+        let extent = Extent { sequence: db.latest_sequence_number(), ..extent };
+        let file = ExtentFile::create(db.path(), &extent)?;
+        quorate_host::synced(db.path())?;
+        Ok(Self { shared, file, extent, truncations: extent.truncations })
     }
 
     /// Runs until the queue is closed or a write fails.

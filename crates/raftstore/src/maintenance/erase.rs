@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::disk::files;
 use crate::maintenance::log_purge::{index, replicated};
-use crate::repair::refill::SET_ASIDE;
+use crate::recovery::repair::refill::SET_ASIDE;
 use crate::store::RaftStore;
 
 /// Timeout of each wait: for a snapshot, for lagging members, and for readers of an old state.

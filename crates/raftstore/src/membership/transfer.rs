@@ -10,7 +10,7 @@ use quorate_store::MemberId;
 use super::{AdminError, Members};
 use crate::raft::leadership::replaced;
 use crate::raft::types::TypeConfig;
-use crate::repair::alarm::corrupt_alarm;
+use crate::recovery::repair::alarm::corrupt_alarm;
 
 /// Timeout for querying a transfer target's state.
 const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);

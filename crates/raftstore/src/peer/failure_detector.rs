@@ -30,7 +30,7 @@ use crate::raft::read_state::read_state;
 use crate::raft::types::{Membership, StoredMembership, TypeConfig, Vote};
 use crate::raft::{Raft, codec, running_clock};
 use crate::reads::quorum::is_quorum;
-use crate::repair::vote_guard::VoteGuard;
+use crate::recovery::repair::vote_guard::VoteGuard;
 use crate::state::State;
 
 /// Initial and maximum backoff for reconnecting to a leader whose port is open but not serving. The

@@ -30,7 +30,7 @@ use crate::fatal::Fatal;
 use crate::raft::codec::{self, Malformed};
 use crate::raft::running_clock::timeout;
 use crate::raft::types::{MemberNode, TypeConfig, Vote};
-use crate::repair::vote_guard::VoteGuard;
+use crate::recovery::repair::vote_guard::VoteGuard;
 use crate::state::SnapshotData;
 
 type RpcError = RPCError<TypeConfig>;

@@ -29,11 +29,11 @@ use crate::peer::query::QueryHandler;
 use crate::raft::Raft;
 use crate::raft::codec;
 use crate::raft::read_state::read_state;
-use crate::raft::types::{LogId, TypeConfig, Vote};
+use crate::raft::types::{LogId, TypeConfig, Vote, contradicts};
 use crate::reads::{ReadIndex, quorum};
-use crate::repair::inspect::Findings;
-use crate::repair::sign::{Sign, contradicts};
-use crate::repair::vote_guard::VoteGuard;
+use crate::recovery::repair::inspect::Findings;
+use crate::recovery::repair::vote_guard::VoteGuard;
+use crate::sign::Sign;
 use crate::state::State;
 use crate::write::forward::LocalProposer;
 

@@ -113,6 +113,12 @@ pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId { leader_id: CommittedLeaderId::new(term), index }
 }
 
+/// Whether no log can contain both entries.
+pub(crate) fn contradicts(one: LogId, other: LogId) -> bool {
+    let terms = one.leader_id.term.cmp(&other.leader_id.term);
+    terms.is_ne() && terms != one.index.cmp(&other.index)
+}
+
 type Then<T> = Box<dyn FnOnce(Option<T>) + Send>;
 
 /// Invokes a callback with the result, or with `None` if dropped without one.
@@ -137,5 +143,17 @@ impl<T> Drop for CallbackResponder<T> {
         if let Some(then) = self.0.take() {
             then(None);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn terms_must_not_fall_along_a_log() {
+        let conflicts = |term, index| contradicts(log_id(5, 10), log_id(term, index));
+        assert!(conflicts(6, 10) && conflicts(4, 10) && conflicts(6, 9) && conflicts(4, 11));
+        assert!(!(conflicts(5, 10) || conflicts(5, 9) || conflicts(4, 9) || conflicts(6, 11)));
     }
 }

@@ -26,11 +26,11 @@ use crate::failpoint;
 use crate::fatal::Fatal;
 use crate::membership::epoch;
 use crate::raft::types::{MemberInfo, MemberNode, Membership, Payload, StoredMembership, log_id};
+use crate::recovery::repair::alarm::corrupt_alarm;
+use crate::recovery::repair::inspect::inspect_stopped;
+use crate::recovery::repair::journal::Journal;
 use crate::recovery::restore::begin_log_after;
-use crate::repair::alarm::corrupt_alarm;
-use crate::repair::inspect::inspect_stopped;
-use crate::repair::journal::Journal;
-use crate::repair::sign::Sign;
+use crate::sign::Sign;
 use crate::state::{Depth, ReplicatedState, StateMeta};
 use crate::store::storage::{Storage, open_storage};
 

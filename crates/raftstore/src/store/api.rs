@@ -27,7 +27,7 @@ use crate::metrics::Gauges;
 use crate::peer::Client;
 use crate::raft::leadership;
 use crate::raft::types::MemberNode;
-use crate::repair::alarm::corrupt_alarm;
+use crate::recovery::repair::alarm::corrupt_alarm;
 
 #[async_trait]
 impl Store for RaftStore {

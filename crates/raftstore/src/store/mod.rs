@@ -43,8 +43,8 @@ use crate::raft::Raft;
 use crate::raft::leadership::{self, LeaderRetry};
 use crate::raft::types::MemberNode;
 use crate::reads::ReadIndex;
-use crate::repair::journal::Journal;
-use crate::repair::vote_guard::VoteGuard;
+use crate::recovery::repair::journal::Journal;
+use crate::recovery::repair::vote_guard::VoteGuard;
 use crate::state::State;
 use crate::write::forward::{LeaderForwarder, LocalProposer};
 use crate::write::outcome::{Applied, ProposeError};
@@ -79,7 +79,7 @@ pub struct RaftStore {
     pub(crate) identity: Mutex<Identity>,
     pub(crate) guard: VoteGuard,
     pub(crate) journal: Arc<Journal>,
-    /// Whether this is a scratch store; see [`crate::repair::quarantine`].
+    /// Whether this is a scratch store; see [`crate::recovery::repair::quarantine`].
     pub(crate) is_quarantined: bool,
     /// The last report about a quarantine or a doubt.
     pub(crate) damage: Mutex<Option<String>>,

@@ -18,14 +18,14 @@ use crate::options::{Options, initial_nodes, position};
 use crate::peer::Peers;
 use crate::peer::network::NetworkFactory;
 use crate::raft::Raft;
+use crate::recovery::repair::inspect::{Findings, diagnose};
+use crate::recovery::repair::journal::Journal;
+use crate::recovery::repair::quarantine::SCRATCH;
+use crate::recovery::repair::refill::{refill, remove_staged};
+use crate::recovery::repair::survey::Surveyor;
+use crate::recovery::repair::vote_guard::VoteGuard;
 use crate::recovery::restore::remove;
-use crate::repair::inspect::{Findings, diagnose};
-use crate::repair::journal::Journal;
-use crate::repair::quarantine::SCRATCH;
-use crate::repair::refill::{refill, remove_staged};
-use crate::repair::sign::Sign;
-use crate::repair::survey::Surveyor;
-use crate::repair::vote_guard::VoteGuard;
+use crate::sign::Sign;
 use crate::state::{ReplicatedState, State};
 
 /// A data directory whose identity is known.

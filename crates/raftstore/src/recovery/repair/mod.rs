@@ -9,6 +9,5 @@ pub(crate) mod journal;
 pub(crate) mod quarantine;
 pub(crate) mod refill;
 pub(crate) mod scrub;
-pub(crate) mod sign;
 pub(crate) mod survey;
 pub(crate) mod vote_guard;

@@ -12,9 +12,9 @@ use quorate_store::{Alarm, AlarmKind, MemberId, Store as _};
 
 use super::doubt::IN_DOUBT;
 use super::refill::REBUILT_MARKER;
-use super::sign::Sign;
 use crate::peer::failure_detector::silence;
 use crate::raft::read_state::read_state;
+use crate::sign::Sign;
 use crate::store::RaftStore;
 
 /// Delay before a failed step is retried.

@@ -8,10 +8,10 @@ use quorate_net_util::Backoff;
 
 use super::inspect::Findings;
 use super::refill::refill;
-use super::sign::Sign;
 use super::survey::{SURVEY_INTERVAL, Surveyor};
 use crate::error::RaftStoreError;
 use crate::membership::bootstrap::exit_as_revoked;
+use crate::sign::Sign;
 use crate::store::RaftStore;
 
 /// The scratch store's directory, in the data directory.

@@ -5,12 +5,12 @@ use std::fmt;
 use std::path::Path;
 
 use super::journal::Journal;
-use super::sign::Sign;
 use crate::disk::files::directory_bytes;
 use crate::disk::torn_write::truncate_torn_tail;
 use crate::error::RaftStoreError;
 use crate::log::StoredLog;
 use crate::raft::types::LogId;
+use crate::sign::Sign;
 use crate::state::{Depth, verify_snapshots, verify_state};
 
 /// A larger state is read in full at startup only after a sign of damage.

@@ -1,10 +1,6 @@
 //! Signs of damage that a running member can meet.
 
-use std::cmp::Ordering;
-
 use serde::{Deserialize, Serialize};
-
-use crate::raft::types::LogId;
 
 /// Why a member stops to be examined and repaired.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
@@ -33,23 +29,9 @@ impl Sign {
     }
 }
 
-/// Whether no log can contain both entries.
-pub(crate) fn contradicts(one: LogId, other: LogId) -> bool {
-    let terms = one.leader_id.term.cmp(&other.leader_id.term);
-    terms != Ordering::Equal && terms != one.index.cmp(&other.index)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::log_id;
-
-    #[test]
-    fn terms_must_not_fall_along_a_log() {
-        let conflicts = |term, index| contradicts(log_id(5, 10), log_id(term, index));
-        assert!(conflicts(6, 10) && conflicts(4, 10) && conflicts(6, 9) && conflicts(4, 11));
-        assert!(!(conflicts(5, 10) || conflicts(5, 9) || conflicts(4, 9) || conflicts(6, 11)));
-    }
 
     #[test]
     fn full_disk_is_not_damage() {

@@ -7,10 +7,10 @@ use parking_lot::Mutex;
 use quorate_fs_util::replace_file;
 use serde::{Deserialize, Serialize};
 
-use super::sign::Sign;
 use crate::disk::checked_json;
 use crate::disk::files::{self, PRIVATE_FILE};
 use crate::error::RaftStoreError;
+use crate::sign::Sign;
 
 pub(crate) const JOURNAL: &str = "repairs.json";
 /// For how long an event is counted and reported.
