@@ -143,7 +143,7 @@ fn find_conflict<'a>(
     let (group, own) = (&definition.spec.group, &definition.spec.names);
     // Resource names and kind names do not conflict with each other.
     let (mut resources, mut kinds_taken) = (Vec::new(), Vec::new());
-    for kind in kinds::builtin().iter().filter(|kind| kind.group == *group) {
+    for kind in kinds::builtin().iter().chain(kinds::own::ALL).filter(|kind| kind.group == *group) {
         resources.extend([kind.plural, kind.singular].map(str::to_owned));
         resources.extend(kind.short_names.iter().map(|name| (*name).to_owned()));
         kinds_taken.extend([kind.kind.to_owned(), format!("{}List", kind.kind)]);

@@ -31,8 +31,8 @@ pub use domain::{
     service_account, signing_request,
 };
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};
-pub use kind::{Column, Decoded, Kind, ScalePaths, Typed};
-pub use kinds::kinds;
+pub use kind::{Column, Decoded, Kind, OnRestore, ScalePaths, Typed};
+pub use kinds::{kinds, own};
 pub use selector::{FieldSelector, Selector, SelectorError};
 pub use validation::replicas::MAX_REPLICAS;
 pub use validation::{fields, names, rbac, size};

@@ -92,6 +92,12 @@ impl Registry {
         &self.inner.cache
     }
 
+    /// Whether the cluster version allows objects of [`quorate_objects::own`] kinds.
+    #[must_use]
+    pub fn has_own_kinds(&self) -> bool {
+        quorate_store::Feature::OwnKinds.is_enabled(self.inner.store.status().cluster_version)
+    }
+
     /// The node heartbeat tracker.
     #[must_use]
     pub fn heartbeats(&self) -> Arc<Heartbeats> {

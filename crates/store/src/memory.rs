@@ -120,6 +120,13 @@ impl MemoryStore {
     /// Creates an empty store that is the leader in term 1.
     #[must_use]
     pub fn new() -> Arc<Self> {
+        Self::at_version(crate::NEWEST_VERSION)
+    }
+
+    /// [`Self::new`] with an earlier cluster version.
+    #[must_use]
+    pub fn at_version(version: crate::ClusterVersion) -> Arc<Self> {
+        let version = version.min(crate::NEWEST_VERSION);
         #[expect(clippy::expect_used, reason = "a new backend in memory is empty and cannot fail")]
         let machine = StateMachine::open(Arc::default(), RING_EVENTS).expect("open in memory");
         let leadership = Leadership { term: 0, leader: None, ready: None };
@@ -131,8 +138,7 @@ impl MemoryStore {
             this: this.clone(),
             expiry: Once::new(),
         });
-        let upgrade =
-            CommandKind::Upgrade(crate::UpgradeRequest { version: crate::NEWEST_VERSION });
+        let upgrade = CommandKind::Upgrade(crate::UpgradeRequest { version });
         #[expect(clippy::expect_used, reason = "this binary knows its own version")]
         store.apply(0, Some(upgrade.into())).expect("the newest version");
         store.set_term(1);

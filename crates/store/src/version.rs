@@ -12,7 +12,7 @@ pub type ClusterVersion = u32;
 /// The version of an empty state, and the oldest one that this binary reads.
 pub const OLDEST_VERSION: ClusterVersion = 1;
 /// The newest version that this binary supports.
-pub const NEWEST_VERSION: ClusterVersion = 3;
+pub const NEWEST_VERSION: ClusterVersion = 4;
 
 /// Behaviour that needs a cluster version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,8 @@ pub enum Feature {
     LiveRestore,
     /// A member's URLs can change.
     MemberUpdate,
+    /// Objects of the group `quorate.dev` may be stored.
+    OwnKinds,
 }
 
 impl Feature {
@@ -40,6 +42,7 @@ impl Feature {
         let since = match self {
             Self::EssentialWrites | Self::RequestIdAge | Self::CompressedSnapshots => 2,
             Self::Encryption | Self::Credentials | Self::LiveRestore | Self::MemberUpdate => 3,
+            Self::OwnKinds => 4,
         };
         version >= since
     }

@@ -57,7 +57,8 @@ impl Client {
     /// # Errors
     /// Those of every call.
     pub async fn find_resource(&self, name: &str) -> Result<Option<&'static Kind>, ClientError> {
-        if let Some(known) = known_resource(name) {
+        // A CRD takes precedence over our own kind of the same name.
+        if let Some(known) = known_resource(name).filter(|kind| !kind.is_own()) {
             return Ok(Some(known));
         }
         self.load_kinds().await?;

@@ -320,6 +320,7 @@ fn make(definition: &CustomResourceDefinition, version: &CustomResourceDefinitio
         categories: leak_all(names.categories.as_ref()),
         namespaced: definition.spec.scope == "Namespaced",
         has_status: subresources.status.is_some(),
+        on_restore: crate::kind::OnRestore::RollBack,
         selectable: leak_all(Some(&fields)),
         columns: Box::leak(columns.into_boxed_slice()),
         ops: Ops::Custom(Box::new(Custom {

@@ -42,6 +42,15 @@ impl Column {
     }
 }
 
+/// What a restore in place does to the objects of a kind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OnRestore {
+    /// They become what the snapshot has.
+    RollBack,
+    /// They stay as they are.
+    Keep,
+}
+
 /// One kind of object: an entry of the table in [`crate::kinds`].
 pub struct Kind {
     /// `""` for the core group.
@@ -62,6 +71,8 @@ pub struct Kind {
     pub namespaced: bool,
     /// Is `status` a subresource of its own?
     pub has_status: bool,
+    /// What a restore in place does to its objects.
+    pub on_restore: OnRestore,
     /// Fields (besides metadata.name and metadata.namespace) that field selectors may name.
     pub selectable: &'static [&'static str],
     /// Columns of `get`'s table, without NAMESPACE; [`Kind::row`] gives one cell for each.
@@ -92,7 +103,7 @@ impl ScalePaths {
     };
 }
 
-/// A type of `k8s-openapi` that is served, with its kind's rules.
+/// A built-in type, with its kind's rules.
 pub trait Typed:
     Resource
     + Metadata<Ty = ObjectMeta>
@@ -323,6 +334,12 @@ impl Kind {
     #[must_use]
     pub fn is_custom(&self) -> bool {
         self.custom().is_some()
+    }
+
+    /// Whether it is one of [`crate::kinds::own`].
+    #[must_use]
+    pub fn is_own(&self) -> bool {
+        self.group == crate::kinds::own::GROUP && !self.is_custom()
     }
 
     /// Do clients get it in this version?

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, APIServiceSpec};
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::names;
 use crate::values::time;
 
@@ -21,6 +21,7 @@ pub static KIND: Kind = Kind {
     categories: &["api-extensions"],
     namespaced: false,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

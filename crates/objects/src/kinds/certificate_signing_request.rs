@@ -8,7 +8,7 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 
 use crate::domain::signing_request::{APPROVED, DENIED, FAILED, certificate, conditions, has};
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::names::{self, Check};
 use crate::values::time;
 
@@ -51,6 +51,8 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: true,
+    // An approved request that came back would be signed again, even for a revoked user.
+    on_restore: OnRestore::Keep,
     selectable: &["spec.signerName"],
     columns: &[
         Column::new("NAME"),

@@ -5,7 +5,7 @@ use k8s_openapi::api::batch::v1::CronJob;
 
 use crate::Selector;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::{pod_spec, ratchet};
 use crate::values::schedule::Schedule;
 use crate::values::time;
@@ -24,6 +24,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

@@ -7,7 +7,7 @@ use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver};
 
 use super::csi_driver::validate_driver_name;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::names;
 use crate::values::time;
 
@@ -24,6 +24,8 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: false,
+    // It says what CSI drivers have done.
+    on_restore: OnRestore::Keep,
     selectable: &[],
     columns: &[Column::new("NAME"), Column::new("DRIVERS"), Column::new("AGE")],
     ops: Ops::of::<CSINode>(),

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::storage::v1::CSIStorageCapacity;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::selector;
 use crate::validation::names;
 use crate::values::quantity::{self, Quantity};
@@ -20,6 +20,8 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: true,
     has_status: false,
+    // It says what CSI drivers have found.
+    on_restore: OnRestore::Keep,
     selectable: &[],
     columns: &[Column::new("NAME"), Column::new("STORAGECLASSNAME"), Column::new("CAPACITY")],
     ops: Ops::of::<CSIStorageCapacity>(),

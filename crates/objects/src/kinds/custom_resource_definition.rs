@@ -12,7 +12,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
 
 use crate::error::{Errors, FieldError, FieldErrorKind};
 use crate::jsonpath::JsonPath;
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::{names, ratchet, rbac, webhook};
 
 /// Keeps a definition until its objects are gone.
@@ -37,6 +37,7 @@ pub static KIND: Kind = Kind {
     categories: &["api-extensions"],
     namespaced: false,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[Column::new("NAME"), Column::new("CREATED AT")],
     ops: Ops::of::<CustomResourceDefinition>(),

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::{names, ratchet};
 use crate::values::time;
 
@@ -19,6 +19,8 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: true,
     has_status: false,
+    // Events are history.
+    on_restore: OnRestore::Keep,
     selectable: &[
         "involvedObject.kind",
         "involvedObject.namespace",

@@ -9,7 +9,7 @@ use k8s_openapi::api::flowcontrol::v1::{
 
 use crate::domain::flow_control::{CATCH_ALL, EXEMPT};
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::names::{self, Check};
 use crate::values::time;
 
@@ -29,6 +29,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

@@ -8,7 +8,7 @@ use k8s_openapi::api::autoscaling::v2::{
 };
 
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::{names, pod_spec, ratchet};
 use crate::values::quantity::{Quantity, canonicalize};
 use crate::values::time;
@@ -27,6 +27,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::IPAddress;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::names;
 
 /// IPAddress.
@@ -18,6 +18,8 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: false,
+    // The leader derives it from a Service.
+    on_restore: OnRestore::Keep,
     selectable: &[],
     columns: &[Column::new("NAME"), Column::new("PARENTREF")],
     ops: Ops::of::<IPAddress>(),

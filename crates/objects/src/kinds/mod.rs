@@ -1,5 +1,7 @@
 //! Table of built-in kinds. To add a kind, add a file to this directory and a line below.
 
+pub mod own;
+
 use crate::kind::Kind;
 
 macro_rules! kinds {
@@ -73,13 +75,14 @@ mod csi_test;
 #[cfg(test)]
 mod rules_test;
 
-/// All kinds that are served now: those that are built in, and the custom ones.
+/// All kinds that are served now: those of Kubernetes, the custom ones, and Quorate's own. Those come
+/// last, so that a name such as `certificates` keeps meaning a CRD that has it.
 #[must_use]
 pub fn kinds() -> Vec<&'static Kind> {
-    ALL.iter().copied().chain(crate::custom::served()).collect()
+    ALL.iter().copied().chain(crate::custom::served()).chain(own::ALL.iter().copied()).collect()
 }
 
-/// The kinds that are built in.
+/// The built-in kinds of Kubernetes.
 #[must_use]
 pub fn builtin() -> &'static [&'static Kind] {
     ALL
@@ -87,5 +90,6 @@ pub fn builtin() -> &'static [&'static Kind] {
 
 /// The first kind for which this is true.
 pub fn find(fits: impl Fn(&Kind) -> bool) -> Option<&'static Kind> {
-    ALL.iter().copied().find(|kind| fits(kind)).or_else(|| crate::custom::find(fits))
+    let among = |all: &[&'static Kind]| all.iter().copied().find(|kind| fits(kind));
+    among(ALL).or_else(|| crate::custom::find(&fits)).or_else(|| among(own::ALL))
 }

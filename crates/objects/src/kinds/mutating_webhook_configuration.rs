@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 
 use crate::error::Errors;
-use crate::kind::{Kind, Ops, Typed};
+use crate::kind::{Kind, OnRestore, Ops, Typed};
 use crate::validation::webhook;
 
 /// MutatingWebhookConfiguration.
@@ -18,6 +18,7 @@ pub static KIND: Kind = Kind {
     categories: &["api-extensions"],
     namespaced: false,
     has_status: false,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: webhook::COLUMNS,
     ops: Ops::of::<MutatingWebhookConfiguration>(),

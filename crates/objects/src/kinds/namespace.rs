@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::{meta, names, ratchet};
 use crate::values::time;
 
@@ -19,6 +19,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &["status.phase"],
     columns: &[Column::new("NAME"), Column::new("STATUS"), Column::new("AGE")],
     ops: Ops::of::<Namespace>(),

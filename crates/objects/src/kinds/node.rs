@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Node;
 
 use crate::domain::node;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::{names, ratchet};
 use crate::values::time;
 
@@ -22,6 +22,8 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: true,
+    // Nodes describe the machines.
+    on_restore: OnRestore::Keep,
     selectable: &["spec.unschedulable"],
     columns: &[
         Column::new("NAME"),

@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 
 use super::persistent_volume_claim::{shown_modes, validate_modes, validate_size};
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::semantic;
 use crate::validation::names::{self, Check};
 use crate::validation::{pod_fields, pod_spec, ratchet};
@@ -25,6 +25,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

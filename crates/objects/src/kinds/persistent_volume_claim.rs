@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 
 use crate::domain::{storage, volume_access};
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::semantic;
 use crate::validation::{names, pod_spec, ratchet};
 use crate::values::quantity::{Quantity, canonicalize_list};
@@ -25,6 +25,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: true,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

@@ -14,7 +14,7 @@ use serde_json::json;
 use self::summary::{Summary, readiness_gates};
 use crate::domain::pod;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::semantic;
 use crate::validation::pod_spec;
 use crate::values::time;
@@ -35,6 +35,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &[
         "spec.nodeName",
         "status.phase",

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::PodTemplate;
 
 use crate::Selector;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::pod_spec;
 
 /// PodTemplate.
@@ -19,6 +19,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: true,
     has_status: false,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::ratchet;
 use crate::values::time;
 
@@ -24,6 +24,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: false,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

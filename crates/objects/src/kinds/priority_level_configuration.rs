@@ -8,7 +8,7 @@ use k8s_openapi::api::flowcontrol::v1::{
 use super::flow_schema::validate_conditions;
 use crate::domain::flow_control::EXEMPT;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::values::time;
 
 const DEFAULT_SHARES: i32 = 30;
@@ -30,6 +30,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

@@ -5,7 +5,7 @@ use k8s_openapi::api::apps::v1::ReplicaSet;
 
 use crate::Selector;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, ScalePaths, Typed};
 use crate::validation::pod_spec;
 use crate::values::time;
 
@@ -20,6 +20,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &["status.replicas"],
     columns: &[
         Column::new("NAME"),

@@ -6,7 +6,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use crate::Selector;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, ScalePaths, Typed};
 use crate::validation::pod_spec;
 use crate::values::time;
 
@@ -21,6 +21,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &["status.replicas"],
     columns: &[
         Column::new("NAME"),

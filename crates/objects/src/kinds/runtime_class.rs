@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{PodSpec, Toleration};
 use k8s_openapi::api::node::v1::RuntimeClass;
 
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::{meta, names, pod_fields};
 use crate::values::quantity::{Quantity, canonicalize_list};
 use crate::values::time;
@@ -23,6 +23,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: false,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[Column::new("NAME"), Column::new("HANDLER"), Column::new("AGE")],
     ops: Ops::of::<RuntimeClass>(),

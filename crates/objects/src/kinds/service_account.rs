@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ServiceAccount;
 
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::values::time;
 
 /// ServiceAccount.
@@ -17,6 +17,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: true,
     has_status: false,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[Column::new("NAME"), Column::new("SECRETS"), Column::new("AGE")],
     ops: Ops::of::<ServiceAccount>(),

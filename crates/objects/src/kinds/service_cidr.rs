@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::names::Check;
 use crate::values::time;
 
@@ -20,6 +20,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[Column::new("NAME"), Column::new("CIDRS"), Column::new("AGE")],
     ops: Ops::of::<ServiceCIDR>(),

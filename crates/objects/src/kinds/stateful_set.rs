@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetUpdateStrategy};
 
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, ScalePaths, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, ScalePaths, Typed};
 use crate::semantic;
 use crate::validation::{pod_spec, ratchet};
 use crate::values::time;
@@ -20,6 +20,7 @@ pub static KIND: Kind = Kind {
     categories: &["all"],
     namespaced: true,
     has_status: true,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

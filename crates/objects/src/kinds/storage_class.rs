@@ -7,7 +7,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 
 use crate::domain::storage;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::{names, pod_spec, ratchet};
 use crate::values::time;
 
@@ -25,6 +25,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: false,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

@@ -5,7 +5,7 @@ use k8s_openapi::api::admissionregistration::v1::{ParamRef, ValidatingAdmissionP
 
 use super::validating_admission_policy::{default_match, validate_match};
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::selector;
 use crate::validation::names;
 use crate::values::time;
@@ -21,6 +21,7 @@ pub static KIND: Kind = Kind {
     categories: &["api-extensions"],
     namespaced: false,
     has_status: false,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

@@ -6,7 +6,7 @@ use k8s_openapi::api::admissionregistration::v1::{
 };
 
 use crate::error::Errors;
-use crate::kind::{Kind, Ops, Typed};
+use crate::kind::{Kind, OnRestore, Ops, Typed};
 use crate::validation::webhook;
 
 /// ValidatingWebhookConfiguration.
@@ -20,6 +20,7 @@ pub static KIND: Kind = Kind {
     categories: &["api-extensions"],
     namespaced: false,
     has_status: false,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: webhook::COLUMNS,
     ops: Ops::of::<ValidatingWebhookConfiguration>(),

@@ -7,7 +7,7 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use super::csi_driver::validate_driver_name;
 use super::persistent_volume_claim::validate_modes;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::names;
 use crate::values::time;
 
@@ -22,6 +22,8 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: true,
+    // An attachment that vanished would never be detached.
+    on_restore: OnRestore::Keep,
     selectable: &[],
     columns: &[
         Column::new("NAME"),

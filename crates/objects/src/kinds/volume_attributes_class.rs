@@ -5,7 +5,7 @@ use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 
 use super::storage_class::validate_parameters;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, Ops, Typed};
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
 use crate::validation::names;
 use crate::values::time;
 
@@ -20,6 +20,7 @@ pub static KIND: Kind = Kind {
     categories: &[],
     namespaced: false,
     has_status: false,
+    on_restore: OnRestore::RollBack,
     selectable: &[],
     columns: &[Column::new("NAME"), Column::new("DRIVERNAME"), Column::new("AGE")],
     ops: Ops::of::<VolumeAttributesClass>(),

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use quorate_encryption::ACTIVE_KEY;
 use quorate_objects::pushed_image::{CATALOG_NAMESPACE, CATALOG_PREFIX};
 use quorate_objects::service_account::{KEY_NAMESPACE, KEY_SECRET};
+use quorate_objects::{OnRestore, kinds};
 use quorate_registry::remote::FRONT_PROXY_SECRET;
 use quorate_store::{KeyRange, RestoreRequest, Revision, StagedChange};
 
@@ -51,17 +52,9 @@ pub(super) const WORKLOADS: [&str; 7] = [
 /// The keys that describe the machines and their credentials, and are never rolled back.
 pub(super) fn kept() -> Vec<KeyRange> {
     let (namespace, front_proxy) = FRONT_PROXY_SECRET;
-    vec![
+    let mut kept = vec![
         KeyRange::prefix("\0"),
         KeyRange::prefix("/registry-alloc/cidr/"),
-        all_of("nodes"),
-        all_of("events"),
-        // These say what CSI drivers have done. An attachment that vanished would never be detached.
-        all_of("csinodes.storage.k8s.io"),
-        all_of("csistoragecapacities.storage.k8s.io"),
-        all_of("volumeattachments.storage.k8s.io"),
-        // An approved request that came back would be signed again, even for a revoked user.
-        all_of("certificatesigningrequests.certificates.k8s.io"),
         KeyRange::prefix("/registry/secrets/kube-system/bootstrap-token-"),
         KeyRange::single(format!("/registry/secrets/{KEY_NAMESPACE}/{KEY_SECRET}")),
         KeyRange::single(format!("/registry/secrets/{namespace}/{front_proxy}")),
@@ -69,11 +62,13 @@ pub(super) fn kept() -> Vec<KeyRange> {
         // These say which images are on the nodes' disks.
         KeyRange::prefix(format!("/registry/configmaps/{CATALOG_NAMESPACE}/{CATALOG_PREFIX}")),
         // The leader derives these from the Services and the cluster's CIDR.
-        all_of("ipaddresses.networking.k8s.io"),
         KeyRange::single("/registry/servicecidrs.networking.k8s.io/kubernetes"),
         KeyRange::single("/registry/endpoints/default/kubernetes"),
         KeyRange::single("/registry/endpointslices.discovery.k8s.io/default/kubernetes"),
-    ]
+    ];
+    let kinds = kinds().into_iter().filter(|kind| kind.on_restore == OnRestore::Keep);
+    kept.extend(kinds.map(|kind| all_of(&kind.resource())));
+    kept
 }
 
 /// Whether `key` is in none of the `kept` ranges.

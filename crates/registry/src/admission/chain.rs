@@ -86,6 +86,7 @@ impl Requester<'_> {
     fn is_exempt(&self, kind: &Kind, subresource: &str) -> bool {
         let essential = || {
             matches!(subresource, "status" | "binding" | "finalize")
+                || kind.is_own()
                 || (!kind.is_custom() && EXEMPT_KINDS.contains(&kind.kind))
         };
         self.skip_plugins || (self.user.is_none() && essential())

@@ -77,7 +77,16 @@ impl Registry {
             // Check the metadata and status before `prepare_create` overwrites or drops them.
             value = decode_with(value, kind, options.field_validation)?;
         }
+        if kind.is_own() {
+            Box::pin(self.check_own_create(kind, &value, options)).await?;
+        }
+        // A master creates its own kinds together with their status.
+        let keeps_status = kind.is_own() && options.user.is_none();
+        let status = value.get("status").filter(|_| keeps_status).cloned();
         let prefix = prepare_create(kind, &mut value);
+        if let Some(status) = status {
+            value["status"] = status;
+        }
         self.catch_up_for(options.into()).await?;
         for _ in 0..MAX_ATTEMPTS {
             if let Some(prefix) = &prefix {

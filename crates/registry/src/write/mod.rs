@@ -8,6 +8,7 @@ mod create;
 pub(crate) mod delete;
 pub(crate) mod events;
 pub(crate) mod evict;
+mod own_kinds;
 mod prepare;
 mod purge;
 pub(crate) mod request_id;
@@ -155,6 +156,7 @@ impl Registry {
         options: &WriteOptions,
         edit: &mut Edit<'_>,
     ) -> Result<Arc<Object>, RegistryError> {
+        own_kinds::check_writer(key.kind, subresource, options)?;
         let Some(id) = &options.request_id else {
             return self.try_edit(key, subresource, options, edit).await;
         };

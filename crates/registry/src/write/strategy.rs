@@ -85,6 +85,8 @@ pub(super) fn of(kind: &Kind) -> &'static dyn Strategy {
         &Nodes
     } else if *kind == kinds::CERTIFICATE_SIGNING_REQUEST {
         &SigningRequests
+    } else if *kind == kinds::own::operation::KIND {
+        &super::own_kinds::Operations
     } else {
         &Generic
     }

@@ -1,0 +1,57 @@
+//! VolumeBackup kind: table columns.
+
+use jiff::Timestamp;
+
+use super::define::define;
+use crate::domain::volume_backup::Record;
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::values::time;
+
+/// VolumeBackup.
+pub static KIND: Kind = Kind {
+    group: super::GROUP,
+    version: "v1",
+    kind: "VolumeBackup",
+    plural: "volumebackups",
+    singular: "volumebackup",
+    short_names: &[],
+    categories: &[],
+    namespaced: true,
+    has_status: true,
+    // It describes a repository, which no restore changes.
+    on_restore: OnRestore::Keep,
+    selectable: &[],
+    columns: &[
+        Column::new("NAME"),
+        Column::new("BACKUPS"),
+        Column::new("LAST"),
+        Column::new("VERIFIED"),
+        Column::new("ERROR"),
+    ],
+    ops: Ops::of::<VolumeBackup>(),
+};
+
+define! {
+    /// The backups of the PVC with the same name. The leader creates it, and the PVC owns it.
+    VolumeBackup("volumebackups", NamespaceResourceScope) { status: Record }
+}
+
+impl Typed for VolumeBackup {
+    fn kind() -> &'static Kind {
+        &KIND
+    }
+
+    fn cells(&self, now: Timestamp) -> Vec<String> {
+        let record = &self.status;
+        let age =
+            |at: Option<Timestamp>| at.map_or_else(|| "<none>".into(), |at| time::age(at, now));
+        let error = record.error.as_ref().or(record.verify_error.as_ref());
+        vec![
+            self.metadata.name.clone().unwrap_or_default(),
+            record.backups.len().to_string(),
+            age(record.backups.first().map(|backup| backup.time.0)),
+            age(record.last_verified.as_ref().map(|time| time.0)),
+            error.and_then(|text| text.lines().next()).unwrap_or_default().to_owned(),
+        ]
+    }
+}
