@@ -12,12 +12,12 @@ CARGO := deploy/cargo.sh
 CARGO_BUILD := $(CARGO) build --workspace --bins
 
 # cargo-nextest, configured in .config/nextest.toml.
-NEXTEST := PATH=$$PATH:$$(command -v cargo-nextest >/dev/null || deploy/install-conda-package.sh cargo-nextest 0.9.132)/bin \
+NEXTEST := PATH=$$PATH:$$(command -v cargo-nextest >/dev/null || tools/install/get.sh --prefix cargo-nextest)/bin \
     $(CARGO) nextest run --workspace
 # Runs the end-to-end tests that CI leaves out and whose names contain one of the words that follow.
 SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
-DENY = "$$(deploy/install-conda-package.sh cargo-deny 0.19.0)/bin/cargo-deny"
+DENY = "$$(tools/install/get.sh cargo-deny)"
 
 .PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
@@ -38,7 +38,7 @@ test-binaries:
 
 # More threads than CI has cores: the slowest tests wait for Raft's timers.
 unit: ## Tests inside the crates; they need neither root nor Docker
-	@deploy/install-deps.sh --build
+	@tools/install/deps.sh --build
 	$(CARGO) test --workspace --lib --bins -- --test-threads 4
 
 e2e: clients ## Tests of the real binary: real processes, real Docker. TESTS="network:: grpc" selects
@@ -59,13 +59,12 @@ test-dist: dist clients ## Tests the Debian package: under systemd, and with the
 RELEASED := 1b057ef
 
 test-upgrade: deps ## Upgrades a cluster of the last release under load, rolls back, upgrades again, finalizes
-	old=$${QUORATE_OLD_BIN:-$$(deploy/build-old-release.sh $(RELEASED))}; \
+	old=$${QUORATE_OLD_BIN:-$$(tools/install/old-release.sh $(RELEASED))}; \
 	$(CARGO_BUILD); \
 	QUORATE_OLD_BIN=$$old $(NEXTEST) --test e2e --run-ignored all --no-capture install::upgrade:: the_manual_works
 
 test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while a master is killed every 3 s
-	@deploy/install-kubectl.sh >/dev/null
-	@deploy/install-helm.sh >/dev/null
+	@tools/install/get.sh kubectl-{current,previous} helm >/dev/null
 	$(CARGO_BUILD)
 	$(SLOW_TESTS) masters::unnoticed:: chaos::ordinary_clients
 
@@ -87,7 +86,7 @@ fuzz: ## Fuzzes the parsers of untrusted input for ten minutes
 	fuzz/run
 
 simulate: ## Simulates clusters under faults on all cores, for a minute; SIMULATE="--seconds 600" for its options
-	@deploy/install-deps.sh --build
+	@tools/install/deps.sh --build
 	$(CARGO) build --workspace --bin quorate-simulator
 	$(BIN)/quorate-simulator campaign $(SIMULATE)
 
@@ -95,7 +94,7 @@ DAMAGES ?= 2000
 DAMAGE_CAMPAIGN := $(BIN)/quorate-simulator campaign --damage-only --seconds 7200
 
 simulate-damage: ## Simulates 2,000 disk damages, then finds the write that a master loses if it trusts its log
-	@deploy/install-deps.sh --build
+	@tools/install/deps.sh --build
 	$(CARGO) build --workspace --bin quorate-simulator
 	$(DAMAGE_CAMPAIGN) --damages $(DAMAGES) $(SIMULATE)
 	{ $(DAMAGE_CAMPAIGN) --defect trust-log --from 1 --count 8 --keep-going --shrink-runs 0 || true; } | \
@@ -134,8 +133,8 @@ test-outages: deps ## Outages, reboots and power cuts of three machines with rea
 
 chaos-encrypted: deps ## The chaos scenario 'network', with WireGuard between the nodes
 	$(CARGO_BUILD)
-	wireguard=$$(deploy/install-wireguard.sh); \
-	PATH=$$PATH:$$wireguard $(CHAOS)/encrypted --scenario network --nodes 2 --seed 5 --encrypt-traffic
+	wireguard=$$(tools/install/debian.sh wireguard); \
+	PATH=$$PATH:$$wireguard/usr/bin $(CHAOS)/encrypted --scenario network --nodes 2 --seed 5 --encrypt-traffic
 
 chaos-storage: deps ## PostgreSQL on the GlusterFS of docs/storage.md, while its machine fails; FAULTS=20 and SEED=... select
 	$(CARGO_BUILD)
@@ -176,7 +175,7 @@ verify: lint test ## Everything that CI checks; changes no file of the checkout
 lint: deps ## Format, linters and type checkers of all languages, licences and bans of dependencies
 	cargo fmt --all --check
 	deploy/lint/run
-	"$$(deploy/install-promtool.sh)" test rules deploy/monitoring/alerts_test.yaml
+	"$$(tools/install/debian.sh promtool)" test rules deploy/monitoring/alerts_test.yaml
 	$(CARGO) clippy --workspace --all-targets --features quorate-fuzz/libfuzzer -- -D warnings
 	$(DENY) check bans licenses sources
 
@@ -194,25 +193,24 @@ BENCH_BUILD := $(BENCH_CARGO) build $(BENCH_PACKAGES) --release --bin quorate --
 BENCH_RUN := $(CARGO_TARGET_DIR)/release/quorate-bench
 
 bench: ## The store against etcd 3.5, three members each; BENCH=... for its options
-	deploy/install-deps.sh --build
-	deploy/install-etcd.sh
+	tools/install/deps.sh --build
+	tools/install/debian.sh etcd
 	$(BENCH_BUILD)
 	$(BENCH_RUN) store --out $(CARGO_TARGET_DIR)/bench $(BENCH)
 
 bench-control-plane: ## Pod throughput, memory and failover against Kubernetes and Nomad; CONTROL_PLANE=... for its options
-	deploy/install-deps.sh --build
-	deploy/install-etcd.sh
-	deploy/install-kube-apiserver.sh
-	deploy/install-nomad.sh
+	tools/install/deps.sh --build
+	tools/install/debian.sh etcd
+	tools/install/get.sh kube-apiserver nomad
 	$(BENCH_BUILD)
 	$(BENCH_RUN) control-plane --json $(CARGO_TARGET_DIR)/bench-control-plane.json $(CONTROL_PLANE)
 
 SMALL_CLUSTER = $(BENCH_RUN) control-plane --only kubernetes,quorate --nodes 3 --pods 100 --clients 4
 
 bench-small: ## A small cluster against etcd and Kubernetes: idle, and on slow disks; SMALL="--rounds 3" for options
-	deploy/install-deps.sh --build
-	deploy/install-etcd.sh
-	deploy/install-kube-apiserver.sh
+	tools/install/deps.sh --build
+	tools/install/debian.sh etcd
+	tools/install/get.sh kube-apiserver
 	$(BENCH_BUILD)
 	$(SMALL_CLUSTER) --idle-seconds 60 $(SMALL)
 	$(SMALL_CLUSTER) --idle-seconds 60 --sync-ms 2 $(SMALL)
@@ -237,12 +235,12 @@ bench-node: deps ## Pod start latency against docker run, and an idle agent; BEN
 	$(BENCH_RUN) node --json $(CARGO_TARGET_DIR)/bench-node.json $(BENCH_NODE)
 
 build: ## Builds the binary
-	deploy/install-deps.sh --build
+	tools/install/deps.sh --build
 	$(CARGO_BUILD)
 	@echo "Built $(BIN)/quorate"
 
 release: ## Builds the binaries for servers; compiles RocksDB from source
-	deploy/install-deps.sh --build
+	tools/install/deps.sh --build
 	env -u ROCKSDB_LIB_DIR QUORATE_COMMIT=$$(git describe --always --dirty --abbrev=7 --exclude '*' || echo unknown) \
 	    cargo build --locked --release --package quorate
 	@echo "Built $(CARGO_TARGET_DIR)/release/quorate"
@@ -257,20 +255,13 @@ up: deps ## Builds, and starts a local cluster of three masters and two nodes
 down: ## Stops the cluster that 'make up' started
 	$(BIN)/quorate down
 
+# QUORATE_CHROMIUM names a browser to use instead of Debian's.
 clients:
-	@deploy/install-deps.sh --etcd
-	@deploy/install-kubectl.sh >/dev/null
-	@deploy/install-helm.sh >/dev/null
-	@deploy/install-python-client.sh >/dev/null
-	@deploy/install-grpc-clients.sh >/dev/null
-	@deploy/install-kube-apiserver.sh >/dev/null
-	@deploy/install-traefik.sh >/dev/null
-	@deploy/install-prometheus.sh >/dev/null
-	@deploy/install-seaweedfs.sh >/dev/null
-	@deploy/install-ansible.sh >/dev/null
-	@deploy/install-docker-compose.sh >/dev/null
-	@deploy/install-compose-images.sh >/dev/null
-	@deploy/install-browser.sh >/dev/null
+	@tools/install/deps.sh --etcd
+	@[ -n "$${QUORATE_CHROMIUM:-}" ] || tools/install/deps.sh --browser
+	@tools/install/get.sh ansible docker-compose grpcurl helm kubectl-{current,previous} python-{browser,client,grpc} \
+	    kube-apiserver prometheus seaweedfs traefik >/dev/null
+	@tools/install/compose-images.sh >/dev/null
 
 deps:
-	@deploy/install-deps.sh
+	@tools/install/deps.sh

@@ -14,7 +14,7 @@ from_source=$CARGO_TARGET_DIR/rocksdb-from-source
 if [ "${ROCKSDB_COMPILE:-}" != 1 ] && [ ! -e "$from_source" ]; then
     # The bindings are generated from the headers that librocksdb-sys bundles: 0.19.0+11.8.1.
     version=$(sed -n '/^name = "librocksdb-sys"$/{n;s/^version = ".*+\(.*\)"$/\1/p}' "$here/../Cargo.lock")
-    if prefix=$("$here/install-conda-package.sh" rocksdb "$version") &&
+    if prefix=$("$here/../tools/install/get.sh" --conda "rocksdb==$version") &&
         [ -e "$prefix/lib/librocksdb.so.$version" ]; then
         export ROCKSDB_LIB_DIR=$prefix/lib
         export RUSTFLAGS="${RUSTFLAGS:+$RUSTFLAGS }-C link-arg=-Wl,-rpath,$ROCKSDB_LIB_DIR"

@@ -90,7 +90,7 @@ def base_url(cluster):
 @pytest.fixture(scope="session")
 def browser():
     chromium = shutil.which(os.environ.get("QUORATE_CHROMIUM", "chromium"))
-    assert chromium, "Chromium is missing; run deploy/install-browser.sh"
+    assert chromium, "Chromium is missing; run tools/install/deps.sh --browser"
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=Path(__file__).with_name("chromium.sh"))
         yield browser

@@ -16,7 +16,7 @@ cd "$(dirname "$0")/../.."
 . tests/machines/lab.sh
 
 suite=$(tests/conformance/build.sh)
-kubectl=$(deploy/install-kubectl.sh 1.36.4)
+kubectl=$(tools/install/get.sh kubectl-current)
 selected=$(grep -E -- "${1:-}" "$suite/tests") || { echo "no test in $suite/tests matches '$1'" >&2 && exit 2; }
 mkdir -p "$suite/results"
 results=$(mktemp -d "$suite/results/$(date -u +%Y%m%d-%H%M%S).XXX")

@@ -54,8 +54,8 @@ case ${1:-} in
     *) echo "usage: see the top of $self" >&2 && exit 2 ;;
 esac
 
-system=$("$here/../../deploy/install-debian-root.sh")
-kernel=$("$here/../../deploy/install-debian-root.sh" kernel)
+system=$("$here/../../tools/install/debian.sh" system)
+kernel=$("$here/../../tools/install/debian.sh" kernel)
 work=$(mktemp -d -t quorate-test-cgroup2.XXXXXX)
 trap 'rm -rf --one-file-system "$work"' EXIT
 

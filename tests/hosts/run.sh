@@ -32,9 +32,9 @@ closed_port=9999
 # What probe.yaml serves.
 marker=plaintext-marker large_bytes=16777216
 
-system=$(deploy/install-debian-root.sh)
-docker_28=$(deploy/install-debian-root.sh docker-28)
-images=$(deploy/install-compose-images.sh)
+system=$(tools/install/debian.sh system)
+docker_28=$(tools/install/debian.sh docker-28)
+images=$(tools/install/compose-images.sh)
 image() { sed -n "s/^$1_IMAGE=//p" <<<"$images"; }
 
 configure_docker() { # configure_docker MACHINE CONTAINERD_STORE

@@ -6,7 +6,7 @@
 #   machines.sh ID libraries PROGRAM   gives machines that boot later the libraries that PROGRAM needs
 #   machines.sh ID mtu BYTES           sets the network's MTU, before any machine boots
 #   machines.sh ID system mN LAYERS    makes its next disk from these directories instead of this system;
-#                                      as in TOP:BOTTOM, from deploy/install-debian-root.sh
+#                                      as in TOP:BOTTOM, from tools/install/debian.sh
 #   machines.sh ID boot mN             boots the machine at 192.0.2.N, and waits for Docker
 #   machines.sh ID on mN COMMAND...    runs a command there, as root in /root
 #   machines.sh ID shutdown mN         powers it off in order

@@ -68,7 +68,7 @@ push_images() {
 
 prepare_recovery() { # prepare_recovery BINARY
     share_programs "$1"
-    lab share "$(deploy/install-seaweedfs.sh)" weed
+    lab share "$(tools/install/get.sh seaweedfs)" weed
     check "the workstation boots" install_machine $workstation local
     on $workstation touch .session
     check "S3 starts" start_s3

@@ -23,8 +23,8 @@ install_machine() { # install_machine PACKAGES IMAGE MACHINE
 
 prepare_machines() { # prepare_machines BINARY
     local packages image tarball
-    packages=$(deploy/install-glusterfs.sh)
-    image=$(deploy/install-compose-images.sh | sed -n 's/^POSTGRES_IMAGE=//p')
+    packages=$(tools/install/debian.sh glusterfs)
+    image=$(tools/install/compose-images.sh | sed -n 's/^POSTGRES_IMAGE=//p')
     tarball=$(mktemp)
     tests/tests/e2e/install/operations/tarball.sh "$1" "$tarball"
     lab share "$tarball" quorate.tar

@@ -32,13 +32,13 @@ share_programs() { # share_programs BINARY
     rm "$tarball"
     lab libraries "$1"
     lab share "$(command -v pebble)" pebble
-    lab share "$(deploy/install-traefik.sh)" traefik
+    lab share "$(tools/install/get.sh traefik)" traefik
 }
 
 # Stand-ins under the names of the official images, as if the workstation had pulled them.
 load_public_images() {
     local images name variable stand_in
-    images=$(deploy/install-compose-images.sh) || return
+    images=$(tools/install/compose-images.sh) || return
     for name in python:3.13-slim postgres:18 redis:8; do
         variable=${name%:*}
         stand_in=$(sed -n "s/^${variable^^}_IMAGE=//p" <<<"$images")
@@ -76,8 +76,8 @@ prepare_machines() { # prepare_machines BINARY
     local n versions
     read -ra versions <<<"${QUORATE_TEST_DOCKER:-local local 26 28}"
     if [[ ${versions[*]} =~ 2[68] ]]; then
-        debian=$(deploy/install-debian-root.sh)
-        docker_28=$(deploy/install-debian-root.sh docker-28)
+        debian=$(tools/install/debian.sh system)
+        docker_28=$(tools/install/debian.sh docker-28)
     fi
     share_programs "$1"
     check "the workstation boots (Docker: ${versions[0]})" install_machine $workstation "${versions[0]}"

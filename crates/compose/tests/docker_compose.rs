@@ -37,7 +37,7 @@ const CASES: &[(&str, &str)] = &[
 #[test]
 fn the_loader_agrees_with_docker_compose() -> Result<()> {
     let program =
-        run(&mut Command::new(format!("{CRATE}/../../deploy/install-docker-compose.sh")))?;
+        run(Command::new(format!("{CRATE}/../../tools/install/get.sh")).arg("docker-compose"))?;
     let samples = Path::new(CRATE).join("tests/samples");
     let mut cases: Vec<_> =
         CASES.iter().map(|(name, flags)| (samples.join(name), *flags)).collect();

@@ -67,5 +67,5 @@ fn busybox() -> Result<PathBuf> {
         .chain(["/bin".into(), "/usr/bin".into()])
         .map(|dir| dir.join("busybox"))
         .find(|file| file.is_file())
-        .context("busybox not found; run deploy/install-deps.sh (package busybox-static)")
+        .context("busybox not found; run tools/install/deps.sh (package busybox-static)")
 }

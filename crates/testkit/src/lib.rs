@@ -21,6 +21,6 @@ pub use external::helm::Helm;
 pub use external::kube_apiserver::KubeApiserver;
 pub use external::kubectl::Kubectl;
 pub use external::pebble::Pebble;
-pub use external::{etcd, etcdctl, helm, kube_apiserver, kubectl, traefik};
+pub use external::{etcd, etcdctl, helm, kube_apiserver, kubectl, pinned, traefik};
 pub use net::{http, links, ports};
 pub use wait::wait_for;

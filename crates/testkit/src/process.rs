@@ -13,22 +13,6 @@ use tokio::process::Command;
 /// Default timeout of a command. Tests that expect a fast command check its duration separately.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A program that a script in `deploy/` has installed at `cache_path` below `~/.cache`, or another
-/// one that the environment names.
-///
-/// # Errors
-/// When it is not there.
-pub fn installed(variable: &str, cache_path: &str, script: &str) -> Result<PathBuf> {
-    let program = match std::env::var_os(variable) {
-        Some(path) => PathBuf::from(path),
-        None => PathBuf::from(std::env::var_os("HOME").context("HOME is not set")?)
-            .join(".cache")
-            .join(cache_path),
-    };
-    ensure!(program.is_file(), "{} not found; run deploy/{script}", program.display());
-    Ok(program)
-}
-
 /// Where the `quorate` binary is: `QUORATE_BIN`, or beside the running test or program.
 ///
 /// # Errors

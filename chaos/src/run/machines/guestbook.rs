@@ -36,7 +36,7 @@ pub(super) const PROJECTS: [Project; 2] = [BIND, VOLUME];
 /// Shares the images and the projects' files with the machines. It may download packages, so it must
 /// not run in the lab's network.
 pub(super) async fn share(lab: &Lab, repository: &Path) -> Result<()> {
-    let script = repository.join("deploy/install-compose-images.sh");
+    let script = repository.join("tools/install/compose-images.sh");
     let variables =
         process::run_within::<&str>(IMAGES_TIMEOUT, script, &[], &[], None).await?.ok()?;
     let file = lab.scratch.path().join("shared");

@@ -18,19 +18,19 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::cluster::WAIT_TIMEOUT;
 use crate::external::certificates::Certificates;
+use crate::external::pinned;
 use crate::net::links::{Destination, Links};
 use crate::net::ports::{PROXY_PORT_OFFSET, PortBase};
-use crate::process::installed;
 use crate::wait::wait_for;
 
 type Processes = Arc<Mutex<BTreeMap<String, Child>>>;
 
-/// The etcd 3.5 or later that `deploy/install-etcd.sh` has installed, or that QUORATE_ETCD names.
+/// The etcd 3.5 or later that `tools/install/debian.sh etcd` has installed, or that QUORATE_ETCD names.
 ///
 /// # Errors
 /// When there is none.
 pub fn recent_program() -> Result<PathBuf> {
-    installed("QUORATE_ETCD", "quorate-etcd/etcd", "install-etcd.sh")
+    pinned::cached("debian.sh", "etcd", "quorate-debian/etcd")
 }
 
 /// A cluster of etcd with its own settings, but for the size of its store. Dropping it kills it and
@@ -133,7 +133,7 @@ impl EtcdCluster {
             .stderr(OpenOptions::new().create(true).append(true).open(log)?)
             .spawn()
             .context(
-                "failed to start etcd; install Debian's etcd-server (deploy/install-deps.sh \
+                "failed to start etcd; install Debian's etcd-server (tools/install/deps.sh \
                  --etcd)",
             )?;
         self.lock().insert(name(number), child);

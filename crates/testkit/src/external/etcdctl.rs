@@ -30,5 +30,5 @@ pub async fn etcdctl(endpoints: &str, args: &[&str], input: Option<&str>) -> Res
     let args = [&["--endpoints", endpoints], args].concat();
     run(program, &args, &env, input)
         .await
-        .context("etcdctl is in Debian's package etcd-client; deploy/install-deps.sh installs it")
+        .context("etcdctl is in Debian's package etcd-client; tools/install/deps.sh installs it")
 }

@@ -6,10 +6,8 @@ use std::path::PathBuf;
 use anyhow::Result;
 
 use crate::cluster::TestCluster;
-use crate::process::{Output, installed, run};
-
-/// The version that `deploy/install-helm.sh` installs.
-const VERSION: &str = "3.17.3";
+use crate::external::pinned;
+use crate::process::{Output, run};
 
 /// Helm, talking to one cluster.
 #[derive(Clone, Debug)]
@@ -20,13 +18,12 @@ pub struct Helm {
 }
 
 impl Helm {
-    /// The one that `deploy/install-helm.sh` has installed, or that QUORATE_HELM names.
+    /// The one that `tools/install/get.sh helm` has installed, or that QUORATE_HELM names.
     ///
     /// # Errors
     /// When there is none.
     pub fn open(cluster: &TestCluster) -> Result<Self> {
-        let cache_path = format!("quorate-helm/helm-{VERSION}");
-        let program = installed("QUORATE_HELM", &cache_path, "install-helm.sh")?;
+        let program = pinned::program("helm")?;
         let home = cluster.dir().join("helm-home");
         std::fs::create_dir_all(&home)?;
         Ok(Self { program, kubeconfig: cluster.kubeconfig(), home })

@@ -11,11 +11,9 @@ use tokio::process::{Child, Command};
 
 use crate::cluster::TestCluster;
 use crate::external::kubectl::Kubectl;
-use crate::process::installed;
+use crate::external::pinned;
 use crate::wait::wait_for;
 
-/// The version that `deploy/install-kube-apiserver.sh` installs.
-const VERSION: &str = "1.34.3";
 /// Where it keeps its state: `/registry` is the cluster's own.
 const PREFIX: &str = "/kubernetes";
 /// Whoever shows this is an administrator.
@@ -23,14 +21,13 @@ const TOKEN: &str = "administrator";
 /// Timeout of the first start, which writes hundreds of objects.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The kube-apiserver that `deploy/install-kube-apiserver.sh` has installed, or that
+/// The kube-apiserver that `tools/install/get.sh kube-apiserver` has installed, or that
 /// QUORATE_KUBE_APISERVER names. The script puts the rest of the control plane beside it.
 ///
 /// # Errors
 /// When there is none.
 pub fn program() -> Result<PathBuf> {
-    let cache_path = format!("quorate-conda/kubernetes-server-{VERSION}/bin/kube-apiserver");
-    installed("QUORATE_KUBE_APISERVER", &cache_path, "install-kube-apiserver.sh")
+    pinned::program("kube-apiserver")
 }
 
 /// One that runs; dropping it kills it.

@@ -4,11 +4,12 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 
 use crate::cluster::TestCluster;
+use crate::external::pinned;
 use crate::process::Output;
 
 /// Timeout of one command.
@@ -27,13 +28,14 @@ pub struct Kubectl {
 }
 
 impl Kubectl {
-    /// All that are to be tested: those that `deploy/install-kubectl.sh` has installed, and those
+    /// All that are to be tested: those in `tools/install/versions`, and those
     /// that QUORATE_KUBECTL names; the newest first.
     ///
     /// # Errors
-    /// When there is none, or one does not work.
+    /// When one is missing or does not work.
     pub async fn all(cluster: &TestCluster) -> Result<Vec<Self>> {
-        let mut programs = installed()?;
+        let mut programs =
+            vec![pinned::program("kubectl-current")?, pinned::program("kubectl-previous")?];
         let more = std::env::var_os(EXTRA_BINARIES_ENV).unwrap_or_default();
         programs.extend(std::env::split_paths(&more).filter(|path| !path.as_os_str().is_empty()));
         let mut all = Vec::new();
@@ -42,7 +44,6 @@ impl Kubectl {
         }
         let minor = |kubectl: &Self| kubectl.version.split('.').nth(1).map(str::parse::<u32>);
         all.sort_by_key(|kubectl| std::cmp::Reverse(minor(kubectl).and_then(Result::ok)));
-        ensure!(!all.is_empty(), "kubectl not found; run deploy/install-kubectl.sh");
         Ok(all)
     }
 
@@ -167,17 +168,4 @@ impl Kubectl {
             .spawn()
             .with_context(|| format!("failed to run kubectl {}", args.join(" ")))
     }
-}
-
-fn installed() -> Result<Vec<PathBuf>> {
-    let dir = match std::env::var_os("QUORATE_KUBECTL_DIR") {
-        Some(dir) => PathBuf::from(dir),
-        None => PathBuf::from(std::env::var_os("HOME").context("HOME is not set")?)
-            .join(".cache/quorate-kubectl"),
-    };
-    let Ok(entries) = std::fs::read_dir(&dir) else { return Ok(Vec::new()) };
-    let named = |path: &PathBuf| {
-        path.file_name().is_some_and(|name| name.to_string_lossy().starts_with("kubectl-"))
-    };
-    Ok(entries.filter_map(|entry| Some(entry.ok()?.path())).filter(named).collect())
 }

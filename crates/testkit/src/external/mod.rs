@@ -8,4 +8,5 @@ pub mod helm;
 pub mod kube_apiserver;
 pub mod kubectl;
 pub mod pebble;
+pub mod pinned;
 pub mod traefik;

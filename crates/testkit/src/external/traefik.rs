@@ -3,10 +3,11 @@
 use std::os::unix::fs::symlink;
 use std::path::Path;
 
-use anyhow::{Context as _, Result};
+use anyhow::{Context as _, Result, ensure};
 
 use crate::docker::Daemon;
-use crate::process::{installed, run};
+use crate::external::pinned;
+use crate::process::run;
 
 const MANIFEST: &str = include_str!("../../../../deploy/addons/traefik.yaml");
 /// How the manifest names the official image, up to its version.
@@ -34,15 +35,17 @@ fn version() -> Result<&'static str> {
     version.context("the manifest names no Traefik image")
 }
 
-/// Builds an image for each daemon from the binary that `deploy/install-traefik.sh` has installed,
-/// or that QUORATE_TRAEFIK names.
+/// Builds an image for each daemon from the pinned binary, or the one that QUORATE_TRAEFIK names.
 ///
 /// # Errors
 /// When there is no binary, or Docker fails.
 pub async fn build_image(daemons: &[Daemon]) -> Result<()> {
     let version = version()?;
-    let cache_path = format!("quorate-conda/traefik-{version}/bin/traefik");
-    let program = installed("QUORATE_TRAEFIK", &cache_path, "install-traefik.sh")?;
+    ensure!(
+        pinned::version("traefik") == Some(version),
+        "tools/install/versions lacks Traefik {version}"
+    );
+    let program = pinned::program("traefik")?;
 
     let temp = tempfile::tempdir().context("failed to create the image's build directory")?;
     symlink(program.canonicalize()?, temp.path().join("traefik"))?;

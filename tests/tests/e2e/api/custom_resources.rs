@@ -1,6 +1,5 @@
 //! End-to-end tests of CRDs with kubectl, the CLI and real operators, across leader failures.
 
-use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +12,7 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::runtime::controller::Action;
 use kube::runtime::{Controller, watcher};
 use kube::{Api, Client, ResourceExt as _};
+use quorate_testkit::pinned;
 use quorate_testkit::process::{binary, has};
 use quorate_testkit::{Kubectl, TestCluster, wait_for};
 use quorate_tests::cases;
@@ -410,11 +410,7 @@ async fn an_operator_of_kopf_reconciles_them_while_leaders_die(
 ) -> Result<()> {
     let k = Kubectl::newest(&cluster).await?;
     define(&k).await?;
-    let home = std::env::var("HOME").context("no HOME")?;
-    let folder = std::env::var("QUORATE_PYTHON_DIR");
-    let folder = folder.unwrap_or_else(|_| format!("{home}/.cache/quorate-python"));
-    let kopf = Path::new(&folder).join("bin/kopf");
-    ensure!(kopf.exists(), "no {}: run deploy/install-python-client.sh", kopf.display());
+    let kopf = pinned::program("python-client")?.with_file_name("kopf");
     let log = cluster.dir().join("kopf.log");
     let file = std::fs::File::create(&log)?;
     let kubeconfig = cluster.dir().join("kopf.kubeconfig");

@@ -1,13 +1,14 @@
 //! End-to-end tests of the dashboard in Chromium. The tests themselves are in `tests/browser`,
 //! written with Playwright and pytest; this starts the cluster that they share.
 
-use std::path::{PathBuf, absolute};
+use std::path::absolute;
 use std::process::Stdio;
 use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
+use quorate_testkit::pinned;
 use quorate_tests::cases;
 use quorate_tests::suite::Case;
 use tokio::process::Command;
@@ -38,21 +39,10 @@ async fn the_other_pages_work(cluster: Arc<TestCluster>) -> Result<()> {
     pytest(&cluster, &others).await
 }
 
-/// The interpreter that `deploy/install-browser.sh` installs.
-fn python() -> Result<PathBuf> {
-    let dir = match std::env::var_os("QUORATE_BROWSER_DIR") {
-        Some(dir) => PathBuf::from(dir),
-        None => std::env::home_dir().context("no home directory")?.join(".cache/quorate-browser"),
-    };
-    let python = absolute(dir.join("bin/python"))?;
-    ensure!(python.exists(), "{} is missing; run deploy/install-browser.sh", python.display());
-    Ok(python)
-}
-
 async fn pytest(cluster: &TestCluster, selection: &[&str]) -> Result<()> {
     build_web_image(WEB_IMAGE).await?;
     build_web_image(WEB_IMAGE_2).await?;
-    let status = Command::new(python()?)
+    let status = Command::new(pinned::program("python-browser")?)
         .args(["-B", "-m", "pytest"])
         .args(selection)
         .current_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/browser"))

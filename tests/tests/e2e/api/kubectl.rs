@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
+use quorate_testkit::pinned;
 use quorate_testkit::process::has;
 use quorate_testkit::{Kubectl, TestCluster, wait_for};
 use quorate_tests::cases;
@@ -459,11 +460,7 @@ async fn every_version_works(cluster: Arc<TestCluster>) -> Result<()> {
 async fn the_python_client_works(cluster: Arc<TestCluster>) -> Result<()> {
     build_web_image(WEB_IMAGE).await?;
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/python/client.py");
-    let home = std::env::var("HOME").context("no HOME")?;
-    let folder = std::env::var("QUORATE_PYTHON_DIR");
-    let folder = folder.unwrap_or_else(|_| format!("{home}/.cache/quorate-python"));
-    let python = Path::new(&folder).join("bin/python");
-    ensure!(python.exists(), "no {}: run deploy/install-python-client.sh", python.display());
+    let python = pinned::program("python-client")?;
     let mut command = tokio::process::Command::new(python);
     command.arg(script).arg(cluster.kubeconfig()).arg(WEB_IMAGE).kill_on_drop(true);
     let output =

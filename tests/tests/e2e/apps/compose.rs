@@ -118,7 +118,7 @@ async fn remove_image(name: &str) -> Result<()> {
 async fn the_guestbook_keeps_its_data_through_a_leader_kill_and_down(
     cluster: Arc<TestCluster>,
 ) -> Result<()> {
-    let script = format!("{DEPLOY}/install-compose-images.sh");
+    let script = format!("{DEPLOY}/../tools/install/compose-images.sh");
     let images = run_within::<&str>(IMAGES_TIMEOUT, script, &[], &[], None).await?.ok()?;
     let file = format!("{DEPLOY}/examples/guestbook/compose.yaml");
     let book = Project { file, ..Project::new(&cluster, "guestbook")? };

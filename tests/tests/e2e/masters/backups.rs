@@ -9,6 +9,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::pinned;
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::process::{self, has};
 use quorate_testkit::{Options, TestCluster, http};
@@ -165,17 +166,10 @@ fn metric_names(query: &str) -> Vec<&str> {
     words.map(|word| word.trim_end_matches(is_separator)).filter(is_metric).collect()
 }
 
-/// A command for the program that `deploy/install-NAME.sh` installs. It runs in the new directory
+/// A command for a program of `tools/install/versions`. It runs in the new directory
 /// `dir`, logs there, and is killed when dropped.
-fn server(name: &str, installed: &str, dir: &Path) -> Result<Command> {
-    let program = match std::env::var_os(format!("QUORATE_{}", name.to_uppercase())) {
-        Some(path) => PathBuf::from(path),
-        None => {
-            let home = std::env::var("HOME").context("HOME is not set")?;
-            Path::new(&home).join(".cache/quorate-conda").join(installed)
-        }
-    };
-    ensure!(program.is_file(), "{} not found; run deploy/install-{name}.sh", program.display());
+fn server(name: &str, dir: &Path) -> Result<Command> {
+    let program = pinned::program(name)?;
     fs::create_dir(dir)?;
     let mut command = Command::new(program);
     command.current_dir(dir).env_clear().env("HOME", dir).kill_on_drop(true);
@@ -201,7 +195,7 @@ struct SeaweedFs {
 impl SeaweedFs {
     /// Uses the ports that `base` reserves for two masters.
     fn start(dir: &Path, base: u16) -> Result<Self> {
-        let mut command = server("seaweedfs", "seaweedfs-4.18/bin/weed", dir)?;
+        let mut command = server("seaweedfs", dir)?;
         command.envs(KEY).args([
             "server",
             "-dir=.",
@@ -274,7 +268,7 @@ struct Prometheus {
 
 impl Prometheus {
     fn start(cluster: &TestCluster, dir: &Path, port: u16) -> Result<Self> {
-        let mut command = server("prometheus", "prometheus-2.34.0/bin/prometheus", dir)?;
+        let mut command = server("prometheus", dir)?;
         let url = cluster.file()?.masters.first().context("no master")?.url.clone();
         let pki = cluster.dir().join("pki");
         let job = |name: &str, path: &str| {

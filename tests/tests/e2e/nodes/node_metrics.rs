@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_testkit::image::WEB_IMAGE;
+use quorate_testkit::pinned;
 use quorate_testkit::process::has;
 use quorate_testkit::{Kubectl, TestCluster, http};
 use quorate_tests::cases;
@@ -163,9 +164,6 @@ async fn log_links_appear_and_disappear_with_their_pod(cluster: Arc<TestCluster>
     cluster.wait("the links are removed", gone).await
 }
 
-/// Where `deploy/install-prometheus.sh` puts the binary, below the home directory.
-const PROMETHEUS: &str = ".cache/quorate-conda/prometheus-2.34.0/bin/prometheus";
-
 /// A running Prometheus; dropping it kills it. Its log is in the cluster's directory.
 struct Prometheus {
     _process: Child,
@@ -174,12 +172,7 @@ struct Prometheus {
 
 impl Prometheus {
     fn start(cluster: &TestCluster, token: &str) -> Result<Self> {
-        let program = match std::env::var_os("QUORATE_PROMETHEUS") {
-            Some(path) => PathBuf::from(path),
-            None => Path::new(&std::env::var("HOME").context("HOME is not set")?).join(PROMETHEUS),
-        };
-        let name = program.display();
-        ensure!(program.is_file(), "{name} not found; run deploy/install-prometheus.sh");
+        let program = pinned::program("prometheus")?;
         let dir = cluster.dir().join("prometheus");
         fs::create_dir_all(&dir)?;
         let masters: Vec<String> =

@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_client::{Client, ClientOptions, ClusterFile, Code, Config, WriteOptions, v1};
 use quorate_objects::kinds;
 use quorate_testkit::TestCluster;
+use quorate_testkit::pinned;
 use quorate_testkit::process::has;
 use quorate_tests::cases;
 use quorate_tests::suite::Case;
@@ -62,9 +63,10 @@ struct Workspace {
 
 impl Workspace {
     async fn new(cluster: &TestCluster) -> Result<Self> {
-        let install = Path::new(ROOT).join("deploy/install-grpc-clients.sh");
-        let tools = stdout(&mut Command::new(install)).await?;
-        let path = format!("{}:{}", tools.trim(), std::env::var("PATH")?);
+        let mut path = std::env::var("PATH")?;
+        for name in ["grpcurl", "python-grpc"] {
+            path = format!("{}:{path}", pinned::program(name)?.with_file_name("").display());
+        }
         let this = Self { directory: tempfile::tempdir()?, path, cluster: cluster.dir().into() };
         std::fs::write(this.directory.path().join("example.py"), documented("python")?)?;
         this.run(&documented("sh")?).await?;

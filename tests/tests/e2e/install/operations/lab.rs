@@ -15,10 +15,10 @@ pub fn source(path: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
 }
 
-/// Runs one of the install scripts in `deploy/`, and returns the first program that it names.
-pub async fn tool(script: &str) -> Result<PathBuf> {
-    let script = source("deploy").join(script);
-    let paths = process::run_within::<&str>(TIMEOUT, script, &[], &[], None).await?.ok()?;
+/// Unpacks a layer for test machines, and returns its directory.
+pub async fn debian_layer(name: &str) -> Result<PathBuf> {
+    let script = source("tools/install/debian.sh");
+    let paths = process::run_within(TIMEOUT, script, &[name], &[], None).await?.ok()?;
     paths.lines().next().map(PathBuf::from).context("the script printed no path")
 }
 

@@ -9,6 +9,7 @@ mod walk;
 use std::ffi::OsStr;
 
 use anyhow::{Result, ensure};
+use quorate_testkit::pinned;
 use quorate_testkit::process;
 
 use lab::{Lab, TIMEOUT, source};
@@ -78,7 +79,7 @@ async fn only_a_healthy_cluster_reboots_the_machine_that_is_due(lab: &Lab) -> Re
 
 /// Runs an example playbook. Its output has the results of all tasks.
 async fn playbook(lab: &Lab, name: &str) -> Result<process::Output> {
-    let program = lab::tool("install-ansible.sh").await?;
+    let program = pinned::program("ansible")?;
     let args = [
         "--verbose".to_owned(),
         format!(

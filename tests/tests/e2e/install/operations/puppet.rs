@@ -70,7 +70,7 @@ async fn failed_join_is_repeated(lab: &Lab) -> Result<()> {
 }
 
 async fn boot_with_puppet(lab: &Lab) -> Result<()> {
-    let puppet = lab::tool("install-puppet.sh").await?;
+    let puppet = lab::debian_layer("puppet").await?;
     for machine in MACHINES {
         lab.add_layer(machine, &puppet).await?;
     }

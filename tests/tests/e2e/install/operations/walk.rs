@@ -5,11 +5,12 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::pinned;
 use quorate_testkit::process::has;
 use serde_json::Value;
 
 use super::MACHINES;
-use super::lab::{self, Lab, TARBALL, source};
+use super::lab::{Lab, TARBALL, source};
 use super::manual::Manual;
 
 const NEW_MACHINES: [&str; 3] = ["m4", "m5", "m6"];
@@ -151,7 +152,7 @@ impl Walk<'_> {
     }
 
     async fn install(&mut self) -> Result<()> {
-        self.lab.share(&lab::tool("install-kubectl.sh").await?, "kubectl").await?;
+        self.lab.share(&pinned::program("kubectl-current")?, "kubectl").await?;
         self.lab.share(&source("tests/dist/workload.yaml"), "workload.yaml").await?;
         self.lab.share(&source("tests/tests/e2e/install/operations/load.sh"), "load.sh").await?;
         self.create_cluster(None).await?;

@@ -5,8 +5,8 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::pinned;
 use quorate_testkit::ports::PortBase;
-use quorate_testkit::process::installed;
 use quorate_testkit::{Certificates, Daemon, wait_for};
 use quorate_tools::tls::Connector;
 use serde_json::{Value, json};
@@ -21,8 +21,6 @@ use super::interface::{
 };
 use super::msgpack;
 
-/// The version that `deploy/install-nomad.sh` installs.
-const VERSION: &str = "1.11.3";
 const SERVERS: u16 = 3;
 /// The name that Nomad requires in a server's certificate.
 const SERVER_NAME: &str = "server.global.nomad";
@@ -37,8 +35,7 @@ const SELECT_RPC: u8 = 1;
 const CORE_MHZ: usize = 1000;
 
 pub fn program() -> Result<PathBuf> {
-    let cache_path = format!("quorate-conda/nomad-{VERSION}/bin/nomad");
-    installed("QUORATE_NOMAD", &cache_path, "install-nomad.sh")
+    pinned::program("nomad")
 }
 
 pub struct Nomad {
@@ -230,7 +227,9 @@ fn node(number: usize) -> Value {
     json!({
         "ID": uuid(0), "SecretID": uuid(1), "Name": format!("node-{number}"),
         "Datacenter": "dc1", "Status": "ready",
-        "Attributes": {"kernel.name": "linux", "nomad.version": VERSION, "driver.docker": "1"},
+        "Attributes": {
+            "kernel.name": "linux", "nomad.version": pinned::version("nomad"), "driver.docker": "1",
+        },
         "Drivers": {"docker": {"Detected": true, "Healthy": true}},
         "NodeResources": {
             "Processors": {"Topology": {"Nodes": [0], "Cores": cores}},

@@ -2,10 +2,10 @@
 # Installs what a Debian or Ubuntu machine lacks to build, run and test Quorate, says what it does,
 # and does nothing when all is there. Fails with a reason when Docker does not answer.
 #
-#   deploy/install-deps.sh           everything, Docker included
-#   deploy/install-deps.sh --build   only what compiling needs
-#   deploy/install-deps.sh --etcd    everything, and the etcd that tests compare with
-#   deploy/install-deps.sh --browser everything, and the Chromium that tests the dashboard
+#   tools/install/deps.sh           everything, Docker included
+#   tools/install/deps.sh --build   only what compiling needs
+#   tools/install/deps.sh --etcd    everything, and the etcd that tests compare with
+#   tools/install/deps.sh --browser everything, and the Chromium that tests the dashboard
 set -euo pipefail
 
 say() { printf 'install-deps: %s\n' "$*" >&2; }

@@ -6,9 +6,9 @@
 set -euo pipefail
 export PIP_ROOT_USER_ACTION=ignore
 
-deploy=$(cd "$(dirname "$0")" && pwd)
-requirements=$deploy/examples/guestbook/web/requirements.txt
-tag=$(cat "$0" "$requirements" | sha256sum | cut -c 1-12)
+here=$(cd "$(dirname "$0")" && pwd)
+requirements=$here/../../deploy/examples/guestbook/web/requirements.txt
+tag=$(grep -E '^(postgres|redis|nginx) ' "$here/versions" | cat - "$0" "$requirements" | sha256sum | cut -c 1-12)
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
@@ -36,7 +36,7 @@ add_programs() {
 
 fill_postgres() {
     local prefix
-    prefix=$("$deploy/install-conda-package.sh" postgresql 18.6)
+    prefix=$("$here/get.sh" --prefix postgres)
     add_programs "$prefix"/bin/{postgres,initdb,pg_dump,pg_isready,psql}
     add_with_libraries "$prefix"/lib/{plpgsql,dict_snowball}.so
     cp -rL --parents "$prefix"/share/{*.bki,*.sql,*.txt,*.sample,extension,timezonesets,tsearch_data,zoneinfo/UTC} "$root"
@@ -61,14 +61,14 @@ SCRIPT
 
 fill_redis() {
     local prefix
-    prefix=$("$deploy/install-conda-package.sh" redis-server 8.8.0)
+    prefix=$("$here/get.sh" --prefix redis)
     add_programs "$prefix"/bin/redis-{server,cli}
     mkdir "$root/data"
 }
 
 fill_nginx() {
     local prefix
-    prefix=$("$deploy/install-conda-package.sh" nginx 1.30.0)
+    prefix=$("$here/get.sh" --prefix nginx)
     add_programs "$prefix/sbin/nginx"
     mkdir -p "$root/etc/nginx/conf.d" "$root$prefix/var/tmp/nginx"
     cat >"$root/etc/nginx/nginx.conf" <<'CONFIG'

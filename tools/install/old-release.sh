@@ -2,9 +2,9 @@
 # Builds the quorate binary of an earlier commit, for tests against it, and prints its path. Does
 # nothing when it is there. Dependencies are shared with the current build.
 #
-#   deploy/build-old-release.sh COMMIT
+#   tools/install/old-release.sh COMMIT
 set -euo pipefail
-root=$(cd "$(dirname "$0")/.." && pwd)
+root=$(cd "$(dirname "$0")/../.." && pwd)
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$HOME/.cache/quorate-target}
 dir=$CARGO_TARGET_DIR/releases/$1
 

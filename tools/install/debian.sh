@@ -1,0 +1,162 @@
+#!/usr/bin/env bash
+# Unpacks Debian packages into ~/.cache, unless they are there, and prints the path. Installs nothing on this system.
+#
+#   debian.sh etcd       etcd 3.5 or later: QUORATE_ETCD, this system's if it is that recent, or Debian 13's
+#   debian.sh promtool   the program that tests the alert rules
+#   debian.sh glusterfs  an apt repository for test machines, with GlusterFS and Python's PostgreSQL driver
+#
+# Layers for `machines.sh ID system`:
+#
+#   debian.sh puppet     Puppet, over this system
+#   debian.sh wireguard  wg, wireguard-go and tcpdump in usr/bin, over this system
+#   debian.sh system     Debian 13, with systemd, Docker 26, both firewalls and qemu. Needs root
+#   debian.sh docker-28  Docker 28 or later from Debian unstable, over Debian 13
+#   debian.sh kernel     Debian 13's kernel and its modules
+set -euo pipefail
+PATH=$PATH:/usr/sbin:/sbin
+
+SUITE=trixie
+KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
+PACKAGES=(
+    systemd systemd-sysv dbus kmod procps iproute2 ca-certificates curl jq busybox-static
+    docker.io docker-cli docker-registry apache2-utils
+    iptables nftables ufw firewalld wireguard-tools wireguard-go tcpdump iperf3 qemu-system-x86
+)
+cache=$HOME/.cache/quorate-debian
+part=${1:-}
+apt=(-qq -o "APT::Sandbox::User=$(id -un)")
+
+die() { echo "debian.sh: $*" >&2; exit 1; }
+
+# Uses a private sources list and package index, so the machine's apt state does not change.
+use_suite() { # use_suite SUITE
+    # shellcheck disable=SC2016 # apt expands the variable.
+    mirror=$(apt-get indextargets --format '$(REPO_URI)' 'Label: Debian' | sed -n 1p)
+    [ -n "$mirror" ] || die "apt lists no Debian mirror; on Debian, run 'apt-get update' first"
+    mkdir -p "$work/lists/partial" "$work/cache"
+    echo "deb [signed-by=$KEYRING] $mirror $1 main" >"$work/sources.list"
+    apt+=(-o "Dir::Etc::SourceList=$work/sources.list" -o Dir::Etc::SourceParts=/dev/null
+        -o "Dir::State::Lists=$work/lists" -o Dir::State::Status=/dev/null -o "Dir::Cache=$work/cache"
+        -o Acquire::Languages=none -o Acquire::GzipIndexes=false)
+    apt-get "${apt[@]}" update --error-on=any || die "failed to read Debian $1 from $mirror"
+}
+
+download() { # download DIRECTORY PACKAGE...
+    (cd "$1" && apt-get "${apt[@]}" download "${@:2}") || die "failed to download ${*:2}; run 'apt-get update' first"
+}
+
+unpack() { # unpack DIRECTORY PACKAGE...
+    local package
+    download "$work" "${@:2}"
+    for package in "${@:2}"; do dpkg-deb --extract "$work/$package"_*.deb "$1"; done
+}
+
+# Sets `packages` to these, and those of their dependencies that this system lacks.
+resolve() { # resolve PACKAGE...
+    local plan
+    plan=$(apt-get --simulate --no-install-recommends install "$@") || die "failed to find $*; run 'apt-get update' first"
+    mapfile -t packages < <({ printf '%s\n' "$@"; awk '$1 == "Inst" { print $2 }' <<<"$plan"; } | sort -u)
+}
+
+is_recent_etcd() { # is_recent_etcd PROGRAM
+    local version
+    version=$("$1" --version 2>/dev/null | sed -n 's/^etcd Version: //p') || return 1
+    printf '3.5\n%s\n' "$version" | sort --version-sort --check=quiet
+}
+
+# Each build_ function creates $work/root, a file or a directory.
+build_etcd() {
+    if is_recent_etcd etcd; then
+        ln -s "$(command -v etcd)" "$work/root"
+        return
+    fi
+    use_suite $SUITE
+    unpack "$work/package" etcd-server
+    mv "$work/package/usr/bin/etcd" "$work/root"
+    is_recent_etcd "$work/root" || die "the etcd of Debian $SUITE does not run on this machine; set QUORATE_ETCD to another"
+}
+
+build_promtool() {
+    # Since Debian 13 it is a package of its own.
+    local package=promtool
+    apt-cache show $package 2>/dev/null | grep '^Package:' >/dev/null || package=prometheus
+    unpack "$work/package" $package
+    mv "$work/package/usr/bin/promtool" "$work/root"
+}
+
+build_glusterfs() {
+    mkdir "$work/root"
+    download "$work/root" "${packages[@]}"
+    (cd "$work/root" && dpkg-scanpackages . >Packages)
+}
+
+build_puppet() {
+    resolve puppet-agent
+    unpack "$work/root" "${packages[@]}"
+    # These facts would query a cloud's metadata service on every run.
+    install -D -m 644 /dev/stdin "$work/root/etc/facter/facter.conf" <<'CONF'
+facts : {
+  blocklist : [ "EC2", "GCE", "az_metadata", "cloud" ]
+}
+CONF
+    # A machine gets no /var from its layers, and Puppet does not create /var/lib/puppet.
+    printf '%s\n' '[main]' 'ssldir = /var/cache/puppet/ssl' >"$work/root/etc/puppet/puppet.conf"
+}
+
+build_wireguard() {
+    resolve wireguard-tools wireguard-go tcpdump
+    unpack "$work/root" "${packages[@]}"
+    # Some releases of the package call the program `wireguard`.
+    [ -e "$work/root/usr/bin/wireguard-go" ] || ln -s wireguard "$work/root/usr/bin/wireguard-go"
+}
+
+build_system() {
+    [ "$(id -u)" = 0 ] || die "building a Debian system needs root"
+    use_suite $SUITE
+    unpack "$work/tools" mmdebstrap
+    # mmdebstrap ignores the machine's apt configuration, which may name a proxy.
+    apt-config dump Acquire::http Acquire::https >"$work/apt.conf"
+    # In its own mount namespace, so that an interrupted run leaves no mounts in the cache.
+    unshare --mount "$work/tools/usr/bin/mmdebstrap" --mode=root --variant=apt --include="${PACKAGES[*]}" \
+        --aptopt="$work/apt.conf" --dpkgopt=force-unsafe-io $SUITE "$work/root" "$work/sources.list"
+    rm -f "$work/root/etc/apt/apt.conf.d/99mmdebstrap"
+}
+
+# Without unstable's runc, which needs a newer glibc.
+build_docker_28() {
+    use_suite sid
+    unpack "$work/root" docker.io docker-cli containerd
+}
+
+build_kernel() {
+    local package
+    use_suite $SUITE
+    package=$(apt-cache "${apt[@]}" depends linux-image-cloud-amd64 | awk '/Depends: linux-image/ { print $2 }')
+    unpack "$work/root" "$package"
+}
+
+digest() { sha256sum <<<"$*" | cut -c 1-12; }
+
+target=$cache/$part
+case $part in
+    etcd) [ -z "${QUORATE_ETCD:-}" ] || exec printenv QUORATE_ETCD ;;
+    promtool | puppet | wireguard) ;;
+    glusterfs)
+        resolve glusterfs-server python3-psycopg2
+        target+=-$(digest "${packages[@]}")
+        ;;
+    system | docker-28 | kernel) target+=-$(digest $SUITE "${PACKAGES[@]}") ;;
+    *) die "usage: see the top of $0" ;;
+esac
+mkdir -p "$cache"
+exec 9>"$cache/$part.lock"
+flock 9
+if [ ! -e "$target" ]; then
+    echo "unpacking $part from Debian's packages" >&2
+    work=$(mktemp -d "$cache/.download.XXXXXX")
+    trap 'rm -rf --one-file-system "$work"' EXIT
+    chmod 755 "$work"
+    "build_${part//-/_}" >&2
+    mv "$work/root" "$target"
+fi
+printf '%s\n' "$target"
