@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# A cluster on the machines of machines.sh, for shell tests. Sourcing this file also loads checks.sh.
+# The shell tests' handle to a lab of machines.sh. Sourcing this file also loads checks.sh.
 #
 #   QUORATE_TEST_HOLD=1    after a failure, keeps the machines until the test is interrupted
 
@@ -54,21 +54,16 @@ containers() {
 
 # The machines must be running, with quorate in their PATH.
 create_cluster() {
-    local n token
-    check "init" quorate init --address 192.0.2.1
-    token=$(quorate token create --role master)
-    for n in "${nodes[@]:1}"; do check "join of m$n" on "$n" quorate join "$token" --address "192.0.2.$n"; done
+    check "init and join" lab cluster "${nodes[@]/#/m}"
     check "the cluster is healthy" eventually healthy
 }
 
 diagnose() {
     local n logs
     logs=$(mktemp -d -t quorate-test-machines.XXXXXX)
+    lab logs
     for n in "${nodes[@]}"; do
-        step "m$n: the last log lines"
-        on "$n" journalctl --no-pager --output cat --lines 10 --unit quorate-master || continue
-        on "$n" journalctl --no-pager --output cat --lines 20 --unit quorate-agent
-        on "$n" journalctl --no-pager >"$logs/m$n.journal"
+        on "$n" journalctl --no-pager >"$logs/m$n.journal" || continue
         on "$n" sh -c 'ip address; ip route show table all; nft list ruleset; wg; docker ps --all' &>"$logs/m$n.network"
     done
     step "pods, warnings and status"

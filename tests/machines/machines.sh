@@ -4,6 +4,8 @@
 #   machines.sh serve                  creates a lab, prints its ID, and removes it when stdin closes
 #   machines.sh ID share FILE NAME     copies a file to /srv/shared/NAME, which all machines see
 #   machines.sh ID libraries PROGRAM   gives machines that boot later the libraries that PROGRAM needs
+#   machines.sh ID release BINARY NAME [COPY]
+#                                      shares a release tarball of BINARY as NAME, and its libraries
 #   machines.sh ID mtu BYTES           sets the network's MTU, before any machine boots
 #   machines.sh ID system mN LAYERS    makes its next disk from these directories instead of this system;
 #                                      as in TOP:BOTTOM, from tools/install/debian.sh
@@ -17,6 +19,8 @@
 #   machines.sh ID freeze mN           stops all its processes and drops its packets, as pausing a virtual
 #                                      machine does. Its clocks keep running. Needs a cgroup2 mount
 #   machines.sh ID thaw mN             connects it, and lets its processes continue
+#   machines.sh ID cluster mN...       makes running machines that have quorate the masters and nodes of a new cluster
+#   machines.sh ID logs                prints the last log lines of Quorate on each running machine
 #
 # After `reboot` or `systemctl reboot`, a machine comes back by itself, with its disk and a new boot ID.
 #
@@ -92,6 +96,19 @@ libraries() {
     for library in $(ldd "$1" 2>/dev/null | awk '$3 ~ /^\// && $3 !~ /^\/(usr\/)?lib/ { print $3 }'); do
         [ -e "$lab/shared/lib/${library##*/}" ] || install "$library" $lab/shared/lib/
     done
+}
+
+release() {
+    local work
+    work=$(mktemp -d -p $lab)
+    umask 022
+    mkdir -p "$work/quorate/bin"
+    strip -o "$work/quorate/bin/quorate" "$1"
+    install -D -m 644 -t "$work/quorate/share/quorate/systemd" "${self%/*}"/../../deploy/quorate-*.service
+    tar -C "$work" -cf "$lab/shared/$2" quorate
+    rm -r "$work"
+    [ -z "${3:-}" ] || cp "$lab/shared/$2" "$3"
+    libraries "$1"
 }
 
 mtu() {
@@ -306,11 +323,32 @@ erase() {
     rmdir "$lab/$1"
 }
 
+cluster() {
+    local machine token
+    (on "$1" quorate init --address "192.0.2.${1#m}") || die "init failed on $1"
+    token=$(on "$1" quorate token create --role master)
+    for machine in "${@:2}"; do
+        (on "$machine" quorate join "$token" --address "192.0.2.${machine#m}") || die "$machine failed to join"
+    done
+}
+
+logs() {
+    local machine unit
+    for machine in m{1..99}; do
+        ! is_off "$machine" || continue
+        for unit in quorate-{master,agent}; do
+            printf '\n== %s: %s\n' "$machine" "$unit"
+            (on "$machine" journalctl --no-pager --output cat --lines 20 --unit "$unit") || true
+        done
+    done
+}
+
 inside() {
     [ -e $lab/cgroup ] || die "not a lab"
-    [[ $1 =~ share|libraries|mtu || ${2:-} =~ ^m[1-9][0-9]?$ ]] || die "a machine's name is m1 to m99"
+    [[ $1 =~ share|libraries|release|mtu|logs || ${2:-} =~ ^m[1-9][0-9]?$ ]] || die "a machine's name is m1 to m99"
     case $1 in
         share | libraries | mtu | system | boot | firmware | on | erase | disconnect | connect | freeze | thaw) "$@" ;;
+        release | cluster | logs) "$@" ;;
         power-cut) stop "$2" KILL ;;
         shutdown) stop "$2" RTMIN+4 ;;
         *) die "unknown command $1" ;;

@@ -22,14 +22,10 @@ install_machine() { # install_machine PACKAGES IMAGE MACHINE
 }
 
 prepare_machines() { # prepare_machines BINARY
-    local packages image tarball
+    local packages image
     packages=$(tools/install/debian.sh glusterfs)
     image=$(tools/install/compose-images.sh | sed -n 's/^POSTGRES_IMAGE=//p')
-    tarball=$(mktemp)
-    tests/tests/e2e/install/operations/tarball.sh "$1" "$tarball"
-    lab share "$tarball" quorate.tar
-    rm "$tarball"
-    lab libraries "$1"
+    lab release "$1" quorate.tar
     lab share tests/storage/client.py client.py
     check "the machines boot" everywhere install_machine "$packages" "$image"
     create_cluster

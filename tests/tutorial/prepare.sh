@@ -25,12 +25,7 @@ install_machine() { # install_machine MACHINE DOCKER
 }
 
 share_programs() { # share_programs BINARY
-    local tarball
-    tarball=$(mktemp)
-    tests/tests/e2e/install/operations/tarball.sh "$1" "$tarball"
-    lab share "$tarball" quorate.tar
-    rm "$tarball"
-    lab libraries "$1"
+    lab release "$1" quorate.tar
     lab share "$(command -v pebble)" pebble
     lab share "$(tools/install/get.sh traefik)" traefik
 }

@@ -15,15 +15,11 @@ impl Lab {
         self.share(binary, "quorate").await?;
         self.share_libraries(binary).await?;
         self.boot(machines).await?;
-        let mut command = "init".to_owned();
-        for (position, machine) in machines.iter().enumerate() {
+        for machine in machines {
             self.sh(machine, "install /srv/shared/quorate /usr/local/bin/").await?;
-            self.sh(machine, &format!("quorate {command} --address {}", address(machine)?)).await?;
-            if position == 0 {
-                let token = self.sh(machine, "quorate token create --role master").await?;
-                command = format!("join {token}");
-            }
         }
+        let timeout = TIMEOUT * u32::try_from(machines.len())?;
+        self.script_within(timeout, &[&["cluster"], machines].concat()).await?.ok()?;
         self.healthy(machines).await
     }
 
@@ -66,11 +62,9 @@ impl Lab {
 
     /// Prints the end of the logs of the machines that are running.
     pub async fn print_logs(&self) {
-        let line = "for unit in master agent; do journalctl -o cat -n 20 -u quorate-$unit; done";
-        for machine in (1..=6).map(|number| format!("m{number}")) {
-            if let Ok(log) = self.sh(&machine, line).await {
-                eprintln!("--- {machine}\n{log}");
-            }
+        match self.script(&["logs"]).await {
+            Ok(output) => eprintln!("{}", output.stdout),
+            Err(error) => eprintln!("failed to read the logs: {error:#}"),
         }
     }
 }

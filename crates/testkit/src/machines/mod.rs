@@ -22,6 +22,8 @@ use crate::wait_for;
 pub const TIMEOUT: Duration = Duration::from_secs(180);
 /// The script, relative to the root of the repository.
 pub const SCRIPT: &str = "tests/machines/machines.sh";
+/// Where every machine finds the tarball of [`Lab::share_release`].
+pub const TARBALL: &str = "/srv/shared/quorate.tar";
 /// The address of clients in the lab's own network namespace.
 pub const OUTSIDE: Ipv4Addr = Ipv4Addr::new(192, 0, 2, 254);
 
@@ -66,8 +68,12 @@ impl Lab {
     }
 
     async fn script(&self, args: &[&str]) -> Result<Output> {
+        self.script_within(TIMEOUT, args).await
+    }
+
+    async fn script_within(&self, timeout: Duration, args: &[&str]) -> Result<Output> {
         let args = [&[self.id.as_str()], args].concat();
-        Box::pin(process::run_within(TIMEOUT, &self.script, &args, &[], None)).await
+        Box::pin(process::run_within(timeout, &self.script, &args, &[], None)).await
     }
 
     /// Makes a file `/srv/shared/NAME` on all machines.
@@ -78,6 +84,18 @@ impl Lab {
     /// Gives machines that boot later the shared libraries that `program` needs.
     pub async fn share_libraries(&self, program: &Path) -> Result<()> {
         self.script(&["libraries", &program.to_string_lossy()]).await?.ok().map(drop)
+    }
+
+    /// Packs `binary` as a release at [`TARBALL`], for machines that boot later.
+    pub async fn share_release(&self, binary: &Path) -> Result<()> {
+        let (binary, copy) = (binary.to_string_lossy(), self.tarball().display().to_string());
+        self.script(&["release", &binary, "quorate.tar", &copy]).await?.ok().map(drop)
+    }
+
+    /// The copy of [`TARBALL`] outside the lab.
+    #[must_use]
+    pub fn tarball(&self) -> PathBuf {
+        self.scratch.path().join("quorate.tar")
     }
 
     /// Lays the `usr` and `etc` of a directory over this system's, on a machine that has not booted yet.

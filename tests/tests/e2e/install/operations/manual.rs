@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context as _, Result, ensure};
 
-use super::lab::source;
+use super::source;
 
 /// The pages that have prompts. A heading with prompts under it must be unique among them.
 const PAGES: [&str; 6] = [

@@ -1,18 +1,17 @@
 //! Follows the manual, and runs the Ansible role and the Puppet module, on machines with real systemd
 //! and Docker.
 
-mod lab;
 mod manual;
 mod puppet;
 mod walk;
 
 use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
+use quorate_testkit::machines::{Lab, TIMEOUT};
 use quorate_testkit::pinned;
 use quorate_testkit::process;
-
-use lab::{Lab, TIMEOUT, source};
 
 const MACHINES: [&str; 3] = ["m1", "m2", "m3"];
 
@@ -22,9 +21,21 @@ const BREAK_MASTER: &str = "cd /etc/systemd/system; mkdir quorate-master.service
 const REPAIR_MASTER: &str =
     "rm -r /etc/systemd/system/quorate-master.service.d; systemctl daemon-reload";
 
+/// A path in the repository.
+fn source(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(path)
+}
+
+/// A lab with a release tarball of the binary under test.
+async fn start_lab() -> Result<Lab> {
+    let lab = Lab::start(&source(""))?;
+    lab.share_release(&process::binary()?).await?;
+    Ok(lab)
+}
+
 #[tokio::test]
 async fn the_manual_works_as_written() -> Result<()> {
-    let lab = Box::pin(Lab::start()).await?;
+    let lab = Box::pin(start_lab()).await?;
     let result = Box::pin(walk::run(&lab)).await;
     if result.is_err() {
         lab.print_logs().await;
@@ -35,7 +46,7 @@ async fn the_manual_works_as_written() -> Result<()> {
 #[tokio::test]
 #[ignore = "takes minutes: run `make test-slow`"]
 async fn the_ansible_role_builds_a_cluster_changes_nothing_and_reboots() -> Result<()> {
-    let lab = Box::pin(Lab::start()).await?;
+    let lab = Box::pin(start_lab()).await?;
     lab.boot(&MACHINES).await?;
     lab.sh("m3", BREAK_MASTER).await?;
     for _ in 0..2 {

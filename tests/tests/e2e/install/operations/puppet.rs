@@ -1,11 +1,12 @@
 //! The Puppet module, and the exit codes that the manual documents for other tools.
 
+use std::path::PathBuf;
+
 use anyhow::{Result, ensure};
-use quorate_testkit::machines::address;
+use quorate_testkit::machines::{Lab, TARBALL, TIMEOUT, address};
 use quorate_testkit::process::{self, Output};
 
-use super::lab::{self, Lab, TARBALL, source};
-use super::{BREAK_MASTER, MACHINES, REPAIR_MASTER};
+use super::{BREAK_MASTER, MACHINES, REPAIR_MASTER, source, start_lab};
 
 /// Exit codes of `puppet apply --detailed-exitcodes`.
 const UNCHANGED: i32 = 0;
@@ -18,7 +19,7 @@ const JOIN: &str = "join_token => Sensitive(file('/srv/shared/token'))";
 #[tokio::test]
 #[ignore = "takes minutes: run `make test-slow`"]
 async fn the_puppet_module_builds_a_cluster_and_changes_nothing() -> Result<()> {
-    let lab = Box::pin(Lab::start()).await?;
+    let lab = Box::pin(start_lab()).await?;
     Box::pin(boot_with_puppet(&lab)).await?;
     Box::pin(failed_init_fails_until_repaired(&lab)).await?;
     let refused = apply(&lab, "m2", "", CHANGED | FAILED).await?;
@@ -70,7 +71,9 @@ async fn failed_join_is_repeated(lab: &Lab) -> Result<()> {
 }
 
 async fn boot_with_puppet(lab: &Lab) -> Result<()> {
-    let puppet = lab::debian_layer("puppet").await?;
+    let installer = source("tools/install/debian.sh");
+    let printed = process::run_within(TIMEOUT, installer, &["puppet"], &[], None).await?.ok()?;
+    let puppet = PathBuf::from(printed.trim());
     for machine in MACHINES {
         lab.add_layer(machine, &puppet).await?;
     }

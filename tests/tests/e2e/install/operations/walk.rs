@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::machines::{Lab, TARBALL};
 use quorate_testkit::pinned;
 use quorate_testkit::process::has;
 use serde_json::Value;
 
 use super::MACHINES;
-use super::lab::{Lab, TARBALL, source};
 use super::manual::Manual;
+use super::source;
 
 const NEW_MACHINES: [&str; 3] = ["m4", "m5", "m6"];
 /// The headings whose commands `tests/recovery/run.sh` runs.
