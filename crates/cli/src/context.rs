@@ -3,11 +3,12 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::process::ExitCode;
 use std::sync::OnceLock;
 use std::time::Duration;
 
 use clap::Args;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, LocalBoxFuture};
 use quorate_client::{Client, ClientOptions, ClusterFile, ClusterFileError, ListOptions, Object};
 use quorate_encryption::Keys;
 use quorate_objects::net::Ipv4Net;
@@ -31,6 +32,23 @@ pub struct Globals {
     #[arg(long, global = true, default_value = "10s", value_name = "DURATION", value_parser = duration::parse)]
     pub request_timeout: Duration,
 }
+
+/// A running command. It is boxed so that it is compiled in its own crate, and not in the caller's.
+pub type Running<'a> = LocalBoxFuture<'a, Result<ExitCode>>;
+
+/// A file of `-f` that has been read already.
+#[derive(Clone, Debug)]
+pub struct File {
+    /// As on the command line; `-` is standard input.
+    pub path: PathBuf,
+    pub bytes: Vec<u8>,
+}
+
+/// Applies or deletes the project of these Compose files; also takes whether it is a dry run.
+pub type ComposeHook = fn(&Context, Vec<File>, bool) -> Running<'_>;
+
+/// Finds a daemon of a local cluster, given its recorded process ID and its data directory.
+pub type FindProcessHook = fn(u32, &Path) -> Option<u32>;
 
 /// What was removed from a Docker daemon.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -133,7 +151,8 @@ pub struct RestoreRequest {
     pub dry_run: bool,
 }
 
-/// Operations that the binary provides, because they need Docker or the store.
+/// Operations that the binary provides, because they need Docker, the store, Linux or the
+/// Compose engine.
 pub struct Hooks {
     /// See [`VerifySnapshotHook`].
     pub verify_snapshot: VerifySnapshotHook,
@@ -153,14 +172,19 @@ pub struct Hooks {
     pub clean_up_node: CleanUpNodeHook,
     /// See [`RemoveTreeHook`].
     pub remove_tree: RemoveTreeHook,
+    /// See [`FindProcessHook`].
+    pub find_process: FindProcessHook,
+    /// `apply -f` with Compose files.
+    pub apply_compose: ComposeHook,
+    /// `delete -f` with Compose files.
+    pub delete_compose: ComposeHook,
     /// Version of the binary.
     pub version: &'static str,
 }
 
-#[cfg(test)]
 impl Hooks {
     /// Hooks that fail or do nothing.
-    pub(crate) fn for_tests() -> Self {
+    pub fn for_tests() -> Self {
         Self {
             verify_snapshot: Box::new(|_, _| Box::pin(async { Err(String::new()) })),
             restore_snapshot: Box::new(|_| Box::pin(async { Err(String::new()) })),
@@ -171,6 +195,9 @@ impl Hooks {
             subnets: Box::new(|_| Box::pin(async { Err(String::new()) })),
             clean_up_node: Box::new(|_, _| Ok(())),
             remove_tree: Box::new(|_| Ok(())),
+            find_process: |_, _| None,
+            apply_compose: |_, _, _| Box::pin(async { Err(CliError::Reported) }),
+            delete_compose: |_, _, _| Box::pin(async { Err(CliError::Reported) }),
             version: "",
         }
     }

@@ -63,7 +63,7 @@ impl CliError {
 
 /// Whether a master refused the client certificate as revoked. Masters report every [`Refusal`]
 /// with the same code and reason, so only the message identifies it.
-pub(crate) fn is_revoked(error: &ClientError) -> bool {
+pub fn is_revoked(error: &ClientError) -> bool {
     error.code == Code::Unauthenticated && error.message.contains(&Refusal::Revoked.to_string())
 }
 

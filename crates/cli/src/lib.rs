@@ -4,36 +4,29 @@
 
 // First, because its macros apply only to the modules that follow.
 #[macro_use]
-mod output;
+pub mod output;
 
-mod commands;
-mod context;
-mod error;
-mod json;
+pub mod commands;
+pub mod context;
+pub mod error;
+pub mod json;
 pub mod local;
-mod machine;
 mod manifests;
 mod pods;
-mod resource;
-mod terminal;
+pub mod resource;
+pub mod s3;
+pub mod terminal;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use clap::{ArgAction, Parser};
-use futures::future::LocalBoxFuture;
 
-pub use commands::Command;
-pub use context::{
-    Globals, Hooks, PurgeHook, Purged, RestoreRequest, RestoreSnapshotHook, SnapshotSummary,
-    VerifySnapshotHook,
-};
-pub use error::CliError;
-pub use machine::{FOUNDING_PERMIT, has_installed_master, is_installed};
 pub use output::escape::line as escape_line;
 
-use context::Context;
+use context::{Context, Running};
+use error::CliError;
 
 /// Parses the command line. Mistakes end with 1, as `kubectl`'s do, help and version with 0;
 /// in both cases everything has been printed.
@@ -50,7 +43,7 @@ pub fn parse<T: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<T, E
 
 /// Parses as the commands are written, so that help shows flags without values, and with values
 /// for flags when that is what may be wrong.
-fn read<T: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<T, clap::Error> {
+pub fn read<T: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<T, clap::Error> {
     let args: Vec<OsString> = args.into_iter().collect();
     let result = T::try_parse_from(&args);
     // In the words of clap, `--force=true` is a value too many, and `-A=true` has a flag `-=`.
@@ -63,7 +56,7 @@ fn read<T: Parser>(args: impl IntoIterator<Item = OsString>) -> Result<T, clap::
 }
 
 /// As in kubectl, every flag may say its value, but only after an equals sign: `--force=false`.
-fn with_values(command: clap::Command) -> clap::Command {
+pub fn with_values(command: clap::Command) -> clap::Command {
     let flag = |arg: clap::Arg| match arg.get_action() {
         ArgAction::SetTrue => arg.num_args(0..=1).require_equals(true).value_name("BOOL"),
         _ => arg,
@@ -71,20 +64,9 @@ fn with_values(command: clap::Command) -> clap::Command {
     command.mut_args(flag).mut_subcommands(with_values)
 }
 
-/// Runs one command. `cli` is the binary's whole command line, for shell completion.
-///
-/// The future is boxed so that all commands are compiled in this crate, and not in the caller's.
-pub fn run(
-    command: Command,
-    globals: Globals,
-    hooks: Hooks,
-    cli: clap::Command,
-) -> LocalBoxFuture<'static, ExitCode> {
-    Box::pin(run_in(Context::new(globals, hooks, cli), command))
-}
-
-async fn run_in(context: Context, command: Command) -> ExitCode {
-    match command.run(&context).await {
+/// Runs one command to its end, and reports its failure.
+pub async fn run(context: &Context, command: Running<'_>) -> ExitCode {
+    match command.await {
         Ok(code) => {
             Box::pin(context.refresh_cluster_file()).await;
             code

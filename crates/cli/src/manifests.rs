@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use quorate_client::Client;
 use quorate_objects::{Kind, kinds, manifest};
+use quorate_yaml::Dialect;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::commands::compose::{File, is_compose_file};
-use crate::context::Context;
+use crate::context::{Context, File};
 use crate::error::{CliError, Result};
 use crate::json;
 use crate::resource::group_and_kind;
@@ -84,6 +84,16 @@ pub fn read(paths: &[PathBuf], recursive: bool) -> Result<Input> {
     }
     found.move_behind_definitions();
     Ok(Input::Manifests(found))
+}
+
+/// Whether the text is a Compose file rather than a manifest.
+fn is_compose_file(bytes: &[u8]) -> bool {
+    let Ok(text) = quorate_yaml::decode(bytes) else { return false };
+    let Some(Ok(document)) = quorate_yaml::documents(&text, Dialect::Compose).next() else {
+        return false;
+    };
+    let has = |key: &str| document.get(key).is_some();
+    (has("services") || has("include")) && !has("kind") && !has("apiVersion")
 }
 
 fn display(path: &Path) -> String {

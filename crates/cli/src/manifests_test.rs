@@ -84,3 +84,14 @@ fn compose_files_count_only_when_named_and_alone() {
     assert!(found.problems[0].contains("compose.yaml: this is a Compose file"));
     assert!(found.problems[0].ends_with("override files last"));
 }
+
+#[test]
+fn compose_files_are_told_from_manifests() {
+    assert!(is_compose_file(b"services:\n  web: {image: nginx}\n"));
+    assert!(is_compose_file(b"\xef\xbb\xbf# comment\ninclude: [other.yaml]\n"));
+    assert!(is_compose_file(br#"{"services": {}}"#));
+    assert!(!is_compose_file(b"apiVersion: a/v1\nkind: Thing\nservices: []\n"));
+    for other in [&b""[..], b"services", b"- services: {}", b"services: [", b"\xff\xff"] {
+        assert!(!is_compose_file(other), "{other:?}");
+    }
+}

@@ -215,7 +215,7 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
     let address = address
         .context("--address is required: the IP address at which other machines reach this node")?;
     let data_dir = args.data_dir.clone().unwrap_or_default();
-    let has_master = args.tls_dir.as_deref().is_some_and(quorate_cli::has_installed_master);
+    let has_master = args.tls_dir.as_deref().is_some_and(quorate_installer::has_installed_master);
     let options = AgentOptions {
         node_address: args.advertise_address.map_or(address, IpAddr::V4),
         listen_address: args.advertise_address.and(Some(address)),

@@ -1,6 +1,7 @@
 //! Entry point of the `quorate` binary: parses the command line and wires the crates together.
 
 mod agent;
+mod commands;
 mod detached;
 mod dns;
 mod endpoint;
@@ -22,7 +23,7 @@ mod systemd;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use quorate_cli::{Globals, Hooks, Purged};
+use quorate_cli::context::{Context, Globals, Hooks, Purged};
 use quorate_operations::backup::{check_bucket, download};
 
 /// A fifth of a loaded master's time was glibc's malloc; with many small messages of many sizes
@@ -63,7 +64,7 @@ enum Command {
     /// Recover from a permanent loss of quorum by making this master the cluster's only one
     Recover(recover::RecoverArgs),
     #[command(flatten)]
-    User(Box<quorate_cli::Command>),
+    User(commands::Command),
 }
 
 fn main() -> ExitCode {
@@ -102,7 +103,8 @@ fn main() -> ExitCode {
             }
             Command::Recover(args) => exit_code(recover::run(args).await),
             Command::User(command) => {
-                quorate_cli::run(*command, cli.globals, hooks(), Cli::command()).await
+                let context = Context::new(cli.globals, hooks(), Cli::command());
+                quorate_cli::run(&context, command.run(&context)).await
             }
         }
     });
@@ -186,6 +188,9 @@ fn hooks() -> Hooks {
                 Ok(subnets.into_iter().map(|subnet| (subnet.network, subnet.range)).collect())
             })
         }),
+        find_process: quorate_installer::find_process,
+        apply_compose: quorate_compose_engine::apply_files,
+        delete_compose: quorate_compose_engine::delete_files,
         clean_up_node: Box::new(quorate_agent::clean_up_node),
         remove_tree: Box::new(quorate_agent::remove_tree),
     }

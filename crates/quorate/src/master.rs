@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt as _;
 
 use anyhow::Context as _;
 use clap::Args;
-use quorate_cli::{FOUNDING_PERMIT, is_installed};
+use quorate_installer::{FOUNDING_PERMIT, is_installed};
 use quorate_master::{End, Installation, Listeners, MasterArgs, MasterOptions, RaftThread};
 use tokio::runtime::Handle;
 

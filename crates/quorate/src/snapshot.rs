@@ -5,7 +5,7 @@ use std::io::BufReader;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
-use quorate_cli::{RestoreRequest, SnapshotSummary};
+use quorate_cli::context::{RestoreRequest, SnapshotSummary};
 use quorate_encryption::Keys;
 use quorate_master::{InitialMaster, check_initial_masters};
 use quorate_operations::restore::SnapshotContents;

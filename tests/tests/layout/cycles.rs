@@ -12,8 +12,6 @@ const KNOWN: &[&str] = &[
     "agent/pods: plan probe",
     "agent/runtime/docker: adapter host spec",
     "agent: assignments data_dir error eviction log_links metrics network node pods resources runtime shutdown",
-    "cli/commands: compose kubectl",
-    "cli: commands manifests",
     "objects/validation: meta pod_spec rbac",
     "objects: cel count custom decode domain error kind kinds selector validation",
     "raftstore: disk leases log maintenance membership options peer raft reads recovery state store write",

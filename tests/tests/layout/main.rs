@@ -1,6 +1,7 @@
 //! The workspace's layout: which crate may depend on which.
 
 mod cycles;
+mod portable;
 mod seams;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -148,6 +149,14 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-yaml",
         ],
     ),
+    (
+        "quorate-compose-engine",
+        &["quorate-cli", "quorate-client", "quorate-compose", "quorate-objects"],
+    ),
+    (
+        "quorate-installer",
+        &["quorate-cli", "quorate-client", "quorate-encryption", "quorate-objects", "quorate-pki"],
+    ),
     ("quorate-testkit", &["quorate-client", "quorate-objects", "quorate-proto"]),
     (
         "quorate-chaos",
@@ -181,8 +190,10 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-cli",
             "quorate-client",
             "quorate-clock",
+            "quorate-compose-engine",
             "quorate-encryption",
             "quorate-endpoint",
+            "quorate-installer",
             "quorate-master",
             "quorate-objects",
             "quorate-operations",

@@ -54,7 +54,7 @@ const EXEMPT: &[&str] = &[
 ];
 
 /// The Rust files below `directory` that are not tests.
-fn sources(directory: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
+pub fn sources(directory: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         let name = path.to_string_lossy();

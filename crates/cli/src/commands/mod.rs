@@ -1,33 +1,18 @@
-//! Subcommand definitions and dispatch. The doc comments on [`Command`] are the `--help` text.
+//! Subcommand definitions and dispatch. The doc comments on the variants are the `--help` text.
 
-mod cluster;
-pub(crate) mod compose;
-pub(crate) mod image;
-mod kubectl;
+pub mod cluster;
+pub mod image;
+pub mod kubectl;
 mod release;
-mod volume;
-
-use std::process::ExitCode;
+pub mod volume;
 
 use clap::Subcommand;
 
-use crate::context::Context;
-use crate::error::Result;
+use crate::context::{Context, Running};
 
-/// All commands but the daemons.
+/// Commands that assess a cluster.
 #[derive(Subcommand, Debug)]
-pub enum Command {
-    /// Start a local cluster as background processes
-    ///
-    /// Starts the masters, the node agents and a local API load balancer on this machine. In the
-    /// directory of an existing cluster, it restarts the processes that are not running and keeps
-    /// their data.
-    Up(cluster::up::Up),
-    /// Stop a local cluster and delete it
-    ///
-    /// Stops the processes that `quorate up` started and removes the cluster's containers and
-    /// networks. Also deletes its data, including PVC volumes, unless --keep-data is given.
-    Down(cluster::down::Down),
+pub enum HealthCommand {
     /// Show cluster health: masters, leader, nodes and failure tolerance
     ///
     /// Queries every master directly, so it works without a leader. Exits with status 1 if the
@@ -38,25 +23,20 @@ pub enum Command {
     /// Changes nothing. Examines the loss of each machine alone, or of the named ones together. Exits
     /// with status 1 if a loss would cause an outage or lose data.
     Whatif(cluster::whatif::Whatif),
-    /// Create a new cluster with this machine as its first master
-    ///
-    /// Sets up a master (a control-plane replica) and a node agent as systemd services. Add more
-    /// machines with `quorate token create` and `quorate join`.
-    Init(cluster::init::Init),
-    /// Join this machine to an existing cluster
-    ///
-    /// The join token determines the role: a node, or a master that is also a node. The components
-    /// run as systemd services.
-    Join(cluster::join::Join),
-    /// Remove this machine from its cluster
-    ///
-    /// Drains and deletes its node, removes its master, stops the services, and deletes its
-    /// containers, certificates, settings and data. PVC volumes and backups are kept.
-    Leave(cluster::leave::Leave),
-    /// Change this machine's address
-    SetAddress(cluster::set_address::SetAddress),
-    /// Check this machine and its cluster, and print a remedy for each problem
-    Doctor(cluster::doctor::Doctor),
+}
+
+impl HealthCommand {
+    pub fn run(self, context: &Context) -> Running<'_> {
+        match self {
+            Self::Status(command) => Box::pin(command.run(context)),
+            Self::Whatif(command) => Box::pin(command.run(context)),
+        }
+    }
+}
+
+/// Commands that administer a cluster.
+#[derive(Subcommand, Debug)]
+pub enum AdminCommand {
     /// Issue, list and revoke the credentials of users
     User(cluster::user::User),
     /// Show and rotate the cluster CA and the service account signing key
@@ -94,22 +74,31 @@ pub enum Command {
     Compact(cluster::compact::Compact),
     /// Plan and finalize an upgrade
     Upgrade(cluster::upgrade::Upgrade),
-    /// Generate the CA and certificates for a multi-machine cluster
-    ///
-    /// Creates a CA, client certificates for the administrator and for monitoring, and one
-    /// directory per master and node to copy to that machine. Existing certificates are kept, so
-    /// the same directory can be used to add machines later.
-    Certificates(cluster::certificates::Certificates),
-    /// Remove a stopped agent's containers, networks and data from this machine
-    ///
-    /// Afterwards the node can join another cluster, such as one restored from a snapshot. PVC
-    /// volumes are kept unless --volumes is given.
-    Purge(cluster::purge::Purge),
-    /// Deploy and manage Docker Compose applications
-    ///
-    /// As in Docker Compose, the flags that select the project come before the subcommand:
-    /// `quorate compose -f app.yaml logs -f`.
-    Compose(compose::Compose),
+}
+
+impl AdminCommand {
+    pub fn run(self, context: &Context) -> Running<'_> {
+        match self {
+            Self::User(command) => Box::pin(command.run(context)),
+            Self::Ca(command) => Box::pin(command.run(context)),
+            Self::Encryption(command) => Box::pin(command.run(context)),
+            Self::Network(command) => Box::pin(command.run(context)),
+            Self::Acme(command) => Box::pin(command.run(context)),
+            Self::Addon(command) => Box::pin(command.run(context)),
+            Self::Backup(command) => Box::pin(command.run(context)),
+            Self::Restore(command) => Box::pin(command.run(context)),
+            Self::Token(command) => Box::pin(command.run(context)),
+            Self::Members(command) => Box::pin(command.run(context)),
+            Self::Snapshot(command) => Box::pin(command.run(context)),
+            Self::Compact(command) => Box::pin(command.run(context)),
+            Self::Upgrade(command) => Box::pin(command.run(context)),
+        }
+    }
+}
+
+/// Commands for workloads and their data, and client utilities.
+#[derive(Subcommand, Debug)]
+pub enum WorkloadCommand {
     /// Push local images to the cluster without a registry, and list or remove them
     ///
     /// Images belong to a namespace and are stored on two nodes. Pods of that namespace name them
@@ -188,66 +177,40 @@ pub enum Command {
     Version(cluster::version::Version),
 }
 
-impl Command {
-    /// Runs it. The futures are large and few, so they live on the heap.
-    pub(crate) async fn run(self, context: &Context) -> Result<ExitCode> {
+impl WorkloadCommand {
+    pub fn run(self, context: &Context) -> Running<'_> {
         match self {
-            Self::Up(command) => Box::pin(command.run(context)).await,
-            Self::Down(command) => Box::pin(command.run(context)).await,
-            Self::Status(command) => Box::pin(command.run(context)).await,
-            Self::Whatif(command) => Box::pin(command.run(context)).await,
-            Self::Init(command) => Box::pin(command.run(context)).await,
-            Self::Join(command) => Box::pin(command.run(context)).await,
-            Self::Leave(command) => Box::pin(command.run(context)).await,
-            Self::SetAddress(command) => Box::pin(command.run(context)).await,
-            Self::Doctor(command) => Box::pin(command.run(context)).await,
-            Self::User(command) => Box::pin(command.run(context)).await,
-            Self::Ca(command) => Box::pin(command.run(context)).await,
-            Self::Encryption(command) => Box::pin(command.run(context)).await,
-            Self::Network(command) => Box::pin(command.run(context)).await,
-            Self::Acme(command) => Box::pin(command.run(context)).await,
-            Self::Addon(command) => Box::pin(command.run(context)).await,
-            Self::Backup(command) => Box::pin(command.run(context)).await,
-            Self::Restore(command) => Box::pin(command.run(context)).await,
-            Self::Token(command) => Box::pin(command.run(context)).await,
-            Self::Members(command) => Box::pin(command.run(context)).await,
-            Self::Snapshot(command) => Box::pin(command.run(context)).await,
-            Self::Compact(command) => Box::pin(command.run(context)).await,
-            Self::Upgrade(command) => Box::pin(command.run(context)).await,
-            Self::Certificates(command) => command.run(),
-            Self::Purge(command) => Box::pin(command.run(context)).await,
-            Self::Compose(command) => Box::pin(command.run(context)).await,
-            Self::Image(command) => Box::pin(command.run(context)).await,
-            Self::Volume(command) => Box::pin(command.run(context)).await,
-            Self::Get(command) => Box::pin(command.run(context)).await,
-            Self::Describe(command) => Box::pin(command.run(context)).await,
-            Self::Create(command) => Box::pin(command.run(context)).await,
-            Self::Apply(command) => Box::pin(command.run(context)).await,
-            Self::Run(command) => Box::pin(command.run(context)).await,
-            Self::Delete(command) => Box::pin(command.run(context)).await,
-            Self::Autoscale(command) => Box::pin(command.run(context)).await,
-            Self::Set(command) => Box::pin(command.run(context)).await,
-            Self::Drain(command) => Box::pin(command.run(context)).await,
-            Self::Scale(command) => Box::pin(command.run(context)).await,
-            Self::Logs(command) => Box::pin(command.run(context)).await,
-            Self::Exec(command) => Box::pin(command.run(context)).await,
-            Self::Attach(command) => Box::pin(command.run(context)).await,
-            Self::Cp(command) => Box::pin(command.run(context)).await,
-            Self::PortForward(command) => Box::pin(command.run(context)).await,
-            Self::Proxy(command) => Box::pin(command.run(context)).await,
-            Self::Top(command) => Box::pin(command.run(context)).await,
-            Self::Events(command) => Box::pin(command.run(context)).await,
-            Self::Rollout(command) => Box::pin(command.run(context)).await,
-            Self::Label(command) => Box::pin(command.run(context)).await,
-            Self::Annotate(command) => Box::pin(command.run(context)).await,
-            Self::Cordon(command) => Box::pin(command.run(context)).await,
-            Self::Uncordon(command) => Box::pin(command.run(context)).await,
-            Self::Why(command) => Box::pin(command.run(context)).await,
-            Self::Wait(command) => Box::pin(command.run(context)).await,
-            Self::Kubeconfig(command) => Box::pin(command.run(context)).await,
-            Self::Chaos(command) => command.run(context),
-            Self::Completion(command) => command.run(context),
-            Self::Version(command) => Box::pin(command.run(context)).await,
+            Self::Image(command) => Box::pin(command.run(context)),
+            Self::Volume(command) => Box::pin(command.run(context)),
+            Self::Get(command) => Box::pin(command.run(context)),
+            Self::Describe(command) => Box::pin(command.run(context)),
+            Self::Create(command) => Box::pin(command.run(context)),
+            Self::Apply(command) => Box::pin(command.run(context)),
+            Self::Run(command) => Box::pin(command.run(context)),
+            Self::Delete(command) => Box::pin(command.run(context)),
+            Self::Scale(command) => Box::pin(command.run(context)),
+            Self::Autoscale(command) => Box::pin(command.run(context)),
+            Self::Set(command) => Box::pin(command.run(context)),
+            Self::Logs(command) => Box::pin(command.run(context)),
+            Self::Why(command) => Box::pin(command.run(context)),
+            Self::Exec(command) => Box::pin(command.run(context)),
+            Self::Attach(command) => Box::pin(command.run(context)),
+            Self::Cp(command) => Box::pin(command.run(context)),
+            Self::PortForward(command) => Box::pin(command.run(context)),
+            Self::Proxy(command) => Box::pin(command.run(context)),
+            Self::Top(command) => Box::pin(command.run(context)),
+            Self::Events(command) => Box::pin(command.run(context)),
+            Self::Rollout(command) => Box::pin(command.run(context)),
+            Self::Label(command) => Box::pin(command.run(context)),
+            Self::Annotate(command) => Box::pin(command.run(context)),
+            Self::Cordon(command) => Box::pin(command.run(context)),
+            Self::Drain(command) => Box::pin(command.run(context)),
+            Self::Uncordon(command) => Box::pin(command.run(context)),
+            Self::Wait(command) => Box::pin(command.run(context)),
+            Self::Kubeconfig(command) => Box::pin(command.run(context)),
+            Self::Chaos(command) => Box::pin(async move { command.run(context) }),
+            Self::Completion(command) => Box::pin(async move { command.run(context) }),
+            Self::Version(command) => Box::pin(command.run(context)),
         }
     }
 }

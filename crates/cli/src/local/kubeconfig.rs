@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 use crate::error::{CliError, Result};
 use crate::local::file::write_atomically;
-use crate::local::{layout, sec1};
+use crate::local::sec1;
 use crate::output::print;
 
 /// Name of the file beside `cluster.json`.
@@ -39,7 +39,26 @@ pub fn of(file: &ClusterFile, server: Option<&str>) -> Result<Value> {
 /// When the cluster file's endpoint has no IP address and port.
 pub fn proxy_address(file: &ClusterFile, port: Option<u16>) -> Result<SocketAddr> {
     let endpoint = file.endpoint.as_ref().map_or(DEFAULT_ENDPOINT, |endpoint| &endpoint.url);
-    port.map_or_else(|| layout::failover_socket(endpoint), |port| Ok(([127, 0, 0, 1], port).into()))
+    port.map_or_else(|| failover_socket(endpoint), |port| Ok(([127, 0, 0, 1], port).into()))
+}
+
+/// The address part of a URL of ours.
+///
+/// # Errors
+/// When it is not `http(s)://IP:PORT`.
+pub fn socket(url: &str) -> Result<SocketAddr> {
+    url.split_once("://")
+        .and_then(|(_, address)| address.trim_end_matches('/').parse().ok())
+        .ok_or_else(|| CliError::local(format!("{url:?} is not http(s)://IP:PORT")))
+}
+
+/// The default address of the failover proxy beside the load balancer at `url`.
+///
+/// # Errors
+/// When the URL has no IP address and port.
+pub fn failover_socket(url: &str) -> Result<SocketAddr> {
+    let port = socket(url)?.port().saturating_add(quorate_client::FAILOVER_PORT_OFFSET);
+    Ok(([127, 0, 0, 1], port).into())
 }
 
 /// Whether something listens at a loopback address.
@@ -135,7 +154,7 @@ pub fn for_user(
 pub fn write(dir: &Path) -> Result<()> {
     let file = ClusterFile::load(dir)?;
     let local = file.endpoint.as_ref().filter(|endpoint| endpoint.pid.is_some());
-    let proxy = local.map(|endpoint| layout::failover_socket(&endpoint.url)).transpose()?;
+    let proxy = local.map(|endpoint| failover_socket(&endpoint.url)).transpose()?;
     let config = match proxy.filter(|proxy| is_listening(*proxy)) {
         Some(proxy) => with_failover(&file, proxy)?,
         None => of(&file, None)?,

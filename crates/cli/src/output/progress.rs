@@ -13,6 +13,12 @@ pub struct Progress {
     live: String,
 }
 
+impl Default for Progress {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
 impl Progress {
     pub fn new() -> Self {
         let terminal = std::io::stderr().is_terminal();

@@ -1,5 +1,5 @@
 // The URLs of a Compose service. `quorate compose ps` applies the same rules to published ports in
-// cli/src/commands/compose/ports.rs.
+// compose-engine/src/ports.rs.
 
 import { condition } from "../lib/health.js";
 

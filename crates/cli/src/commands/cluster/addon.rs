@@ -56,14 +56,14 @@ impl Addon {
 
 impl Name {
     /// Also the name of its namespace and its Deployment.
-    pub(super) fn as_str(self) -> &'static str {
+    pub fn as_str(self) -> &'static str {
         match self {
             Self::Traefik => "traefik",
         }
     }
 
     /// The arguments of `quorate` that install it.
-    pub(super) fn install_command(self) -> String {
+    pub fn install_command(self) -> String {
         format!("addon install {}", self.as_str())
     }
 
@@ -87,7 +87,7 @@ impl Name {
     }
 
     /// Applies its objects, and does not wait for its pods.
-    pub(super) async fn install(self, client: &Client, image: Option<&str>) -> Result<()> {
+    pub async fn install(self, client: &Client, image: Option<&str>) -> Result<()> {
         let (objects, image) = self.objects(image)?;
         for object in &objects {
             Box::pin(client.apply(object, &WriteOptions::default())).await?;

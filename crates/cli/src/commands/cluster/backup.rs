@@ -13,9 +13,9 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::machine::s3;
 use crate::output::size::bytes;
 use crate::output::{print, table};
+use crate::s3;
 
 /// How long one master may take to make, verify and upload a backup.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(3 * 3_600);

@@ -9,8 +9,8 @@ use serde_json::{Map, Value};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::local::file;
 use crate::local::kubeconfig::{self, KUBECONFIG};
-use crate::local::{LocalCluster, file};
 use crate::output::{print, table};
 
 /// Arguments of `quorate members`.
@@ -100,7 +100,7 @@ impl Members {
                     client_url: client_url.unwrap_or_default(),
                 };
                 let member = client.update_member(request).await?;
-                record(context, |file| set_urls(file, &member));
+                record(context, |file| file::set_urls(file, &member));
                 let v1::Member { name, client_url, peer_url, .. } = member;
                 print::line(&format!("{name} updated: clients {client_url}, peers {peer_url}"))?;
             }
@@ -137,15 +137,6 @@ async fn remove(context: &Context, client: &Client, name: &str) -> Result<()> {
     print::line(&format!("{name} removed"))
 }
 
-/// Gives a master's entry in a cluster file the member's URLs.
-pub(super) fn set_urls(file: &mut Map<String, Value>, member: &v1::Member) {
-    let Some(Value::Array(masters)) = file.get_mut("masters") else { return };
-    for master in masters.iter_mut().filter(|master| master["name"] == member.name.as_str()) {
-        master["url"] = member.client_url.as_str().into();
-        master["peer_url"] = member.peer_url.as_str().into();
-    }
-}
-
 async fn add(context: &Context, client: &Client, new: Add) -> Result<()> {
     let Add { name, peer_url, client_url, learner } = new;
     let request = v1::AddMemberRequest { name, peer_url, client_url, learner };
@@ -160,7 +151,7 @@ async fn add(context: &Context, client: &Client, new: Add) -> Result<()> {
 fn record(context: &Context, change: impl FnOnce(&mut Map<String, Value>)) {
     let record = || {
         let folder = context.cluster()?.folder;
-        let _lock = LocalCluster::lock(&folder)?;
+        let _lock = file::lock(&folder)?;
         file::change(&folder, change)?;
         // Somebody else's file may have that name, too. What `up` makes has an endpoint.
         let ours = ClusterFile::load(&folder)?.endpoint.is_some();

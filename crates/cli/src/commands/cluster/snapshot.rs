@@ -2,14 +2,12 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
-use std::os::fd::AsRawFd as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
 use quorate_client::{Client, ClusterFile, ListOptions};
 use quorate_encryption::{KEY_FILE, KeySource, Keys};
 use quorate_objects::kinds;
@@ -186,7 +184,7 @@ impl<'a> NewFile<'a> {
     fn create(path: &'a Path) -> io::Result<Self> {
         let mut options = OpenOptions::new();
         options.write(true).mode(0o600);
-        match options.clone().custom_flags(OFlag::O_TMPFILE.bits()).open(directory(path)) {
+        match unnamed::create(&options, directory(path)) {
             Ok(file) => Ok(Self { file, path, is_named: false }),
             Err(_) => Ok(Self { file: options.create_new(true).open(path)?, path, is_named: true }),
         }
@@ -195,9 +193,7 @@ impl<'a> NewFile<'a> {
     fn finish(mut self) -> io::Result<()> {
         self.file.sync_all()?;
         if !std::mem::take(&mut self.is_named) {
-            let open = format!("/proc/self/fd/{}", self.file.as_raw_fd());
-            let follow = AtFlags::AT_SYMLINK_FOLLOW;
-            nix::unistd::linkat(AT_FDCWD, Path::new(&open), AT_FDCWD, self.path, follow)?;
+            unnamed::link(&self.file, self.path)?;
         }
         File::open(directory(self.path))?.sync_all()
     }
@@ -209,6 +205,40 @@ impl Drop for NewFile<'_> {
             // If this fails, `verify` still tells that the file is incomplete.
             let _ = std::fs::remove_file(self.path);
         }
+    }
+}
+
+/// Files without a name, which only Linux has.
+#[cfg(target_os = "linux")]
+mod unnamed {
+    use std::os::fd::AsRawFd as _;
+    use std::os::unix::fs::OpenOptionsExt as _;
+
+    use nix::fcntl::{AT_FDCWD, AtFlags, OFlag};
+
+    use super::{File, OpenOptions, Path, io};
+
+    pub fn create(options: &OpenOptions, directory: &Path) -> io::Result<File> {
+        options.clone().custom_flags(OFlag::O_TMPFILE.bits()).open(directory)
+    }
+
+    pub fn link(file: &File, path: &Path) -> io::Result<()> {
+        let open = format!("/proc/self/fd/{}", file.as_raw_fd());
+        let follow = AtFlags::AT_SYMLINK_FOLLOW;
+        Ok(nix::unistd::linkat(AT_FDCWD, Path::new(&open), AT_FDCWD, path, follow)?)
+    }
+}
+
+#[cfg(not(target_os = "linux"))]
+mod unnamed {
+    use super::{File, OpenOptions, Path, io};
+
+    pub fn create(_: &OpenOptions, _: &Path) -> io::Result<File> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    pub fn link(_: &File, _: &Path) -> io::Result<()> {
+        Err(io::ErrorKind::Unsupported.into())
     }
 }
 

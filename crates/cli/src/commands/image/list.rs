@@ -105,7 +105,7 @@ fn to_value(listed: &v1::ListImagesResponse) -> Value {
 
 /// The pinned reference of what the tag `image` names in a namespace. `None` also if the cluster
 /// has no pushed images, or the user may not list them.
-pub(crate) async fn find(client: &Client, namespace: &str, image: &str) -> Result<Option<String>> {
+pub async fn find(client: &Client, namespace: &str, image: &str) -> Result<Option<String>> {
     let listed = match client.list_images(namespace, false).await {
         Err(error) if matches!(error.code, Code::Unimplemented | Code::PermissionDenied) => {
             return Ok(None);
@@ -118,7 +118,7 @@ pub(crate) async fn find(client: &Client, namespace: &str, image: &str) -> Resul
 }
 
 /// A warning if images have too few copies; `None` also if the master does not list them.
-pub(crate) async fn status_warning(client: &Client) -> Option<String> {
+pub async fn status_warning(client: &Client) -> Option<String> {
     shortage(&Box::pin(client.list_images("", true)).await.ok()?)
 }
 

@@ -10,8 +10,8 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-pub(crate) use self::list::{find, status_warning};
-pub(crate) use self::upload::{Push, push};
+pub use self::list::{find, status_warning};
+pub use self::upload::{Push, push};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::print;

@@ -25,7 +25,7 @@ const CHUNK_BYTES: u64 = 256 * 1024;
 const BAR_WIDTH: u64 = 24;
 
 /// The result of [`push`].
-pub(crate) enum Push {
+pub enum Push {
     /// The image is stored, and pods can name it as `reference`, which is pinned to its digest.
     Done { reference: String },
     /// The cluster is too old. The text says what to do.
@@ -34,7 +34,7 @@ pub(crate) enum Push {
 
 /// Pushes an image of the local Docker to a namespace. Shows progress, and ends with a summary on
 /// standard error.
-pub(crate) async fn push(client: &Client, namespace: &str, image: &str) -> Result<Push> {
+pub async fn push(client: &Client, namespace: &str, image: &str) -> Result<Push> {
     let checked = if image.contains('@') {
         Err("give it a tag with `docker tag`, and push that")
     } else {

@@ -8,7 +8,6 @@ use clap::Args;
 use quorate_client::Client;
 use serde_json::Value;
 
-use crate::commands::compose;
 use crate::commands::kubectl::create::WriteFlags;
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -40,7 +39,7 @@ impl Apply {
                 "--output cannot be used with a Compose file; `quorate compose config` prints its \
                  objects",
             )),
-            Input::Compose(files) => Box::pin(compose::apply_files(context, files, dry_run)).await,
+            Input::Compose(files) => (context.hooks.apply_compose)(context, files, dry_run).await,
         }
     }
 

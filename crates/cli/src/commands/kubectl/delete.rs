@@ -11,7 +11,6 @@ use quorate_objects::Kind;
 use quorate_objects::duration;
 use tokio::time::{Instant, timeout_at};
 
-use crate::commands::compose;
 use crate::context::{Context, Selectors, list_all};
 use crate::error::{CliError, Result};
 use crate::manifests::{self, Input, Item, Items};
@@ -92,7 +91,7 @@ impl Delete {
                 Input::Manifests(found) => self.victims_in_files(context, &client, &found).await?,
                 Input::Compose(files) => {
                     self.check_compose_flags(grace)?;
-                    return Box::pin(compose::delete_files(context, files, false)).await;
+                    return (context.hooks.delete_compose)(context, files, false).await;
                 }
             }
         };

@@ -17,7 +17,7 @@ pub(super) mod label;
 pub(super) mod logs;
 pub(super) mod port_forward;
 pub(super) mod proxy;
-pub(super) mod rollout;
+pub mod rollout;
 pub(super) mod run;
 pub(super) mod scale;
 pub(super) mod set;

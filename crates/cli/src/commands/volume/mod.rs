@@ -13,7 +13,7 @@ use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
 
-pub(crate) use self::relocate::{claims_on, move_all};
+pub use self::relocate::{claims_on, move_all};
 use crate::context::Context;
 use crate::error::Result;
 

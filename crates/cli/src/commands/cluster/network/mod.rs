@@ -1,8 +1,7 @@
 //! The `network` command, and what other commands report about the pod network.
 
-pub(super) mod diagnosis;
-mod setting;
-pub(super) mod setup;
+pub mod diagnosis;
+pub mod setting;
 mod status;
 mod switch;
 
@@ -68,6 +67,6 @@ impl Network {
 }
 
 /// Lists all nodes. A node's own certificate allows that too.
-pub(super) async fn list_nodes(client: &Client) -> Result<Vec<Node>> {
+pub async fn list_nodes(client: &Client) -> Result<Vec<Node>> {
     Ok(Box::pin(client.list_as::<Node>(&ListOptions::default())).await?)
 }

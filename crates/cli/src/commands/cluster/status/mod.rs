@@ -26,12 +26,11 @@ use tokio::time::timeout;
 
 use crate::commands::cluster::acme;
 use crate::commands::image;
-use crate::context::Context;
+use crate::context::{Context, FindProcessHook};
 use crate::error::{CliError, Result};
-use crate::local::process;
 use crate::output::print;
 use crate::resource;
-pub(super) use report::{Master, Report};
+pub use report::{Master, Report};
 use report::{MasterResponse, no_response};
 
 /// Timeout for a status request to one master.
@@ -59,7 +58,7 @@ pub(super) enum Format {
 impl Status {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let file = context.cluster()?;
-        let mut report = gather(&file, Depth::Health).await?;
+        let mut report = health(&file, context.hooks.find_process).await?;
         let (what_if, faults) =
             tokio::join!(whatif::verdict(&file, &report), faults::warnings(&file, &report));
         report.what_if = what_if;
@@ -75,19 +74,19 @@ impl Status {
 }
 
 /// Prints the screen to standard error, beside an error of another verb.
-pub async fn show(file: &ClusterFile) -> Result<()> {
-    eprint!("{}", render::render(&gather(file, Depth::Health).await?));
+pub async fn show(file: &ClusterFile, find_process: FindProcessHook) -> Result<()> {
+    eprint!("{}", render::render(&gather(file, Depth::Health, find_process).await?));
     Ok(())
 }
 
 /// A report in which only names and versions count.
 pub(super) async fn versions(file: &ClusterFile) -> Result<Report> {
-    gather(file, Depth::Versions).await
+    gather(file, Depth::Versions, |_, _| None).await
 }
 
 /// The full report, as `status` prints it.
-pub(super) async fn health(file: &ClusterFile) -> Result<Report> {
-    gather(file, Depth::Health).await
+pub async fn health(file: &ClusterFile, find_process: FindProcessHook) -> Result<Report> {
+    gather(file, Depth::Health, find_process).await
 }
 
 /// How much is asked.
@@ -97,7 +96,7 @@ enum Depth {
     Health,
 }
 
-async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
+async fn gather(file: &ClusterFile, depth: Depth, find_process: FindProcessHook) -> Result<Report> {
     let tls = file.tls().map_err(|error| CliError::local(error.to_string()))?;
     let tls = tls.as_ref();
     let mut asked = ask_all(file.masters.clone(), tls).await;
@@ -143,8 +142,11 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
             Depth::Versions => (list(&one, "nodes").await, pods, ingresses),
         };
     }
+    for MasterResponse { entry, pid, .. } in &mut asked {
+        *pid = find_process(entry.pid.unwrap_or_default(), &entry.data_dir);
+    }
     let agents = file.nodes.iter().map(|node| {
-        let pid = process::find(node.pid.unwrap_or_default(), &node.data_dir);
+        let pid = find_process(node.pid.unwrap_or_default(), &node.data_dir);
         (node.clone(), pid)
     });
     let agents = agents.collect::<Vec<_>>();
@@ -162,7 +164,7 @@ async fn gather(file: &ClusterFile, depth: Depth) -> Result<Report> {
 }
 
 /// A client of one master only, in a hurry.
-pub(super) fn client(url: &str, tls: Option<&Tls>) -> Result<Client, quorate_client::ClientError> {
+pub fn client(url: &str, tls: Option<&Tls>) -> Result<Client, quorate_client::ClientError> {
     let options = ClientOptions {
         timeout: STATUS_TIMEOUT,
         attempt_timeout: STATUS_TIMEOUT,
@@ -182,8 +184,7 @@ async fn ask(entry: MasterEntry, tls: Option<&Tls>) -> MasterResponse {
     // Twice the timeout: a limit on everything, whatever a connection does.
     let answer = timeout(2 * STATUS_TIMEOUT, status).await;
     let answer = answer.unwrap_or_else(|_| Err(no_response("request timed out")));
-    let pid = process::find(entry.pid.unwrap_or_default(), &entry.data_dir);
-    MasterResponse { entry, pid, learner: false, answer, probe: None }
+    MasterResponse { entry, pid: None, learner: false, answer, probe: None }
 }
 
 /// Queries a master again if it has responded before.

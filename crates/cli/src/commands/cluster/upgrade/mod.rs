@@ -52,7 +52,8 @@ impl Upgrade {
 }
 
 async fn show_plan(context: &Context, output: Option<Format>) -> Result<ExitCode> {
-    let report = Box::pin(super::status::health(&context.cluster()?)).await?;
+    let report =
+        Box::pin(super::status::health(&context.cluster()?, context.hooks.find_process)).await?;
     let plan = plan::Plan::new(&report, context.hooks.version);
     match output {
         Some(Format::Json) => print::data(&print::to_json(&serde_json::to_value(&plan)?)?)?,

@@ -1,6 +1,6 @@
 //! The `rollout` command: status, history, undo, restart, pause and resume of workload rollouts.
 
-pub(crate) mod progress;
+pub mod progress;
 
 use std::process::ExitCode;
 use std::time::Duration;

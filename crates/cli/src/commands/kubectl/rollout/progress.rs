@@ -8,13 +8,13 @@ use crate::json::{int, list, text};
 
 /// How far a rollout is.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub enum Progress {
     Waiting(String),
     Done(String),
 }
 
 /// Looks at an object of one of the kinds that roll out.
-pub(crate) fn progress(object: &Value) -> Result<Progress> {
+pub fn progress(object: &Value) -> Result<Progress> {
     let kind = text(object, "/kind");
     let words = match kind {
         "DaemonSet" => "daemon set",

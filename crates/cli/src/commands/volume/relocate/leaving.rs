@@ -20,10 +20,7 @@ async fn volumes(client: &Client) -> Result<Vec<PersistentVolume>> {
 }
 
 /// The PVCs whose data is only on `node`, by namespace. A node's certificate may read this.
-pub(crate) async fn claims_on(
-    client: &Client,
-    node: &str,
-) -> Result<BTreeMap<String, BTreeSet<String>>> {
+pub async fn claims_on(client: &Client, node: &str) -> Result<BTreeMap<String, BTreeSet<String>>> {
     let mut claims: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for volume in volumes(client).await? {
         let phase = volume.status.as_ref().and_then(|status| status.phase.as_deref());
@@ -39,7 +36,7 @@ pub(crate) async fn claims_on(
 
 /// Moves all local PVCs of `node` to `target`, one application at a time. All of them are checked
 /// before the first is moved.
-pub(crate) async fn move_all(client: &Client, node: &str, target: &str) -> Result<()> {
+pub async fn move_all(client: &Client, node: &str, target: &str) -> Result<()> {
     if node == target {
         return Err(CliError::local("--move-volumes-to must name another node"));
     }

@@ -17,7 +17,7 @@ use quorate_objects::volume_access::{self, LEASE_SECONDS, Swap};
 use quorate_objects::{duration, pod, storage};
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use self::leaving::{claims_on, move_all};
+pub use self::leaving::{claims_on, move_all};
 use self::operation::{Operation, POLL_INTERVAL};
 use self::plan::{Source, Survey, list, local_node, name_of, unstoppable};
 use self::rsync::{Holders, NO_SPACE, Pass};

@@ -1,0 +1,292 @@
+//! The `compose logs` command: prints the logs of a project's pods, each line with its source.
+//! When following, it picks up new pods, and resumes after restarts and master failures.
+
+use std::collections::HashSet;
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use clap::Args;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use jiff::Timestamp;
+use quorate_cli::context::Context;
+use quorate_cli::error::{CliError, Result};
+use quorate_cli::json;
+use quorate_cli::output::print;
+use quorate_client::Object;
+use quorate_client::v1::LogOptions;
+use quorate_objects::duration;
+use tokio::time::sleep;
+
+use super::deployed::{Deployed, check_services, has_ended, is_workload, pods_of, service_name};
+use super::project::ProjectArgs;
+
+/// How often to look for new pods, and to reopen a log that has ended.
+const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_FOLLOWED: usize = 100;
+/// A longer line is printed in parts.
+const MAX_LINE_BYTES: usize = 1 << 20;
+/// ANSI foreground colours for the prefixes.
+const COLORS: [u8; 5] = [36, 33, 32, 35, 34];
+
+/// Arguments of `quorate compose logs`.
+#[derive(Args, Debug)]
+pub struct Logs {
+    /// Print only the logs of these services
+    #[arg(value_name = "SERVICE")]
+    services: Vec<String>,
+    /// Stream new log lines, also of pods that start later
+    #[arg(long, short)]
+    follow: bool,
+    /// Number of most recent lines to print of each pod, or "all"
+    #[arg(long, default_value = "all", value_name = "LINES", value_parser = parse_tail)]
+    tail: i64,
+    /// Prefix each line with its timestamp
+    #[arg(long, short)]
+    timestamps: bool,
+    /// Print only lines newer than a duration such as 5m, or an RFC 3339 time
+    #[arg(long, value_name = "WHEN", value_parser = parse_since)]
+    since: Option<Since>,
+    /// Do not colour the prefixes
+    #[arg(long)]
+    no_color: bool,
+    /// Do not prefix lines with their service and pod
+    #[arg(long)]
+    no_log_prefix: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+enum Since {
+    Ago(Duration),
+    Time(Timestamp),
+}
+
+fn parse_tail(text: &str) -> Result<i64, String> {
+    match text {
+        "all" => Ok(-1),
+        _ => text.parse::<u32>().map(i64::from).map_err(|_| "expected a number or \"all\"".into()),
+    }
+}
+
+fn parse_since(text: &str) -> Result<Since, String> {
+    text.parse().map(Since::Time).or_else(|_| duration::parse(text).map(Since::Ago)).map_err(|_| {
+        "expected a duration such as 5m, or a time such as 2026-01-31T12:00:00Z".to_owned()
+    })
+}
+
+impl Logs {
+    pub async fn run(self, context: &Context, args: &ProjectArgs) -> Result<()> {
+        let deployed = Deployed::new(context, &args.name()?)?;
+        let objects = deployed.list(&["Deployment", "DaemonSet", "Job", "Pod"]).await?;
+        if !objects.iter().any(is_workload) {
+            deployed.report_absence().await;
+            return Ok(());
+        }
+        check_services(&objects, &self.services)?;
+        let pods = pods_of(&objects, &self.services);
+        let width = pods.iter().map(|pod| source(pod).len()).max().unwrap_or_default();
+        if self.follow {
+            return self.follow_all(&deployed, &pods, width).await;
+        }
+        let mut result = Ok(());
+        for (index, pod) in pods.into_iter().filter(|pod| has_log(pod)).enumerate() {
+            let mut lines = self.lines(pod, index, width);
+            match copy(&deployed, pod, self.options(), &mut lines).await {
+                Err(CliError::BrokenPipe) => return Err(CliError::BrokenPipe),
+                Err(error) if !error.is_not_found() => {
+                    eprintln!("error: failed to read the log of {}: {}", pod.name, error.message());
+                    result = Err(CliError::Reported);
+                }
+                _ => {}
+            }
+        }
+        result
+    }
+
+    /// Runs until it is interrupted, or the project has no workloads left.
+    async fn follow_all(&self, deployed: &Deployed, first: &[&Object], width: usize) -> Result<()> {
+        let mut followed = HashSet::new();
+        let mut streams = FuturesUnordered::new();
+        let mut objects: Vec<Object> = first.iter().map(|pod| (*pod).clone()).collect();
+        loop {
+            for pod in pods_of(&objects, &self.services) {
+                if !has_log(pod) || !followed.insert(pod.uid.clone()) {
+                    continue;
+                }
+                if streams.len() >= MAX_FOLLOWED {
+                    return Err(CliError::local(format!(
+                        "cannot follow more than {MAX_FOLLOWED} pods; name the services to follow"
+                    )));
+                }
+                let mut options = self.options();
+                if !first.iter().any(|old| old.uid == pod.uid && has_log(old)) {
+                    // All that a new pod has written is new.
+                    options.tail_lines = -1;
+                }
+                let lines = self.lines(pod, followed.len() - 1, width);
+                streams.push(Box::pin(follow(deployed, pod.clone(), options, lines)));
+            }
+            let mut relist = Box::pin(async {
+                sleep(FOLLOW_INTERVAL).await;
+                deployed.list(&["Deployment", "DaemonSet", "Job", "Pod"]).await
+            });
+            objects = loop {
+                tokio::select! {
+                    listed = &mut relist => break listed?,
+                    Some(ended) = streams.next() => ended?,
+                }
+            };
+            if objects.is_empty() && streams.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn options(&self) -> LogOptions {
+        let mut options = LogOptions {
+            follow: self.follow,
+            // Always, because they tell where to resume.
+            timestamps: true,
+            tail_lines: self.tail,
+            ..LogOptions::default()
+        };
+        match self.since {
+            Some(Since::Ago(ago)) => options.since_seconds = ago.as_secs().max(1),
+            Some(Since::Time(time)) => options.since_time = time.to_string(),
+            None => {}
+        }
+        options
+    }
+
+    fn lines(&self, pod: &Object, index: usize, width: usize) -> Lines {
+        let plain = format!("{:width$} | ", source(pod));
+        let colored = !self.no_color
+            && std::io::stdout().is_terminal()
+            && std::env::var_os("NO_COLOR").is_none();
+        let prefix = if self.no_log_prefix {
+            String::new()
+        } else if colored {
+            format!("\x1b[{}m{plain}\x1b[0m", COLORS[index % COLORS.len()])
+        } else {
+            plain
+        };
+        Lines { prefix, timestamps: self.timestamps, ..Lines::default() }
+    }
+}
+
+/// The service, and the random end of the pod's name.
+fn source(pod: &Object) -> String {
+    format!("{}-{}", service_name(pod), pod.name.rsplit('-').next().unwrap_or_default())
+}
+
+fn has_log(pod: &Object) -> bool {
+    let status = &pod.value["status"]["containerStatuses"][0];
+    ["/state/running", "/state/terminated", "/lastState/terminated"]
+        .iter()
+        .any(|pointer| status.pointer(pointer).is_some())
+}
+
+/// Follows one pod until it has ended or is gone.
+async fn follow(
+    deployed: &Deployed,
+    pod: Object,
+    mut options: LogOptions,
+    mut lines: Lines,
+) -> Result<()> {
+    let mut reported = false;
+    let mut ended = false;
+    loop {
+        match copy(deployed, &pod, options.clone(), &mut lines).await {
+            Err(error) if matches!(error, CliError::BrokenPipe) || error.is("Forbidden") => {
+                return Err(error);
+            }
+            Err(error) if !error.is_not_found() && !reported => {
+                eprintln!("warning: lost the log of {}, retrying: {}", pod.name, error.message());
+                reported = true;
+            }
+            Err(_) => {}
+            Ok(()) => reported = false,
+        }
+        if ended {
+            return Ok(());
+        }
+        sleep(FOLLOW_INTERVAL).await;
+        let Some(current) = deployed.refresh(&pod).await? else { return Ok(()) };
+        // One more pass reads what a container has written since the stream broke.
+        ended = has_ended(&current);
+        if let Some(time) = lines.resume() {
+            (options.since_time, options.since_seconds) = (time.to_string(), 0);
+            options.tail_lines = -1;
+        }
+    }
+}
+
+async fn copy(
+    deployed: &Deployed,
+    pod: &Object,
+    mut options: LogOptions,
+    lines: &mut Lines,
+) -> Result<()> {
+    options.container = json::text(&pod.value, "/spec/containers/0/name").to_owned();
+    let mut stream = deployed.client.logs(&pod.namespace, &pod.name, options).await?;
+    while let Some(chunk) = stream.next().await? {
+        print::bytes(&lines.push(&chunk))?;
+    }
+    print::bytes(&lines.finish())
+}
+
+/// Turns the chunks of a log with timestamps into prefixed lines.
+#[derive(Default)]
+struct Lines {
+    prefix: String,
+    timestamps: bool,
+    partial: Vec<u8>,
+    /// The newest timestamp that was printed.
+    newest: Option<Timestamp>,
+    /// Lines up to this time were printed from an earlier stream.
+    printed_until: Option<Timestamp>,
+}
+
+impl Lines {
+    /// Returns the output for the lines that `chunk` completes.
+    fn push(&mut self, chunk: &[u8]) -> Vec<u8> {
+        let mut output = Vec::new();
+        for part in chunk.split_inclusive(|byte| *byte == b'\n') {
+            self.partial.extend_from_slice(part);
+            if part.ends_with(b"\n") || self.partial.len() >= MAX_LINE_BYTES {
+                output.extend(self.finish());
+            }
+        }
+        output
+    }
+
+    /// Returns the output for the current line, complete or not.
+    fn finish(&mut self) -> Vec<u8> {
+        let line = std::mem::take(&mut self.partial);
+        let stamped = line.iter().position(|byte| *byte == b' ').and_then(|end| {
+            let time: Timestamp = std::str::from_utf8(&line[..end]).ok()?.parse().ok()?;
+            Some((time, &line[end + 1..]))
+        });
+        let text = match stamped {
+            Some((time, _)) if Some(time) <= self.printed_until => return Vec::new(),
+            Some((time, rest)) => {
+                self.newest = self.newest.max(Some(time));
+                if self.timestamps { &line } else { rest }
+            }
+            None if line.is_empty() => return Vec::new(),
+            None => &line,
+        };
+        [self.prefix.as_bytes(), text.strip_suffix(b"\n").unwrap_or(text), b"\n"].concat()
+    }
+
+    /// Prepares for a new stream, and returns the time at which it should start.
+    fn resume(&mut self) -> Option<Timestamp> {
+        self.partial.clear();
+        self.printed_until = self.newest;
+        self.newest
+    }
+}
+
+#[cfg(test)]
+#[path = "logs_test.rs"]
+mod tests;

@@ -1,0 +1,298 @@
+//! Keeps services with their data: puts their PVCs on the node that has it, before any pod starts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use quorate_cli::error::{CliError, Result};
+use quorate_cli::json::{list, name, text};
+use quorate_client::Object;
+use quorate_compose::translate::{
+    Application, DataGroup, MOUNT_ANNOTATION, PROJECT_LABEL, SERVICE_LABEL, Workload, service_label,
+};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use super::host::Host;
+use super::locate::{Adoption, Facts, Location, locate, surprises};
+use super::nodes::{enumerate, is_single_machine};
+use crate::claims::{self, node_name, node_of};
+use crate::deployed::{
+    Deployed, POLL_INTERVAL, VOLUME, annotation, is_terminating, label, service_of,
+};
+use crate::volumes::kept_by_user;
+
+/// Annotation of a PVC that was a pod's ephemeral volume, and has kept that name.
+const INHERITED_ANNOTATION: &str = "compose.quorate.dev/inherited";
+/// Annotation of a pod: the agent leaves its image's volumes when it is deleted.
+const KEEP_ANNOTATION: &str = "quorate.dev/keep-image-volumes";
+/// How long the report waits for the scheduler to choose a node.
+const PLACEMENT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The cluster before `up` changes it.
+pub struct State {
+    /// The PVCs of the namespace, whoever owns them.
+    pub claims: Vec<Object>,
+    /// The project's pods.
+    pub pods: Vec<Object>,
+    /// None if the user may not list them.
+    pub nodes: Option<Vec<Object>>,
+}
+
+impl State {
+    pub async fn read(deployed: &Deployed) -> Result<Self> {
+        let mut claims = deployed.list_all(VOLUME).await?;
+        // Another project's pin says nothing about this one's directories.
+        claims.retain(|claim| {
+            claims::pinned_path(claim).is_none()
+                || label(&claim.value, PROJECT_LABEL) == Some(&deployed.project)
+        });
+        let nodes = match deployed.list_all("Node").await {
+            Err(error) if error.is("Forbidden") => None,
+            nodes => Some(nodes?),
+        };
+        Ok(Self { claims, pods: deployed.list(&["Pod"]).await?, nodes })
+    }
+
+    pub fn nodes(&self) -> &[Object] {
+        self.nodes.as_deref().unwrap_or_default()
+    }
+
+    pub fn is_single_machine(&self) -> bool {
+        is_single_machine(self.nodes())
+    }
+
+    /// The PVCs under other names that hold anonymous volumes: those that pods have as ephemeral
+    /// volumes, and those that an earlier run took over from such pods.
+    pub fn inherited_claims(&self, project: &str) -> BTreeMap<(String, String), String> {
+        let mut found = BTreeMap::new();
+        let present = |name: &str| self.claims.iter().any(|c| c.name == name && !is_terminating(c));
+        for pod in self.pods.iter().filter(|pod| !is_terminating(pod)) {
+            for mount in list(&pod.value, "/spec/containers/0/volumeMounts") {
+                let mut volumes = list(&pod.value, "/spec/volumes").iter();
+                let claim = format!("{}-{}", pod.name, text(mount, "/name"));
+                if let Some(service) = service_of(pod)
+                    && volumes
+                        .any(|one| one["name"] == mount["name"] && one["ephemeral"].is_object())
+                    && present(&claim)
+                {
+                    found.insert((service.to_owned(), text(mount, "/mountPath").to_owned()), claim);
+                }
+            }
+        }
+        for claim in self.claims.iter().filter(|c| label(&c.value, PROJECT_LABEL) == Some(project))
+        {
+            let mount = service_of(claim).zip(annotation(&claim.value, MOUNT_ANNOTATION));
+            let Some((service, target)) = mount.filter(|_| !is_terminating(claim)) else {
+                continue;
+            };
+            let key = (service.to_owned(), target.to_owned());
+            match annotation(&claim.value, INHERITED_ANNOTATION) {
+                Some(_) => found.insert(key, claim.name.clone()),
+                None => found.remove(&key),
+            };
+        }
+        found
+    }
+}
+
+/// The data of the services that one run of `up` starts.
+pub struct Data<'a> {
+    deployed: &'a Deployed,
+    application: &'a Application,
+    state: &'a State,
+    groups: Vec<&'a DataGroup>,
+}
+
+impl<'a> Data<'a> {
+    pub fn new(
+        deployed: &'a Deployed,
+        application: &'a Application,
+        selected: &[&Workload],
+        state: &'a State,
+    ) -> Self {
+        let is_selected =
+            |group: &&DataGroup| selected.iter().any(|w| group.services.contains(&w.service));
+        let groups = application.data.iter().filter(is_selected).collect();
+        Self { deployed, application, state, groups }
+    }
+
+    /// Finds each group's node and, unless it is a dry run, ties its claims to it. Changes nothing if
+    /// any group has a problem.
+    pub async fn secure(
+        &self,
+        project: &str,
+        existing: &[Object],
+        stated: &BTreeMap<String, String>,
+        adopt: bool,
+        dry_run: bool,
+    ) -> Result<()> {
+        self.check_stated(stated)?;
+        let State { claims, pods, nodes } = self.state;
+        let (workloads, none) = (&self.application.workloads, Host::default());
+        let mut facts = Facts {
+            claims,
+            pods,
+            nodes: nodes.as_deref(),
+            existing,
+            host: &none,
+            workloads,
+            stated,
+            adopt,
+        };
+        let host;
+        if self.groups.iter().flat_map(|group| group.shared_claims()).any(|c| !facts.has_placed(c))
+        {
+            host = Host::survey(project, &self.groups, self.state.nodes()).await;
+            facts.host = &host;
+        }
+        let (mut located, mut problems) = (Vec::new(), Vec::new());
+        for group in &self.groups {
+            match locate(group, &facts).and_then(|found| self.check_unused(group, found)) {
+                Ok(found) => located.push((group, found)),
+                Err(problem) => problems.push(format!("error: {problem}")),
+            }
+        }
+        if !problems.is_empty() {
+            return Err(CliError::Plain(problems.join("\n")));
+        }
+        for (group, found) in &located {
+            for warning in surprises(group, found, &self.application.data, claims) {
+                eprintln!("warning: [DATA] {warning}");
+            }
+        }
+        for (group, found) in located.iter().filter(|_| !dry_run) {
+            self.inherit(group).await?;
+            self.place(group, found, &facts).await?;
+        }
+        Ok(())
+    }
+
+    fn check_stated(&self, stated: &BTreeMap<String, String>) -> Result<()> {
+        for (service, node) in stated {
+            let problem = if !self.groups.iter().any(|group| group.services.contains(service)) {
+                format!(
+                    "this command starts no service {service} that has a volume or a writable bind mount"
+                )
+            } else if self
+                .state
+                .nodes
+                .as_ref()
+                .is_some_and(|all| all.iter().all(|n| n.name != *node))
+            {
+                format!("there is no node {node}; see `quorate get nodes`")
+            } else {
+                continue;
+            };
+            return Err(CliError::local(format!("--data-node {service}={node}: {problem}")));
+        }
+        Ok(())
+    }
+
+    /// A pin can be replaced only once no pod on its node lists it.
+    fn check_unused<'f>(
+        &self,
+        group: &DataGroup,
+        found: Location<'f>,
+    ) -> Result<Location<'f>, String> {
+        let placed: Vec<&Object> =
+            self.state.pods.iter().filter(|p| !node_name(p).is_empty()).collect();
+        if found.overruled.iter().all(|pin| kept_by_user(&placed, &pin.name).is_none()) {
+            return Ok(found);
+        }
+        let services = Vec::from_iter(group.services.iter().map(String::as_str)).join(" ");
+        Err(format!(
+            "the data cannot move while it is in use; run `quorate compose down {services}`, copy \
+             the data to the new node, and run this command again"
+        ))
+    }
+
+    /// Frees the ephemeral volumes that the group keeps from their pods.
+    async fn inherit(&self, group: &DataGroup) -> Result<()> {
+        for volume in &group.anonymous {
+            let claim = self.state.claims.iter().find(|claim| claim.name == volume.claim);
+            if claim.is_some_and(|claim| annotation(&claim.value, MOUNT_ANNOTATION).is_none()) {
+                let patch = json!({"metadata": {
+                    "ownerReferences": null,
+                    "labels": {PROJECT_LABEL: self.deployed.project, SERVICE_LABEL: service_label(&volume.service)},
+                    "annotations": {MOUNT_ANNOTATION: volume.target, INHERITED_ANNOTATION: "true"},
+                }});
+                self.deployed.patch(VOLUME, &volume.claim, &patch).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn place(
+        &self,
+        group: &DataGroup,
+        found: &Location<'_>,
+        facts: &Facts<'_>,
+    ) -> Result<()> {
+        let Some(node) = &found.node else { return Ok(()) };
+        // An interrupted `down -v` may have left claims half deleted.
+        let leaving = facts
+            .claims
+            .iter()
+            .filter(|c| is_terminating(c) && group.claims().any(|n| *n == c.name));
+        for claim in found.overruled.iter().copied().chain(leaving) {
+            self.deployed.delete(claim).await?;
+            self.deployed.wait_until_gone(claim).await?;
+        }
+        let is_open = |claim: &&String| {
+            !facts.has_placed(claim) || found.overruled.iter().any(|pin| pin.name == **claim)
+        };
+        for claim in group.claims().filter(is_open) {
+            let mut objects = self.application.objects();
+            let Some(wanted) = objects.find(|one| one["kind"] == VOLUME && name(one) == claim)
+            else {
+                continue;
+            };
+            let Some(Adoption { volume, from, .. }) =
+                found.adoptions.iter().find(|one| one.claim == *claim)
+            else {
+                claims::place(self.deployed, wanted, node).await?;
+                continue;
+            };
+            if let Some(pod) = from {
+                let patch = json!({"metadata": {"annotations": {KEEP_ANNOTATION: "true"}}});
+                self.deployed.patch("Pod", &pod.name, &patch).await?;
+            }
+            claims::adopt(self.deployed, wanted, volume, node).await?;
+            eprintln!("Adopted the Docker volume {volume} on node {node} as {claim}.");
+        }
+        Ok(())
+    }
+
+    /// Prints which node has each group's data. It is only a report, so it ignores failures.
+    pub async fn report(&self) {
+        let deadline = Instant::now() + PLACEMENT_TIMEOUT;
+        let mut pending = self.groups.clone();
+        while !pending.is_empty() {
+            let Ok(claims) = self.deployed.list(&[VOLUME]).await else { return };
+            pending.retain(|group| {
+                let own = || claims.iter().filter(|claim| group.claims().any(|c| *c == claim.name));
+                if let Some(node) = own().find_map(node_of) {
+                    eprintln!("{}", describe(group, node));
+                }
+                !own().any(claims::is_placed)
+            });
+            if pending.is_empty() || Instant::now() >= deadline {
+                return;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+fn describe(group: &DataGroup, node: &str) -> String {
+    let directories = group.directories.keys().map(|path| path.display().to_string());
+    let volumes = group.volumes.iter().map(|volume| format!("volume {}", volume.claim));
+    let anonymous =
+        group.anonymous.iter().map(|one| format!("the anonymous volume at {}", one.target));
+    let all: Vec<String> = directories.chain(volumes).chain(anonymous).collect();
+    format!(
+        "Node {node} has the data of {}: {}",
+        enumerate(group.services.iter().map(String::as_str)),
+        enumerate(all.iter().map(String::as_str))
+    )
+}

@@ -1,0 +1,320 @@
+//! Finds the image that each service's tag names now, and makes it available to the nodes.
+//! `image_source.rs` decides where to look.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+use futures::{StreamExt as _, stream};
+use quorate_cli::commands::image::{self, Push};
+use quorate_cli::error::{CliError, Result};
+use quorate_cli::json::text;
+use quorate_client::Object;
+use quorate_compose::Project;
+use quorate_compose::translate::{ImagePin, Workload};
+use tokio::sync::Mutex;
+
+use super::health::main_status;
+use super::image_source::{Facts, Policy, Source, deployed_pin};
+use super::nodes::{enumerate, without_image_volumes};
+use super::probe::{CONCURRENT_PROBES, Prober, Report, image_of};
+use crate::build::BuildPolicy;
+use crate::deployed::{is_workload, service_of};
+use crate::docker::LocalImage;
+
+const COPY_REMEDY: &str = "copy it to nodes on other machines with `docker save IMAGE | ssh NODE \
+                           docker load`, or use a registry and a new tag";
+
+/// The flags of `up` and `run` that concern images.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub struct ImageFlags {
+    /// Build images even if they exist
+    #[arg(long)]
+    build: bool,
+    /// Build no image, even if it is missing
+    #[arg(long, conflicts_with = "build")]
+    no_build: bool,
+    /// When to ask the registry what a tag names; overrides pull_policy [default: `up` asks, but
+    /// goes on without an answer; `run` uses the deployed image]
+    #[arg(long, value_enum, value_name = "POLICY")]
+    pub pull: Option<Policy>,
+    /// Push local images to the cluster even if its nodes use this machine's Docker
+    #[arg(long)]
+    pub push: bool,
+}
+
+impl ImageFlags {
+    pub fn build_policy(self, dry_run: bool) -> BuildPolicy {
+        match (self.build, self.no_build || dry_run) {
+            (_, true) => BuildPolicy::Never,
+            (true, _) => BuildPolicy::Always,
+            _ => BuildPolicy::IfMissing,
+        }
+    }
+}
+
+/// A service's image.
+#[derive(Clone, Debug, Default)]
+pub struct Resolved {
+    /// None leaves the name to the nodes.
+    pub pin: Option<ImagePin>,
+    /// Its `VOLUME`s, or why they are unknown; none if it was not looked at.
+    pub volumes: Option<Result<BTreeSet<String>, String>>,
+}
+
+impl Resolved {
+    fn local(image: &LocalImage, pin: ImagePin) -> Self {
+        Self { pin: Some(pin), volumes: Some(Ok(image.volumes.clone())) }
+    }
+}
+
+/// The work that services with one image name share, so that they get the same image.
+#[derive(Default)]
+struct Shared {
+    /// By `imagePullPolicy`.
+    probes: BTreeMap<&'static str, Result<Report, String>>,
+    pushed: Option<ImagePin>,
+}
+
+/// The inputs of the search.
+pub struct Resolver<'a> {
+    pub prober: &'a Prober<'a>,
+    pub project: &'a Project,
+    /// The project's stored objects.
+    pub existing: &'a [Object],
+    /// `--pull`.
+    pub pull: Option<Policy>,
+    pub default_policy: Policy,
+    pub build_policy: BuildPolicy,
+    pub shares_docker: bool,
+    /// Held during a push, which has a progress bar.
+    pub pushing: Mutex<()>,
+}
+
+impl Resolver<'_> {
+    /// The images by service.
+    pub async fn run(&self, workloads: &[&Workload]) -> Result<BTreeMap<String, Resolved>> {
+        let earlier = without_image_volumes(self.prober.state.nodes());
+        let is_mixed = !earlier.is_empty();
+        if is_mixed {
+            let problem = format!(
+                "the nodes {} run an earlier release, so images are neither pushed nor resolved",
+                enumerate(earlier)
+            );
+            if self.pull == Some(Policy::Required) {
+                return Err(CliError::local(format!("--pull always: {problem}; upgrade them")));
+            }
+            eprintln!("warning: {problem}; upgrade them, or for each new image {COPY_REMEDY}");
+        }
+        let mut by_name: BTreeMap<&str, Vec<&Workload>> = BTreeMap::new();
+        for &workload in workloads {
+            by_name.entry(image_of(workload)).or_default().push(workload);
+        }
+        let searches =
+            by_name.iter().map(|(name, users)| Box::pin(self.search(name, users, is_mixed)));
+        // All of them finish, so that each deletes its probe.
+        let results: Vec<_> = stream::iter(searches).buffered(CONCURRENT_PROBES).collect().await;
+        Ok(results.into_iter().collect::<Result<Vec<_>>>()?.into_iter().flatten().collect())
+    }
+
+    /// Resolves one image name for the services that use it.
+    async fn search(
+        &self,
+        name: &str,
+        users: &[&Workload],
+        is_mixed: bool,
+    ) -> Result<Vec<(String, Resolved)>> {
+        let (cluster, local) = (self.prober.deployed, LocalImage::inspect(name).await);
+        let is_fixed = is_mixed || name.contains('@');
+        let pushed = if is_fixed {
+            None
+        } else {
+            Box::pin(image::find(&cluster.client, &cluster.namespace, name)).await?
+        };
+        // A service without `build` may use the image that another one builds.
+        let others = self.project.services.values();
+        let buildable = users.iter().any(|one| one.build.is_some())
+            || others
+                .filter(|one| one.build.is_some())
+                .any(|one| one.image.as_deref() == Some(name));
+        let mut builds = users.iter().filter_map(|one| one.build.as_ref());
+        let rebuilt = builds.any(|build| self.build_policy.rebuilds(build));
+        let (mut shared, mut found) = (Shared::default(), Vec::new());
+        for &workload in users {
+            let service = self.project.services.get(&workload.service);
+            let stored = self.existing.iter().find(|o| is_workload(o) && o.name == workload.name);
+            let deployed = stored.and_then(|stored| deployed_pin(stored, name));
+            let of_file = service.and_then(|one| one.pull_policy).map(Policy::of_file);
+            let facts = Facts {
+                name,
+                policy: self.pull.or(of_file).unwrap_or(self.default_policy),
+                buildable,
+                pullable: !rebuilt && service.is_some_and(|one| one.image.is_some()),
+                shares_docker: self.shares_docker,
+                local: local.as_ref(),
+                pushed: pushed.as_deref(),
+                is_running: stored.is_some_and(|stored| {
+                    text(&stored.value, "/spec/template/spec/containers/0/image") == name
+                }),
+                deployed: deployed.as_ref(),
+            };
+            let resolved = if is_fixed {
+                unresolved(&facts)
+            } else {
+                Box::pin(self.resolve(workload, &facts, &mut shared)).await?
+            };
+            found.push((workload.service.clone(), resolved));
+        }
+        Ok(found)
+    }
+
+    async fn resolve(
+        &self,
+        workload: &Workload,
+        facts: &Facts<'_>,
+        shared: &mut Shared,
+    ) -> Result<Resolved> {
+        let (name, service) = (facts.name, &workload.service);
+        let is_required = facts.policy == Policy::Required && !facts.buildable;
+        if is_required && facts.pushed.is_some() {
+            return Err(CliError::local(hidden_by_pushed(name, &self.prober.deployed.namespace)));
+        }
+        let wants_registry = matches!(facts.policy, Policy::Required | Policy::Always);
+        if wants_registry && facts.pullable && facts.pushed.is_some() {
+            eprintln!("warning: {}", hidden_by_pushed(name, &self.prober.deployed.namespace));
+        }
+        if !facts.asks_registry() || !self.prober.may_probe(workload) {
+            return self.fall_back(workload, facts, shared).await;
+        }
+        let policy = if facts.policy == Policy::Missing { "IfNotPresent" } else { "Always" };
+        let problem = match self.probe(workload, policy, shared).await {
+            Ok(report) => return Ok(self.of_registry(workload, facts, report)),
+            Err(problem) => problem,
+        };
+        if is_required {
+            return Err(CliError::local(format!("failed to pull {name} for {service}: {problem}")));
+        }
+        let resolved = self.fall_back(workload, facts, shared).await?;
+        let instead = match facts.fallback() {
+            Source::Cluster(_) => "keeps its image",
+            Source::InPlace(..) => "uses this machine's image",
+            Source::Push(_) => {
+                "uses this machine's image, which hides the registry's until `quorate image rm`"
+            }
+            Source::Node if matches!(resolved.volumes, Some(Ok(_))) => "uses the nodes' image",
+            // The service's own pod will report it.
+            Source::Node => return Ok(Resolved { volumes: Some(Err(problem)), ..resolved }),
+        };
+        eprintln!("warning: {service} {instead}, because {name} cannot be pulled: {problem}");
+        Ok(resolved)
+    }
+
+    async fn fall_back(
+        &self,
+        workload: &Workload,
+        facts: &Facts<'_>,
+        shared: &mut Shared,
+    ) -> Result<Resolved> {
+        Ok(match facts.fallback() {
+            Source::InPlace(local, pin) => Resolved::local(local, pin),
+            Source::Push(local) => {
+                let pin = match shared.pushed.take() {
+                    Some(pin) => pin,
+                    None => self.push(facts, local).await?,
+                };
+                Resolved::local(local, shared.pushed.insert(pin).clone())
+            }
+            Source::Cluster(pin) => Resolved { pin: Some(pin), volumes: None },
+            Source::Node if self.prober.may_probe(workload) => {
+                match self.probe(workload, "Never", shared).await {
+                    Ok(report) => self.of_node(workload, facts, report),
+                    Err(problem) => {
+                        Resolved { pin: facts.deployed.cloned(), volumes: Some(Err(problem)) }
+                    }
+                }
+            }
+            Source::Node => Resolved { pin: facts.deployed.cloned(), volumes: None },
+        })
+    }
+
+    async fn probe(
+        &self,
+        workload: &Workload,
+        policy: &'static str,
+        shared: &mut Shared,
+    ) -> Result<Report, String> {
+        if let Some(known) = shared.probes.get(policy) {
+            return known.clone();
+        }
+        let result = Box::pin(self.prober.run(workload, policy)).await;
+        shared.probes.insert(policy, result.clone());
+        result
+    }
+
+    fn of_registry(&self, workload: &Workload, facts: &Facts<'_>, report: Report) -> Resolved {
+        let Some(reference) = report.reference(facts.name) else {
+            return self.of_node(workload, facts, report);
+        };
+        if matches!(facts.deployed, Some(ImagePin::Digest(old)) if *old != reference) {
+            eprintln!("{} has a newer image: {reference}", workload.service);
+        }
+        Resolved { pin: Some(ImagePin::Digest(reference)), volumes: Some(Ok(report.volumes)) }
+    }
+
+    /// An image that was loaded into the nodes' Docker. They may have different ones, so one that a
+    /// replica runs already is no reason to replace the pods.
+    fn of_node(&self, workload: &Workload, facts: &Facts<'_>, report: Report) -> Resolved {
+        let pods = self.prober.state.pods.iter();
+        let mut own = pods.filter(|pod| service_of(pod) == Some(&workload.name));
+        let pin = if own.any(|pod| text(main_status(&pod.value), "/imageID") == report.image_id) {
+            facts.deployed.cloned()
+        } else {
+            Some(ImagePin::Recorded(report.image_id))
+        };
+        Resolved { pin, volumes: Some(Ok(report.volumes)) }
+    }
+
+    async fn push(&self, facts: &Facts<'_>, local: &LocalImage) -> Result<ImagePin> {
+        let (name, cluster) = (facts.name, self.prober.deployed);
+        let recorded = ImagePin::Recorded(local.id.clone());
+        // A dry run.
+        if self.prober.timeout.is_none() {
+            let same = facts.pushed.filter(|reference| reference.ends_with(&local.id));
+            return Ok(same.map_or(recorded, |reference| ImagePin::Digest(reference.to_owned())));
+        }
+        let _one_at_a_time = self.pushing.lock().await;
+        let problem = match Box::pin(image::push(&cluster.client, &cluster.namespace, name)).await {
+            Ok(Push::Done { reference, .. }) => return Ok(ImagePin::Digest(reference)),
+            Ok(Push::Unsupported(why)) => why,
+            // Roles written for release 0.2 do not allow it.
+            Err(error) if error.is("Forbidden") => error.message(),
+            Err(error) => return Err(error),
+        };
+        eprintln!("warning: {name} is not pushed: {problem}\n  Until then, {COPY_REMEDY}.");
+        Ok(recorded)
+    }
+}
+
+/// For a name with a digest, and as in release 0.2: only a build changes the pods. On a node of that
+/// release, a pod that was replaced merely to pin it would lose the volumes of its image.
+fn unresolved(facts: &Facts<'_>) -> Resolved {
+    let built = facts.local.filter(|_| facts.buildable);
+    let pin = match (built, facts.deployed) {
+        (Some(local), Some(ImagePin::Digest(pin) | ImagePin::Id(pin)))
+            if pin.ends_with(&local.id) =>
+        {
+            facts.deployed.cloned()
+        }
+        (Some(local), _) => Some(ImagePin::Recorded(local.id.clone())),
+        (None, deployed) => deployed.cloned(),
+    };
+    Resolved { pin, volumes: facts.local.map(|local| Ok(local.volumes.clone())) }
+}
+
+/// Why the registry cannot be asked about a name that has been pushed.
+fn hidden_by_pushed(name: &str, namespace: &str) -> String {
+    format!(
+        "{name} is not pulled, because the cluster has a pushed image of that name. If a registry \
+         has it too, switch with `quorate image rm --force -n {namespace} {name}` and `up`; if \
+         none has, that leaves the service without an image"
+    )
+}

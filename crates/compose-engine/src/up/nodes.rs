@@ -1,0 +1,148 @@
+//! What `compose up` needs to know about nodes.
+
+use std::collections::BTreeSet;
+use std::net::{IpAddr, UdpSocket};
+
+use quorate_cli::error::{CliError, Result};
+use quorate_cli::json::{list, text};
+use quorate_client::Object;
+use quorate_compose::translate::{CONTROL_PLANE_LABEL, SERVICE_LABEL, Workload, WorkloadKind};
+use quorate_objects::node::NFTABLES_FAILED;
+use quorate_objects::node_features::{self, Feature};
+use serde_json::Value;
+
+use crate::deployed::label;
+
+const HOLLOW_LABEL: &str = "quorate.dev/hollow";
+const MAX_NODES_NAMED: usize = 5;
+
+fn addresses(node: &Object) -> impl Iterator<Item = IpAddr> {
+    let entries = list(&node.value, "/status/addresses").iter();
+    entries.filter_map(|entry| text(entry, "/address").parse().ok())
+}
+
+/// Whether the node runs on this machine. Only then can its address be bound, unless that is a
+/// loopback address or the kernel allows any; the machine ID settles those cases.
+pub fn is_local(node: &Object) -> bool {
+    let own = std::fs::read_to_string("/etc/machine-id").unwrap_or_default();
+    let (own, theirs) = (own.trim(), text(&node.value, "/status/nodeInfo/machineID"));
+    (own.is_empty() || theirs.is_empty() || own == theirs)
+        && addresses(node).any(|address| UdpSocket::bind((address, 0)).is_ok())
+}
+
+/// Whether the node belongs to a cluster that `quorate up` runs on one machine.
+pub fn is_loopback(node: &Object) -> bool {
+    addresses(node).any(|address| address.is_loopback())
+}
+
+/// Whether the cluster is on one machine, and nobody has given its nodes roles.
+pub fn is_single_machine(nodes: &[Object]) -> bool {
+    let has_role = |node: &Object| label(&node.value, CONTROL_PLANE_LABEL).is_some();
+    !nodes.is_empty() && nodes.iter().all(|node| is_loopback(node) && !has_role(node))
+}
+
+/// A list of names for a message.
+pub fn enumerate<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
+    let mut names: Vec<&str> = names.into_iter().collect();
+    if names.len() > MAX_NODES_NAMED {
+        names.truncate(MAX_NODES_NAMED);
+        names.push("...");
+    }
+    names.join(", ")
+}
+
+fn requirements(workload: &Workload) -> &[Value] {
+    let required = "/spec/template/spec/affinity/nodeAffinity/\
+                    requiredDuringSchedulingIgnoredDuringExecution/nodeSelectorTerms/0/matchExpressions";
+    list(&workload.object, required)
+}
+
+fn meets(node: &Object, requirement: &Value) -> bool {
+    let value = label(&node.value, text(requirement, "/key"));
+    let listed = value.is_some_and(|value| list(requirement, "/values").iter().any(|v| v == value));
+    match text(requirement, "/operator") {
+        "In" => listed,
+        "NotIn" => !listed,
+        "Exists" => value.is_some(),
+        _ => value.is_none(),
+    }
+}
+
+/// Whether a service's placement and platform allow the node.
+pub fn admits(workload: &Workload, node: &Object) -> bool {
+    let selector = workload.object["spec"]["template"]["spec"]["nodeSelector"].as_object();
+    let selected = |(key, value): (&String, &Value)| label(&node.value, key) == value.as_str();
+    selector.into_iter().flatten().all(selected)
+        && requirements(workload).iter().all(|requirement| meets(node, requirement))
+}
+
+/// Checks that some node has the role that each service asks for.
+pub fn check_roles(workloads: &[&Workload], nodes: &[Object]) -> Result<()> {
+    for workload in workloads.iter().filter(|one| one.kind != WorkloadKind::DaemonSet) {
+        for role in requirements(workload).iter().filter(|one| one["key"] == CONTROL_PLANE_LABEL) {
+            if nodes.is_empty() || nodes.iter().any(|node| meets(node, role)) {
+                continue;
+            }
+            let problem = if role["operator"] == "Exists" {
+                format!(
+                    "a manager, but no node has the label {CONTROL_PLANE_LABEL}, which masters from \
+                     release 0.3 on give to the nodes on their machines; label a node"
+                )
+            } else {
+                "a worker, but every node is on a master's machine; join a node".to_owned()
+            };
+            return Err(CliError::local(format!(
+                "service {} needs {problem}, or remove its node.role constraint",
+                workload.service
+            )));
+        }
+    }
+    Ok(())
+}
+
+fn supports(node: &Object, feature: Feature) -> bool {
+    let decoded = serde_json::from_value(node.value.clone());
+    decoded.is_ok_and(|typed| node_features::supports(&typed, feature))
+}
+
+/// The nodes whose agent lacks a feature.
+pub fn lacking(nodes: &[Object], feature: Feature) -> Vec<&str> {
+    let earlier = nodes.iter().filter(|node| !supports(node, feature));
+    earlier.map(|node| node.name.as_str()).collect()
+}
+
+/// The nodes whose agent gives each container new volumes for its image's `VOLUME`s.
+pub fn without_image_volumes(nodes: &[Object]) -> Vec<&str> {
+    lacking(nodes, Feature::ImageVolumes)
+}
+
+/// The nodes whose agent ignores devices, host name templates or the owners of files.
+pub fn outdated(nodes: &[Object]) -> Vec<String> {
+    let features = [Feature::Devices, Feature::HostnameTemplates, Feature::VolumeOwners];
+    let lacks = |node: &&Object| !features.into_iter().all(|feature| supports(node, feature));
+    nodes.iter().filter(lacks).map(|node| node.name.clone()).collect()
+}
+
+/// The nodes that cannot serve a virtual IP: those of earlier releases, and those without nftables.
+pub fn without_virtual_ips(nodes: &[Object]) -> Vec<&str> {
+    let lacks = |node: &&Object| {
+        let mut conditions = list(&node.value, "/status/conditions").iter();
+        label(&node.value, HOLLOW_LABEL).is_none()
+            && (!supports(node, Feature::AllPorts)
+                || conditions.any(|one| text(one, "/message").contains(NFTABLES_FAILED)))
+    };
+    nodes.iter().filter(lacks).map(|node| node.name.as_str()).collect()
+}
+
+/// The services among `workloads` that have no virtual IP yet. One that has keeps it, because its
+/// clients hold the address.
+pub fn lacking_virtual_ip(workloads: &[Workload], existing: &[Object]) -> BTreeSet<String> {
+    let has = |name: &str| {
+        existing.iter().any(|one| {
+            (one.kind == "Service" && one.name == name)
+                && label(&one.value, SERVICE_LABEL) == Some(name)
+                && text(&one.value, "/spec/clusterIP") != "None"
+        })
+    };
+    workloads.iter().filter(|one| !has(&one.name)).map(|one| one.name.clone()).collect()
+}

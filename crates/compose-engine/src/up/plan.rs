@@ -1,0 +1,148 @@
+//! The steps before `up` and `run` change a service: checks, images, and the final translation.
+
+use std::time::Duration;
+
+use quorate_cli::context::Context;
+use quorate_cli::error::Result;
+use quorate_client::Object;
+use quorate_compose::translate::{Application, TranslateOptions, Workload};
+use quorate_compose::{Diagnostic, Location, Project};
+
+use super::changes::{self, Changes};
+use super::data::State;
+use super::image_source::Policy;
+use super::image_volumes::Inspector;
+use super::images::{ImageFlags, Resolver};
+use super::nodes;
+use super::probe::Prober;
+use crate::deployed::{Deployed, KINDS};
+use crate::project::{ProjectArgs, print_warnings};
+use crate::{build, docker};
+
+/// What a command is about to write.
+pub struct Request<'a> {
+    /// The services that get new pods.
+    pub services: &'a [String],
+    pub images: ImageFlags,
+    /// For services to which neither a flag nor the file gives a pull policy.
+    pub default_policy: Policy,
+    /// How long a pull may take.
+    pub timeout: Duration,
+    pub prints_warnings: bool,
+    /// Whether to print a line for each object, as `apply` does.
+    pub prints_objects: bool,
+    pub dry_run: bool,
+}
+
+/// A project whose namespace and images are ready.
+pub struct Plan<'a> {
+    pub changes: Changes<'a>,
+    pub application: Application,
+    /// The project's stored objects.
+    pub existing: Vec<Object>,
+    pub state: State,
+}
+
+impl<'a> Plan<'a> {
+    pub async fn make(
+        context: &Context,
+        args: &ProjectArgs,
+        project: &Project,
+        deployed: &'a Deployed,
+        request: &Request<'_>,
+    ) -> Result<Self> {
+        let (services, dry_run) = (request.services, request.dry_run);
+        let plain = args.translate(context, project, &TranslateOptions::default())?;
+        let (existing, state) = (deployed.list(&KINDS).await?, State::read(deployed).await?);
+        let (mut options, limits) = options_for(&plain, &existing, &state);
+        let first = args.translate(context, project, &options)?;
+        if request.prints_warnings {
+            print_warnings(first.warnings.iter().chain(&limits));
+        }
+        let selected = select(&first, services);
+        changes::check(deployed, &first, &selected).await?;
+        nodes::check_roles(&selected, state.nodes())?;
+        let build_policy = request.images.build_policy(dry_run);
+        build::images(&selected, build_policy).await?;
+        let changes = Changes::begin(deployed, request.prints_objects, dry_run).await?;
+
+        let timeout = (!dry_run).then_some(request.timeout);
+        let prober = &Prober { deployed, state: &state, timeout };
+        let resolver = Resolver {
+            prober,
+            project,
+            existing: &existing,
+            pull: request.images.pull,
+            default_policy: request.default_policy,
+            build_policy,
+            shares_docker: !request.images.push && shares_docker(context, state.nodes()).await?,
+            pushing: tokio::sync::Mutex::default(),
+        };
+        let resolved = Box::pin(resolver.run(&selected)).await?;
+        let pins = resolved.iter().filter_map(|(name, one)| Some((name.clone(), one.pin.clone()?)));
+        options.pins = pins.collect();
+        let pinned = args.translate(context, project, &options)?;
+        let inspector = Inspector { prober, existing: &existing, resolved: &resolved };
+        options.image_volumes = Box::pin(inspector.run(&select(&pinned, services))).await;
+        let application = args.translate(context, project, &options)?;
+        if request.prints_warnings {
+            print_warnings(application.warnings.iter().filter(|one| !first.warnings.contains(one)));
+        }
+        // A build or a pull may have taken long.
+        let (existing, state) = (deployed.list(&KINDS).await?, State::read(deployed).await?);
+        Ok(Self { changes, application, existing, state })
+    }
+
+    /// The workloads of these services, each after those that it depends on.
+    pub fn select(&self, services: &[String]) -> Vec<&Workload> {
+        select(&self.application, services)
+    }
+}
+
+fn select<'a>(application: &'a Application, services: &[String]) -> Vec<&'a Workload> {
+    application.workloads.iter().filter(|one| services.contains(&one.service)).collect()
+}
+
+/// Whether all nodes use this machine's Docker, and no other machine can join them.
+async fn shares_docker(context: &Context, all: &[Object]) -> Result<bool> {
+    if all.is_empty() || !all.iter().all(nodes::is_loopback) {
+        return Ok(false);
+    }
+    let here = docker::nodes_of(&context.cluster()?.cluster_id).await;
+    Ok(all.iter().all(|node| here.contains(&node.name)))
+}
+
+/// What the translation has to know about the cluster, and warnings about what its nodes cannot do.
+fn options_for(
+    application: &Application,
+    existing: &[Object],
+    state: &State,
+) -> (TranslateOptions, Vec<Diagnostic>) {
+    let mut options = TranslateOptions {
+        inherited_claims: state.inherited_claims(&application.project),
+        outdated_nodes: nodes::outdated(state.nodes()),
+        single_machine: state.is_single_machine(),
+        ..TranslateOptions::default()
+    };
+    let (mut warnings, cluster) = (Vec::new(), Location::default());
+    let earlier = nodes::without_image_volumes(state.nodes());
+    if !earlier.is_empty() {
+        let names = nodes::enumerate(earlier);
+        let message =
+            format!("on the nodes {names}, an image's VOLUME may not outlast its container");
+        let remedy = "upgrade them, or mount a named volume there";
+        warnings.push(Diagnostic::data_warning(&cluster, message, remedy));
+    }
+    let unable = nodes::without_virtual_ips(state.nodes());
+    if !unable.is_empty() {
+        options.without_virtual_ip = nodes::lacking_virtual_ip(&application.workloads, existing);
+        let message = format!(
+            "the nodes {} cannot serve virtual IPs, so services that have none yet resolve to their \
+             pods' addresses, which change with every update",
+            nodes::enumerate(unable)
+        );
+        let remedy = "upgrade the nodes, and run their agents as root with nftables";
+        warnings.push(Diagnostic::warning(&cluster, message, remedy));
+    }
+    (options, warnings)
+}

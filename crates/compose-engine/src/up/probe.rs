@@ -1,0 +1,203 @@
+//! Image probes: pods whose command does not exist. A probe's node pulls the image with the pod's
+//! and its own credentials, creates the container, and reports the digest and the volumes in the
+//! pod's status. So the CLI needs neither Docker nor access to the registry.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_cli::error::Result;
+use quorate_cli::json::{condition, list, text};
+use quorate_client::Object;
+use quorate_compose::translate::Workload;
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use super::data::State;
+use super::health::main_status;
+use super::nodes::without_image_volumes;
+use crate::claims::{is_lost, node_name};
+use crate::deployed::{Deployed, POLL_INTERVAL, PROBE_LABEL, has_ended, random_suffix, service_of};
+use crate::docker::digest_in;
+use crate::printable;
+
+pub const CONCURRENT_PROBES: usize = 8;
+const PROBE_COMMAND: &str = "/quorate-image-probe";
+/// A pull that takes longer is announced.
+const ANNOUNCE_AFTER: Duration = Duration::from_secs(5);
+
+/// The path and the Docker volume of each `VOLUME` for which a pod's spec has no mount.
+pub fn reported(pod: &Object) -> impl Iterator<Item = (&str, &str)> {
+    let mounts = list(main_status(&pod.value), "/volumeMounts").iter();
+    mounts.map(|mount| (text(mount, "/mountPath").trim_end_matches('/'), text(mount, "/name")))
+}
+
+pub fn image_of(workload: &Workload) -> &str {
+    text(&workload.object, "/spec/template/spec/containers/0/image")
+}
+
+/// What a node knows about an image.
+#[derive(Clone, Debug)]
+pub struct Report {
+    /// `REPOSITORY@DIGEST`, or the ID of an image that is from no registry.
+    pub image_id: String,
+    pub volumes: BTreeSet<String>,
+}
+
+impl Report {
+    /// The name with the image's digest in that repository, if it has one.
+    pub fn reference(&self, name: &str) -> Option<String> {
+        digest_in(name, &self.image_id).map(|digest| format!("{name}@{digest}"))
+    }
+}
+
+/// Runs probes.
+pub struct Prober<'a> {
+    pub deployed: &'a Deployed,
+    pub state: &'a State,
+    /// How long a probe may take; none if there are to be no probes.
+    pub timeout: Option<Duration>,
+}
+
+impl Prober<'_> {
+    pub fn may_probe(&self, workload: &Workload) -> bool {
+        self.timeout.is_some() && workload.object["spec"]["replicas"] != 0
+    }
+
+    /// Probes a service's image with an `imagePullPolicy`.
+    ///
+    /// # Errors
+    /// Why the probe has found nothing.
+    pub async fn run(&self, workload: &Workload, policy: &str) -> Result<Report, String> {
+        let mut pod = probe_pod(workload, &self.deployed.project, policy);
+        avoid_nodes(&mut pod["spec"], &without_image_volumes(self.state.nodes()));
+        // The service will need the image on its node, which may also be the only one that has it.
+        let own = self.state.pods.iter().filter(|pod| service_of(pod) == Some(&workload.name));
+        if let Some(node) = own.filter(|pod| condition(&pod.value, "Ready")).map(node_name).min() {
+            prefer_node(&mut pod["spec"], node);
+        }
+        let pod = self.deployed.create(&pod).await.map_err(|error| error.message())?;
+        let result = self.follow(&pod).await;
+        // The next `up` or `down` deletes a probe that is left.
+        if self.deployed.delete(&pod).await.is_ok() && result.is_ok() {
+            let _ = self.deployed.wait_until_gone(&pod).await;
+        }
+        result
+    }
+
+    async fn follow(&self, probe: &Object) -> Result<Report, String> {
+        let (start, mut announced) = (Instant::now(), false);
+        while Some(start.elapsed()) < self.timeout {
+            let pod = self.deployed.refresh(probe).await.map_err(|error| error.message())?;
+            let pod = pod.ok_or("its probe pod was deleted")?;
+            if let Some(result) = outcome(&pod) {
+                return result;
+            }
+            if !announced && start.elapsed() >= ANNOUNCE_AFTER {
+                let image = text(&pod.value, "/spec/containers/0/image");
+                eprintln!("Pulling {image} on node {}", node_name(&pod));
+                announced = true;
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+        Err("the pull timed out; see --wait-timeout".to_owned())
+    }
+}
+
+/// None while the probe is under way.
+fn outcome(pod: &Object) -> Option<Result<Report, String>> {
+    let status = main_status(&pod.value);
+    if status["containerID"].is_string() {
+        let volumes = reported(pod).map(|(path, _)| path.to_owned()).collect();
+        return Some(Ok(Report { image_id: text(status, "/imageID").to_owned(), volumes }));
+    }
+    let mut conditions = list(&pod.value, "/status/conditions").iter();
+    let problem = match text(status, "/state/waiting/reason") {
+        _ if conditions.any(|one| one["type"] == "PodScheduled" && one["status"] == "False") => {
+            "no suitable node of release 0.3 or later is available".to_owned()
+        }
+        _ if is_lost(pod) => format!("node {} is unreachable", node_name(pod)),
+        _ if has_ended(pod) => text(&pod.value, "/status/message").to_owned(),
+        "" | "ContainerCreating" => return None,
+        reason => status["state"]["waiting"]["message"].as_str().unwrap_or(reason).to_owned(),
+    };
+    Some(Err(printable(&problem)))
+}
+
+/// A pod that is admitted and placed like the service's, but has no mounts and runs nothing.
+fn probe_pod(workload: &Workload, project: &str, policy: &str) -> Value {
+    let template = &workload.object["spec"]["template"]["spec"];
+    let mut container =
+        json!({"name": "probe", "command": [PROBE_COMMAND], "imagePullPolicy": policy});
+    for field in ["image", "securityContext", "resources"] {
+        if let Some(value) = template["containers"][0].get(field) {
+            container[field] = value.clone();
+        }
+    }
+    // It has to fit beside the service's pods. A quota only demands that requests are stated.
+    if let Some(Value::Object(requests)) = container.pointer_mut("/resources/requests") {
+        requests.values_mut().for_each(|amount| *amount = json!("0"));
+    }
+    let mut spec = json!({
+        "containers": [container],
+        "restartPolicy": "Never",
+        "automountServiceAccountToken": false,
+        "terminationGracePeriodSeconds": 1,
+    });
+    for field in ["nodeSelector", "securityContext"] {
+        if let Some(value) = template.get(field) {
+            spec[field] = value.clone();
+        }
+    }
+    if let Some(affinity) = template["affinity"].get("nodeAffinity") {
+        spec["affinity"]["nodeAffinity"] = affinity.clone();
+    }
+    json!({"apiVersion": "v1", "kind": "Pod", "spec": spec, "metadata": {
+        "name": format!("{}-image-probe-{}", workload.name, random_suffix()),
+        "namespace": workload.object["metadata"]["namespace"],
+        "labels": {PROBE_LABEL: project},
+    }})
+}
+
+fn prefer_node(spec: &mut Value, node: &str) {
+    let here = json!({"key": "metadata.name", "operator": "In", "values": [node]});
+    spec["affinity"]["nodeAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] =
+        json!([{"weight": 100, "preference": {"matchFields": [here]}}]);
+}
+
+/// Keeps a pod off the named nodes. A service's node affinity has at most one required term.
+fn avoid_nodes(spec: &mut Value, nodes: &[&str]) {
+    if nodes.is_empty() {
+        return;
+    }
+    let affinity = &mut spec["affinity"]["nodeAffinity"];
+    let required = &mut affinity["requiredDuringSchedulingIgnoredDuringExecution"];
+    let mut term = required["nodeSelectorTerms"].get(0).cloned().unwrap_or_default();
+    let avoid =
+        |node: &&str| json!({"key": "metadata.name", "operator": "NotIn", "values": [node]});
+    term["matchFields"] = nodes.iter().map(avoid).collect();
+    required["nodeSelectorTerms"] = json!([term]);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn avoiding_nodes_keeps_placement() {
+        let spec = |term: Value| {
+            json!({"affinity": {"nodeAffinity": {
+                "requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]},
+            }}})
+        };
+        let fields = json!([{"key": "metadata.name", "operator": "NotIn", "values": ["old"]}]);
+        let labels = json!([{"key": "disk", "operator": "Exists"}]);
+        let mut free = json!({});
+        avoid_nodes(&mut free, &[]);
+        assert_eq!(free, json!({}));
+        avoid_nodes(&mut free, &["old"]);
+        assert_eq!(free, spec(json!({"matchFields": fields})));
+        let mut placed = spec(json!({"matchExpressions": labels}));
+        avoid_nodes(&mut placed, &["old"]);
+        assert_eq!(placed, spec(json!({"matchExpressions": labels, "matchFields": fields})));
+    }
+}

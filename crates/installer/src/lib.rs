@@ -1,0 +1,15 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
+#![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
+
+// Its `eprintln!` escapes control characters, and replaces that of `std`.
+#[macro_use]
+extern crate quorate_cli;
+
+mod commands;
+mod local;
+mod machine;
+
+pub use commands::{LocalCommand, MachineCommand, ManualCommand};
+pub use local::process::find as find_process;
+pub use machine::{FOUNDING_PERMIT, has_installed_master, is_installed};

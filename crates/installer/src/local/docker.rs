@@ -1,0 +1,57 @@
+//! Docker availability check. It runs before anything is started, so that a missing daemon produces
+//! a clear error.
+
+use std::time::Duration;
+
+use quorate_cli::error::{CliError, Result};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::UnixStream;
+use tokio::time::timeout;
+
+/// Where it usually is.
+pub const DEFAULT: &str = "unix:///var/run/docker.sock";
+const PING_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The daemon's address: the flag, DOCKER_HOST, or the usual socket.
+#[must_use]
+pub fn address(flag: Option<&str>) -> String {
+    let given = flag.map(str::to_owned).or_else(|| std::env::var("DOCKER_HOST").ok());
+    match given.filter(|text| !text.is_empty()) {
+        Some(text) if text.starts_with('/') => format!("unix://{text}"),
+        Some(text) => text,
+        None => DEFAULT.to_owned(),
+    }
+}
+
+/// Asks the daemon for a sign of life. Only sockets of this host are asked; for others the
+/// agents find out.
+///
+/// # Errors
+/// When it does not answer; the message ends with `remedy`.
+pub async fn ping(address: &str, remedy: &str) -> Result<()> {
+    match unavailable(address).await {
+        Some(message) => Err(CliError::local(format!("{message}\n  {remedy}"))),
+        None => Ok(()),
+    }
+}
+
+/// Describes the failure if the daemon is on a local socket and does not answer.
+pub async fn unavailable(address: &str) -> Option<String> {
+    let path = address.strip_prefix("unix://")?;
+    let why = match timeout(PING_TIMEOUT, ask(path)).await {
+        Ok(Ok(true)) => return None,
+        Ok(Ok(false)) => "unexpected response to a ping".to_owned(),
+        Ok(Err(e)) => e.to_string(),
+        Err(_) => "no response within 5 s".to_owned(),
+    };
+    Some(format!("cannot reach Docker at {address}: {why}"))
+}
+
+async fn ask(path: &str) -> std::io::Result<bool> {
+    let mut stream = UnixStream::connect(path).await?;
+    stream.write_all(b"GET /_ping HTTP/1.0\r\nHost: docker\r\n\r\n").await?;
+    let mut head = [0_u8; 64];
+    let length = stream.read(&mut head).await?;
+    let head = String::from_utf8_lossy(&head[..length]);
+    Ok(head.starts_with("HTTP/1.") && head.contains(" 200"))
+}
