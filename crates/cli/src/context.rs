@@ -14,7 +14,7 @@ use quorate_encryption::Keys;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::{Kind, Selector, duration};
 
-use crate::error::{CliError, Result};
+use crate::error::{CliError, HookError, Result};
 
 const CLUSTER_VARIABLE: &str = "QUORATE_CLUSTER";
 
@@ -64,13 +64,15 @@ pub struct Purged {
 /// Removes all containers and networks of a cluster from a Docker daemon: takes the daemon's
 /// address, the cluster's id, and whether the volumes of its claims go too. The binary provides
 /// it, as only the agent speaks to Docker.
-pub type PurgeHook =
-    Box<dyn Fn(String, String, bool) -> BoxFuture<'static, Result<Purged, String>> + Send + Sync>;
+pub type PurgeHook = Box<
+    dyn Fn(String, String, bool) -> BoxFuture<'static, Result<Purged, HookError>> + Send + Sync,
+>;
 
 /// Address ranges of a Docker daemon's networks, each with the network's name; takes the
 /// daemon's address.
-pub type SubnetsHook =
-    Box<dyn Fn(String) -> BoxFuture<'static, Result<Vec<(String, Ipv4Net)>, String>> + Send + Sync>;
+pub type SubnetsHook = Box<
+    dyn Fn(String) -> BoxFuture<'static, Result<Vec<(String, Ipv4Net)>, HookError>> + Send + Sync,
+>;
 
 /// Removes a directory with everything in it. Containers write to those of nodes, and can make
 /// directories deeper than the standard library's way of removing them has stack and files for.
@@ -82,28 +84,31 @@ pub type CleanUpNodeHook = Box<dyn Fn(&Path, bool) -> io::Result<()> + Send + Sy
 
 /// Verifies a snapshot file and describes it. With keys, also checks that they open its encrypted
 /// values.
-pub type VerifySnapshotHook =
-    Box<dyn Fn(PathBuf, Option<Keys>) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
+pub type VerifySnapshotHook = Box<
+    dyn Fn(PathBuf, Option<Keys>) -> BoxFuture<'static, Result<String, HookError>> + Send + Sync,
+>;
 
 /// Creates a master's data directory from a snapshot file, and describes the result.
 pub type RestoreSnapshotHook =
-    Box<dyn Fn(RestoreRequest) -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
+    Box<dyn Fn(RestoreRequest) -> BoxFuture<'static, Result<String, HookError>> + Send + Sync>;
 
 /// Reads the settings that a cluster restored from a snapshot file must have.
 pub type InspectSnapshotHook =
-    Box<dyn Fn(PathBuf) -> Result<SnapshotSummary, String> + Send + Sync>;
+    Box<dyn Fn(PathBuf) -> Result<SnapshotSummary, HookError> + Send + Sync>;
 
 /// Downloads the backup at an `s3://` URL to a file, with these `AWS_*` variables, and describes the
 /// result.
 pub type DownloadBackupHook = Box<
-    dyn Fn(String, PathBuf, Vec<(String, String)>) -> BoxFuture<'static, Result<String, String>>
+    dyn Fn(String, PathBuf, Vec<(String, String)>) -> BoxFuture<'static, Result<String, HookError>>
         + Send
         + Sync,
 >;
 
 /// Checks that an `s3://` URL can be listed with these `AWS_*` variables.
 pub type CheckBucketHook = Box<
-    dyn Fn(String, Vec<(String, String)>) -> BoxFuture<'static, Result<(), String>> + Send + Sync,
+    dyn Fn(String, Vec<(String, String)>) -> BoxFuture<'static, Result<(), HookError>>
+        + Send
+        + Sync,
 >;
 
 /// The settings of the cluster that a snapshot was taken from.
@@ -186,13 +191,13 @@ impl Hooks {
     /// Hooks that fail or do nothing.
     pub fn for_tests() -> Self {
         Self {
-            verify_snapshot: Box::new(|_, _| Box::pin(async { Err(String::new()) })),
-            restore_snapshot: Box::new(|_| Box::pin(async { Err(String::new()) })),
-            inspect_snapshot: Box::new(|_| Err(String::new())),
-            download_backup: Box::new(|_, _, _| Box::pin(async { Err(String::new()) })),
-            check_bucket: Box::new(|_, _| Box::pin(async { Err(String::new()) })),
-            purge: Box::new(|_, _, _| Box::pin(async { Err(String::new()) })),
-            subnets: Box::new(|_| Box::pin(async { Err(String::new()) })),
+            verify_snapshot: Box::new(|_, _| Box::pin(async { Err(CliError::Reported.into()) })),
+            restore_snapshot: Box::new(|_| Box::pin(async { Err(CliError::Reported.into()) })),
+            inspect_snapshot: Box::new(|_| Err(CliError::Reported.into())),
+            download_backup: Box::new(|_, _, _| Box::pin(async { Err(CliError::Reported.into()) })),
+            check_bucket: Box::new(|_, _| Box::pin(async { Err(CliError::Reported.into()) })),
+            purge: Box::new(|_, _, _| Box::pin(async { Err(CliError::Reported.into()) })),
+            subnets: Box::new(|_| Box::pin(async { Err(CliError::Reported.into()) })),
             clean_up_node: Box::new(|_, _| Ok(())),
             remove_tree: Box::new(|_| Ok(())),
             find_process: |_, _| None,

@@ -30,6 +30,9 @@ pub enum CliError {
     BrokenPipe,
 }
 
+/// The error of a hook, whose type belongs to a crate that only the binary links.
+pub type HookError = Box<dyn std::error::Error + Send + Sync>;
+
 /// Result of a command.
 pub type Result<T, E = CliError> = std::result::Result<T, E>;
 
@@ -74,6 +77,12 @@ impl From<io::Error> for CliError {
         } else {
             Self::Local(error.to_string())
         }
+    }
+}
+
+impl From<HookError> for CliError {
+    fn from(error: HookError) -> Self {
+        Self::Local(error.to_string())
     }
 }
 

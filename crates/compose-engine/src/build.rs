@@ -15,6 +15,7 @@ use tokio::time::timeout;
 
 use super::docker::LocalImage;
 use super::project::{ProjectArgs, Variable};
+use crate::error::BuildError;
 
 const BUILD_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
 
@@ -98,7 +99,7 @@ pub async fn images(workloads: &[&Workload], policy: BuildPolicy) -> Result<()> 
     Ok(())
 }
 
-async fn run(build: &Build) -> Result<(), String> {
+async fn run(build: &Build) -> Result<(), BuildError> {
     let mut child = Command::new("docker")
         .args(&build.arguments)
         .current_dir(&build.directory)
@@ -107,13 +108,10 @@ async fn run(build: &Build) -> Result<(), String> {
         .stdout(io::stderr())
         .kill_on_drop(true)
         .spawn()
-        .map_err(|error| {
-            format!(
-                "cannot run `docker` in {}: {error}; install Docker, or use --no-build once {} is in \
-                 the cluster or in a registry",
-                build.directory.display(),
-                build.image
-            )
+        .map_err(|error| BuildError::Spawn {
+            directory: build.directory.clone(),
+            image: build.image.clone(),
+            source: error,
         })?;
     let finished = async {
         if let (Some(text), Some(mut stdin)) = (&build.stdin, child.stdin.take()) {
@@ -124,8 +122,8 @@ async fn run(build: &Build) -> Result<(), String> {
     };
     match timeout(BUILD_TIMEOUT, finished).await {
         Ok(Ok(status)) if status.success() => Ok(()),
-        Ok(Ok(status)) => Err(format!("`docker build` failed ({status}); see its output above")),
-        Ok(Err(error)) => Err(format!("cannot wait for `docker build`: {error}")),
-        Err(_) => Err("`docker build` did not finish within two hours".to_owned()),
+        Ok(Ok(status)) => Err(BuildError::Failed(status)),
+        Ok(Err(error)) => Err(BuildError::Wait(error)),
+        Err(_) => Err(BuildError::Timeout),
     }
 }

@@ -12,6 +12,7 @@ mod config;
 mod deployed;
 mod docker;
 mod down;
+mod error;
 mod exec;
 mod lifecycle;
 mod logs;

@@ -20,6 +20,7 @@ use tokio::time::sleep;
 
 use super::deployed::{Deployed, check_services, has_ended, is_workload, pods_of, service_name};
 use super::project::ProjectArgs;
+use crate::error::FlagError;
 
 /// How often to look for new pods, and to reopen a log that has ended.
 const FOLLOW_INTERVAL: Duration = Duration::from_secs(1);
@@ -61,17 +62,18 @@ enum Since {
     Time(Timestamp),
 }
 
-fn parse_tail(text: &str) -> Result<i64, String> {
+fn parse_tail(text: &str) -> Result<i64, FlagError> {
     match text {
         "all" => Ok(-1),
-        _ => text.parse::<u32>().map(i64::from).map_err(|_| "expected a number or \"all\"".into()),
+        _ => text.parse::<u32>().map(i64::from).map_err(|_| FlagError::Tail),
     }
 }
 
-fn parse_since(text: &str) -> Result<Since, String> {
-    text.parse().map(Since::Time).or_else(|_| duration::parse(text).map(Since::Ago)).map_err(|_| {
-        "expected a duration such as 5m, or a time such as 2026-01-31T12:00:00Z".to_owned()
-    })
+fn parse_since(text: &str) -> Result<Since, FlagError> {
+    text.parse()
+        .map(Since::Time)
+        .or_else(|_| duration::parse(text).map(Since::Ago))
+        .map_err(|_| FlagError::Since)
 }
 
 impl Logs {

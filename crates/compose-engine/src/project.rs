@@ -12,6 +12,8 @@ use quorate_cli::error::{CliError, Result};
 use quorate_compose::translate::{Application, TranslateOptions, translate};
 use quorate_compose::{Diagnostic, Diagnostics, FileKind, Files, Metadata, Options, Project};
 
+use crate::error::FlagError;
+
 const MAX_STDIN_BYTES: u64 = 16 << 20;
 
 /// The flags that select a project, before or after the subcommand. They are not global, so that
@@ -168,13 +170,13 @@ pub struct Variable {
 }
 
 impl Variable {
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, FlagError> {
         let (name, value) = match text.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (text, env::var(text).ok()),
         };
         if name.is_empty() {
-            return Err("expected NAME=VALUE or NAME".to_owned());
+            return Err(FlagError::Variable);
         }
         Ok(Self { name: name.to_owned(), value })
     }

@@ -107,7 +107,8 @@ async fn is_pushed(deployed: &Deployed, name: &str) -> Result<bool> {
 async fn pull(prober: &Prober<'_>, workload: &Workload, existing: &[Object]) -> Result<String> {
     let (deployed, name) = (prober.deployed, image_of(workload));
     let has_digest = name.contains('@');
-    let report = prober.run(workload, "Always").await.map_err(CliError::local)?;
+    let report =
+        prober.run(workload, "Always").await.map_err(|e| CliError::local(e.to_string()))?;
     let Some(reference) = report.reference(name).filter(|_| !has_digest) else {
         return Ok(name.to_owned());
     };

@@ -7,6 +7,7 @@
 extern crate quorate_cli;
 
 mod commands;
+mod error;
 mod local;
 mod machine;
 

@@ -160,15 +160,19 @@ async fn daemon(log: logging::LogArgs, run: impl Future<Output = anyhow::Result<
 
 fn hooks() -> Hooks {
     Hooks {
-        verify_snapshot: Box::new(|file, keys| Box::pin(snapshot::verify(file, keys))),
-        inspect_snapshot: Box::new(snapshot::inspect),
+        verify_snapshot: Box::new(|file, keys| {
+            Box::pin(async { Ok(snapshot::verify(file, keys).await?) })
+        }),
+        inspect_snapshot: Box::new(|file| Ok(snapshot::inspect(file)?)),
         download_backup: Box::new(|url, to, variables| {
-            Box::pin(async move { download(url, to, variables).await.map_err(|e| e.to_string()) })
+            Box::pin(async move { download(url, to, variables).await.map_err(Into::into) })
         }),
         check_bucket: Box::new(|url, variables| {
-            Box::pin(async move { check_bucket(url, variables).await.map_err(|e| e.to_string()) })
+            Box::pin(async move { check_bucket(url, variables).await.map_err(Into::into) })
         }),
-        restore_snapshot: Box::new(|request| Box::pin(snapshot::restore(request))),
+        restore_snapshot: Box::new(|request| {
+            Box::pin(async { Ok(snapshot::restore(request).await?) })
+        }),
         version: env!("CARGO_PKG_VERSION"),
         purge: Box::new(|docker, cluster, volumes| {
             Box::pin(async move {
@@ -179,12 +183,12 @@ fn hooks() -> Hooks {
                         networks: p.networks,
                         volumes: p.volumes,
                     })
-                    .map_err(|error| error.to_string())
+                    .map_err(Into::into)
             })
         }),
         subnets: Box::new(|docker| {
             Box::pin(async move {
-                let subnets = quorate_agent::subnets(&docker).await.map_err(|e| e.to_string())?;
+                let subnets = quorate_agent::subnets(&docker).await?;
                 Ok(subnets.into_iter().map(|subnet| (subnet.network, subnet.range)).collect())
             })
         }),

@@ -1,22 +1,42 @@
 //! `quorate snapshot verify` and `restore`: offline operations on snapshot files.
 
 use std::fs::File;
-use std::io::BufReader;
+use std::io::{self, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use quorate_cli::context::{RestoreRequest, SnapshotSummary};
-use quorate_encryption::Keys;
-use quorate_master::{InitialMaster, check_initial_masters};
+use quorate_encryption::{EncryptionError, Keys};
+use quorate_master::{InitialMaster, MasterError, check_initial_masters};
+use quorate_operations::OperationsError;
 use quorate_operations::restore::SnapshotContents;
-use quorate_raftstore::{InitialMember, Options, SnapshotInfo};
+use quorate_raftstore::{InitialMember, Options, RaftStoreError, SnapshotInfo};
+
+/// Why a snapshot file cannot be verified or restored.
+#[derive(Debug, thiserror::Error)]
+pub enum SnapshotError {
+    #[error("cannot open {0}: {1}")]
+    Open(PathBuf, #[source] io::Error),
+    #[error("{0}: {1}")]
+    Read(PathBuf, #[source] Box<OperationsError>),
+    #[error(transparent)]
+    Store(#[from] RaftStoreError),
+    #[error(transparent)]
+    Key(#[from] EncryptionError),
+    #[error("{0}")]
+    InitialMaster(String),
+    #[error(transparent)]
+    Membership(#[from] MasterError),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+}
 
 /// Checks a snapshot file, and says what it holds and which encryption keys it needs. With `keys`,
 /// also checks that they open it.
 ///
 /// # Errors
 /// What is wrong with it, or which key is missing.
-pub async fn verify(file: PathBuf, keys: Option<Keys>) -> Result<String, String> {
+pub async fn verify(file: PathBuf, keys: Option<Keys>) -> Result<String, SnapshotError> {
     let checked = if keys.is_some() {
         "decryption checked"
     } else {
@@ -35,7 +55,7 @@ pub async fn verify(file: PathBuf, keys: Option<Keys>) -> Result<String, String>
 ///
 /// # Errors
 /// What is wrong with it.
-pub fn inspect(file: PathBuf) -> Result<SnapshotSummary, String> {
+pub fn inspect(file: PathBuf) -> Result<SnapshotSummary, SnapshotError> {
     let SnapshotContents {
         revision,
         cluster_version,
@@ -61,25 +81,24 @@ pub fn inspect(file: PathBuf) -> Result<SnapshotSummary, String> {
 async fn check(
     file: PathBuf,
     keys: Option<Keys>,
-) -> Result<(SnapshotInfo, SnapshotContents), String> {
+) -> Result<(SnapshotInfo, SnapshotContents), SnapshotError> {
     let opening = keys.clone();
     let checked = tokio::task::spawn_blocking(move || {
-        let info = quorate_raftstore::verify(&file).map_err(|error| error.to_string())?;
+        let info = quorate_raftstore::verify(&file)?;
         read(&file, opening.as_ref()).map(|contents| (info, contents))
     });
-    let (info, contents) = checked.await.map_err(|error| error.to_string())??;
+    let (info, contents) = checked.await??;
     // A master needs the active key even if nothing is sealed with it yet.
     if let (Some(keys), Some(id)) = (&keys, &contents.active_key) {
-        keys.require(id).await.map_err(|error| error.to_string())?;
+        keys.require(id).await?;
     }
     Ok((info, contents))
 }
 
-fn read(path: &Path, keys: Option<&Keys>) -> Result<SnapshotContents, String> {
-    let name = path.display();
-    let file = File::open(path).map_err(|error| format!("cannot open {name}: {error}"))?;
+fn read(path: &Path, keys: Option<&Keys>) -> Result<SnapshotContents, SnapshotError> {
+    let file = File::open(path).map_err(|error| SnapshotError::Open(path.to_owned(), error))?;
     quorate_operations::restore::inspect(BufReader::with_capacity(1 << 20, file), keys)
-        .map_err(|error| format!("{name}: {error}"))
+        .map_err(|error| SnapshotError::Read(path.to_owned(), Box::new(error)))
 }
 
 /// Makes a master's data directory from a snapshot file. A dry run only checks the request, the file
@@ -87,10 +106,11 @@ fn read(path: &Path, keys: Option<&Keys>) -> Result<SnapshotContents, String> {
 ///
 /// # Errors
 /// What is wrong with the request or the file.
-pub async fn restore(request: RestoreRequest) -> Result<String, String> {
+pub async fn restore(request: RestoreRequest) -> Result<String, SnapshotError> {
     let masters = request.initial_masters.iter().map(|text| text.parse::<InitialMaster>());
-    let masters: Vec<_> = masters.collect::<Result<_, _>>()?;
-    check_initial_masters(&masters, &request.name).map_err(|error| error.to_string())?;
+    let masters: Vec<_> =
+        masters.collect::<Result<_, _>>().map_err(SnapshotError::InitialMaster)?;
+    check_initial_masters(&masters, &request.name)?;
     let (info, contents) = check(request.file.clone(), Some(request.keys.clone())).await?;
     if request.dry_run {
         return Ok(format!("{} can be restored: {}", request.file.display(), describe(info)));
@@ -102,8 +122,7 @@ pub async fn restore(request: RestoreRequest) -> Result<String, String> {
     let nowhere = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let RestoreRequest { data_dir, cluster_id, name, .. } = &request;
     let options = Options::new(data_dir, cluster_id, name, nowhere, members.collect());
-    let restored = quorate_raftstore::restore(&request.file, &options, tls).await;
-    let restored = restored.map_err(|error| error.to_string())?;
+    let restored = quorate_raftstore::restore(&request.file, &options, tls).await?;
     eprintln!("The new cluster's masters are: {names}. Restore each of them with this same list.");
     if !contents.key_ids.is_empty() {
         let ids = Vec::from_iter(contents.key_ids).join(", ");

@@ -2,26 +2,26 @@
 
 use std::str::FromStr;
 
+use quorate_objects::jsonpath::JsonPath;
 use serde_json::Value;
 
-use quorate_objects::jsonpath::JsonPath;
+use super::FormatError;
 
 /// Headings with their paths.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Columns(Vec<(String, JsonPath)>);
 
 impl FromStr for Columns {
-    type Err = String;
+    type Err = FormatError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, FormatError> {
         let column = |part: &str| {
-            let (heading, path) = part
-                .split_once(':')
-                .ok_or_else(|| format!("{part:?} is not HEADING:.path in custom-columns"))?;
+            let (heading, path) =
+                part.split_once(':').ok_or_else(|| FormatError::Column(part.to_owned()))?;
             let path = path.trim_matches(['{', '}']);
-            Ok((heading.to_owned(), format!("{{{path}}}").parse()?))
+            Ok((heading.to_owned(), format!("{{{path}}}").parse().map_err(FormatError::JsonPath)?))
         };
-        text.split(',').map(column).collect::<Result<_, String>>().map(Self)
+        text.split(',').map(column).collect::<Result<_, FormatError>>().map(Self)
     }
 }
 

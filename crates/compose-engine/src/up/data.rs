@@ -19,6 +19,7 @@ use crate::claims::{self, node_name, node_of};
 use crate::deployed::{
     Deployed, POLL_INTERVAL, VOLUME, annotation, is_terminating, label, service_of,
 };
+use crate::error::LocateError;
 use crate::volumes::kept_by_user;
 
 /// Annotation of a PVC that was a pod's ephemeral volume, and has kept that name.
@@ -193,17 +194,14 @@ impl<'a> Data<'a> {
         &self,
         group: &DataGroup,
         found: Location<'f>,
-    ) -> Result<Location<'f>, String> {
+    ) -> Result<Location<'f>, LocateError> {
         let placed: Vec<&Object> =
             self.state.pods.iter().filter(|p| !node_name(p).is_empty()).collect();
         if found.overruled.iter().all(|pin| kept_by_user(&placed, &pin.name).is_none()) {
             return Ok(found);
         }
         let services = Vec::from_iter(group.services.iter().map(String::as_str)).join(" ");
-        Err(format!(
-            "the data cannot move while it is in use; run `quorate compose down {services}`, copy \
-             the data to the new node, and run this command again"
-        ))
+        Err(LocateError::UsedByPods { services })
     }
 
     /// Frees the ephemeral volumes that the group keeps from their pods.

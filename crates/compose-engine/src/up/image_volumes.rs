@@ -15,6 +15,7 @@ use super::nodes::without_image_volumes;
 use super::probe::{CONCURRENT_PROBES, Prober, image_of, reported};
 use crate::claims::node_name;
 use crate::deployed::{annotation, is_workload, service_of};
+use crate::error::ProbeError;
 
 /// The inputs of the search.
 pub struct Inspector<'a> {
@@ -90,7 +91,7 @@ impl Inspector<'_> {
             }
             None => return None,
         };
-        let warn = |problem: &String| {
+        let warn = |problem: &ProbeError| {
             eprintln!(
                 "warning: [DATA] failed to inspect the image of {}: {problem}; if it declares a \
                  VOLUME, that is deleted with the pod until `quorate compose up` has run again",

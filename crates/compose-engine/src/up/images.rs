@@ -20,6 +20,7 @@ use super::probe::{CONCURRENT_PROBES, Prober, Report, image_of};
 use crate::build::BuildPolicy;
 use crate::deployed::{is_workload, service_of};
 use crate::docker::LocalImage;
+use crate::error::ProbeError;
 
 const COPY_REMEDY: &str = "copy it to nodes on other machines with `docker save IMAGE | ssh NODE \
                            docker load`, or use a registry and a new tag";
@@ -58,7 +59,7 @@ pub struct Resolved {
     /// None leaves the name to the nodes.
     pub pin: Option<ImagePin>,
     /// Its `VOLUME`s, or why they are unknown; none if it was not looked at.
-    pub volumes: Option<Result<BTreeSet<String>, String>>,
+    pub volumes: Option<Result<BTreeSet<String>, ProbeError>>,
 }
 
 impl Resolved {
@@ -71,7 +72,7 @@ impl Resolved {
 #[derive(Default)]
 struct Shared {
     /// By `imagePullPolicy`.
-    probes: BTreeMap<&'static str, Result<Report, String>>,
+    probes: BTreeMap<&'static str, Result<Report, ProbeError>>,
     pushed: Option<ImagePin>,
 }
 
@@ -241,7 +242,7 @@ impl Resolver<'_> {
         workload: &Workload,
         policy: &'static str,
         shared: &mut Shared,
-    ) -> Result<Report, String> {
+    ) -> Result<Report, ProbeError> {
         if let Some(known) = shared.probes.get(policy) {
             return known.clone();
         }

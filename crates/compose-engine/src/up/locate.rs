@@ -15,6 +15,7 @@ use super::nodes::{admits, enumerate, is_loopback};
 use super::probe::reported;
 use crate::claims::{is_placed, node_name, node_of, pinned_path, writers};
 use crate::deployed::{is_terminating, pods_of, service_name};
+use crate::error::LocateError;
 
 /// Marks Docker Compose's volumes in a node's status.
 const COMPOSE_VOLUME_PREFIX: &str = "compose.docker.com/";
@@ -74,7 +75,7 @@ struct Search<'a, 'f> {
 
 /// # Errors
 /// What is wrong and what to do, in one or more lines.
-pub fn locate<'a>(group: &DataGroup, facts: &Facts<'a>) -> Result<Location<'a>, String> {
+pub fn locate<'a>(group: &DataGroup, facts: &Facts<'a>) -> Result<Location<'a>, LocateError> {
     let mut search = Search {
         facts,
         group,
@@ -184,7 +185,7 @@ impl<'a> Search<'a, '_> {
         }
     }
 
-    fn directory(&mut self, directory: &Path) -> Result<(), String> {
+    fn directory(&mut self, directory: &Path) -> Result<(), LocateError> {
         let (facts, shown, before) = (self.facts, directory.display(), self.clues.len());
         let mut is_pinned = false;
         for pin in facts.claims.iter().filter(|claim| !is_terminating(claim)) {
@@ -226,7 +227,7 @@ impl<'a> Search<'a, '_> {
     }
 
     /// The volumes that running pods have for their image, and that now get a claim.
-    fn image_volumes(&mut self) -> Result<(), String> {
+    fn image_volumes(&mut self) -> Result<(), LocateError> {
         let facts = self.facts;
         for volume in self.group.anonymous.iter().filter(|one| !facts.has_placed(&one.claim)) {
             let pods = pods_of(facts.pods, std::slice::from_ref(&volume.service));
@@ -237,11 +238,7 @@ impl<'a> Search<'a, '_> {
             let node = node_name(pod);
             let text = format!("{} of {} is on node {node}", volume.target, volume.service);
             if facts.node(node).is_some_and(|node| !condition(&node.value, "Ready")) {
-                return Err(format!(
-                    "{text}, which is not ready; wait for it, or delete the pod {} to do without \
-                     that data",
-                    pod.name
-                ));
+                return Err(LocateError::NodeNotReady { text, pod: pod.name.clone() });
             }
             self.clue(node, text);
             let (claim, volume) = (volume.claim.clone(), name.to_owned());
@@ -251,7 +248,10 @@ impl<'a> Search<'a, '_> {
     }
 
     /// Looks for the volume that Docker Compose would use.
-    fn docker_volume(&mut self, DockerVolume { name, claim }: &DockerVolume) -> Result<(), String> {
+    fn docker_volume(
+        &mut self,
+        DockerVolume { name, claim }: &DockerVolume,
+    ) -> Result<(), LocateError> {
         let (host, listed) = (self.facts.host, format!("{COMPOSE_VOLUME_PREFIX}{name}"));
         let is_here = host.volumes.as_ref().is_some_and(|all| all.contains(name));
         // For this machine, Docker's own answer is more recent than the node's report.
@@ -267,20 +267,11 @@ impl<'a> Search<'a, '_> {
         }
         let what = format!("the Docker volume {name}");
         if holders.is_empty() && is_here {
-            return Err(format!(
-                "{what} is on this machine, which is not known as a node, so {} would start without \
-                 its data; copy it to a volume of that name on a node and run the command there, or \
-                 run `quorate compose up --no-adopt` to start with an empty volume",
-                self.services()
-            ));
+            return Err(LocateError::NotOnNode { what, services: self.services() });
         }
         let names = enumerate(holders.iter().map(|node| node.name.as_str()));
         if holders.len() > 1 && !holders.iter().all(|node| is_loopback(node) || is_asked(node)) {
-            return Err(format!(
-                "the nodes {names} each have {what}; name the right one with {}, or add --no-adopt \
-                 to start with an empty volume",
-                self.flag()
-            ));
+            return Err(LocateError::Ambiguous { names, what, flag: self.flag() });
         }
         let Some(first) = holders.first() else { return Ok(()) };
         if let Some(user) = host.volume_users.get(name).filter(|_| is_asked(first)) {
@@ -305,16 +296,15 @@ impl<'a> Search<'a, '_> {
     }
 
     /// The node on which all clues and all constraints agree.
-    fn choose(&self) -> Result<Option<String>, String> {
+    fn choose(&self) -> Result<Option<String>, LocateError> {
         let workloads = self.workloads();
         let is_allowed = |node: &&Object| workloads.iter().all(|one| admits(one, node));
         let Some(first) = self.clues.first() else {
             if let Some(directory) = self.unpinned_directory() {
-                return Err(format!(
-                    "the project is deployed but has no pod that shows which node has {}; name it with {}",
-                    directory.display(),
-                    self.flag()
-                ));
+                return Err(LocateError::Unpinned {
+                    directory: directory.to_owned(),
+                    flag: self.flag(),
+                });
             }
             let here = self.facts.host.nodes.iter().filter(|_| self.prefers_host);
             let allowed = here.filter_map(|name| self.facts.node(name)).filter(is_allowed);
@@ -325,34 +315,26 @@ impl<'a> Search<'a, '_> {
         let clues: BTreeSet<String> =
             self.clues.iter().map(|c| format!("\n  {}", c.text)).collect();
         let (clues, services, flag) = (String::from_iter(clues), self.services(), self.flag());
-        let how_to_move = format!(
-            "To choose the node of a directory, copy the data there and run {flag}. To move a \
-             volume, run `quorate volume move PVC --to NODE`."
-        );
         let Some(name) = common.first() else {
-            return Err(format!(
-                "{services} must run on one node, but the data is on several:{clues}\n  {how_to_move}"
-            ));
+            return Err(LocateError::Scattered { services, clues, flag });
         };
         if self.facts.nodes.is_none() {
             return Ok(Some(name.clone()));
         }
         let nodes: Vec<&Object> = common.iter().filter_map(|name| self.facts.node(name)).collect();
         let Some(node) = nodes.first() else {
-            return Err(format!(
-                "the data of {services} is on node {name}, which is not in the cluster:{clues}\n  \
-                 Join the machine under that name. {how_to_move}"
-            ));
+            return Err(LocateError::NodeMissing { services, name: name.clone(), clues, flag });
         };
         let allowed: Vec<&Object> = nodes.iter().copied().filter(is_allowed).collect();
         if let Some(workload) =
             workloads.iter().find(|one| allowed.is_empty() && !admits(one, node))
         {
-            return Err(format!(
-                "the placement or platform of {} excludes node {}, which has the data:{clues}\n  \
-                 Change the constraint, or move the data. {how_to_move}",
-                workload.service, node.name
-            ));
+            return Err(LocateError::NodeExcluded {
+                service: workload.service.clone(),
+                node: node.name.clone(),
+                clues,
+                flag,
+            });
         }
         Ok(self.pick(allowed))
     }
@@ -387,11 +369,8 @@ impl<'a> Search<'a, '_> {
     }
 }
 
-fn in_use(what: &str, user: &str) -> String {
-    format!(
-        "Docker Compose's {user} still uses {what}; run `docker compose down`, without -v, and then \
-         this command again"
-    )
+fn in_use(what: &str, user: &str) -> LocateError {
+    LocateError::UsedByDocker { what: what.to_owned(), user: user.to_owned() }
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ impl World {
     }
 
     /// The node, the adopted volumes and the number of overruled pins.
-    fn locate(&self, file: &str) -> Result<(Option<String>, Vec<String>, usize), String> {
+    fn locate(&self, file: &str) -> Result<(Option<String>, Vec<String>, usize), LocateError> {
         let (_, application) = project(file, &[]);
         let Self { claims, pods, existing, nodes, host, stated, adopt } = self;
         let workloads = &application.workloads;
@@ -81,7 +81,7 @@ impl World {
 
     #[track_caller]
     fn assert_stops(&self, file: &str, expected: &str) {
-        let problem = self.locate(file).unwrap_err();
+        let problem = self.locate(file).unwrap_err().to_string();
         assert!(problem.contains(expected), "{problem}");
     }
 }

@@ -36,6 +36,7 @@ pub use self::probe::{CONCURRENT_PROBES, Prober, image_of};
 pub use self::startup::{Goal, STUCK_TIMEOUT, Startup};
 use super::deployed::Deployed;
 use super::project::ProjectArgs;
+use crate::error::FlagError;
 
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Used in place of a timeout of 0, so that nothing waits forever.
@@ -164,9 +165,9 @@ impl Up {
     }
 }
 
-fn parse_data_node(text: &str) -> Result<(String, String), String> {
+fn parse_data_node(text: &str) -> Result<(String, String), FlagError> {
     let pair =
         text.split_once('=').filter(|(service, node)| !service.is_empty() && !node.is_empty());
-    let (service, node) = pair.ok_or("expected SERVICE=NODE")?;
+    let (service, node) = pair.ok_or(FlagError::DataNode)?;
     Ok((service.to_owned(), node.to_owned()))
 }

@@ -18,6 +18,7 @@ use super::nodes::without_image_volumes;
 use crate::claims::{is_lost, node_name};
 use crate::deployed::{Deployed, POLL_INTERVAL, PROBE_LABEL, has_ended, random_suffix, service_of};
 use crate::docker::digest_in;
+use crate::error::ProbeError;
 use crate::printable;
 
 pub const CONCURRENT_PROBES: usize = 8;
@@ -67,7 +68,7 @@ impl Prober<'_> {
     ///
     /// # Errors
     /// Why the probe has found nothing.
-    pub async fn run(&self, workload: &Workload, policy: &str) -> Result<Report, String> {
+    pub async fn run(&self, workload: &Workload, policy: &str) -> Result<Report, ProbeError> {
         let mut pod = probe_pod(workload, &self.deployed.project, policy);
         avoid_nodes(&mut pod["spec"], &without_image_volumes(self.state.nodes()));
         // The service will need the image on its node, which may also be the only one that has it.
@@ -75,7 +76,8 @@ impl Prober<'_> {
         if let Some(node) = own.filter(|pod| condition(&pod.value, "Ready")).map(node_name).min() {
             prefer_node(&mut pod["spec"], node);
         }
-        let pod = self.deployed.create(&pod).await.map_err(|error| error.message())?;
+        let pod =
+            self.deployed.create(&pod).await.map_err(|error| ProbeError::Request(error.into()))?;
         let result = self.follow(&pod).await;
         // The next `up` or `down` deletes a probe that is left.
         if self.deployed.delete(&pod).await.is_ok() && result.is_ok() {
@@ -84,11 +86,15 @@ impl Prober<'_> {
         result
     }
 
-    async fn follow(&self, probe: &Object) -> Result<Report, String> {
+    async fn follow(&self, probe: &Object) -> Result<Report, ProbeError> {
         let (start, mut announced) = (Instant::now(), false);
         while Some(start.elapsed()) < self.timeout {
-            let pod = self.deployed.refresh(probe).await.map_err(|error| error.message())?;
-            let pod = pod.ok_or("its probe pod was deleted")?;
+            let pod = self
+                .deployed
+                .refresh(probe)
+                .await
+                .map_err(|error| ProbeError::Request(error.into()))?;
+            let pod = pod.ok_or(ProbeError::Deleted)?;
             if let Some(result) = outcome(&pod) {
                 return result;
             }
@@ -99,12 +105,12 @@ impl Prober<'_> {
             }
             sleep(POLL_INTERVAL).await;
         }
-        Err("the pull timed out; see --wait-timeout".to_owned())
+        Err(ProbeError::Timeout)
     }
 }
 
 /// None while the probe is under way.
-fn outcome(pod: &Object) -> Option<Result<Report, String>> {
+fn outcome(pod: &Object) -> Option<Result<Report, ProbeError>> {
     let status = main_status(&pod.value);
     if status["containerID"].is_string() {
         let volumes = reported(pod).map(|(path, _)| path.to_owned()).collect();
@@ -113,14 +119,16 @@ fn outcome(pod: &Object) -> Option<Result<Report, String>> {
     let mut conditions = list(&pod.value, "/status/conditions").iter();
     let problem = match text(status, "/state/waiting/reason") {
         _ if conditions.any(|one| one["type"] == "PodScheduled" && one["status"] == "False") => {
-            "no suitable node of release 0.3 or later is available".to_owned()
+            ProbeError::Unschedulable
         }
-        _ if is_lost(pod) => format!("node {} is unreachable", node_name(pod)),
-        _ if has_ended(pod) => text(&pod.value, "/status/message").to_owned(),
+        _ if is_lost(pod) => ProbeError::NodeLost(printable(node_name(pod))),
+        _ if has_ended(pod) => ProbeError::Ended(printable(text(&pod.value, "/status/message"))),
         "" | "ContainerCreating" => return None,
-        reason => status["state"]["waiting"]["message"].as_str().unwrap_or(reason).to_owned(),
+        reason => ProbeError::Waiting(printable(
+            status["state"]["waiting"]["message"].as_str().unwrap_or(reason),
+        )),
     };
-    Some(Err(printable(&problem)))
+    Some(Err(problem))
 }
 
 /// A pod that is admitted and placed like the service's, but has no mounts and runs nothing.

@@ -51,8 +51,8 @@ pub(super) async fn purge_node(
     let Identity { cluster_id, node_name } = identity(dir)?;
     let _lock = lock(dir)?;
     process::stop_dns(dir).await?;
-    let purged = (context.hooks.purge)(docker::address(docker), cluster_id.clone(), volumes).await;
-    let purged = purged.map_err(CliError::local)?;
+    let purged =
+        (context.hooks.purge)(docker::address(docker), cluster_id.clone(), volumes).await?;
     (context.hooks.clean_up_node)(dir, false)
         .map_err(|e| CliError::local(format!("cannot empty {}: {e}", dir.display())))?;
     empty_data_dir(context, dir)?;

@@ -25,6 +25,7 @@ use quorate_objects::net::Ipv4Net;
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use crate::error::FlagError;
 pub use certificates::certificate_error;
 pub use data::{
     ADDRESS_CHANGED, FOUNDING_PERMIT, IDENTITY, LOCK, REHEARSAL_MARKER, REMOVED_MARKER,
@@ -106,28 +107,26 @@ impl MachineArgs {
 }
 
 /// Parses an address that other machines can connect to.
-pub fn parse_advertised(text: &str) -> Result<Ipv4Addr, String> {
+pub fn parse_advertised(text: &str) -> Result<Ipv4Addr, FlagError> {
     match text.parse::<Ipv4Addr>() {
-        Ok(ip) if ip.is_loopback() => {
-            Err("other machines cannot reach a loopback address".to_owned())
-        }
+        Ok(ip) if ip.is_loopback() => Err(FlagError::Loopback),
         Ok(ip) if !ip.is_unspecified() && !ip.is_multicast() && !ip.is_broadcast() => Ok(ip),
-        _ => Err("must be the IPv4 address of one host".to_owned()),
+        _ => Err(FlagError::NotUnicast),
     }
 }
 
 /// A name that masters and nodes may have; it becomes a folder's, too.
-pub fn parse_name(text: &str) -> Result<String, String> {
-    dns1123_subdomain(text).map(|()| text.to_owned())
+pub fn parse_name(text: &str) -> Result<String, FlagError> {
+    dns1123_subdomain(text).map(|()| text.to_owned()).map_err(FlagError::Name)
 }
 
-fn parse_host(text: &str) -> Result<String, String> {
+fn parse_host(text: &str) -> Result<String, FlagError> {
     let host = text.to_ascii_lowercase();
     let name = host.strip_prefix("*.").unwrap_or(&host);
     if host.parse::<IpAddr>().is_ok() || dns1123_subdomain(name).is_ok() {
         return Ok(host);
     }
-    Err("must be a DNS name or an IP address, without a scheme or a port".to_owned())
+    Err(FlagError::TlsSan)
 }
 
 /// This machine.

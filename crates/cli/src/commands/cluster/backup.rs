@@ -58,7 +58,7 @@ impl Backup {
             Action::Now => now(context).await?,
             Action::Download { url, file } => {
                 let done = (context.hooks.download_backup)(url, file, s3::environment()).await;
-                print::line(&done.map_err(CliError::local)?)?;
+                print::line(&done?)?;
             }
         }
         Ok(ExitCode::SUCCESS)
@@ -112,7 +112,7 @@ async fn list_on(
     options: &ClientOptions,
     master: &v1::Member,
     include_uploaded: bool,
-) -> Result<v1::ListBackupsResponse, String> {
+) -> Result<v1::ListBackupsResponse, RequestError> {
     let least = if include_uploaded { S3_LIST_TIMEOUT } else { Duration::ZERO };
     let client = client_of(options, master, options.timeout.max(least))?;
     client.list_backups(include_uploaded).await.map_err(explain)
@@ -147,7 +147,7 @@ async fn now(context: &Context) -> Result<()> {
 async fn create_on(
     options: &ClientOptions,
     master: &v1::Member,
-) -> Result<v1::CreateBackupResponse, String> {
+) -> Result<v1::CreateBackupResponse, RequestError> {
     // The long timeout is for the work, not for a master that is unreachable.
     client_of(options, master, options.timeout)?.status().await.map_err(explain)?;
     client_of(options, master, CREATE_TIMEOUT)?.create_backup().await.map_err(explain)
@@ -162,15 +162,24 @@ fn client_of(
     options: &ClientOptions,
     master: &v1::Member,
     timeout: Duration,
-) -> Result<Client, String> {
+) -> Result<Client, RequestError> {
     let options = ClientOptions { timeout, attempt_timeout: timeout, ..options.clone() };
     Client::new(vec![master.client_url.clone()], options).map_err(explain)
 }
 
-fn explain(error: ClientError) -> String {
+/// Why a request to one master failed.
+#[derive(Debug, thiserror::Error)]
+enum RequestError {
+    #[error("it runs an older release; use `quorate snapshot save`")]
+    OlderRelease,
+    #[error(transparent)]
+    Failed(ClientError),
+}
+
+fn explain(error: ClientError) -> RequestError {
     match error.code {
-        Code::Unimplemented => "it runs an older release; use `quorate snapshot save`".to_owned(),
-        _ => error.message,
+        Code::Unimplemented => RequestError::OlderRelease,
+        _ => RequestError::Failed(error),
     }
 }
 

@@ -37,7 +37,7 @@ pub struct Restore {
 impl Restore {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let (selection, what) = Box::pin(self.selection(context)).await?;
-        (context.hooks.verify_snapshot)(self.file.clone(), None).await.map_err(CliError::local)?;
+        (context.hooks.verify_snapshot)(self.file.clone(), None).await?;
         let (leader, client) = Box::pin(connect_to_leader(context)).await?;
         if selection.is_some() {
             eprintln!("Only {what} will be restored; the rest of the cluster stays as it is.");

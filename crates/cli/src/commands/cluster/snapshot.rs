@@ -110,11 +110,11 @@ impl Snapshot {
             }
             Action::Verify { file, keys } => {
                 let keys = keys.load(context, &file).await?;
-                (context.hooks.verify_snapshot)(file, keys).await.map_err(CliError::local)?
+                (context.hooks.verify_snapshot)(file, keys).await?
             }
             Action::Restore { mut request, keys } => {
                 request.keys = keys.load(context, &request.file).await?.unwrap_or_default();
-                (context.hooks.restore_snapshot)(request).await.map_err(CliError::local)?
+                (context.hooks.restore_snapshot)(request).await?
             }
         };
         print::line(&text)?;

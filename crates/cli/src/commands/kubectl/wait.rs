@@ -43,11 +43,23 @@ pub struct Wait {
     all_namespaces: bool,
 }
 
-fn parse_timeout(text: &str) -> Result<Duration, String> {
+/// Why a flag's value is invalid.
+#[derive(PartialEq, Debug, thiserror::Error)]
+enum FlagError {
+    #[error("{0}")]
+    Duration(String),
+    #[error("{0}")]
+    JsonPath(String),
+    #[error("unrecognized condition: {0:?}")]
+    Condition(String),
+}
+
+fn parse_timeout(text: &str) -> Result<Duration, FlagError> {
     match text.strip_prefix('-') {
         Some(negative) => duration::parse(negative).map(|_| WEEK),
         None => duration::parse(text),
     }
+    .map_err(FlagError::Duration)
 }
 
 #[derive(Clone, Debug, PartialEq)]
@@ -59,7 +71,7 @@ enum Goal {
 }
 
 impl Goal {
-    fn parse(text: &str) -> Result<Self, String> {
+    fn parse(text: &str) -> Result<Self, FlagError> {
         match text {
             "delete" => return Ok(Self::Deleted),
             "create" => return Ok(Self::Created),
@@ -74,9 +86,12 @@ impl Goal {
                 Some(at) => (&rest[..=at], Some(rest[at + 2..].to_owned())),
                 None => (rest, None),
             };
-            return Ok(Self::Path(path.trim_matches('\'').parse()?, wanted));
+            return Ok(Self::Path(
+                path.trim_matches('\'').parse().map_err(FlagError::JsonPath)?,
+                wanted,
+            ));
         }
-        Err(format!("unrecognized condition: {text:?}"))
+        Err(FlagError::Condition(text.to_owned()))
     }
 
     /// `None`: the object does not exist.

@@ -70,7 +70,7 @@ impl BackupArgs {
             ));
         }
         let checked = (context.hooks.check_bucket)(url.to_owned(), machine.s3_variables()?).await;
-        checked.map_err(CliError::local)
+        Ok(checked?)
     }
 
     /// The file of `--from-snapshot`. A backup in S3 is downloaded first.
@@ -91,7 +91,7 @@ impl BackupArgs {
         let path = directory.path().join("backup.snapshot");
         let variables = machine.s3_variables()?;
         let done = (context.hooks.download_backup)(url.to_owned(), path.clone(), variables).await;
-        eprintln!("{}", done.map_err(CliError::local)?);
+        eprintln!("{}", done?);
         Ok(Some(SnapshotFile { path, _directory: Some(directory) }))
     }
 

@@ -22,6 +22,7 @@ use quorate_pki::{NODE_LIFETIME, Profile};
 use self::backups::BackupArgs;
 use crate::commands::doctor::{Preflight, check_wireguard, preflight};
 use crate::commands::network_setup;
+use crate::error::FlagError;
 use crate::machine::keys::{self, key_error};
 use crate::machine::{
     FOUNDING_PERMIT, KEY_COMMAND, Machine, MachineArgs, RESTORED_MARKER, SETTINGS_FILE, Settings,
@@ -75,16 +76,16 @@ pub struct Init {
     dry_run: bool,
 }
 
-fn parse_lifetime(text: &str) -> Result<Duration, String> {
-    match duration::parse(text)? {
-        lifetime if lifetime < MIN_LIFETIME => Err(format!("must be at least {MIN_LIFETIME:?}")),
+fn parse_lifetime(text: &str) -> Result<Duration, FlagError> {
+    match duration::parse(text).map_err(FlagError::Duration)? {
+        lifetime if lifetime < MIN_LIFETIME => Err(FlagError::TooShort(MIN_LIFETIME)),
         lifetime => Ok(lifetime),
     }
 }
 
-fn parse_command(text: &str) -> Result<String, String> {
+fn parse_command(text: &str) -> Result<String, FlagError> {
     if text.trim().is_empty() || text.contains(['\n', '\r']) {
-        return Err("must be one line; put a longer command into a script".to_owned());
+        return Err(FlagError::NotOneLine);
     }
     Ok(text.to_owned())
 }
@@ -284,7 +285,7 @@ impl Init {
         file: Option<&Path>,
     ) -> Result<Option<SnapshotSummary>> {
         let Some(file) = file.map(Path::to_owned) else { return Ok(None) };
-        let summary = (context.hooks.inspect_snapshot)(file).map_err(CliError::local)?;
+        let summary = (context.hooks.inspect_snapshot)(file)?;
         self.backups.check_volumes(&summary)?;
         for (flag, given, default, stored) in [
             ("--pod-cidr", &mut self.pod_cidr, DEFAULT_POD_CIDR, &summary.pod_cidr),
@@ -347,7 +348,7 @@ impl Init {
             keys: keys.clone(),
             dry_run: self.dry_run,
         };
-        let restored = (context.hooks.restore_snapshot)(request).await.map_err(CliError::local)?;
+        let restored = (context.hooks.restore_snapshot)(request).await?;
         if self.dry_run {
             return print::line(&restored);
         }

@@ -161,7 +161,7 @@ impl Up {
         }
         if wanted.nodes > 0 {
             docker::ping(&wanted.docker, NO_DOCKER_REMEDY).await?;
-            let taken = subnets(wanted.docker.clone()).await.map_err(CliError::local)?;
+            let taken = subnets(wanted.docker.clone()).await?;
             wanted.pod_cidr = Some(self.pod_range(wanted.port_base, &taken)?);
         }
         let spec = layout::plan(dir, &wanted);

@@ -1,5 +1,6 @@
 //! The API address in the status report: which master responds there, and which cannot hold it.
 
+use quorate_client::ClientError;
 use quorate_objects::api_address::{self, NAME, NAMESPACE};
 use serde::Serialize;
 
@@ -22,7 +23,7 @@ pub fn url(asked: &[MasterResponse]) -> Option<String> {
 }
 
 /// Adds the result of a request to `url`: the name of the master that responded, or the error.
-pub fn add(report: &mut Report, url: String, response: Result<String, String>) {
+pub fn add(report: &mut Report, url: String, response: Result<String, ClientError>) {
     if let Err(error) = &response {
         let remedy = if report.quorum {
             report.health = "degraded";
@@ -54,10 +55,10 @@ pub fn add(report: &mut Report, url: String, response: Result<String, String>) {
 #[cfg(test)]
 mod tests {
     use super::super::render::render;
-    use super::super::report::{Master, Node};
+    use super::super::report::{Master, Node, no_response};
     use super::*;
 
-    fn screen(quorum: bool, response: Result<String, String>) -> String {
+    fn screen(quorum: bool, response: Result<String, ClientError>) -> String {
         let master = |n| Master {
             name: format!("m{n}"),
             url: format!("https://192.0.2.{n}:7001"),
@@ -75,7 +76,9 @@ mod tests {
         let text = screen(true, Ok("m1".into()));
         assert!(text.contains("https://192.0.2.9:7001 (on m1)"), "{text}");
         assert!(text.contains("m11 cannot hold") && !text.contains("m1 cannot hold"), "{text}");
-        assert!(screen(true, Err("timed out".into())).contains("degraded"));
-        assert!(screen(false, Err("timed out".into())).contains("cannot move without a quorum"));
+        assert!(screen(true, Err(no_response("timed out"))).contains("degraded"));
+        assert!(
+            screen(false, Err(no_response("timed out"))).contains("cannot move without a quorum")
+        );
     }
 }

@@ -157,7 +157,7 @@ async fn gather(file: &ClusterFile, depth: Depth, find_process: FindProcessHook)
     report.warnings.extend(volumes.iter().flat_map(|all| all.warnings(&nodes)));
     report.volumes = volumes.map(|all| all.summary);
     if let Some(MasterResponse { entry, answer, .. }) = floating {
-        let name = answer.map(|status| status.name).map_err(|error| error.message);
+        let name = answer.map(|status| status.name);
         api_address::add(&mut report, entry.url, name);
     }
     Ok(report)

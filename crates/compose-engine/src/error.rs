@@ -1,0 +1,110 @@
+//! Errors of the steps of a command. The command itself fails with a [`CliError`].
+
+use std::io;
+use std::path::PathBuf;
+use std::process::ExitStatus;
+use std::sync::Arc;
+
+use quorate_cli::error::CliError;
+
+/// Why a flag's value is invalid.
+#[derive(Debug, thiserror::Error)]
+pub enum FlagError {
+    #[error("expected a number or \"all\"")]
+    Tail,
+    #[error("expected a duration such as 5m, or a time such as 2026-01-31T12:00:00Z")]
+    Since,
+    #[error("expected NAME=VALUE or NAME")]
+    Variable,
+    #[error("expected SERVICE=NODE")]
+    DataNode,
+}
+
+/// Why an image was not built.
+#[derive(Debug, thiserror::Error)]
+pub enum BuildError {
+    #[error(
+        "cannot run `docker` in {directory}: {source}; install Docker, or use --no-build once {image} is in \
+         the cluster or in a registry"
+    )]
+    Spawn { directory: PathBuf, image: String, source: io::Error },
+    #[error("`docker build` failed ({0}); see its output above")]
+    Failed(ExitStatus),
+    #[error("cannot wait for `docker build`: {0}")]
+    Wait(#[source] io::Error),
+    #[error("`docker build` did not finish within two hours")]
+    Timeout,
+}
+
+/// Why an image probe has found nothing.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ProbeError {
+    #[error("{}", .0.message())]
+    Request(Arc<CliError>),
+    #[error("its probe pod was deleted")]
+    Deleted,
+    #[error("the pull timed out; see --wait-timeout")]
+    Timeout,
+    #[error("no suitable node of release 0.3 or later is available")]
+    Unschedulable,
+    #[error("node {0} is unreachable")]
+    NodeLost(String),
+    #[error("{0}")]
+    Ended(String),
+    #[error("{0}")]
+    Waiting(String),
+}
+
+/// Why services cannot be put on the node that has their data. `flag` is the command that names
+/// the node, and `clues` has a line for each piece of evidence.
+#[derive(Debug, thiserror::Error)]
+pub enum LocateError {
+    #[error(
+        "Docker Compose's {user} still uses {what}; run `docker compose down`, without -v, and then \
+         this command again"
+    )]
+    UsedByDocker { what: String, user: String },
+    #[error(
+        "the data cannot move while it is in use; run `quorate compose down {services}`, copy \
+         the data to the new node, and run this command again"
+    )]
+    UsedByPods { services: String },
+    #[error(
+        "{text}, which is not ready; wait for it, or delete the pod {pod} to do without \
+         that data"
+    )]
+    NodeNotReady { text: String, pod: String },
+    #[error(
+        "{what} is on this machine, which is not known as a node, so {services} would start without \
+         its data; copy it to a volume of that name on a node and run the command there, or \
+         run `quorate compose up --no-adopt` to start with an empty volume"
+    )]
+    NotOnNode { what: String, services: String },
+    #[error(
+        "the nodes {names} each have {what}; name the right one with {flag}, or add --no-adopt \
+         to start with an empty volume"
+    )]
+    Ambiguous { names: String, what: String, flag: String },
+    #[error(
+        "the project is deployed but has no pod that shows which node has {directory}; name it with {flag}"
+    )]
+    Unpinned { directory: PathBuf, flag: String },
+    #[error("{services} must run on one node, but the data is on several:{clues}\n  {}",
+        how_to_move(.flag))]
+    Scattered { services: String, clues: String, flag: String },
+    #[error("the data of {services} is on node {name}, which is not in the cluster:{clues}\n  \
+         Join the machine under that name. {}",
+        how_to_move(.flag))]
+    NodeMissing { services: String, name: String, clues: String, flag: String },
+    #[error("the placement or platform of {service} excludes node {node}, which has the data:{clues}\n  \
+         Change the constraint, or move the data. {}",
+        how_to_move(.flag))]
+    NodeExcluded { service: String, node: String, clues: String, flag: String },
+}
+
+fn how_to_move(flag: &str) -> String {
+    format!(
+        "To choose the node of a directory, copy the data there and run {flag}. To move a \
+         volume, run `quorate volume move PVC --to NODE`."
+    )
+}
