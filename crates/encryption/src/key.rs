@@ -41,7 +41,7 @@ impl Key {
 
     fn new(material: [u8; KEY_BYTES]) -> Option<Self> {
         let hash = digest(&SHA256, &[b"quorate key id\0".as_slice(), &material].concat());
-        let id = hash.as_ref()[..ID_DIGITS / 2].iter().map(|byte| format!("{byte:02x}")).collect();
+        let id = hex::encode(&hash.as_ref()[..ID_DIGITS / 2]);
         let cipher = LessSafeKey::new(UnboundKey::new(&AES_256_GCM, &material).ok()?);
         Some(Self { id, material, cipher })
     }

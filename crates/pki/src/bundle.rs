@@ -9,7 +9,6 @@ use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::pki_types::CertificateDer;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 
-use crate::credential_id::hex;
 use crate::tls::{file_error, invalid};
 
 pub(crate) const BUNDLE_FILE: &str = "ca.crt";
@@ -24,7 +23,7 @@ pub fn fingerprint(ca_pem: &str) -> Option<String> {
 }
 
 fn fingerprint_of(der: &[u8]) -> String {
-    hex(&digest(&SHA256, der).as_ref()[..FINGERPRINT_BYTES])
+    hex::encode(&digest(&SHA256, der).as_ref()[..FINGERPRINT_BYTES])
 }
 
 /// The certificates of a PEM text, each ending in a newline.

@@ -10,7 +10,7 @@ use rcgen::{
 };
 
 use crate::bundle::first_der;
-use crate::credential_id::{hex, random};
+use crate::credential_id::random;
 use crate::profile::{DAY_SECONDS, base_params};
 use crate::{FRONT_PROXY, KeyUsages, Profile, SigningRequest, Tls, split_bundle};
 
@@ -61,7 +61,7 @@ impl CertificateAuthority {
         lifetime: Option<Duration>,
     ) -> Result<Self, CertificateError> {
         // Verifiers look an issuer up by name, and two CAs are trusted during a rotation.
-        let common_name = format!("{common_name} {}", hex(&random::<8>()?));
+        let common_name = format!("{common_name} {}", hex::encode(random::<8>()?));
         let mut params = base_params(&common_name, Vec::new(), lifetime)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];

@@ -38,12 +38,15 @@ impl CredentialId {
     pub fn after(unix_ms: u64) -> Result<Self, CertificateError> {
         let now = u64::try_from(quorate_clock::since_epoch().as_millis()).unwrap_or(u64::MAX);
         let created_ms = now.max(unix_ms.saturating_add(1));
-        Ok(Self { created_ms, unique: hex(&random::<RANDOM_BYTES>()?) })
+        Ok(Self { created_ms, unique: hex::encode(random::<RANDOM_BYTES>()?) })
     }
 
     /// The id of a certificate that carries none, from its SubjectPublicKeyInfo in DER.
     pub(crate) fn of_key(spki: &[u8]) -> Self {
-        Self { created_ms: 0, unique: hex(&digest(&SHA256, spki).as_ref()[..KEY_HASH_BYTES]) }
+        Self {
+            created_ms: 0,
+            unique: hex::encode(&digest(&SHA256, spki).as_ref()[..KEY_HASH_BYTES]),
+        }
     }
 
     /// When it was created, in milliseconds since 1970; 0 for a certificate that carries no id.
@@ -76,9 +79,4 @@ pub(crate) fn random<const N: usize>() -> Result<[u8; N], CertificateError> {
     let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).map_err(|_| CertificateError::Random)?;
     Ok(bytes)
-}
-
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }

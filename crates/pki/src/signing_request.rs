@@ -8,7 +8,6 @@ use x509_parser::prelude::FromDer as _;
 use x509_parser::x509::{AttributeTypeAndValue, X509Name};
 
 use crate::Subject;
-use crate::credential_id::hex;
 use crate::info::host;
 
 /// Subject attributes by OID, with kubectl's labels.
@@ -90,7 +89,7 @@ fn attributes(subject: &X509Name<'_>) -> Vec<(&'static str, String)> {
     let labelled = |attribute: &AttributeTypeAndValue<'_>| {
         let oid = attribute.attr_type().to_id_string();
         // RFC 4514's form for a value that is not text.
-        let binary = |_| format!("#{}", hex(attribute.as_slice()));
+        let binary = |_| format!("#{}", hex::encode(attribute.as_slice()));
         let value = attribute.as_str().map_or_else(binary, str::to_owned);
         match ATTRIBUTES.iter().find(|(known, _)| *known == oid) {
             Some((_, label)) => (*label, value),

@@ -73,8 +73,7 @@ fn sanitised(name: &str, limit: usize) -> String {
 }
 
 pub(super) fn hash(content: &str) -> String {
-    let digest = Sha256::digest(content);
-    digest.iter().take(HASH_DIGITS / 2).map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(&Sha256::digest(content)[..HASH_DIGITS / 2])
 }
 
 /// Whether `text` begins and ends with a letter or digit, and has only those and `inner` between.

@@ -122,7 +122,7 @@ pub(crate) fn new_secret() -> Result<Bytes, Status> {
 pub(crate) fn token(state: &State, user: &User) -> String {
     let expiry = now() + TOKEN_TTL.as_secs();
     let signature = hmac::sign(&key(state), &signed_text(user, expiry));
-    format!("{expiry}.{}.{}", hex(signature.as_ref()), hex(user.name.as_bytes()))
+    format!("{expiry}.{}.{}", hex::encode(signature), hex::encode(&user.name))
 }
 
 /// Returns the token's user, or `None` if the token is invalid or expired.
@@ -133,8 +133,8 @@ pub(crate) fn token_user<'s>(state: &'s State, token: &str) -> Option<&'s User> 
     if expiry < now() {
         return None;
     }
-    let user = state.user(std::str::from_utf8(&unhex(name)?).ok()?).ok()?;
-    hmac::verify(&key(state), &signed_text(user, expiry), &unhex(signature)?).ok()?;
+    let user = state.user(std::str::from_utf8(&hex::decode(name).ok()?).ok()?).ok()?;
+    hmac::verify(&key(state), &signed_text(user, expiry), &hex::decode(signature).ok()?).ok()?;
     Some(user)
 }
 
@@ -145,18 +145,6 @@ fn key(state: &State) -> hmac::Key {
 fn signed_text(user: &User, expiry: u64) -> Vec<u8> {
     let password = user.password.as_ref().map(|password| password.hash.as_ref());
     [&expiry.to_be_bytes(), password.unwrap_or_default(), user.name.as_bytes()].concat()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digits: Vec<u8> = text
-        .chars()
-        .map(|c| c.to_digit(16).and_then(|d| u8::try_from(d).ok()))
-        .collect::<Option<_>>()?;
-    Some(digits.chunks_exact(2).map(|pair| pair[0] << 4 | pair[1]).collect())
 }
 
 fn now() -> u64 {

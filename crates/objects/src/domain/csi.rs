@@ -42,8 +42,7 @@ pub fn is_in_use(node: &Node, source: &CSIPersistentVolumeSource) -> bool {
 #[must_use]
 pub fn attachment_name(source: &CSIPersistentVolumeSource, node: &str) -> String {
     let digest = Sha256::digest(format!("{}{}{node}", source.volume_handle, source.driver));
-    let hex: String = digest.iter().map(|byte| format!("{byte:02x}")).collect();
-    format!("csi-{hex}")
+    format!("csi-{}", hex::encode(digest))
 }
 
 /// Whether the driver's volumes need a VolumeAttachment. Without a CSIDriver object, they do.

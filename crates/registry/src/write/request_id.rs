@@ -7,7 +7,6 @@
 //! is a retry ([`Registry::conclude`]).
 
 use std::collections::VecDeque;
-use std::fmt::Write as _;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, OnceLock};
@@ -61,11 +60,7 @@ impl RequestId {
     /// `digest` must cover the user, the client's key and the whole request.
     #[must_use]
     pub fn new(digest: &[u8], is_retry: bool) -> Self {
-        let mut record = PREFIX.to_owned();
-        for byte in digest {
-            // Writing to a string cannot fail.
-            let _ = write!(record, "{byte:02x}");
-        }
+        let record = format!("{PREFIX}{}", hex::encode(digest));
         Self {
             record: record.into(),
             effect: Arc::default(),

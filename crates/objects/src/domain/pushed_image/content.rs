@@ -36,9 +36,7 @@ impl Digest {
     /// The digest whose value is `hash`, the output of SHA-256.
     #[must_use]
     pub fn from_hash(hash: &[u8]) -> Self {
-        let digits = hash.iter().flat_map(|byte| [byte >> 4, byte & 15]);
-        let hex = digits.filter_map(|digit| char::from_digit(digit.into(), 16));
-        Self(ALGORITHM.chars().chain(hex).collect())
+        Self(format!("{ALGORITHM}{}", hex::encode(hash)))
     }
 
     /// Every digest that occurs in `text`.
