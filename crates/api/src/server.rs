@@ -14,6 +14,7 @@ use quorate_etcd_api as etcd;
 use quorate_etcd_api::{Etcd, EtcdOptions, GatewayLayer};
 use quorate_host::Bound;
 use quorate_metrics::Collect;
+use quorate_objects::own::cluster_config::{self, ClusterConfig};
 use quorate_objects::{acme, kinds};
 use quorate_operations::Operations;
 use quorate_pki::Gate;
@@ -359,9 +360,17 @@ impl Server {
 
 fn acme_thumbprint(registry: Registry) -> connections::Thumbprint {
     Arc::new(move || {
-        let map = registry.cache().get(&kinds::CONFIG_MAP, acme::NAMESPACE, acme::SETTINGS)?;
-        let map = map.typed::<ConfigMap>().ok()?;
-        Some(acme::Account::of(&map).thumbprint).filter(|thumbprint| !thumbprint.is_empty())
+        let cache = registry.cache();
+        let thumbprint = match cache.get(&cluster_config::KIND, "", cluster_config::NAME) {
+            Some(config) => {
+                config.typed::<ClusterConfig>().ok()?.status.acme.account.clone()?.thumbprint
+            }
+            None => {
+                let map = cache.get(&kinds::CONFIG_MAP, acme::NAMESPACE, acme::SETTINGS)?;
+                acme::Account::of(&*map.typed::<ConfigMap>().ok()?).thumbprint
+            }
+        };
+        Some(thumbprint).filter(|thumbprint| !thumbprint.is_empty())
     })
 }
 

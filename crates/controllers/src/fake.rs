@@ -61,7 +61,10 @@ impl Cluster {
     }
 
     pub async fn with_options(nodes: usize, options: RegistryOptions) -> Self {
-        let store = MemoryStore::new();
+        Self::on_store(MemoryStore::new(), nodes, options).await
+    }
+
+    pub async fn on_store(store: Arc<MemoryStore>, nodes: usize, options: RegistryOptions) -> Self {
         let cancel = CancellationToken::new();
         let shared: quorate_store::SharedStore = Arc::clone(&store) as _;
         let registry = Registry::start(shared, options, cancel.clone());

@@ -7,6 +7,7 @@ mod api_access;
 mod api_availability;
 mod auth;
 mod autoscaler;
+mod cluster_config;
 mod cluster_ips;
 mod custom_resources;
 mod disruption;

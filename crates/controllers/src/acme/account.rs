@@ -6,16 +6,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use instant_acme::{AccountCredentials, NewAccount};
-use k8s_openapi::api::core::v1::ConfigMap;
 use quorate_objects::acme::{self, Account, Settings};
-use quorate_objects::kinds;
+use quorate_objects::own::cluster_config::{self, ClusterConfig, NAME};
 use quorate_registry::ObjectEvent;
 use serde::{Deserialize, Serialize};
 
 use super::ledger::backoff;
 use super::order::{Failure, describe, is_problem};
 use super::record::Record;
-use super::{is_settings, now, solver, tolerate, transport};
+use super::{AcmeError, configuration, is_settings, legacy, now, solver, tolerate, transport};
 use crate::api_access::ApiAccess;
 use crate::framework::context::Context;
 use crate::framework::controller::{Controller, Requeue};
@@ -24,7 +23,6 @@ use crate::framework::queue::Key;
 
 /// The record with the account's key. It is kept when ACME is disabled.
 const RECORD: &str = "acme-account";
-const NEEDS_TLS: &str = "ACME needs a cluster with TLS, and the masters run with --insecure";
 
 #[derive(Serialize, Deserialize)]
 struct Stored {
@@ -32,9 +30,12 @@ struct Stored {
     credentials: AccountCredentials,
 }
 
-fn credentials(context: &Context, settings: &Settings) -> Option<AccountCredentials> {
-    let stored: Stored = serde_json::from_slice(&Record::load(context, RECORD).json).ok()?;
-    (stored.directory == settings.directory).then_some(stored.credentials)
+fn credentials(
+    context: &Context,
+    settings: &Settings,
+) -> Result<Option<AccountCredentials>, AcmeError> {
+    let stored = Record::load(context, RECORD).parse::<Stored>()?;
+    Ok(stored.filter(|it| it.directory == settings.directory).map(|it| it.credentials))
 }
 
 /// Opens the registered account, which fetches the CA's directory.
@@ -43,12 +44,13 @@ pub(super) async fn open(
     settings: &Settings,
 ) -> Result<instant_acme::Account, Failure> {
     let missing = || Failure::Transient("waiting for the ACME account".to_owned());
-    let credentials = credentials(context, settings).ok_or_else(missing)?;
+    let stored = credentials(context, settings).map_err(|it| Failure::Transient(it.to_string()))?;
+    let credentials = stored.ok_or_else(missing)?;
     let opened = transport::client(context.registry(), settings).from_credentials(credentials);
     opened.await.map_err(|error| Failure::Transient(describe(&error)))
 }
 
-/// The only key is the ConfigMap with the settings.
+/// The only key is the ClusterConfig.
 pub(crate) struct AcmeAccount {
     context: Arc<Context>,
     has_tls: bool,
@@ -60,21 +62,21 @@ impl AcmeAccount {
     }
 
     /// Updates the stored account, or creates one if the CA does not know it.
-    async fn register(&self, settings: &Settings) -> Result<instant_acme::Account, String> {
+    async fn register(&self, settings: &Settings) -> Result<instant_acme::Account, AcmeError> {
         if !self.has_tls {
-            return Err(NEEDS_TLS.to_owned());
+            return Err(AcmeError::NeedsTls);
         }
         let mailto = format!("mailto:{}", settings.email);
         let contacts = if settings.email.is_empty() { Vec::new() } else { vec![mailto.as_str()] };
-        if let Some(credentials) = credentials(&self.context, settings) {
+        if let Some(credentials) = credentials(&self.context, settings)? {
             let client = transport::client(self.context.registry(), settings);
-            let account = client.from_credentials(credentials).await.map_err(|it| describe(&it))?;
+            let account = client.from_credentials(credentials).await?;
             match account.update_contacts(&contacts).await {
                 Ok(()) => return Ok(account),
                 Err(error)
                     if is_problem(&error, "accountDoesNotExist")
                         || is_problem(&error, "unauthorized") => {}
-                Err(error) => return Err(describe(&error)),
+                Err(error) => return Err(error.into()),
             }
         }
         let request = NewAccount {
@@ -84,23 +86,23 @@ impl AcmeAccount {
         };
         let client = transport::client(self.context.registry(), settings);
         let created = client.create(&request, settings.directory.clone(), None).await;
-        let (account, credentials) = created.map_err(|error| describe(&error))?;
+        let (account, credentials) = created?;
         let stored = Stored { directory: settings.directory.clone(), credentials };
-        let json = serde_json::to_vec(&stored).map_err(|error| error.to_string())?;
+        let json = serde_json::to_vec(&stored).map_err(ControllerError::from)?;
         let mut record = Record::load(&self.context, RECORD);
-        let saved = record.save(&self.context, json).await;
-        saved.map_err(|error| format!("failed to store its key: {error}"))?;
+        record.save(&self.context, json).await.map_err(AcmeError::StoreKey)?;
         Ok(account)
     }
 
-    async fn publish(
-        &self,
-        map: &ConfigMap,
-        account: &Account,
-    ) -> Result<Arc<ConfigMap>, ControllerError> {
-        let (mut map, text) = (map.clone(), serde_json::to_string(account)?);
-        map.data.get_or_insert_default().insert(acme::ACCOUNT_KEY.to_owned(), text);
-        Ok(self.context.update(&map).await?.typed::<ConfigMap>()?)
+    async fn publish(&self, account: &Account) -> Result<(), ControllerError> {
+        if self.context.try_get::<ClusterConfig>("", NAME)?.is_none() {
+            return legacy::save_account(&self.context, account).await;
+        }
+        let change = |config: &mut ClusterConfig| {
+            config.status.acme.account = Some(account.clone().map(|it| it.to_string()));
+            config.spec.acme.is_some()
+        };
+        self.context.change_status("", NAME, change).await.map(drop)
     }
 }
 
@@ -118,25 +120,27 @@ impl Controller for AcmeAccount {
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        let (namespace, name) = (acme::NAMESPACE.to_owned(), acme::SETTINGS.to_owned());
-        vec![Key { kind: &kinds::CONFIG_MAP, namespace, name }]
+        vec![Key { kind: &cluster_config::KIND, namespace: String::new(), name: NAME.to_owned() }]
     }
 
     fn workers(&self) -> Option<usize> {
         Some(1)
     }
 
-    async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
-        let Some(map) = self.context.get::<ConfigMap>(&key.namespace, &key.name) else {
+    async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {
+        // The certificates report why there are no settings.
+        let Ok((settings, mut account)) = configuration(&self.context) else {
             return Ok(Requeue::Done);
         };
-        let Ok(settings) = Settings::of(&map) else { return Ok(Requeue::Done) };
         // Without TLS the masters would take a forwarded request for an administrator's.
-        if self.has_tls {
+        if self.has_tls
+            && let Some(map) = legacy::config_map(&self.context)?
+        {
             tolerate(solver::ensure_service(&self.context, &map.metadata).await)?;
         }
-        let mut account = Account::of(&map);
-        if account.is_ready(&settings) && credentials(&self.context, &settings).is_some() {
+        if account.is_ready(&settings)
+            && matches!(credentials(&self.context, &settings), Ok(Some(_)))
+        {
             return Ok(Requeue::Done);
         }
         if account.generation != settings.generation {
@@ -152,7 +156,7 @@ impl Controller for AcmeAccount {
         account.attempts = account.attempts.saturating_add(1);
         account.attempted = now;
         account.error.clear();
-        let map = self.publish(&map, &account).await?;
+        self.publish(&account).await?;
         match Box::pin(self.register(&settings)).await {
             Ok(registered) => {
                 tracing::info!(account = registered.id(), "registered ACME account");
@@ -162,10 +166,10 @@ impl Controller for AcmeAccount {
             }
             Err(error) => {
                 tracing::warn!(%error, "failed to register ACME account");
-                account.error = error;
+                account.error = error.to_string();
             }
         }
-        self.publish(&map, &account).await?;
+        self.publish(&account).await?;
         Ok(Requeue::Done)
     }
 }

@@ -10,13 +10,17 @@ use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::Ingress;
 use quorate_objects::acme::{self, Account, Settings, State};
 use quorate_objects::kinds;
+use quorate_objects::own::{certificate, cluster_config};
 use quorate_pki::{CertificateAuthority, Profile};
 use quorate_registry::DeleteOptions;
+use quorate_store::{CommandKind, MemoryStore, Store as _, UpgradeRequest};
 use serde_json::json;
 
 use super::issue::StoredLedger;
 use super::ledger::{CLUSTER_BUDGET, NAMESPACE_BUDGET, Series};
+use super::record::Record;
 use super::{AcmeCertificates, now, secret};
+use crate::cluster_config::ClusterConfigs;
 use crate::fake::Cluster;
 use crate::framework::context::Context;
 use crate::framework::controller::Controller as _;
@@ -32,7 +36,7 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Self {
-        let cluster = Cluster::new(0).await;
+        let cluster = Cluster::on_store(MemoryStore::at_version(3), 0, Default::default()).await;
         let other = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "other"}});
         cluster.create(other).await;
         let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
@@ -65,6 +69,9 @@ impl Fixture {
 
     /// Reconciles every namespace as a new leader would.
     async fn reconcile(&self) {
+        let configs = ClusterConfigs::new(Arc::clone(&self.context));
+        configs.reconcile(&configs.all_keys()[0]).await.unwrap();
+        self.context.caught_up().await.unwrap();
         let controller = AcmeCertificates::new(Arc::clone(&self.context));
         for key in controller.all_keys() {
             controller.reconcile(&key).await.unwrap();
@@ -78,12 +85,17 @@ impl Fixture {
         assert!(statuses[0].state == state && statuses[0].message.contains(part), "{statuses:?}");
     }
 
+    async fn finalize(&self) {
+        let upgrade = CommandKind::Upgrade(UpgradeRequest { version: 4 });
+        self.cluster.store.propose(upgrade.into()).await.unwrap();
+    }
+
     fn solvers(&self) -> usize {
         self.context.list::<Ingress>(Some(acme::NAMESPACE)).len()
     }
 
     async fn record_orders(&self, namespace: &str, count: usize) {
-        let mut stored = StoredLedger::load(&self.context, namespace);
+        let mut stored = StoredLedger::load(&self.context, namespace).unwrap();
         for _ in 0..count {
             stored.ledger.begin(Series::new(&BTreeSet::new(), 0), now());
         }
@@ -152,6 +164,15 @@ async fn a_replaced_certificate_is_left_alone() {
     write().await.unwrap();
     fixture.ingress("default", "web", "tls", "a.test").await;
     fixture.expect("default", "web", State::Ready, "").await;
+    fixture.finalize().await;
+    fixture.expect("default", "web", State::Ready, "").await;
+    // The Certificate now says where it came from.
+    fixture
+        .cluster
+        .change(&kinds::SECRET, "tls", |it| it["metadata"]["annotations"] = json!({}))
+        .await;
+    fixture.cluster.settle().await;
+    fixture.expect("default", "web", State::Ready, "").await;
     assert_eq!(fixture.solvers(), 0);
 
     let replace = |secret: &mut serde_json::Value| {
@@ -173,4 +194,27 @@ async fn budgets_hold_back_orders() {
     fixture.expect("default", "web", State::Pending, ALLOWED).await;
     fixture.record_orders("deleted", CLUSTER_BUDGET).await;
     fixture.expect("default", "web", State::Pending, "this cluster has placed").await;
+}
+
+#[tokio::test]
+async fn finalizing_keeps_the_account_and_adds_certificates() {
+    let fixture = Fixture::enabled().await;
+    fixture.ingress("default", "web", "tls", "a.test").await;
+    fixture.finalize().await;
+    fixture.expect("default", "web", State::Pending, ALLOWED).await;
+    assert_eq!(fixture.context.keys(&cluster_config::KIND).len(), 1);
+    assert_eq!(fixture.cluster.list(&certificate::KIND)[0]["status"]["hosts"], json!(["a.test"]));
+    fixture.cluster.delete(&kinds::INGRESS, "web", DeleteOptions::default()).await;
+    fixture.cluster.settle().await;
+    fixture.reconcile().await;
+    assert!(fixture.cluster.list(&certificate::KIND).is_empty());
+}
+
+#[tokio::test]
+async fn a_damaged_ledger_stops_orders() {
+    let fixture = Fixture::enabled().await;
+    let mut record = Record::load(&fixture.context, "acme-orders-default");
+    record.save(&fixture.context, b"{".to_vec()).await.unwrap();
+    fixture.ingress("default", "web", "tls", "a.test").await;
+    fixture.expect("default", "web", State::Failed, "acme-orders-default is damaged").await;
 }

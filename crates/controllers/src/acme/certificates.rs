@@ -6,11 +6,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::Ingress;
 use parking_lot::Mutex;
-use quorate_objects::acme::{self, Account, CertificateStatus, Requests, Settings, State};
+use quorate_objects::acme::{
+    self, Account, CertificateStatus, RequestError, Requests, Settings, State,
+};
 use quorate_objects::kinds;
+use quorate_objects::own::certificate;
 use quorate_pki::SiteCertificate;
 use quorate_registry::{EventKind, Object, ObjectEvent};
 use tokio::time::Instant;
@@ -19,7 +22,7 @@ use super::issue::{Issuance, Progress, StoredLedger};
 use super::ledger::{Next, Series};
 use super::secret::{self, Issued};
 use super::solver::{self, Solver};
-use super::{format_time, is_settings, now, status, tolerate};
+use super::{AcmeError, configuration, format_time, is_settings, legacy, now, status, tolerate};
 use crate::framework::context::Context;
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -46,10 +49,11 @@ impl AcmeCertificates {
     }
 }
 
-/// The namespace whose certificates an Ingress or a Secret concerns, if any.
+/// The namespace whose certificates an object concerns, if any.
 fn key_for(object: &Object) -> Option<Key> {
-    let marks = [acme::ANNOTATION, acme::STATUS_ANNOTATION, secret::HASH_ANNOTATION];
-    let is_marked = marks.iter().any(|mark| acme::annotation(&object.meta, mark).is_some());
+    let marks = [acme::ANNOTATION, acme::STATUS_ANNOTATION, legacy::HASH_ANNOTATION];
+    let is_marked = *object.kind == certificate::KIND
+        || marks.iter().any(|mark| acme::annotation(&object.meta, mark).is_some());
     solver::served_namespace(object).or(is_marked.then_some(object.namespace())).map(key)
 }
 
@@ -65,8 +69,10 @@ impl Controller for AcmeCertificates {
 
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let Some(object) = &event.object else { return Vec::new() };
-        if *object.kind == kinds::SECRET && matches!(event.kind, EventKind::Deleted) {
-            // It may have been in the way of a certificate.
+        if event.kind == EventKind::Deleted
+            && [&kinds::SECRET, &certificate::KIND].contains(&object.kind)
+        {
+            // Any Secret may have been in the way of a certificate.
             return vec![key(object.namespace())];
         }
         if *object.kind == kinds::INGRESS || *object.kind == kinds::SECRET {
@@ -79,6 +85,7 @@ impl Controller for AcmeCertificates {
         let cache = self.context.registry().cache();
         let mut objects = cache.list(&kinds::INGRESS, None);
         objects.extend(cache.list(&kinds::SECRET, Some(acme::NAMESPACE)));
+        objects.extend(cache.list(&certificate::KIND, None));
         let keys: BTreeSet<Key> = objects.iter().filter_map(|object| key_for(object)).collect();
         keys.into_iter().collect()
     }
@@ -108,29 +115,25 @@ impl Controller for AcmeCertificates {
 }
 
 /// The namespace's Ingresses with their requests, oldest first. Newer ones yield in a conflict.
-fn requests(context: &Context, namespace: &str) -> Vec<(Arc<Ingress>, Result<Requests, String>)> {
+fn requests(
+    context: &Context,
+    namespace: &str,
+) -> Vec<(Arc<Ingress>, Result<Requests, RequestError>)> {
     let mut ingresses = context.list::<Ingress>(Some(namespace));
     ingresses.retain(|ingress| ingress.metadata.deletion_timestamp.is_none());
     ingresses.sort_by_key(|it| it.metadata.creation_timestamp.as_ref().map(|time| time.0));
     let mut accepted = Requests::new();
-    let mut accept = |mut requests: Requests| -> Result<Requests, String> {
+    let mut accept = |mut requests: Requests| -> Result<Requests, RequestError> {
         let mut total: usize = accepted.values().map(BTreeSet::len).sum();
         for (secret, hosts) in &mut requests {
             match accepted.get(secret) {
                 Some(first) if hosts.is_subset(first) => hosts.clone_from(first),
-                Some(_) => {
-                    return Err(format!(
-                        "spec.tls: an older Ingress uses the Secret {secret} for other hosts; choose \
-                         another secretName"
-                    ));
-                }
+                Some(_) => return Err(RequestError::SecretTaken(secret.clone())),
                 None => total += hosts.len(),
             }
         }
         if total > MAX_NAMESPACE_HOSTS {
-            return Err(format!(
-                "spec.tls: a namespace may request certificates for {MAX_NAMESPACE_HOSTS} hosts"
-            ));
+            return Err(RequestError::NamespaceFull(MAX_NAMESPACE_HOSTS));
         }
         accepted.extend(requests.clone());
         Ok(requests)
@@ -161,17 +164,12 @@ fn foreign_hosts(context: &Context, namespace: &str) -> BTreeSet<String> {
     hosts
 }
 
-/// The settings and the account, or why there are none.
-fn configuration(context: &Context) -> Result<(Settings, Account), String> {
-    let map = context.get::<ConfigMap>(acme::NAMESPACE, acme::SETTINGS).ok_or(acme::DISABLED)?;
-    Ok((Settings::of(&map)?, Account::of(&map)))
-}
-
 /// One reconciliation of a namespace.
 struct Pass<'a> {
     context: &'a Context,
     namespace: &'a str,
-    stored: StoredLedger,
+    /// Nothing is ordered while it cannot be read.
+    stored: Result<StoredLedger, AcmeError>,
     /// From the last pass. What is still needed moves to `in_flight`.
     earlier: InFlight,
     in_flight: InFlight,
@@ -188,8 +186,10 @@ impl Pass<'_> {
             requested.extend(requests.iter().flat_map(Requests::values).flatten().cloned());
         }
         self.claim(&requested);
-        self.stored.ledger.prune(now());
-        tolerate(self.stored.save(self.context).await)?;
+        if let Ok(stored) = &mut self.stored {
+            stored.ledger.prune(now());
+            tolerate(stored.save(self.context).await)?;
+        }
 
         let mut by_secret: BTreeMap<String, CertificateStatus> = BTreeMap::new();
         for (ingress, requests) in ingresses {
@@ -201,21 +201,29 @@ impl Pass<'_> {
                             Some(status) => status.clone(),
                             None => self.certificate(&ingress, &secret, &hosts).await?,
                         };
-                        by_secret.insert(secret, status.clone());
+                        if by_secret.insert(secret, status.clone()).is_none() {
+                            tolerate(
+                                status::record(self.context, self.namespace, hosts, &status).await,
+                            )?;
+                        }
                         statuses.push(status);
                     }
                 }
-                Err(message) => statuses.push(status_of("", (State::Failed, message), None)),
+                Err(error) => {
+                    statuses.push(status_of("", (State::Failed, error.to_string()), None))
+                }
             }
             tolerate(status::report(self.context, &ingress, &statuses).await)?;
         }
+        status::prune(self.context, self.namespace, &by_secret).await?;
         solver::prune(self.context, self.namespace, &self.solvers).await
     }
 
     /// Releases the hosts that are no longer requested, and claims those that no other namespace
     /// names. All namespaces share one account, so the CA cannot tell them apart.
     fn claim(&mut self, requested: &BTreeSet<String>) {
-        let claims = &mut self.stored.ledger.claims;
+        let Ok(stored) = &mut self.stored else { return };
+        let claims = &mut stored.ledger.claims;
         claims.retain(|host| requested.contains(host));
         if claims.len() < requested.len() && configuration(self.context).is_ok() {
             let foreign = foreign_hosts(self.context, self.namespace);
@@ -242,14 +250,14 @@ impl Pass<'_> {
         hosts: &BTreeSet<String>,
     ) -> Result<CertificateStatus, ControllerError> {
         let present = self.context.get::<Secret>(self.namespace, name);
-        let issued = match present.map(|secret| secret::read(&secret)).transpose() {
+        let issued = match present.map(|secret| secret::read(self.context, &secret)).transpose() {
             Ok(issued) => issued.filter(|issued| secret::covers(&issued.certificate, hosts)),
-            Err(message) => return Ok(status_of(name, (State::Failed, message), None)),
+            Err(error) => return Ok(status_of(name, (State::Failed, error.to_string()), None)),
         };
         let mut current = issued.as_ref().map(|issued| issued.certificate.clone());
         // Read for each certificate, so that disabling ACME also stops a long pass.
         let verdict = match configuration(self.context) {
-            Err(message) => (State::Failed, message),
+            Err(error) => (State::Failed, error.to_string()),
             Ok((settings, account)) => {
                 let from_this_ca = issued.filter(|issued| issued.directory == settings.directory);
                 match from_this_ca {
@@ -279,7 +287,11 @@ impl Pass<'_> {
         account: &Account,
         current: &mut Option<SiteCertificate>,
     ) -> Result<Verdict, ControllerError> {
-        if let Some(host) = need.hosts.difference(&self.stored.ledger.claims).next() {
+        let stored = match &mut self.stored {
+            Ok(stored) => stored,
+            Err(error) => return Ok((State::Failed, error.to_string())),
+        };
+        if let Some(host) = need.hosts.difference(&stored.ledger.claims).next() {
             let message = format!(
                 "an Ingress in another namespace names {host}; remove the host from one of them"
             );
@@ -299,7 +311,7 @@ impl Pass<'_> {
         let id = (need.name.to_owned(), series);
         let mut progress = self.earlier.remove(&id).unwrap_or_else(Progress::new);
         if Instant::now() >= progress.next_step {
-            let next = self.stored.ledger.next(series, now());
+            let next = stored.ledger.next(series, now());
             let mut issuance = Issuance {
                 context: self.context,
                 settings,
@@ -309,7 +321,7 @@ impl Pass<'_> {
                 series,
                 is_renewal: need.is_renewal,
                 addresses: &addresses,
-                stored: &mut self.stored,
+                stored,
                 progress: &mut progress,
             };
             if let Some(certificate) = issuance.step(next).await? {
@@ -317,7 +329,7 @@ impl Pass<'_> {
                 return Ok((State::Ready, String::new()));
             }
         }
-        if let Next::Wait { until, cause } = self.stored.ledger.next(series, now()) {
+        if let Next::Wait { until, cause } = stored.ledger.next(series, now()) {
             self.wake_at(until);
             return Ok((State::Failed, format!("{cause}; next attempt at {}", format_time(until))));
         }

@@ -16,7 +16,7 @@ use super::ledger::{
 use super::order::{self, Failure};
 use super::record::Record;
 use super::route::{Route, RouteError};
-use super::{NAMESPACE_LABEL, account, format_time, now, secret, solver};
+use super::{AcmeError, NAMESPACE_LABEL, account, format_time, now, secret, solver};
 use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
 
@@ -37,11 +37,11 @@ pub(super) struct StoredLedger {
 }
 
 impl StoredLedger {
-    pub fn load(context: &Context, namespace: &str) -> Self {
+    pub fn load(context: &Context, namespace: &str) -> Result<Self, AcmeError> {
         let mut record = Record::load(context, &format!("acme-orders-{namespace}"));
         let labels = record.meta.labels.get_or_insert_default();
         labels.insert(NAMESPACE_LABEL.to_owned(), namespace.to_owned());
-        Self { ledger: serde_json::from_slice(&record.json).unwrap_or_default(), record }
+        Ok(Self { ledger: record.parse()?.unwrap_or_default(), record })
     }
 
     pub async fn save(&mut self, context: &Context) -> Result<(), ControllerError> {
@@ -134,7 +134,7 @@ impl Issuance<'_> {
     }
 
     async fn place(&mut self, is_retry: bool) -> Result<(), Failure> {
-        self.check_budgets(is_retry).map_err(Failure::Transient)?;
+        self.check_budgets(is_retry)?;
         self.check_route().await?;
         let key = quorate_pki::site_key().map_err(|error| Failure::Transient(error.to_string()))?;
         let account = account::open(self.context, self.settings).await?;
@@ -213,13 +213,13 @@ impl Issuance<'_> {
         }
     }
 
-    fn check_budgets(&self, is_retry: bool) -> Result<(), String> {
+    fn check_budgets(&self, is_retry: bool) -> Result<(), Failure> {
         let now = now();
         let exhausted = |scope: &str| {
-            Err(format!(
+            Err(Failure::Transient(format!(
                 "this {scope} has placed too many orders in the last {BUDGET_HOURS} hours, so this \
                  one waits; `quorate acme status` shows which hosts fail"
-            ))
+            )))
         };
         if !is_within(NAMESPACE_BUDGET, self.stored.ledger.recent_orders(now), is_retry) {
             return exhausted("namespace");
@@ -232,7 +232,9 @@ impl Issuance<'_> {
         let used: usize = secrets
             .iter()
             .filter_map(|secret| solver::served_namespace(secret))
-            .map(|namespace| StoredLedger::load(self.context, namespace).ledger.recent_orders(now))
+            .map(|namespace| StoredLedger::load(self.context, namespace))
+            // A damaged ledger may have used its whole budget.
+            .map(|stored| stored.map_or(NAMESPACE_BUDGET, |it| it.ledger.recent_orders(now)))
             .sum();
         if is_within(CLUSTER_BUDGET, used, is_retry) { Ok(()) } else { exhausted("cluster") }
     }

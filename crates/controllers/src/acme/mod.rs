@@ -5,6 +5,7 @@ mod account;
 mod certificates;
 mod issue;
 mod ledger;
+mod legacy;
 mod order;
 mod record;
 mod route;
@@ -13,15 +14,63 @@ mod solver;
 mod status;
 mod transport;
 
-use quorate_objects::{acme, kinds, time};
+use quorate_objects::acme::{self, Account, InvalidSettings, Settings};
+use quorate_objects::own::cluster_config::{self, AcmeStatus, ClusterConfig};
+use quorate_objects::{kinds, time};
 use quorate_registry::Object;
 
 pub(crate) use self::account::AcmeAccount;
 pub(crate) use self::certificates::AcmeCertificates;
+pub(crate) use self::legacy::sync_config_map;
+use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
 
 /// On the solver Ingresses and ledgers in the system namespace: the namespace that they serve.
 const NAMESPACE_LABEL: &str = "quorate.dev/acme-namespace";
+
+/// Why there is no account or no certificate.
+#[derive(Debug, thiserror::Error)]
+enum AcmeError {
+    #[error("{}", acme::DISABLED)]
+    Disabled,
+    #[error(transparent)]
+    Settings(#[from] InvalidSettings),
+    #[error("ACME needs a cluster with TLS, and the masters run with --insecure")]
+    NeedsTls,
+    #[error("{}", order::describe(.0))]
+    Ca(Box<instant_acme::Error>),
+    #[error("failed to store its key: {0}")]
+    StoreKey(#[source] ControllerError),
+    #[error("the Secret kube-system/{0} is damaged; an administrator can restore or delete it")]
+    Damaged(String),
+    #[error(
+        "the Secret {0} holds data that did not come from ACME, and is left alone; delete it, or \
+         choose another secretName"
+    )]
+    ForeignSecret(String),
+    #[error(transparent)]
+    Cluster(#[from] ControllerError),
+}
+
+impl From<instant_acme::Error> for AcmeError {
+    fn from(error: instant_acme::Error) -> Self {
+        Self::Ca(Box::new(error))
+    }
+}
+
+/// The settings and the account, or why there are none.
+fn configuration(context: &Context) -> Result<(Settings, Account), AcmeError> {
+    let Some(config) = context.try_get::<ClusterConfig>("", cluster_config::NAME)? else {
+        return legacy::configuration(context);
+    };
+    let spec = config.spec.acme.as_ref().ok_or(AcmeError::Disabled)?;
+    Ok((spec.settings(), account_of(&config.status.acme)))
+}
+
+/// Generation 0 matches no settings, so the account is registered or verified.
+fn account_of(status: &AcmeStatus) -> Account {
+    status.account.clone().unwrap_or_default().map(|generation| generation.parse().unwrap_or(0))
+}
 
 /// The present, in Unix seconds.
 fn now() -> i64 {
@@ -33,10 +82,12 @@ fn format_time(seconds: i64) -> String {
     time::format(jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX))
 }
 
-fn is_settings(object: &Object) -> bool {
-    *object.kind == kinds::CONFIG_MAP
-        && object.namespace() == acme::NAMESPACE
-        && object.name() == acme::SETTINGS
+/// Whether it is the ClusterConfig, or the ConfigMap with the ACME settings.
+pub(crate) fn is_settings(object: &Object) -> bool {
+    *object.kind == cluster_config::KIND
+        || (*object.kind == kinds::CONFIG_MAP
+            && object.namespace() == acme::NAMESPACE
+            && object.name() == acme::SETTINGS)
 }
 
 /// Logs a failed write that the next resync repeats, so that the remaining work goes on.

@@ -8,7 +8,9 @@ use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::{acme, kinds};
 use quorate_registry::Propagation;
+use serde::de::DeserializeOwned;
 
+use super::AcmeError;
 use crate::api_access::meta;
 use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
@@ -20,7 +22,7 @@ const DATA_KEY: &str = "state";
 pub(super) struct Record {
     pub meta: ObjectMeta,
     /// Empty if it does not exist.
-    pub json: Vec<u8>,
+    json: Vec<u8>,
 }
 
 impl Record {
@@ -35,6 +37,14 @@ impl Record {
             }
             None => Self { meta: meta(acme::NAMESPACE, name), json: Vec::new() },
         }
+    }
+
+    /// `None` if it does not exist. The error omits the parser's, which could quote a key.
+    pub fn parse<T: DeserializeOwned>(&self) -> Result<Option<T>, AcmeError> {
+        let parsed = self.meta.uid.as_ref().map(|_| serde_json::from_slice(&self.json));
+        parsed
+            .transpose()
+            .map_err(|_| AcmeError::Damaged(self.meta.name.clone().unwrap_or_default()))
     }
 
     /// Stores `json`, unless the Secret has changed since it was loaded or saved.

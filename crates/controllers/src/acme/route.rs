@@ -14,7 +14,7 @@ use quorate_registry::Registry;
 use quorate_registry::remote::{Destination, Target};
 use tokio::time::timeout;
 
-use super::transport::{Body, connect_tls, exchange};
+use super::transport::{Body, HttpError, connect_tls, exchange};
 
 const TOKEN: &str = "route-check";
 const MAX_ADDRESSES: usize = 3;
@@ -77,7 +77,7 @@ impl Route<'_> {
                 Err(_) => return Err(unreachable("timed out".to_owned())),
             };
             let answer = timeout(REQUEST_TIMEOUT, self.probe(stream, address, host)).await;
-            if let Err(cause) = answer.unwrap_or_else(|_| Err("timed out".to_owned())) {
+            if let Err(cause) = answer.unwrap_or(Err(HttpError::Timeout(REQUEST_TIMEOUT))) {
                 return Err(RouteError::Broken(format!(
                     "the ingress controller at {address} does not pass \
                      http://{host}{CHALLENGE_PATH} to the masters: {cause}"
@@ -88,11 +88,11 @@ impl Route<'_> {
     }
 
     /// Like a CA, follows a redirect to HTTPS without verifying the certificate.
-    async fn probe(&self, stream: Stream, address: &str, host: &str) -> Result<(), String> {
+    async fn probe(&self, stream: Stream, address: &str, host: &str) -> Result<(), HttpError> {
         let mut response = get(Box::new(stream), host).await?;
         if response.status().is_redirection() {
             if !redirects_to_https(&response, host) {
-                return Err("it redirects, but not to the same URL on port 443".to_owned());
+                return Err(HttpError::Redirect);
             }
             let url = if address.contains(':') {
                 format!("https://[{address}]")
@@ -108,18 +108,18 @@ impl Route<'_> {
             response = get(stream, host).await?;
         }
         if !response.status().is_success() {
-            return Err(format!("it responds with {}", response.status()));
+            return Err(HttpError::Status(response.status()));
         }
         if response.body().trim_ascii() != format!("{TOKEN}.{}", self.thumbprint).as_bytes() {
-            return Err("another server responds".to_owned());
+            return Err(HttpError::OtherServer);
         }
         Ok(())
     }
 }
 
-async fn get(stream: Box<dyn Io>, host: &str) -> Result<Response<Bytes>, String> {
+async fn get(stream: Box<dyn Io>, host: &str) -> Result<Response<Bytes>, HttpError> {
     let request = Request::get(format!("{CHALLENGE_PATH}{TOKEN}")).header(HOST, host);
-    let request = request.body(Body::default()).map_err(|error| error.to_string())?;
+    let request = request.body(Body::default()).map_err(|it| HttpError::Send(it.into()))?;
     exchange(stream, request).await
 }
 

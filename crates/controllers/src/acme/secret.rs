@@ -4,18 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use quorate_objects::{acme, fnv};
+use quorate_objects::fnv;
+use quorate_objects::own::certificate::Certificate;
 use quorate_pki::SiteCertificate;
 
+use super::AcmeError;
+use super::legacy::{self, DIRECTORY_ANNOTATION, HASH_ANNOTATION};
 use crate::api_access::meta;
 use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
 
-/// The directory of the CA that issued the certificate.
-const DIRECTORY_ANNOTATION: &str = "quorate.dev/acme-directory";
-/// A hash of the certificate as it was written. It shows that a user has replaced the certificate
-/// and kept the annotations, as `kubectl apply` does.
-pub(super) const HASH_ANNOTATION: &str = "quorate.dev/acme-hash";
 const CERTIFICATE_KEY: &str = "tls.crt";
 const PRIVATE_KEY: &str = "tls.key";
 
@@ -23,6 +21,7 @@ const PRIVATE_KEY: &str = "tls.key";
 pub(super) struct Issued {
     pub certificate: SiteCertificate,
     pub directory: String,
+    pub hash: String,
 }
 
 pub(super) fn covers(certificate: &SiteCertificate, hosts: &BTreeSet<String>) -> bool {
@@ -34,20 +33,21 @@ fn hash(chain: &[u8]) -> String {
 }
 
 /// The certificate that this controller has stored in a Secret, or an error if anything else is.
-pub(super) fn read(secret: &Secret) -> Result<Issued, String> {
-    let annotation = |key: &str| acme::annotation(&secret.metadata, key).unwrap_or_default();
-    let chain = secret.data.as_ref().and_then(|data| data.get(CERTIFICATE_KEY));
-    let chain = chain.filter(|chain| hash(&chain.0) == annotation(HASH_ANNOTATION));
-    match chain.and_then(|chain| SiteCertificate::from_pem(&String::from_utf8_lossy(&chain.0))) {
-        Some(certificate) => {
-            Ok(Issued { certificate, directory: annotation(DIRECTORY_ANNOTATION).to_owned() })
-        }
-        None => Err(format!(
-            "the Secret {} holds data that did not come from ACME, and is left alone; delete it, or \
-             choose another secretName",
-            secret.metadata.name.as_deref().unwrap_or_default()
-        )),
-    }
+pub(super) fn read(context: &Context, secret: &Secret) -> Result<Issued, AcmeError> {
+    let namespace = secret.metadata.namespace.as_deref().unwrap_or_default();
+    let name = secret.metadata.name.as_deref().unwrap_or_default();
+    let known = context.try_get::<Certificate>(namespace, name)?;
+    let issued = secret.data.as_ref().and_then(|data| {
+        let chain = &data.get(CERTIFICATE_KEY)?.0;
+        let hash = hash(chain);
+        let directory = match known.filter(|known| known.status.hash.as_ref() == Some(&hash)) {
+            Some(known) => known.status.directory.clone()?,
+            None => legacy::directory_of(secret, &hash)?,
+        };
+        let certificate = SiteCertificate::from_pem(&String::from_utf8_lossy(chain))?;
+        Some(Issued { certificate, directory, hash })
+    });
+    issued.ok_or_else(|| AcmeError::ForeignSecret(name.to_owned()))
 }
 
 /// Creates the Secret, or updates one that [`read`] accepts. It has no owner, so a recreated Ingress
@@ -62,7 +62,7 @@ pub(super) async fn write(
     let present = context.get::<Secret>(namespace, name);
     let mut secret = match &present {
         Some(present) => {
-            read(present).map_err(ControllerError::Other)?;
+            read(context, present).map_err(|error| ControllerError::Other(error.to_string()))?;
             Secret::clone(present)
         }
         None => Secret {

@@ -1,11 +1,55 @@
-//! Reports the state of certificates in an annotation and in events of their Ingress.
+//! Reports the state of certificates in Certificates, and in an annotation and events of their Ingress.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use k8s_openapi::api::core::v1::Secret;
 use k8s_openapi::api::networking::v1::Ingress;
 use quorate_objects::acme::{self, CertificateStatus, STATUS_ANNOTATION, State};
-use quorate_registry::EventType;
+use quorate_objects::own::certificate::{self, Certificate, Status};
+use quorate_registry::{EventType, Propagation};
 
+use super::{secret, tolerate};
+use crate::api_access::meta;
 use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
+
+/// Creates or updates a Certificate.
+pub(super) async fn record(
+    context: &Context,
+    namespace: &str,
+    hosts: BTreeSet<String>,
+    report: &CertificateStatus,
+) -> Result<(), ControllerError> {
+    if !context.registry().has_own_kinds() || context.is_terminating(namespace) {
+        return Ok(());
+    }
+    let CertificateStatus { secret: name, state, message, not_after } = report.clone();
+    let issued =
+        context.get::<Secret>(namespace, &name).and_then(|it| secret::read(context, &it).ok());
+    let (directory, hash) = issued.map(|issued| (issued.directory, issued.hash)).unzip();
+    let status =
+        Status { hosts: Vec::from_iter(hosts), state, message, not_after, directory, hash };
+    let new = Certificate { metadata: meta(namespace, &name), status };
+    match context.try_get::<Certificate>(namespace, &name)? {
+        Some(old) if old.status == new.status => Ok(()),
+        Some(_) => context.update_status(&new).await.map(drop),
+        None => context.create(&new).await.map(drop),
+    }
+}
+
+/// Deletes the namespace's Certificates, except those in `keep`.
+pub(super) async fn prune(
+    context: &Context,
+    namespace: &str,
+    keep: &BTreeMap<String, CertificateStatus>,
+) -> Result<(), ControllerError> {
+    for old in context.registry().cache().list(&certificate::KIND, Some(namespace)) {
+        if !keep.contains_key(old.name()) {
+            tolerate(context.delete(old.kind, &old.meta, None, Propagation::Background).await)?;
+        }
+    }
+    Ok(())
+}
 
 /// Writes the annotation, or removes it if `statuses` is empty, and records what has changed.
 pub(super) async fn report(

@@ -1,5 +1,6 @@
 //! HTTP client for the CA and for route checks: one request per connection.
 
+use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +22,25 @@ const MAX_RESPONSE_BYTES: usize = 256 * 1024;
 
 pub(super) type Body = BodyWrapper<Bytes>;
 
+/// Why a request got no response, or not the expected one.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum HttpError {
+    #[error("the API server has not started")]
+    NotStarted,
+    #[error("{0}")]
+    Send(Box<dyn Error + Send + Sync>),
+    #[error("failed to read the response: {0}")]
+    Read(Box<dyn Error + Send + Sync>),
+    #[error("no response within {0:?}")]
+    Timeout(Duration),
+    #[error("it redirects, but not to the same URL on port 443")]
+    Redirect,
+    #[error("it responds with {0}")]
+    Status(http::StatusCode),
+    #[error("another server responds")]
+    OtherServer,
+}
+
 /// The entry point of the ACME client, for the CA of `settings`.
 pub(super) fn client(registry: &Registry, settings: &Settings) -> AccountBuilder {
     let ca = CaClient { registry: registry.clone(), ca_bundle: settings.ca_bundle.as_str().into() };
@@ -31,22 +51,22 @@ pub(super) fn client(registry: &Registry, settings: &Settings) -> AccountBuilder
 pub(super) async fn connect_tls(
     registry: &Registry,
     target: &Target,
-) -> Result<Box<dyn Io>, String> {
-    let remote = registry.remote().ok_or("the API server has not started")?;
-    remote.connect_tls(target).await
+) -> Result<Box<dyn Io>, HttpError> {
+    let remote = registry.remote().ok_or(HttpError::NotStarted)?;
+    remote.connect_tls(target).await.map_err(|it| HttpError::Send(it.into()))
 }
 
 /// Sends a request and reads the whole response. The caller applies the timeout.
 pub(super) async fn exchange(
     stream: Box<dyn Io>,
     request: Request<Body>,
-) -> Result<Response<Bytes>, String> {
-    let mut sender = http1::connect(stream).await.map_err(|error| error.to_string())?;
-    let response = sender.send_request(request).await.map_err(|error| error.to_string())?;
+) -> Result<Response<Bytes>, HttpError> {
+    let mut sender = http1::connect(stream).await.map_err(|it| HttpError::Send(it.into()))?;
+    let response = sender.send_request(request).await.map_err(|it| HttpError::Send(it.into()))?;
     let (parts, body) = response.into_parts();
     match Limited::new(body, MAX_RESPONSE_BYTES).collect().await {
         Ok(body) => Ok(Response::from_parts(parts, body.to_bytes())),
-        Err(error) => Err(format!("failed to read the response: {error}")),
+        Err(error) => Err(HttpError::Read(error)),
     }
 }
 
@@ -57,7 +77,7 @@ struct CaClient {
 }
 
 impl CaClient {
-    async fn send(&self, mut request: Request<Body>) -> Result<Response<Bytes>, String> {
+    async fn send(&self, mut request: Request<Body>) -> Result<Response<Bytes>, HttpError> {
         let uri = request.uri().clone();
         let target = Target {
             destination: Destination::Url(uri.to_string()),
@@ -66,7 +86,7 @@ impl CaClient {
         };
         let stream = connect_tls(&self.registry, &target).await?;
         let authority = uri.authority().map_or("", |authority| authority.as_str());
-        let host = HeaderValue::from_str(authority).map_err(|error| error.to_string())?;
+        let host = HeaderValue::from_str(authority).map_err(|it| HttpError::Send(it.into()))?;
         request.headers_mut().insert(HOST, host);
         *request.uri_mut() = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
         exchange(stream, request).await
@@ -81,7 +101,7 @@ impl HttpClient for CaClient {
         let client = self.clone();
         Box::pin(async move {
             let response = tokio::time::timeout(CA_TIMEOUT, client.send(request)).await;
-            match response.unwrap_or_else(|_| Err(format!("no response within {CA_TIMEOUT:?}"))) {
+            match response.unwrap_or(Err(HttpError::Timeout(CA_TIMEOUT))) {
                 Ok(response) => {
                     let (parts, body) = response.into_parts();
                     Ok(BytesResponse { parts, body: Box::new(body) })

@@ -68,6 +68,19 @@ impl Context {
         decoded(&self.registry.cache().get(T::kind(), namespace, name)?)
     }
 
+    /// [`Context::get`] for an object whose absence has a meaning.
+    ///
+    /// # Errors
+    /// If it exists, but cannot be decoded.
+    pub fn try_get<T: Typed>(
+        &self,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Arc<T>>, ControllerError> {
+        let found = self.registry.cache().get(T::kind(), namespace, name);
+        Ok(found.map(|object| object.typed()).transpose()?)
+    }
+
     /// Lists the objects of a type from the cache.
     #[must_use]
     pub fn list<T: Typed>(&self, namespace: Option<&str>) -> Vec<Arc<T>> {
@@ -175,6 +188,20 @@ impl Context {
     ) -> Result<Arc<Object>, ControllerError> {
         let result = self.registry.update_status(value_of(object)?, &self.options()).await;
         self.noted(result)
+    }
+
+    /// Changes an object's status, again after a conflict, unless `change` returns false.
+    ///
+    /// # Errors
+    /// If the registry fails the write.
+    pub async fn change_status<T: Typed>(
+        &self,
+        namespace: &str,
+        name: &str,
+        change: impl FnMut(&mut T) -> bool + Send,
+    ) -> Result<Arc<Object>, ControllerError> {
+        let options = self.options();
+        self.noted(self.registry.modify_status(T::kind(), namespace, name, &options, change).await)
     }
 
     /// Deletes an object, with its UID as a precondition. Succeeds if the object is already gone.

@@ -31,6 +31,7 @@ use crate::auth::role_aggregation::RoleAggregation;
 use crate::auth::service_accounts::ServiceAccounts;
 use crate::auth::signing_requests::SigningRequestCleaner;
 use crate::autoscaler::Autoscalers;
+use crate::cluster_config::ClusterConfigs;
 use crate::cluster_ips::{IpAddresses, ServiceCidrs};
 use crate::custom_resources::CustomResources;
 use crate::disruption::DisruptionBudgets;
@@ -264,6 +265,7 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
         add("service-cidr-controller", &|c| Arc::new(ServiceCidrs::new(c)));
         add("ip-address-controller", &|c| Arc::new(IpAddresses::new(c)));
         add("tokens-controller", &|c| Arc::new(AccountTokens::new(c, access.clone())));
+        add("cluster-config-controller", &|c| Arc::new(ClusterConfigs::new(c)));
         add("acme-controller", &|c| Arc::new(AcmeAccount::new(c, access)));
         add("acme-controller", &|c| Arc::new(AcmeCertificates::new(c)));
     }

@@ -17,7 +17,7 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::pushed_image::{self, Catalog, Image};
 use quorate_proto::v1;
 use quorate_proto::v1::images_server::Images;
-use quorate_registry::{Consistency, PeerTopic, WriteOptions};
+use quorate_registry::{Consistency, Origin, PeerTopic, image_users};
 use quorate_serve::auth::call::{caller, forbidden, require};
 use quorate_serve::auth::{Attributes, User};
 use quorate_serve::error::{bad_request, registry_status, status, unavailable};
@@ -219,20 +219,13 @@ async fn remove(shared: &Shared, wanted: &v1::RemoveImageRequest) -> Result<(), 
             let text = format!("image {name:?} not found in namespace {namespace:?}");
             return Err(status(Code::NotFound, "NotFound", text));
         }
-        let is_lost =
-            |image: &str| before.resolve(image).is_some() && catalog.resolve(image).is_none();
-        let users = catalogs::users(shared.registry.cache(), namespace, is_lost);
-        let Some((first, others)) = users.split_first().filter(|_| !force) else { return Ok(()) };
-        let others = match others.len() {
-            0 => String::new(),
-            count => format!(" and {count} more"),
-        };
-        let text = format!(
-            "image {name:?} is used by {first}{others}; delete what uses it first, or use --force"
-        );
+        let users = image_users(shared.registry.cache(), &before, catalog);
+        let Some(users) = users.filter(|_| !force) else { return Ok(()) };
+        let text =
+            format!("image {name:?} is used by {users}; delete what uses it first, or use --force");
         Err(status(Code::FailedPrecondition, "InUse", text))
     };
-    catalogs::update(&shared.registry, namespace, WriteOptions::default(), change).await
+    catalogs::update(&shared.registry, namespace, Origin::AnyMaster, change).await
 }
 
 /// The scope and the record of an image, if a pod on the node names it. Needs no quorum.

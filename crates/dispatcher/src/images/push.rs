@@ -13,7 +13,7 @@ use quorate_objects::{image_name, time};
 use quorate_proto::v1;
 use quorate_proto::v1::push_image_request::Message as FromClient;
 use quorate_proto::v1::push_image_response::Message as ToClient;
-use quorate_registry::{Cache, Consistency, WriteOptions};
+use quorate_registry::{Cache, Consistency, Origin};
 use quorate_serve::error::{bad_request, registry_status, status, unavailable};
 use serde_json::Value;
 use tokio::sync::mpsc;
@@ -44,7 +44,7 @@ pub(super) async fn run(
     check_masters(relay).await?;
     registry.sync_cache(Consistency::Linearizable).await.map_err(registry_status)?;
     let cache = registry.cache();
-    let catalog = catalogs::get_or_empty(cache, &start.namespace)?;
+    let (catalog, _) = catalogs::get_or_empty(cache, &start.namespace)?;
     let nodes = Nodes::of(cache);
     let mut warnings = nodes.check_platform(&config)?;
     // A dry run, to refuse before the upload.
@@ -72,7 +72,7 @@ pub(super) async fn run(
         }
         add(cache, current, image.clone())
     };
-    catalogs::update(registry, &start.namespace, WriteOptions::default(), record).await?;
+    catalogs::update(registry, &start.namespace, Origin::AnyMaster, record).await?;
     let Image { name, digest, nodes: holders, .. } = image;
     tracing::info!(namespace = start.namespace, name, %digest, ?holders, "stored image");
     if copies < nodes.wanted_copies() {

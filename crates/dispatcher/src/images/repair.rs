@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use quorate_objects::pushed_image::{COPIES, Catalog, Digest, Image};
 use quorate_proto::v1;
-use quorate_registry::WriteOptions;
+use quorate_registry::Origin;
 use quorate_store::Term;
 use tokio::time::Instant;
 use tonic::Status;
@@ -122,7 +122,9 @@ impl<'a> Repair<'a> {
         for round in 0_u64.. {
             tokio::time::sleep(INTERVAL).await;
             caught_up(&self.relay.shared).await;
-            let all = catalogs::all(self.relay.shared.registry.cache());
+            let registry = &self.relay.shared.registry;
+            Box::pin(catalogs::reconcile(registry, Origin::Leader(self.term))).await;
+            let all = catalogs::all(registry.cache());
             has_seen_catalog |= !all.readable.is_empty();
             let is_full = if has_seen_catalog {
                 round.is_multiple_of(FULL_ROUND_EVERY)
@@ -249,8 +251,8 @@ impl<'a> Repair<'a> {
     }
 
     async fn update(&self, catalog: &Catalog, change: impl Fn(&mut Catalog)) {
-        let (registry, options) = (&self.relay.shared.registry, WriteOptions::fenced(self.term));
-        let written = catalogs::update(registry, &catalog.namespace, options, |current| {
+        let (registry, origin) = (&self.relay.shared.registry, Origin::Leader(self.term));
+        let written = catalogs::update(registry, &catalog.namespace, origin, |current| {
             change(current);
             Ok(())
         });

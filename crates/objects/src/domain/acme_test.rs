@@ -2,7 +2,7 @@ use serde_json::{Value, json};
 
 use super::*;
 
-fn requested(value: &str, tls: Value) -> Result<Requests, String> {
+fn requested(value: &str, tls: Value) -> Result<Requests, RequestError> {
     let ingress = json!({"metadata": {"annotations": {ANNOTATION: value}}, "spec": {"tls": tls}});
     requests(&serde_json::from_value(ingress).unwrap())
 }
@@ -31,7 +31,7 @@ fn invalid_requests_name_the_field() {
         ("true", json!([{"secretName": "s", "hosts": ["*.a.test"]}]), "wildcard"),
         ("true", json!([{"secretName": "s", "hosts": many}]), "split the Ingress"),
     ] {
-        let error = requested(value, tls).unwrap_err();
+        let error = requested(value, tls).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");
     }
 }
@@ -43,6 +43,7 @@ fn settings_need_a_directory_and_accepted_terms() {
     assert!(of(json!({TERMS_KEY: "true"})).is_err());
     assert!(of(json!({DIRECTORY_KEY: url})).is_err());
     let plain = of(json!({DIRECTORY_KEY: url, TERMS_KEY: "true"})).unwrap();
+    assert_eq!(plain.generation, fnv(format!("{url}\0\0\0true\0").as_bytes()));
     assert!(!Account::default().is_ready(&plain));
     let registered = of(json!({DIRECTORY_KEY: url, TERMS_KEY: "true", ACCOUNT_KEY: "{}"}));
     assert_eq!(registered.unwrap(), plain);

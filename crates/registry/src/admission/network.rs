@@ -88,7 +88,7 @@ fn warn_acme(cache: &Cache, object: &Object, warnings: &Warnings) {
     let Ok(ingress) = object.typed::<Ingress>() else { return };
     let is_enabled = cache.get(&kinds::CONFIG_MAP, acme::NAMESPACE, acme::SETTINGS).is_some();
     match acme::requests(&ingress) {
-        Err(problem) => warnings.add(&problem),
+        Err(problem) => warnings.add(&problem.to_string()),
         Ok(requests) if !requests.is_empty() && !is_enabled => {
             let field = format!("metadata.annotations[{}]", acme::ANNOTATION);
             warnings.add(&format!("{field}: {}", acme::DISABLED));

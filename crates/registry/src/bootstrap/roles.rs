@@ -62,7 +62,10 @@ const VIEW_RESOURCES: &[(&str, &[&str])] = &[
     ("networking.k8s.io", &["ingresses", "ingresses/status", "networkpolicies"]),
     ("policy", &["poddisruptionbudgets", "poddisruptionbudgets/status"]),
     ("metrics.k8s.io", &["pods"]),
-    ("quorate.dev", &["decisions", "images", "operations", "volumebackups"]),
+    (
+        "quorate.dev",
+        &["certificates", "decisions", "faults", "images", "operations", "volumebackups"],
+    ),
 ];
 
 /// Resources that the `edit` role can write.
@@ -111,7 +114,7 @@ const EDIT_RESOURCES: &[(&str, &[&str])] = &[
     ("events.k8s.io", &["events"]),
     ("networking.k8s.io", &["ingresses", "networkpolicies"]),
     ("policy", &["poddisruptionbudgets"]),
-    ("quorate.dev", &["images", "operations"]),
+    ("quorate.dev", &["faults", "images", "operations"]),
 ];
 
 fn rules(table: &[(&str, &[&str])], verbs: &[&str]) -> Vec<Value> {

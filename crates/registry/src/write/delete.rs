@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use quorate_objects::Kind;
+use quorate_objects::own::image;
 use serde_json::Value;
 
 use crate::admission::Operation;
@@ -65,6 +66,12 @@ impl Registry {
     ) -> Result<Deleted, RegistryError> {
         let key = ObjectKey::new(kind, namespace, name);
         strategy::of(kind).check_delete(name)?;
+        // Concurrent deletions of Images would conflict on their catalog.
+        let _turn = if *kind == image::KIND {
+            Some(self.inner.quota_locks.of(&format!("{namespace}/images")).lock_owned().await)
+        } else {
+            None
+        };
         let chain = self.active_chain(Operation::Delete, &key, "", options.into()).await?;
         let mut base = self.load_for(&key, chain.as_ref()).await?;
         for _ in 0..MAX_ATTEMPTS {
@@ -74,6 +81,9 @@ impl Registry {
                 }
                 base = self.reload(&key).await?;
                 continue;
+            }
+            if *kind == image::KIND {
+                Box::pin(self.check_image_unused(&base.object, options)).await?;
             }
             let old = base.object.value();
             if let Some(chain) = &chain

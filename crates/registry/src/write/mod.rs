@@ -8,6 +8,7 @@ mod create;
 pub(crate) mod delete;
 pub(crate) mod events;
 pub(crate) mod evict;
+pub(crate) mod images;
 mod own_kinds;
 mod prepare;
 mod purge;

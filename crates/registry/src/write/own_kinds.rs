@@ -30,6 +30,10 @@ impl Registry {
                 kind.resource()
             )));
         }
+        if let Some(remedy) = instead_of_creating(kind).filter(|_| options.user.is_some()) {
+            let text = format!("only the masters create {}; {remedy}", kind.resource());
+            return Err(RegistryError::Forbidden(text));
+        }
         if *kind != operation::KIND || options.user.is_none() {
             return Ok(());
         }
@@ -43,6 +47,17 @@ impl Registry {
         Err(RegistryError::Forbidden(format!(
             "the namespace has {MAX_UNFINISHED} unfinished operations of this type; wait, or cancel some"
         )))
+    }
+}
+
+/// What a client can do about a kind that it cannot create.
+fn instead_of_creating(kind: &Kind) -> Option<&'static str> {
+    match kind.kind {
+        "Certificate" => Some("annotate an Ingress with quorate.dev/acme=true"),
+        "ClusterConfig" => Some("edit the one named `cluster`"),
+        "Fault" => Some("run `quorate chaos drill`"),
+        "Image" => Some("run `quorate image push`"),
+        _ => None,
     }
 }
 

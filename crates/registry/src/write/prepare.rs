@@ -96,7 +96,9 @@ pub(super) fn merge_update(
             new["spec"]["finalizers"] = finalizers;
         }
         Subresource::Main => {
-            if kind.has_status {
+            // The leader changes this spec together with its record of having done so.
+            let sets_status = options.user.is_none() && *kind == kinds::own::cluster_config::KIND;
+            if kind.has_status && !sets_status {
                 set_or_remove(&mut new, "status", old.get("status").cloned());
             }
             keep_metadata(&mut new, old);

@@ -87,6 +87,8 @@ pub(super) fn of(kind: &Kind) -> &'static dyn Strategy {
         &SigningRequests
     } else if *kind == kinds::own::operation::KIND {
         &super::own_kinds::Operations
+    } else if *kind == kinds::own::image::KIND {
+        &Images
     } else {
         &Generic
     }
@@ -203,5 +205,19 @@ impl Strategy for Nodes {
         txn: &mut TxnBuilder,
     ) -> Result<(), RegistryError> {
         registry.revoke_node(old.name(), txn).await
+    }
+}
+
+struct Images;
+
+#[async_trait]
+impl Strategy for Images {
+    async fn release(
+        &self,
+        registry: &Registry,
+        old: &Object,
+        txn: &mut TxnBuilder,
+    ) -> Result<(), RegistryError> {
+        registry.unpublish_image(old, txn).await
     }
 }

@@ -47,7 +47,7 @@ impl FaultsService {
             }
         };
         let name = record::name_for((kind.scope() == Scope::Pod).then_some(&fault.uid));
-        let existing = self.records().all().into_iter().find(|record| record.name == name);
+        let existing = self.records().all().into_iter().find(|record| record.name() == name);
         let is_repeat = |it: &Record| *it.fault() == fault && it.state.user == user.name;
         let repeated = match existing {
             Some(record) if is_repeat(&record) && !dry_run => Some(record),

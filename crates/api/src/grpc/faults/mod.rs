@@ -2,6 +2,7 @@
 //! them out, and heal one as soon as its record is gone or cannot be read.
 
 mod inject;
+mod legacy;
 mod record;
 mod safety;
 mod validate;
@@ -53,7 +54,12 @@ impl FaultsService {
     }
 
     async fn sync(&self) -> Result<(), Status> {
-        self.shared.registry.sync_cache(Consistency::Linearizable).await.map_err(registry_status)
+        self.shared
+            .registry
+            .sync_cache(Consistency::Linearizable)
+            .await
+            .map_err(registry_status)?;
+        Box::pin(self.records().migrate()).await
     }
 
     fn allows(&self, user: &User, wanted: &Attributes) -> bool {

@@ -1,28 +1,20 @@
-//! The records of faults, which are Leases in `kube-system`. A Lease's name is that of the pod, or is
-//! the same for all machines, so a second fault on either is refused atomically.
+//! The records of faults. A Fault's name is its pod's UID, or is the same for all machines, so a second
+//! fault on either is refused atomically.
 
-use std::collections::BTreeMap;
-use std::sync::LazyLock;
+use std::sync::{Arc, LazyLock};
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use prost::Message as _;
+use k8s_openapi::api::coordination::v1::Lease;
+use quorate_objects::own::fault::{self, Fault};
 use quorate_objects::{kinds, time};
 use quorate_proto::v1;
-use quorate_registry::{DeleteOptions, Object, Registry, RegistryError, WriteOptions};
+use quorate_registry::{Consistency, DeleteOptions, Object, Registry, RegistryError, WriteOptions};
 use quorate_serve::error::registry_status;
 use tonic::Status;
 
-const NAMESPACE: &str = "kube-system";
-const PREFIX: &str = "quorate-fault.";
+use super::legacy::{self, EXPIRES, NAMESPACE, PREFIX, annotations, expiry, lease};
+
 /// Prefix of the Leases that a Stop rewrites.
 const STOP: &str = "quorate-fault-stop";
-/// Holds the `ActiveFault`, in base64.
-const STATE: &str = "quorate.dev/fault";
-/// When the fault counts as over even without a report from its machine, in Unix milliseconds.
-const EXPIRES: &str = "quorate.dev/fault-expires";
 /// Time for a machine to start a fault, heal it and report that.
 const REPORT_GRACE_MS: i64 = 15_000;
 /// How long a failure or a Stop stays on record.
@@ -34,35 +26,95 @@ pub fn now_ms() -> i64 {
 
 /// The name of the record for a pod's uid, or for any machine.
 pub fn name_for(pod_uid: Option<&str>) -> String {
-    format!("{PREFIX}{}", pod_uid.unwrap_or("machine"))
+    pod_uid.unwrap_or("machine").to_owned()
 }
 
 pub struct Record {
-    pub name: String,
-    /// The Lease's uid.
+    /// A Fault or a Lease.
+    object: Arc<Object>,
+    /// Identifies the fault on its machine.
     pub token: String,
     pub state: v1::ActiveFault,
     expires_ms: i64,
 }
 
-fn annotation<'a>(lease: &'a Object, key: &str) -> Option<&'a str> {
-    Some(lease.meta.annotations.as_ref()?.get(key)?.as_str())
+fn to_object(name: &str, state: &v1::ActiveFault, expires_ms: i64) -> Fault {
+    let v1::ActiveFault { fault, node, user, ends_ms, stopping, failure, .. } = state.clone();
+    let fault = fault.unwrap_or_default();
+    let status = fault::Status {
+        type_: fault.kind,
+        pod_uid: fault.uid,
+        id: fault.id,
+        drill: fault.drill,
+        target: fault.target,
+        duration_ms: fault.duration_ms,
+        container: fault.container,
+        percent: fault.percent,
+        threads: fault.threads,
+        bytes: fault.bytes,
+        path: fault.path,
+        peers: fault.peers,
+        node,
+        user,
+        ends_ms,
+        expires_ms,
+        stopping,
+        failure,
+        token: None,
+    };
+    let mut object = Fault { status, ..Fault::default() };
+    let namespace = if fault.namespace.is_empty() { NAMESPACE } else { &fault.namespace };
+    object.metadata.namespace = Some(namespace.to_owned());
+    object.metadata.name = Some(name.to_owned());
+    object
 }
 
-fn expiry(lease: &Object) -> i64 {
-    annotation(lease, EXPIRES).and_then(|text| text.parse().ok()).unwrap_or_default()
+/// The state and the expiry.
+fn from_object(object: &Fault) -> (v1::ActiveFault, i64) {
+    let status = object.status.clone();
+    let namespace = object.metadata.namespace.clone().filter(|_| !status.pod_uid.is_empty());
+    let fault = Some(v1::Fault {
+        namespace: namespace.unwrap_or_default(),
+        kind: status.type_,
+        uid: status.pod_uid,
+        id: status.id,
+        drill: status.drill,
+        target: status.target,
+        duration_ms: status.duration_ms,
+        container: status.container,
+        percent: status.percent,
+        threads: status.threads,
+        bytes: status.bytes,
+        path: status.path,
+        peers: status.peers,
+    });
+    let fault::Status { node, user, ends_ms, expires_ms, stopping, failure, .. } = status;
+    let note = String::new();
+    (v1::ActiveFault { fault, node, user, ends_ms, stopping, failure, note }, expires_ms)
 }
 
 impl Record {
-    /// A damaged Lease yields a record that is over.
-    fn of(lease: &Object) -> Self {
-        let bytes = annotation(lease, STATE).and_then(|text| STANDARD.decode(text).ok());
-        let state = bytes.and_then(|bytes| v1::ActiveFault::decode(bytes.as_slice()).ok());
-        let (mut state, expires_ms) = (state.unwrap_or_default(), expiry(lease));
-        if state.failure.is_empty() && (expires_ms < now_ms() || state.fault.is_none()) {
+    /// A damaged record yields a failure, so that its machine heals the fault.
+    fn of(object: Arc<Object>) -> Self {
+        let (read, token) = if *object.kind == kinds::LEASE {
+            (legacy::read(&object), None)
+        } else {
+            let typed = object.typed::<Fault>().ok();
+            (typed.as_deref().map(from_object), typed.and_then(|it| it.status.token.clone()))
+        };
+        let (mut state, expires_ms) = read.unwrap_or_else(|| {
+            let failure = format!("the {} {} is damaged", object.kind.kind, object.name());
+            (v1::ActiveFault { failure, ..v1::ActiveFault::default() }, 0)
+        });
+        if state.failure.is_empty() && expires_ms < now_ms() {
             state.failure = format!("node {} did not report that it has healed it", state.node);
         }
-        Self { name: lease.name().to_owned(), token: lease.uid().to_owned(), state, expires_ms }
+        state.stopping |= object.is_deleting();
+        Self { token: token.unwrap_or_else(|| object.uid().to_owned()), object, state, expires_ms }
+    }
+
+    pub fn name(&self) -> &str {
+        self.object.name().trim_start_matches(PREFIX)
     }
 
     pub fn fault(&self) -> &v1::Fault {
@@ -73,23 +125,6 @@ impl Record {
     pub fn is_over(&self) -> bool {
         !self.state.failure.is_empty()
     }
-}
-
-fn lease(name: &str, holder: &str, annotations: BTreeMap<String, String>) -> Lease {
-    Lease {
-        metadata: ObjectMeta {
-            name: Some(name.to_owned()),
-            namespace: Some(NAMESPACE.to_owned()),
-            annotations: Some(annotations),
-            ..ObjectMeta::default()
-        },
-        spec: Some(LeaseSpec { holder_identity: Some(holder.to_owned()), ..LeaseSpec::default() }),
-    }
-}
-
-fn annotations(state: &v1::ActiveFault, expires_ms: i64) -> BTreeMap<String, String> {
-    let state = STANDARD.encode(state.encode_to_vec());
-    [(STATE.to_owned(), state), (EXPIRES.to_owned(), expires_ms.to_string())].into()
 }
 
 /// The drills that a Stop applies to.
@@ -110,7 +145,7 @@ impl Audience {
     }
 }
 
-/// `None` if the Lease is gone, or has been replaced.
+/// `None` if the record is gone, or has been replaced.
 fn unless_gone<T>(result: Result<T, RegistryError>) -> Result<Option<T>, Status> {
     match result {
         Ok(value) => Ok(Some(value)),
@@ -123,34 +158,68 @@ fn unless_gone<T>(result: Result<T, RegistryError>) -> Result<Option<T>, Status>
 pub struct Records<'a>(pub &'a Registry);
 
 impl Records<'_> {
+    fn leases(&self, prefix: &str) -> Vec<Arc<Object>> {
+        let mut leases = self.0.cache().list(&kinds::LEASE, Some(NAMESPACE));
+        leases.retain(|lease| lease.name().starts_with(prefix));
+        leases
+    }
+
     pub fn all(&self) -> Vec<Record> {
-        let leases = self.0.cache().list(&kinds::LEASE, Some(NAMESPACE));
-        leases.iter().filter(|it| it.name().starts_with(PREFIX)).map(|it| Record::of(it)).collect()
+        // Leases first, so that a concurrent migration hides no fault.
+        let leases = self.leases(PREFIX);
+        self.0.cache().list(&fault::KIND, None).into_iter().chain(leases).map(Record::of).collect()
+    }
+
+    /// Turns the Leases of active faults into Faults, once the cluster version allows it.
+    pub async fn migrate(&self) -> Result<(), Status> {
+        for lease in self.leases(PREFIX) {
+            let record = Record::of(lease);
+            if record.is_over() || !self.0.has_own_kinds() {
+                continue;
+            }
+            let mut fault = to_object(record.name(), &record.state, record.expires_ms);
+            fault.status.token = Some(record.token.clone());
+            match Box::pin(self.0.create_typed(&fault, &WriteOptions::default())).await {
+                Ok(_) | Err(RegistryError::AlreadyExists { .. }) => {
+                    self.remove(&record).await?;
+                    self.0.sync_cache(Consistency::Linearizable).await.map_err(registry_status)?;
+                }
+                Err(error) => tracing::warn!(%error, "failed to migrate a fault"),
+            }
+        }
+        Ok(())
     }
 
     pub async fn create(&self, name: &str, state: &v1::ActiveFault) -> Result<Record, Status> {
-        let lease = lease(name, &state.user, annotations(state, state.ends_ms + REPORT_GRACE_MS));
-        let created = Box::pin(self.0.create_typed(&lease, &WriteOptions::default())).await;
-        created.map(|lease| Record::of(&lease)).map_err(registry_status)
+        let (expires_ms, options) = (state.ends_ms + REPORT_GRACE_MS, WriteOptions::default());
+        let created = if self.0.has_own_kinds() {
+            Box::pin(self.0.create_typed(&to_object(name, state, expires_ms), &options)).await
+        } else {
+            let lease =
+                lease(&format!("{PREFIX}{name}"), &state.user, annotations(state, expires_ms));
+            Box::pin(self.0.create_typed(&lease, &options)).await
+        };
+        created.map(Record::of).map_err(registry_status)
     }
 
     /// Returns whether it still existed.
     pub async fn remove(&self, record: &Record) -> Result<bool, Status> {
-        self.delete(&record.name, &record.token).await
+        self.delete(&record.object).await
     }
 
-    async fn delete(&self, name: &str, uid: &str) -> Result<bool, Status> {
-        let options = DeleteOptions { uid: Some(uid.to_owned()), ..DeleteOptions::default() };
-        let deleted = Box::pin(self.0.delete(&kinds::LEASE, NAMESPACE, name, &options)).await;
-        Ok(unless_gone(deleted)?.is_some())
+    async fn delete(&self, old: &Object) -> Result<bool, Status> {
+        let options = DeleteOptions { uid: old.meta.uid.clone(), ..DeleteOptions::default() };
+        let deleted = self.0.delete(old.kind, old.namespace(), old.name(), &options);
+        Ok(unless_gone(Box::pin(deleted).await)?.is_some())
     }
 
     /// Deletes what nobody has come back for.
     pub async fn remove_old(&self) -> Result<(), Status> {
-        for lease in self.0.cache().list(&kinds::LEASE, Some(NAMESPACE)) {
-            let is_ours = lease.name().starts_with(PREFIX) || lease.name().starts_with(STOP);
-            if is_ours && expiry(&lease).saturating_add(RETENTION_MS) < now_ms() {
-                self.delete(lease.name(), lease.uid()).await?;
+        let mut all: Vec<_> = self.all().into_iter().map(|it| (it.expires_ms, it.object)).collect();
+        all.extend(self.leases(STOP).into_iter().map(|lease| (expiry(&lease), lease)));
+        for (expires_ms, object) in all {
+            if expires_ms.saturating_add(RETENTION_MS) < now_ms() {
+                self.delete(&object).await?;
             }
         }
         Ok(())
@@ -163,13 +232,23 @@ impl Records<'_> {
         state: &v1::ActiveFault,
         until: i64,
     ) -> Result<bool, Status> {
-        let change = |lease: &mut Lease| {
-            lease.metadata.annotations = Some(annotations(state, until.min(record.expires_ms)));
-            lease.metadata.uid.as_deref() == Some(&record.token)
+        let (old, until) = (&record.object, until.min(record.expires_ms));
+        let (namespace, name, options) = (old.namespace(), old.name(), WriteOptions::default());
+        let saved = if *old.kind == kinds::LEASE {
+            let change = |lease: &mut Lease| {
+                lease.metadata.annotations = Some(annotations(state, until));
+                lease.metadata.uid == old.meta.uid
+            };
+            Box::pin(self.0.modify(old.kind, namespace, name, &options, change)).await
+        } else {
+            let change = |fault: &mut Fault| {
+                (fault.status.stopping, fault.status.expires_ms) = (state.stopping, until);
+                fault.status.failure.clone_from(&state.failure);
+                fault.metadata.uid == old.meta.uid
+            };
+            Box::pin(self.0.modify_status(old.kind, namespace, name, &options, change)).await
         };
-        let options = WriteOptions::default();
-        let saved = self.0.modify(&kinds::LEASE, NAMESPACE, &record.name, &options, change);
-        Ok(unless_gone(Box::pin(saved).await)?.is_some())
+        Ok(unless_gone(saved)?.is_some())
     }
 
     pub async fn stop(&self, record: &mut Record) -> Result<(), Status> {
@@ -189,7 +268,7 @@ impl Records<'_> {
     pub async fn note_stop(&self, audience: &Audience, user: &str) -> Result<(), Status> {
         let name = audience.lease_name();
         if let Some(old) = self.0.cache().get(&kinds::LEASE, NAMESPACE, &name) {
-            self.delete(&name, old.uid()).await?;
+            self.delete(&old).await?;
         }
         let lease = lease(&name, user, [(EXPIRES.to_owned(), now_ms().to_string())].into());
         match Box::pin(self.0.create_typed(&lease, &WriteOptions::default())).await {
@@ -210,3 +289,7 @@ impl Records<'_> {
         Some((latest.revision, user))
     }
 }
+
+#[cfg(test)]
+#[path = "record_test.rs"]
+mod tests;

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolume, PersistentVolumeClaim, Pod};
-use quorate_objects::pushed_image::{CATALOG_NAMESPACE, Catalog, catalog_name};
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use quorate_objects::pushed_image::Catalog;
 use quorate_objects::volume_protection::Protection;
 use quorate_objects::{image_name, pod, storage, time};
+use quorate_registry::StoredCatalog;
 
 use super::finding::{Finding, FindingKind};
 use super::replacement::Displaced;
@@ -74,9 +75,9 @@ impl Locations {
             if one.replaced.is_ok() {
                 let namespace = one.pod.metadata.namespace.as_deref().unwrap_or_default();
                 let catalog = catalogs.entry(namespace).or_insert_with(|| {
-                    let name = catalog_name(namespace);
-                    let stored = cluster.context.get::<ConfigMap>(CATALOG_NAMESPACE, &name)?;
-                    Catalog::from_config_map(&stored).ok()
+                    StoredCatalog::load(cluster.context.registry().cache(), namespace)?
+                        .read()
+                        .ok()?
                 });
                 let check =
                     |image: String| self.image_finding(loss, catalog.as_ref(), &workload, &image);

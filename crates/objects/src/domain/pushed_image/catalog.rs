@@ -1,12 +1,12 @@
 //! Image catalog: the tags and digests that were pushed to a namespace, and the nodes that store
 //! them.
 //!
-//! It is a ConfigMap, so that it needs no cluster version and reaches agents with their
-//! assignments. It is in `kube-system`, so that the namespace's users cannot write it.
+//! Agents receive it as a ConfigMap in `kube-system`, which the namespace's users cannot write.
 
 use std::collections::BTreeSet;
 
 use k8s_openapi::api::core::v1::ConfigMap;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -26,9 +26,10 @@ pub fn catalog_name(namespace: &str) -> String {
 }
 
 /// One pushed image.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Image {
     /// The digest of its configuration, which names its layers.
+    #[schemars(with = "String")]
     pub digest: Digest,
     /// The `REPOSITORY:TAG` under which it was last pushed.
     pub name: String,
@@ -36,6 +37,7 @@ pub struct Image {
     pub tags: BTreeSet<String>,
     /// Its compressed size.
     pub bytes: u64,
+    /// The CPU architecture that it runs on.
     pub architecture: String,
     /// In Unix seconds. Only for display.
     pub pushed: i64,

@@ -3,6 +3,10 @@
 
 mod define;
 
+pub mod certificate;
+pub mod cluster_config;
+pub mod fault;
+pub mod image;
 pub mod operation;
 
 pub mod volume_backup;
@@ -15,6 +19,10 @@ pub const GROUP: &str = "quorate.dev";
 /// All of them.
 pub static ALL: &[&Kind] = &[
     // Sorted by name.
+    &certificate::KIND,
+    &cluster_config::KIND,
+    &fault::KIND,
+    &image::KIND,
     &operation::KIND,
     &volume_backup::KIND,
 ];

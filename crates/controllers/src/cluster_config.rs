@@ -1,0 +1,118 @@
+//! ClusterConfig controller: creates the object from the settings in effect, starts an Operation when
+//! its encryption changes, and makes it follow changes that were made in another way.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use k8s_openapi::api::core::v1::ConfigMap;
+use quorate_objects::kinds;
+use quorate_objects::own::cluster_config::{self, ClusterConfig, NAME};
+use quorate_objects::own::operation::{self, CLUSTER_NAMESPACE, Operation, Spec, Type};
+use quorate_objects::pod_network::{Encryption, SETTINGS_NAME, SETTINGS_NAMESPACE};
+use quorate_registry::ObjectEvent;
+
+use crate::acme;
+use crate::api_access::{created, meta};
+use crate::framework::context::Context;
+use crate::framework::controller::{Controller, Requeue};
+use crate::framework::error::ControllerError;
+use crate::framework::queue::Key;
+
+/// Finalizing an upgrade causes no watch event.
+const VERSION_POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+pub(crate) struct ClusterConfigs {
+    context: Arc<Context>,
+}
+
+impl ClusterConfigs {
+    pub(crate) fn new(context: Arc<Context>) -> Self {
+        Self { context }
+    }
+
+    async fn sync_network(&self, config: &mut ClusterConfig) -> Result<(), ControllerError> {
+        let (wanted, status) =
+            (&mut config.spec.encrypt_pod_network, &mut config.status.pod_network);
+        // Read before the ConfigMap, which then has the last write of a finished operation.
+        let mut is_busy = false;
+        for object in
+            self.context.registry().cache().list(&operation::KIND, Some(CLUSTER_NAMESPACE))
+        {
+            let one = object.typed::<Operation>()?;
+            let is_network = one.is(Type::EncryptNetwork) || one.is(Type::DecryptNetwork);
+            is_busy |= is_network && !one.status.phase.is_finished();
+            if one.metadata.name == status.operation {
+                status.error.clone_from(&one.status.error);
+            }
+        }
+        let map = self.context.try_get::<ConfigMap>(SETTINGS_NAMESPACE, SETTINGS_NAME)?;
+        let actual = Encryption::of(map.as_deref());
+        actual.as_str().clone_into(&mut status.encryption);
+        if is_busy {
+            return Ok(());
+        }
+        let settled = (actual != Encryption::Preparing).then_some(actual == Encryption::WireGuard);
+        match *wanted {
+            Some(encrypt) if *wanted != status.requested && *wanted != settled => {
+                let type_ = if encrypt { Type::EncryptNetwork } else { Type::DecryptNetwork };
+                let mut operation = Operation::new(CLUSTER_NAMESPACE, Spec::of(type_));
+                // The name makes it one per generation, whichever leader creates it.
+                let uid = config.metadata.uid.as_deref().unwrap_or_default();
+                let name = format!("config-{uid:.8}-{}", config.metadata.generation.unwrap_or(0));
+                operation.metadata = meta(CLUSTER_NAMESPACE, &name);
+                created(self.context.create(&operation).await)?;
+                (status.operation, status.error) = (Some(name), None);
+            }
+            _ => *wanted = settled.or(*wanted),
+        }
+        status.requested = *wanted;
+        Ok(())
+    }
+}
+
+#[async_trait]
+impl Controller for ClusterConfigs {
+    fn name(&self) -> &'static str {
+        "cluster-config"
+    }
+
+    fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
+        let Some(object) = &event.object else { return Vec::new() };
+        let is_network = object.namespace() == SETTINGS_NAMESPACE
+            && (*object.kind == operation::KIND
+                || (*object.kind == kinds::CONFIG_MAP && object.name() == SETTINGS_NAME));
+        if is_network || acme::is_settings(object) { self.all_keys() } else { Vec::new() }
+    }
+
+    fn all_keys(&self) -> Vec<Key> {
+        vec![Key { kind: &cluster_config::KIND, namespace: String::new(), name: NAME.to_owned() }]
+    }
+
+    fn workers(&self) -> Option<usize> {
+        Some(1)
+    }
+
+    async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {
+        if !self.context.registry().has_own_kinds() {
+            return Ok(Requeue::After(VERSION_POLL_INTERVAL));
+        }
+        let old = self.context.try_get::<ClusterConfig>("", NAME)?;
+        let mut config = old.as_deref().cloned().unwrap_or_default();
+        config.metadata.name = Some(NAME.to_owned());
+        config.status.observed_generation = config.metadata.generation.or(Some(1));
+        Box::pin(acme::sync_config_map(&self.context, &mut config)).await?;
+        Box::pin(self.sync_network(&mut config)).await?;
+        // Invariant: spec and status are one write, so no leader takes our change for a user's.
+        match old {
+            None => created(self.context.create(&config).await)?,
+            Some(old) if *old != config => drop(self.context.update(&config).await?),
+            Some(_) => {}
+        }
+        Ok(Requeue::Done)
+    }
+}
+
+#[cfg(test)]
+#[path = "cluster_config_test.rs"]
+mod tests;

@@ -1,0 +1,72 @@
+//! Certificate kind: its status and table columns.
+
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::define::define;
+use crate::domain::acme::State;
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+
+/// Certificate.
+pub static KIND: Kind = Kind {
+    group: super::GROUP,
+    version: "v1",
+    kind: "Certificate",
+    plural: "certificates",
+    singular: "certificate",
+    short_names: &[],
+    categories: &[],
+    namespaced: true,
+    has_status: true,
+    // The leader derives it from an Ingress and a Secret.
+    on_restore: OnRestore::Keep,
+    selectable: &[],
+    columns: &[
+        Column::new("NAME"),
+        Column::new("HOSTS"),
+        Column::new("STATE"),
+        Column::new("EXPIRES"),
+        Column::new("MESSAGE"),
+    ],
+    ops: Ops::of::<Certificate>(),
+};
+
+define! {
+    /// The ACME certificate in the Secret with the same name. It exists while an Ingress requests it.
+    Certificate("certificates", NamespaceResourceScope) { status: Status }
+}
+
+/// The leader's report.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Status {
+    /// The hosts that are requested.
+    pub hosts: Vec<String>,
+    /// Ready: it is not due for renewal. Pending: it is being ordered. Failed: it cannot be at present.
+    pub state: State,
+    /// What it is waiting for, or why it has failed.
+    pub message: String,
+    /// When the certificate in the Secret expires, in RFC 3339.
+    pub not_after: Option<String>,
+    /// The directory of the CA that issued it.
+    pub directory: Option<String>,
+    /// Its hash, which shows when a user has replaced it.
+    pub hash: Option<String>,
+}
+
+impl Typed for Certificate {
+    fn kind() -> &'static Kind {
+        &KIND
+    }
+
+    fn cells(&self, _: Timestamp) -> Vec<String> {
+        vec![
+            self.metadata.name.clone().unwrap_or_default(),
+            self.status.hosts.join(","),
+            format!("{:?}", self.status.state),
+            self.status.not_after.clone().unwrap_or_else(|| "<none>".into()),
+            self.status.message.clone(),
+        ]
+    }
+}

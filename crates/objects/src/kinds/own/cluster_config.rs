@@ -1,0 +1,117 @@
+//! ClusterConfig kind: its types, validation and table columns.
+
+use jiff::Timestamp;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::define::define;
+use crate::domain::acme::{self, Registration};
+use crate::error::Errors;
+use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+
+/// The name of the only one.
+pub const NAME: &str = "cluster";
+
+/// ClusterConfig.
+pub static KIND: Kind = Kind {
+    group: super::GROUP,
+    version: "v1",
+    kind: "ClusterConfig",
+    plural: "clusterconfigs",
+    singular: "clusterconfig",
+    short_names: &[],
+    categories: &[],
+    namespaced: false,
+    has_status: true,
+    // Security settings never roll back.
+    on_restore: OnRestore::Keep,
+    selectable: &[],
+    columns: &[
+        Column::new("NAME"),
+        Column::new("ENCRYPTION"),
+        Column::new("ACME"),
+        Column::new("ERROR"),
+    ],
+    ops: Ops::of::<ClusterConfig>(),
+};
+
+define! {
+    /// The cluster's settings. The leader creates it, named `cluster`; deleting it changes no setting.
+    ClusterConfig("clusterconfigs", ClusterResourceScope) { spec: Spec, status: Status }
+}
+
+/// What the administrator has chosen.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Spec {
+    /// The CA that issues the certificates of annotated Ingresses. Without it, ACME is disabled.
+    pub acme: Option<acme::Spec>,
+    /// Whether pod traffic between nodes uses WireGuard. A change starts an Operation, and is reverted
+    /// if that fails. Omitting it changes nothing.
+    pub encrypt_pod_network: Option<bool>,
+}
+
+/// What is in effect.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Status {
+    /// The generation that the leader has last seen.
+    pub observed_generation: Option<i64>,
+    pub acme: AcmeStatus,
+    pub pod_network: NetworkStatus,
+}
+
+/// The state of ACME.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct AcmeStatus {
+    /// The cluster's account with the CA.
+    pub account: Option<Registration<String>>,
+    /// The hash of the settings on which the spec and the ConfigMap kube-system/acme last agreed.
+    pub settings_hash: Option<String>,
+    /// Why that ConfigMap differs from the spec.
+    pub error: Option<String>,
+}
+
+/// The state of the pod network's encryption.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default, rename_all = "camelCase")]
+pub struct NetworkStatus {
+    /// What the nodes are told: off, preparing or wireguard.
+    pub encryption: String,
+    /// The value of spec.encryptPodNetwork that the leader has last acted on.
+    pub requested: Option<bool>,
+    /// The Operation in kube-system for the last change of the spec.
+    pub operation: Option<String>,
+    /// The error of that Operation.
+    pub error: Option<String>,
+}
+
+impl Typed for ClusterConfig {
+    fn kind() -> &'static Kind {
+        &KIND
+    }
+
+    fn validate(&self, errors: &mut Errors) {
+        errors.one_of("metadata.name", self.metadata.name.as_deref(), &[NAME]);
+        let Some(acme) = &self.spec.acme else { return };
+        if !acme.directory.starts_with("https://") {
+            errors.invalid("spec.acme.directory", &acme.directory, "must be an https:// URL");
+        }
+        if !acme.terms_accepted {
+            errors.required("spec.acme.termsAccepted", "read the CA's terms, and set it to true");
+        }
+    }
+
+    fn cells(&self, _: Timestamp) -> Vec<String> {
+        let Status { acme, pod_network, .. } = &self.status;
+        let account = acme.account.iter().map(|account| &account.error);
+        let errors = acme.error.iter().chain(account).chain(&pod_network.error);
+        vec![
+            self.metadata.name.clone().unwrap_or_default(),
+            pod_network.encryption.clone(),
+            self.spec.acme.as_ref().map_or("<none>", |acme| &acme.directory).to_owned(),
+            errors.flat_map(|text| text.lines()).take(1).collect(),
+        ]
+    }
+}
