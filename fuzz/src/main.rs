@@ -11,15 +11,6 @@ mod h2_authority;
 #[path = "../../crates/pod-streams/src/spdy.rs"]
 mod spdy;
 
-/// Stands in for the agent's module. Only building DNS records needs it, which no target does.
-mod assignments {
-    use k8s_openapi::api::discovery::v1::EndpointSlice;
-
-    pub fn service_of(_: &EndpointSlice) -> Option<(&str, &str)> {
-        None
-    }
-}
-
 use std::alloc::System;
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock};

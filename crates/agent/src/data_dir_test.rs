@@ -59,7 +59,7 @@ fn pod_dir_and_assignments_are_private() {
         fs::write(&leftover, "old").unwrap();
         fs::set_permissions(&leftover, Permissions::from_mode(0o644)).unwrap();
     }
-    crate::assignments::Assignments::default().save(&file).unwrap();
+    quorate_assignments::Assignments::default().save(&file).unwrap();
     assert_eq!(mode(&file), 0o600);
     assert!(fs::read_to_string(&file).unwrap().contains("objects"));
 }

@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
+use quorate_runtime::RuntimeError;
 use thiserror::Error;
-
-use crate::runtime::RuntimeError;
 
 /// An error that terminates the agent. All other errors are handled internally.
 #[derive(Debug, Error)]

@@ -4,11 +4,13 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use quorate_csi::{self as csi, KubeletDir};
+use quorate_resources::{Cgroups, remove_unused_cgroups};
+use quorate_runtime::RuntimeError;
+use quorate_runtime::docker::{self, Purged};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::csi::{self, KubeletDir};
-use crate::resources::{Cgroups, remove_unused_cgroups};
 use crate::{AgentOptions, remove_dangling_log_links, remove_pod_files};
 
 const FILE: &str = "locations.json";
@@ -56,4 +58,13 @@ pub fn clean_up_node(data_dir: &Path, keep_data: bool) -> io::Result<()> {
         remove_pod_files(data_dir)?;
     }
     csi::unmount_all(&KubeletDir::new(kubelet_dir.as_deref(), data_dir), data_dir)
+}
+
+/// Removes a cluster's containers and networks, and with `volumes` the data of its PVCs. Its agents
+/// must be stopped first.
+///
+/// # Errors
+/// If the engine is unreachable or rejects a call. Earlier removals are not rolled back.
+pub async fn purge(docker: &str, cluster: &str, volumes: bool) -> Result<Purged, RuntimeError> {
+    docker::purge(docker, cluster, volumes, Box::pin(quorate_network::purge(cluster))).await
 }

@@ -3,13 +3,13 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 mod agent;
-mod assignments;
+mod allocatable;
 mod backups;
 mod credentials;
-mod csi;
 mod data_dir;
 mod error;
 mod eviction;
+mod eviction_monitor;
 mod faults;
 mod fence;
 mod host_files;
@@ -17,11 +17,8 @@ mod images;
 mod log_links;
 mod machine;
 mod metrics;
-mod network;
 mod node;
 mod pods;
-mod resources;
-pub mod runtime;
 mod session;
 mod shutdown;
 mod stats;
@@ -35,36 +32,37 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use k8s_openapi::api::core::v1::Taint;
+use quorate_csi::{Csi, KubeletDir};
+use quorate_network::inputs::NetworkOptions;
 use quorate_objects::fault::Scope;
 use quorate_objects::net::Ipv4Net;
+use quorate_resources::{Cgroups, NodeResources, PodCgroups, TreeSettings};
+use quorate_runtime::docker::Docker;
+use quorate_runtime::hollow::Hollow;
+use quorate_runtime::metered::Metered;
+use quorate_runtime::{Runtime, RuntimeInfo};
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info, warn};
 
+pub use allocatable::Reservation;
 pub use data_dir::{known_masters, save_masters};
 pub use error::AgentError;
 pub use eviction::{EvictionOptions, Thresholds};
 pub use faults::{FaultMode, run_fault};
 pub use fence::{FenceOptions, run_fence};
-pub use host_files::clean_up_node;
+pub use host_files::{clean_up_node, purge};
 pub use log_links::remove_dangling as remove_dangling_log_links;
-pub use network::dns::{DnsOptions, run_dns};
 pub use node::parse_taint;
 pub use pods::volumes::remove_all as remove_pod_files;
-pub use pods::volumes::safe_path::remove as remove_tree;
-pub use resources::Reservation;
-pub use runtime::docker::{Purged, Subnet, purge, subnets};
+pub use quorate_network::dns::{DnsOptions, run_dns};
+pub use quorate_node_fs::safe_path::remove as remove_tree;
+pub use quorate_runtime::docker::{Purged, Subnet, subnets};
 pub use shutdown::{DEFAULT_SHUTDOWN_GRACE_PERIOD, ShutdownRequest, request_shutdown};
 
 use agent::{Agent, Machine};
-use csi::{Csi, KubeletDir};
 use data_dir::DataDir;
 use machine::MachineId;
-use resources::{Cgroups, NodeResources, PodCgroups, TreeSettings};
-use runtime::docker::Docker;
-use runtime::hollow::Hollow;
-use runtime::metered::Metered;
-use runtime::{Runtime, RuntimeInfo};
 use session::connections::Connections;
 use session::{Hello, SessionEvent, Sessions};
 
@@ -186,6 +184,19 @@ impl AgentOptions {
         self.listen_address.unwrap_or(self.node_address)
     }
 
+    fn network(&self) -> NetworkOptions {
+        NetworkOptions {
+            node_name: self.node_name.clone(),
+            masters: self.masters.clone(),
+            data_dir: self.data_dir.clone(),
+            node_address: self.node_address,
+            local_address: self.local_address(),
+            mtu: self.mtu,
+            nodeport_addresses: self.nodeport_addresses.clone(),
+            dns_program: self.dns_program.clone(),
+        }
+    }
+
     fn kubelet_directory(&self) -> KubeletDir {
         KubeletDir::new(self.kubelet_dir.as_deref(), &self.data_dir)
     }
@@ -249,7 +260,7 @@ async fn run_on_docker(options: AgentOptions, cancel: CancellationToken) -> Resu
     };
     // Done early; otherwise a running DNS server would mistake this agent for an older release.
     if options.dns_program.is_some()
-        && let Err(error) = network::dns::prepare(data_dir.path())
+        && let Err(error) = quorate_network::dns::prepare(data_dir.path())
     {
         warn!(%error, "failed to prepare the DNS server's directory");
     }
@@ -283,7 +294,7 @@ fn start_csi(
     cancel: &CancellationToken,
 ) -> Result<Arc<Csi>, AgentError> {
     Csi::start(options.kubelet_directory(), data_dir, cancel).map_err(|error| AgentError::DataDir {
-        path: data_dir.join(csi::LEDGER_FILE),
+        path: data_dir.join(quorate_csi::LEDGER_FILE),
         message: format!(
             "failed to read the list of CSI volumes: {error}; remove the file and reboot, so that \
              no volume stays mounted"
@@ -432,7 +443,7 @@ async fn serve_node(
     };
     let _ = hello.cluster_id.set(cluster.clone());
     let (inner, cgroups) = connect(cluster.clone()).await?;
-    let runtime = Arc::new(Metered { inner, metrics: Arc::clone(&machine.metrics) });
+    let runtime = Arc::new(Metered { inner, metrics: Arc::clone(&machine.metrics.runtime) });
     if let Some(cgroups) = cgroups {
         machine.cgroups = Arc::new(cgroups);
     }
@@ -467,7 +478,8 @@ async fn await_admission(
     events: &mut mpsc::Receiver<SessionEvent>,
     early: &mut Vec<SessionEvent>,
 ) -> Result<Option<String>, AgentError> {
-    let stored = machine.data_dir.as_ref().is_some_and(|dir| dir.join(assignments::FILE).exists());
+    let stored =
+        machine.data_dir.as_ref().is_some_and(|dir| dir.join(quorate_assignments::FILE).exists());
     if known.is_some() && (!stored || machine.id.is_admitted()) {
         return Ok(known);
     }

@@ -13,9 +13,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 use parking_lot::Mutex;
+use quorate_runtime::{ContainerInfo, PodRef, Role};
 use tracing::{debug, warn};
-
-use crate::runtime::{ContainerInfo, PodRef, Role};
 
 const PODS: &str = "pods";
 const CONTAINERS: &str = "containers";

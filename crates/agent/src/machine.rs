@@ -6,11 +6,12 @@ use std::{fs, io};
 
 use parking_lot::Mutex;
 use quorate_fs_util::replace_file;
+use quorate_node_fs::PRIVATE_FILE_MODE;
 use quorate_proto::v1;
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::data_dir::{DataDir, PRIVATE_FILE_MODE};
+use crate::data_dir::DataDir;
 use crate::error::AgentError;
 
 const FILE: &str = "machine.json";

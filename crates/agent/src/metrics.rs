@@ -1,15 +1,13 @@
 //! Prometheus metrics of one node's agent, named like their kubelet and kube-proxy equivalents
 //! where those exist. [`crate::stats`] serves them.
 
-use std::time::{Duration, Instant};
+use std::sync::Arc;
 
 use quorate_metrics::{Collect, Counter, Family, Gauge, Histogram, Labels, Scrape};
+use quorate_network::metrics::ServiceMetrics;
+use quorate_runtime::Role;
+use quorate_runtime::metrics::RuntimeMetrics;
 
-use crate::runtime::Role;
-
-/// Upper bounds in seconds, for runtime calls and rule syncs. Image pulls take the longest.
-const CALL_BOUNDS: &[f64] =
-    &[0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 15.0, 60.0, 300.0];
 const POD_START_BOUNDS: &[f64] =
     &[0.25, 0.5, 1.0, 2.0, 3.0, 5.0, 10.0, 20.0, 30.0, 60.0, 120.0, 300.0, 600.0];
 
@@ -17,9 +15,9 @@ const POD_START_BOUNDS: &[f64] =
 #[derive(Debug, Default)]
 pub struct AgentMetrics {
     pub pods: PodMetrics,
-    pub runtime: RuntimeMetrics,
+    pub runtime: Arc<RuntimeMetrics>,
     pub sessions: SessionMetrics,
-    pub services: ServiceMetrics,
+    pub services: Arc<ServiceMetrics>,
     pub fencing: FencingMetrics,
 }
 
@@ -100,53 +98,6 @@ impl Collect for PodMetrics {
     }
 }
 
-/// Metrics for calls to the container runtime.
-#[derive(Debug)]
-pub struct RuntimeMetrics {
-    calls: Family<Labels<1>, Counter>,
-    errors: Family<Labels<1>, Counter>,
-    duration: Family<Labels<1>, Histogram>,
-}
-
-impl Default for RuntimeMetrics {
-    fn default() -> Self {
-        Self {
-            calls: Family::default(),
-            errors: Family::default(),
-            duration: Family::new_with_constructor(|| Histogram::new(CALL_BOUNDS)),
-        }
-    }
-}
-
-impl RuntimeMetrics {
-    /// Runs and measures a runtime call. A cancelled call is counted, but records neither a
-    /// duration nor an error.
-    pub async fn measure<T, E>(
-        &self,
-        operation: &'static str,
-        call: impl Future<Output = Result<T, E>>,
-    ) -> Result<T, E> {
-        let (labels, started) = ([("operation_type", operation)], Instant::now());
-        self.calls.get_or_create(&labels).inc();
-        let result = call.await;
-        self.duration.get_or_create(&labels).observe(started.elapsed());
-        // Incrementing by 0 creates the series, so that `rate()` sees the first error.
-        self.errors.get_or_create(&labels).inc_by(u64::from(result.is_err()));
-        result
-    }
-}
-
-impl Collect for RuntimeMetrics {
-    fn write_metrics(&self, scrape: &mut Scrape) {
-        let help = "Calls to the container runtime, by operation_type.";
-        scrape.metric("kubelet_runtime_operations_total", help, &self.calls);
-        let help = "Failed calls to the container runtime, by operation_type.";
-        scrape.metric("kubelet_runtime_operations_errors_total", help, &self.errors);
-        let help = "Latency of calls to the container runtime, by operation_type.";
-        scrape.metric("kubelet_runtime_operations_duration_seconds", help, &self.duration);
-    }
-}
-
 /// Metrics for the sessions with the masters.
 #[derive(Debug, Default)]
 pub struct SessionMetrics {
@@ -188,55 +139,5 @@ impl Collect for FencingMetrics {
         scrape.metric("quorate_agent_lease_renewal_failures_total", help, &self.renewal_failures);
         let help = "Whether fencing has armed the kernel's watchdog.";
         scrape.metric("quorate_agent_watchdog_armed", help, &self.watchdog);
-    }
-}
-
-/// Metrics for syncs of the Services' nftables rules.
-#[derive(Debug)]
-pub struct ServiceMetrics {
-    duration: Histogram,
-    last_success: Gauge,
-    failures: Counter,
-}
-
-impl Default for ServiceMetrics {
-    fn default() -> Self {
-        Self {
-            duration: Histogram::new(CALL_BOUNDS),
-            last_success: Gauge::default(),
-            failures: Counter::default(),
-        }
-    }
-}
-
-impl ServiceMetrics {
-    /// Records a sync that has just ended.
-    pub fn synced(&self, took: Duration, succeeded: bool) {
-        self.duration.observe(took);
-        if succeeded {
-            self.last_success.set(quorate_objects::time::timestamp().as_second());
-        } else {
-            self.failures.inc();
-        }
-    }
-}
-
-impl Collect for ServiceMetrics {
-    fn write_metrics(&self, scrape: &mut Scrape) {
-        scrape.metric(
-            "kubeproxy_sync_proxy_rules_duration_seconds",
-            "Time taken to sync the nftables rules of Services, periodic syncs included.",
-            &self.duration,
-        );
-        scrape.metric(
-            "kubeproxy_sync_proxy_rules_last_timestamp_seconds",
-            "Unix time of the last successful sync of Service rules; 0 before the first.",
-            &self.last_success,
-        );
-        scrape.metric(
-            "kubeproxy_sync_proxy_rules_nftables_sync_failures_total",
-            "Failed syncs of Service rules.",
-            &self.failures,
-        );
     }
 }

@@ -11,15 +11,18 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
+use quorate_csi as csi;
 use quorate_host::{boot_id, system_file};
+use quorate_network::condition::Reported;
+use quorate_network::floating;
+use quorate_network::manager::NetworkStatus;
 use quorate_objects::node_features::{self, Feature};
 use quorate_objects::{fault, names, node, pod_network, quantity, runtime_handler};
+use quorate_resources::{Amounts, Budget, Cgroups, NodeResources, storage};
+use quorate_runtime::{ComposeVolumes, RuntimeInfo};
 
 use crate::error::AgentError;
-use crate::network::floating;
-use crate::resources::{Amounts, Budget, Cgroups, NodeResources, storage};
-use crate::runtime::{ComposeVolumes, RuntimeInfo};
-use crate::{AgentOptions, csi};
+use crate::{AgentOptions, allocatable};
 
 /// Default pod capacity, as in Kubernetes.
 const DEFAULT_MAX_PODS: i64 = 110;
@@ -128,7 +131,7 @@ pub fn budget(
         memory_bytes: signed(usage.memory_capacity),
         ephemeral_bytes: disk.transpose()?.map_or(0, |disk| signed(disk.capacity)),
     };
-    Budget::new(options, machine, signed(usage.max_pids)).map_err(AgentError::Options)
+    allocatable::budget(options, machine, signed(usage.max_pids)).map_err(AgentError::Options)
 }
 
 /// The node's `containerRuntimeVersion`.
@@ -154,28 +157,6 @@ fn info(container_runtime_version: String) -> NodeSystemInfo {
         operating_system: "linux".to_owned(),
         os_image,
         ..Default::default()
-    }
-}
-
-/// The status, reason and message of a node condition, as set by the component that owns it.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Reported {
-    pub status: &'static str,
-    pub reason: &'static str,
-    pub message: Option<String>,
-}
-
-impl Reported {
-    pub fn passed(reason: &'static str) -> Self {
-        Self { status: "True", reason, message: None }
-    }
-
-    pub fn failed(reason: &'static str, message: String) -> Self {
-        Self { status: "False", reason, message: Some(message) }
-    }
-
-    pub fn unknown(reason: &'static str, message: Option<String>) -> Self {
-        Self { status: "Unknown", reason, message }
     }
 }
 
@@ -215,6 +196,14 @@ pub struct NodeProblems {
     pub compose_volumes: ComposeVolumes,
     /// The node's CSI drivers and volumes; `None` on a hollow node.
     pub csi: Option<csi::Report>,
+}
+
+impl NodeProblems {
+    pub fn set_network_status(&mut self, status: NetworkStatus) {
+        let NetworkStatus { services, policy, check, encryption, public_key } = status;
+        (self.services, self.policy, self.check) = (services, policy, check);
+        (self.encryption, self.public_key) = (encryption, public_key);
+    }
 }
 
 /// The part of the node's status that changes while the agent runs.

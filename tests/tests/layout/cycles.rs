@@ -7,11 +7,6 @@ use std::{fs, io};
 
 /// Cycles that remain to be broken, as a crate or directory and its modules. Do not add to this list.
 const KNOWN: &[&str] = &[
-    "agent/network: host services",
-    "agent/pods: context etc_files events resolve termination volumes",
-    "agent/pods: plan probe",
-    "agent/runtime/docker: adapter host spec",
-    "agent: assignments data_dir error eviction log_links metrics network node pods resources runtime shutdown",
     "objects/validation: meta pod_spec rbac",
     "objects: cel count custom decode domain error kind kinds selector validation",
     "raftstore: disk leases log maintenance membership options peer raft reads recovery state store write",

@@ -136,7 +136,38 @@ const LAYERS: &[(&str, &[&str])] = &[
         "quorate-endpoint",
         &["quorate-client", "quorate-pki", "quorate-pod-streams", "quorate-proto"],
     ),
-    ("quorate-agent", &["quorate-objects", "quorate-pki", "quorate-pod-streams", "quorate-proto"]),
+    ("quorate-node-fs", &["quorate-objects"]),
+    ("quorate-netlink", &["quorate-objects"]),
+    ("quorate-assignments", &["quorate-node-fs", "quorate-objects", "quorate-proto"]),
+    ("quorate-runtime", &["quorate-netlink", "quorate-objects"]),
+    ("quorate-resources", &["quorate-node-fs", "quorate-objects", "quorate-runtime"]),
+    ("quorate-csi", &["quorate-objects", "quorate-proto"]),
+    (
+        "quorate-network",
+        &[
+            "quorate-assignments",
+            "quorate-netlink",
+            "quorate-node-fs",
+            "quorate-objects",
+            "quorate-runtime",
+        ],
+    ),
+    (
+        "quorate-agent",
+        &[
+            "quorate-assignments",
+            "quorate-csi",
+            "quorate-netlink",
+            "quorate-network",
+            "quorate-node-fs",
+            "quorate-objects",
+            "quorate-pki",
+            "quorate-pod-streams",
+            "quorate-proto",
+            "quorate-resources",
+            "quorate-runtime",
+        ],
+    ),
     (
         "quorate-cli",
         &[
@@ -175,7 +206,16 @@ const LAYERS: &[(&str, &[&str])] = &[
             "turmoil",
         ],
     ),
-    ("quorate-fuzz", &["quorate-api", "quorate-compose", "quorate-objects", "quorate-registry"]),
+    (
+        "quorate-fuzz",
+        &[
+            "quorate-api",
+            "quorate-assignments",
+            "quorate-compose",
+            "quorate-objects",
+            "quorate-registry",
+        ],
+    ),
     (
         "quorate-tools",
         &["quorate-chaos", "quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"],
@@ -219,7 +259,7 @@ const TESTS_ONLY: &[(&str, &str)] = &[("quorate-api", "quorate-client")];
 const RESERVED: &[(&str, &[&str])] = &[
     ("openraft", &["quorate-raftstore"]),
     ("rocksdb", &["quorate-raftstore"]),
-    ("bollard", &["quorate-agent"]),
+    ("bollard", &["quorate-runtime"]),
     // It replaces the clocks and the random numbers of any program that links it.
     ("mad-turmoil", &["quorate-simulator"]),
     (
@@ -237,7 +277,7 @@ const RESERVED: &[(&str, &[&str])] = &[
     // The service in api; its client in the agent, for gRPC probes; both in the bench, as the call
     // that costs least.
     ("tonic-health", &["quorate-api", "quorate-agent", "quorate-tools"]),
-    // Servers in api and raftstore, clients in raftstore, client, agent, and the benchmarks.
+    // Servers in api and raftstore, clients in raftstore, client, agent, csi, and the benchmarks.
     (
         "tonic",
         &[
@@ -254,6 +294,7 @@ const RESERVED: &[(&str, &[&str])] = &[
             "quorate-chaos",
             "quorate-client",
             "quorate-agent",
+            "quorate-csi",
             "quorate-testkit",
             "quorate-tests",
             "quorate-tools",

@@ -7,11 +7,11 @@ use std::{fs, io};
 /// Directories below `crates/` whose code runs in the simulator.
 const SIMULATED: &[&str] = &[
     "agent/src/agent",
-    "agent/src/assignments",
     "agent/src/credentials",
     "agent/src/pods/worker",
     "agent/src/session",
     "api/src",
+    "assignments/src",
     "client/src",
     "controllers/src",
     "dashboard/src",

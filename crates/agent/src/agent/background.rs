@@ -10,8 +10,12 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::PersistentVolume;
+use quorate_assignments::SharedAssignments;
+use quorate_network::services::table_name;
 use quorate_objects::storage;
 use quorate_proto::v1;
+use quorate_resources::PodCgroups;
+use quorate_runtime::{Runtime, RuntimeError};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
@@ -20,14 +24,10 @@ use tracing::{error, info, warn};
 
 use super::event::InternalEvent;
 use crate::AgentOptions;
-use crate::assignments::SharedAssignments;
 use crate::faults::Faults;
-use crate::network::services::table_name;
 use crate::pods::context::Context;
 use crate::pods::fencing::Renewer;
 use crate::pods::volumes::subdirectory::Subdirectory;
-use crate::resources::PodCgroups;
-use crate::runtime::{Runtime, RuntimeError};
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 const RELEASE_INTERVAL: Duration = Duration::from_millis(500);

@@ -1,9 +1,9 @@
 //! Internal events, which background tasks send to the agent's main loop.
 
 use quorate_proto::v1;
+use quorate_runtime::{ComposeVolumes, ContainerInfo};
 
-use crate::eviction::monitor::Notice;
-use crate::runtime::{ComposeVolumes, ContainerInfo};
+use crate::eviction_monitor::Notice;
 
 pub(crate) enum InternalEvent {
     /// A container of the pod with this uid changed.

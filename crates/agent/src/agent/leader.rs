@@ -1,13 +1,13 @@
 //! Leader tracking: decides from which master (control-plane replica) the agent accepts pod
 //! assignments and the list of masters.
 
+use quorate_assignments::fence::Rejection;
 use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as ToMaster;
 use tokio::time::Instant;
 use tracing::{debug, error, info, warn};
 
 use super::Agent;
-use crate::assignments::fence::Rejection;
 use crate::session::LOG_INTERVAL;
 
 const REMEDY: &str = "stop that master if it was started on an empty or old disk; if its state is \

@@ -14,9 +14,17 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::NodeCondition;
 use parking_lot::RwLock;
+use quorate_assignments::{Assignments, SharedAssignments};
+use quorate_csi::{Csi, Report};
+use quorate_network::bridge::NetworkState;
+use quorate_network::inputs::{EventSink, NetworkInputs};
+use quorate_network::ipam::IpAllocator;
+use quorate_network::manager::NetworkManager;
 use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as ToMaster;
 use quorate_proto::v1::master_message::Message as FromMaster;
+use quorate_resources::{NodeResources, PodCgroups};
+use quorate_runtime::{HostInfo, Runtime};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -25,35 +33,27 @@ use tracing::{debug, error, info};
 
 use self::event::InternalEvent;
 use self::report::InFlight;
-use crate::assignments::{Assignments, SharedAssignments};
 use crate::backups::VolumeBackups;
-use crate::csi::{Csi, Report};
 use crate::error::AgentError;
 use crate::eviction::PulledImages;
-use crate::eviction::monitor::{self, Notice};
+use crate::eviction_monitor::{self, Notice};
 use crate::faults::Faults;
 use crate::images::PushedImages;
 use crate::log_links::LogLinks;
 use crate::machine::MachineId;
 use crate::metrics::AgentMetrics;
-use crate::network::bridge::NetworkState;
-use crate::network::inputs::NetworkInputs;
-use crate::network::ipam::IpAllocator;
-use crate::network::manager::NetworkManager;
 use crate::node::NodeProblems;
 use crate::pods::context::Context;
 use crate::pods::fencing::Fencing;
 use crate::pods::host_ports::HostPorts;
 use crate::pods::manager::Manager;
 use crate::pods::outbox::Outbox;
-use crate::pods::volumes::service_account::TokenCache;
-use crate::resources::{NodeResources, PodCgroups};
-use crate::runtime::{HostInfo, Runtime};
+use crate::pods::shutdown::{Phase, Shutdown};
+use crate::pods::tokens::TokenCache;
 use crate::session::resumable::ResumableStreams;
 use crate::session::{SessionEvent, Sessions, streams};
-use crate::shutdown::{self, Phase, Shutdown};
 use crate::stats::{self, Stats};
-use crate::{AgentOptions, credentials};
+use crate::{AgentOptions, credentials, shutdown};
 
 /// Interval between scans for orphaned containers and pod directories.
 const ORPHAN_SCAN_INTERVAL: Duration = Duration::from_secs(30);
@@ -142,12 +142,14 @@ pub(crate) struct Machine {
 
 /// Builds the context shared by all pod workers.
 fn pod_context(
+    options: &AgentOptions,
+    outbox: &Arc<Outbox>,
     inputs: NetworkInputs<'_>,
     machine: &Machine,
     net: &NetworkManager,
     channel: watch::Receiver<Option<Channel>>,
 ) -> Arc<Context> {
-    let NetworkInputs { options, cluster, runtime, assignments, outbox, .. } = inputs;
+    let NetworkInputs { cluster, runtime, assignments, .. } = inputs;
     let (log_links, pulled) = match &machine.data_dir {
         Some(data_dir) => (
             LogLinks::new(&options.log_dir, cluster, &options.node_name),
@@ -189,7 +191,7 @@ fn pod_context(
 fn first_problems(host: &HostInfo, net: &NetworkManager) -> NodeProblems {
     let unenforced_limits = host.unenforced_limits();
     let mut problems = NodeProblems { unenforced_limits, ..NodeProblems::default() };
-    net.problems.copy_to(&mut problems);
+    problems.set_network_status(net.problems.status());
     problems
 }
 
@@ -232,18 +234,18 @@ impl Agent {
         cancel: CancellationToken,
         serving: CancellationToken,
     ) -> Result<(Self, Option<tokio::task::JoinHandle<()>>), AgentError> {
-        let file = machine.data_dir.as_ref().map(|folder| folder.join(crate::assignments::FILE));
+        let file = machine.data_dir.as_ref().map(|folder| folder.join(quorate_assignments::FILE));
         let kept = file.as_deref().map(kept).transpose()?.unwrap_or_default();
         let shared: SharedAssignments = Arc::new(RwLock::new(kept));
-        let outbox = Arc::default();
+        let outbox = Arc::new(Outbox::default());
         let inputs = NetworkInputs {
-            options,
+            options: &options.network(),
             cluster,
             data_dir: machine.data_dir.as_deref(),
             runtime: &runtime,
             assignments: &shared,
-            metrics: &machine.metrics,
-            outbox: &outbox,
+            metrics: &machine.metrics.services,
+            events: &(outbox.clone() as Arc<dyn EventSink>),
         };
         let (net, proxy) = NetworkManager::start(machine.network, inputs, &cancel, serving);
         let (internal, internal_receiver) = mpsc::channel(1024);
@@ -253,7 +255,7 @@ impl Agent {
             background::save_masters(named, folder.clone(), cancel.clone());
         }
         let dirty = Arc::new(Notify::new());
-        let context = pod_context(inputs, &machine, &net, channel_receiver);
+        let context = pod_context(options, &outbox, inputs, &machine, &net, channel_receiver);
         background::events(
             runtime.clone(),
             machine.cgroups.clone(),
@@ -264,7 +266,13 @@ impl Agent {
         let stats =
             stats::start(context.clone(), internal.clone(), InternalEvent::Usage, cancel.clone());
         let out = internal.clone();
-        monitor::start(context.clone(), &options.eviction, out, InternalEvent::Eviction, &cancel);
+        eviction_monitor::start(
+            context.clone(),
+            &options.eviction,
+            out,
+            InternalEvent::Eviction,
+            &cancel,
+        );
         let volume_deletions = Arc::new(Notify::new());
         background::remove_data(context.clone(), volume_deletions.clone(), cancel.clone());
         if let Some(file) = file {
@@ -320,7 +328,7 @@ impl Agent {
         mut events: mpsc::Receiver<SessionEvent>,
     ) -> Result<(), AgentError> {
         let Some(mut internal) = self.internal_receiver.take() else { return Ok(()) };
-        self.apply_change(&crate::assignments::Change {
+        self.apply_change(&quorate_assignments::Change {
             pods: true,
             configs: true,
             volumes: true,
@@ -364,7 +372,7 @@ impl Agent {
                 }
                 Some(report) = next_report(csi.as_mut()) => self.csi_changed(report),
                 Ok(()) = phase.changed() => self.manager.wake_all(),
-                () = problems.changed() => problems.copy_to(&mut self.problems),
+                () = problems.changed() => self.problems.set_network_status(problems.status()),
                 _ = round.tick() => self.scan_for_orphans(),
                 () = tokio::time::sleep_until(due) => {}
             }
@@ -510,7 +518,7 @@ impl Agent {
     }
 
     /// Notifies the components affected by a change of assignments.
-    fn apply_change(&mut self, change: &crate::assignments::Change) {
+    fn apply_change(&mut self, change: &quorate_assignments::Change) {
         if change.pods {
             let pods: Vec<_> = self.shared.read().pods().cloned().collect();
             self.manager.assign(&pods);

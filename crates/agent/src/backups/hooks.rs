@@ -12,15 +12,15 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use quorate_fs_util::replace_file;
+use quorate_node_fs::{PRIVATE_FILE_MODE, make_private};
 use quorate_objects::pod::is_sidecar;
 use quorate_objects::volume_backup::{POST_HOOK, PRE_HOOK};
+use quorate_runtime::{ExecSpec, Process, RunState, Runtime, RuntimeError};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
 use super::{BackupError, blocking};
-use crate::data_dir::{PRIVATE_FILE_MODE, make_private};
-use crate::runtime::{ExecSpec, Process, RunState, Runtime, RuntimeError};
 
 /// Holds a file per pod with the post hooks that are owed to it.
 const PENDING_DIR: &str = "backup-hooks";

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use quorate_assignments::SharedLookup;
+use quorate_assignments::lookup::Lookup as _;
 use quorate_objects::volume_backup::task::{Action, Task};
 use quorate_objects::{pod, storage};
 
 use super::{BackupError, blocking};
-use crate::assignments::SharedLookup;
-use crate::assignments::lookup::Lookup as _;
 use crate::pods::context::Context;
 use crate::pods::volumes::{claims, confined};
 

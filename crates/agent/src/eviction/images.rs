@@ -10,12 +10,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use quorate_fs_util::replace_file;
+use quorate_node_fs::PRIVATE_FILE_MODE;
+use quorate_resources::storage::Filesystem;
+use quorate_runtime::{Runtime, RuntimeError, StoredImage};
 use serde::{Deserialize, Serialize};
 use tracing::{info, warn};
-
-use crate::data_dir::PRIVATE_FILE_MODE;
-use crate::resources::storage::Filesystem;
-use crate::runtime::{Runtime, RuntimeError, StoredImage};
 
 const FILE: &str = "pulled-images.json";
 
@@ -85,7 +84,7 @@ impl PulledImages {
     }
 
     /// Writes the record if it has changed. After a failure, the next call tries again.
-    pub(super) async fn save(&self) {
+    pub async fn save(&self) {
         let Some(file) = self.store.as_ref().map(|(file, _)| file.clone()) else { return };
         if !self.unsaved.swap(false, Ordering::Relaxed) {
             return;
@@ -101,7 +100,7 @@ impl PulledImages {
 
     /// The images that may be removed, least recently used first. `needed` holds the image names of
     /// the node's pods.
-    pub(super) async fn unused(&self, needed: &BTreeSet<String>) -> Vec<StoredImage> {
+    pub async fn unused(&self, needed: &BTreeSet<String>) -> Vec<StoredImage> {
         let Some((_, runtime)) = &self.store else { return Vec::new() };
         // Snapshot before listing, so that an image pulled in between is not treated as deleted.
         let mut known = self.records.lock().clone();
@@ -119,7 +118,7 @@ impl PulledImages {
 
     /// Removes an image. If it has been given other tags, removes only the tags that this agent
     /// pulled.
-    pub(super) async fn remove(&self, image: &StoredImage) {
+    pub async fn remove(&self, image: &StoredImage) {
         if let Err(error) = self.try_remove(image).await {
             warn!(image = image.id, %error, "failed to remove an unused image");
         }
@@ -170,7 +169,7 @@ fn removal_order(
 }
 
 /// Whether disk usage (capacity minus available space) exceeds `percent`. Never true for 100.
-pub(super) fn is_fuller_than(disk: Filesystem, percent: u8) -> bool {
+pub fn is_fuller_than(disk: Filesystem, percent: u8) -> bool {
     let taken = disk.capacity.saturating_sub(disk.available);
     u128::from(taken) * 100 > u128::from(disk.capacity) * u128::from(percent)
 }

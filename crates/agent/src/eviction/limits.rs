@@ -4,8 +4,7 @@
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use quorate_objects::{pod, quantity};
-
-use crate::resources::storage::PodStorage;
+use quorate_resources::storage::PodStorage;
 
 fn bytes(limit: &Quantity) -> u64 {
     u64::try_from(quantity::bytes(limit)).unwrap_or(0)
@@ -31,17 +30,17 @@ fn pod_limit(spec: &PodSpec) -> u64 {
     pod::peak(spec, |container| container_limit(container).map_or(0, bytes), u64::saturating_add)
 }
 
-pub(super) fn has_volume_limit(object: &Pod) -> bool {
+pub fn has_volume_limit(object: &Pod) -> bool {
     volume_limits(object).next().is_some()
 }
 
-pub(super) fn has_ephemeral_limit(object: &Pod) -> bool {
+pub fn has_ephemeral_limit(object: &Pod) -> bool {
     object.spec.as_ref().is_some_and(|spec| pod_limit(spec) > 0)
 }
 
 /// Ephemeral storage used in the pod's directory. Excludes memory-backed emptyDirs, which appear in
 /// the measurement if the agent could not mount a tmpfs.
-pub(super) fn directory_bytes(object: &Pod, storage: &PodStorage) -> u64 {
+pub fn directory_bytes(object: &Pod, storage: &PodStorage) -> u64 {
     let volumes = object.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     volumes
         .filter(|v| v.empty_dir.as_ref().is_some_and(|dir| dir.medium.as_deref() != Some("Memory")))
@@ -50,7 +49,7 @@ pub(super) fn directory_bytes(object: &Pod, storage: &PodStorage) -> u64 {
 }
 
 /// The eviction message, if an emptyDir volume is larger than its `sizeLimit`.
-pub(super) fn volume_excess(object: &Pod, storage: &PodStorage) -> Option<String> {
+pub fn volume_excess(object: &Pod, storage: &PodStorage) -> Option<String> {
     let (name, limit) = volume_limits(object).find(|(name, limit)| {
         storage.volumes.get(*name).is_some_and(|used| *used > bytes(limit))
     })?;
@@ -58,7 +57,7 @@ pub(super) fn volume_excess(object: &Pod, storage: &PodStorage) -> Option<String
 }
 
 /// The eviction message, if a container or the whole pod exceeds its `ephemeral-storage` limit.
-pub(super) fn ephemeral_excess(object: &Pod, storage: &PodStorage) -> Option<String> {
+pub fn ephemeral_excess(object: &Pod, storage: &PodStorage) -> Option<String> {
     let spec = object.spec.as_ref()?;
     for container in spec.init_containers.iter().flatten().chain(&spec.containers) {
         let name = &container.name;

@@ -1,27 +1,26 @@
 //! Eviction: detects memory, disk and PID pressure, enforces storage limits, and garbage collects
 //! unused images.
 //!
-//! The tasks in `monitor` measure, and the pure functions in `pressure`, `ranking` and `limits`
-//! decide. The decisions are published in [`Evictions`], and pod workers carry them out.
+//! The tasks in `eviction_monitor` measure, and the pure functions in `pressure`, `ranking` and
+//! `limits` decide. The decisions are published in [`Evictions`], and pod workers carry them out.
 
-mod images;
-mod limits;
-pub mod monitor;
-mod pressure;
-mod ranking;
-mod thresholds;
+pub mod images;
+pub mod limits;
+pub mod pressure;
+pub mod ranking;
+pub mod thresholds;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
+use quorate_resources::storage::PodStorage;
 use tokio::sync::Notify;
 
 pub use self::images::PulledImages;
 pub use self::pressure::Pressure;
 pub use self::thresholds::Thresholds;
-use crate::resources::storage::PodStorage;
 
 /// Thresholds for pod eviction and image garbage collection.
 #[derive(Debug, Clone)]
@@ -136,8 +135,24 @@ impl Evictions {
         self.state.lock().storage.get(uid).cloned()
     }
 
+    pub fn set_storage(&self, uid: &str, storage: PodStorage) {
+        self.state.lock().storage.insert(uid.to_owned(), storage);
+    }
+
+    /// Drops the measurements of the pods whose uid `keep` rejects.
+    pub fn retain_storage(&self, keep: impl Fn(&String) -> bool) {
+        self.state.lock().storage.retain(|uid, _| keep(uid));
+    }
+
+    /// Returns whether containers were already being reclaimed.
+    pub fn set_pressure(&self, pressure: Pressure, reclaims_containers: bool) -> bool {
+        let mut state = self.state.lock();
+        state.pressure = pressure;
+        std::mem::replace(&mut state.reclaims_containers, reclaims_containers)
+    }
+
     /// Marks the pod for eviction. The caller must wake the pod's worker.
-    fn evict(&self, uid: &str, eviction: Eviction) {
+    pub fn evict(&self, uid: &str, eviction: Eviction) {
         self.state.lock().verdicts.insert(uid.to_owned(), eviction);
         self.evicted.notify_waiters();
     }

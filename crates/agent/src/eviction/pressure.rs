@@ -16,7 +16,7 @@ const TRANSITION_PERIOD: Duration = Duration::from_secs(300);
 
 /// One measurement of a resource.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Reading {
+pub struct Reading {
     pub signal: Signal,
     pub available: u64,
     /// 0 if unknown or unlimited.
@@ -25,14 +25,14 @@ pub(super) struct Reading {
 
 /// A resource that is below its threshold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Shortage {
+pub struct Shortage {
     pub signal: Signal,
     pub available: u64,
     pub threshold: u64,
 }
 
 /// The readings that are below their thresholds, most urgent first.
-pub(super) fn shortages(readings: &[Reading], thresholds: &Thresholds) -> Vec<Shortage> {
+pub fn shortages(readings: &[Reading], thresholds: &Thresholds) -> Vec<Shortage> {
     let mut found: Vec<Shortage> = readings
         .iter()
         .filter(|reading| reading.capacity > 0)
@@ -58,7 +58,7 @@ pub struct Pressure {
 
 impl Pressure {
     /// Decides whether a new pod may start, by the kubelet's rules.
-    pub(super) fn admit(&self, object: &Pod) -> Result<(), String> {
+    pub fn admit(&self, object: &Pod) -> Result<(), String> {
         let conditions = [
             ("MemoryPressure", &self.memory),
             ("DiskPressure", &self.disk),
@@ -86,11 +86,11 @@ fn tolerates_memory(object: &Pod) -> bool {
 
 /// For each signal, when it was last below its threshold, and that threshold.
 #[derive(Default)]
-pub(super) struct History(BTreeMap<Signal, (Instant, u64)>);
+pub struct History(BTreeMap<Signal, (Instant, u64)>);
 
 impl History {
     /// Records the current shortages and returns the conditions.
-    pub(super) fn update(&mut self, shortages: &[Shortage], now: Instant) -> Pressure {
+    pub fn update(&mut self, shortages: &[Shortage], now: Instant) -> Pressure {
         self.0.extend(shortages.iter().map(|short| (short.signal, (now, short.threshold))));
         self.0.retain(|_, (at, _)| now.duration_since(*at) < TRANSITION_PERIOD);
         // The message omits the available amount, which would cause a status update at every

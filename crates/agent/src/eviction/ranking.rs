@@ -16,7 +16,7 @@ const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 const MIN_DISK_BYTES: u64 = 1 << 20;
 
 /// A pod and its usage of the resource under pressure.
-pub(super) struct Candidate {
+pub struct Candidate {
     pub pod: Arc<Pod>,
     pub usage: u64,
 }
@@ -26,7 +26,7 @@ fn priority(object: &Pod) -> i32 {
 }
 
 /// Whether the pod is exempt from node-pressure eviction and admission checks.
-pub(super) fn is_critical(object: &Pod) -> bool {
+pub fn is_critical(object: &Pod) -> bool {
     priority(object) >= CRITICAL_PRIORITY
 }
 
@@ -42,7 +42,7 @@ fn request(object: &Pod, signal: Signal) -> Option<u64> {
 
 /// The pod to evict, in Kubernetes' order: pods that use more than they request come first, then
 /// the lowest priority, then the largest usage above the request.
-pub(super) fn victim(candidates: Vec<Candidate>, signal: Signal) -> Option<Candidate> {
+pub fn victim(candidates: Vec<Candidate>, signal: Signal) -> Option<Candidate> {
     let is_bytes = matches!(signal, Signal::NodeBytes | Signal::ImageBytes);
     let minimum = if is_bytes { MIN_DISK_BYTES } else { 1 };
     candidates
@@ -56,7 +56,7 @@ pub(super) fn victim(candidates: Vec<Candidate>, signal: Signal) -> Option<Candi
 }
 
 /// The status message of an evicted pod. It begins like the kubelet's, which alerts match on.
-pub(super) fn message(victim: &Candidate, shortage: Shortage) -> String {
+pub fn message(victim: &Candidate, shortage: Shortage) -> String {
     let signal = shortage.signal;
     let requested = request(&victim.pod, signal)
         .map(|amount| format!(" and requested {}", signal.format(amount)))

@@ -10,7 +10,7 @@ const WHOLE: u32 = 10_000;
 
 /// An eviction signal: a resource that a node can run out of. Ordered from most to least urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Signal {
+pub enum Signal {
     Memory,
     Pids,
     /// The file system of the agent's data directory.
@@ -31,7 +31,7 @@ impl Signal {
         Self::ImageInodes,
     ];
 
-    pub(super) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory.available",
             Self::Pids => "pid.available",
@@ -43,7 +43,7 @@ impl Signal {
     }
 
     /// The resource's name in eviction messages.
-    pub(super) fn resource(self) -> &'static str {
+    pub fn resource(self) -> &'static str {
         match self {
             Self::Memory => "memory",
             Self::Pids => "pids",
@@ -52,12 +52,12 @@ impl Signal {
         }
     }
 
-    pub(super) fn is_disk(self) -> bool {
+    pub fn is_disk(self) -> bool {
         !matches!(self, Self::Memory | Self::Pids)
     }
 
     /// Formats an amount of the resource; bytes are rounded down to KiB.
-    pub(super) fn format(self, amount: u64) -> String {
+    pub fn format(self, amount: u64) -> String {
         match self {
             Self::Memory | Self::NodeBytes | Self::ImageBytes => bytes_text(amount / 1024 * 1024),
             Self::Pids | Self::NodeInodes | Self::ImageInodes => amount.to_string(),
@@ -122,7 +122,7 @@ impl Default for Thresholds {
 
 impl Thresholds {
     /// The signal's threshold for the given capacity, or 0 if the signal is not listed.
-    pub(super) fn of(&self, signal: Signal, capacity: u64) -> u64 {
+    pub fn of(&self, signal: Signal, capacity: u64) -> u64 {
         let levels = self.0.iter().filter(|(listed, _)| *listed == signal);
         levels.map(|(_, level)| level.of(capacity)).min().unwrap_or(0)
     }

@@ -6,11 +6,11 @@ use std::net::{IpAddr, SocketAddr};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use quorate_netlink::netns::Namespace;
+use quorate_network::command::run_with;
 use serde::{Deserialize, Serialize};
 
 use super::process::Process;
-use crate::network::command::run_with;
-use crate::network::netns::Namespace;
 
 /// The local ports through which a cut node still asks whether to heal. Linux chooses none of them by
 /// itself.

@@ -7,11 +7,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_resources::{Cgroup, storage};
 use serde::{Deserialize, Serialize};
 
 use super::process::{Process, announce};
 use crate::pods::fencing::{kill, leases};
-use crate::resources::{Cgroup, storage};
 
 /// Name of the cgroup, below the pod's.
 const CGROUP: &str = "quorate-fault";

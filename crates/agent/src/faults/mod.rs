@@ -29,9 +29,9 @@ pub use self::process::FaultMode;
 use self::process::Process;
 use self::record::{Contact, Record};
 use self::translate::Translator;
+use crate::AgentOptions;
 use crate::pods::context::Context;
 use crate::pods::fencing::{files, leases};
-use crate::{AgentOptions, data_dir};
 
 /// Name of the directory, in the agent's memory directory, with one subdirectory per fault.
 const DIR: &str = "faults";
@@ -77,8 +77,9 @@ impl Faults {
         let fault = task.fault.clone().unwrap_or_default();
         let kind: FaultKind = fault.kind.parse()?;
         self.check_consent(kind, task.has_master)?;
-        let root =
-            data_dir::create_memory_dir(&self.data_dir).map_err(|e| e.to_string())?.join(DIR);
+        let root = quorate_node_fs::create_memory_dir(&self.data_dir)
+            .map_err(|e| e.to_string())?
+            .join(DIR);
         let is_dry_run = task.token.is_empty();
         if !is_dry_run && root.join(&task.token).exists() {
             return Ok(String::new());
@@ -143,7 +144,7 @@ impl Faults {
         let mut reported = None;
         loop {
             let starting = self.starting.write().await;
-            let root = data_dir::memory_dir(&self.data_dir).map(|dir| dir.join(DIR));
+            let root = quorate_node_fs::memory_dir(&self.data_dir).map(|dir| dir.join(DIR));
             let dirs = root.as_deref().map(directories).unwrap_or_default();
             let mut drain = None;
             for dir in &dirs {

@@ -4,18 +4,18 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 
 use k8s_openapi::api::core::v1::Pod;
+use quorate_network::services::table_name;
 use quorate_objects::fault::FaultKind;
 use quorate_proto::v1;
+use quorate_resources::Cgroup;
+use quorate_runtime::{ContainerInfo, Role, RunState};
 
 use super::actions::Action;
 use super::firewall::Firewall;
 use super::load::{Load, Resource};
 use super::master::Master;
 use super::process::Process;
-use crate::network::services::table_name;
 use crate::pods::context::Context;
-use crate::resources::Cgroup;
-use crate::runtime::{ContainerInfo, Role, RunState};
 
 pub struct Translator<'a> {
     pub context: &'a Context,

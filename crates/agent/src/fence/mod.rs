@@ -9,13 +9,13 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use quorate_assignments as assignments;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use self::watchdog::{Demand, Watchdog};
-use crate::assignments;
 use crate::pods::fencing::files::{self, Safeguards};
 use crate::pods::fencing::kill;
 use crate::pods::fencing::leases::{self, Leases};

@@ -6,8 +6,8 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use nix::time::{ClockId, clock_gettime};
+use quorate_network::command::{CommandError, run_with};
 
-use crate::network::command::{CommandError, run_with};
 use crate::pods::fencing::leases::{self, Leases};
 
 /// Replaces the rules. Their deadlines are absolute, so a delay of this call cannot extend them, as

@@ -5,9 +5,8 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
+use quorate_network::command::run;
 use tracing::{info, warn};
-
-use crate::network::command::run;
 
 /// The device that the systemd unit names. Unlike any other, it need not exist.
 const DEFAULT_DEVICE: &str = "/dev/watchdog0";

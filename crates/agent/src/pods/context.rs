@@ -5,25 +5,25 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use quorate_assignments::SharedAssignments;
+use quorate_csi::Csi;
+use quorate_network::bridge::NetworkState;
+use quorate_network::host::HostState;
+use quorate_network::ipam::IpAllocator;
+use quorate_network::policy::PolicyEnforcer;
+use quorate_resources::{NodeResources, PodCgroups};
+use quorate_runtime::{HostInfo, Runtime, RuntimeError};
 use tokio::sync::watch;
 
 use super::fencing::Fencing;
 use super::host_ports::HostPorts;
 use super::outbox::Outbox;
-use super::volumes::service_account::TokenCache;
-use crate::assignments::SharedAssignments;
-use crate::csi::Csi;
+use super::shutdown::Shutdown;
+use super::tokens::TokenCache;
 use crate::eviction::{Evictions, PulledImages};
 use crate::images::PushedImages;
 use crate::log_links::LogLinks;
 use crate::metrics::AgentMetrics;
-use crate::network::bridge::NetworkState;
-use crate::network::host::HostState;
-use crate::network::ipam::IpAllocator;
-use crate::network::policy::PolicyEnforcer;
-use crate::resources::{NodeResources, PodCgroups};
-use crate::runtime::{HostInfo, Runtime, RuntimeError};
-use crate::shutdown::Shutdown;
 
 /// Waiting reason when a container's configuration cannot be resolved, such as a missing ConfigMap.
 pub const CONFIG_ERROR: &str = "CreateContainerConfigError";

@@ -8,14 +8,14 @@ use k8s_openapi::api::core::v1::{
     ConfigMap, Container, EnvVarSource, Pod, ResourceFieldSelector, ResourceRequirements, Secret,
     ServicePort,
 };
+use quorate_assignments::lookup::Lookup;
 use quorate_objects::pod::Bound;
 use quorate_objects::quantity::{Quantity, parsed};
 use quorate_objects::withheld;
+use quorate_resources::NodeResources;
+use quorate_runtime::HostInfo;
 
 use super::budget::Budget;
-use crate::assignments::lookup::Lookup;
-use crate::resources::NodeResources;
-use crate::runtime::HostInfo;
 
 /// Bytes charged per variable in addition to its name and value.
 const VARIABLE_OVERHEAD_BYTES: usize = 64;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{
     ConfigMap, PersistentVolume, PersistentVolumeClaim, Secret, Service,
 };
+use quorate_resources::Amounts;
 use serde_json::json;
 
 use super::*;
-use crate::resources::Amounts;
 
 struct Fixed;
 

@@ -12,11 +12,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
+use quorate_network::dns::{DOMAIN, resolv_conf};
+use quorate_runtime::{Bind, Dns};
 use tracing::warn;
 
 use super::volumes::paths::pod_dir;
-use crate::network::dns::{DOMAIN, resolv_conf};
-use crate::runtime::{Bind, Dns};
 
 const HOSTS_PATH: &str = "/etc/hosts";
 /// Each file's name in the pod's directory, and its path in containers.

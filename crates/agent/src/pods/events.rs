@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use quorate_proto::v1;
+use quorate_runtime::{PodRef, Role};
 
 use super::context::Context;
 use super::cut;
 use super::outbox::Outbox;
-use crate::runtime::{PodRef, Role};
 
 /// Size limit of an Event message; masters do not store longer ones.
 const MAX_MESSAGE_BYTES: usize = 1024;

@@ -11,13 +11,12 @@ use futures::stream::{BoxStream, StreamExt};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
-use serde_json::json;
-
-use crate::runtime::{
+use quorate_runtime::{
     Attached, ContainerInfo, ContainerSpec, Credentials, ExecSpec, ImageError, ImageInfo, Io,
     LogQuery, Output, PodRef, Process, Resources, Role, RunState, Runtime, RuntimeError,
     RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
+use serde_json::json;
 
 #[derive(Default)]
 pub(crate) struct State {

@@ -9,8 +9,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 use parking_lot::Mutex;
 use quorate_objects::pod::{is_active, is_sidecar};
-
-use crate::runtime::HostPort;
+use quorate_runtime::HostPort;
 
 /// The ports that the pod publishes. A `hostPort` of 0 is the same as none.
 pub(super) fn published(spec: &PodSpec, node_ip: IpAddr) -> Vec<HostPort> {

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use quorate_runtime::{ContainerInfo, PodRef};
 use tokio::sync::{Notify, watch};
 use tokio::task::{Id, JoinSet};
 use tracing::{Instrument as _, error, info, info_span};
 
 use super::context::Context;
-use super::resolve::pod_ref;
+use super::metadata::pod_ref;
 use super::worker::{Allocations, Desired, Worker};
 use crate::data_dir;
-use crate::runtime::{ContainerInfo, PodRef};
 
 /// Delay before a crashed worker is restarted, so that one that always crashes starves no other.
 const CRASH_DELAY: Duration = Duration::from_secs(1);

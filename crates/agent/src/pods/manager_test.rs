@@ -3,22 +3,22 @@
 use std::time::Duration;
 
 use parking_lot::RwLock;
+use quorate_assignments::{Assignments, SharedAssignments};
 use quorate_metrics::{Collect as _, Scrape};
+use quorate_network::bridge::NetworkState;
+use quorate_network::ipam::IpAllocator;
 use quorate_proto::v1;
+use quorate_resources::{Amounts, NodeResources, PodCgroups};
+use quorate_runtime::{HostInfo, Role, RunState};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::*;
-use crate::assignments::{Assignments, SharedAssignments};
 use crate::eviction::PulledImages;
 use crate::log_links::LogLinks;
-use crate::network::bridge::NetworkState;
-use crate::network::ipam::IpAllocator;
 use crate::pods::fake::{Fake, pod, record};
 use crate::pods::outbox::Outbox;
-use crate::pods::volumes::service_account::TokenCache;
-use crate::resources::{Amounts, NodeResources, PodCgroups};
-use crate::runtime::{HostInfo, Role, RunState};
+use crate::pods::tokens::TokenCache;
 
 #[path = "worker/worker_test.rs"]
 mod worker;
@@ -65,7 +65,7 @@ fn fixture_in(fake: Arc<Fake>, folder: tempfile::TempDir) -> Fixture {
         evictions: Arc::default(),
         fencing: Arc::default(),
         host_ports: crate::pods::host_ports::HostPorts::default(),
-        shutdown: crate::shutdown::Shutdown::default(),
+        shutdown: crate::pods::shutdown::Shutdown::default(),
         log_links: LogLinks::default(),
         pulled: PulledImages::default(),
         images: None,

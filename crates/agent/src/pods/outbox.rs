@@ -7,12 +7,13 @@ use std::time::Instant;
 
 use k8s_openapi::api::core::v1::PodStatus;
 use parking_lot::Mutex;
+use quorate_network::inputs::EventSink;
 use quorate_objects::pod::AGENT_CONDITIONS;
 use quorate_proto::v1;
+use quorate_runtime::PodRef;
 use tokio::sync::Notify;
 
 use super::throttle::Throttle;
-use crate::runtime::PodRef;
 
 /// Maximum number of pods, and of volumes, in one batch.
 const MAX_BATCH_ITEMS: usize = 256;
@@ -95,21 +96,6 @@ impl Outbox {
         if admitted {
             self.enqueue(event);
         }
-    }
-
-    /// Queues a Warning Event for an object other than a pod. `object` is "namespace/name". The
-    /// Event is not throttled.
-    pub fn warn_about(&self, kind: &str, object: &str, reason: &str, message: String) {
-        let (namespace, name) = object.split_once('/').unwrap_or_default();
-        self.enqueue(v1::PodEvent {
-            kind: kind.to_owned(),
-            namespace: namespace.to_owned(),
-            name: name.to_owned(),
-            warning: true,
-            reason: reason.to_owned(),
-            message,
-            ..Default::default()
-        });
     }
 
     fn enqueue(&self, event: v1::PodEvent) {
@@ -246,6 +232,23 @@ fn without_others(mut status: PodStatus) -> PodStatus {
         conditions.retain(|one| AGENT_CONDITIONS.contains(&one.type_.as_str()));
     }
     status
+}
+
+impl EventSink for Outbox {
+    /// Queues a Warning Event for an object other than a pod. `object` is "namespace/name". The
+    /// Event is not throttled.
+    fn warn_about(&self, kind: &str, object: &str, reason: &str, message: String) {
+        let (namespace, name) = object.split_once('/').unwrap_or_default();
+        self.enqueue(v1::PodEvent {
+            kind: kind.to_owned(),
+            namespace: namespace.to_owned(),
+            name: name.to_owned(),
+            warning: true,
+            reason: reason.to_owned(),
+            message,
+            ..Default::default()
+        });
+    }
 }
 
 #[cfg(test)]

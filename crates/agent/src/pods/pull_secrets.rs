@@ -5,12 +5,11 @@ use std::cmp::Reverse;
 use std::collections::HashSet;
 
 use k8s_openapi::api::core::v1::{Pod, Secret};
+use quorate_assignments::lookup::Lookup;
+use quorate_runtime::Credentials;
+use quorate_runtime::docker::auth_config::{field, user};
+use quorate_runtime::docker::spec::{HUB, registry_host, split_reference};
 use serde_json::{Map, Value};
-
-use crate::assignments::lookup::Lookup;
-use crate::runtime::Credentials;
-use crate::runtime::docker::auth_config::{field, user};
-use crate::runtime::docker::spec::{HUB, registry_host, split_reference};
 
 /// The result of searching a pod's `imagePullSecrets` for an image.
 #[derive(Default)]

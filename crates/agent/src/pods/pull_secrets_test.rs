@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use k8s_openapi::ByteString;
+use quorate_assignments::{Assignments, SharedLookup};
 use quorate_proto::v1;
 use serde_json::json;
 
 use super::*;
-use crate::assignments::{Assignments, SharedLookup};
 
 /// Runs `find` for a pod that lists these Secrets and one that does not exist.
 fn search(image: &str, secrets: &[(&str, Value)]) -> PullSecrets {

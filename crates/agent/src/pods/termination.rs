@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::Container;
+use quorate_runtime::{ContainerInfo, LogQuery};
 
 use super::context::Context;
 use super::volumes::paths::pod_dir;
-use crate::runtime::{ContainerInfo, LogQuery};
 
 /// Kubernetes' default path in the container.
 pub const PATH: &str = "/dev/termination-log";

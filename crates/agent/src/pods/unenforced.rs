@@ -2,8 +2,7 @@
 //! "memory" and "cpu" have the names of their resources. No I/O.
 
 use k8s_openapi::api::core::v1::{PodStatus, ResourceRequirements};
-
-use crate::runtime::{HostInfo, Resources};
+use quorate_runtime::{HostInfo, Resources};
 
 /// The Warning Event's message, if the container has a limit that the node cannot enforce.
 pub fn warning(host: &HostInfo, resources: &Resources) -> Option<String> {

@@ -11,11 +11,11 @@ use quorate_proto::v1;
 use quorate_proto::v1::image_store_request::Operation;
 use quorate_proto::v1::input::Data as In;
 use quorate_proto::v1::output::Data as Out;
+use quorate_runtime::Output;
 
 use super::resumable::Input;
 use super::streams::{Sink, StreamError, unknown_kind};
 use crate::images::{BlobStore, StoreError, blocking};
-use crate::runtime::Output;
 
 impl From<StoreError> for StreamError {
     fn from(error: StoreError) -> Self {

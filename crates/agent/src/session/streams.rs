@@ -16,6 +16,10 @@ use quorate_proto::v1::input::Data as In;
 use quorate_proto::v1::nodes_client::NodesClient;
 use quorate_proto::v1::output::Data as Out;
 use quorate_proto::v1::stream_request::Kind;
+use quorate_runtime::{
+    Attached, ContainerInfo, ExecSpec, LogQuery, Output, OutputChunks, Process, Role, RunState,
+    Runtime, RuntimeError,
+};
 use tokio::io::{AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -28,10 +32,6 @@ use crate::backups::VolumeBackups;
 use crate::faults::Faults;
 use crate::images::BlobStore;
 use crate::pods::plan::{newest, previous};
-use crate::runtime::{
-    Attached, ContainerInfo, ExecSpec, LogQuery, Output, OutputChunks, Process, Role, RunState,
-    Runtime, RuntimeError,
-};
 use crate::stats::{Endpoint, Stats};
 
 /// Maximum payload of one message.

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use quorate_proto::v1;
+use quorate_runtime::Output;
 
 use super::streams::{Sink, StreamError, unknown_kind};
 use crate::backups::VolumeBackups;
-use crate::runtime::Output;
 
 pub(super) async fn serve(
     backups: Option<&Arc<VolumeBackups>>,

@@ -9,16 +9,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_node_fs::PRIVATE_FILE_MODE;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::{Phase, sequence};
-use crate::data_dir::PRIVATE_FILE_MODE;
+use super::sequence;
 use crate::error::AgentError;
 use crate::pods::context::Context;
+use crate::pods::shutdown::Phase;
 
 const SOCKET: &str = "shutdown.sock";
 const MAX_LINE_BYTES: u64 = 1024;

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use quorate_csi::Scope;
 use quorate_objects::pod::{self, NODE_UNAVAILABLE, REPLACING};
+use quorate_runtime::{ContainerInfo, RunState};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
-use super::{Phase, priority};
-use crate::csi::Scope;
 use crate::pods::context::Context;
-use crate::pods::resolve;
-use crate::runtime::{ContainerInfo, RunState};
+use crate::pods::metadata;
+use crate::pods::shutdown::{Phase, priority};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for a leader to appear, or for it to acknowledge the final statuses.
@@ -94,7 +94,7 @@ async fn stop_pods(context: &Context, deadline: Instant) -> bool {
     let mut needs = BTreeMap::<i32, Duration>::new();
     for one in &pods {
         let need = needs.entry(priority(one)).or_default();
-        *need = Duration::from_secs(resolve::grace(one).into()).max(*need);
+        *need = Duration::from_secs(metadata::grace(one).into()).max(*need);
     }
     while let Some((level, need)) = needs.pop_first() {
         let left = deadline.saturating_duration_since(Instant::now());

@@ -3,12 +3,12 @@
 
 use quorate_metrics::Kind::{Counter, Gauge};
 use quorate_metrics::{Kind, Sample, Scrape};
+use quorate_resources::CgroupUsage;
+use quorate_runtime::{ContainerInfo, PodRef};
 
 use super::procfs::{Interface, Traffic};
 use super::seconds;
 use super::snapshot::{Disk, PodStats, Snapshot};
-use crate::resources::CgroupUsage;
-use crate::runtime::{ContainerInfo, PodRef};
 
 /// The period of CPU quotas, in microseconds.
 const CPU_PERIOD: f64 = 100_000.0;

@@ -1,12 +1,12 @@
 //! `/metrics` and `/metrics/resource`, with the kubelet's metric names and labels.
 
 use quorate_metrics::{Collect as _, Kind, Sample, Scrape};
+use quorate_resources::CgroupUsage;
+use quorate_runtime::{ContainerInfo, RunState};
 
 use super::seconds;
 use super::snapshot::Snapshot;
 use crate::metrics::AgentMetrics;
-use crate::resources::CgroupUsage;
-use crate::runtime::{ContainerInfo, RunState};
 
 type Labels = Vec<(&'static str, String)>;
 

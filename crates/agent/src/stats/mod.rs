@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use quorate_proto::v1;
+use quorate_runtime::RuntimeError;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -23,7 +24,6 @@ use self::snapshot::{Detail, Snapshot};
 use self::usage::Meter;
 use crate::pods::context::Context;
 use crate::pods::volumes::csi;
-use crate::runtime::RuntimeError;
 
 /// Interval between usage reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);

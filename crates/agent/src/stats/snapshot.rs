@@ -6,12 +6,12 @@ use std::path::Path;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use quorate_resources::storage::{self, Filesystem, PodStorage};
+use quorate_resources::{Amounts, Cgroup, CgroupUsage, MachineUsage};
+use quorate_runtime::{ContainerInfo, PodRef, Role, RunState, RuntimeError};
 
 use super::procfs::{self, Interface};
 use crate::pods::context::Context;
-use crate::resources::storage::{self, Filesystem, PodStorage};
-use crate::resources::{Amounts, Cgroup, CgroupUsage, MachineUsage};
-use crate::runtime::{ContainerInfo, PodRef, Role, RunState, RuntimeError};
 
 /// What to measure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use quorate_resources::{CgroupUsage, MachineUsage};
+use quorate_runtime::{Role, RunState};
 use serde_json::json;
 
 use super::*;
 use crate::metrics::AgentMetrics;
 use crate::pods::fake::record;
-use crate::resources::{CgroupUsage, MachineUsage};
-use crate::runtime::{Role, RunState};
 
 const NET_DEV: &str = "Inter-|   Receive |  Transmit\n face |bytes packets|bytes packets\n\
     lo: 1 1 0 0 0 0 0 0 1 1 0 0 0 0 0 0\n\

@@ -1,12 +1,12 @@
 //! `/stats/summary`: the kubelet's Summary API. Values that were not measured are omitted.
 
 use quorate_objects::time::format;
+use quorate_resources::CgroupUsage;
 use serde_json::{Value, json};
 
 use super::procfs::Interface;
 use super::snapshot::{ContainerStats, Disk, PodStats, Snapshot};
 use super::usage::Rates;
-use crate::resources::CgroupUsage;
 
 /// Renders the response body.
 pub fn summary(snapshot: &Snapshot, rates: &Rates) -> Value {

@@ -1,8 +1,7 @@
 //! The kubelet's `kubelet_volume_stats_*` metrics, for PVCs whose CSI driver reports statistics.
 
+use quorate_csi::Usage;
 use quorate_metrics::{Kind, Sample, Scrape};
-
-use crate::csi::Usage;
 
 type Read = fn(&Usage) -> Option<u64>;
 

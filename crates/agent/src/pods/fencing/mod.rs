@@ -17,14 +17,13 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::fencing;
+use quorate_resources::PodCgroups;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout};
 
 use self::files::Safeguards;
 use self::leases::Leases;
 pub use self::renewal::Renewer;
-use crate::data_dir;
-use crate::resources::PodCgroups;
 
 /// How long a start waits for a lease before the pod's status reports the wait.
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -84,8 +83,8 @@ fn uid(pod: &Pod) -> &str {
 }
 
 fn save(data_dir: &Path, leases: &Leases) -> io::Result<()> {
-    let dir = data_dir::create_memory_dir(data_dir)?.join(files::DIR);
-    data_dir::make_private(&dir)?;
+    let dir = quorate_node_fs::create_memory_dir(data_dir)?.join(files::DIR);
+    quorate_node_fs::make_private(&dir)?;
     files::write(&dir, files::LEASES, leases)
 }
 
@@ -105,7 +104,7 @@ impl Fencing {
     }
 
     fn dir(&self) -> Option<PathBuf> {
-        Some(data_dir::memory_dir(self.data_dir.as_deref()?)?.join(files::DIR))
+        Some(quorate_node_fs::memory_dir(self.data_dir.as_deref()?)?.join(files::DIR))
     }
 
     /// Changes the state, and passes the leases to the fencing process before anyone acts on them.

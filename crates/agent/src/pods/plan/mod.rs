@@ -10,6 +10,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Container, Pod};
 pub use quorate_objects::pod::is_sidecar;
 use quorate_objects::pod::is_terminal;
+use quorate_runtime::{ContainerInfo, Role, RunState};
 use serde::{Deserialize, Serialize};
 
 pub use self::restart::{
@@ -17,8 +18,7 @@ pub use self::restart::{
 };
 use self::restart::{has_new_image, recent_failures};
 use super::backoff;
-use super::probe::results::ProbeResults;
-use crate::runtime::{ContainerInfo, Role, RunState};
+use super::probe_results::ProbeResults;
 
 /// A failure to create a sandbox or container, which determines when to retry.
 #[derive(Debug, Clone, PartialEq)]

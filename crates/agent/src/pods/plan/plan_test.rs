@@ -5,7 +5,7 @@ use serde_json::json;
 
 use super::*;
 use crate::pods::fake::{pod, record};
-use crate::pods::probe::results::ProbeState;
+use crate::pods::probe_results::ProbeState;
 
 fn now() -> Timestamp {
     "2026-01-01T00:00:00Z".parse().unwrap()

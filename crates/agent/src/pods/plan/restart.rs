@@ -3,11 +3,11 @@
 
 use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, Pod};
+use quorate_runtime::{ContainerInfo, Role, RunState};
 use serde::{Deserialize, Serialize};
 
 use super::{WorkerState, is_sidecar, newest};
 use crate::pods::backoff;
-use crate::runtime::{ContainerInfo, Role, RunState};
 
 /// Why the agent stops a container of a running pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

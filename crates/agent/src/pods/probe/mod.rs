@@ -2,7 +2,6 @@
 //! readiness and liveness probes, and the postStart and preStop hooks.
 
 pub mod prober;
-pub mod results;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -20,6 +19,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use nix::errno::Errno;
 use quorate_net_util::http1;
+use quorate_runtime::{Attached, ExecSpec, OutputChunks, Process, Runtime, RuntimeError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -30,7 +30,6 @@ use tracing::debug;
 
 use super::budget::Budget;
 use super::env::expand;
-use crate::runtime::{Attached, ExecSpec, OutputChunks, Process, Runtime, RuntimeError};
 
 /// Kubernetes' probe defaults.
 const DEFAULT_PERIOD_SECONDS: i32 = 10;

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus, Probe};
 use parking_lot::Mutex;
+use quorate_runtime::{ContainerInfo, Role, RunState, Runtime};
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::info;
 
-use super::results::{ProbeFailure, ProbeResults, ProbeState};
 use super::{Target, watch};
 use crate::pods::events::Recorder;
 use crate::pods::plan::{is_sidecar, sandbox_ip};
-use crate::runtime::{ContainerInfo, Role, RunState, Runtime};
+use crate::pods::probe_results::{ProbeFailure, ProbeResults, ProbeState};
 
 /// Runs the probes of one pod.
 pub struct Prober {

@@ -2,8 +2,7 @@
 //! AppArmor profile and SELinux label.
 
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, PodSecurityContext, PodSpec};
-
-use crate::runtime::HostInfo;
+use quorate_runtime::HostInfo;
 
 const APPARMOR_ANNOTATION_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
 /// SELinux types that disable confinement, and so can be satisfied by a node without SELinux.

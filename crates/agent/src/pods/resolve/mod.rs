@@ -9,44 +9,23 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
+use quorate_assignments::lookup::Lookup;
+use quorate_network::dns;
 use quorate_objects::pod::{holds_output, is_sidecar};
 use quorate_objects::{pod_extensions, runtime_handler};
+use quorate_resources::qos;
+use quorate_runtime::{
+    Bind, ContainerSpec, Dns, HostInfo, MountSource, PidNamespace, PullPolicy, Role, SandboxSpec,
+    Security,
+};
 
 pub use self::isolation::needs_selinux;
 pub use self::security::leaves_user_to_image;
 use super::budget::Budget;
 use super::env::{NodeValues, expand, variables};
+use super::metadata::{grace, pod_ref};
 use super::volumes::{self, mounts, service_account};
 use super::{etc_files, host_ports, termination};
-use crate::assignments::lookup::Lookup;
-use crate::network::dns;
-use crate::resources::qos;
-use crate::runtime::{
-    Bind, ContainerSpec, Dns, HostInfo, MountSource, PidNamespace, PodRef, PullPolicy, Role,
-    SandboxSpec, Security,
-};
-
-/// Kubernetes' default termination grace period.
-const DEFAULT_GRACE_SECONDS: u32 = 30;
-
-/// The pod's namespace, name and uid.
-#[must_use]
-pub fn pod_ref(pod: &Pod) -> PodRef {
-    let text = |value: &Option<String>| value.clone().unwrap_or_default();
-    PodRef {
-        namespace: text(&pod.metadata.namespace),
-        name: text(&pod.metadata.name),
-        uid: text(&pod.metadata.uid),
-    }
-}
-
-/// The pod's termination grace period, in seconds.
-#[must_use]
-pub fn grace(pod: &Pod) -> u32 {
-    let deleting = pod.metadata.deletion_grace_period_seconds;
-    let own = pod.spec.as_ref().and_then(|s| s.termination_grace_period_seconds);
-    deleting.or(own).and_then(|s| u32::try_from(s).ok()).unwrap_or(DEFAULT_GRACE_SECONDS)
-}
 
 /// The OCI runtime that the pod's RuntimeClass selects.
 ///

@@ -1,8 +1,7 @@
 //! A container's user, groups, capabilities and confinement.
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodSecurityContext, SecurityContext};
-
-use crate::runtime::Security;
+use quorate_runtime::Security;
 
 /// Prefix of the pod annotations that override the `USER` of a container's image. The suffix is the
 /// container's name.

@@ -13,6 +13,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_objects::node;
 use quorate_objects::pod::{is_terminal, qos_class};
+use quorate_runtime::{ContainerInfo, Role, RunState};
 
 use super::context::CONTAINER_CREATING;
 use super::cut;
@@ -21,7 +22,6 @@ use super::plan::{
     has_started, is_over, is_sidecar, newest, outcome, previous, restart_delay, restarts,
     sandbox_ip,
 };
-use crate::runtime::{ContainerInfo, Role, RunState};
 
 /// Total size of the termination and waiting messages of a pod's containers, as in Kubernetes. It
 /// keeps the status of a pod with many containers within the masters' message limit.

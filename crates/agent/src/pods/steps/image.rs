@@ -1,15 +1,15 @@
 //! Image name validation and image pulls.
 
 use k8s_openapi::api::core::v1::{Container, Pod};
+use quorate_assignments::SharedLookup;
 use quorate_objects::image_name;
+use quorate_runtime::{ContainerInfo, ImageError, ImageInfo, PullPolicy, Role, RuntimeError};
 
 use super::pushed_image;
-use crate::assignments::SharedLookup;
 use crate::images;
 use crate::pods::context::{Context, StepError};
 use crate::pods::events::Recorder;
 use crate::pods::{pull_secrets, resolve};
-use crate::runtime::{ContainerInfo, ImageError, ImageInfo, PullPolicy, Role, RuntimeError};
 
 /// Provides a container's image: the one that was pushed to the pod's namespace under its name, or
 /// else a local or pulled one. Returns the engine's name for a pushed image, and the details.

@@ -11,8 +11,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod, PodStatus};
+use quorate_assignments::SharedLookup;
+use quorate_assignments::lookup::Lookup as _;
+use quorate_network::bridge::NetworkState;
+use quorate_network::dns;
+use quorate_network::host::mtu;
 use quorate_objects::pod::controller_of;
 use quorate_objects::service_account::ROOT_CA;
+use quorate_runtime::{ContainerInfo, ContainerSpec, PidNamespace, Role, RunState, RuntimeError};
 
 use self::image::ensure_image;
 pub use self::stop::{FailedProbes, MIN_GRACE, stop_all};
@@ -23,16 +29,9 @@ use super::context::{
 use super::env::NodeValues;
 use super::events::Recorder;
 use super::plan::{Step, ephemeral, newest, sandbox_ip};
-use super::probe;
 use super::resolve::{self, CreateParams, VolumeInputs};
-use super::unenforced;
-use super::volumes::{self, claims, csi, service_account};
-use crate::assignments::SharedLookup;
-use crate::assignments::lookup::Lookup as _;
-use crate::network::bridge::NetworkState;
-use crate::network::dns;
-use crate::network::host::mtu;
-use crate::runtime::{ContainerInfo, ContainerSpec, PidNamespace, Role, RunState, RuntimeError};
+use super::volumes::{claims, csi, service_account};
+use super::{metadata, probe, unenforced, volumes};
 
 fn target(
     context: &Context,
@@ -72,7 +71,7 @@ pub async fn execute(
     match step {
         Step::Idle | Step::Gone => Ok(()),
         Step::Stop(ids) => {
-            let grace = Duration::from_secs(u64::from(resolve::grace(pod)));
+            let grace = Duration::from_secs(u64::from(metadata::grace(pod)));
             Ok(stop_all(context, Some(pod), records, ids, grace, failed_probes).await?)
         }
         Step::Remove(ids) => {
@@ -146,7 +145,7 @@ async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::TokenFi
     if service_account::has_token_volume(pod) && lookup.config_map(namespace, ROOT_CA).is_none() {
         return Err(waiting(format!("configmap \"{ROOT_CA}\" not found")));
     }
-    let tokens = context.tokens.of_pod(folder, pod).await;
+    let tokens = service_account::token_files(&context.tokens, folder, pod).await;
     match tokens.values().find_map(|token| token.as_ref().err()) {
         Some(missing) => Err(waiting(missing.clone())),
         None => Ok(tokens),
@@ -176,7 +175,7 @@ async fn start_container(
     let pod =
         &if context.data_dir.is_some() { service_account::complete(pod) } else { Arc::clone(pod) };
     let Some(container) = find_container(pod, params.role, name) else { return Ok(()) };
-    let events = Recorder::new(context, resolve::pod_ref(pod));
+    let events = Recorder::new(context, metadata::pod_ref(pod));
     let previous = newest(records, params.role, name);
     let (local_image, image) =
         Box::pin(ensure_image(context, pod, &container, params.role, previous, &events)).await?;

@@ -3,11 +3,11 @@
 
 use std::io::ErrorKind;
 
+use quorate_resources::Cgroup;
+use quorate_runtime::ContainerSpec;
 use tracing::warn;
 
 use crate::pods::context::Context;
-use crate::resources::Cgroup;
-use crate::runtime::ContainerSpec;
 
 /// Call after the container has started. A failure here does not fail the container.
 pub(super) async fn enable(context: &Context, spec: &ContainerSpec) {

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
+use quorate_runtime::{ContainerInfo, ImageInfo, Role, RuntimeError};
 use tracing::debug;
 
 use crate::images::{Pushed, PushedImages};
 use crate::pods::context::{Context, StepError};
 use crate::pods::events::Recorder;
-use crate::runtime::{ContainerInfo, ImageInfo, Role, RuntimeError};
 
 /// Attempts before a failure is reported, so that the loss of one master or node delays a pod only
 /// briefly.

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
+use quorate_runtime::{ContainerInfo, Role, RuntimeError};
 use tracing::warn;
 
 use super::{find_container, target};
 use crate::pods::context::Context;
 use crate::pods::events::Recorder;
 use crate::pods::probe;
-use crate::pods::probe::results::ProbeFailure;
-use crate::runtime::{ContainerInfo, Role, RuntimeError};
+use crate::pods::probe_results::ProbeFailure;
 
 /// Minimum grace period left after a preStop hook or after stopping other containers.
 pub const MIN_GRACE: Duration = Duration::from_secs(2);

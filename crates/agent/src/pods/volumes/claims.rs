@@ -8,19 +8,19 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
+use quorate_assignments::SharedLookup;
+use quorate_assignments::lookup::Lookup;
 use quorate_objects::storage::{self, VolumeDriver};
 use quorate_objects::volume_access;
+use quorate_runtime::{ContainerInfo, MountSource, RuntimeError, VolumeSpec};
 
 use super::mounter::{self, NOT_VISIBLE};
 use super::paths::uid_of;
 use super::subdirectory::Subdirectory;
 use super::{csi, disk, host_path, is_external, mounts, recreated, remount, secrets, volumes_of};
-use crate::assignments::SharedLookup;
-use crate::assignments::lookup::Lookup;
 use crate::pods::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, StepError};
 use crate::pods::events::Recorder;
-use crate::pods::resolve::pod_ref;
-use crate::runtime::{ContainerInfo, MountSource, RuntimeError, VolumeSpec};
+use crate::pods::metadata::pod_ref;
 
 /// The storage that backs a volume on this node.
 #[derive(Debug, PartialEq, Eq)]

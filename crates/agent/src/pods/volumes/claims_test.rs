@@ -1,11 +1,11 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use quorate_assignments::{Assignments, SharedAssignments};
 use quorate_objects::storage::{PROVISIONER, SELECTED_NODE};
 use quorate_proto::v1;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::assignments::{Assignments, SharedAssignments};
 
 fn pod() -> Pod {
     serde_json::from_value(json!({

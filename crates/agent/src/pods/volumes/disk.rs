@@ -6,8 +6,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, lchown};
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
-
-use super::safe_path::{self, PathFd};
+use quorate_node_fs::safe_path::{self, PathFd};
 
 /// New files in a setgid directory inherit its group.
 const SETGID: u32 = 0o2000;

@@ -6,11 +6,11 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, EmptyDirVolumeSource, Pod, ResourceRequirements};
+use quorate_node_fs::{is_own_dir, make_private};
 use quorate_objects::quantity;
 
 use super::paths::{self, MOUNTS_DIR, uid_of};
 use super::{disk, mount_points, mounts, volumes_of};
-use crate::data_dir::{is_own_dir, make_private};
 
 /// World-writable, as in Kubernetes.
 const DEFAULT_MODE: u32 = 0o777;

@@ -8,8 +8,7 @@ use std::process::{Command, Stdio};
 
 use k8s_openapi::api::core::v1::{Container, Pod};
 use quorate_objects::volume_access::{HOLDER_IMAGE, HOST_TOOLS};
-
-use crate::runtime::Bind;
+use quorate_runtime::Bind;
 
 const PROGRAMS: [&str; 6] = ["rsync", "sh", "cat", "du", "stat", "sync"];
 const PROGRAM_DIRECTORIES: [&str; 3] = ["/usr/bin", "/bin", "/usr/local/bin"];

@@ -4,8 +4,7 @@
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::Pod;
-
-use crate::runtime::{
+use quorate_runtime::{
     Bind, ContainerSpec, ImageVolume, MountSource, Runtime, RuntimeError, VolumeSpec,
 };
 

@@ -17,7 +17,6 @@ pub mod mounts;
 pub mod paths;
 mod recreated;
 mod remount;
-pub mod safe_path;
 mod secrets;
 pub mod service_account;
 pub mod subdirectory;
@@ -31,17 +30,18 @@ use std::path::{Component, Path, PathBuf};
 use std::sync::Once;
 
 use k8s_openapi::api::core::v1::{DownwardAPIVolumeFile, KeyToPath, Pod, Volume};
+use quorate_assignments::lookup::Lookup;
+use quorate_node_fs::safe_path;
 use quorate_objects::pod_extensions::{Owner, volume_owner};
 use quorate_objects::service_account::is_token_volume;
+use quorate_runtime::MountSource;
 use tracing::warn;
 
 pub use self::empty_dir::disk_volumes;
 use self::paths::{MOUNTS_DIR, VOLUMES_DIR, pod_dir, uid_of};
 use super::budget::Budget;
 use super::env::{self, NodeValues, field, resource_field};
-use crate::assignments::lookup::Lookup;
-use crate::data_dir::{self, PODS_DIR};
-use crate::runtime::MountSource;
+use crate::data_dir::PODS_DIR;
 
 /// File mode when the volume sets no `defaultMode`.
 const DEFAULT_MODE: i32 = 0o644;
@@ -427,7 +427,7 @@ pub fn remove(data_dir: &Path, uid: &str) -> io::Result<()> {
 /// If an unmount or removal fails.
 pub fn remove_all(data_dir: &Path) -> io::Result<()> {
     let mut result = Ok(());
-    for memory in data_dir::possible_memory_dirs(data_dir) {
+    for memory in quorate_node_fs::possible_memory_dirs(data_dir) {
         result = result.and(remove_memory_dir(&memory));
     }
     for pod in fs::read_dir(data_dir.join(PODS_DIR)).into_iter().flatten().flatten() {
@@ -446,7 +446,7 @@ fn remove_from_memory(data_dir: &Path, uid: &str) -> io::Result<()> {
 
 fn remove_memory_dir(memory: &Path) -> io::Result<()> {
     // Another user's directory may contain links to mounts that are not ours.
-    if data_dir::is_own_dir(memory) {
+    if quorate_node_fs::is_own_dir(memory) {
         for pod in fs::read_dir(memory.join(PODS_DIR)).into_iter().flatten().flatten() {
             mount_points::remove_all(&pod.path().join(MOUNTS_DIR))?;
         }
@@ -456,7 +456,7 @@ fn remove_memory_dir(memory: &Path) -> io::Result<()> {
 
 /// Removes the memory directories of agents whose data directory has been deleted.
 fn remove_abandoned() {
-    for memory in data_dir::abandoned_memory_dirs() {
+    for memory in quorate_node_fs::abandoned_memory_dirs() {
         if let Err(error) = remove_memory_dir(&memory) {
             warn!(path = %memory.display(), %error, "failed to remove abandoned memory directory");
         }

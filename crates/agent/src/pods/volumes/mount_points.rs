@@ -7,8 +7,7 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-
-use super::safe_path::PathFd;
+use quorate_node_fs::safe_path::PathFd;
 
 const NONE: Option<&str> = None;
 const DOCKER_PID_FILE: &str = "/var/run/docker.pid";

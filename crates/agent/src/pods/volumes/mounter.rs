@@ -10,8 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-
-use crate::runtime::{MountedVolume, Runtime};
+use quorate_runtime::{MountedVolume, Runtime};
 
 /// Why the agent cannot reach a volume that is mounted.
 pub const NOT_VISIBLE: &str = "this agent cannot see Docker's mounts; run it as root, on Docker's \

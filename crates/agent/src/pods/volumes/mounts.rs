@@ -7,13 +7,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
+use quorate_node_fs::safe_path;
 use quorate_objects::pod::is_sidecar;
+use quorate_runtime::{Bind, MountSource, Propagation};
 
 use super::paths::{self, MOUNTS_DIR};
-use super::{has_files, mount_points, safe_path, secrets, volumes_of};
+use super::{has_files, mount_points, secrets, volumes_of};
 use crate::pods::budget::Budget;
 use crate::pods::env::expand;
-use crate::runtime::{Bind, MountSource, Propagation};
 
 /// Files that are mounted into every container.
 const ETC_FILES: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];

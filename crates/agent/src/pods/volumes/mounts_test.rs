@@ -3,10 +3,10 @@
 use std::os::unix::fs::symlink;
 use std::sync::Arc;
 
+use quorate_assignments::SharedLookup;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::assignments::SharedLookup;
 use crate::pods::env::NodeValues;
 use crate::pods::volumes::{prepare, refresh, remove_all};
 

@@ -6,8 +6,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
+use quorate_node_fs::{create_memory_dir, memory_dir};
 
-use crate::data_dir::{PODS_DIR, create_memory_dir, memory_dir};
+use crate::data_dir::PODS_DIR;
 
 /// Subdirectory of a pod's data and memory directories, with one directory per volume.
 pub(super) const VOLUMES_DIR: &str = "volumes";

@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::Pod;
+use quorate_runtime::{ContainerInfo, RunState, RuntimeError, VolumeSpec};
 
 use super::paths::uid_of;
 use super::{mounter, mounts};
 use crate::pods::context::Context;
 use crate::pods::events::Recorder;
-use crate::pods::resolve::{grace, pod_ref};
-use crate::runtime::{ContainerInfo, RunState, RuntimeError, VolumeSpec};
+use crate::pods::metadata::{grace, pod_ref};
 
 /// If the mount of the pod's `volume` is broken, stops those of `containers` that use it. Returns
 /// false if the broken mount is still there.

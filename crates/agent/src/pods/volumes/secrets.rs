@@ -6,9 +6,10 @@ use std::io;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume};
+use quorate_assignments::Assignments;
+use quorate_node_fs::safe_path;
 
-use super::{mounts, paths, safe_path, volumes_of};
-use crate::assignments::Assignments;
+use super::{mounts, paths, volumes_of};
 
 /// Whether the volume contains a Secret or a token.
 pub fn is_confidential(volume: &Volume) -> bool {

@@ -1,42 +1,23 @@
 //! Service account volume: the token, CA certificate and namespace that in-cluster clients read
-//! from `/var/run/secrets/kubernetes.io/serviceaccount`, and the cache that renews the tokens. The
-//! API server address is passed in environment variables.
+//! from `/var/run/secrets/kubernetes.io/serviceaccount`. The API server address is passed in
+//! environment variables.
 //!
 //! Admission writes the volume and its mounts into a new pod. The agent adds them where they are
 //! missing: to pods that earlier releases stored, and to ephemeral containers.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, Volume, VolumeMount};
-use parking_lot::Mutex;
+use quorate_node_fs::safe_path;
 use quorate_objects::service_account::{
     AGENT_VOLUME, MOUNT_PATH, PROJECTION, is_mount_path, is_token_volume,
 };
-use quorate_proto::v1;
-use quorate_proto::v1::nodes_client::NodesClient;
-use tokio::sync::watch;
-use tokio::time::Instant;
-use tonic::transport::Channel;
-use tracing::warn;
 
-use super::{paths, safe_path};
-
-/// Kubernetes' default lifetime of a projected token.
-const DEFAULT_TTL_SECONDS: i64 = 3600;
-/// A token is renewed after this percentage of its lifetime.
-const RENEW_PERCENT: u32 = 80;
-/// Timeout of one token request to a master.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long after the agent's start a pod waits for a master before it starts without its token.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a master may keep signing with the old key after another master has announced the new
-/// one.
-const KEY_CHANGE_DELAY: Duration = Duration::from_secs(2);
+use super::paths;
+use crate::pods::tokens::TokenCache;
 
 /// Returns the pod with a token volume for the containers that mount none, unless it already has a
 /// volume of that name or opts out with `automountServiceAccountToken`. Admission copies a
@@ -86,167 +67,32 @@ pub fn has_token_volume(pod: &Pod) -> bool {
 /// Each token, or the error requesting it, by volume name and path within the volume.
 pub type TokenFiles = BTreeMap<(String, String), Result<String, String>>;
 
-#[derive(Clone)]
-struct CachedToken {
-    token: String,
-    /// The token's lifetime.
-    life: Duration,
-    /// When the token was requested, by the monotonic clock (which cannot be set back) and by the
-    /// wall clock (which keeps running while the machine is suspended).
-    asked: (Instant, Timestamp),
-}
-
-impl CachedToken {
-    fn age(&self, now: Timestamp) -> Duration {
-        let (asked, at) = self.asked;
-        // If the wall clock was set back, the difference is negative and counts as zero.
-        let told = Duration::try_from(now.duration_since(at)).unwrap_or_default();
-        asked.elapsed().max(told)
-    }
-}
-
-/// Service account tokens of the node's pods: requested on demand and renewed before they expire.
-pub struct TokenCache {
-    /// The channel to a master; `None` while none is connected.
-    channel: watch::Receiver<Option<Channel>>,
-    /// Cached tokens, by pod uid, audience and lifetime in seconds.
-    kept: Mutex<HashMap<(String, String, i64), CachedToken>>,
-    created: Instant,
-    /// Tokens requested before this may be signed with a key that is being retired.
-    outdated_before: Mutex<Option<Instant>>,
-}
-
-impl TokenCache {
-    #[must_use]
-    pub fn new(channel: watch::Receiver<Option<Channel>>) -> Self {
-        Self {
-            channel,
-            kept: Mutex::default(),
-            created: Instant::now(),
-            outdated_before: Mutex::default(),
-        }
-    }
-
-    /// Call when the signing key changes. Every token is then requested again at its next use;
-    /// until that succeeds, the cached one stays in use.
-    pub fn renew_all(&self) {
-        *self.outdated_before.lock() = Some(Instant::now() + KEY_CHANGE_DELAY);
-    }
-
-    /// Returns the tokens that the pod's volumes need. An entry is an error if no master issues the
-    /// token and no earlier one is available. Exception: if the pod ran before a reboot erased its
-    /// automatic token, that entry is omitted, so the pod starts and receives the token later.
-    pub async fn of_pod(&self, data_dir: &Path, pod: &Pod) -> TokenFiles {
-        let mut files = TokenFiles::new();
-        for (volume, wanted) in wanted(pod) {
-            let token = self.get(pod, wanted).await;
-            // Fall back to the token written before the agent restarted. Its expiry is left for the
-            // masters to check.
-            let kept = |error| written(data_dir, pod, &volume.name, &wanted.path).ok_or(error);
-            let mut token = token.or_else(kept);
-            if token.is_err()
-                && is_token_volume(volume)
-                && paths::start_marker(data_dir, paths::uid_of(pod)).exists()
-            {
-                if !self.connects_at_startup().await {
-                    continue;
-                }
-                token = self.get(pod, wanted).await;
-                if token.is_err() {
-                    continue;
-                }
+/// Returns the tokens that the pod's volumes need. An entry is an error if no master issues the
+/// token and no earlier one is available. Exception: if the pod ran before a reboot erased its
+/// automatic token, that entry is omitted, so the pod starts and receives the token later.
+pub async fn token_files(cache: &TokenCache, data_dir: &Path, pod: &Pod) -> TokenFiles {
+    let mut files = TokenFiles::new();
+    for (volume, wanted) in wanted(pod) {
+        let token = cache.get(pod, wanted).await;
+        // Fall back to the token written before the agent restarted. Its expiry is left for the
+        // masters to check.
+        let kept = |error| written(data_dir, pod, &volume.name, &wanted.path).ok_or(error);
+        let mut token = token.or_else(kept);
+        if token.is_err()
+            && is_token_volume(volume)
+            && paths::start_marker(data_dir, paths::uid_of(pod)).exists()
+        {
+            if !cache.connects_at_startup().await {
+                continue;
             }
-            files.insert((volume.name.clone(), wanted.path.clone()), token);
-        }
-        files
-    }
-
-    /// Waits for the first connection to a master, if the agent has only just started.
-    async fn connects_at_startup(&self) -> bool {
-        let deadline = self.created + CONNECT_TIMEOUT;
-        if Instant::now() >= deadline {
-            return false;
-        }
-        let mut channel = self.channel.clone();
-        let connected = async move { channel.wait_for(Option::is_some).await.is_ok() };
-        tokio::time::timeout_at(deadline, connected).await.unwrap_or(false)
-    }
-
-    /// Drops a pod's cached tokens.
-    pub fn forget(&self, uid: &str) {
-        self.kept.lock().retain(|(of, _, _), _| of != uid);
-    }
-
-    /// A token for a CSI driver's `tokenRequests`, and when it expires.
-    pub(super) async fn get_with_expiry(
-        &self,
-        pod: &Pod,
-        wanted: &ServiceAccountTokenProjection,
-    ) -> Result<(String, Timestamp), String> {
-        let token = self.get(pod, wanted).await?;
-        let kept = self.kept.lock().values().find(|kept| kept.token == token).cloned();
-        let expiry = kept.and_then(|kept| kept.asked.1.checked_add(kept.life).ok());
-        Ok((token, expiry.ok_or("the pod's tokens have been discarded")?))
-    }
-
-    async fn get(
-        &self,
-        pod: &Pod,
-        wanted: &ServiceAccountTokenProjection,
-    ) -> Result<String, String> {
-        let uid = pod.metadata.uid.clone().unwrap_or_default();
-        let audience = wanted.audience.clone().unwrap_or_default();
-        let seconds = wanted.expiration_seconds.unwrap_or(DEFAULT_TTL_SECONDS);
-        let key = (uid, audience, seconds);
-        let now = quorate_objects::time::timestamp();
-        let kept = self.kept.lock().get(&key).cloned();
-        let outdated_before = *self.outdated_before.lock();
-        let fresh = |kept: &&CachedToken| {
-            kept.age(now) < kept.life * RENEW_PERCENT / 100
-                && outdated_before.is_none_or(|before| kept.asked.0 >= before)
-        };
-        if let Some(kept) = kept.as_ref().filter(fresh) {
-            return Ok(kept.token.clone());
-        }
-        match self.ask(pod, &key.1, seconds).await {
-            Ok(fresh) => {
-                let token = fresh.token.clone();
-                self.kept.lock().insert(key, fresh);
-                Ok(token)
+            token = cache.get(pod, wanted).await;
+            if token.is_err() {
+                continue;
             }
-            Err(error) => match kept.filter(|kept| kept.age(now) < kept.life) {
-                Some(kept) => {
-                    warn!(error, "failed to renew service account token; using the cached one");
-                    Ok(kept.token)
-                }
-                None => Err(error),
-            },
         }
+        files.insert((volume.name.clone(), wanted.path.clone()), token);
     }
-
-    async fn ask(&self, pod: &Pod, audience: &str, seconds: i64) -> Result<CachedToken, String> {
-        let channel = self.channel.borrow().clone();
-        let channel = channel.ok_or("failed to request token: no master is reachable")?;
-        let text = |text: &Option<String>| text.clone().unwrap_or_default();
-        let request = v1::CreateTokenRequest {
-            namespace: text(&pod.metadata.namespace),
-            pod: text(&pod.metadata.name),
-            pod_uid: text(&pod.metadata.uid),
-            audiences: Some(audience.to_owned()).filter(|a| !a.is_empty()).into_iter().collect(),
-            expiration_seconds: seconds,
-        };
-        let asked = (Instant::now(), quorate_objects::time::timestamp());
-        let mut client = NodesClient::new(channel);
-        let answer = tokio::time::timeout(REQUEST_TIMEOUT, client.create_token(request)).await;
-        let answer =
-            answer.map_err(|_| format!("token request timed out after {REQUEST_TIMEOUT:?}"))?;
-        let answer =
-            answer.map_err(|e| format!("failed to request token: {}", e.message()))?.into_inner();
-        // Masters grant exactly the requested lifetime or refuse. The expiry that they return is by
-        // their own clock, so it is not used.
-        let life = Duration::from_secs(seconds.unsigned_abs());
-        Ok(CachedToken { token: answer.token, life, asked })
-    }
+    files
 }
 
 /// The token projections of a pod, each with its volume.

@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use serde_json::{Value, json};
+use tokio::sync::watch;
 
 use super::*;
 
@@ -37,28 +38,17 @@ async fn reuses_written_token_without_master() {
     let tokens = TokenCache::new(channel);
     let pod = complete(&pod(&json!({})));
     let file = (AGENT_VOLUME.to_owned(), "token".to_owned());
-    let error = tokens.of_pod(folder.path(), &pod).await[&file].clone().unwrap_err();
+    let error = token_files(&tokens, folder.path(), &pod).await[&file].clone().unwrap_err();
     assert!(error.contains("no master"), "{error}");
     let place = paths::pod_dir(folder.path(), "u").join("volumes").join(AGENT_VOLUME);
     fs::create_dir_all(&place).unwrap();
     fs::write(place.join("token"), "t1").unwrap();
-    assert_eq!(tokens.of_pod(folder.path(), &pod).await[&file], Ok("t1".to_owned()));
+    assert_eq!(token_files(&tokens, folder.path(), &pod).await[&file], Ok("t1".to_owned()));
     // A symlink to a file outside the volume is not followed.
     fs::write(folder.path().join("secret"), "s").unwrap();
     fs::remove_file(place.join("token")).unwrap();
     std::os::unix::fs::symlink(folder.path().join("secret"), place.join("token")).unwrap();
-    assert!(tokens.of_pod(folder.path(), &pod).await[&file].is_err());
-}
-
-#[tokio::test(start_paused = true)]
-async fn token_ages_despite_clock_jump_or_suspend() {
-    let (hour, now) = (Duration::from_secs(3600), quorate_objects::time::timestamp());
-    let kept = CachedToken { token: String::new(), life: hour, asked: (Instant::now(), now) };
-    assert_eq!(kept.age(now), Duration::ZERO);
-    assert_eq!(kept.age(now - hour), Duration::ZERO);
-    tokio::time::advance(hour).await;
-    assert_eq!(kept.age(now - hour), hour, "the clock was turned back");
-    assert_eq!(kept.age(now + 2 * hour), 2 * hour, "the machine has slept");
+    assert!(token_files(&tokens, folder.path(), &pod).await[&file].is_err());
 }
 
 #[tokio::test(start_paused = true)]
@@ -70,7 +60,7 @@ async fn only_automatic_token_is_optional_after_reboot() {
         json!({"name": "own", "projected": {"sources": [{"serviceAccountToken": {"path": "t"}}]}});
     let pod = complete(&pod(&json!({"volumes": [own]})));
     fs::create_dir_all(paths::start_marker(folder.path(), "u")).unwrap();
-    let files = tokens.of_pod(folder.path(), &pod).await;
+    let files = token_files(&tokens, folder.path(), &pod).await;
     assert_eq!(files.len(), 1, "{files:?}");
     assert!(files[&("own".to_owned(), "t".to_owned())].is_err());
 }
@@ -86,7 +76,7 @@ async fn stored_volume_is_used_and_optional_after_reboot() {
     let folder = tempfile::tempdir().unwrap();
     let (_sender, channel) = watch::channel(None);
     fs::create_dir_all(paths::start_marker(folder.path(), "u")).unwrap();
-    assert!(TokenCache::new(channel).of_pod(folder.path(), &stored).await.is_empty());
+    assert!(token_files(&TokenCache::new(channel), folder.path(), &stored).await.is_empty());
 
     spec["ephemeralContainers"] = json!([{"name": "debug"}]);
     let completed = serde_json::to_value(&*complete(&pod(&spec))).unwrap();

@@ -9,10 +9,11 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
+use quorate_node_fs::safe_path;
 use quorate_objects::storage;
+use quorate_runtime::{Runtime, VolumeSpec};
 
-use super::{mounter, safe_path};
-use crate::runtime::{Runtime, VolumeSpec};
+use super::mounter;
 
 /// The administrator creates this file in the shared file system.
 const MARKER: &str = ".quorate-volumes";

@@ -2,10 +2,10 @@
 
 use std::os::unix::fs::MetadataExt as _;
 
+use quorate_node_fs::make_private;
 use serde_json::json;
 
 use super::*;
-use crate::data_dir::make_private;
 
 fn files(list: &[(&str, &str)]) -> Files {
     list.iter()
@@ -83,7 +83,7 @@ fn memory_directory_is_private() {
 
 #[test]
 fn projected_volume_merges_all_sources() {
-    let lookup = crate::assignments::SharedLookup(std::sync::Arc::default());
+    let lookup = quorate_assignments::SharedLookup(std::sync::Arc::default());
     let object: Pod = serde_json::from_value(json!({
         "metadata": {"name": "p", "namespace": "default", "labels": {"app": "x"}}}))
     .unwrap();
@@ -116,7 +116,7 @@ fn projected_volume_merges_all_sources() {
 #[test]
 fn failed_volume_does_not_block_refresh() {
     let folder = tempfile::tempdir().unwrap();
-    let lookup = crate::assignments::SharedLookup(std::sync::Arc::default());
+    let lookup = quorate_assignments::SharedLookup(std::sync::Arc::default());
     let pod: Pod = serde_json::from_value(json!({
         "metadata": {"name": "p", "namespace": "default", "uid": "u"},
         "spec": {"containers": [], "volumes": [
@@ -148,7 +148,7 @@ fn failed_volume_does_not_block_refresh() {
     release(folder.path(), &pod).unwrap();
     assert!(!place.exists());
     remove_all(folder.path()).unwrap();
-    assert_eq!(data_dir::memory_dir(folder.path()), None);
+    assert_eq!(quorate_node_fs::memory_dir(folder.path()), None);
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn one_key_can_map_to_two_paths() {
     let data = BTreeMap::from([(&key, b"1".as_slice())]);
     let sources = Sources {
         pod: &Pod::default(),
-        lookup: &crate::assignments::SharedLookup(Default::default()),
+        lookup: &quorate_assignments::SharedLookup(Default::default()),
         node: &NodeValues::default(),
         tokens: &Default::default(),
         budget: Budget::volume_files(),
@@ -195,7 +195,7 @@ fn volume_files_share_one_pod_budget() {
         "spec": {"containers": [], "volumes": [volume("fits"), volume("over")]},
     }))
     .unwrap();
-    let lookup = crate::assignments::SharedLookup(Default::default());
+    let lookup = quorate_assignments::SharedLookup(Default::default());
     let folder = tempfile::tempdir().unwrap();
     let errors = refresh(folder.path(), &pod, &lookup, &NodeValues::default(), &Default::default());
     assert!(errors.len() == 1 && errors[0].starts_with("volume \"over\""), "{errors:?}");

@@ -6,18 +6,18 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use quorate_csi::Scope;
 use quorate_net_util::Backoff;
 use quorate_objects::pod::{PORTS_TAKEN, is_terminal};
+use quorate_runtime::{ContainerInfo, Role, RunState, RuntimeError};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::{Desired, RESYNC_INTERVAL, RETRY_DELAY, Synced, Worker};
-use crate::csi::Scope;
 use crate::pods::host_ports::Admission;
 use crate::pods::plan::{PORTS_TAKEN_MESSAGE, Step, Termination, deadline, is_over, plan_end};
 use crate::pods::steps::{FailedProbes, MIN_GRACE, stop_all};
-use crate::pods::{resolve, volumes};
-use crate::runtime::{ContainerInfo, Role, RunState, RuntimeError};
+use crate::pods::{metadata, volumes};
 
 /// Grace period of orphaned containers that carry none in their labels.
 const ORPHAN_GRACE_SECONDS: u32 = 10;
@@ -133,7 +133,7 @@ impl Worker {
         let stops = Box::pin(stop_all(&context, pod.as_deref(), records, &ids, grace, &none));
         let shortened = move |desired: &Desired| match desired {
             Desired::Removed => false,
-            Desired::Assigned(pod) => Duration::from_secs(u64::from(resolve::grace(pod))) < all,
+            Desired::Assigned(pod) => Duration::from_secs(u64::from(metadata::grace(pod))) < all,
         };
         self.supervise(&step, stops, shortened).await.transpose()?;
         Ok(None)
@@ -141,7 +141,7 @@ impl Worker {
 
     fn grace(&self, records: &[ContainerInfo]) -> Duration {
         let labelled = records.iter().filter(|r| r.role != Role::Sandbox).map(|r| r.grace).max();
-        let own = self.object.as_deref().map(resolve::grace);
+        let own = self.object.as_deref().map(metadata::grace);
         let own = Duration::from_secs(u64::from(own.or(labelled).unwrap_or(ORPHAN_GRACE_SECONDS)));
         self.verdict.as_ref().and_then(|verdict| verdict.grace).map_or(own, |grace| grace.min(own))
     }

@@ -14,17 +14,17 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 use quorate_fs_util::replace_file;
+use quorate_node_fs::PRIVATE_FILE_MODE;
 use quorate_objects::pod::{DISRUPTION_TARGET, condition};
+use quorate_runtime::{ContainerInfo, PodRef, Resources, Role, RunState};
 use serde::{Deserialize, Serialize};
 use tracing::warn;
 
-use crate::data_dir::PRIVATE_FILE_MODE;
 use crate::pods::context::Context;
+use crate::pods::metadata::pod_ref;
 use crate::pods::plan::{Kill, SHUTDOWN_MESSAGE, TERMINATION_BY_NODE, Termination, WorkerState};
-use crate::pods::resolve::pod_ref;
 use crate::pods::status::{UNKNOWN_EXIT_CODE, VANISHED};
 use crate::pods::volumes::paths::pod_dir;
-use crate::runtime::{ContainerInfo, PodRef, Resources, Role, RunState};
 
 const FILE: &str = "history.json";
 

@@ -13,7 +13,10 @@ use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
+use quorate_assignments::SharedLookup;
+use quorate_network::bridge::NetworkState;
 use quorate_objects::pod::{is_deleting, is_terminal};
+use quorate_runtime::{ContainerInfo, PodRef, Role, RunState, RuntimeError};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -28,12 +31,10 @@ use super::events::Recorder;
 use super::plan::{Plan, Step, StepFailure, WorkerState, is_over, plan, sandbox_ip};
 use super::probe::prober::Prober;
 use super::steps::{FailedProbes, execute, needs_leader_confirmation, node_values};
-use super::volumes::{self, csi, service_account};
-use crate::assignments::SharedLookup;
+use super::volumes;
+use super::volumes::{csi, service_account};
 use crate::eviction::Eviction;
-use crate::network::bridge::NetworkState;
-use crate::runtime::{ContainerInfo, PodRef, Role, RunState, RuntimeError};
-use crate::shutdown::Phase;
+use crate::pods::shutdown::Phase;
 
 /// Interval of the periodic resync, in case an event was lost.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
@@ -391,7 +392,7 @@ impl Worker {
         if !pod.spec.iter().flat_map(|s| s.volumes.iter().flatten()).any(volumes::has_files) {
             return;
         }
-        let tokens = self.context.tokens.of_pod(&folder, &pod).await;
+        let tokens = service_account::token_files(&self.context.tokens, &folder, &pod).await;
         let context = self.context.clone();
         let values = node_values(&context, self.status.as_ref());
         let refreshed = quorate_host::spawn_blocking(move || {

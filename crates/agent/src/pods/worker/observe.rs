@@ -8,13 +8,13 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use quorate_objects::fencing;
 use quorate_objects::pod::{is_ready, is_terminal};
+use quorate_runtime::{ContainerInfo, Role, RunState};
 
 use super::resize::containers;
 use super::{Desired, Worker, time_until};
 use crate::pods::plan::{Kill, Step, deadline, is_over, mark_changed_images, sandbox_ip};
 use crate::pods::steps::find_container;
 use crate::pods::{status, termination, unenforced};
-use crate::runtime::{ContainerInfo, Role, RunState};
 
 /// Only steps that last longer than this get extra container listings and status reports.
 const SLOW_STEP: Duration = Duration::from_secs(1);

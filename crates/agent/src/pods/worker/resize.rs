@@ -12,14 +12,14 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use parking_lot::Mutex;
 use quorate_objects::pod::{Resources, is_terminal, requests};
 use quorate_objects::quantity;
+use quorate_resources::{Cgroup, qos};
+use quorate_runtime::{ContainerInfo, HostInfo, RunState};
 use tokio::time::Instant;
 
 use crate::pods::context::Context;
 use crate::pods::plan::Kill;
 use crate::pods::status::conditions;
 use crate::pods::unenforced;
-use crate::resources::{Cgroup, qos};
-use crate::runtime::{ContainerInfo, HostInfo, RunState};
 
 const PENDING: &str = "PodResizePending";
 const IN_PROGRESS: &str = "PodResizeInProgress";

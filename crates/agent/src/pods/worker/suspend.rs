@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
+use quorate_csi::Scope;
+use quorate_runtime::{ContainerInfo, Role, RunState};
 use tokio::time::Instant;
 
 use super::{RESYNC_INTERVAL, Synced, Worker};
-use crate::csi::Scope;
 use crate::pods::plan::{Kill, Termination, is_over, next_to_stop, restart_policy};
-use crate::runtime::{ContainerInfo, Role, RunState};
-use crate::shutdown;
+use crate::pods::shutdown;
 
 impl Worker {
     /// The pod's shutdown priority. Orphaned containers, whose pod is unknown, stop first.

@@ -6,7 +6,8 @@ use quorate_objects::pod::{NODE_UNAVAILABLE, REPLACING, set_condition};
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::shutdown::{self, Phase, ShutdownRequest, request_shutdown};
+use crate::pods::shutdown::Phase;
+use crate::shutdown::{self, ShutdownRequest, request_shutdown};
 
 fn ranked(name: &str, policy: &str, priority: i32) -> Pod {
     let mut object = pod(name, policy, &[name]);

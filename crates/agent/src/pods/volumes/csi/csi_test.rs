@@ -1,13 +1,13 @@
 use k8s_openapi::api::core::v1::{
     ConfigMap, PersistentVolume, PersistentVolumeClaim, Secret, Service,
 };
+use quorate_assignments::Assignments;
+use quorate_assignments::lookup::Lookup;
 use quorate_objects::csi::attachment_name;
 use quorate_proto::v1;
 use serde_json::{Value, from_value, json};
 
 use super::*;
-use crate::assignments::Assignments;
-use crate::assignments::lookup::Lookup;
 
 /// One PVC, "data", and its PV.
 struct Bound {

@@ -6,12 +6,12 @@ use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, Pod, SecretReference, ServiceAccountTokenProjection,
 };
 use k8s_openapi::api::storage::v1::CSIDriverSpec;
+use quorate_assignments::{Assignments, SharedLookup};
+use quorate_csi::{MountInputs, Strings, VolumeKind};
 use quorate_objects::{csi, time};
 use serde_json::{Map, Value, json};
 
 use super::source::{Origin, Source};
-use crate::assignments::{Assignments, SharedLookup};
-use crate::csi::{MountInputs, Strings, VolumeKind};
 use crate::pods::context::Context;
 use crate::pods::env;
 

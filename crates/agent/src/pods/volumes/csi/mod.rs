@@ -11,17 +11,17 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod};
+use quorate_assignments::SharedLookup;
+use quorate_csi::{Csi, Mounted, Scope, VolumeKind};
 use quorate_objects::csi::is_in_use;
 use quorate_objects::pod_extensions::DevicePath;
+use quorate_runtime::{ContainerSpec, MountSource};
 
 pub use self::source::serves;
 use self::source::{Origin, Source};
 pub use self::upkeep::{Upkeep, usage};
 use super::{disk, mount_points, paths, volumes_of};
-use crate::assignments::SharedLookup;
-use crate::csi::{Csi, Mounted, Scope, VolumeKind};
 use crate::pods::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, StepError};
-use crate::runtime::{ContainerSpec, MountSource};
 
 /// What a container gets from CSI volumes, beyond their mount sources.
 #[derive(Debug, Default, PartialEq)]

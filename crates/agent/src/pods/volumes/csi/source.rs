@@ -5,10 +5,10 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{
     CSIPersistentVolumeSource, CSIVolumeSource, PersistentVolume, PersistentVolumeClaim, Pod,
 };
+use quorate_assignments::lookup::Lookup;
+use quorate_csi::{PodVolume, VolumeKind, sha256};
 use quorate_objects::{csi, storage};
 
-use crate::assignments::lookup::Lookup;
-use crate::csi::{PodVolume, VolumeKind, sha256};
 use crate::pods::volumes::paths::uid_of;
 use crate::pods::volumes::{disk, volumes_of};
 

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
+use quorate_assignments::SharedLookup;
+use quorate_csi::{Csi, Scope, Usage};
 use quorate_objects::{csi, storage};
 use tokio::task::JoinHandle;
 
 use super::inputs;
 use super::source::{self, Binding, Origin, Source};
-use crate::assignments::SharedLookup;
-use crate::csi::{Csi, Scope, Usage};
 use crate::pods::context::Context;
 use crate::pods::events::Recorder;
-use crate::pods::resolve::pod_ref;
+use crate::pods::metadata::pod_ref;
 use crate::pods::volumes::paths::uid_of;
 
 /// The resizer's mark on a PVC whose driver needs no NodeExpandVolume.

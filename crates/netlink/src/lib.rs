@@ -1,0 +1,282 @@
+//! Links, addresses and routes of this machine, through rtnetlink. Every operation opens its own
+//! socket and has a timeout.
+
+pub mod bridge;
+pub mod links;
+pub mod netns;
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
+
+use futures::TryStreamExt as _;
+use quorate_objects::net::Ipv4Net;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressMessage, CacheInfo};
+use rtnetlink::packet_route::route::{
+    RouteAddress, RouteAttribute, RouteIpTunnel, RouteLwTunnelEncap, RouteMessage, RouteScope,
+    RouteType,
+};
+use rtnetlink::{
+    AddressMessageBuilder, Error, Handle, LinkBridge, LinkMessageBuilder, LinkUnspec, LinkVxlan,
+    RouteMessageBuilder,
+};
+
+use self::netns::Namespace;
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum lifetime of the agent's address leases. An address with a longer one belongs to a DHCP
+/// client.
+const MAX_LEASE_SECONDS: u32 = 60;
+/// The kernel's routing table of the machine's own addresses.
+const LOCAL_TABLE: u32 = 255;
+/// The loopback device has this index in every network namespace.
+const LOOPBACK: u32 = 1;
+
+async fn request<T, F>(operation: impl FnOnce(Handle) -> F) -> Result<T, String>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    request_in(None, operation).await
+}
+
+/// Runs a request in `namespace`, or on the host if it is `None`.
+async fn request_in<T, F>(
+    namespace: Option<&Namespace>,
+    operation: impl FnOnce(Handle) -> F,
+) -> Result<T, String>
+where
+    F: Future<Output = Result<T, Error>>,
+{
+    let opened = match namespace {
+        Some(namespace) => namespace.run(rtnetlink::new_connection).await,
+        None => rtnetlink::new_connection(),
+    };
+    // Keep `handle` and `_notifications` alive: once both are dropped, the connection ends and
+    // truncates pending responses.
+    let (connection, handle, _notifications) =
+        opened.map_err(|error| format!("failed to open a netlink socket: {error}"))?;
+    tokio::select! {
+        result = operation(handle.clone()) => result.map_err(|error| match error {
+            Error::NetlinkError(message) => message.to_io().to_string(),
+            other => other.to_string(),
+        }),
+        () = connection => Err("the netlink socket closed".to_owned()),
+        () = tokio::time::sleep(TIMEOUT) => Err("the netlink request timed out".to_owned()),
+    }
+}
+
+/// Treats "already exists" and "not found" errors as success.
+fn idempotent(result: Result<(), Error>) -> Result<(), Error> {
+    let done = |message: &rtnetlink::packet_core::ErrorMessage| {
+        let error = message.to_io();
+        matches!(error.kind(), ErrorKind::AlreadyExists | ErrorKind::AddrNotAvailable)
+            || matches!(error.raw_os_error(), Some(nix::libc::ESRCH | nix::libc::ENODEV))
+    };
+    match result {
+        Err(Error::NetlinkError(message)) if done(&message) => Ok(()),
+        other => other,
+    }
+}
+
+/// The index of a link, if it exists.
+#[must_use]
+pub fn link_index(name: &str) -> Option<u32> {
+    nix::net::if_::if_nametoindex(name).ok()
+}
+
+/// Filters `devices` down to those that exist.
+pub fn existing_links(devices: &[String]) -> Vec<String> {
+    devices.iter().filter(|device| link_index(device).is_some()).cloned().collect()
+}
+
+/// The indices of the links whose names begin with `prefix`.
+#[must_use]
+pub fn links_named(prefix: &str) -> Vec<u32> {
+    let Ok(links) = nix::net::if_::if_nameindex() else { return Vec::new() };
+    let named = links.iter().filter(|link| link.name().to_bytes().starts_with(prefix.as_bytes()));
+    named.map(nix::net::if_::Interface::index).collect()
+}
+
+/// The name of the interface that has an address.
+#[must_use]
+pub fn interface_with(address: IpAddr) -> Option<String> {
+    let (label, _) = local_addresses().ok()?.into_iter().find(|(_, ip)| *ip == address)?;
+    // An alias is labelled like "eth0:1".
+    label.split(':').next().map(str::to_owned)
+}
+
+/// The machine's IPv4 addresses, each with the name of its interface.
+pub fn local_addresses() -> nix::Result<Vec<(String, Ipv4Addr)>> {
+    let addresses = nix::ifaddrs::getifaddrs()?.filter_map(|found| {
+        let ip = found.address.as_ref()?.as_sockaddr_in()?.ip();
+        Some((found.interface_name, ip))
+    });
+    Ok(addresses.collect())
+}
+
+/// Creates a VXLAN-GPE device whose destinations come from routes, and brings it up.
+pub async fn add_tunnel(name: &str, mtu: u32, port: u16) -> Result<(), String> {
+    let link = LinkMessageBuilder::<LinkVxlan>::new(name).collect_metadata(true).learning(false);
+    let link = link.gpe().port(port).mtu(mtu).build();
+    let up = LinkUnspec::new_with_name(name).up().build();
+    request(|handle| async move {
+        idempotent(handle.link().add(link).execute().await)?;
+        handle.link().set(up).execute().await
+    })
+    .await
+}
+
+pub async fn delete_link(link: u32) -> Result<(), String> {
+    request(|handle| async move { idempotent(handle.link().del(link).execute().await) }).await
+}
+
+/// Makes a bridge pass its traffic through netfilter.
+pub async fn enable_bridge_netfilter(name: &str) -> Result<(), String> {
+    let link = LinkBridge::new(name).nf_call_iptables(true).nf_call_ip6tables(true).build();
+    request(|handle| handle.link().change(link).execute()).await
+}
+
+/// Adds a /32 address that the kernel removes after `lifetime`, or renews it.
+pub async fn lease_address(link: u32, ip: Ipv4Addr, lifetime: Duration) -> Result<(), String> {
+    let seconds = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX).min(MAX_LEASE_SECONDS);
+    let mut lease = CacheInfo::default();
+    (lease.ifa_preferred, lease.ifa_valid) = (seconds, seconds);
+    request(|handle| {
+        let mut add = handle.address().add(link, ip.into(), 32).replace();
+        add.message_mut().attributes.push(AddressAttribute::CacheInfo(lease));
+        add.execute()
+    })
+    .await
+}
+
+/// The addresses that [`lease_address`] has put on a link.
+pub async fn leased_addresses(link: u32) -> Result<Vec<Ipv4Addr>, String> {
+    let all: Vec<AddressMessage> = request(|handle| {
+        let query = handle.address().get().set_link_index_filter(link);
+        query.set_prefix_length_filter(32).execute().try_collect()
+    })
+    .await?;
+    let leased = |message: &AddressMessage| {
+        let (mut ip, mut short_lived) = (None, false);
+        for attribute in &message.attributes {
+            match attribute {
+                AddressAttribute::Local(IpAddr::V4(address)) => ip = Some(*address),
+                AddressAttribute::CacheInfo(lease) => {
+                    short_lived = lease.ifa_valid <= MAX_LEASE_SECONDS;
+                }
+                _ => {}
+            }
+        }
+        ip.filter(|_| short_lived)
+    };
+    Ok(all.iter().filter_map(leased).collect())
+}
+
+/// Deletes a /32 address.
+pub async fn delete_address(link: u32, ip: Ipv4Addr) -> Result<(), String> {
+    let address = AddressMessageBuilder::<Ipv4Addr>::new().index(link).address(ip, 32).build();
+    request(|handle| async move { idempotent(handle.address().del(address).execute().await) }).await
+}
+
+/// Where the tunnel sends the packets for one network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TunnelRoute {
+    /// The remote tunnel endpoint. Unspecified (0.0.0.0) if the device selects the peer, as
+    /// WireGuard does.
+    pub remote: Ipv4Addr,
+    /// The outer source address. If unspecified (0.0.0.0), the kernel chooses.
+    pub local: Ipv4Addr,
+    /// The inner source address of packets that the host itself sends through the tunnel.
+    pub source: Ipv4Addr,
+}
+
+/// Routes by destination.
+pub type TunnelRoutes = BTreeMap<Ipv4Net, TunnelRoute>;
+
+/// The routes through a tunnel device.
+pub async fn tunnel_routes(link: u32) -> Result<TunnelRoutes, String> {
+    let query = RouteMessageBuilder::<Ipv4Addr>::new().build();
+    let all: Vec<RouteMessage> =
+        request(|handle| handle.route().get(query).execute().try_collect()).await?;
+    let through_link =
+        |route: &&RouteMessage| route.attributes.contains(&RouteAttribute::Oif(link));
+    Ok(all.iter().filter(through_link).filter_map(tunnel_route).collect())
+}
+
+fn tunnel_route(route: &RouteMessage) -> Option<(Ipv4Net, TunnelRoute)> {
+    let (mut network, mut source) = (None, None);
+    let (mut remote, mut local) = (Ipv4Addr::UNSPECIFIED, Ipv4Addr::UNSPECIFIED);
+    for attribute in &route.attributes {
+        match attribute {
+            RouteAttribute::Destination(RouteAddress::Inet(ip)) => network = Some(*ip),
+            RouteAttribute::PrefSource(RouteAddress::Inet(ip)) => source = Some(*ip),
+            RouteAttribute::Encap(options) => {
+                for option in options {
+                    match option {
+                        RouteLwTunnelEncap::Ip(RouteIpTunnel::Destination(ip)) => remote = *ip,
+                        RouteLwTunnelEncap::Ip(RouteIpTunnel::Source(ip)) => local = *ip,
+                        _ => {}
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+    let network = Ipv4Net::new(network?, route.header.destination_prefix_length);
+    Some((network, TunnelRoute { remote, local, source: source? }))
+}
+
+/// Deletes the `delete` routes of a tunnel device, and adds or replaces the `set` routes.
+pub async fn change_tunnel_routes(
+    link: u32,
+    delete: Vec<Ipv4Net>,
+    set: TunnelRoutes,
+) -> Result<(), String> {
+    let to = move |network: Ipv4Net| {
+        let route = RouteMessageBuilder::<Ipv4Addr>::new().output_interface(link);
+        route.destination_prefix(network.network(), network.prefix()).scope(RouteScope::Link)
+    };
+    request(|handle| async move {
+        for network in delete {
+            idempotent(handle.route().del(any_origin(to(network))).execute().await)?;
+        }
+        for (network, TunnelRoute { remote, local, source }) in set {
+            let tunnel = vec![
+                RouteIpTunnel::Id(0),
+                RouteIpTunnel::Destination(remote),
+                RouteIpTunnel::Source(local),
+            ];
+            let route = to(network).pref_source(source);
+            let route = if remote.is_unspecified() { route } else { route.encap_ip(tunnel) };
+            handle.route().add(route.build()).replace().execute().await?;
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Deletes and adds `local` routes, which make the host accept packets for an address.
+pub async fn change_local_routes(delete: Vec<Ipv4Addr>, add: Vec<Ipv4Addr>) -> Result<(), String> {
+    let to = |ip| {
+        let route = RouteMessageBuilder::<Ipv4Addr>::new().output_interface(LOOPBACK);
+        let route = route.destination_prefix(ip, 32).table_id(LOCAL_TABLE);
+        route.kind(RouteType::Local).scope(RouteScope::Host)
+    };
+    request(|handle| async move {
+        for ip in delete {
+            idempotent(handle.route().del(any_origin(to(ip))).execute().await)?;
+        }
+        for ip in add {
+            handle.route().add(to(ip).build()).replace().execute().await?;
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Clears the route's protocol, so that a delete also matches routes that older releases added with
+/// `ip route`.
+fn any_origin(route: RouteMessageBuilder<Ipv4Addr>) -> RouteMessage {
+    route.protocol(rtnetlink::packet_route::route::RouteProtocol::Unspec).build()
+}

@@ -1,0 +1,97 @@
+//! The probe: a network namespace on the pod bridge, from which the check sends its packets. It
+//! exists only while the agent runs.
+
+use std::io;
+use std::net::{Ipv4Addr, SocketAddrV4};
+use std::time::Duration;
+
+use quorate_netlink::links::{self, Attachment};
+use quorate_netlink::netns::Namespace;
+use tokio::net::{TcpSocket, UdpSocket};
+use tokio::time::timeout;
+
+/// Probes listen on this UDP port and send from `PORT + 1`. Responses also go to this port, so a
+/// stateful firewall treats them as new flows, like a pod's connections.
+const PORT: u16 = 7203;
+/// Combined size of the IP and UDP headers.
+const HEADER_BYTES: u32 = 28;
+/// A query for the TXT record `dns-version.cluster.local`, which needs no upstream server.
+const DNS_QUERY: &[u8] =
+    b"qr\x01\0\0\x01\0\0\0\0\0\0\x0bdns-version\x07cluster\x05local\0\0\x10\0\x01";
+/// Timeout of one DNS query or connection attempt.
+pub const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A datagram between probes: these two flags, and padding if it is full-size.
+#[derive(Clone, Copy, Debug)]
+pub struct Message {
+    pub is_answer: bool,
+    pub is_full_size: bool,
+}
+
+pub struct Probe {
+    namespace: Namespace,
+    pub attachment: Attachment,
+    listener: UdpSocket,
+    sender: UdpSocket,
+}
+
+fn bind(port: u16) -> io::Result<UdpSocket> {
+    let socket = std::net::UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port))?;
+    socket.set_nonblocking(true)?;
+    UdpSocket::from_std(socket)
+}
+
+impl Probe {
+    pub async fn create(attachment: Attachment) -> Result<Self, String> {
+        let namespace = Namespace::create().await.map_err(|error| error.to_string())?;
+        links::attach(&namespace, &attachment).await?;
+        let sockets = namespace.run(|| Ok((bind(PORT)?, bind(PORT + 1)?))).await;
+        let (listener, sender) = sockets.map_err(|error| error.to_string())?;
+        Ok(Self { namespace, attachment, listener, sender })
+    }
+
+    /// Whether the probe's device is still up and attached to the bridge.
+    pub async fn is_intact(&self) -> bool {
+        let Attachment { port, bridge, .. } = &self.attachment;
+        links::get(port).await.is_ok_and(|link| link.is_up && link.bridge == Some(*bridge))
+    }
+
+    /// Sends a datagram. A send error counts as packet loss.
+    pub fn send(&self, to: Ipv4Addr, message: Message) {
+        let mut bytes = vec![u8::from(message.is_answer), u8::from(message.is_full_size)];
+        if message.is_full_size {
+            bytes.resize(self.attachment.mtu.saturating_sub(HEADER_BYTES) as usize, 0);
+        }
+        let _ = socket2::SockRef::from(&self.sender)
+            .send_to(&bytes, &SocketAddrV4::new(to, PORT).into());
+    }
+
+    pub async fn receive(&self) -> io::Result<(Ipv4Addr, Message)> {
+        let mut flags = [0; 2];
+        let (_, from) = self.listener.recv_from(&mut flags).await?;
+        let std::net::IpAddr::V4(from) = from.ip() else { return Err(io::ErrorKind::Other.into()) };
+        Ok((from, Message { is_answer: flags[0] != 0, is_full_size: flags[1] != 0 }))
+    }
+
+    /// Whether cluster DNS responds. Each query uses a new source port, as a pod's would, because a
+    /// firewall would keep allowing an established flow.
+    pub async fn resolves(&self) -> bool {
+        let query = async {
+            let socket = self.namespace.run(|| bind(0)).await?;
+            socket.send_to(DNS_QUERY, (self.attachment.gateway, 53)).await?;
+            let mut header = [0; 4];
+            timeout(TIMEOUT, socket.recv(&mut header)).await??;
+            io::Result::Ok(header[3] & 0xf == 0)
+        };
+        query.await.unwrap_or(false)
+    }
+
+    /// Whether one of the addresses accepts a TCP connection.
+    pub async fn connects(&self, addresses: &[SocketAddrV4]) -> bool {
+        let attempts = addresses.iter().map(|address| async {
+            let socket = self.namespace.run(TcpSocket::new_v4).await?;
+            timeout(TIMEOUT, socket.connect((*address).into())).await?
+        });
+        futures::future::join_all(attempts).await.iter().any(Result::is_ok)
+    }
+}

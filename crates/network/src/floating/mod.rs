@@ -1,0 +1,257 @@
+//! Floating addresses of load balancers: puts those that the leader has assigned to this node on an
+//! interface, where the kernel answers ARP for them, and announces them.
+//!
+//! Each address has a short lifetime that the agent renews. It outlasts a restart of the agent, and
+//! expires when the agent stays down.
+
+mod handover;
+mod link;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use k8s_openapi::api::core::v1::Service;
+use quorate_netlink as netlink;
+use quorate_objects::load_balancer::{announcer, floating_address};
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use tracing::{info, warn};
+
+use self::handover::{Handover, Predecessors, predecessor};
+use self::link::{ArpSender, HostAddress};
+
+const LIFETIME: Duration = Duration::from_secs(20);
+const RENEW_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval between retries, and between the first announcements of an address, which may be lost.
+const TICK: Duration = Duration::from_millis(500);
+const FIRST_ANNOUNCEMENTS: u32 = 5;
+/// Periodic announcements fix ARP caches after a partition in which two nodes held the address.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(60);
+/// Maximum number of problems reported in the node condition.
+const MAX_PROBLEMS: usize = 10;
+
+/// Whether an agent with this node address can announce floating addresses. Agents on loopback
+/// addresses cannot, because they share a machine.
+#[must_use]
+pub fn is_supported(node_address: IpAddr) -> bool {
+    node_address.is_ipv4() && !node_address.is_loopback() && is_root()
+}
+
+/// Whether the effective user is root. Unlike `geteuid`, this hides the real user from a simulated agent.
+fn is_root() -> bool {
+    let status = quorate_host::system_file("/proc/self/status");
+    let ids = status.lines().find_map(|line| line.strip_prefix("Uid:"));
+    ids.and_then(|ids| ids.split_whitespace().nth(1)) == Some("0")
+}
+
+/// The floating addresses of one node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assigned {
+    addresses: BTreeSet<Ipv4Addr>,
+    predecessors: Predecessors,
+    /// Whether a leader has confirmed the assignments. Addresses loaded from disk may have moved to
+    /// another node, so they are only renewed if still on an interface, and are not announced.
+    confirmed: bool,
+}
+
+impl Assigned {
+    /// The addresses that `node` announces according to the Services.
+    #[must_use]
+    pub fn new(services: &[Arc<Service>], node: &str, confirmed: bool) -> Self {
+        let own = services.iter().filter(|service| announcer(service) == Some(node));
+        let own =
+            own.filter_map(|service| Some((floating_address(service)?, predecessor(service))));
+        Self {
+            addresses: own.clone().map(|(ip, _)| ip).collect(),
+            predecessors: own.filter_map(|(ip, previous)| Some((ip, previous?))).collect(),
+            confirmed,
+        }
+    }
+
+    /// The addresses to add, renew or announce now.
+    fn due(&self, leases: &BTreeMap<Ipv4Addr, Lease>, now: Instant) -> Vec<Ipv4Addr> {
+        let is_due = |ip: &Ipv4Addr| match leases.get(ip) {
+            Some(lease) => lease.renew_at <= now || (self.confirmed && lease.announce_at <= now),
+            None => self.confirmed,
+        };
+        self.addresses.iter().copied().filter(is_due).collect()
+    }
+}
+
+/// The task's inputs and outputs.
+pub struct Floating {
+    pub node_address: IpAddr,
+    /// The name of the node's nftables table for Services.
+    pub table_name: String,
+    /// `None` until the stored assignments are loaded.
+    pub assigned: watch::Receiver<Option<Assigned>>,
+    /// Errors for the addresses that could not be announced.
+    pub problems: watch::Sender<Vec<String>>,
+}
+
+impl Floating {
+    /// Runs until cancelled. The addresses stay on their interfaces for the next agent.
+    pub async fn run(mut self, cancel: CancellationToken) {
+        let IpAddr::V4(node_address) = self.node_address else { return };
+        if !is_supported(self.node_address) {
+            return;
+        }
+        let mut leases = Leases { node_address, held: BTreeMap::new(), arp: ArpSender::default() };
+        if let Err(error) = leases.adopt().await {
+            warn!(error, "failed to adopt floating addresses; they will expire and be added again");
+        }
+        let mut handover = Handover::new(&self.table_name);
+        loop {
+            let assigned = self.assigned.borrow_and_update().clone();
+            if let Some(assigned) = assigned {
+                // Install the handover rules first, because the announcement redirects traffic to
+                // this node.
+                handover.apply(&assigned.predecessors).await;
+                let mut problems = leases.sync(&assigned).await;
+                problems.truncate(MAX_PROBLEMS);
+                for problem in problems.iter().filter(|p| !self.problems.borrow().contains(p)) {
+                    warn!(error = problem, "failed to announce a floating address");
+                }
+                self.problems.send_if_modified(|old| std::mem::replace(old, problems) != *old);
+            }
+            tokio::select! {
+                () = cancel.cancelled() => return,
+                changed = self.assigned.changed() => if changed.is_err() { return },
+                () = tokio::time::sleep(TICK) => {}
+            }
+        }
+    }
+}
+
+/// A floating address on an interface.
+struct Lease {
+    link: u32,
+    renew_at: Instant,
+    announce_at: Instant,
+    announcements: u32,
+}
+
+impl Lease {
+    fn new(link: u32, now: Instant) -> Self {
+        Self { link, renew_at: now, announce_at: now, announcements: 0 }
+    }
+}
+
+/// The floating addresses that this machine currently holds.
+struct Leases {
+    node_address: Ipv4Addr,
+    held: BTreeMap<Ipv4Addr, Lease>,
+    arp: ArpSender,
+}
+
+impl Leases {
+    /// Adopts the addresses left by the previous agent.
+    async fn adopt(&mut self) -> Result<(), String> {
+        let all = link::host_addresses().await?;
+        let links: BTreeSet<u32> = all
+            .iter()
+            .filter(|own| own.prefix == 32)
+            .filter_map(|own| Some(own.link?.index))
+            .collect();
+        for index in links {
+            for ip in netlink::leased_addresses(index).await? {
+                // DHCP may have given the node a /32 with a short lease.
+                if ip != self.node_address {
+                    self.held.insert(ip, Lease::new(index, Instant::now()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Releases, renews and announces addresses as needed, and returns the errors. A failed renewal
+    /// or announcement is retried by the next call.
+    async fn sync(&mut self, assigned: &Assigned) -> Vec<String> {
+        let lost: Vec<Ipv4Addr> =
+            self.held.keys().copied().filter(|ip| !assigned.addresses.contains(ip)).collect();
+        for ip in lost {
+            let Some(lease) = self.held.remove(&ip) else { continue };
+            match netlink::delete_address(lease.link, ip).await {
+                Ok(()) => info!(%ip, "released floating address"),
+                Err(error) => {
+                    warn!(%ip, error, "failed to delete floating address; it will expire")
+                }
+            }
+        }
+        let due = assigned.due(&self.held, Instant::now());
+        if due.is_empty() {
+            return Vec::new();
+        }
+        let all = match link::host_addresses().await {
+            Ok(all) => all,
+            Err(error) => return vec![format!("floating addresses are not announced: {error}")],
+        };
+        let mut problems = Vec::new();
+        for ip in due {
+            if let Err(error) = self.hold(ip, &all, assigned.confirmed).await {
+                problems.push(format!("floating address {ip} is not announced: {error}"));
+            }
+        }
+        problems
+    }
+
+    async fn hold(
+        &mut self,
+        ip: Ipv4Addr,
+        all: &[HostAddress],
+        confirmed: bool,
+    ) -> Result<(), String> {
+        // Leasing it would make the machine's own address expire.
+        if !self.held.contains_key(&ip) && all.iter().any(|own| own.ip == ip) {
+            return Err("the machine already has that address; remove it from the pool".to_owned());
+        }
+        let link = link::neighbour(all, ip, self.node_address).and_then(|own| own.link);
+        let link = link.ok_or("no Ethernet interface has its subnet or the node's address")?;
+        let now = Instant::now();
+        let lease = self.held.entry(ip).or_insert_with(|| Lease::new(link.index, now));
+        if lease.link != link.index {
+            // The address on the old interface is left to expire.
+            *lease = Lease::new(link.index, now);
+        }
+        if lease.renew_at <= now {
+            netlink::lease_address(link.index, ip, LIFETIME).await?;
+            lease.renew_at = now + RENEW_INTERVAL;
+        }
+        if confirmed && lease.announce_at <= now {
+            self.arp.announce(&link, ip).map_err(|error| {
+                format!("failed to send ARP: {error}; the agent needs CAP_NET_RAW and AF_PACKET")
+            })?;
+            if lease.announcements == 0 {
+                info!(%ip, "announced floating address");
+            }
+            lease.announcements = lease.announcements.saturating_add(1);
+            let is_new = lease.announcements < FIRST_ANNOUNCEMENTS;
+            lease.announce_at = now + if is_new { TICK } else { ANNOUNCE_INTERVAL };
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unconfirmed_assignments_only_renew_held_addresses() {
+        let (kept, gone) = (Ipv4Addr::new(192, 0, 2, 10), Ipv4Addr::new(192, 0, 2, 11));
+        let now = Instant::now();
+        let mut assigned = Assigned {
+            addresses: [kept, gone].into(),
+            predecessors: Predecessors::new(),
+            confirmed: false,
+        };
+        let mut leases = BTreeMap::from([(kept, Lease::new(2, now))]);
+        assert_eq!(assigned.due(&leases, now), [kept]);
+        leases.insert(kept, Lease { renew_at: now + RENEW_INTERVAL, ..Lease::new(2, now) });
+        assert!(assigned.due(&leases, now).is_empty());
+        assigned.confirmed = true;
+        assert_eq!(assigned.due(&leases, now), [kept, gone]);
+    }
+}

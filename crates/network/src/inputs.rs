@@ -1,0 +1,54 @@
+//! Shared dependencies of the node's network components.
+
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use quorate_assignments::SharedAssignments;
+use quorate_objects::net::Ipv4Net;
+use quorate_runtime::Runtime;
+use quorate_runtime::docker::spec::Owner;
+
+use crate::metrics::ServiceMetrics;
+
+/// The agent's options that concern the network.
+pub struct NetworkOptions {
+    pub node_name: String,
+    /// Initial master URLs.
+    pub masters: Vec<String>,
+    pub data_dir: PathBuf,
+    /// The address at which other machines reach this node.
+    pub node_address: IpAddr,
+    /// The node's address on the machine's interface, which differs behind 1:1 NAT.
+    pub local_address: IpAddr,
+    /// MTU of pod interfaces; `None` derives it from the host's.
+    pub mtu: Option<u32>,
+    /// CIDRs that restrict which of the host's other addresses serve NodePorts and load balancers.
+    pub nodeport_addresses: Vec<Ipv4Net>,
+    /// The program that runs the DNS server; `None` runs none.
+    pub dns_program: Option<PathBuf>,
+}
+
+/// Receives the network's Events.
+pub trait EventSink: Send + Sync {
+    /// Records a Warning about an object, which is given as `namespace/name`.
+    fn warn_about(&self, kind: &str, object: &str, reason: &str, message: String);
+}
+
+#[derive(Clone, Copy)]
+pub struct NetworkInputs<'a> {
+    pub options: &'a NetworkOptions,
+    pub cluster: &'a str,
+    pub data_dir: Option<&'a Path>,
+    pub runtime: &'a Arc<dyn Runtime>,
+    pub assignments: &'a SharedAssignments,
+    pub metrics: &'a Arc<ServiceMetrics>,
+    pub events: &'a Arc<dyn EventSink>,
+}
+
+impl NetworkInputs<'_> {
+    /// Name of the pod bridge.
+    pub fn bridge(&self) -> String {
+        Owner { cluster: self.cluster.to_owned(), node: self.options.node_name.clone() }.bridge()
+    }
+}
