@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result};
 use nix::mount::{MntFlags, umount2};
+use quorate_node_fs::mount_table::MountTable;
 
 /// Prefix of a simulated disk's mount source; the harness's process id follows.
 const SOURCE_PREFIX: &str = "quorate-chaos-disk:";
@@ -24,8 +25,7 @@ pub(super) fn unmount(at: &Path) -> nix::Result<()> {
 /// # Errors
 /// When the table of mounts cannot be read, or one cannot be unmounted.
 pub fn unmount_stale() -> Result<Vec<PathBuf>> {
-    let table =
-        std::fs::read_to_string("/proc/self/mounts").context("failed to read /proc/self/mounts")?;
+    let table = MountTable::own().context("failed to read the mount table")?;
     let alive = |pid: u32| Path::new(&format!("/proc/{pid}")).exists();
     let stale = stale(&table, alive);
     for at in &stale {
@@ -34,12 +34,10 @@ pub fn unmount_stale() -> Result<Vec<PathBuf>> {
     Ok(stale)
 }
 
-fn stale(table: &str, alive: impl Fn(u32) -> bool) -> Vec<PathBuf> {
-    let mounted = table.lines().filter_map(|line| {
-        let mut fields = line.split(' ');
-        let pid = fields.next()?.strip_prefix(SOURCE_PREFIX)?.parse().ok()?;
-        // The table writes a space as \040; directories of ours have none.
-        (!alive(pid)).then(|| PathBuf::from(fields.next().unwrap_or_default()))
+fn stale(table: &MountTable, alive: impl Fn(u32) -> bool) -> Vec<PathBuf> {
+    let mounted = table.iter().filter_map(|mount| {
+        let pid = mount.source.strip_prefix(SOURCE_PREFIX)?.parse().ok()?;
+        (!alive(pid)).then(|| mount.path.clone())
     });
     mounted.collect()
 }

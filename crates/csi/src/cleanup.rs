@@ -4,10 +4,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use quorate_node_fs::mount_table::{self, MountTable};
 
 use super::directory::{self, KubeletDir};
 use super::ledger::{FILE, Ledger};
-use super::mount_table::{self, MountTable};
 
 const NONE: Option<&str> = None;
 
@@ -34,9 +34,7 @@ pub fn unmount_all(kubelet_dir: &KubeletDir, data_dir: &Path) -> io::Result<()> 
 }
 
 fn unmount_below(path: &Path) -> io::Result<()> {
-    let mounts = || -> io::Result<Vec<PathBuf>> {
-        Ok(MountTable::read(Path::new(mount_table::OWN))?.below(path))
-    };
+    let mounts = || -> io::Result<Vec<PathBuf>> { Ok(MountTable::own()?.below(path)) };
     let found = mounts()?;
     // Otherwise unmounting a submount of a bind mount would also unmount it at the source.
     for point in &found {

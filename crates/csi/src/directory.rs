@@ -7,10 +7,10 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount};
+use quorate_node_fs::mount_table::MountTable;
 use ring::digest::{SHA256, digest};
 use tracing::warn;
 
-use super::mount_table::{self, MountTable};
 use super::request::{PodVolume, VolumeKind};
 
 /// The kubelet directory of an installed agent.
@@ -90,7 +90,7 @@ impl KubeletDir {
             return Ok(());
         }
         let root = self.0.canonicalize()?;
-        let table = MountTable::read(Path::new(mount_table::OWN))?;
+        let table = MountTable::own()?;
         if table.containing(&root).is_some_and(|mount| mount.shared) {
             return Ok(());
         }
@@ -128,5 +128,5 @@ pub(super) fn remove_mount_point(path: &Path) {
 /// The hash, in hexadecimal, that the kubelet uses in paths and in handles of inline volumes.
 #[must_use]
 pub fn sha256(text: &str) -> String {
-    digest(&SHA256, text.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    hex::encode(digest(&SHA256, text.as_bytes()))
 }

@@ -8,7 +8,6 @@ mod driver;
 mod error;
 mod ledger;
 mod mount;
-mod mount_table;
 mod registration;
 mod request;
 mod unmount;
@@ -20,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use quorate_node_fs::mount_table::{self, MountTable};
 use quorate_proto::v1;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -33,7 +33,6 @@ pub use self::error::CsiError;
 pub use self::ledger::FILE as LEDGER_FILE;
 use self::ledger::{Expansion, Ledger, Publication, PublicationId, State, Volume};
 pub use self::mount::Mounted;
-use self::mount_table::MountTable;
 pub use self::request::{MountInputs, PodVolume, Strings, VolumeKind};
 pub use self::unmount::Scope;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io};
 
+use quorate_node_fs::mount_table::{self, MountTable};
 use quorate_proto::csi::node_service_capability::rpc::Type as Capability;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
@@ -14,7 +15,6 @@ use tracing::info;
 use super::driver::Driver;
 use super::error::CsiError;
 use super::ledger::{Publication, PublicationId, State, Volume};
-use super::mount_table::{self, MountTable};
 use super::request::{MountInputs, PodVolume, VolumeKind};
 use super::{Csi, blocking, directory};
 

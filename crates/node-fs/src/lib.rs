@@ -1,8 +1,9 @@
-//! A node's file systems, for the crates of the agent.
+//! A node's file systems: private directories, safe paths and the mount table.
 //!
 //! Each data directory has a companion *memory directory* on a tmpfs, for data that must never be
 //! written to disk.
 
+pub mod mount_table;
 pub mod safe_path;
 
 use std::fs::{self, Permissions};

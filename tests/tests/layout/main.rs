@@ -141,7 +141,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("quorate-assignments", &["quorate-node-fs", "quorate-objects", "quorate-proto"]),
     ("quorate-runtime", &["quorate-netlink", "quorate-objects"]),
     ("quorate-resources", &["quorate-node-fs", "quorate-objects", "quorate-runtime"]),
-    ("quorate-csi", &["quorate-objects", "quorate-proto"]),
+    ("quorate-csi", &["quorate-node-fs", "quorate-objects", "quorate-proto"]),
     (
         "quorate-network",
         &[
@@ -188,10 +188,17 @@ const LAYERS: &[(&str, &[&str])] = &[
         "quorate-installer",
         &["quorate-cli", "quorate-client", "quorate-encryption", "quorate-objects", "quorate-pki"],
     ),
-    ("quorate-testkit", &["quorate-client", "quorate-objects", "quorate-proto"]),
+    ("quorate-testkit", &["quorate-client", "quorate-node-fs", "quorate-objects", "quorate-proto"]),
     (
         "quorate-chaos",
-        &["quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit", "quorate-yaml"],
+        &[
+            "quorate-client",
+            "quorate-node-fs",
+            "quorate-objects",
+            "quorate-proto",
+            "quorate-testkit",
+            "quorate-yaml",
+        ],
     ),
     (
         "quorate-simulator",

@@ -61,17 +61,6 @@ pub fn container_cgroup<'a>(cgroups: &'a str, id: &str) -> Option<&'a str> {
     cgroups.lines().filter_map(|line| line.splitn(3, ':').nth(2)).find(|path| path.contains(id))
 }
 
-/// Finds the source device of the mount that contains `path`.
-pub fn device<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
-    let holding = mounts.lines().filter_map(|line| {
-        let mut fields = line.split(' ');
-        let (source, point) = (fields.next()?, fields.next()?);
-        path.starts_with(point.replace("\\040", " ")).then_some((source, point.len()))
-    });
-    // On a tie, `max_by_key` returns the last mount, which shadows the earlier ones.
-    holding.max_by_key(|(_, length)| *length).map(|(source, _)| source)
-}
-
 /// Parses the boot time from `/proc/stat`.
 pub fn boot_time(stat: &str) -> Option<Timestamp> {
     let second = stat.lines().find_map(|line| line.strip_prefix("btime "))?;

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use jiff::Timestamp;
+use quorate_node_fs::mount_table::MountTable;
 use quorate_resources::storage::{self, Filesystem, PodStorage};
 use quorate_resources::{Amounts, Cgroup, CgroupUsage, MachineUsage};
 use quorate_runtime::{ContainerInfo, PodRef, Role, RunState, RuntimeError};
@@ -180,10 +181,10 @@ fn read_node(context: &Context, node: &mut NodeStats, detail: Detail) {
     let routes = procfs::read("net/route");
     let default = procfs::default_interface(&routes);
     node.network.sort_by_key(|interface| Some(interface.name.as_str()) != default);
-    let mounts = procfs::read("self/mounts");
+    let mounts = MountTable::own().unwrap_or_default();
     let disk = |path: &Path| {
         let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
-        let device = procfs::device(&mounts, &path).unwrap_or_default().to_owned();
+        let device = mounts.containing(&path).map(|mount| mount.source.clone()).unwrap_or_default();
         storage::filesystem(&path).ok().map(|usage| Disk { device, usage })
     };
     node.node_fs = context.data_dir.as_deref().and_then(disk);

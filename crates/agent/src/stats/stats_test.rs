@@ -1,7 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use quorate_resources::{CgroupUsage, MachineUsage};
 use quorate_runtime::{Role, RunState};
@@ -116,9 +115,6 @@ fn proc_files_are_parsed() {
     let v2 = "0::/pods.slice/docker-abc.scope\n";
     assert_eq!(procfs::container_cgroup(v2, "abc"), Some("/pods.slice/docker-abc.scope"));
     assert_eq!(procfs::container_cgroup(v2, "def"), None);
-    let mounts = "/dev/a / ext4 rw 0 0\n/dev/b /var/lib xfs rw 0 0\n/dev/c /var/l xfs rw 0 0\n";
-    assert_eq!(procfs::device(mounts, Path::new("/var/lib/docker")), Some("/dev/b"));
-    assert_eq!(procfs::device(mounts, Path::new("/var/log")), Some("/dev/a"));
     let routes = "Iface\tDestination\nbr0\t000011AC\nens3\t00000000\n";
     assert_eq!(procfs::default_interface(routes), Some("ens3"));
     assert_eq!(procfs::boot_time("cpu 1\nbtime 17\n").unwrap().as_second(), 17);

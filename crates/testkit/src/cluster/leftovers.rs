@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use nix::mount::{MntFlags, umount2};
+use quorate_node_fs::mount_table::MountTable;
 
 use crate::host::cleanup;
 
@@ -30,9 +31,9 @@ pub(super) fn remove_memory_dirs(dir: &Path) {
             && points_into(&path.join("data-dir"), &dir)
     };
     for memory in MEMORY_ROOTS.into_iter().flat_map(entries).filter(is_ours) {
-        let Ok(table) = fs::read_to_string("/proc/self/mounts") else { return };
+        let Ok(table) = MountTable::own() else { return };
         // A subPath mount can lead to a directory of the machine, so nothing is deleted below one.
-        let mut mounts = cleanup::mounts_under(&table, &memory).into_iter().rev();
+        let mut mounts = table.below(&memory).into_iter();
         let unmounted = mounts
             .try_for_each(|at| umount2(&at, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW));
         let removed = unmounted.map_err(io::Error::from).and_then(|()| fs::remove_dir_all(&memory));

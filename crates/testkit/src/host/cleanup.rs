@@ -13,6 +13,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 use nix::mount::{MntFlags, umount2};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use quorate_node_fs::mount_table::MountTable;
 
 use super::{limits, network};
 use crate::net::ports;
@@ -123,20 +124,12 @@ pub(super) fn kill_all(name: &str) -> Result<()> {
 }
 
 fn unmount_under(dir: &Path, except: Option<&Path>) -> Result<()> {
-    let table =
-        fs::read_to_string("/proc/self/mounts").context("failed to read /proc/self/mounts")?;
-    for at in mounts_under(&table, dir).into_iter().rev().filter(|at| Some(at.as_path()) != except)
-    {
+    let table = MountTable::own().context("failed to read the mount table")?;
+    for at in table.below(dir).into_iter().filter(|at| Some(at.as_path()) != except) {
         umount2(&at, MntFlags::MNT_DETACH)
             .with_context(|| format!("failed to unmount {}", at.display()))?;
     }
     Ok(())
-}
-
-/// In the order in which they were made.
-pub(crate) fn mounts_under(table: &str, dir: &Path) -> Vec<PathBuf> {
-    let mount_points = table.lines().filter_map(|line| line.split(' ').nth(1));
-    mount_points.map(PathBuf::from).filter(|at| at.starts_with(dir)).collect()
 }
 
 /// Processes of the host's network (daemons, agent), and those of its control group

@@ -1,5 +1,3 @@
-use std::path::{Path, PathBuf};
-
 use super::*;
 
 #[test]
@@ -28,12 +26,4 @@ fn containers_of_a_host_are_known_by_their_group() {
     assert!(cleanup::is_in_group(groups, "qrh21000-n1"));
     assert!(!cleanup::is_in_group(groups, "qrh21000-n11"));
     assert!(!cleanup::is_in_group("8:pids:/docker/0123\n", "qrh21000-n1"));
-}
-
-#[test]
-fn mounts_of_a_host_are_found_and_no_others() {
-    let table = "/dev/vda / ext4 rw 0 0\nnsfs /t/qrh1-n1/run/netns/a nsfs rw 0 0\n\
-                 fuse /t/qrh1-n11/x fuse rw 0 0\n";
-    let found = cleanup::mounts_under(table, Path::new("/t/qrh1-n1"));
-    assert_eq!(found, [PathBuf::from("/t/qrh1-n1/run/netns/a")]);
 }

@@ -7,6 +7,7 @@ use std::io;
 use std::path::Path;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use quorate_node_fs::mount_table::MountTable;
 
 use super::paths::{self, MOUNTS_DIR};
 
@@ -40,12 +41,7 @@ fn bind(volume: &Path, target: &Path, writable: bool) -> io::Result<()> {
     let mut flags = MsFlags::MS_NODEV | MsFlags::MS_NOSUID | MsFlags::MS_NOEXEC | NO_SYMLINKS;
     flags.set(MsFlags::MS_RDONLY, !writable);
     mount(NONE, target, NONE, MsFlags::MS_REMOUNT | MsFlags::MS_BIND | flags, NONE)?;
-    let is_confined = |line: &str| {
-        let mut fields = line.split(' ').skip(4);
-        fields.next().map(Path::new) == Some(target)
-            && fields.next().is_some_and(|all| all.split(',').any(|one| one == "nosymfollow"))
-    };
-    if String::from_utf8_lossy(&fs::read("/proc/self/mountinfo")?).lines().any(is_confined) {
+    if MountTable::own()?.iter().any(|mount| mount.path == target && mount.no_symlinks) {
         return Ok(());
     }
     Err(io::Error::other("the kernel lacks the mount option nosymfollow of Linux 5.10"))

@@ -7,6 +7,7 @@ use std::path::Path;
 
 use nix::errno::Errno;
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
+use quorate_node_fs::mount_table::MountTable;
 use quorate_node_fs::safe_path::PathFd;
 
 const NONE: Option<&str> = None;
@@ -93,8 +94,6 @@ pub(super) fn engine_sees(target: &Path) -> bool {
     };
     let text = fs::read_to_string(DOCKER_PID_FILE).unwrap_or_default();
     let pid = text.trim().parse::<u32>().ok().filter(is_docker).unwrap_or(1);
-    let mounts = fs::read(format!("/proc/{pid}/mountinfo")).unwrap_or_default();
-    let mounts = String::from_utf8_lossy(&mounts);
-    let escaped = target.to_string_lossy().replace(' ', "\\040");
-    mounts.lines().any(|line| line.split(' ').nth(4).map(Path::new) == Some(Path::new(&escaped)))
+    let table = MountTable::read(Path::new(&format!("/proc/{pid}/mountinfo")));
+    table.is_ok_and(|table| table.iter().any(|mount| mount.path == target))
 }
