@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use quorate_objects::quantity::Quantity;
+use quorate_objects::quantity::{Quantity, QuantityError};
 use quorate_resources::{Amounts, Budget, NodeResources};
 
 use crate::AgentOptions;
@@ -24,6 +24,26 @@ const MASTER_DIVISOR: i64 = 4;
 /// Default limit of processes and threads per pod, capped at half of what all pods may use.
 const DEFAULT_POD_PIDS: i64 = 32_768;
 
+/// An invalid reservation of resources.
+#[derive(Debug, thiserror::Error)]
+pub enum ReservationError {
+    #[error("{entry:?}: expected RESOURCE=QUANTITY, for example memory=512Mi")]
+    Syntax { entry: String },
+    #[error("{name}: {source}")]
+    Quantity { name: String, source: QuantityError },
+    #[error("{name}: must not be negative")]
+    Negative { name: String },
+    #[error("unknown resource {name:?}: expected cpu, memory, ephemeral-storage or pid")]
+    UnknownResource { name: String },
+    #[error("{name} is given twice")]
+    Duplicate { name: String },
+    #[error(
+        "--system-reserved, --master-reserved and --eviction-hard leave no {name} for \
+         pods: reserve less"
+    )]
+    NothingLeft { name: &'static str },
+}
+
 /// Resources reserved for non-pod use, written as
 /// `cpu=500m,memory=1Gi,ephemeral-storage=2Gi,pid=1000`. Omitted resources use their defaults.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -35,17 +55,18 @@ pub struct Reservation {
 }
 
 impl FromStr for Reservation {
-    type Err = String;
+    type Err = ReservationError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ReservationError> {
         let mut reservation = Self::default();
         for entry in text.split(',').map(str::trim) {
-            let (name, amount) = entry.split_once('=').ok_or_else(|| {
-                format!("{entry:?}: expected RESOURCE=QUANTITY, for example memory=512Mi")
-            })?;
-            let amount = Quantity::parse(amount).map_err(|error| format!("{name}: {error}"))?;
+            let (name, amount) = entry
+                .split_once('=')
+                .ok_or_else(|| ReservationError::Syntax { entry: entry.to_owned() })?;
+            let amount = Quantity::parse(amount)
+                .map_err(|source| ReservationError::Quantity { name: name.to_owned(), source })?;
             if amount.is_negative() {
-                return Err(format!("{name}: must not be negative"));
+                return Err(ReservationError::Negative { name: name.to_owned() });
             }
             let (field, amount) = match name {
                 "cpu" => (&mut reservation.cpu_millis, amount.millis()),
@@ -53,13 +74,11 @@ impl FromStr for Reservation {
                 "ephemeral-storage" => (&mut reservation.ephemeral_bytes, amount.units()),
                 "pid" => (&mut reservation.pids, amount.units()),
                 _ => {
-                    return Err(format!(
-                        "unknown resource {name:?}: expected cpu, memory, ephemeral-storage or pid"
-                    ));
+                    return Err(ReservationError::UnknownResource { name: name.to_owned() });
                 }
             };
             if field.replace(amount).is_some() {
-                return Err(format!("{name} is given twice"));
+                return Err(ReservationError::Duplicate { name: name.to_owned() });
             }
         }
         Ok(reservation)
@@ -104,7 +123,11 @@ fn share(
 ///
 /// # Errors
 /// If the reservations leave none of some resource for pods.
-pub fn budget(options: &AgentOptions, machine: Amounts, max_pids: i64) -> Result<Budget, String> {
+pub fn budget(
+    options: &AgentOptions,
+    machine: Amounts,
+    max_pids: i64,
+) -> Result<Budget, ReservationError> {
     let hard = &options.eviction.hard;
     let cpu =
         share(options, machine, options.cpu_millis, |a| a.cpu_millis, |r| r.cpu_millis, |_| 0);
@@ -135,10 +158,7 @@ pub fn budget(options: &AgentOptions, machine: Amounts, max_pids: i64) -> Result
         ("pid", max_pids, pids),
     ] {
         if total > 0 && left <= 0 {
-            return Err(format!(
-                "--system-reserved, --master-reserved and --eviction-hard leave no {name} for \
-                 pods: reserve less"
-            ));
+            return Err(ReservationError::NothingLeft { name });
         }
     }
     let amounts = |of: fn(&Share) -> i64| Amounts {

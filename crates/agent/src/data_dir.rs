@@ -25,6 +25,20 @@ const FORMAT_FILE: &str = "format";
 /// File with the masters' URLs, one per line.
 const MASTERS_FILE: &str = "masters";
 
+/// Why a data directory's format is unusable.
+#[derive(Debug, thiserror::Error)]
+enum FormatError {
+    #[error("failed to read {FORMAT_FILE:?}: {source}")]
+    Read { source: io::Error },
+    #[error(
+        "its format is version {format}, and this agent reads versions 1 to {FORMAT}; run the \
+         newer quorate that wrote it"
+    )]
+    TooNew { format: u32 },
+    #[error("{FORMAT_FILE:?} does not hold a version number: {source}")]
+    Invalid { source: std::num::ParseIntError },
+}
+
 /// The last saved master URLs, which may differ from those configured at the first start. Empty if
 /// none were saved.
 #[must_use]
@@ -63,7 +77,7 @@ impl DataDir {
     /// this build supports.
     pub fn open(path: &Path) -> Result<Self, AgentError> {
         let refuse = |message: String| AgentError::DataDir { path: path.to_owned(), message };
-        let format = read_format(path).map_err(refuse)?;
+        let format = read_format(path).map_err(|e| refuse(e.to_string()))?;
         fs::create_dir_all(path).map_err(|e| refuse(format!("failed to create it: {e}")))?;
         // Docker accepts only absolute paths.
         let path = path.canonicalize().map_err(|e| refuse(e.to_string()))?;
@@ -172,21 +186,18 @@ impl DataDir {
 
 /// Reads the format version of a data directory, and fails if this build does not support it.
 /// Writes nothing.
-fn read_format(path: &Path) -> Result<u32, String> {
+fn read_format(path: &Path) -> Result<u32, FormatError> {
     let text = match fs::read_to_string(path.join(FORMAT_FILE)) {
         Ok(text) => text,
         Err(e) if matches!(e.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory) => {
             return Ok(1);
         }
-        Err(e) => return Err(format!("failed to read {FORMAT_FILE:?}: {e}")),
+        Err(e) => return Err(FormatError::Read { source: e }),
     };
     match text.trim().parse() {
         Ok(format) if format <= FORMAT => Ok(format),
-        Ok(format) => Err(format!(
-            "its format is version {format}, and this agent reads versions 1 to {FORMAT}; run the \
-             newer quorate that wrote it"
-        )),
-        Err(e) => Err(format!("{FORMAT_FILE:?} does not hold a version number: {e}")),
+        Ok(format) => Err(FormatError::TooNew { format }),
+        Err(e) => Err(FormatError::Invalid { source: e }),
     }
 }
 

@@ -47,3 +47,10 @@ pub enum AgentError {
     #[error("node shutdown failed: {0}")]
     Shutdown(String),
 }
+
+impl AgentError {
+    /// Keeps only the message, which already names the cause: the binary prints every source.
+    pub(crate) fn options(error: impl std::error::Error) -> Self {
+        Self::Options(error.to_string())
+    }
+}

@@ -208,7 +208,7 @@ impl AgentOptions {
         if self.masters.is_empty() {
             return Err(AgentError::Options("at least one master URL is required".into()));
         }
-        self.eviction.check().map_err(AgentError::Options)?;
+        self.eviction.check().map_err(AgentError::options)?;
         let loopback = |url: &String| {
             let host = url.split_once("://").map_or(url.as_str(), |(_, rest)| rest);
             ["127.", "localhost", "[::1]"].iter().any(|start| host.starts_with(start))
@@ -244,7 +244,7 @@ async fn run_on_docker(options: AgentOptions, cancel: CancellationToken) -> Resu
     let data_dir = DataDir::open(&options.data_dir)?;
     let known = data_dir.cluster(&name, options.cluster_id.as_deref())?;
     let id = Arc::new(MachineId::open(&data_dir, &quorate_host::boot_id())?);
-    let cgroups = Cgroups::below(options.cgroup_root.as_deref()).map_err(AgentError::Options)?;
+    let cgroups = Cgroups::below(options.cgroup_root.as_deref()).map_err(AgentError::options)?;
     let budget = node::budget(&options, &cgroups, Some(data_dir.path()))?;
     host_files::record(data_dir.path(), &options);
     let hello = Hello {
@@ -281,7 +281,7 @@ async fn run_on_docker(options: AgentOptions, cancel: CancellationToken) -> Resu
         let runtime = Arc::new(Docker::connect(&docker, &cluster, &name).await?);
         let settings = TreeSettings { cluster, node: name.clone(), budget };
         let cgroups = PodCgroups::open(cgroups, &info.host, settings).await;
-        Ok((runtime as Arc<dyn Runtime>, Some(cgroups.map_err(AgentError::Options)?)))
+        Ok((runtime as Arc<dyn Runtime>, Some(cgroups.map_err(AgentError::options)?)))
     };
     let known = known.or_else(|| options.cluster_id.clone());
     (options.on_ready)();

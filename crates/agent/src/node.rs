@@ -131,7 +131,7 @@ pub fn budget(
         memory_bytes: signed(usage.memory_capacity),
         ephemeral_bytes: disk.transpose()?.map_or(0, |disk| signed(disk.capacity)),
     };
-    allocatable::budget(options, machine, signed(usage.max_pids)).map_err(AgentError::Options)
+    allocatable::budget(options, machine, signed(usage.max_pids)).map_err(AgentError::options)
 }
 
 /// The node's `containerRuntimeVersion`.

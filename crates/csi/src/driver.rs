@@ -15,7 +15,7 @@ use quorate_proto::csi::{self as pb, volume_usage::Unit};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Response, Status};
 
-use super::error::CsiError;
+use super::error::{CsiError, PluginError};
 use super::request::{MountInputs, PodVolume, Strings, VolumeKind};
 
 /// The kubelet's timeout for calls that change a volume.
@@ -41,20 +41,23 @@ pub struct DriverInfo {
 impl DriverInfo {
     /// Rejects what a CSINode or the Node's labels cannot hold, since that would block the entries
     /// of other drivers.
-    fn check(&self) -> Result<(), String> {
+    fn check(&self) -> Result<(), PluginError> {
         let name = &self.name;
         if name.len() > MAX_NAME_BYTES || names::dns1123_subdomain(&name.to_lowercase()).is_err() {
-            return Err(format!("its name {name:.100} must be a DNS name of at most 63 bytes"));
+            return Err(PluginError::Name { name: name.to_owned() });
         }
         if self.node_id.is_empty() || self.node_id.len() > MAX_NODE_ID_BYTES {
-            return Err(format!("its node ID must have 1 to {MAX_NODE_ID_BYTES} bytes"));
+            return Err(PluginError::NodeId { limit: MAX_NODE_ID_BYTES });
         }
         if self.topology.len() > MAX_TOPOLOGY_KEYS {
-            return Err(format!("its topology has more than {MAX_TOPOLOGY_KEYS} keys"));
+            return Err(PluginError::TopologySize { limit: MAX_TOPOLOGY_KEYS });
         }
         for (key, value) in &self.topology {
             if names::label_key(key).is_err() || names::label_value(value).is_err() {
-                return Err(format!("its topology {key:.400}={value:.100} is not a valid label"));
+                return Err(PluginError::TopologyLabel {
+                    key: key.to_owned(),
+                    value: value.to_owned(),
+                });
             }
         }
         Ok(())
@@ -96,7 +99,7 @@ impl Driver {
             max_volumes: node.max_volumes_per_node.max(0),
             topology: node.accessible_topology.unwrap_or_default().segments.into_iter().collect(),
         };
-        info.check().map_err(CsiError::InvalidPlugin)?;
+        info.check()?;
         let list = |channel: Channel| async move {
             NodeClient::new(channel).node_get_capabilities(pb::NodeGetCapabilitiesRequest {}).await
         };

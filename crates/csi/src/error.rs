@@ -6,6 +6,23 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 use tonic::Code;
 
+/// Why a plugin cannot be registered.
+#[derive(Debug, Error)]
+pub enum PluginError {
+    #[error("its name {name:.100} must be a DNS name of at most 63 bytes")]
+    Name { name: String },
+    #[error("its node ID must have 1 to {limit} bytes")]
+    NodeId { limit: usize },
+    #[error("its topology has more than {limit} keys")]
+    TopologySize { limit: usize },
+    #[error("its topology {key:.400}={value:.100} is not a valid label")]
+    TopologyLabel { key: String, value: String },
+    #[error("its type is {found:.100}; only {supported} is supported")]
+    Type { found: String, supported: &'static str },
+    #[error("it does not support CSI version 1")]
+    Version,
+}
+
 /// Why an operation on a volume or a driver failed.
 #[derive(Debug, Error)]
 pub enum CsiError {
@@ -20,7 +37,7 @@ pub enum CsiError {
         is_final: bool,
     },
     #[error("invalid plugin: {0}")]
-    InvalidPlugin(String),
+    InvalidPlugin(#[from] PluginError),
     #[error("{}: {source}", path.display())]
     Io { path: PathBuf, source: io::Error },
     #[error(

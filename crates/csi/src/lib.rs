@@ -29,7 +29,7 @@ pub use self::cleanup::unmount_all;
 pub use self::directory::{KubeletDir, REGISTRY_DIR, sha256};
 pub use self::driver::Usage;
 use self::driver::{Driver, DriverInfo};
-pub use self::error::CsiError;
+pub use self::error::{CsiError, PluginError};
 pub use self::ledger::FILE as LEDGER_FILE;
 use self::ledger::{Expansion, Ledger, Publication, PublicationId, State, Volume};
 pub use self::mount::Mounted;

@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use super::Csi;
 use super::driver::{Driver, QUERY_TIMEOUT, call};
-use super::error::CsiError;
+use super::error::{CsiError, PluginError};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(30));
@@ -109,12 +109,11 @@ async fn try_register(csi: &Csi, socket: &Path) -> Result<(), CsiError> {
 
 async fn describe(plugin: PluginInfo, socket: &Path) -> Result<Driver, CsiError> {
     if plugin.r#type != PLUGIN_TYPE {
-        let text = format!("its type is {:.100}; only {PLUGIN_TYPE} is supported", plugin.r#type);
-        return Err(CsiError::InvalidPlugin(text));
+        return Err(PluginError::Type { found: plugin.r#type, supported: PLUGIN_TYPE }.into());
     }
     let is_v1 = |version: &String| version.trim_start_matches('v').split('.').next() == Some("1");
     if !plugin.supported_versions.iter().any(is_v1) {
-        return Err(CsiError::InvalidPlugin("it does not support CSI version 1".to_owned()));
+        return Err(CsiError::InvalidPlugin(PluginError::Version));
     }
     let endpoint = plugin.endpoint.trim_start_matches("unix://");
     let endpoint = if endpoint.is_empty() { socket } else { Path::new(endpoint) };

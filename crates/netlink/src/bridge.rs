@@ -7,7 +7,7 @@ use crate::{enable_bridge_netfilter, link_index, links};
 /// Passes the bridge's traffic through netfilter, so that replies from Services are reverse-NATed.
 pub async fn enable_netfilter(bridge: &str) {
     if let Err(error) = enable_bridge_netfilter(bridge).await {
-        debug!(error, bridge, "failed to enable netfilter on the pod bridge");
+        debug!(%error, bridge, "failed to enable netfilter on the pod bridge");
     }
 }
 
@@ -16,6 +16,6 @@ pub async fn enable_hairpin(bridge: &str) {
     let Some(index) = link_index(bridge) else { return };
     // This fails without root privileges, which the node condition already reports.
     if let Err(error) = links::enable_hairpin(index).await {
-        debug!(error, bridge, "failed to enable hairpin mode");
+        debug!(%error, bridge, "failed to enable hairpin mode");
     }
 }

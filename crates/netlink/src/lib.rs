@@ -6,7 +6,7 @@ pub mod links;
 pub mod netns;
 
 use std::collections::BTreeMap;
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use rtnetlink::{
     RouteMessageBuilder,
 };
 
+use self::links::POD_DEVICE;
 use self::netns::Namespace;
 
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,7 +34,25 @@ const LOCAL_TABLE: u32 = 255;
 /// The loopback device has this index in every network namespace.
 const LOOPBACK: u32 = 1;
 
-async fn request<T, F>(operation: impl FnOnce(Handle) -> F) -> Result<T, String>
+/// A failed netlink operation.
+#[derive(Debug, thiserror::Error)]
+pub enum NetlinkError {
+    /// The kernel rejected the request.
+    #[error(transparent)]
+    Kernel(io::Error),
+    #[error(transparent)]
+    Protocol(Box<Error>),
+    #[error("failed to open a netlink socket: {source}")]
+    Open { source: io::Error },
+    #[error("the netlink socket closed")]
+    Closed,
+    #[error("the netlink request timed out")]
+    Timeout,
+    #[error("its {POD_DEVICE} does not lead to the pod bridge")]
+    ForeignDevice,
+}
+
+async fn request<T, F>(operation: impl FnOnce(Handle) -> F) -> Result<T, NetlinkError>
 where
     F: Future<Output = Result<T, Error>>,
 {
@@ -44,7 +63,7 @@ where
 async fn request_in<T, F>(
     namespace: Option<&Namespace>,
     operation: impl FnOnce(Handle) -> F,
-) -> Result<T, String>
+) -> Result<T, NetlinkError>
 where
     F: Future<Output = Result<T, Error>>,
 {
@@ -55,14 +74,14 @@ where
     // Keep `handle` and `_notifications` alive: once both are dropped, the connection ends and
     // truncates pending responses.
     let (connection, handle, _notifications) =
-        opened.map_err(|error| format!("failed to open a netlink socket: {error}"))?;
+        opened.map_err(|source| NetlinkError::Open { source })?;
     tokio::select! {
         result = operation(handle.clone()) => result.map_err(|error| match error {
-            Error::NetlinkError(message) => message.to_io().to_string(),
-            other => other.to_string(),
+            Error::NetlinkError(message) => NetlinkError::Kernel(message.to_io()),
+            other => NetlinkError::Protocol(Box::new(other)),
         }),
-        () = connection => Err("the netlink socket closed".to_owned()),
-        () = tokio::time::sleep(TIMEOUT) => Err("the netlink request timed out".to_owned()),
+        () = connection => Err(NetlinkError::Closed),
+        () = tokio::time::sleep(TIMEOUT) => Err(NetlinkError::Timeout),
     }
 }
 
@@ -116,7 +135,7 @@ pub fn local_addresses() -> nix::Result<Vec<(String, Ipv4Addr)>> {
 }
 
 /// Creates a VXLAN-GPE device whose destinations come from routes, and brings it up.
-pub async fn add_tunnel(name: &str, mtu: u32, port: u16) -> Result<(), String> {
+pub async fn add_tunnel(name: &str, mtu: u32, port: u16) -> Result<(), NetlinkError> {
     let link = LinkMessageBuilder::<LinkVxlan>::new(name).collect_metadata(true).learning(false);
     let link = link.gpe().port(port).mtu(mtu).build();
     let up = LinkUnspec::new_with_name(name).up().build();
@@ -127,18 +146,22 @@ pub async fn add_tunnel(name: &str, mtu: u32, port: u16) -> Result<(), String> {
     .await
 }
 
-pub async fn delete_link(link: u32) -> Result<(), String> {
+pub async fn delete_link(link: u32) -> Result<(), NetlinkError> {
     request(|handle| async move { idempotent(handle.link().del(link).execute().await) }).await
 }
 
 /// Makes a bridge pass its traffic through netfilter.
-pub async fn enable_bridge_netfilter(name: &str) -> Result<(), String> {
+pub async fn enable_bridge_netfilter(name: &str) -> Result<(), NetlinkError> {
     let link = LinkBridge::new(name).nf_call_iptables(true).nf_call_ip6tables(true).build();
     request(|handle| handle.link().change(link).execute()).await
 }
 
 /// Adds a /32 address that the kernel removes after `lifetime`, or renews it.
-pub async fn lease_address(link: u32, ip: Ipv4Addr, lifetime: Duration) -> Result<(), String> {
+pub async fn lease_address(
+    link: u32,
+    ip: Ipv4Addr,
+    lifetime: Duration,
+) -> Result<(), NetlinkError> {
     let seconds = u32::try_from(lifetime.as_secs()).unwrap_or(u32::MAX).min(MAX_LEASE_SECONDS);
     let mut lease = CacheInfo::default();
     (lease.ifa_preferred, lease.ifa_valid) = (seconds, seconds);
@@ -151,7 +174,7 @@ pub async fn lease_address(link: u32, ip: Ipv4Addr, lifetime: Duration) -> Resul
 }
 
 /// The addresses that [`lease_address`] has put on a link.
-pub async fn leased_addresses(link: u32) -> Result<Vec<Ipv4Addr>, String> {
+pub async fn leased_addresses(link: u32) -> Result<Vec<Ipv4Addr>, NetlinkError> {
     let all: Vec<AddressMessage> = request(|handle| {
         let query = handle.address().get().set_link_index_filter(link);
         query.set_prefix_length_filter(32).execute().try_collect()
@@ -174,7 +197,7 @@ pub async fn leased_addresses(link: u32) -> Result<Vec<Ipv4Addr>, String> {
 }
 
 /// Deletes a /32 address.
-pub async fn delete_address(link: u32, ip: Ipv4Addr) -> Result<(), String> {
+pub async fn delete_address(link: u32, ip: Ipv4Addr) -> Result<(), NetlinkError> {
     let address = AddressMessageBuilder::<Ipv4Addr>::new().index(link).address(ip, 32).build();
     request(|handle| async move { idempotent(handle.address().del(address).execute().await) }).await
 }
@@ -195,7 +218,7 @@ pub struct TunnelRoute {
 pub type TunnelRoutes = BTreeMap<Ipv4Net, TunnelRoute>;
 
 /// The routes through a tunnel device.
-pub async fn tunnel_routes(link: u32) -> Result<TunnelRoutes, String> {
+pub async fn tunnel_routes(link: u32) -> Result<TunnelRoutes, NetlinkError> {
     let query = RouteMessageBuilder::<Ipv4Addr>::new().build();
     let all: Vec<RouteMessage> =
         request(|handle| handle.route().get(query).execute().try_collect()).await?;
@@ -232,7 +255,7 @@ pub async fn change_tunnel_routes(
     link: u32,
     delete: Vec<Ipv4Net>,
     set: TunnelRoutes,
-) -> Result<(), String> {
+) -> Result<(), NetlinkError> {
     let to = move |network: Ipv4Net| {
         let route = RouteMessageBuilder::<Ipv4Addr>::new().output_interface(link);
         route.destination_prefix(network.network(), network.prefix()).scope(RouteScope::Link)
@@ -257,7 +280,10 @@ pub async fn change_tunnel_routes(
 }
 
 /// Deletes and adds `local` routes, which make the host accept packets for an address.
-pub async fn change_local_routes(delete: Vec<Ipv4Addr>, add: Vec<Ipv4Addr>) -> Result<(), String> {
+pub async fn change_local_routes(
+    delete: Vec<Ipv4Addr>,
+    add: Vec<Ipv4Addr>,
+) -> Result<(), NetlinkError> {
     let to = |ip| {
         let route = RouteMessageBuilder::<Ipv4Addr>::new().output_interface(LOOPBACK);
         let route = route.destination_prefix(ip, 32).table_id(LOCAL_TABLE);

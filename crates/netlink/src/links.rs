@@ -13,10 +13,10 @@ use rtnetlink::{
 };
 
 use crate::netns::Namespace;
-use crate::{idempotent, link_index, request, request_in};
+use crate::{NetlinkError, idempotent, link_index, request, request_in};
 
 /// Name of the network device inside a pod.
-const POD_DEVICE: &str = "eth0";
+pub(crate) const POD_DEVICE: &str = "eth0";
 
 /// The attributes of a network device that the agent manages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -61,12 +61,12 @@ async fn raise(handle: &Handle, index: u32, mtu: u32) -> Result<(), Error> {
 }
 
 /// Looks up a host device by name.
-pub async fn get(name: &str) -> Result<Link, String> {
+pub async fn get(name: &str) -> Result<Link, NetlinkError> {
     request(|handle| async move { by_name(&handle, name).await }).await
 }
 
 /// Brings a host device up with the given MTU, and returns its previous state.
-pub async fn ensure_up(name: &str, mtu: u32) -> Result<Link, String> {
+pub async fn ensure_up(name: &str, mtu: u32) -> Result<Link, NetlinkError> {
     request(|handle| async move {
         let link = by_name(&handle, name).await?;
         if !link.is_up || link.mtu != mtu {
@@ -78,7 +78,7 @@ pub async fn ensure_up(name: &str, mtu: u32) -> Result<Link, String> {
 }
 
 /// Adds an address to a device. Idempotent.
-pub async fn add_address(link: u32, ip: Ipv4Addr, prefix: u8) -> Result<(), String> {
+pub async fn add_address(link: u32, ip: Ipv4Addr, prefix: u8) -> Result<(), NetlinkError> {
     request(|handle| async move {
         idempotent(handle.address().add(link, ip.into(), prefix).execute().await)
     })
@@ -86,21 +86,21 @@ pub async fn add_address(link: u32, ip: Ipv4Addr, prefix: u8) -> Result<(), Stri
 }
 
 /// Sets the MTU at both ends of a pod's veth pair.
-pub async fn set_pod_mtu(pod: &Namespace, bridge: u32, mtu: u32) -> Result<(), String> {
+pub async fn set_pod_mtu(pod: &Namespace, bridge: u32, mtu: u32) -> Result<(), NetlinkError> {
     let inside = request_in(Some(pod), |handle| async move { by_name(&handle, POD_DEVICE).await });
     let inside = inside.await?;
     let Some(peer) = inside.peer.filter(|_| inside.mtu != mtu) else { return Ok(()) };
     let outside = request(|handle| async move { by_index(&handle, peer).await }).await?;
     // A pod with NET_ADMIN could name any of the machine's devices as its peer.
     if outside.bridge != Some(bridge) || outside.peer != Some(inside.index) {
-        return Err(format!("its {POD_DEVICE} does not lead to the pod bridge"));
+        return Err(NetlinkError::ForeignDevice);
     }
     request_in(Some(pod), |handle| async move { raise(&handle, inside.index, mtu).await }).await?;
     request(|handle| async move { raise(&handle, peer, mtu).await }).await
 }
 
 /// The smallest MTU of the devices that have a default route.
-pub async fn default_route_mtu() -> Result<Option<u32>, String> {
+pub async fn default_route_mtu() -> Result<Option<u32>, NetlinkError> {
     request(|handle| async move {
         let query = RouteMessageBuilder::<Ipv4Addr>::new().build();
         let routes: Vec<RouteMessage> = handle.route().get(query).execute().try_collect().await?;
@@ -121,7 +121,7 @@ pub async fn default_route_mtu() -> Result<Option<u32>, String> {
 
 /// Enables hairpin mode on all ports of a bridge, so that frames can leave through the port they
 /// arrived on.
-pub async fn enable_hairpin(bridge: u32) -> Result<(), String> {
+pub async fn enable_hairpin(bridge: u32) -> Result<(), NetlinkError> {
     let has_hairpin = |attribute: &LinkAttribute| {
         let LinkAttribute::LinkInfo(infos) = attribute else { return false };
         infos.iter().any(|info| {
@@ -143,7 +143,7 @@ pub async fn enable_hairpin(bridge: u32) -> Result<(), String> {
 }
 
 /// Creates an in-kernel WireGuard device.
-pub async fn add_wireguard(name: &str) -> Result<(), String> {
+pub async fn add_wireguard(name: &str) -> Result<(), NetlinkError> {
     request(|handle| handle.link().add(LinkWireguard::new(name).build()).execute()).await
 }
 
@@ -161,7 +161,7 @@ pub struct Attachment {
 
 /// Connects an empty namespace to the bridge with a veth pair, as Docker connects a pod. Replaces
 /// any existing pair of that name.
-pub async fn attach(namespace: &Namespace, to: &Attachment) -> Result<(), String> {
+pub async fn attach(namespace: &Namespace, to: &Attachment) -> Result<(), NetlinkError> {
     let Attachment { port, bridge, mtu, cidr, address, gateway } = to.clone();
     // The inner end is created on the host and then moved, so its name must be unique on the host.
     let inner = &format!("{port}i");

@@ -25,16 +25,14 @@ pub enum CommandError {
 }
 
 impl CommandError {
+    /// The message, cut to [`MAX_ERROR_CHARS`].
+    pub fn brief(&self) -> String {
+        self.to_string().chars().take(MAX_ERROR_CHARS).collect()
+    }
+
     /// Whether the command itself failed and printed `text`.
     pub fn stderr_contains(&self, text: &str) -> bool {
         matches!(self, Self::Failed { stderr } if stderr.contains(text))
-    }
-}
-
-/// For callers that only report the error.
-impl From<CommandError> for String {
-    fn from(error: CommandError) -> Self {
-        error.to_string()
     }
 }
 

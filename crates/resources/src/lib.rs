@@ -7,5 +7,6 @@ pub mod storage;
 
 pub use budget::{Amounts, Budget, NodeResources};
 pub use cgroups::{
-    Cgroup, CgroupUsage, Cgroups, MachineUsage, PodCgroups, TreeSettings, remove_unused_cgroups,
+    Cgroup, CgroupError, CgroupUsage, Cgroups, MachineUsage, PodCgroups, TreeSettings,
+    remove_unused_cgroups,
 };

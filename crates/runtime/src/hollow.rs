@@ -57,20 +57,20 @@ struct Behaviour {
 impl Behaviour {
     /// # Errors
     /// If an annotation is invalid. The message names it.
-    fn read(annotations: &BTreeMap<String, String>) -> Result<Self, String> {
+    fn read(annotations: &BTreeMap<String, String>) -> Result<Self, RuntimeError> {
         let text = |name: &str| annotations.get(&format!("{PREFIX}{name}")).map(String::as_str);
         let wrong = |name: &str, text: &str, what: &str| {
-            format!("annotation {PREFIX}{name}: {text:?} is not {what}")
+            RuntimeError::Failed(format!("annotation {PREFIX}{name}: {text:?} is not {what}"))
         };
         let seconds = |name: &str| {
             let Some(text) = text(name) else { return Ok(None) };
             let number = text.parse::<f64>().ok().filter(|s| (0.0..=1e9).contains(s));
             let number = number.ok_or_else(|| wrong(name, text, "a number of seconds"))?;
-            Ok::<_, String>(Some(Duration::from_secs_f64(number)))
+            Ok::<_, RuntimeError>(Some(Duration::from_secs_f64(number)))
         };
         let signed = |name: &str| {
             let given = seconds(name)?;
-            Ok::<_, String>(given.and_then(|time| SignedDuration::try_from(time).ok()))
+            Ok::<_, RuntimeError>(given.and_then(|time| SignedDuration::try_from(time).ok()))
         };
         let quantity = |name: &str| {
             let Some(text) = text(name) else { return Ok(None) };
@@ -262,7 +262,7 @@ impl Runtime for Hollow {
     }
 
     async fn start_sandbox(&self, spec: &SandboxSpec) -> Result<(), RuntimeError> {
-        let behaviour = Behaviour::read(&spec.annotations).map_err(RuntimeError::Failed)?;
+        let behaviour = Behaviour::read(&spec.annotations)?;
         let mut record = record(&spec.pod, Role::Sandbox, "", spec.attempt);
         record.ip = (!spec.host_network).then(|| self.0.address());
         let now = record.created_at;

@@ -206,7 +206,7 @@ async fn delete_volume(context: Arc<Context>, uid: String) -> String {
         let Some(data) = storage::data_to_remove(&volume) else { break };
         let removed = match Subdirectory::of(&volume, &uid) {
             Some(directory) => Box::pin(directory.remove(&*context.runtime)).await,
-            None => context.runtime.remove_volume(data.name).await.map_err(|e| e.to_string()),
+            None => context.runtime.remove_volume(data.name).await.map_err(Into::into),
         };
         let Err(error) = removed else {
             info!(volume = data.name, "deleted volume data");
@@ -214,7 +214,7 @@ async fn delete_volume(context: Arc<Context>, uid: String) -> String {
             context.outbox.removed(v1::RemovedVolume { name, uid: uid.clone() });
             break;
         };
-        warn!(volume = data.name, error, "failed to delete volume data; retrying");
+        warn!(volume = data.name, %error, "failed to delete volume data; retrying");
         tokio::time::sleep(RETRY_DELAY).await;
     }
     uid

@@ -265,14 +265,8 @@ impl Agent {
         background::compose_volumes(runtime.clone(), internal.clone(), cancel.clone());
         let stats =
             stats::start(context.clone(), internal.clone(), InternalEvent::Usage, cancel.clone());
-        let out = internal.clone();
-        eviction_monitor::start(
-            context.clone(),
-            &options.eviction,
-            out,
-            InternalEvent::Eviction,
-            &cancel,
-        );
+        let (out, wrap) = (internal.clone(), InternalEvent::Eviction);
+        eviction_monitor::start(context.clone(), &options.eviction, out, wrap, &cancel);
         let volume_deletions = Arc::new(Notify::new());
         background::remove_data(context.clone(), volume_deletions.clone(), cancel.clone());
         if let Some(file) = file {

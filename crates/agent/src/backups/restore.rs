@@ -6,6 +6,17 @@ use super::BackupError;
 use super::restic::{LONG, Restic, Snapshot};
 use super::volume::{RootMode, Volume};
 
+/// What a repository has instead of the wanted backup.
+#[derive(Debug, thiserror::Error)]
+enum ChoiceError {
+    #[error("no backups")]
+    Empty,
+    #[error("several backups whose ID begins with {id}")]
+    Ambiguous { id: String },
+    #[error("no backup {id}")]
+    NotFound { id: String },
+}
+
 /// Restores the backup whose ID begins with `wanted`, or the newest.
 pub(super) async fn run(
     restic: &Restic<'_>,
@@ -34,13 +45,13 @@ pub(super) async fn run(
     Ok(())
 }
 
-fn choose<'a>(all: &'a [Snapshot], wanted: Option<&str>) -> Result<&'a Snapshot, String> {
-    let Some(id) = wanted else { return all.first().ok_or_else(|| "no backups".to_owned()) };
+fn choose<'a>(all: &'a [Snapshot], wanted: Option<&str>) -> Result<&'a Snapshot, ChoiceError> {
+    let Some(id) = wanted else { return all.first().ok_or(ChoiceError::Empty) };
     let mut matching = all.iter().filter(|snapshot| snapshot.id.starts_with(id));
     match (matching.next(), matching.next()) {
         (Some(snapshot), None) => Ok(snapshot),
-        (Some(_), Some(_)) => Err(format!("several backups whose ID begins with {id}")),
-        (None, _) => Err(format!("no backup {id}")),
+        (Some(_), Some(_)) => Err(ChoiceError::Ambiguous { id: id.to_owned() }),
+        (None, _) => Err(ChoiceError::NotFound { id: id.to_owned() }),
     }
 }
 

@@ -49,7 +49,7 @@ impl Volume {
         let path = Box::pin(claims::directory(context, &pod, &task.claim));
         let path = tokio::time::timeout(FILE_TIMEOUT, path).await;
         let path = path.map_err(|_| BackupError::Timeout("mounting the volume".into()))?;
-        let path = path.map_err(BackupError::Other)?;
+        let path = path.map_err(|error| BackupError::Other(error.to_string()))?;
         let (data_dir, uid) = (data_dir.to_owned(), task.pod_uid.clone());
         let writable = matches!(task.action, Action::Restore { .. });
         let open = move || confined::open(&data_dir, &uid, &path, writable);

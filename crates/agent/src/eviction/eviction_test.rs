@@ -27,6 +27,6 @@ fn image_thresholds_must_be_ordered_percentages() {
     };
     assert_eq!(EvictionOptions::default().check(), Ok(()));
     assert_eq!(check(100, 0), Ok(()));
-    assert!(check(101, 80).unwrap_err().contains("--image-gc-high-threshold"));
-    assert!(check(70, 80).unwrap_err().contains("--image-gc-low-threshold"));
+    assert!(check(101, 80).unwrap_err().to_string().contains("--image-gc-high-threshold"));
+    assert!(check(70, 80).unwrap_err().to_string().contains("--image-gc-low-threshold"));
 }

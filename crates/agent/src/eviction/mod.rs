@@ -19,7 +19,8 @@ use quorate_resources::storage::PodStorage;
 use tokio::sync::Notify;
 
 pub use self::images::PulledImages;
-pub use self::pressure::Pressure;
+pub use self::pressure::{Pressure, UnderPressure};
+use self::thresholds::ThresholdError;
 pub use self::thresholds::Thresholds;
 
 /// Thresholds for pod eviction and image garbage collection.
@@ -44,16 +45,13 @@ impl EvictionOptions {
     ///
     /// # Errors
     /// If the percentages are out of range or in the wrong order.
-    pub fn check(&self) -> Result<(), String> {
+    pub fn check(&self) -> Result<(), ThresholdError> {
         let (high, low) = (self.image_gc_high_percent, self.image_gc_low_percent);
         if high > 100 {
-            return Err(format!("--image-gc-high-threshold is {high}; use 100 or less"));
+            return Err(ThresholdError::ImageGcHigh { high });
         }
         if low >= high {
-            return Err(format!(
-                "--image-gc-low-threshold ({low}) must be less than --image-gc-high-threshold \
-                 ({high})"
-            ));
+            return Err(ThresholdError::ImageGcLow { low, high });
         }
         Ok(())
     }
@@ -111,7 +109,7 @@ impl Evictions {
     ///
     /// # Errors
     /// If node pressure rules the pod out. The error is the message for its `Evicted` status.
-    pub fn admit(&self, pod: &Pod) -> Result<(), String> {
+    pub fn admit(&self, pod: &Pod) -> Result<(), UnderPressure> {
         self.state.lock().pressure.admit(pod)
     }
 

@@ -56,9 +56,14 @@ pub struct Pressure {
     pub pids: Option<String>,
 }
 
+/// The conditions for which the node refuses a pod.
+#[derive(Debug, thiserror::Error)]
+#[error("The node had condition: [{}].", .0.join(" "))]
+pub struct UnderPressure(Vec<&'static str>);
+
 impl Pressure {
     /// Decides whether a new pod may start, by the kubelet's rules.
-    pub fn admit(&self, object: &Pod) -> Result<(), String> {
+    pub fn admit(&self, object: &Pod) -> Result<(), UnderPressure> {
         let conditions = [
             ("MemoryPressure", &self.memory),
             ("DiskPressure", &self.disk),
@@ -70,7 +75,7 @@ impl Pressure {
         if active.is_empty() || is_critical(object) || (only_memory && tolerates_memory(object)) {
             return Ok(());
         }
-        Err(format!("The node had condition: [{}].", active.join(" ")))
+        Err(UnderPressure(active))
     }
 }
 

@@ -55,6 +55,6 @@ fn admission_depends_on_pressure_and_pod_class() {
     let pids = Pressure { pids: on(), ..Pressure::default() };
     assert_eq!(admitted(pids), [false, false, false, true]);
     let both = Pressure { memory: on(), disk: on(), pids: None };
-    let refusal = both.admit(&pods[2]).unwrap_err();
+    let refusal = both.admit(&pods[2]).unwrap_err().to_string();
     assert_eq!(refusal, "The node had condition: [MemoryPressure DiskPressure].");
 }

@@ -8,6 +8,24 @@ use quorate_objects::quantity::{self, Quantity};
 /// 100 %, in the unit of [`Level::Share`].
 const WHOLE: u32 = 10_000;
 
+/// An invalid threshold of eviction or image collection.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum ThresholdError {
+    #[error("invalid threshold {entry:?}: expected SIGNAL<AMOUNT, like memory.available<100Mi")]
+    Syntax { entry: String },
+    #[error("unknown signal {name:?}: use one of {known}")]
+    UnknownSignal { name: String, known: String },
+    #[error("invalid amount {level:?} of {name}: use a quantity, or a percentage below 100%")]
+    Amount { level: String, name: String },
+    #[error("--image-gc-high-threshold is {high}; use 100 or less")]
+    ImageGcHigh { high: u8 },
+    #[error(
+        "--image-gc-low-threshold ({low}) must be less than --image-gc-high-threshold \
+         ({high})"
+    )]
+    ImageGcLow { low: u8, high: u8 },
+}
+
 /// An eviction signal: a resource that a node can run out of. Ordered from most to least urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Signal {
@@ -145,24 +163,25 @@ impl Thresholds {
 }
 
 impl FromStr for Thresholds {
-    type Err = String;
+    type Err = ThresholdError;
 
-    fn from_str(text: &str) -> Result<Self, String> {
+    fn from_str(text: &str) -> Result<Self, ThresholdError> {
         let entries = text.split(',').map(str::trim).filter(|entry| !entry.is_empty());
         entries.map(parse_entry).collect::<Result<_, _>>().map(Self)
     }
 }
 
-fn parse_entry(entry: &str) -> Result<(Signal, Level), String> {
-    let (name, level) = entry.split_once('<').ok_or_else(|| {
-        format!("invalid threshold {entry:?}: expected SIGNAL<AMOUNT, like memory.available<100Mi")
-    })?;
+fn parse_entry(entry: &str) -> Result<(Signal, Level), ThresholdError> {
+    let (name, level) =
+        entry.split_once('<').ok_or_else(|| ThresholdError::Syntax { entry: entry.to_owned() })?;
     let signal = Signal::ALL.into_iter().find(|signal| signal.name() == name).ok_or_else(|| {
-        format!("unknown signal {name:?}: use one of {}", Signal::ALL.map(Signal::name).join(", "))
+        ThresholdError::UnknownSignal {
+            name: name.to_owned(),
+            known: Signal::ALL.map(Signal::name).join(", "),
+        }
     })?;
-    let level = Level::parse(level).ok_or_else(|| {
-        format!("invalid amount {level:?} of {name}: use a quantity, or a percentage below 100%")
-    })?;
+    let level = Level::parse(level)
+        .ok_or_else(|| ThresholdError::Amount { level: level.to_owned(), name: name.to_owned() })?;
     Ok((signal, level))
 }
 

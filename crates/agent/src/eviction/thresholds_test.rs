@@ -37,7 +37,7 @@ fn parse_errors_name_the_problem() {
         ("nodefs.available<100%", "invalid amount"),
         ("nodefs.available<NaN%", "invalid amount"),
     ] {
-        let error = text.parse::<Thresholds>().unwrap_err();
+        let error = text.parse::<Thresholds>().unwrap_err().to_string();
         assert!(error.contains(expected), "{text}: {error}");
     }
 }

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use nix::sys::signal::Signal;
 use serde::{Deserialize, Serialize};
 
+use super::error::FaultError;
 use super::firewall::Firewall;
 use super::load::Load;
 use super::master::Restart;
@@ -35,7 +36,7 @@ pub enum Action {
 
 impl Action {
     /// Checks what can be checked without a change.
-    pub async fn check(&self) -> Result<(), String> {
+    pub async fn check(&self) -> Result<(), FaultError> {
         match self {
             Self::Firewall(firewall) => firewall.check().await,
             _ => Ok(()),
@@ -52,7 +53,7 @@ impl Action {
         }
     }
 
-    pub async fn apply(&self, limit: std::time::Duration) -> Result<(), String> {
+    pub async fn apply(&self, limit: std::time::Duration) -> Result<(), FaultError> {
         match self {
             Self::KillContainer(cgroup) => drop(kill::all(cgroup)),
             Self::PauseContainer(cgroup) => signal_all(cgroup, Signal::SIGSTOP),
@@ -64,7 +65,7 @@ impl Action {
         Ok(())
     }
 
-    pub async fn undo(&self) -> Result<(), String> {
+    pub async fn undo(&self) -> Result<(), FaultError> {
         match self {
             Self::PauseContainer(cgroup) => signal_all(cgroup, Signal::SIGCONT),
             Self::Pause(process) => process.signal(Signal::SIGCONT),

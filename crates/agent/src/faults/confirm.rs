@@ -15,6 +15,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint, Uri};
 
+use super::error::FaultError;
 use super::firewall::EXEMPT_PORTS;
 use super::record::Contact;
 
@@ -51,9 +52,9 @@ async fn connect(url: Uri, exempt: bool) -> io::Result<TokioIo<TcpStream>> {
 }
 
 impl Masters {
-    pub fn new(contact: &Contact) -> Result<Self, String> {
+    pub fn new(contact: &Contact) -> Result<Self, FaultError> {
         let tls = contact.certificate.as_ref().map(|(dir, name)| LiveTls::load(dir, name));
-        let tls = tls.transpose().map_err(|error| error.to_string())?;
+        let tls = tls.transpose()?;
         let channel =
             |url: &String| {
                 let mut endpoint =
@@ -68,7 +69,7 @@ impl Masters {
             };
         let channels: Vec<Channel> = contact.masters.iter().filter_map(channel).collect();
         if channels.is_empty() {
-            return Err("no master has a valid URL".to_owned());
+            return Err(FaultError::NoMasters);
         }
         let (node_name, token) = (contact.node.clone(), contact.token.clone());
         Ok(Self {
@@ -93,13 +94,13 @@ impl Masters {
         timeout(limit, select_ok(calls)).await.ok()?.ok().map(|(wanted, _)| wanted)
     }
 
-    pub async fn is_wanted(&self) -> Result<bool, String> {
+    pub async fn is_wanted(&self) -> Result<bool, FaultError> {
         let answer = self.ask(&self.request, CONFIRM_TIMEOUT - INTERVAL).await;
-        answer.ok_or_else(|| format!("no master with a quorum answered for {CONFIRM_TIMEOUT:?}"))
+        answer.ok_or(FaultError::NoQuorum)
     }
 
     /// Returns when the fault is to be healed before its deadline.
-    pub async fn until_unwanted(&self) -> Result<(), String> {
+    pub async fn until_unwanted(&self) -> Result<(), FaultError> {
         loop {
             sleep(INTERVAL).await;
             if !self.is_wanted().await? {

@@ -10,6 +10,7 @@ use quorate_netlink::netns::Namespace;
 use quorate_network::command::run_with;
 use serde::{Deserialize, Serialize};
 
+use super::error::FaultError;
 use super::process::Process;
 
 /// The local ports through which a cut node still asks whether to heal. Linux chooses none of them by
@@ -111,31 +112,34 @@ impl Firewall {
         text
     }
 
-    async fn nft(&self, arguments: &'static [&'static str], text: String) -> Result<(), String> {
-        let run = async move { run_with("nft", arguments, &text).await.map_err(String::from) };
+    async fn nft(
+        &self,
+        arguments: &'static [&'static str],
+        text: String,
+    ) -> Result<(), FaultError> {
+        let run = async move { run_with("nft", arguments, &text).await.map_err(FaultError::from) };
         let result = match self.sandbox {
             None => run.await,
             Some(sandbox) => {
                 let namespace =
                     Namespace::of_process(sandbox.pid).ok().filter(|_| sandbox.is_alive());
-                let namespace = namespace.ok_or("the pod has stopped, or the agent is not root")?;
+                let namespace = namespace.ok_or(FaultError::NoNamespace)?;
                 let inside = move || Ok(tokio::runtime::Handle::current().block_on(run));
-                namespace.run(inside).await.unwrap_or_else(|error| Err(error.to_string()))
+                namespace.run(inside).await.unwrap_or_else(|error| Err(error.into()))
             }
         };
-        let first_line = |error: String| error.lines().next().unwrap_or_default().to_owned();
-        result.map(drop).map_err(|error| format!("failed to run nft: {}", first_line(error)))
+        result.map(drop).map_err(|error| FaultError::Nftables(Box::new(error)))
     }
 
-    pub async fn check(&self) -> Result<(), String> {
+    pub async fn check(&self) -> Result<(), FaultError> {
         self.nft(&["--check", "-f", "-"], self.rules(Duration::from_secs(1))).await
     }
 
-    pub async fn apply(&self, limit: Duration) -> Result<(), String> {
+    pub async fn apply(&self, limit: Duration) -> Result<(), FaultError> {
         self.nft(&["-f", "-"], self.rules(limit)).await
     }
 
-    pub async fn remove(&self) -> Result<(), String> {
+    pub async fn remove(&self) -> Result<(), FaultError> {
         let result = self.nft(&["-f", "-"], self.removal()).await;
         // The rules have gone with the pod's namespace.
         if self.sandbox.is_some_and(|sandbox| !sandbox.is_alive()) { Ok(()) } else { result }

@@ -12,6 +12,7 @@ use tracing::{info, warn};
 
 use super::actions::Action;
 use super::confirm::Masters;
+use super::error::FaultError;
 use super::load::Load;
 use super::process::{self, FaultMode, Process, announce};
 use super::record::{self, Record};
@@ -37,16 +38,18 @@ pub async fn run_fault(dir: PathBuf, mode: FaultMode, cancel: CancellationToken)
     let lock = files::try_lock(&dir)?.ok_or(io::ErrorKind::WouldBlock)?;
     let masters = Masters::new(&record.contact);
     let result = match (mode, &masters) {
-        (FaultMode::Inject, Ok(masters)) => Box::pin(hold(&dir, &record, masters, &cancel)).await,
-        (FaultMode::Inject, Err(error)) => Err(error.clone()),
+        (FaultMode::Inject, Ok(masters)) => {
+            Box::pin(hold(&dir, &record, masters, &cancel)).await.map_err(|error| error.to_string())
+        }
+        (FaultMode::Inject, Err(error)) => Err(error.to_string()),
         _ => {
             announce(None);
-            Err("its process on the machine has died".to_owned())
+            Err(FaultError::Died.to_string())
         }
     };
     let mut failures: Vec<String> = result.err().into_iter().collect();
     for action in record.actions.iter().rev() {
-        failures.extend(action.undo().await.err());
+        failures.extend(action.undo().await.err().map(|error| error.to_string()));
     }
     let failure = failures.join("; ");
     match failure.as_str() {
@@ -78,12 +81,12 @@ async fn hold(
     record: &Record,
     masters: &Masters,
     cancel: &CancellationToken,
-) -> Result<(), String> {
+) -> Result<(), FaultError> {
     let own = Process::of(std::process::id());
-    files::write(dir, record::PROCESS, &own).map_err(|error| error.to_string())?;
+    files::write(dir, record::PROCESS, &own)?;
     // Also proves that the fault could be called off.
     if !masters.is_wanted().await? {
-        return Err("it was stopped before it started".to_owned());
+        return Err(FaultError::Stopped);
     }
     if record.delayed {
         announce(None);
@@ -109,18 +112,18 @@ async fn hold(
     tokio::select! {
         biased;
         () = deadline => Ok(()),
-        () = cancel.cancelled() => Err("its process on the machine was told to exit".to_owned()),
+        () = cancel.cancelled() => Err(FaultError::Terminated),
         result = masters.until_unwanted() => result,
         result = keep_loading(dir, load) => result,
     }
 }
 
-async fn start_load(dir: &Path) -> Result<Child, String> {
+async fn start_load(dir: &Path) -> Result<Child, FaultError> {
     process::start(Path::new("/proc/self/exe"), dir, FaultMode::Load).await
 }
 
 /// Returns when the load's pod has stopped, or the load cannot go on.
-async fn keep_loading(dir: &Path, load: Option<(&Load, Child)>) -> Result<(), String> {
+async fn keep_loading(dir: &Path, load: Option<(&Load, Child)>) -> Result<(), FaultError> {
     let Some((load, mut child)) = load else { return std::future::pending().await };
     while load.sandbox.is_alive() {
         sleep(POLL_INTERVAL).await;

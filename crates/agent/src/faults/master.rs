@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::error::FaultError;
 use super::process::Process;
 
 const UNIT: &str = "/quorate-master.service";
@@ -71,13 +72,12 @@ impl Master {
     }
 
     /// How to start it again; `None` if systemd does.
-    pub fn restart(&self, cluster: &str) -> Result<Option<Restart>, String> {
+    pub fn restart(&self, cluster: &str) -> Result<Option<Restart>, FaultError> {
         if self.is_in_unit() {
             return Ok(None);
         }
         let link = |entry| {
-            fs::read_link(self.proc(entry))
-                .map_err(|error| format!("failed to inspect the master: {error}"))
+            fs::read_link(self.proc(entry)).map_err(|source| FaultError::InspectMaster { source })
         };
         let environment = fs::read_to_string(self.proc("environ")).unwrap_or_default();
         let variables = environment.split_terminator('\0').filter_map(|text| text.split_once('='));
@@ -106,7 +106,7 @@ pub struct Restart {
 
 impl Restart {
     /// Starts the master, unless it runs or its cluster has been removed.
-    pub async fn run(&self) -> Result<(), String> {
+    pub async fn run(&self) -> Result<(), FaultError> {
         tokio::time::sleep(RESTART_DELAY).await;
         let name = flag(&self.arguments, "--name");
         let has_data = flag(&self.arguments, "--data-dir")
@@ -121,6 +121,6 @@ impl Restart {
         command.args(&self.arguments).env_clear().envs(self.environment.iter().cloned());
         command.current_dir(&self.directory).stdin(Stdio::null()).stdout(log()).stderr(log());
         let started = command.process_group(0).spawn();
-        started.map(drop).map_err(|error| format!("failed to restart the master: {error}"))
+        started.map(drop).map_err(|source| FaultError::RestartMaster { source })
     }
 }

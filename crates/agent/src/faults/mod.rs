@@ -3,6 +3,7 @@
 
 mod actions;
 mod confirm;
+mod error;
 mod firewall;
 mod guard;
 mod load;
@@ -24,6 +25,7 @@ use quorate_proto::v1;
 use tokio::sync::{Notify, RwLock};
 use tracing::warn;
 
+use self::error::FaultError;
 pub use self::guard::run_fault;
 pub use self::process::FaultMode;
 use self::process::Process;
@@ -73,19 +75,21 @@ impl Faults {
     }
 
     /// Starts a fault or, without a token, only checks it. Returns the note for its user.
-    pub async fn start(&self, task: &v1::FaultTask, pod: Option<&Pod>) -> Result<String, String> {
+    pub async fn start(
+        &self,
+        task: &v1::FaultTask,
+        pod: Option<&Pod>,
+    ) -> Result<String, FaultError> {
         let fault = task.fault.clone().unwrap_or_default();
-        let kind: FaultKind = fault.kind.parse()?;
+        let kind: FaultKind = fault.kind.parse().map_err(FaultError::UnknownKind)?;
         self.check_consent(kind, task.has_master)?;
-        let root = quorate_node_fs::create_memory_dir(&self.data_dir)
-            .map_err(|e| e.to_string())?
-            .join(DIR);
+        let root = quorate_node_fs::create_memory_dir(&self.data_dir)?.join(DIR);
         let is_dry_run = task.token.is_empty();
         if !is_dry_run && root.join(&task.token).exists() {
             return Ok(String::new());
         }
         if directories(&root).len() >= MAX_FAULTS {
-            return Err(format!("it has {MAX_FAULTS} active faults, which is the limit"));
+            return Err(FaultError::TooMany { limit: MAX_FAULTS });
         }
         let translator =
             Translator { context: &self.context, cluster: &self.cluster, task, fault: &fault };
@@ -96,7 +100,7 @@ impl Faults {
         if is_dry_run {
             return Ok(note);
         }
-        names::dns1123_label(&task.token).map_err(|_| "the fault's token is invalid")?;
+        names::dns1123_label(&task.token).map_err(|_| FaultError::InvalidToken)?;
         let duration = Duration::from_millis(fault.duration_ms.into());
         let record = Record {
             title: format!("{kind} of {} in drill {}", fault.target, fault.drill),
@@ -119,23 +123,21 @@ impl Faults {
             created => created.and_then(|()| files::write(&dir, record::FILE, &record)),
         };
         self.started.notify_one();
-        saved.map_err(|error| format!("failed to record the fault: {error}"))?;
+        saved.map_err(|source| FaultError::Record { source })?;
         process::start(&self.program, &dir, FaultMode::Inject).await.map(|_| note)
     }
 
-    fn check_consent(&self, kind: FaultKind, has_master: bool) -> Result<(), String> {
+    fn check_consent(&self, kind: FaultKind, has_master: bool) -> Result<(), FaultError> {
         let needed = [
             (kind.scope() != Scope::Pod).then(|| kind.scope()),
             has_master.then_some(Scope::Master),
         ];
         match needed.into_iter().flatten().find(|scope| !self.allowed.contains(scope)) {
             None => Ok(()),
-            Some(scope) => Err(format!(
-                "{} faults are not enabled on it{}; add QUORATE_ALLOW_FAULTS=node,master to its \
-                 /etc/quorate/machine.env and restart quorate-agent, or set that variable for `quorate up`",
-                scope.name(),
-                if scope == kind.scope() { "" } else { ", and it runs a master" },
-            )),
+            Some(scope) => Err(FaultError::NotEnabled {
+                scope: scope.name(),
+                detail: if scope == kind.scope() { "" } else { ", and it runs a master" },
+            }),
         }
     }
 

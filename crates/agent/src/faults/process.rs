@@ -12,6 +12,8 @@ use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::{Child, Command};
 
+use super::error::FaultError;
+
 const START_TIMEOUT: Duration = Duration::from_secs(8);
 const READY: &str = "ready";
 
@@ -65,7 +67,7 @@ pub enum FaultMode {
 }
 
 /// Starts `quorate fault`, and waits for its [`announce`].
-pub async fn start(program: &Path, dir: &Path, mode: FaultMode) -> Result<Child, String> {
+pub async fn start(program: &Path, dir: &Path, mode: FaultMode) -> Result<Child, FaultError> {
     let mut command = Command::new(program);
     command.arg0("quorate").args(["fault", "--dir"]).arg(dir);
     match mode {
@@ -75,13 +77,12 @@ pub async fn start(program: &Path, dir: &Path, mode: FaultMode) -> Result<Child,
     };
     // Tokio reaps the process if it exits before this one.
     let child = command.current_dir("/").env_remove("NOTIFY_SOCKET").stdout(Stdio::piped()).spawn();
-    let mut child =
-        child.map_err(|error| format!("failed to start the fault's process: {error}"))?;
-    let mut lines = BufReader::new(child.stdout.take().ok_or("no pipe to the process")?).lines();
+    let mut child = child.map_err(|source| FaultError::Spawn { source })?;
+    let mut lines = BufReader::new(child.stdout.take().ok_or(FaultError::NoPipe)?).lines();
     match tokio::time::timeout(START_TIMEOUT, lines.next_line()).await {
         Ok(Ok(Some(line))) if line == READY => Ok(child),
-        Ok(Ok(Some(error))) => Err(error),
-        _ => Err("the fault's process did not start; see the agent's log".to_owned()),
+        Ok(Ok(Some(error))) => Err(FaultError::Reported(error)),
+        _ => Err(FaultError::NotStarted),
     }
 }
 

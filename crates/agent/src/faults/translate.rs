@@ -11,6 +11,7 @@ use quorate_resources::Cgroup;
 use quorate_runtime::{ContainerInfo, Role, RunState};
 
 use super::actions::Action;
+use super::error::FaultError;
 use super::firewall::Firewall;
 use super::load::{Load, Resource};
 use super::master::Master;
@@ -31,10 +32,10 @@ struct Running {
 }
 
 impl Running {
-    fn cgroup(&self) -> Result<PathBuf, String> {
+    fn cgroup(&self) -> Result<PathBuf, FaultError> {
         let cgroup =
             Cgroup::of_process(self.process.pid).ok().and_then(|it| it.of_container(&self.info.id));
-        Ok(cgroup.ok_or("failed to find the container's cgroup")?.dir("memory"))
+        Ok(cgroup.ok_or(FaultError::NoContainerCgroup)?.dir("memory"))
     }
 }
 
@@ -44,12 +45,12 @@ impl Translator<'_> {
         &self,
         kind: FaultKind,
         pod: Option<&Pod>,
-    ) -> Result<(Vec<Action>, String), String> {
+    ) -> Result<(Vec<Action>, String), FaultError> {
         if !nix::unistd::geteuid().is_root()
             && kind.scope() != quorate_objects::fault::Scope::Master
             && kind != FaultKind::DrainNode
         {
-            return Err(format!("{kind} needs an agent that runs as root"));
+            return Err(FaultError::NeedsRoot { kind });
         }
         let plain = |actions| (actions, String::new());
         match kind {
@@ -66,20 +67,20 @@ impl Translator<'_> {
         format!("{}_fault", table_name(self.cluster, &self.context.node_name))
     }
 
-    async fn running(&self, pod_uid: Option<&str>) -> Result<Vec<Running>, String> {
+    async fn running(&self, pod_uid: Option<&str>) -> Result<Vec<Running>, FaultError> {
         if !self.context.host.local {
-            return Err("faults need a Docker daemon on the agent's machine".to_owned());
+            return Err(FaultError::RemoteEngine);
         }
-        let all = self.context.runtime.list(pod_uid).await.map_err(|error| error.to_string())?;
+        let all = self.context.runtime.list(pod_uid).await?;
         let running = all.into_iter().filter(|info| info.state == RunState::Running);
         Ok(running
             .filter_map(|info| Some(Running { process: Process::of(info.pid?)?, info }))
             .collect())
     }
 
-    async fn of_pod(&self, kind: FaultKind, pod: Option<&Pod>) -> Result<Vec<Action>, String> {
+    async fn of_pod(&self, kind: FaultKind, pod: Option<&Pod>) -> Result<Vec<Action>, FaultError> {
         let fault = self.fault;
-        let not_running = || format!("pod {} is not running", fault.target);
+        let not_running = || FaultError::PodNotRunning { pod: fault.target.clone() };
         let pod = pod
             .filter(|pod| pod.metadata.uid.as_ref() == Some(&fault.uid))
             .ok_or_else(not_running)?;
@@ -99,17 +100,16 @@ impl Translator<'_> {
             it.info.role != Role::Ephemeral && wanted.is_none_or(|name| it.info.container == name)
         });
         let container = containers.first().ok_or_else(|| match wanted {
-            Some(name) => format!("pod {} has no running container {name:?}", fault.target),
+            Some(name) => {
+                FaultError::ContainerNotRunning { pod: fault.target.clone(), name: name.to_owned() }
+            }
             None => not_running(),
         })?;
         let each = |action: fn(PathBuf) -> Action| {
             containers.iter().map(|it| it.cgroup().map(action)).collect()
         };
         let firewall = |firewall| match sandbox.shares("ns/net") {
-            true => Err(format!(
-                "pod {} has hostNetwork, so {kind} would hit the whole machine",
-                fault.target
-            )),
+            true => Err(FaultError::HostNetwork { pod: fault.target.clone(), kind }),
             false => Ok(vec![Action::Firewall(firewall)]),
         };
         let peers = addresses(&fault.peers);
@@ -125,31 +125,34 @@ impl Translator<'_> {
         }
     }
 
-    fn load(&self, kind: FaultKind, sandbox: Process, container: Process) -> Result<Load, String> {
+    fn load(
+        &self,
+        kind: FaultKind,
+        sandbox: Process,
+        container: Process,
+    ) -> Result<Load, FaultError> {
         let fault = self.fault;
         let cgroup = self.context.cgroups.pod(&fault.uid);
-        let cgroup = cgroup.ok_or("the pod has no cgroup that would contain the load")?;
+        let cgroup = cgroup.ok_or(FaultError::NoPodCgroup)?;
         let resource = match kind {
             FaultKind::CpuPressure => Resource::Cpu { threads: fault.threads },
             FaultKind::DiskPressure => {
                 Resource::Disk { container, path: fault.path.clone().into(), bytes: fault.bytes }
             }
             FaultKind::MemoryPressure => {
-                let limit = cgroup.usage().ok().and_then(|usage| usage.memory_limit).ok_or_else(|| {
-                    format!(
-                        "pod {} has no memory limit, so the load would take the machine's memory; set \
-                         resources.limits.memory in all its containers",
-                        fault.target
-                    )
-                })?;
+                let limit = cgroup
+                    .usage()
+                    .ok()
+                    .and_then(|usage| usage.memory_limit)
+                    .ok_or_else(|| FaultError::NoMemoryLimit { pod: fault.target.clone() })?;
                 Resource::Memory { bytes: limit / 100 * u64::from(fault.percent) }
             }
-            _ => return Err(format!("{kind} is not carried out by a node")),
+            _ => return Err(FaultError::NotForNodes { kind }),
         };
         Ok(Load { pod: cgroup.path(), sandbox, resource })
     }
 
-    async fn cut_node(&self) -> Result<(Vec<Action>, String), String> {
+    async fn cut_node(&self) -> Result<(Vec<Action>, String), FaultError> {
         let own = [self.context.node_address, self.context.local_address];
         if own[0].is_loopback() {
             let agent = Process::of(std::process::id()).map(Action::Pause);
@@ -174,13 +177,12 @@ impl Translator<'_> {
         Ok((vec![Action::Firewall(Firewall::cut_machine(&self.table(), &peers))], String::new()))
     }
 
-    async fn of_master(&self, kind: FaultKind) -> Result<(Vec<Action>, String), String> {
+    async fn of_master(&self, kind: FaultKind) -> Result<(Vec<Action>, String), FaultError> {
         let (name, local) = (&self.fault.target, Master::all(self.cluster));
-        let master = local.iter().find(|master| master.name() == name).ok_or_else(|| {
-            format!(
-                "master {name} does not run there as quorate-master.service, or beside the agent"
-            )
-        })?;
+        let master = local
+            .iter()
+            .find(|master| master.name() == name)
+            .ok_or_else(|| FaultError::MasterNotFound { name: name.to_owned() })?;
         let process = master.process;
         let (action, note) = match kind {
             FaultKind::KillMaster => {
@@ -211,11 +213,13 @@ fn addresses(texts: &[String]) -> Vec<IpAddr> {
     texts.iter().filter_map(|text| text.parse().ok()).collect()
 }
 
-fn port(url: &str) -> Result<u16, String> {
+fn port(url: &str) -> Result<u16, FaultError> {
     let port = url.trim_end_matches('/').rsplit(':').next().and_then(|port| port.parse().ok());
-    port.ok_or_else(|| format!("{url} has no port"))
+    port.ok_or_else(|| FaultError::NoPort { url: url.to_owned() })
 }
 
-async fn resolve(url: &str) -> Result<Vec<SocketAddr>, String> {
-    super::confirm::resolve(url).await.map_err(|error| format!("failed to resolve {url}: {error}"))
+async fn resolve(url: &str) -> Result<Vec<SocketAddr>, FaultError> {
+    super::confirm::resolve(url)
+        .await
+        .map_err(|source| FaultError::Resolve { url: url.to_owned(), source })
 }

@@ -2,10 +2,10 @@
 //! fencing process is dead or starved, or because SIGKILL has no effect.
 
 use std::fs::{self, File};
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-use quorate_network::command::run;
+use quorate_network::command::{CommandError, run};
 use tracing::{info, warn};
 
 /// The device that the systemd unit names. Unlike any other, it need not exist.
@@ -13,6 +13,21 @@ const DEFAULT_DEVICE: &str = "/dev/watchdog0";
 /// Less than `fencing::MARGIN`, because the last keepalive may be just before a lease expires.
 const TIMEOUT_SECONDS: u64 = 4;
 const _: () = assert!(TIMEOUT_SECONDS < quorate_objects::fencing::MARGIN.as_secs());
+
+/// Why the watchdog cannot be armed.
+#[derive(Debug, thiserror::Error)]
+enum ArmError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("it could never be stopped again; load its module with nowayout=0")]
+    NoWayOut,
+    #[error("failed to set its timeout: {source}")]
+    SetTimeout { source: CommandError },
+    #[error("it is in use, or cannot time out after {TIMEOUT_SECONDS} s")]
+    WrongTimeout,
+    #[error("failed to read {path}")]
+    Attribute { path: PathBuf },
+}
 
 /// What the node's fenced pods need from the watchdog.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +71,7 @@ impl Watchdog {
                     self.armed = Some(file);
                 }
                 Err(error) => {
-                    warn!(error, "failed to arm the watchdog");
+                    warn!(%error, "failed to arm the watchdog");
                     self.error = Some(format!("{}: {error}", self.device.display()));
                 }
             }
@@ -75,29 +90,29 @@ impl Watchdog {
         }
     }
 
-    async fn arm(&self) -> Result<File, String> {
-        let device = self.device.canonicalize().map_err(|error| error.to_string())?;
+    async fn arm(&self) -> Result<File, ArmError> {
+        let device = self.device.canonicalize()?;
         let sysfs = self.sysfs.join(device.file_name().unwrap_or_default());
         if attribute(&sysfs, "nowayout")? != 0 {
-            return Err("it could never be stopped again; load its module with nowayout=0".into());
+            return Err(ArmError::NoWayOut);
         }
         if attribute(&sysfs, "timeout")? != TIMEOUT_SECONDS {
             // The ioctl would need unsafe code.
             let (seconds, device) = (TIMEOUT_SECONDS.to_string(), self.device.to_string_lossy());
             let set = run("wdctl", &["--settimeout", seconds.as_str(), &*device]).await;
-            set.map_err(|error| format!("failed to set its timeout: {error}"))?;
+            set.map_err(|source| ArmError::SetTimeout { source })?;
             if attribute(&sysfs, "timeout")? != TIMEOUT_SECONDS {
-                return Err(format!("it is in use, or cannot time out after {seconds} s"));
+                return Err(ArmError::WrongTimeout);
             }
         }
-        fs::OpenOptions::new().write(true).open(&self.device).map_err(|error| error.to_string())
+        fs::OpenOptions::new().write(true).open(&self.device).map_err(ArmError::from)
     }
 }
 
-fn attribute(sysfs: &Path, name: &str) -> Result<u64, String> {
+fn attribute(sysfs: &Path, name: &str) -> Result<u64, ArmError> {
     let path = sysfs.join(name);
     let value = fs::read_to_string(&path).ok().and_then(|text| text.trim().parse().ok());
-    value.ok_or_else(|| format!("failed to read {}", path.display()))
+    value.ok_or(ArmError::Attribute { path })
 }
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use parking_lot::Mutex;
 use quorate_objects::pushed_image::{Catalog, Digest};
 use quorate_proto::v1;
 use quorate_proto::v1::images_client::ImagesClient;
+use quorate_runtime::RuntimeError;
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -30,6 +31,23 @@ const LOCAL_REGISTRY: &str = "quorate.invalid/";
 const CONCURRENT_LOADS: usize = 2;
 /// A master sends keepalives during a transfer; without any for this long, it counts as dead.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// A failure to bring a pushed image into the container runtime.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
+    #[error("{}", .0.message())]
+    Rejected(#[from] tonic::Status),
+    #[error("the master stopped responding")]
+    Stalled,
+    #[error("no master is reachable")]
+    NoMaster,
+    #[error("the image is missing after it was loaded")]
+    Missing,
+}
 
 /// An image that was pushed to a pod's namespace.
 #[derive(Clone)]
@@ -91,13 +109,13 @@ impl PushedImages {
     ///
     /// # Errors
     /// The message for the pod's status.
-    pub async fn archive(&self, node: &str, image: &Pushed) -> Result<Chunks, String> {
+    pub async fn archive(&self, node: &str, image: &Pushed) -> Result<Chunks, LoadError> {
         let mut opened = self.stored_archive(image).await;
         if matches!(opened, Err(StoreError::Missing(_))) {
             Box::pin(self.fetch(node, image)).await?;
             opened = self.stored_archive(image).await;
         }
-        opened.map_err(|error| error.to_string())
+        opened.map_err(LoadError::from)
     }
 
     async fn stored_archive(&self, image: &Pushed) -> Result<Chunks, StoreError> {
@@ -107,21 +125,24 @@ impl PushedImages {
     }
 
     /// Has a master copy the missing blobs from other nodes into the store.
-    async fn fetch(&self, node: &str, image: &Pushed) -> Result<(), String> {
+    async fn fetch(&self, node: &str, image: &Pushed) -> Result<(), LoadError> {
         let channel = self.channel.borrow().clone();
-        let mut client = ImagesClient::new(channel.ok_or("no master is reachable")?);
+        let mut client = ImagesClient::new(channel.ok_or(LoadError::NoMaster)?);
         let request = v1::FetchImageRequest {
             node_name: node.to_owned(),
             namespace: image.namespace.clone(),
             digest: image.digest.to_string(),
         };
-        let (silent, text) =
-            ("the master stopped responding", |it: tonic::Status| it.message().to_owned());
-        let opened = timeout(KEEPALIVE_TIMEOUT, client.fetch(request)).await.map_err(|_| silent)?;
-        let mut responses = opened.map_err(text)?.into_inner();
+
+        let opened = timeout(KEEPALIVE_TIMEOUT, client.fetch(request))
+            .await
+            .map_err(|_| LoadError::Stalled)?;
+        let mut responses = opened?.into_inner();
         loop {
-            let next = timeout(KEEPALIVE_TIMEOUT, responses.message()).await.map_err(|_| silent)?;
-            if next.map_err(text)?.ok_or(silent)?.done {
+            let next = timeout(KEEPALIVE_TIMEOUT, responses.message())
+                .await
+                .map_err(|_| LoadError::Stalled)?;
+            if next?.ok_or(LoadError::Stalled)?.done {
                 return Ok(());
             }
         }

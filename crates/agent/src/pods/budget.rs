@@ -6,13 +6,30 @@ use std::cell::Cell;
 use k8s_openapi::api::core::v1::{Container, PodSpec};
 use quorate_objects::size::{MAX_CONTAINERS, MAX_VOLUMES};
 
+/// A limit that a pod exceeds.
+#[derive(Debug, Clone, Copy, PartialEq, thiserror::Error)]
+pub enum BudgetError {
+    #[error("the pod has {count} {field}, but the limit is {limit}; split the pod")]
+    Count { count: usize, field: &'static str, limit: usize },
+    #[error(
+        "env, envFrom, command or args expand to more than 8 MiB; pass large values \
+         in a volume"
+    )]
+    Environment,
+    #[error(
+        "the pod's ConfigMap, Secret and downward API files exceed 32 MiB; put large \
+         files in an image or a PVC"
+    )]
+    VolumeFiles,
+}
+
 /// Limits the number of containers, volumes, mounts and host ports. Each costs the node a process,
 /// directory or mount outside the pod's resource limits. Masters of earlier releases accepted pods
 /// over these limits.
 ///
 /// # Errors
 /// If a count exceeds its limit. The message names the field, the limit and the remedy.
-pub fn check_counts(spec: &PodSpec) -> Result<(), String> {
+pub fn check_counts(spec: &PodSpec) -> Result<(), BudgetError> {
     let containers = || spec.init_containers.iter().flatten().chain(&spec.containers);
     let mounts = |container: &Container| container.volume_mounts.as_ref().map_or(0, Vec::len);
     let ports = containers().flat_map(|container| container.ports.iter().flatten());
@@ -25,9 +42,7 @@ pub fn check_counts(spec: &PodSpec) -> Result<(), String> {
         ("hostPorts", published.count(), 4096),
     ];
     match counts.into_iter().find(|(_, count, limit)| count > limit) {
-        Some((field, count, limit)) => {
-            Err(format!("the pod has {count} {field}, but the limit is {limit}; split the pod"))
-        }
+        Some((field, count, limit)) => Err(BudgetError::Count { count, field, limit }),
         None => Ok(()),
     }
 }
@@ -35,7 +50,7 @@ pub fn check_counts(spec: &PodSpec) -> Result<(), String> {
 /// The remaining size budget, in bytes.
 pub struct Budget {
     left: Cell<usize>,
-    exceeded: &'static str,
+    exceeded: BudgetError,
 }
 
 impl Budget {
@@ -43,23 +58,19 @@ impl Budget {
     /// cannot start a process with more than 6 MiB of them.
     #[must_use]
     pub fn environment() -> Self {
-        let exceeded = "env, envFrom, command or args expand to more than 8 MiB; pass large values \
-                        in a volume";
-        Self { left: Cell::new(8 << 20), exceeded }
+        Self { left: Cell::new(8 << 20), exceeded: BudgetError::Environment }
     }
 
     /// The budget for the files of all of a pod's ConfigMap, Secret, downward API and projected
     /// volumes.
     #[must_use]
     pub fn volume_files() -> Self {
-        let exceeded = "the pod's ConfigMap, Secret and downward API files exceed 32 MiB; put large \
-                        files in an image or a PVC";
-        Self { left: Cell::new(32 << 20), exceeded }
+        Self { left: Cell::new(32 << 20), exceeded: BudgetError::VolumeFiles }
     }
 
     /// # Errors
     /// If the budget is exceeded. The message names the limit and the remedy.
-    pub fn charge(&self, bytes: usize) -> Result<(), String> {
+    pub fn charge(&self, bytes: usize) -> Result<(), BudgetError> {
         self.left.set(self.left.get().checked_sub(bytes).ok_or(self.exceeded)?);
         Ok(())
     }
@@ -74,6 +85,9 @@ mod tests {
         let spec =
             |count| PodSpec { containers: vec![Container::default(); count], ..PodSpec::default() };
         assert_eq!(check_counts(&spec(256)), Ok(()));
-        assert!(check_counts(&spec(257)).is_err_and(|error| error.contains("257 containers")));
+        assert!(
+            check_counts(&spec(257))
+                .is_err_and(|error| error.to_string().contains("257 containers"))
+        );
     }
 }

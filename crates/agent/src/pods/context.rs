@@ -1,6 +1,7 @@
 //! Shared context of a node's pod workers, and the error type and waiting reasons of their sync
 //! steps.
 
+use std::fmt::Display;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -89,15 +90,18 @@ pub struct Context {
 }
 
 /// Why a step failed.
+#[derive(Debug, thiserror::Error)]
 pub enum StepError {
     /// A fault of the runtime, not of the pod.
-    Runtime(RuntimeError),
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
     /// A failure that is reported in the pod's status.
+    #[error("{message}")]
     Failed { reason: &'static str, message: String },
 }
 
-impl From<RuntimeError> for StepError {
-    fn from(error: RuntimeError) -> Self {
-        Self::Runtime(error)
+impl StepError {
+    pub fn failed(reason: &'static str, cause: impl Display) -> Self {
+        Self::Failed { reason, message: cause.to_string() }
     }
 }

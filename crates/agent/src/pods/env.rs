@@ -15,10 +15,44 @@ use quorate_objects::withheld;
 use quorate_resources::NodeResources;
 use quorate_runtime::HostInfo;
 
-use super::budget::Budget;
+use super::budget::{Budget, BudgetError};
 
 /// Bytes charged per variable in addition to its name and value.
 const VARIABLE_OVERHEAD_BYTES: usize = 64;
+
+/// Why a variable, or a reference to a field or an object, cannot be resolved.
+#[derive(Debug, PartialEq, thiserror::Error)]
+pub enum EnvError {
+    #[error(transparent)]
+    Budget(#[from] BudgetError),
+    #[error("no key \"{key}\" in configmap \"{name}\"")]
+    NoConfigMapKey { key: String, name: String },
+    #[error("no key \"{key}\" in secret \"{name}\"")]
+    NoSecretKey { key: String, name: String },
+    #[error(
+        "env.valueFrom.fileKeyRef is not supported; use configMapKeyRef or \
+         secretKeyRef, or read the file in the container's command"
+    )]
+    FileKeyRef,
+    #[error("resourceFieldRef.containerName is required")]
+    NoContainerName,
+    #[error("resourceFieldRef: unknown resource \"{resource}\"")]
+    UnknownResource { resource: String },
+    #[error("the pod has no spec")]
+    NoSpec,
+    #[error("resourceFieldRef.containerName: the pod has no container \"{name}\"")]
+    UnknownContainer { name: String },
+    #[error("unknown field \"{path}\"")]
+    UnknownField { path: String },
+    #[error("configmap \"{name}\" not found")]
+    ConfigMapNotFound { name: String },
+    #[error("configmap \"{name}\" is not available: {reason}")]
+    ConfigMapWithheld { name: String, reason: String },
+    #[error("secret \"{name}\" not found")]
+    SecretNotFound { name: String },
+    #[error("secret \"{name}\" is not available: {reason}")]
+    SecretWithheld { name: String, reason: String },
+}
 
 /// Values that are known only on the node.
 #[derive(Debug, Clone, Default)]
@@ -42,7 +76,7 @@ pub fn variables(
     container: &Container,
     lookup: &dyn Lookup,
     node: &NodeValues,
-) -> Result<BTreeMap<String, String>, String> {
+) -> Result<BTreeMap<String, String>, EnvError> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     let mut all = BTreeMap::new();
     let links = pod.spec.as_ref().and_then(|s| s.enable_service_links).unwrap_or(true);
@@ -50,7 +84,7 @@ pub fn variables(
     let budget = Budget::environment();
     for source in container.env_from.iter().flatten() {
         let prefix = source.prefix.as_deref().unwrap_or_default();
-        let mut add = |key: &str, value: &[u8]| -> Result<(), String> {
+        let mut add = |key: &str, value: &[u8]| -> Result<(), EnvError> {
             budget.charge(VARIABLE_OVERHEAD_BYTES + prefix.len() + key.len() + value.len())?;
             all.insert(format!("{prefix}{key}"), String::from_utf8_lossy(value).into_owned());
             Ok(())
@@ -88,17 +122,17 @@ fn from_source(
     source: &EnvVarSource,
     lookup: &dyn Lookup,
     node: &NodeValues,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, EnvError> {
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     if let Some(reference) = &source.config_map_key_ref {
         let optional = reference.optional == Some(true);
         let found = config_map(lookup, namespace, &reference.name, reference.optional)?;
         let value = found.data.as_ref().and_then(|data| data.get(&reference.key)).cloned();
         if value.is_none() && !optional {
-            return Err(format!(
-                "no key \"{}\" in configmap \"{}\"",
-                reference.key, reference.name
-            ));
+            return Err(EnvError::NoConfigMapKey {
+                key: reference.key.clone(),
+                name: reference.name.clone(),
+            });
         }
         return Ok(value);
     }
@@ -108,7 +142,10 @@ fn from_source(
         let value = found.data.as_ref().and_then(|data| data.get(&reference.key));
         let value = value.map(|bytes| String::from_utf8_lossy(&bytes.0).into_owned());
         if value.is_none() && !optional {
-            return Err(format!("no key \"{}\" in secret \"{}\"", reference.key, reference.name));
+            return Err(EnvError::NoSecretKey {
+                key: reference.key.clone(),
+                name: reference.name.clone(),
+            });
         }
         return Ok(value);
     }
@@ -119,9 +156,7 @@ fn from_source(
         return resource_field(selector, pod, Some(container.name.as_str()), node).map(Some);
     }
     if source.file_key_ref.is_some() {
-        return Err("env.valueFrom.fileKeyRef is not supported; use configMapKeyRef or \
-                    secretKeyRef, or read the file in the container's command"
-            .into());
+        return Err(EnvError::FileKeyRef);
     }
     Ok(Some(String::new()))
 }
@@ -137,11 +172,11 @@ pub fn resource_field(
     pod: &Pod,
     own_container: Option<&str>,
     node: &NodeValues,
-) -> Result<String, String> {
+) -> Result<String, EnvError> {
     let name = selector.container_name.as_deref().filter(|name| !name.is_empty());
-    let name = name.or(own_container).ok_or("resourceFieldRef.containerName is required")?;
+    let name = name.or(own_container).ok_or(EnvError::NoContainerName)?;
     let resources = resources_of(pod, name)?;
-    let unknown = || format!("resourceFieldRef: unknown resource \"{}\"", selector.resource);
+    let unknown = || EnvError::UnknownResource { resource: selector.resource.clone() };
     let (bound, resource) = selector.resource.split_once('.').ok_or_else(unknown)?;
     let allocatable = node.resources.allocatable;
     let allocatable = match resource {
@@ -169,13 +204,16 @@ pub fn resource_field(
     Ok(count(amount).div_ceil(count(divisor)).to_string())
 }
 
-fn resources_of<'a>(pod: &'a Pod, name: &str) -> Result<Option<&'a ResourceRequirements>, String> {
-    let spec = pod.spec.as_ref().ok_or("the pod has no spec")?;
+fn resources_of<'a>(
+    pod: &'a Pod,
+    name: &str,
+) -> Result<Option<&'a ResourceRequirements>, EnvError> {
+    let spec = pod.spec.as_ref().ok_or(EnvError::NoSpec)?;
     let mut containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     match containers.find(|container| container.name == name) {
         Some(container) => Ok(container.resources.as_ref()),
         None if spec.ephemeral_containers.iter().flatten().any(|one| one.name == name) => Ok(None),
-        None => Err(format!("resourceFieldRef.containerName: the pod has no container \"{name}\"")),
+        None => Err(EnvError::UnknownContainer { name: name.to_owned() }),
     }
 }
 
@@ -183,13 +221,13 @@ fn resources_of<'a>(pod: &'a Pod, name: &str) -> Result<Option<&'a ResourceRequi
 ///
 /// # Errors
 /// If there is no such field.
-pub fn field(pod: &Pod, path: &str, node: &NodeValues) -> Result<String, String> {
+pub fn field(pod: &Pod, path: &str, node: &NodeValues) -> Result<String, EnvError> {
     let meta = &pod.metadata;
     if let Some((map, key)) = path.strip_suffix("']").and_then(|p| p.split_once("['")) {
         let values = match map {
             "metadata.labels" => &meta.labels,
             "metadata.annotations" => &meta.annotations,
-            _ => return Err(format!("unknown field \"{path}\"")),
+            _ => return Err(EnvError::UnknownField { path: path.to_owned() }),
         };
         return Ok(values.as_ref().and_then(|m| m.get(key)).cloned().unwrap_or_default());
     }
@@ -212,7 +250,7 @@ pub fn field(pod: &Pod, path: &str, node: &NodeValues) -> Result<String, String>
             .unwrap_or_else(|| "default".into()),
         "status.hostIP" | "status.hostIPs" => node.host_ip.clone(),
         "status.podIP" | "status.podIPs" => node.pod_ip.clone(),
-        _ => return Err(format!("unknown field \"{path}\"")),
+        _ => return Err(EnvError::UnknownField { path: path.to_owned() }),
     })
 }
 
@@ -222,12 +260,14 @@ pub(super) fn config_map(
     namespace: &str,
     name: &str,
     optional: Option<bool>,
-) -> Result<Arc<ConfigMap>, String> {
+) -> Result<Arc<ConfigMap>, EnvError> {
     let found = lookup.config_map(namespace, name);
     let found = found.or_else(|| (optional == Some(true)).then(Arc::default));
-    let found = found.ok_or_else(|| format!("configmap \"{name}\" not found"))?;
+    let found = found.ok_or_else(|| EnvError::ConfigMapNotFound { name: name.to_owned() })?;
     match withheld::reason(&found.metadata) {
-        Some(reason) => Err(format!("configmap \"{name}\" is not available: {reason}")),
+        Some(reason) => {
+            Err(EnvError::ConfigMapWithheld { name: name.to_owned(), reason: reason.to_owned() })
+        }
         None => Ok(found),
     }
 }
@@ -238,12 +278,14 @@ pub(super) fn secret(
     namespace: &str,
     name: &str,
     optional: Option<bool>,
-) -> Result<Arc<Secret>, String> {
+) -> Result<Arc<Secret>, EnvError> {
     let found = lookup.secret(namespace, name);
     let found = found.or_else(|| (optional == Some(true)).then(Arc::default));
-    let found = found.ok_or_else(|| format!("secret \"{name}\" not found"))?;
+    let found = found.ok_or_else(|| EnvError::SecretNotFound { name: name.to_owned() })?;
     match withheld::reason(&found.metadata) {
-        Some(reason) => Err(format!("secret \"{name}\" is not available: {reason}")),
+        Some(reason) => {
+            Err(EnvError::SecretWithheld { name: name.to_owned(), reason: reason.to_owned() })
+        }
         None => Ok(found),
     }
 }
@@ -315,7 +357,7 @@ pub(super) fn expand(
     text: &str,
     variables: &BTreeMap<String, String>,
     budget: &Budget,
-) -> Result<String, String> {
+) -> Result<String, EnvError> {
     let mut result = String::new();
     let mut push = |part: &str| budget.charge(part.len()).map(|()| result.push_str(part));
     // Without this, each unclosed `$(` would search the rest of the text.

@@ -37,7 +37,7 @@ impl Lookup for Fixed {
     }
 }
 
-fn resolve(container: serde_json::Value) -> Result<BTreeMap<String, String>, String> {
+fn resolve(container: serde_json::Value) -> Result<BTreeMap<String, String>, EnvError> {
     let pod = serde_json::from_value(json!({
         "metadata": {"name": "p", "namespace": "d", "labels": {"app": "x"}}
     }))
@@ -85,17 +85,17 @@ fn resolves_service_config_map_and_field_variables() {
 #[test]
 fn error_names_missing_reference() {
     let error = resolve(json!({"name": "c", "envFrom": [{"configMapRef": {"name": "no"}}]}));
-    assert_eq!(error.unwrap_err(), "configmap \"no\" not found");
+    assert_eq!(error.unwrap_err().to_string(), "configmap \"no\" not found");
     let key = json!({"configMapKeyRef": {"name": "cm", "key": "no"}});
     let error = resolve(json!({"name": "c", "env": [{"name": "A", "valueFrom": key}]}));
-    assert_eq!(error.unwrap_err(), "no key \"no\" in configmap \"cm\"");
+    assert_eq!(error.unwrap_err().to_string(), "no key \"no\" in configmap \"cm\"");
 }
 
 #[test]
 fn rejects_file_key_ref() {
     let file = json!({"fileKeyRef": {"volumeName": "v", "path": "p", "key": "K"}});
     let error = resolve(json!({"name": "c", "env": [{"name": "A", "valueFrom": file}]}));
-    assert!(error.unwrap_err().contains("fileKeyRef is not supported"));
+    assert!(error.unwrap_err().to_string().contains("fileKeyRef is not supported"));
 }
 
 #[test]
@@ -138,8 +138,8 @@ fn resource_field_ref_rounds_up_and_defaults_limits() {
     ] {
         assert_eq!(value(container, resource, divisor).unwrap(), expected, "{resource}");
     }
-    assert!(value("other", "limits.cpu", "1").unwrap_err().contains("no container"));
-    assert!(value("", "limits.pods", "1").unwrap_err().contains("unknown resource"));
+    assert!(value("other", "limits.cpu", "1").unwrap_err().to_string().contains("no container"));
+    assert!(value("", "limits.pods", "1").unwrap_err().to_string().contains("unknown resource"));
 }
 
 #[test]
@@ -152,7 +152,7 @@ fn exponential_expansion_hits_size_budget() {
         json!({"name": "c", "env": all})
     };
     assert_eq!(resolve(env(20)).unwrap()["V20"].len(), 1 << 20);
-    assert!(resolve(env(60)).unwrap_err().contains("8 MiB"));
+    assert!(resolve(env(60)).unwrap_err().to_string().contains("8 MiB"));
 
     let source = json!({"prefix": "P".repeat(1 << 20), "configMapRef": {"name": "cm"}});
     assert!(resolve(json!({"name": "c", "envFrom": vec![source; 9]})).is_err());
@@ -170,6 +170,6 @@ fn unclosed_references_are_not_expanded() {
 #[test]
 fn withheld_secret_fails_even_optional_reference() {
     let from = json!([{"secretRef": {"name": "withheld", "optional": true}}]);
-    let error = resolve(json!({"name": "c", "envFrom": from})).unwrap_err();
+    let error = resolve(json!({"name": "c", "envFrom": from})).unwrap_err().to_string();
     assert!(error.contains("secret \"withheld\" is not available: too large"), "{error}");
 }

@@ -18,6 +18,13 @@ use tracing::warn;
 
 use super::volumes::paths::pod_dir;
 
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error(
+    "the hostname {0} is longer than {MAX_FQDN_BYTES} characters; shorten spec.hostname, \
+     spec.subdomain or the annotation quorate.dev/hostname, or unset spec.setHostnameAsFQDN"
+)]
+pub struct HostnameTooLong(String);
+
 const HOSTS_PATH: &str = "/etc/hosts";
 /// Each file's name in the pod's directory, and its path in containers.
 const FILES: [(&str, &str); 3] =
@@ -134,16 +141,13 @@ pub fn hostname(pod: &Pod) -> String {
 ///
 /// # Errors
 /// If the hostname is too long.
-pub fn check_hostname(pod: &Pod) -> Result<(), String> {
+pub fn check_hostname(pod: &Pod) -> Result<(), HostnameTooLong> {
     let name = hostname(pod);
     let host_network = pod.spec.as_ref().and_then(|spec| spec.host_network) == Some(true);
     if host_network || name.len() <= MAX_FQDN_BYTES {
         return Ok(());
     }
-    Err(format!(
-        "the hostname {name} is longer than {MAX_FQDN_BYTES} characters; shorten spec.hostname, \
-         spec.subdomain or the annotation quorate.dev/hostname, or unset spec.setHostnameAsFQDN"
-    ))
+    Err(HostnameTooLong(name))
 }
 
 fn hosts(pod: &Pod, ip: &str, node_hosts: &str) -> String {

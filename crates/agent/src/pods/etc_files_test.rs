@@ -66,7 +66,7 @@ fn hosts_file_has_fqdn_and_aliases() {
     assert_eq!(hostname(&full), "p.db.d.svc.cluster.local");
     assert_eq!(check_hostname(&full), Ok(()));
     let long = pod(json!({"subdomain": "x".repeat(50), "setHostnameAsFQDN": true}));
-    assert!(check_hostname(&long).unwrap_err().contains("setHostnameAsFQDN"));
+    assert!(check_hostname(&long).unwrap_err().to_string().contains("setHostnameAsFQDN"));
     let own = pod(json!({"hostname": "a", "subdomain": "db", "hostnameOverride": "b.example"}));
     assert_eq!(hostname(&own), "b.example");
     let shared = pod(json!({"hostNetwork": true, "hostAliases": aliases}));

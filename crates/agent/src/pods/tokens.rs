@@ -25,6 +25,19 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// one.
 const KEY_CHANGE_DELAY: Duration = Duration::from_secs(2);
 
+/// Why a pod has no service account token.
+#[derive(Debug, Clone, thiserror::Error)]
+pub enum TokenError {
+    #[error("failed to request token: {}", .0.message())]
+    Rejected(#[from] tonic::Status),
+    #[error("the pod's tokens have been discarded")]
+    Discarded,
+    #[error("failed to request token: no master is reachable")]
+    NoMaster,
+    #[error("token request timed out after {REQUEST_TIMEOUT:?}")]
+    Timeout,
+}
+
 #[derive(Clone)]
 struct CachedToken {
     token: String,
@@ -93,18 +106,18 @@ impl TokenCache {
         &self,
         pod: &Pod,
         wanted: &ServiceAccountTokenProjection,
-    ) -> Result<(String, Timestamp), String> {
+    ) -> Result<(String, Timestamp), TokenError> {
         let token = self.get(pod, wanted).await?;
         let kept = self.kept.lock().values().find(|kept| kept.token == token).cloned();
         let expiry = kept.and_then(|kept| kept.asked.1.checked_add(kept.life).ok());
-        Ok((token, expiry.ok_or("the pod's tokens have been discarded")?))
+        Ok((token, expiry.ok_or(TokenError::Discarded)?))
     }
 
     pub(super) async fn get(
         &self,
         pod: &Pod,
         wanted: &ServiceAccountTokenProjection,
-    ) -> Result<String, String> {
+    ) -> Result<String, TokenError> {
         let uid = pod.metadata.uid.clone().unwrap_or_default();
         let audience = wanted.audience.clone().unwrap_or_default();
         let seconds = wanted.expiration_seconds.unwrap_or(DEFAULT_TTL_SECONDS);
@@ -127,7 +140,7 @@ impl TokenCache {
             }
             Err(error) => match kept.filter(|kept| kept.age(now) < kept.life) {
                 Some(kept) => {
-                    warn!(error, "failed to renew service account token; using the cached one");
+                    warn!(%error, "failed to renew service account token; using the cached one");
                     Ok(kept.token)
                 }
                 None => Err(error),
@@ -135,9 +148,14 @@ impl TokenCache {
         }
     }
 
-    async fn ask(&self, pod: &Pod, audience: &str, seconds: i64) -> Result<CachedToken, String> {
+    async fn ask(
+        &self,
+        pod: &Pod,
+        audience: &str,
+        seconds: i64,
+    ) -> Result<CachedToken, TokenError> {
         let channel = self.channel.borrow().clone();
-        let channel = channel.ok_or("failed to request token: no master is reachable")?;
+        let channel = channel.ok_or(TokenError::NoMaster)?;
         let text = |text: &Option<String>| text.clone().unwrap_or_default();
         let request = v1::CreateTokenRequest {
             namespace: text(&pod.metadata.namespace),
@@ -149,10 +167,8 @@ impl TokenCache {
         let asked = (Instant::now(), quorate_objects::time::timestamp());
         let mut client = NodesClient::new(channel);
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, client.create_token(request)).await;
-        let answer =
-            answer.map_err(|_| format!("token request timed out after {REQUEST_TIMEOUT:?}"))?;
-        let answer =
-            answer.map_err(|e| format!("failed to request token: {}", e.message()))?.into_inner();
+        let answer = answer.map_err(|_| TokenError::Timeout)?;
+        let answer = answer?.into_inner();
         // Masters grant exactly the requested lifetime or refuse. The expiry that they return is by
         // their own clock, so it is not used.
         let life = Duration::from_secs(seconds.unsigned_abs());

@@ -170,7 +170,7 @@ async fn handle(
                 sink.bytes(Output::Stdout, note.into()).await;
                 Ok(())
             }
-            Err(message) => Err(StreamError::bad_request(message)),
+            Err(error) => Err(StreamError::bad_request(error.to_string())),
         }
     } else if let (Some(Kind::ImageStore(wanted)), Some(store)) = (&request.kind, sources.blobs) {
         image_store::serve(store, wanted.clone(), &mut input, &sink).await

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::sequence;
+use super::{ShutdownError, sequence};
 use crate::error::AgentError;
 use crate::pods::context::Context;
 use crate::pods::shutdown::Phase;
@@ -130,7 +130,7 @@ async fn respond(mut stream: UnixStream, context: &Context, grace: Duration) -> 
     let line = read_line(&mut stream, IO_TIMEOUT).await?;
     let result = match ShutdownRequest::ALL.into_iter().find(|known| known.as_str() == line) {
         Some(request) => execute(request, context, grace).await,
-        None => Err("unknown request; restart the agent to upgrade it".to_owned()),
+        None => Err(ShutdownError::UnknownRequest),
     };
     let line = result.map_or_else(|why| format!("error {why}\n"), |done| format!("ok {done}\n"));
     stream.write_all(line.as_bytes()).await
@@ -140,7 +140,7 @@ async fn execute(
     request: ShutdownRequest,
     context: &Context,
     grace_period: Duration,
-) -> Result<&'static str, String> {
+) -> Result<&'static str, ShutdownError> {
     let stopped = context.shutdown.phase() == Phase::Stopped;
     match request {
         ShutdownRequest::Cancel if !stopped => return Ok("no shutdown is in progress"),

@@ -14,3 +14,12 @@ pub use self::control::{ShutdownRequest, request_shutdown};
 
 /// The default time limit for a node shutdown.
 pub const DEFAULT_SHUTDOWN_GRACE_PERIOD: Duration = Duration::from_secs(300);
+
+/// Why a shutdown request failed.
+#[derive(Debug, thiserror::Error)]
+enum ShutdownError {
+    #[error("unknown request; restart the agent to upgrade it")]
+    UnknownRequest,
+    #[error("some containers did not stop in time; see the agent's log")]
+    Timeout,
+}

@@ -13,6 +13,7 @@ use quorate_runtime::{ContainerInfo, RunState};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
+use super::ShutdownError;
 use crate::pods::context::Context;
 use crate::pods::metadata;
 use crate::pods::shutdown::{Phase, priority};
@@ -35,7 +36,7 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 ///
 /// # Errors
 /// If some containers may still be running.
-pub(super) async fn run(context: &Context, grace_period: Duration) -> Result<(), String> {
+pub(super) async fn run(context: &Context, grace_period: Duration) -> Result<(), ShutdownError> {
     let deadline = Instant::now() + grace_period;
     info!(grace_seconds = grace_period.as_secs(), "node shutdown started");
     context.shutdown.set(Phase::Draining);
@@ -50,11 +51,7 @@ pub(super) async fn run(context: &Context, grace_period: Duration) -> Result<(),
         until(LEADER_TIMEOUT, || context.outbox.batch().is_none()).await;
     }
     info!(complete = stopped, "node shutdown finished");
-    if stopped {
-        Ok(())
-    } else {
-        Err("some containers did not stop in time; see the agent's log".to_owned())
-    }
+    if stopped { Ok(()) } else { Err(ShutdownError::Timeout) }
 }
 
 fn pods(context: &Context) -> Vec<Arc<Pod>> {

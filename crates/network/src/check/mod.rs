@@ -20,7 +20,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use self::peers::{Peers, Targets};
-use self::probe::{Message, Probe};
+use self::probe::{Message, Probe, ProbeError};
 use self::report::Findings;
 use super::bridge::NetworkState;
 use super::host::{HostState, sysctl};
@@ -36,6 +36,19 @@ const FAILURE_THRESHOLD: u32 = 4;
 const API_ROUNDS: u32 = 3;
 /// Connection attempts to the ClusterIP after a failure, since one of its endpoints may be down.
 const API_RETRIES: usize = 3;
+
+/// Why the network check cannot run.
+#[derive(Debug, thiserror::Error)]
+pub enum CheckError {
+    #[error("failed to join the pod network: {source}; run the agent as root")]
+    Join { source: ProbeError },
+    #[error("the pod CIDR {cidr} is too small")]
+    SmallCidr { cidr: Ipv4Net },
+    #[error("the pod {namespace}/{name} has the check's address; replace it")]
+    AddressTaken { namespace: String, name: String },
+    #[error("the pod bridge is not on this machine; use a Docker that runs here as root")]
+    NoBridge,
+}
 
 /// The `kubernetes` Service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -79,11 +92,10 @@ impl Check {
         let (peers, mut history) = (Mutex::default(), History::default());
         loop {
             let created = match self.attachment() {
-                Ok(Some(attachment)) => {
-                    Probe::create(attachment).await.map(Some).map_err(|error| {
-                        format!("failed to join the pod network: {error}; run the agent as root")
-                    })
-                }
+                Ok(Some(attachment)) => Probe::create(attachment)
+                    .await
+                    .map(Some)
+                    .map_err(|source| CheckError::Join { source }),
                 other => other.map(|_| None),
             };
             match created {
@@ -93,7 +105,7 @@ impl Check {
                 },
                 Ok(None) => tokio::time::sleep(probe::TIMEOUT / 4).await,
                 Err(why) => {
-                    self.report(Reported::unknown(pod_network::NOT_CHECKED, Some(why)));
+                    self.report(Reported::unknown(pod_network::NOT_CHECKED, Some(why.to_string())));
                     tokio::time::sleep(INTERVAL).await;
                 }
             }
@@ -101,7 +113,7 @@ impl Check {
     }
 
     /// How the probe attaches to the pod bridge; `None` while the node has no pod network.
-    fn attachment(&self) -> Result<Option<Attachment>, String> {
+    fn attachment(&self) -> Result<Option<Attachment>, CheckError> {
         let all = self.assignments.read();
         let cidr = all.pod_cidr().and_then(|cidr| cidr.parse::<Ipv4Net>().ok());
         let is_ready = *self.network.borrow() == NetworkState::Ready;
@@ -109,17 +121,19 @@ impl Check {
             return Ok(None);
         };
         let (Some(gateway), Some(address)) = (cidr.nth(1), probe_address(cidr)) else {
-            return Err(format!("the pod CIDR {cidr} is too small"));
+            return Err(CheckError::SmallCidr { cidr });
         };
         let text = address.to_string();
         let mut running = all.pods().filter(|one| !pod::is_terminal(one));
         if let Some(holder) = running.find(|one| pod::pod_ip(one) == Some(&text)) {
             let [namespace, name] = [&holder.metadata.namespace, &holder.metadata.name]
                 .map(|part| part.as_deref().unwrap_or_default());
-            return Err(format!("the pod {namespace}/{name} has the check's address; replace it"));
+            return Err(CheckError::AddressTaken {
+                namespace: namespace.to_owned(),
+                name: name.to_owned(),
+            });
         }
-        let bridge = netlink::link_index(&self.bridge)
-            .ok_or("the pod bridge is not on this machine; use a Docker that runs here as root")?;
+        let bridge = netlink::link_index(&self.bridge).ok_or(CheckError::NoBridge)?;
         let port = self.bridge.replacen("qr", "qp", 1);
         Ok(Some(Attachment { port, bridge, mtu, cidr, address, gateway }))
     }

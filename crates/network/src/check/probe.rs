@@ -5,6 +5,7 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
+use quorate_netlink::NetlinkError;
 use quorate_netlink::links::{self, Attachment};
 use quorate_netlink::netns::Namespace;
 use tokio::net::{TcpSocket, UdpSocket};
@@ -20,6 +21,15 @@ const DNS_QUERY: &[u8] =
     b"qr\x01\0\0\x01\0\0\0\0\0\0\x0bdns-version\x07cluster\x05local\0\0\x10\0\x01";
 /// Timeout of one DNS query or connection attempt.
 pub const TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A failure to create the probe's namespace, link or sockets.
+#[derive(Debug, thiserror::Error)]
+pub enum ProbeError {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error(transparent)]
+    Netlink(#[from] NetlinkError),
+}
 
 /// A datagram between probes: these two flags, and padding if it is full-size.
 #[derive(Clone, Copy, Debug)]
@@ -42,11 +52,10 @@ fn bind(port: u16) -> io::Result<UdpSocket> {
 }
 
 impl Probe {
-    pub async fn create(attachment: Attachment) -> Result<Self, String> {
-        let namespace = Namespace::create().await.map_err(|error| error.to_string())?;
+    pub async fn create(attachment: Attachment) -> Result<Self, ProbeError> {
+        let namespace = Namespace::create().await?;
         links::attach(&namespace, &attachment).await?;
-        let sockets = namespace.run(|| Ok((bind(PORT)?, bind(PORT + 1)?))).await;
-        let (listener, sender) = sockets.map_err(|error| error.to_string())?;
+        let (listener, sender) = namespace.run(|| Ok((bind(PORT)?, bind(PORT + 1)?))).await?;
         Ok(Self { namespace, attachment, listener, sender })
     }
 

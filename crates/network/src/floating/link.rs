@@ -6,6 +6,8 @@ use std::os::fd::{AsRawFd as _, OwnedFd};
 use nix::sys::socket::{self, AddressFamily, LinkAddr, MsgFlags, SockFlag, SockProtocol, SockType};
 use quorate_objects::net::Ipv4Net;
 
+use super::FloatingError;
+
 const ARPHRD_ETHER: u16 = 1;
 const ARP_REQUEST: u8 = 1;
 const ARP_REPLY: u8 = 2;
@@ -28,9 +30,9 @@ pub struct HostAddress {
 }
 
 /// Lists the IPv4 addresses of this machine.
-pub async fn host_addresses() -> Result<Vec<HostAddress>, String> {
-    let listed = quorate_host::spawn_blocking(list).await.map_err(|panic| panic.to_string())?;
-    listed.map_err(|error| format!("failed to list the network interfaces: {error}"))
+pub async fn host_addresses() -> Result<Vec<HostAddress>, FloatingError> {
+    let listed = quorate_host::spawn_blocking(list).await?;
+    listed.map_err(|source| FloatingError::ListInterfaces { source })
 }
 
 fn list() -> nix::Result<Vec<HostAddress>> {

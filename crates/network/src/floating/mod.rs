@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Service;
 use quorate_netlink as netlink;
+use quorate_netlink::NetlinkError;
 use quorate_objects::load_balancer::{announcer, floating_address};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -31,6 +32,23 @@ const FIRST_ANNOUNCEMENTS: u32 = 5;
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(60);
 /// Maximum number of problems reported in the node condition.
 const MAX_PROBLEMS: usize = 10;
+
+/// Why a floating address is not announced.
+#[derive(Debug, thiserror::Error)]
+pub enum FloatingError {
+    #[error(transparent)]
+    Netlink(#[from] NetlinkError),
+    #[error(transparent)]
+    Task(#[from] tokio::task::JoinError),
+    #[error("the machine already has that address; remove it from the pool")]
+    AddressTaken,
+    #[error("no Ethernet interface has its subnet or the node's address")]
+    NoInterface,
+    #[error("failed to send ARP: {source}; the agent needs CAP_NET_RAW and AF_PACKET")]
+    Arp { source: nix::Error },
+    #[error("failed to list the network interfaces: {source}")]
+    ListInterfaces { source: nix::Error },
+}
 
 /// Whether an agent with this node address can announce floating addresses. Agents on loopback
 /// addresses cannot, because they share a machine.
@@ -100,7 +118,7 @@ impl Floating {
         }
         let mut leases = Leases { node_address, held: BTreeMap::new(), arp: ArpSender::default() };
         if let Err(error) = leases.adopt().await {
-            warn!(error, "failed to adopt floating addresses; they will expire and be added again");
+            warn!(%error, "failed to adopt floating addresses; they will expire and be added again");
         }
         let mut handover = Handover::new(&self.table_name);
         loop {
@@ -148,7 +166,7 @@ struct Leases {
 
 impl Leases {
     /// Adopts the addresses left by the previous agent.
-    async fn adopt(&mut self) -> Result<(), String> {
+    async fn adopt(&mut self) -> Result<(), FloatingError> {
         let all = link::host_addresses().await?;
         let links: BTreeSet<u32> = all
             .iter()
@@ -176,7 +194,7 @@ impl Leases {
             match netlink::delete_address(lease.link, ip).await {
                 Ok(()) => info!(%ip, "released floating address"),
                 Err(error) => {
-                    warn!(%ip, error, "failed to delete floating address; it will expire")
+                    warn!(%ip, %error, "failed to delete floating address; it will expire")
                 }
             }
         }
@@ -202,13 +220,13 @@ impl Leases {
         ip: Ipv4Addr,
         all: &[HostAddress],
         confirmed: bool,
-    ) -> Result<(), String> {
+    ) -> Result<(), FloatingError> {
         // Leasing it would make the machine's own address expire.
         if !self.held.contains_key(&ip) && all.iter().any(|own| own.ip == ip) {
-            return Err("the machine already has that address; remove it from the pool".to_owned());
+            return Err(FloatingError::AddressTaken);
         }
         let link = link::neighbour(all, ip, self.node_address).and_then(|own| own.link);
-        let link = link.ok_or("no Ethernet interface has its subnet or the node's address")?;
+        let link = link.ok_or(FloatingError::NoInterface)?;
         let now = Instant::now();
         let lease = self.held.entry(ip).or_insert_with(|| Lease::new(link.index, now));
         if lease.link != link.index {
@@ -220,9 +238,7 @@ impl Leases {
             lease.renew_at = now + RENEW_INTERVAL;
         }
         if confirmed && lease.announce_at <= now {
-            self.arp.announce(&link, ip).map_err(|error| {
-                format!("failed to send ARP: {error}; the agent needs CAP_NET_RAW and AF_PACKET")
-            })?;
+            self.arp.announce(&link, ip).map_err(|source| FloatingError::Arp { source })?;
             if lease.announcements == 0 {
                 info!(%ip, "announced floating address");
             }

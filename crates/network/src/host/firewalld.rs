@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use tracing::info;
 
+use super::FirewallError;
 use crate::command::run;
 
 /// firewalld creates this directory when it starts.
@@ -23,7 +24,7 @@ pub struct Firewalld {
 
 impl Firewalld {
     /// Adds the devices to firewalld's runtime configuration, which is reset by every reload.
-    pub async fn repair(&mut self, devices: &[String]) -> Result<(), String> {
+    pub async fn repair(&mut self, devices: &[String]) -> Result<(), FirewallError> {
         if devices.is_empty() || !Path::new(RUNTIME_DIR).exists() {
             self.trusts_tunnel = false;
             return Ok(());
@@ -46,7 +47,7 @@ impl Firewalld {
                     self.trusts_tunnel = false;
                     return Ok(());
                 }
-                Err(error) => return Err(format!("firewall-cmd --zone=trusted {change}: {error}")),
+                Err(error) => return Err(FirewallError::TrustDevice { change, source: error }),
             }
             self.trusts_tunnel = true;
         }

@@ -11,6 +11,7 @@ use quorate_runtime::Runtime;
 use tokio::time::timeout;
 use tracing::info;
 
+use super::FirewallError;
 use crate::command::{CommandError, run};
 
 /// Bit of the connection mark that the nftables rules set on connections to a Service.
@@ -65,7 +66,7 @@ impl Default for Iptables {
 
 impl Iptables {
     /// Adds missing chains and rules, continuing past any that fail.
-    pub async fn repair(&mut self, docker: &dyn Runtime) -> Result<(), String> {
+    pub async fn repair(&mut self, docker: &dyn Runtime) -> Result<(), FirewallError> {
         let (chains, rules) = parse(&run("iptables-save", &[]).await?);
         self.chains.extend(chains.iter().filter(|(_, chain)| chain.starts_with("DOCKER")).cloned());
         // A starting Docker deletes its chains, and exits if another program creates one before it
@@ -92,7 +93,7 @@ impl Iptables {
             match iptables(table, position, rule).await {
                 Ok(()) => info!(table, rule, "added iptables rule"),
                 Err(error) => {
-                    result = Err(format!("iptables -t {table} {position} {rule}: {error}"))
+                    result = Err(FirewallError::AddRule { table, position, rule, source: error })
                 }
             }
         }

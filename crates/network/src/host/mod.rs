@@ -10,7 +10,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use quorate_netlink as netlink;
-use quorate_netlink::links;
+use quorate_netlink::{NetlinkError, links};
 use quorate_objects::net::Ipv4Net;
 use quorate_runtime::Runtime;
 use tokio::sync::watch;
@@ -20,6 +20,23 @@ use self::firewalld::Firewalld;
 use self::iptables::Iptables;
 use super::bridge::NetworkState;
 use super::{RESYNC_INTERVAL, publish};
+use crate::command::CommandError;
+
+/// A failure to repair the host's firewall.
+#[derive(Debug, thiserror::Error)]
+pub enum FirewallError {
+    #[error(transparent)]
+    Command(#[from] CommandError),
+    #[error("firewall-cmd --zone=trusted {change}: {source}")]
+    TrustDevice { change: String, source: CommandError },
+    #[error("iptables -t {table} {position} {rule}: {source}")]
+    AddRule {
+        table: &'static str,
+        position: &'static str,
+        rule: &'static str,
+        source: CommandError,
+    },
+}
 
 /// Host facts that other network components depend on.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -60,15 +77,16 @@ impl Host {
             let devices = netlink::existing_links(&self.tunnels.borrow_and_update());
             let result =
                 iptables.repair(&*self.runtime).await.and(firewalld.repair(&devices).await);
+            let result = result.map_err(|error| error.to_string());
             publish(&self.state, HostState { mtu, trusted_tunnel: firewalld.trusts_tunnel });
             if let Some(error) = result.as_ref().err().filter(|e| logged.as_ref() != Some(*e)) {
-                warn!(error, "failed to admit pod traffic in the firewall; it may be dropped");
+                warn!(%error, "failed to admit pod traffic in the firewall; it may be dropped");
             }
             logged = result.err();
             let is_ready = *self.network.borrow_and_update() == NetworkState::Ready;
             if let Some(mtu) = mtu.filter(|_| is_ready) {
                 if let Err(error) = self.repair_bridge(mtu).await {
-                    debug!(error, bridge = self.bridge, "failed to configure the pod bridge");
+                    debug!(%error, bridge = self.bridge, "failed to configure the pod bridge");
                 }
                 if pods_have != Some(mtu)
                     && let Ok(records) = self.runtime.list(None).await
@@ -92,11 +110,11 @@ impl Host {
             return self.fixed_mtu;
         }
         let detected = mtu::detect(self.address).await;
-        let detected = detected.inspect_err(|error| debug!(error, "failed to read the MTU"));
+        let detected = detected.inspect_err(|error| debug!(%error, "failed to read the MTU"));
         detected.ok().or(self.state.borrow().mtu)
     }
 
-    async fn repair_bridge(&self, mtu: u32) -> Result<(), String> {
+    async fn repair_bridge(&self, mtu: u32) -> Result<(), NetlinkError> {
         let link = links::ensure_up(&self.bridge, mtu).await?;
         let cidr = self.cidr.borrow().as_deref().and_then(|cidr| cidr.parse::<Ipv4Net>().ok());
         match cidr.and_then(|cidr| Some((cidr.nth(1)?, cidr.prefix()))) {

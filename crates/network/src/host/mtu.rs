@@ -6,8 +6,8 @@
 use std::net::IpAddr;
 
 use quorate_netlink as netlink;
-use quorate_netlink::links;
 use quorate_netlink::netns::Namespace;
+use quorate_netlink::{NetlinkError, links};
 use quorate_runtime::{ContainerInfo, Role, RunState};
 use tracing::{debug, warn};
 
@@ -18,7 +18,7 @@ const ETHERNET: u32 = 1500;
 const TUNNEL_OVERHEAD: u32 = 60;
 
 /// The MTU for the pods of a node that has `address` on one of its interfaces.
-pub async fn detect(address: IpAddr) -> Result<u32, String> {
+pub async fn detect(address: IpAddr) -> Result<u32, NetlinkError> {
     let mut mtu = links::default_route_mtu().await?.unwrap_or(ETHERNET).min(ETHERNET);
     if address.is_loopback() {
         return Ok(mtu);
@@ -54,7 +54,7 @@ pub async fn apply(records: &[ContainerInfo], bridge: &str, mtu: u32) {
     for record in records.iter().filter(has_network) {
         let Some(Ok(namespace)) = record.pid.map(Namespace::of_process) else { continue };
         if let Err(error) = links::set_pod_mtu(&namespace, bridge, mtu).await {
-            debug!(pod = %record.pod, error, "failed to set the pod's MTU");
+            debug!(pod = %record.pod, %error, "failed to set the pod's MTU");
         }
     }
 }

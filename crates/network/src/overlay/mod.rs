@@ -14,13 +14,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use quorate_assignments::{Assignments, NodeRoutes};
-use quorate_netlink::{self as netlink, TunnelRoute, TunnelRoutes, links};
+use quorate_netlink::{self as netlink, NetlinkError, TunnelRoute, TunnelRoutes, links};
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::pod_network::{self, Encryption, WIREGUARD_PORT};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use self::wireguard::WireGuard;
+use self::wireguard::{WireGuard, WireGuardError};
 use super::bridge::NetworkState;
 use super::host::HostState;
 use super::{RESYNC_INTERVAL, dns, name_list, publish};
@@ -96,7 +96,7 @@ impl Overlay {
             if let Some(error) = state.problem.as_ref()
                 && self.state.borrow().problem != state.problem
             {
-                warn!(error, "failed to sync the overlay; retrying");
+                warn!(%error, "failed to sync the overlay; retrying");
             }
             publish(&self.state, state);
             publish(
@@ -147,7 +147,7 @@ impl Overlay {
         remotes: &[Remote],
         bridge: Ipv4Addr,
         mtu: u32,
-    ) -> Result<(), String> {
+    ) -> Result<(), NetlinkError> {
         if netlink::link_index(DEVICE).is_none() {
             if remotes.is_empty() {
                 return Ok(());
@@ -176,7 +176,7 @@ impl Overlay {
         let in_use = encryption == Encryption::WireGuard;
         if encryption == Encryption::Off {
             if let Err(error) = self.wireguard.remove().await {
-                warn!(error, "failed to remove the WireGuard device");
+                warn!(%error, "failed to remove the WireGuard device");
             }
             return None;
         }
@@ -188,7 +188,7 @@ impl Overlay {
                 let wanted = remotes.iter().map(|remote| (remote.cidr, none)).collect();
                 sync_routes(link, &wanted, none, bridge).await?;
             }
-            Ok::<_, String>(waiting)
+            Ok::<_, WireGuardError>(waiting)
         };
         Some(match synced.await {
             Err(error) => Reported::failed(
@@ -236,7 +236,7 @@ async fn sync_routes(
     wanted: &BTreeMap<Ipv4Net, Ipv4Addr>,
     local: Ipv4Addr,
     bridge: Ipv4Addr,
-) -> Result<(), String> {
+) -> Result<(), NetlinkError> {
     let (delete, set) = changes(&netlink::tunnel_routes(link).await?, wanted, local, bridge);
     netlink::change_tunnel_routes(link, delete, set).await
 }
@@ -267,7 +267,7 @@ pub(crate) async fn remove_unused(cluster: &str) {
     }
     for link in unused {
         if let Err(error) = netlink::delete_link(link).await {
-            warn!(error, link, "failed to remove a tunnel device");
+            warn!(%error, link, "failed to remove a tunnel device");
         }
     }
 }

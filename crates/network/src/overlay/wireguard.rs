@@ -1,12 +1,12 @@
 //! WireGuard device of the encrypted overlay. It uses the kernel module, and falls back to a
 //! `wireguard-go` process that outlives the agent. `wg` configures both.
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
 use quorate_fs_util::replace_file;
 use quorate_netlink as netlink;
-use quorate_netlink::links;
+use quorate_netlink::{NetlinkError, links};
 use quorate_node_fs::PRIVATE_FILE_MODE;
 use quorate_objects::fnv;
 use quorate_objects::pod_network::WIREGUARD_PORT;
@@ -14,7 +14,7 @@ use tracing::info;
 
 use super::Remote;
 use super::wireguard_state::{DeviceState, is_key};
-use crate::command::{run, run_with};
+use crate::command::{CommandError, run, run_with};
 
 /// Name of the private key file in the agent's data directory.
 pub const KEY_FILE: &str = "wireguard.key";
@@ -25,6 +25,19 @@ pub const DEVICE_PREFIX: &str = "qr-w";
 const KEEPALIVE_SECONDS: u32 = 25;
 /// Keeps the command line of `wg set` short.
 const PEERS_PER_COMMAND: usize = 500;
+
+/// A failure to configure the WireGuard device.
+#[derive(Debug, thiserror::Error)]
+pub enum WireGuardError {
+    #[error(transparent)]
+    Netlink(#[from] NetlinkError),
+    #[error(transparent)]
+    Command(#[from] CommandError),
+    #[error("the kernel's: {kernel}; wireguard-go: {source}")]
+    Create { kernel: NetlinkError, source: CommandError },
+    #[error("{path}: {source}")]
+    KeyFile { path: PathBuf, source: io::Error },
+}
 
 /// Name prefix of one cluster's WireGuard devices.
 pub fn cluster_prefix(cluster: &str) -> String {
@@ -56,7 +69,7 @@ impl WireGuard {
         remotes: &[Remote],
         mtu: u32,
         keepalive: bool,
-    ) -> Result<(u32, Vec<String>), String> {
+    ) -> Result<(u32, Vec<String>), WireGuardError> {
         let private = self.private_key().await?;
         if netlink::link_index(&self.device).is_none() {
             self.create().await?;
@@ -83,30 +96,31 @@ impl WireGuard {
     }
 
     /// Deletes the device, which also ends its `wireguard-go`.
-    pub async fn remove(&mut self) -> Result<(), String> {
+    pub async fn remove(&mut self) -> Result<(), WireGuardError> {
         self.keys = None;
         match netlink::link_index(&self.device) {
-            Some(link) => netlink::delete_link(link).await,
+            Some(link) => Ok(netlink::delete_link(link).await?),
             None => Ok(()),
         }
     }
 
-    async fn create(&self) -> Result<(), String> {
-        let in_kernel = links::add_wireguard(&self.device).await;
-        if let Err(kernel) = &in_kernel {
+    async fn create(&self) -> Result<(), WireGuardError> {
+        let added = links::add_wireguard(&self.device).await;
+        let in_kernel = added.is_ok();
+        if let Err(kernel) = added {
             let started = run("wireguard-go", &[&self.device]).await;
-            started.map_err(|error| format!("the kernel's: {kernel}; wireguard-go: {error}"))?;
+            started.map_err(|source| WireGuardError::Create { kernel, source })?;
         }
-        info!(device = self.device, kernel = in_kernel.is_ok(), "created WireGuard device");
+        info!(device = self.device, kernel = in_kernel, "created WireGuard device");
         Ok(())
     }
 
     /// Loads the private key, generating one if needed.
-    async fn private_key(&mut self) -> Result<String, String> {
+    async fn private_key(&mut self) -> Result<String, WireGuardError> {
         if let Some((private, _)) = &self.keys {
             return Ok(private.clone());
         }
-        let failed = |error| format!("{}: {error}", self.key_file.display());
+        let failed = |source| WireGuardError::KeyFile { path: self.key_file.clone(), source };
         let stored = match std::fs::read(&self.key_file) {
             Err(error) if error.kind() != ErrorKind::NotFound => return Err(failed(error)),
             stored => String::from_utf8_lossy(&stored.unwrap_or_default()).trim().to_owned(),

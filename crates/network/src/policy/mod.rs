@@ -19,7 +19,8 @@ use parking_lot::Mutex;
 use quorate_assignments::SharedAssignments;
 use quorate_assignments::policies::Policies;
 use quorate_objects::net::Ipv4Net;
-use quorate_runtime::{Role, RunState, Runtime};
+use quorate_objects::node::NFTABLES_FAILED;
+use quorate_runtime::{Role, RunState, Runtime, RuntimeError};
 use tokio::sync::{Notify, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -32,10 +33,41 @@ use super::inputs::NetworkInputs;
 use super::overlay::Settings;
 use super::quarantine::Quarantine;
 use super::services::{BRIDGE_NETFILTER, table_name};
+use crate::command::CommandError;
 use crate::inputs::EventSink;
 
 /// How long a container waits for its pod's rules before its start counts as failed.
 const ADMIT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Why NetworkPolicies are not enforced.
+#[derive(Debug, thiserror::Error)]
+pub enum PolicyError {
+    #[error("{NFTABLES_FAILED}: {}; install nftables and run the agent as root", .0.brief())]
+    Nftables(#[from] CommandError),
+    #[error("its sandbox has no IPv4 address")]
+    NoAddress,
+    #[error("timed out waiting for nftables")]
+    Timeout,
+    #[error("the node has no pod CIDR yet")]
+    NoPodCidr,
+    #[error(
+        "the kernel module br_netfilter is not loaded, so traffic between the \
+         node's pods is not filtered; run \"modprobe br_netfilter\""
+    )]
+    NoBridgeNetfilter,
+    #[error(
+        "the pod bridge {bridge} is not in the agent's network namespace; use a Docker daemon \
+         that runs as root on this machine"
+    )]
+    NoBridge { bridge: String },
+    #[error("failed to list pod sandboxes: {source}")]
+    ListSandboxes { source: RuntimeError },
+    #[error("a NetworkPolicy selects the pod, but the node cannot enforce it: {reason}")]
+    PodSelected {
+        #[source]
+        reason: Arc<Self>,
+    },
+}
 
 /// The interface between the pod workers and the sync task. On a hollow node the task is not
 /// started; such a node receives no policies, so nothing waits for it.
@@ -45,7 +77,7 @@ pub struct PolicyEnforcer {
     /// sandbox.
     sandboxes: Mutex<BTreeMap<Ipv4Addr, String>>,
     /// Workers that wait for the result of the next sync.
-    waiting: Mutex<Vec<oneshot::Sender<Result<(), String>>>>,
+    waiting: Mutex<Vec<oneshot::Sender<Result<(), Arc<PolicyError>>>>>,
     changed: Notify,
     problem: watch::Sender<Option<String>>,
 }
@@ -110,7 +142,11 @@ impl PolicyEnforcer {
     ///
     /// # Errors
     /// If a policy selects the pod and cannot be enforced.
-    pub async fn admit(&self, assignments: &SharedAssignments, pod: &Pod) -> Result<(), String> {
+    pub async fn admit(
+        &self,
+        assignments: &SharedAssignments,
+        pod: &Pod,
+    ) -> Result<(), PolicyError> {
         let policies = assignments.read().policies();
         let Some(policies) = policies.filter(|policies| !policies.by_name.is_empty()) else {
             return Ok(());
@@ -127,11 +163,11 @@ impl PolicyEnforcer {
         let has_ip = self.sandboxes.lock().values().any(|owner| Some(owner) == uid);
         let reason = match synced {
             Some(Ok(())) if has_ip => return Ok(()),
-            Some(Ok(())) => "its sandbox has no IPv4 address".to_owned(),
+            Some(Ok(())) => PolicyError::NoAddress.into(),
             Some(Err(reason)) => reason,
-            None => "timed out waiting for nftables".to_owned(),
+            None => PolicyError::Timeout.into(),
         };
-        Err(format!("a NetworkPolicy selects the pod, but the node cannot enforce it: {reason}"))
+        Err(PolicyError::PodSelected { reason })
     }
 }
 
@@ -183,14 +219,15 @@ impl SyncTask {
             let cidr = self.assignments.read().pod_cidr().and_then(|cidr| cidr.parse().ok());
             let result = match cidr {
                 Some(cidr) => self.sync(cidr, starting).await,
-                None if starting => Err("the node has no pod CIDR yet".to_owned()),
+                None if starting => Err(PolicyError::NoPodCidr),
                 None => Ok(()),
             };
+            let result = result.map_err(Arc::new);
             for worker in waiting {
                 // The worker may have timed out, or its pod may be gone.
                 let _ = worker.send(result.clone());
             }
-            let problem = result.err();
+            let problem = result.err().map(|error| error.to_string());
             if let Some(error) =
                 problem.as_ref().filter(|_| *self.enforcer.problem.borrow() != problem)
             {
@@ -200,22 +237,20 @@ impl SyncTask {
         }
     }
 
-    async fn sync(&mut self, cidr: Ipv4Net, starting: bool) -> Result<(), String> {
+    async fn sync(&mut self, cidr: Ipv4Net, starting: bool) -> Result<(), PolicyError> {
         let (overlay, host) = (Settings::of(&self.assignments.read()), *self.host.borrow());
         let network = PodNetwork { bridge: &self.bridge, cidr };
         let guard = guard::build(network, self.address, &overlay, host);
         let guarded = self.guard.apply(guard).await;
         self.sync_policies(cidr, starting).await.and(guarded)?;
         if !Path::new(BRIDGE_NETFILTER).exists() {
-            return Err("the kernel module br_netfilter is not loaded, so traffic between the \
-                        node's pods is not filtered; run \"modprobe br_netfilter\""
-                .to_owned());
+            return Err(PolicyError::NoBridgeNetfilter);
         }
         Ok(())
     }
 
     /// Syncs the policy table. `starting` means that a container start is waiting for the result.
-    async fn sync_policies(&mut self, cidr: Ipv4Net, starting: bool) -> Result<(), String> {
+    async fn sync_policies(&mut self, cidr: Ipv4Net, starting: bool) -> Result<(), PolicyError> {
         // The stored assignments may be older than the rules that the previous agent left.
         let confirmed = self.assignments.read().is_confirmed();
         if !confirmed && !starting && self.policy.is_inherited().await {
@@ -236,11 +271,7 @@ impl SyncTask {
         self.report_quarantined();
         let needs_bridge = sandboxes.iter().any(|sandbox| !sandbox.isolation.is_empty());
         if needs_bridge && nix::net::if_::if_nametoindex(self.bridge.as_str()).is_err() {
-            return Err(format!(
-                "the pod bridge {} is not in the agent's network namespace; use a Docker daemon \
-                 that runs as root on this machine",
-                self.bridge
-            ));
+            return Err(PolicyError::NoBridge { bridge: self.bridge.clone() });
         }
         Ok(())
     }
@@ -252,7 +283,7 @@ impl SyncTask {
         cidr: Ipv4Net,
         policies: &Policies,
         sandboxes: &[Sandbox],
-    ) -> Result<(), String> {
+    ) -> Result<(), PolicyError> {
         let network = PodNetwork { bridge: &self.bridge, cidr };
         let accepted = |quarantine: &Quarantine| {
             ruleset::build(network, policies, |name| !quarantine.contains(name), sandboxes)
@@ -284,9 +315,9 @@ impl SyncTask {
 
     /// Lists the running sandboxes, so that the first table includes those whose workers have not
     /// reported yet.
-    async fn list_sandboxes(&mut self) -> Result<(), String> {
+    async fn list_sandboxes(&mut self) -> Result<(), PolicyError> {
         let records = self.runtime.list(None).await;
-        let records = records.map_err(|error| format!("failed to list pod sandboxes: {error}"))?;
+        let records = records.map_err(|source| PolicyError::ListSandboxes { source })?;
         let mut sandboxes = self.enforcer.sandboxes.lock();
         for record in records {
             let running = record.role == Role::Sandbox && record.state == RunState::Running;

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use quorate_objects::node::NFTABLES_FAILED;
 use tracing::{debug, warn};
 
-use crate::command::{MAX_ERROR_CHARS, run, run_with};
+use super::PolicyError;
+use crate::command::{run, run_with};
 
 /// Every table has this chain, with a `drop` rule. If that rule is missing, the table was flushed.
 pub const PREROUTING: &str = "prerouting";
@@ -127,7 +127,7 @@ impl KernelTable {
     }
 
     /// Applies `table` in one transaction. On error, the kernel keeps its previous rules.
-    pub async fn apply(&mut self, table: Table) -> Result<(), String> {
+    pub async fn apply(&mut self, table: Table) -> Result<(), PolicyError> {
         if self.applied.as_ref() == Some(&table) {
             return Ok(());
         }
@@ -135,7 +135,7 @@ impl KernelTable {
         let updated = match update {
             Some(script) => nft(&script)
                 .await
-                .inspect_err(|error| warn!(error, "failed to update nftables table; replacing it"))
+                .inspect_err(|error| warn!(%error, "failed to update nftables table; replacing it"))
                 .is_ok(),
             None => false,
         };
@@ -148,9 +148,6 @@ impl KernelTable {
     }
 }
 
-async fn nft(script: &str) -> Result<(), String> {
-    run_with("nft", &["-f", "-"], script).await.map(drop).map_err(|error| {
-        let error: String = error.to_string().chars().take(MAX_ERROR_CHARS).collect();
-        format!("{NFTABLES_FAILED}: {error}; install nftables and run the agent as root")
-    })
+async fn nft(script: &str) -> Result<(), PolicyError> {
+    run_with("nft", &["-f", "-"], script).await.map(drop).map_err(PolicyError::Nftables)
 }

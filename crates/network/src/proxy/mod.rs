@@ -120,8 +120,9 @@ impl Proxy {
             if frontend.cluster_address && !routed {
                 continue;
             }
-            if let Err(problem) = self.listen(address, frontend) {
-                problems.push(problem);
+            let service = frontend.service.clone();
+            if let Err(e) = self.listen(address, frontend) {
+                problems.push(format!("failed to listen on {address} for service {service}: {e}"));
             }
         }
         let complete = problems.is_empty();
@@ -138,10 +139,8 @@ impl Proxy {
         complete
     }
 
-    fn listen(&mut self, address: SocketAddr, frontend: Frontend) -> Result<(), String> {
-        let listener = bind(address, frontend.cluster_address).map_err(|e| {
-            format!("failed to listen on {address} for service {}: {e}", frontend.service)
-        })?;
+    fn listen(&mut self, address: SocketAddr, frontend: Frontend) -> std::io::Result<()> {
+        let listener = bind(address, frontend.cluster_address)?;
         info!(%address, service = frontend.service, "started service listener");
         let (sender, receiver) = watch::channel(frontend);
         let cancel = CancellationToken::new();

@@ -27,7 +27,7 @@ use tracing::{debug, info, warn};
 use self::addresses::Selection;
 use self::ruleset::Ruleset;
 use self::table::{Exposure, Frontend, Key, Plan, Problem, Protocol, Table};
-use super::command::{MAX_ERROR_CHARS, run, run_with};
+use super::command::{CommandError, run, run_with};
 use super::quarantine::Quarantine;
 use super::{RESYNC_INTERVAL, proxy};
 use crate::inputs::EventSink;
@@ -160,7 +160,7 @@ impl Services {
             }));
             self.metrics.synced(started.elapsed(), result.is_ok());
             if let Err(error) = result {
-                let error: String = error.chars().take(MAX_ERROR_CHARS).collect();
+                let error = error.brief();
                 failure = Some(format!(
                     "{NFTABLES_FAILED}, so Services use the userspace proxy, which has no UDP \
                      and stops with the agent: {error}; install nftables and run the agent as root"
@@ -255,7 +255,7 @@ impl State {
         &mut self,
         ruleset: Ruleset,
         table: &mut Arc<Table>,
-    ) -> Result<(), String> {
+    ) -> Result<(), CommandError> {
         self.quarantine.expire();
         self.remove_quarantined(table);
         let before = self.applied.clone();
@@ -284,7 +284,11 @@ impl State {
 
 /// Applies `table` in one transaction: incrementally if possible, or else by replacing the whole
 /// table.
-async fn apply(applied: &mut Applied, ruleset: Ruleset, table: &Arc<Table>) -> Result<(), String> {
+async fn apply(
+    applied: &mut Applied,
+    ruleset: Ruleset,
+    table: &Arc<Table>,
+) -> Result<(), CommandError> {
     let nft = async |script: String| run_with("nft", &["-f", "-"], &script).await;
     let mut changed: BTreeSet<Key> = table.keys().copied().collect();
     let mut done = false;

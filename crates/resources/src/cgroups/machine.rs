@@ -4,6 +4,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use super::cgroup::{Cgroup, Mount, field};
+use super::error::CgroupError;
 
 /// `/proc/stat` counts in hundredths of a second.
 const NANOS_PER_TICK: u64 = 10_000_000;
@@ -42,18 +43,15 @@ impl Cgroups {
     ///
     /// # Errors
     /// If `root` is not the absolute path of an existing cgroup.
-    pub fn below(root: Option<&str>) -> Result<Self, String> {
+    pub fn below(root: Option<&str>) -> Result<Self, CgroupError> {
         let Some(path) = root else { return Ok(Self::default()) };
         if !path.starts_with('/') || path.split('/').any(|part| part == "." || part == "..") {
-            return Err(format!(
-                "--cgroup-root {path}: expected an absolute path within the cgroup hierarchy, such \
-                 as /pods or /pods.slice"
-            ));
+            return Err(CgroupError::InvalidRoot { path: path.to_owned() });
         }
         let root = Cgroup::new(Mount::system(), path);
         if !root.exists() {
             let dir = root.dir("memory");
-            return Err(format!("--cgroup-root {path}: create the cgroup {} first", dir.display()));
+            return Err(CgroupError::MissingRoot { path: path.to_owned(), dir });
         }
         Ok(Self { root, ..Self::default() })
     }

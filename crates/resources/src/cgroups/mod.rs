@@ -6,6 +6,7 @@
 
 mod cgroup;
 mod driver;
+mod error;
 mod machine;
 mod pods;
 mod sandboxes;
@@ -13,6 +14,7 @@ mod systemd;
 mod tree;
 
 pub use cgroup::{Cgroup, CgroupUsage};
+pub use error::CgroupError;
 pub use machine::{Cgroups, MachineUsage};
 pub use pods::PodCgroups;
 pub use tree::{TreeSettings, remove_unused_cgroups};

@@ -11,6 +11,7 @@ use tracing::{info, warn};
 
 use super::cgroup::{Cgroup, Limits};
 use super::driver::Driver;
+use super::error::CgroupError;
 use super::machine::{Cgroups, MachineUsage};
 use super::systemd::Systemd;
 use super::tree::{Tree, TreeSettings};
@@ -46,7 +47,7 @@ impl PodCgroups {
         cgroups: Cgroups,
         host: &HostInfo,
         settings: TreeSettings,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, CgroupError> {
         let driver = if host.systemd_cgroups {
             Driver::Systemd(Systemd::system())
         } else {
@@ -54,11 +55,11 @@ impl PodCgroups {
         };
         let root = cgroups.root.clone();
         let tree = if !host.local {
-            Err("Docker runs on another machine".to_owned())
+            Err(CgroupError::RemoteEngine)
         } else if !nix::unistd::geteuid().is_root() {
-            Err("the agent does not run as root".to_owned())
+            Err(CgroupError::Unprivileged)
         } else {
-            blocking(move || Tree::open(&root, driver, &settings)).await
+            blocking(move || Tree::open(&root, driver, &settings)).await.map_err(CgroupError::Io)
         };
         let state = match tree {
             Ok(tree) => {
@@ -66,15 +67,18 @@ impl PodCgroups {
                 State::Enabled(Arc::new(tree))
             }
             Err(reason) if !cgroups.root.name().is_empty() => {
-                return Err(format!("--cgroup-root {}: {reason}", cgroups.root.path()));
+                return Err(CgroupError::UnusableRoot {
+                    path: cgroups.root.path(),
+                    source: Box::new(reason),
+                });
             }
             Err(reason) => {
                 warn!(
-                    reason,
+                    %reason,
                     "running without pod cgroups: pid limits and reservations are not enforced, and \
                      pods whose containers share a pod-level limit do not start"
                 );
-                State::Unavailable(reason)
+                State::Unavailable(reason.to_string())
             }
         };
         Ok(Self { cgroups, state })
@@ -92,16 +96,16 @@ impl PodCgroups {
     ///
     /// # Errors
     /// If one of the pod's limits cannot be enforced.
-    pub async fn ensure(&self, pod: &Pod) -> Result<Option<String>, String> {
+    pub async fn ensure(&self, pod: &Pod) -> Result<Option<String>, CgroupError> {
         let tree = match &self.state {
             State::Enabled(tree) => Arc::clone(tree),
             State::Disabled => return Ok(None),
             State::Unavailable(reason) => {
                 let Some(resource) = qos::limit_that_needs_pod_cgroup(pod) else { return Ok(None) };
-                return Err(format!(
-                    "spec.resources.limits.{resource} needs a pod cgroup, which this node cannot \
-                     create ({reason}); give the containers limits whose sum is within it"
-                ));
+                return Err(CgroupError::NeedsPodCgroup {
+                    resource: resource.to_owned(),
+                    reason: reason.to_owned(),
+                });
             }
         };
         let uid = pod.metadata.uid.clone().unwrap_or_default();
@@ -117,7 +121,7 @@ impl PodCgroups {
         }
         let class = pod.spec.as_ref().map_or("BestEffort", qos_class);
         let name = blocking(move || tree.ensure(&uid, class, limits)).await;
-        name.map(Some).map_err(|error| format!("failed to set up the pod's cgroup: {error}"))
+        name.map(Some).map_err(|source| CgroupError::SetUp { source })
     }
 
     /// Removes the cgroup of a pod whose containers have exited or been removed.
@@ -168,9 +172,8 @@ impl PodCgroups {
 
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> Result<T, String> {
-    let result = spawn_blocking(work).await.map_err(|error| error.to_string())?;
-    result.map_err(|error| error.to_string())
+) -> io::Result<T> {
+    spawn_blocking(work).await?
 }
 
 #[cfg(test)]

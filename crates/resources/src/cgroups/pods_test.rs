@@ -93,7 +93,7 @@ async fn v1_creates_qos_and_pod_cgroups() {
         (burstable("c", "1"), "burstable/podc"),
         (pod("d", json!({})), "besteffort/podd"),
     ] {
-        assert_eq!(cgroups.ensure(&pod).await, Ok(Some(format!("{}/{path}", top.path()))));
+        assert_eq!(cgroups.ensure(&pod).await.unwrap(), Some(format!("{}/{path}", top.path())));
     }
     assert_eq!(read(&cgroups.pod("a-1").unwrap(), names), ["517", "50500", "1048576", "100"]);
     assert_eq!(read(&top.child("besteffort"), ["cpu.shares"]), ["2"]);
@@ -105,7 +105,7 @@ async fn v1_creates_qos_and_pod_cgroups() {
     cgroups.remove("c").await;
     assert!(!ended.exists() && !ended.dir("freezer").exists() && cgroups.pod("c").is_none());
     assert_eq!(read(&top.child("burstable"), ["cpu.shares"]), ["256"]);
-    assert!(cgroups.ensure(&pod("../x", json!({}))).await.unwrap_err().contains("UID"));
+    assert!(cgroups.ensure(&pod("../x", json!({}))).await.unwrap_err().to_string().contains("UID"));
 }
 
 #[tokio::test]
@@ -230,11 +230,11 @@ async fn only_shared_pod_limit_requires_cgroups() {
         let spec = json!({"resources": {"limits": {"memory": "16Mi"}}, "containers": containers});
         serde_json::from_value(json!({"metadata": {"uid": "a"}, "spec": spec})).unwrap()
     };
-    assert_eq!(cgroups.ensure(&limited(json!([{"name": "a"}]))).await, Ok(None));
+    assert_eq!(cgroups.ensure(&limited(json!([{"name": "a"}]))).await.unwrap(), None);
     let shared = limited(json!([{"name": "a"}, {"name": "b"}]));
-    let error = cgroups.ensure(&shared).await.unwrap_err();
+    let error = cgroups.ensure(&shared).await.unwrap_err().to_string();
     assert!(error.contains("limits.memory") && error.contains("another machine"), "{error}");
-    assert_eq!(PodCgroups::disabled().ensure(&shared).await, Ok(None));
+    assert_eq!(PodCgroups::disabled().ensure(&shared).await.unwrap(), None);
 }
 
 #[test]
@@ -261,5 +261,5 @@ fn cgroup_root_limits_override_machine_capacity() {
     assert_eq!(usage(), [190_000_000, 1_024_000, 614_400, 150, 20_000]);
     write(root, &[("memory.max", "4096"), ("pids.max", "50"), ("pids.current", "5")]);
     assert_eq!(usage(), [0, 4096, 3096, 5, 50]);
-    assert!(Cgroups::below(Some("/a/../b")).unwrap_err().contains("absolute path"));
+    assert!(Cgroups::below(Some("/a/../b")).unwrap_err().to_string().contains("absolute path"));
 }

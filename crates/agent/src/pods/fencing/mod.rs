@@ -29,6 +29,15 @@ pub use self::renewal::Renewer;
 const LEASE_TIMEOUT: Duration = Duration::from_secs(5);
 const NO_CGROUP: &str = "fencing needs pod cgroups, so the agent must run as root beside Docker";
 
+/// Why a fenced pod may not start.
+#[derive(Debug, thiserror::Error)]
+pub enum LeaseError {
+    #[error("{NO_CGROUP}")]
+    NoCgroup,
+    #[error("the pod is fenced, and has no lease: {why}")]
+    NotGranted { why: String },
+}
+
 /// Whether the node can enforce leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Health {
@@ -189,12 +198,12 @@ impl Fencing {
     ///
     /// # Errors
     /// Why the pod has no lease, or why it could not be enforced.
-    pub async fn admit(&self, pod: &Pod, cgroups: &PodCgroups) -> Result<(), String> {
+    pub async fn admit(&self, pod: &Pod, cgroups: &PodCgroups) -> Result<(), LeaseError> {
         if fencing::lease(&pod.metadata).is_none() {
             return Ok(());
         }
         if !self.register(uid(pod), cgroups, None) {
-            return Err(NO_CGROUP.to_owned());
+            return Err(LeaseError::NoCgroup);
         }
         let (mut changes, asked) = (self.state.subscribe(), leases::now());
         self.renew_now.notify_one();
@@ -205,7 +214,7 @@ impl Fencing {
         let state = self.state.borrow();
         let why = state.health.error().or(state.renewal_error.as_ref());
         let why = why.map_or("the leader has not granted one", String::as_str);
-        Err(format!("the pod is fenced, and has no lease: {why}"))
+        Err(LeaseError::NotGranted { why: why.to_owned() })
     }
 
     /// Whether the node guarantees that the pod stops with its lease; `None` if it is not fenced.

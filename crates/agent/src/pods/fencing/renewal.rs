@@ -31,7 +31,22 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 /// A node whose runtime is down for this long gives up its leases, so that the pods can move.
 const RUNTIME_TIMEOUT: Duration = Duration::from_mins(1);
 
-type Response = Result<v1::RenewLeasesResponse, String>;
+type Response = Result<v1::RenewLeasesResponse, RenewalError>;
+
+/// A failure to renew the leases.
+#[derive(Debug, thiserror::Error)]
+enum RenewalError {
+    #[error("{}", .0.message())]
+    Rejected(#[from] tonic::Status),
+    #[error("the container runtime is down")]
+    RuntimeDown,
+    #[error("no master is reachable")]
+    NoMaster,
+    #[error("the leader does not support fencing; upgrade all masters")]
+    Unsupported,
+    #[error("the leader did not respond")]
+    Timeout,
+}
 
 pub struct Renewer {
     pub fencing: Arc<Fencing>,
@@ -88,11 +103,11 @@ impl Renewer {
             (state.leases.request(leases::now()), state.leases.incarnation, state.runtime_down)
         };
         if runtime_down.is_some_and(|since| since.elapsed() >= RUNTIME_TIMEOUT) {
-            return (renewal, Err("the container runtime is down".to_owned()));
+            return (renewal, Err(RenewalError::RuntimeDown));
         }
         let channel = self.channel.borrow().clone();
         let Some(channel) = channel else {
-            return (renewal, Err("no master is reachable".to_owned()));
+            return (renewal, Err(RenewalError::NoMaster));
         };
         let mut client = NodesClient::new(channel);
         let request = v1::RenewLeasesRequest { node_name: self.node_name.clone(), incarnation };
@@ -100,10 +115,10 @@ impl Renewer {
         let response = match timeout(REQUEST_TIMEOUT, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                Err("the leader does not support fencing; upgrade all masters".to_owned())
+                Err(RenewalError::Unsupported)
             }
-            Ok(Err(status)) => Err(status.message().to_owned()),
-            Err(_) => Err("the leader did not respond".to_owned()),
+            Ok(Err(status)) => Err(status.into()),
+            Err(_) => Err(RenewalError::Timeout),
         };
         (renewal, response)
     }
@@ -122,9 +137,9 @@ impl Renewer {
             Err(error) => {
                 self.metrics.fencing.renewal_failures.inc();
                 if state.renewal_error.is_none() {
-                    warn!(error, "failed to renew the leases of fenced pods; retrying");
+                    warn!(%error, "failed to renew the leases of fenced pods; retrying");
                 }
-                state.renewal_error = Some(error);
+                state.renewal_error = Some(error.to_string());
             }
         });
     }

@@ -29,7 +29,7 @@ use tonic_health::pb::health_client::HealthClient;
 use tracing::debug;
 
 use super::budget::Budget;
-use super::env::expand;
+use super::env::{EnvError, expand};
 
 /// Kubernetes' probe defaults.
 const DEFAULT_PERIOD_SECONDS: i32 = 10;
@@ -182,7 +182,7 @@ pub async fn watch(
 async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), ProbeError> {
     let late = || format!("timed out after {limit:?}");
     if let Some(action) = &probe.exec {
-        let action = &expanded(action, &target.container)?;
+        let action = &expanded(action, &target.container).map_err(|error| error.to_string())?;
         // The timeout covers only the process, not the time that the engine takes to start it.
         let mut program = match ExecProcess::start(target, action).await {
             // If the engine answers other calls, the start timeout is the container's fault.
@@ -218,7 +218,7 @@ async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), Pro
 
 /// Expands `$(NAME)` in a probe's command. As in Kubernetes, only variables with a literal value
 /// are available.
-fn expanded(action: &ExecAction, container: &Container) -> Result<ExecAction, String> {
+fn expanded(action: &ExecAction, container: &Container) -> Result<ExecAction, EnvError> {
     let (mut variables, budget) = (BTreeMap::new(), Budget::environment());
     for variable in container.env.iter().flatten().filter(|one| one.value_from.is_none()) {
         let value = expand(variable.value.as_deref().unwrap_or_default(), &variables, &budget)?;

@@ -4,6 +4,8 @@
 use k8s_openapi::api::core::v1::{AppArmorProfile, Container, Pod, PodSecurityContext, PodSpec};
 use quorate_runtime::HostInfo;
 
+use super::error::ResolveError;
+
 const APPARMOR_ANNOTATION_PREFIX: &str = "container.apparmor.security.beta.kubernetes.io/";
 /// SELinux types that disable confinement, and so can be satisfied by a node without SELinux.
 const UNCONFINED_SELINUX_TYPES: [&str; 2] = ["type:spc_t", "type:unconfined_t"];
@@ -119,7 +121,7 @@ pub(super) fn check_container(
     pod: &Pod,
     container: &Container,
     host: &HostInfo,
-) -> Result<(), String> {
+) -> Result<(), ResolveError> {
     let seccomp = container.security_context.as_ref().and_then(|c| c.seccomp_profile.as_ref());
     let seccomp = seccomp.or_else(|| pod_context(pod)?.seccomp_profile.as_ref());
     let apparmor = AppArmor::of(pod, container).is_some_and(|kind| kind != AppArmor::Unconfined);
@@ -145,7 +147,7 @@ pub(super) fn check_container(
              select such a node, or use IfPossible",
         ),
     ])
-    .map_err(|message| format!("container \"{}\": {message}", container.name))
+    .map_err(|message| ResolveError::UnsupportedContainer { name: container.name.clone(), message })
 }
 
 #[cfg(test)]

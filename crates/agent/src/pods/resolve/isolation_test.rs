@@ -34,7 +34,7 @@ fn rejects_unsupported_settings_on_every_node() {
         (context(seccomp), json!({}), "seccompProfile"),
         (json!({}), mount("bindMountOptions", json!(["noexec"])), "bindMountOptions"),
     ] {
-        let error = check_supported(&pod(spec, container), &capable()).unwrap_err();
+        let error = check_supported(&pod(spec, container), &capable()).unwrap_err().to_string();
         assert!(error.contains(field), "{error}");
     }
 }
@@ -46,9 +46,9 @@ fn isolation_features_require_node_support() {
         (mount("recursiveReadOnly", json!("Enabled")), "recursiveReadOnly"),
     ] {
         let pod = pod(json!({}), container);
-        let error = check_supported(&pod, &HostInfo::default()).unwrap_err();
+        let error = check_supported(&pod, &HostInfo::default()).unwrap_err().to_string();
         assert!(error.contains(field), "{error}");
-        assert_eq!(check_supported(&pod, &capable()), Ok(()));
+        check_supported(&pod, &capable()).unwrap();
     }
 }
 
@@ -63,7 +63,7 @@ fn unconfined_settings_run_on_any_node() {
     ] {
         let pod = pod(json!({"hostUsers": true}), container);
         assert!(!needs_selinux(&pod, &pod.spec.as_ref().unwrap().containers[0]));
-        assert_eq!(check_supported(&pod, &HostInfo::default()), Ok(()));
+        check_supported(&pod, &HostInfo::default()).unwrap();
     }
 }
 

@@ -1,6 +1,7 @@
 //! Runtime spec builder: converts a Pod into sandbox and container specs, with all references
 //! resolved and all defaults applied.
 
+mod error;
 mod isolation;
 mod security;
 
@@ -19,6 +20,7 @@ use quorate_runtime::{
     Security,
 };
 
+use self::error::ResolveError;
 pub use self::isolation::needs_selinux;
 pub use self::security::leaves_user_to_image;
 use super::budget::Budget;
@@ -31,28 +33,28 @@ use super::{etc_files, host_ports, termination};
 ///
 /// # Errors
 /// If the RuntimeClass's handler is unknown. No sandbox may be created in that case.
-pub fn handler(pod: &Pod) -> Result<Option<String>, String> {
+pub fn handler(pod: &Pod) -> Result<Option<String>, ResolveError> {
     let Some(spec) = &pod.spec else { return Ok(None) };
-    Ok(runtime_handler::of_pod(spec)?.map(str::to_owned))
+    Ok(runtime_handler::of_pod(spec).map_err(ResolveError::RuntimeClass)?.map(str::to_owned))
 }
 
 /// Checks that this node can create a sandbox for the pod with all the isolation that it requests.
 ///
 /// # Errors
 /// If a setting is unsupported. The message names the field and the remedy.
-pub fn check_supported(pod: &Pod, host: &HostInfo) -> Result<(), String> {
+pub fn check_supported(pod: &Pod, host: &HostInfo) -> Result<(), ResolveError> {
     let Some(spec) = &pod.spec else { return Ok(()) };
     super::budget::check_counts(spec)?;
-    isolation::check_pod(spec)?;
+    isolation::check_pod(spec).map_err(ResolveError::UnsupportedPod)?;
     // Masters of earlier releases store these unchecked.
     for (key, value) in pod.metadata.annotations.iter().flatten() {
         pod_extensions::check(key, value, spec)
-            .map_err(|why| format!("annotation {key}: {why}"))?;
+            .map_err(|why| ResolveError::Annotation { key: key.to_owned(), why })?;
     }
     for container in spec.init_containers.iter().flatten().chain(&spec.containers) {
         isolation::check_container(pod, container, host)?;
     }
-    etc_files::check_hostname(pod)
+    Ok(etc_files::check_hostname(pod)?)
 }
 
 /// Builds the pod's sandbox spec. `server` is the node's cluster DNS server.
@@ -142,8 +144,8 @@ pub fn container(
     lookup: &dyn Lookup,
     node: &NodeValues,
     image_user: &str,
-) -> Result<ContainerSpec, String> {
-    let pod_spec = pod.spec.as_ref().ok_or("the pod has no spec")?;
+) -> Result<ContainerSpec, ResolveError> {
+    let pod_spec = pod.spec.as_ref().ok_or(ResolveError::NoSpec)?;
     let env = variables(pod, container, lookup, node)?;
     let binds = match volumes {
         Some(VolumeInputs { folder, claimed, tokens, dns_server }) => {
@@ -154,13 +156,13 @@ pub fn container(
             binds.push(termination_log(folder, pod, container, params.attempt)?);
             let sandbox = etc_files::Sandbox { id: params.sandbox, ip: &node.pod_ip, dns_server };
             let files = etc_files::binds(folder, pod, container, sandbox);
-            binds.extend(files.map_err(|e| format!("failed to write resolv.conf and hosts: {e}"))?);
+            binds.extend(files.map_err(|source| ResolveError::EtcFiles { source })?);
             binds
         }
         None => Vec::new(),
     };
     let budget = Budget::environment();
-    let words = |list: &Option<Vec<String>>| -> Result<Vec<String>, String> {
+    let words = |list: &Option<Vec<String>>| -> Result<Vec<String>, _> {
         list.iter().flatten().map(|word| expand(word, &env, &budget)).collect()
     };
     Ok(ContainerSpec {
@@ -207,10 +209,10 @@ fn termination_log(
     pod: &Pod,
     container: &Container,
     attempt: u32,
-) -> Result<Bind, String> {
+) -> Result<Bind, ResolveError> {
     let uid = pod.metadata.uid.as_deref().unwrap_or_default();
     let file = termination::prepare(folder, uid, &container.name, attempt);
-    let file = file.map_err(|e| format!("terminationMessagePath: {e}"))?;
+    let file = file.map_err(|source| ResolveError::TerminationLog { source })?;
     let path = container.termination_message_path.clone().filter(|path| !path.is_empty());
     Ok(Bind::of_path(file, path.unwrap_or_else(|| termination::PATH.to_owned()), false))
 }
@@ -221,7 +223,7 @@ fn container_security(
     role: Role,
     host: &HostInfo,
     image_user: &str,
-) -> Result<Security, String> {
+) -> Result<Security, ResolveError> {
     // Init and app containers were checked before the sandbox started. In a sandbox created by an
     // older agent, they restart unchecked, as they ran before.
     if role == Role::Ephemeral {
@@ -234,7 +236,8 @@ fn container_security(
     if security.user.is_empty() {
         annotated.unwrap_or_default().clone_into(&mut security.user);
     }
-    security.devices = pod_extensions::devices(pod, &container.name)?;
+    security.devices =
+        pod_extensions::devices(pod, &container.name).map_err(ResolveError::Devices)?;
     if host.apparmor {
         security.apparmor = isolation::apparmor_profile(pod, container);
     }

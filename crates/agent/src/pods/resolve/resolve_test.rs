@@ -48,8 +48,10 @@ fn only_ephemeral_containers_recheck_isolation() {
     }}}));
     let of =
         |role, host: &HostInfo| container_security(&pod, &Container::default(), role, host, "");
-    assert_eq!(of(Role::App, &HostInfo::default()), Ok(Security::default()));
-    assert!(of(Role::Ephemeral, &HostInfo::default()).unwrap_err().contains("AppArmor"));
+    assert_eq!(of(Role::App, &HostInfo::default()).unwrap(), Security::default());
+    assert!(
+        of(Role::Ephemeral, &HostInfo::default()).unwrap_err().to_string().contains("AppArmor")
+    );
     let host = HostInfo { apparmor: true, selinux: true, ..HostInfo::default() };
     let confined = of(Role::Ephemeral, &host).unwrap();
     assert_eq!(confined.apparmor.as_deref(), Some("web"));
@@ -64,8 +66,8 @@ fn runtime_class_needs_exactly_one_handler() {
     };
     let one = json!({"runtime.quorate.dev/runsc": "true"});
     let two = json!({"runtime.quorate.dev/runsc": "true", "runtime.quorate.dev/runc": "true"});
-    assert_eq!(of(None, one.clone()), Ok(None));
-    assert_eq!(of(Some("gvisor"), one), Ok(Some("runsc".to_owned())));
+    assert_eq!(of(None, one.clone()).unwrap(), None);
+    assert_eq!(of(Some("gvisor"), one).unwrap(), Some("runsc".to_owned()));
     assert!(of(Some("gvisor"), two).is_err());
     assert!(of(Some("gvisor"), json!({})).is_err());
 }
@@ -86,7 +88,7 @@ fn user_annotation_overrides_image_not_security_context() {
     assert_eq!(user("postgres:root", json!({"runAsGroup": 7})).unwrap(), "postgres:7");
     assert_eq!(user("5:staff", json!({"runAsNonRoot": true})).unwrap(), "5:staff");
     for annotated in ["root", "0", "00:5", ":5", "postgres"] {
-        let error = user(annotated, json!({"runAsNonRoot": true})).unwrap_err();
+        let error = user(annotated, json!({"runAsNonRoot": true})).unwrap_err().to_string();
         assert!(error.contains("runAsNonRoot"), "{annotated}: {error}");
     }
 }

@@ -3,6 +3,8 @@
 use k8s_openapi::api::core::v1::{Container, Pod, PodSecurityContext, SecurityContext};
 use quorate_runtime::Security;
 
+use super::error::ResolveError;
+
 /// Prefix of the pod annotations that override the `USER` of a container's image. The suffix is the
 /// container's name.
 const USER_ANNOTATION_PREFIX: &str = "user.quorate.dev/";
@@ -45,9 +47,9 @@ impl RunAs {
     ///
     /// # Errors
     /// If `runAsNonRoot` is set and the user is, or may be, root.
-    fn resolve(&self, image_user: &str) -> Result<String, String> {
+    fn resolve(&self, image_user: &str) -> Result<String, ResolveError> {
         match (self.user, self.non_root) {
-            (Some(0), true) => return Err("runAsNonRoot is set and runAsUser is 0".into()),
+            (Some(0), true) => return Err(ResolveError::RootUser),
             (None, true) => check_non_root(image_user)?,
             _ => {}
         }
@@ -67,15 +69,14 @@ impl RunAs {
 /// # Errors
 /// If the user is root, or is non-numeric and so may be root. The message is Kubernetes', plus a
 /// remedy.
-fn check_non_root(user: &str) -> Result<(), String> {
+fn check_non_root(user: &str) -> Result<(), ResolveError> {
     let name = user.split(':').next().unwrap_or_default();
     match name.parse::<u32>() {
         Ok(number) if number > 0 => Ok(()),
-        Err(_) if !name.is_empty() && name != "root" => Err(format!(
-            "container has runAsNonRoot and image has non-numeric user ({name}), cannot verify user \
-             is non-root; set runAsUser"
-        )),
-        _ => Err("container has runAsNonRoot and image will run as root; set runAsUser".into()),
+        Err(_) if !name.is_empty() && name != "root" => {
+            Err(ResolveError::NonNumericUser { name: name.to_owned() })
+        }
+        _ => Err(ResolveError::RootImage),
     }
 }
 
@@ -84,7 +85,7 @@ pub(super) fn security(
     pod: Option<&PodSecurityContext>,
     container: Option<&SecurityContext>,
     image_user: &str,
-) -> Result<Security, String> {
+) -> Result<Security, ResolveError> {
     let user = RunAs::of(pod, container).resolve(image_user)?;
     let groups = pod.into_iter().flat_map(|p| {
         p.supplemental_groups.iter().flatten().copied().chain(p.fs_group).map(|g| g.to_string())
@@ -93,7 +94,7 @@ pub(super) fn security(
     let seccomp = container.and_then(|c| c.seccomp_profile.as_ref());
     let seccomp = seccomp.or(pod.and_then(|p| p.seccomp_profile.as_ref()));
     if seccomp.is_some_and(|profile| profile.type_ == "Localhost") {
-        return Err("seccompProfile of type Localhost is not supported; use RuntimeDefault".into());
+        return Err(ResolveError::LocalhostSeccomp);
     }
     Ok(Security {
         unconfined: seccomp.is_some_and(|profile| profile.type_ == "Unconfined"),

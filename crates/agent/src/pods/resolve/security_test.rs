@@ -36,7 +36,7 @@ fn enforces_run_as_non_root() {
     let own = json!({"name": "c", "securityContext": {"runAsUser": 7}});
     assert!(!leaves_user_to_image(&pod, &parse(own)));
     let root = parse(json!({"runAsNonRoot": true, "runAsUser": 0}));
-    assert!(security(None, Some(&root), "").unwrap_err().contains("runAsUser is 0"));
+    assert!(security(None, Some(&root), "").unwrap_err().to_string().contains("runAsUser is 0"));
     let open = parse(json!({"seccompProfile": {"type": "Unconfined"}}));
     assert!(security(None, Some(&open), "").unwrap().unconfined);
 }
@@ -51,7 +51,7 @@ fn run_as_group_alone_keeps_image_user() {
         assert_eq!(security(None, Some(&group), image_user).unwrap().user, user);
     }
     assert_eq!(security(None, Some(&careful), "1000:1000").unwrap().user, "1000:3000");
-    let error = security(None, Some(&careful), "").unwrap_err();
+    let error = security(None, Some(&careful), "").unwrap_err().to_string();
     assert!(error.contains("image will run as root"), "{error}");
     let pod = Pod::default();
     let own = json!({"name": "c", "securityContext": {"runAsGroup": 3000}});

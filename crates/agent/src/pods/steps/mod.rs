@@ -104,9 +104,9 @@ async fn start_sandbox(
     told: Option<&PodStatus>,
     attempt: u32,
 ) -> Result<(), StepError> {
-    let failed = |message| StepError::Failed { reason: "CreatePodSandboxError", message };
-    resolve::handler(pod).map_err(failed)?;
-    resolve::check_supported(pod, &context.host).map_err(failed)?;
+    const REASON: &str = "CreatePodSandboxError";
+    resolve::handler(pod).map_err(|e| StepError::failed(REASON, e))?;
+    resolve::check_supported(pod, &context.host).map_err(|e| StepError::failed(REASON, e))?;
     let server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
     let mut spec = resolve::sandbox(pod, attempt, context.local_address, server);
     if let NetworkState::NotReady(why) = context.network.borrow().clone()
@@ -117,11 +117,12 @@ async fn start_sandbox(
     if !spec.host_network {
         spec.address = address(context, told);
     }
-    spec.cgroup_parent = context.cgroups.ensure(limits).await.map_err(failed)?;
+    spec.cgroup_parent =
+        context.cgroups.ensure(limits).await.map_err(|e| StepError::failed(REASON, e))?;
     require_lease(context, pod).await?;
     match context.runtime.start_sandbox(&spec).await {
         Err(RuntimeError::Failed(message) | RuntimeError::NotFound(message)) => {
-            Err(failed(message))
+            Err(StepError::failed(REASON, message))
         }
         other => Ok(other?),
     }
@@ -129,7 +130,7 @@ async fn start_sandbox(
 
 async fn require_lease(context: &Context, pod: &Pod) -> Result<(), StepError> {
     let admitted = Box::pin(context.fencing.admit(pod, &context.cgroups)).await;
-    admitted.map_err(|message| StepError::Failed { reason: NO_LEASE, message })
+    admitted.map_err(|error| StepError::failed(NO_LEASE, error))
 }
 
 /// Fetches the service account tokens that the pod's volumes need.
@@ -147,7 +148,7 @@ async fn tokens(context: &Context, pod: &Pod) -> Result<service_account::TokenFi
     }
     let tokens = service_account::token_files(&context.tokens, folder, pod).await;
     match tokens.values().find_map(|token| token.as_ref().err()) {
-        Some(missing) => Err(waiting(missing.clone())),
+        Some(missing) => Err(waiting(missing.to_string())),
         None => Ok(tokens),
     }
 }
@@ -186,7 +187,7 @@ async fn start_container(
         Box::pin(mtu::apply(records, &context.bridge, pod_mtu)).await;
     }
     let admitted = context.policy.admit(&context.objects, pod).await;
-    admitted.map_err(|message| StepError::Failed { reason: POLICY_NOT_ENFORCED, message })?;
+    admitted.map_err(|error| StepError::failed(POLICY_NOT_ENFORCED, error))?;
     let first = records.iter().all(|record| record.role == Role::Sandbox);
     // A debugger must find the pod as it is.
     let stoppable: &[ContainerInfo] = if params.role == Role::Ephemeral { &[] } else { records };
@@ -222,7 +223,7 @@ async fn start_container(
     let mut spec = resolved
         .await
         .map_err(|e| config_error(format!("failed to prepare the container: {e}")))?
-        .map_err(config_error)?;
+        .map_err(|e| StepError::failed(CONFIG_ERROR, e))?;
     spec.local_image = local_image;
     extras.apply(&mut spec);
     if let Some(name) = target_container.filter(|_| role == Role::Ephemeral) {
@@ -232,7 +233,8 @@ async fn start_container(
     }
     let mounted = volumes::image::mount(&*context.runtime, &mut spec, &image.volumes).await;
     mounted.map_err(claims::failed)?;
-    spec.cgroup_parent = context.cgroups.ensure(limits).await.map_err(config_error)?;
+    spec.cgroup_parent =
+        context.cgroups.ensure(limits).await.map_err(|e| StepError::failed(CONFIG_ERROR, e))?;
     if unlabelled {
         let message =
             "seLinuxOptions are ignored, because Docker on this node does not use SELinux";

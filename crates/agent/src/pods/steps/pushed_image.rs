@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use quorate_runtime::{ContainerInfo, ImageInfo, Role, RuntimeError};
 use tracing::debug;
 
-use crate::images::{Pushed, PushedImages};
+use crate::images::{LoadError, Pushed, PushedImages};
 use crate::pods::context::{Context, StepError};
 use crate::pods::events::Recorder;
 
@@ -79,30 +79,33 @@ async fn provide(
     context: &Context,
     images: &PushedImages,
     image: &Pushed,
-) -> Result<Local, String> {
+) -> Result<Local, LoadError> {
     let lock = images.lock_of(image);
     let _guard = lock.lock().await;
     for _ in 1..ATTEMPTS {
         match Box::pin(load(context, images, image)).await {
             Ok(found) => return Ok(found),
-            Err(error) => debug!(digest = %image.digest, error, "failed to load a pushed image"),
+            Err(error) => debug!(digest = %image.digest, %error, "failed to load a pushed image"),
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
     Box::pin(load(context, images, image)).await
 }
 
-async fn load(context: &Context, images: &PushedImages, image: &Pushed) -> Result<Local, String> {
-    let text = |error: RuntimeError| error.to_string();
+async fn load(
+    context: &Context,
+    images: &PushedImages,
+    image: &Pushed,
+) -> Result<Local, LoadError> {
     // Another pod may have loaded it while this one waited.
-    if let Some(found) = find(context, image).await.map_err(text)? {
+    if let Some(found) = find(context, image).await? {
         return Ok(found);
     }
     let archive = images.archive(&context.node_name, image).await?;
     let permit = images.loads.acquire().await;
-    context.runtime.load_image(archive).await.map_err(text)?;
+    context.runtime.load_image(archive).await?;
     drop(permit);
     context.pulled.record_pull(&image.local_name()).await;
-    let found = find(context, image).await.map_err(text)?;
-    found.ok_or_else(|| "the image is missing after it was loaded".to_owned())
+    let found = find(context, image).await?;
+    found.ok_or(LoadError::Missing)
 }

@@ -2,6 +2,7 @@
 //! a Docker volume or a directory on this node. Inline `nfs` volumes become Docker volumes too.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use quorate_objects::storage::{self, VolumeDriver};
 use quorate_objects::volume_access;
 use quorate_runtime::{ContainerInfo, MountSource, RuntimeError, VolumeSpec};
 
+use super::error::VolumeError;
 use super::mounter::{self, NOT_VISIBLE};
 use super::paths::uid_of;
 use super::subdirectory::Subdirectory;
@@ -216,23 +218,20 @@ pub async fn directory(
     context: &Arc<Context>,
     pod: &Arc<Pod>,
     claim: &str,
-) -> Result<PathBuf, String> {
-    let text = |error: StepError| match error {
-        StepError::Runtime(error) => error.to_string(),
-        StepError::Failed { message, .. } => message,
-    };
-    let missing = || format!("the pod does not mount the PVC {claim}");
+) -> Result<PathBuf, StepError> {
+    let missing = || waiting(format!("the pod does not mount the PVC {claim}"));
     let (volume, _) =
         storage::claims_of(pod).find(|(_, name)| name == claim).ok_or_else(missing)?;
     let lookup = SharedLookup(context.objects.clone());
     if csi::serves(&lookup, pod, claim) {
-        return Box::pin(csi::directory(context, pod, volume)).await;
+        return Box::pin(csi::directory(context, pod, volume)).await.map_err(waiting);
     }
-    let resolved = source(pod, volume, claim, &lookup, &context.node_name).map_err(text)?;
-    match provide(context, volume, resolved.source).await.map_err(text)? {
+    let resolved = source(pod, volume, claim, &lookup, &context.node_name)?;
+    match provide(context, volume, resolved.source).await? {
         MountSource::Volume { name, folder } if folder.as_os_str().is_empty() => {
-            let mounted = mounter::mount(&*context.runtime, uid_of(pod), &name).await?;
-            mounted.ok_or_else(|| NOT_VISIBLE.to_owned())
+            let mounted =
+                mounter::mount(&*context.runtime, uid_of(pod), &name).await.map_err(waiting)?;
+            mounted.ok_or_else(|| waiting(VolumeError::NotVisible))
         }
         place => Ok(place.path().to_owned()),
     }
@@ -265,7 +264,7 @@ async fn provide(
         }
         Source::Directory { path, kind } => {
             let made = quorate_host::spawn_blocking(move || host_path(&path, &kind)).await;
-            let made = made.unwrap_or_else(|e| Err(e.to_string()));
+            let made = made.unwrap_or_else(|e| Err(e.into()));
             made.map(MountSource::Path).map_err(|e| volume_error(volume, e))
         }
     }
@@ -294,13 +293,13 @@ pub fn failed(error: RuntimeError) -> StepError {
     }
 }
 
-fn volume_error(volume: &str, message: String) -> StepError {
+fn volume_error(volume: &str, message: impl Display) -> StepError {
     StepError::Failed { reason: CONFIG_ERROR, message: format!("volume \"{volume}\": {message}") }
 }
 
 /// The error for a dependency that should appear soon: the container waits in ContainerCreating.
-fn waiting(message: String) -> StepError {
-    StepError::Failed { reason: CONTAINER_CREATING, message }
+fn waiting(message: impl Display) -> StepError {
+    StepError::failed(CONTAINER_CREATING, message)
 }
 
 /// The scheduler also respects a hold, but the pod may have been placed before it.
@@ -342,8 +341,8 @@ fn of_volume(
     volume: &PersistentVolume,
     claim: &PersistentVolumeClaim,
     node: &str,
-) -> Result<Resolved, String> {
-    let spec = volume.spec.as_ref().ok_or("it has no spec")?;
+) -> Result<Resolved, VolumeError> {
+    let spec = volume.spec.as_ref().ok_or(VolumeError::NoSpec)?;
     let text = |text: &Option<String>| text.clone().unwrap_or_default();
     let claim = format!("{}/{}", text(&claim.metadata.namespace), text(&claim.metadata.name));
     let mount_options = spec.mount_options.as_deref().unwrap_or_default();
@@ -355,7 +354,7 @@ fn of_volume(
     let source = if let Some(docker) = storage::docker_volume(volume) {
         let mut driver = storage::driver_of(volume);
         if !driver.shared && !docker.node.is_empty() && docker.node != node {
-            return Err(format!("it is on node {}, not on this node", docker.node));
+            return Err(VolumeError::OnOtherNode { node: docker.node.to_owned() });
         }
         mounted = driver.mounts_device();
         if mounted {
@@ -381,7 +380,7 @@ fn of_volume(
         }
     } else if let Some(nfs) = &spec.nfs {
         mounted = true;
-        let driver = VolumeDriver::nfs(nfs, mount_options)?;
+        let driver = VolumeDriver::nfs(nfs, mount_options).map_err(VolumeError::InvalidNfs)?;
         Source::DockerVolume(for_pod(pod, pod_volume, claim, driver))
     } else if let Some(local) = &spec.local {
         Source::Directory { path: (&local.path).into(), kind: "Directory".into() }
@@ -389,10 +388,7 @@ fn of_volume(
         let kind = host.type_.clone().unwrap_or_default();
         Source::Directory { path: (&host.path).into(), kind }
     } else {
-        return Err(format!(
-            "its type is not supported; use hostPath, local, nfs, csi, or a StorageClass of {}",
-            storage::PROVISIONER
-        ));
+        return Err(VolumeError::UnsupportedPersistentVolume { provisioner: storage::PROVISIONER });
     };
     if !mounted && !mount_options.is_empty() {
         ignored.push("mountOptions are not applied to this type of PersistentVolume".to_owned());

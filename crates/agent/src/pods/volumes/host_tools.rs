@@ -10,6 +10,8 @@ use k8s_openapi::api::core::v1::{Container, Pod};
 use quorate_objects::volume_access::{HOLDER_IMAGE, HOST_TOOLS};
 use quorate_runtime::Bind;
 
+use super::error::VolumeError;
+
 const PROGRAMS: [&str; 6] = ["rsync", "sh", "cat", "du", "stat", "sync"];
 const PROGRAM_DIRECTORIES: [&str; 3] = ["/usr/bin", "/bin", "/usr/local/bin"];
 /// Tells the dynamic linker where libraries outside its default directories are.
@@ -19,7 +21,7 @@ const LINKER_CACHE: &str = "/etc/ld.so.cache";
 ///
 /// # Errors
 /// If a program is not installed.
-pub fn binds(pod: &Pod, container: &Container) -> Result<Vec<Bind>, String> {
+pub fn binds(pod: &Pod, container: &Container) -> Result<Vec<Bind>, VolumeError> {
     let asks = pod.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(HOST_TOOLS));
     if !asks || container.image.as_deref() != Some(HOLDER_IMAGE) {
         return Ok(Vec::new());
@@ -27,10 +29,10 @@ pub fn binds(pod: &Pod, container: &Container) -> Result<Vec<Bind>, String> {
     let mut files = BTreeMap::new();
     for name in PROGRAMS {
         let mut candidates = PROGRAM_DIRECTORIES.iter().map(|dir| Path::new(dir).join(name));
-        let missing = || format!("{name} is not installed on this node; install it");
+        let missing = || VolumeError::ToolMissing { name };
         let program = candidates.find(|path| path.is_file()).ok_or_else(missing)?;
         let listed = Command::new("ldd").arg(&program).stdin(Stdio::null()).output();
-        let listed = listed.map_err(|error| format!("failed to run ldd: {error}"))?;
+        let listed = listed.map_err(|source| VolumeError::Ldd { source })?;
         for library in libraries(&String::from_utf8_lossy(&listed.stdout)) {
             files.insert(library.to_owned(), PathBuf::from(library));
         }

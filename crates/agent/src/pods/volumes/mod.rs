@@ -9,6 +9,7 @@ pub mod confined;
 pub mod csi;
 mod disk;
 mod empty_dir;
+mod error;
 pub mod host_tools;
 pub mod image;
 mod mount_points;
@@ -38,6 +39,7 @@ use quorate_runtime::MountSource;
 use tracing::warn;
 
 pub use self::empty_dir::disk_volumes;
+pub use self::error::VolumeError;
 use self::paths::{MOUNTS_DIR, VOLUMES_DIR, pod_dir, uid_of};
 use super::budget::Budget;
 use super::env::{self, NodeValues, field, resource_field};
@@ -81,11 +83,12 @@ pub fn prepare(
     lookup: &dyn Lookup,
     node: &NodeValues,
     tokens: &service_account::TokenFiles,
-) -> Result<BTreeMap<String, MountSource>, String> {
+) -> Result<BTreeMap<String, MountSource>, VolumeError> {
     static SWEEP: Once = Once::new();
     SWEEP.call_once(remove_abandoned);
     let marker = paths::start_marker(data_dir, uid_of(pod));
-    fs::create_dir_all(&marker).map_err(|e| format!("{}: {e}", marker.display()))?;
+    fs::create_dir_all(&marker)
+        .map_err(|source| VolumeError::StartMarker { path: marker.clone(), source })?;
     let sources = Sources { pod, lookup, node, tokens, budget: Budget::volume_files() };
     let own = volumes_of(pod).filter(|volume| !is_external(volume));
     own.map(|volume| {
@@ -110,23 +113,29 @@ pub fn refresh(
     }
     let sources = Sources { pod, lookup, node, tokens, budget: Budget::volume_files() };
     let written = volumes_of(pod).filter(|volume| has_files(volume));
-    written.filter_map(|volume| one(data_dir, volume, &sources).err()).collect()
+    written
+        .filter_map(|volume| one(data_dir, volume, &sources).err())
+        .map(|error| error.to_string())
+        .collect()
 }
 
-fn one(data_dir: &Path, volume: &Volume, sources: &Sources<'_>) -> Result<PathBuf, String> {
+fn one(data_dir: &Path, volume: &Volume, sources: &Sources<'_>) -> Result<PathBuf, VolumeError> {
     let place = if let Some(host) = &volume.host_path {
         host_path(Path::new(&host.path), host.type_.as_deref().unwrap_or_default())
     } else if let Some(source) = &volume.empty_dir {
         let memory = sources.node.resources.allocatable.memory_bytes;
         empty_dir::create(data_dir, sources.pod, &volume.name, source, memory)
-            .map_err(|e| e.to_string())
+            .map_err(VolumeError::from)
     } else {
         files(volume, sources).and_then(|files| {
-            let files = files.ok_or("this volume type is not supported")?;
-            write_volume(data_dir, sources.pod, volume, &files).map_err(|e| e.to_string())
+            let files = files.ok_or(VolumeError::UnsupportedType)?;
+            write_volume(data_dir, sources.pod, volume, &files).map_err(VolumeError::from)
         })
     };
-    place.map_err(|error| format!("volume \"{}\": {error}", volume.name))
+    place.map_err(|error| VolumeError::InVolume {
+        name: volume.name.clone(),
+        source: Box::new(error),
+    })
 }
 
 fn write_volume(data_dir: &Path, pod: &Pod, volume: &Volume, files: &Files) -> io::Result<PathBuf> {
@@ -150,8 +159,7 @@ fn write_volume(data_dir: &Path, pod: &Pod, volume: &Volume, files: &Files) -> i
 ///
 /// # Errors
 /// If the path cannot be created or has the wrong type.
-pub fn host_path(path: &Path, kind: &str) -> Result<PathBuf, String> {
-    let shown = path.display();
+pub fn host_path(path: &Path, kind: &str) -> Result<PathBuf, VolumeError> {
     let created = match kind {
         _ if path.exists() => Ok(()),
         "DirectoryOrCreate" => fs::create_dir_all(path),
@@ -161,7 +169,7 @@ pub fn host_path(path: &Path, kind: &str) -> Result<PathBuf, String> {
         "" => fs::create_dir_all(path).or(Ok(())),
         _ => Ok(()),
     };
-    created.map_err(|e| format!("failed to create {shown}: {e}"))?;
+    created.map_err(|source| VolumeError::CreateHostPath { path: path.to_owned(), source })?;
     let found = fs::metadata(path).ok().map(|found| found.file_type());
     let (matches, expected) = match kind {
         "" => return Ok(path.to_owned()),
@@ -170,16 +178,20 @@ pub fn host_path(path: &Path, kind: &str) -> Result<PathBuf, String> {
         "Socket" => (found.is_some_and(|t| t.is_socket()), "socket"),
         "CharDevice" => (found.is_some_and(|t| t.is_char_device()), "character device"),
         "BlockDevice" => (found.is_some_and(|t| t.is_block_device()), "block device"),
-        _ => return Err(format!("hostPath type \"{kind}\" is not supported")),
+        _ => return Err(VolumeError::UnknownHostPathType { kind: kind.to_owned() }),
     };
     let hint = if found.is_none() { ": it does not exist on this node" } else { "" };
-    if matches { Ok(path.to_owned()) } else { Err(format!("{shown} is not a {expected}{hint}")) }
+    if matches {
+        Ok(path.to_owned())
+    } else {
+        Err(VolumeError::WrongHostPathType { path: path.to_owned(), expected, hint })
+    }
 }
 
 /// Content and mode of each file, by path within the volume.
 type Files = BTreeMap<String, (Vec<u8>, i32)>;
 
-fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, String> {
+fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, VolumeError> {
     if let Some(source) = &volume.config_map {
         let mode = source.default_mode.unwrap_or(DEFAULT_MODE);
         let items = source.items.as_deref();
@@ -199,10 +211,10 @@ fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, String
     let mut all = Files::new();
     for source in projected.sources.iter().flatten() {
         if source.cluster_trust_bundle.is_some() {
-            return Err("clusterTrustBundle sources are not supported; use a ConfigMap".into());
+            return Err(VolumeError::ClusterTrustBundle);
         }
         if source.pod_certificate.is_some() {
-            return Err("podCertificate sources are not supported; use a Secret".into());
+            return Err(VolumeError::PodCertificate);
         }
         if let Some(source) = &source.config_map {
             let items = source.items.as_deref();
@@ -220,7 +232,7 @@ fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, String
             if token.is_none() && is_token_volume(volume) {
                 continue;
             }
-            let token = token.ok_or("the service account token is not available yet")?;
+            let token = token.ok_or(VolumeError::NoToken)?;
             all.insert(source.path.clone(), (token.clone()?.into_bytes(), mode));
         }
     }
@@ -247,7 +259,7 @@ impl Sources<'_> {
         items: Option<&[KeyToPath]>,
         mode: i32,
         optional: Option<bool>,
-    ) -> Result<Files, String> {
+    ) -> Result<Files, VolumeError> {
         let found = env::config_map(self.lookup, self.namespace(), name, optional)?;
         let text = found.data.iter().flatten().map(|(key, text)| (key, text.as_bytes()));
         let binary = found.binary_data.iter().flatten().map(|(key, bytes)| (key, &*bytes.0));
@@ -260,7 +272,7 @@ impl Sources<'_> {
         items: Option<&[KeyToPath]>,
         mode: i32,
         optional: Option<bool>,
-    ) -> Result<Files, String> {
+    ) -> Result<Files, VolumeError> {
         let found = env::secret(self.lookup, self.namespace(), name, optional)?;
         let data = found.data.iter().flatten().map(|(key, bytes)| (key, &*bytes.0));
         self.select(&data.collect(), items, mode, optional)
@@ -273,7 +285,7 @@ impl Sources<'_> {
         items: Option<&[KeyToPath]>,
         mode: i32,
         optional: Option<bool>,
-    ) -> Result<Files, String> {
+    ) -> Result<Files, VolumeError> {
         let mut files = Files::new();
         let items = items.unwrap_or_default();
         if items.is_empty() {
@@ -285,29 +297,32 @@ impl Sources<'_> {
                     self.add(&mut files, &item.path, content, item.mode.unwrap_or(mode))?;
                 }
                 None if optional == Some(true) => {}
-                None => return Err(format!("key \"{}\" not found", item.key)),
+                None => return Err(VolumeError::KeyNotFound { key: item.key.clone() }),
             }
         }
         Ok(files)
     }
 
-    fn add(&self, files: &mut Files, path: &str, content: &[u8], mode: i32) -> Result<(), String> {
+    fn add(
+        &self,
+        files: &mut Files,
+        path: &str,
+        content: &[u8],
+        mode: i32,
+    ) -> Result<(), VolumeError> {
         self.budget.charge(FILE_OVERHEAD_BYTES + content.len())?;
         files.insert(path.to_owned(), (content.to_vec(), mode));
         Ok(())
     }
 
-    fn downward(&self, items: &[DownwardAPIVolumeFile], mode: i32) -> Result<Files, String> {
+    fn downward(&self, items: &[DownwardAPIVolumeFile], mode: i32) -> Result<Files, VolumeError> {
         let mut files = Files::new();
         for item in items {
             let text = match (&item.field_ref, &item.resource_field_ref) {
                 (Some(reference), _) => field(self.pod, &reference.field_path, self.node)?,
                 (None, Some(selector)) => resource_field(selector, self.pod, None, self.node)?,
                 (None, None) => {
-                    return Err(format!(
-                        "item \"{}\" needs fieldRef or resourceFieldRef",
-                        item.path
-                    ));
+                    return Err(VolumeError::NoReference { item: item.path.clone() });
                 }
             };
             self.add(&mut files, &item.path, text.as_bytes(), item.mode.unwrap_or(mode))?;

@@ -12,6 +12,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use quorate_runtime::{MountedVolume, Runtime};
 
+use super::error::VolumeError;
+
 /// Why the agent cannot reach a volume that is mounted.
 pub const NOT_VISIBLE: &str = "this agent cannot see Docker's mounts; run it as root, on Docker's \
                                machine and in its mount namespace";
@@ -30,9 +32,9 @@ pub async fn mount(
     runtime: &dyn Runtime,
     owner: &str,
     volume: &str,
-) -> Result<Option<PathBuf>, String> {
+) -> Result<Option<PathBuf>, VolumeError> {
     let mounted = Box::pin(runtime.mount_volume(owner, volume)).await;
-    let Some(mounted) = mounted.map_err(|error| error.to_string())? else { return Ok(None) };
+    let Some(mounted) = mounted? else { return Ok(None) };
     let directory = mounted.directory.clone();
     match probe(directory.clone(), PROBE_TIMEOUT, move || is_visible(&mounted)).await {
         Ok(visible) => Ok(visible.then_some(directory)),
@@ -42,7 +44,7 @@ pub async fn mount(
             if error.kind() != io::ErrorKind::TimedOut {
                 let _ = runtime.unmount_volumes(owner, Some(volume)).await;
             }
-            Err(error.to_string())
+            Err(error.into())
         }
     }
 }

@@ -11,6 +11,7 @@ use quorate_node_fs::safe_path;
 use quorate_objects::pod::is_sidecar;
 use quorate_runtime::{Bind, MountSource, Propagation};
 
+use super::error::VolumeError;
 use super::paths::{self, MOUNTS_DIR};
 use super::{has_files, mount_points, secrets, volumes_of};
 use crate::pods::budget::Budget;
@@ -34,14 +35,14 @@ pub fn binds(
     container: &Container,
     places: &BTreeMap<String, MountSource>,
     env: &BTreeMap<String, String>,
-) -> Result<Vec<Bind>, String> {
+) -> Result<Vec<Bind>, VolumeError> {
     let mut binds = Vec::new();
     let mut written_by_agent = Vec::new();
     let budget = Budget::environment();
     for (index, mount) in container.volume_mounts.iter().flatten().enumerate() {
         let volume = volumes_of(pod).find(|volume| volume.name == mount.name);
         let (Some(volume), Some(place)) = (volume, places.get(&mount.name)) else {
-            return Err(format!("no volume \"{}\" in the pod", mount.name));
+            return Err(VolumeError::NotInPod { name: mount.name.clone() });
         };
         let path = match (&mount.sub_path, &mount.sub_path_expr) {
             (Some(path), _) if !path.is_empty() => Some(path.clone()),
@@ -52,7 +53,11 @@ pub fn binds(
             Some(path) => {
                 let part = SubPath { pod, container, volume, index };
                 let source = part.resolve(data_dir, place.path(), Path::new(&path));
-                let failed = |e| format!("subPath \"{path}\" of volume \"{}\": {e}", mount.name);
+                let failed = |source| VolumeError::SubPath {
+                    path: path.clone(),
+                    volume: mount.name.clone(),
+                    source,
+                };
                 MountSource::Path(source.map_err(failed)?)
             }
             None => place.clone(),
@@ -76,7 +81,7 @@ pub fn binds(
     }
     create_nested_mount_points(container, &binds, &written_by_agent)?;
     secrets::leave_disk(data_dir, pod, container)
-        .map_err(|e| format!("failed to remove the disk copy of a Secret volume: {e}"))?;
+        .map_err(|source| VolumeError::RemoveDiskCopy { source })?;
     Ok(binds)
 }
 
@@ -175,7 +180,7 @@ fn create_nested_mount_points(
     container: &Container,
     binds: &[Bind],
     written_by_agent: &[bool],
-) -> Result<(), String> {
+) -> Result<(), VolumeError> {
     let volumes = binds.iter().map(|bind| {
         let is_file = fs::metadata(bind.source.path()).is_ok_and(|found| !found.is_dir());
         (bind.target.as_str(), is_file)
@@ -189,7 +194,7 @@ fn create_nested_mount_points(
         let nearest = around.min_by_key(|(_, inside, _)| inside.components().count());
         if let Some((root, inside, true)) = nearest {
             create_mount_point(root, inside, is_file)
-                .map_err(|e| format!("failed to create the mount point {target}: {e}"))?;
+                .map_err(|source| VolumeError::MountPoint { target: target.to_owned(), source })?;
         }
     }
     Ok(())

@@ -18,7 +18,7 @@ fn pod(volumes: &Value, mounts: &Value) -> Pod {
     .unwrap()
 }
 
-fn start(data_dir: &Path, pod: &Pod, index: usize) -> Result<Vec<Bind>, String> {
+fn start(data_dir: &Path, pod: &Pod, index: usize) -> Result<Vec<Bind>, VolumeError> {
     let lookup = SharedLookup(Arc::default());
     let places = prepare(data_dir, pod, &lookup, &NodeValues::default(), &BTreeMap::new())?;
     binds(data_dir, pod, &pod.spec.as_ref().unwrap().containers[index], &places, &BTreeMap::new())
@@ -55,9 +55,9 @@ fn sub_path_resists_symlink_swap_and_keeps_data() {
             let error = safe_path::remove(source.parent().unwrap()).unwrap_err();
             assert!(error.to_string().contains("is a mount point"), "{error}");
         }
-        Err(error) => assert!(error.contains("run the agent as root"), "{error}"),
+        Err(error) => assert!(error.to_string().contains("run the agent as root"), "{error}"),
     }
-    assert!(start(data.path(), &pod, 1).unwrap_err().contains("inside its volume"));
+    assert!(start(data.path(), &pod, 1).unwrap_err().to_string().contains("inside its volume"));
     remove_all(data.path()).unwrap();
     assert!(host.path().join("moved/file").exists());
 }

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, Volume};
 use quorate_assignments::Assignments;
 use quorate_node_fs::safe_path;
 
+use super::error::VolumeError;
 use super::{mounts, paths, volumes_of};
 
 /// Whether the volume contains a Secret or a token.
@@ -37,7 +38,7 @@ pub fn leave_disk(data_dir: &Path, pod: &Pod, container: &Container) -> io::Resu
 
 /// Fails while the pod refers to a Secret that was lost in a reboot. Optional references count too:
 /// the Secret exists, so the pod must not start without it.
-pub fn check_available(assignments: &Assignments, pod: &Pod) -> Result<(), String> {
+pub fn check_available(assignments: &Assignments, pod: &Pod) -> Result<(), VolumeError> {
     let mut names: Vec<&String> = Vec::new();
     for volume in volumes_of(pod) {
         names.extend(volume.secret.as_ref().and_then(|source| source.secret_name.as_ref()));
@@ -53,10 +54,7 @@ pub fn check_available(assignments: &Assignments, pod: &Pod) -> Result<(), Strin
     }
     let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
     match names.into_iter().find(|name| assignments.has_lost_secret(namespace, name)) {
-        Some(name) => Err(format!(
-            "waiting for a master to send secret \"{name}\" again: nodes keep Secrets only in \
-             memory, and this node has rebooted"
-        )),
+        Some(name) => Err(VolumeError::SecretLost { name: name.to_owned() }),
         None => Ok(()),
     }
 }

@@ -17,7 +17,7 @@ use quorate_objects::service_account::{
 };
 
 use super::paths;
-use crate::pods::tokens::TokenCache;
+use crate::pods::tokens::{TokenCache, TokenError};
 
 /// Returns the pod with a token volume for the containers that mount none, unless it already has a
 /// volume of that name or opts out with `automountServiceAccountToken`. Admission copies a
@@ -65,7 +65,7 @@ pub fn has_token_volume(pod: &Pod) -> bool {
 }
 
 /// Each token, or the error requesting it, by volume name and path within the volume.
-pub type TokenFiles = BTreeMap<(String, String), Result<String, String>>;
+pub type TokenFiles = BTreeMap<(String, String), Result<String, TokenError>>;
 
 /// Returns the tokens that the pod's volumes need. An entry is an error if no master issues the
 /// token and no earlier one is available. Exception: if the pod ran before a reboot erased its

@@ -38,12 +38,13 @@ async fn reuses_written_token_without_master() {
     let tokens = TokenCache::new(channel);
     let pod = complete(&pod(&json!({})));
     let file = (AGENT_VOLUME.to_owned(), "token".to_owned());
-    let error = token_files(&tokens, folder.path(), &pod).await[&file].clone().unwrap_err();
+    let error =
+        token_files(&tokens, folder.path(), &pod).await[&file].clone().unwrap_err().to_string();
     assert!(error.contains("no master"), "{error}");
     let place = paths::pod_dir(folder.path(), "u").join("volumes").join(AGENT_VOLUME);
     fs::create_dir_all(&place).unwrap();
     fs::write(place.join("token"), "t1").unwrap();
-    assert_eq!(token_files(&tokens, folder.path(), &pod).await[&file], Ok("t1".to_owned()));
+    assert_eq!(token_files(&tokens, folder.path(), &pod).await[&file].as_ref().unwrap(), "t1");
     // A symlink to a file outside the volume is not followed.
     fs::write(folder.path().join("secret"), "s").unwrap();
     fs::remove_file(place.join("token")).unwrap();

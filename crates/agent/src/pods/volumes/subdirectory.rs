@@ -13,6 +13,7 @@ use quorate_node_fs::safe_path;
 use quorate_objects::storage;
 use quorate_runtime::{Runtime, VolumeSpec};
 
+use super::error::VolumeError;
 use super::mounter;
 
 /// The administrator creates this file in the shared file system.
@@ -46,7 +47,7 @@ impl Subdirectory {
     ///
     /// # Errors
     /// If the shared file system is not there, or refuses.
-    pub async fn create(&self, runtime: &dyn Runtime) -> Result<(), String> {
+    pub async fn create(&self, runtime: &dyn Runtime) -> Result<(), VolumeError> {
         self.in_parent(runtime, create).await
     }
 
@@ -54,33 +55,36 @@ impl Subdirectory {
     ///
     /// # Errors
     /// If the shared file system is not there, or refuses.
-    pub async fn remove(&self, runtime: &dyn Runtime) -> Result<(), String> {
+    pub async fn remove(&self, runtime: &dyn Runtime) -> Result<(), VolumeError> {
         let removed = self.in_parent(runtime, remove).await;
         let forgotten = runtime.remove_volume(&self.parent.name).await;
-        removed.and(forgotten.map_err(|error| error.to_string()))
+        removed.and(forgotten.map_err(VolumeError::from))
     }
 
     async fn in_parent(
         &self,
         runtime: &dyn Runtime,
         work: fn(&Path, &str) -> io::Result<()>,
-    ) -> Result<(), String> {
+    ) -> Result<(), VolumeError> {
         let owner = self.parent.pod_uid.as_deref().unwrap_or_default();
         let device = self.parent.options.get("device").map_or("", String::as_str);
-        let failed = |error: String| format!("the shared directory {device}: {error}");
-        runtime.ensure_volume(&self.parent).await.map_err(|e| failed(e.to_string()))?;
+        let failed = |error: VolumeError| VolumeError::InSharedDirectory {
+            device: device.to_owned(),
+            source: Box::new(error),
+        };
+        runtime.ensure_volume(&self.parent).await.map_err(|e| failed(e.into()))?;
         let result =
             match mounter::mount(runtime, owner, &self.parent.name).await.map_err(failed)? {
                 Some(parent) => {
                     let name = self.name.clone();
                     let done = quorate_host::spawn_blocking(move || work(&parent, &name)).await;
-                    done.unwrap_or_else(|e| Err(e.into())).map_err(|e| e.to_string())
+                    done.unwrap_or_else(|e| Err(e.into())).map_err(VolumeError::from)
                 }
-                None => Err(mounter::NOT_VISIBLE.to_owned()),
+                None => Err(VolumeError::NotVisible),
             };
         // The next attempt must mount the parent again, to see what has been mounted there since.
         let unmounted = runtime.unmount_volumes(owner, Some(&self.parent.name)).await;
-        result.and(unmounted.map_err(|error| error.to_string())).map_err(failed)
+        result.and(unmounted.map_err(VolumeError::from)).map_err(failed)
     }
 }
 

@@ -6,6 +6,7 @@ use quorate_node_fs::make_private;
 use serde_json::json;
 
 use super::*;
+use crate::pods::tokens::TokenError;
 
 fn files(list: &[(&str, &str)]) -> Files {
     list.iter()
@@ -104,12 +105,15 @@ fn projected_volume_merges_all_sources() {
     assert_eq!(files["name"].0, b"p");
     assert_eq!(files["labels"].0, b"app=\"x\"");
     let missing = volume(json!([{"secret": {"name": "none"}}]));
-    let error = super::files(&missing, &sources).unwrap_err();
+    let error = super::files(&missing, &sources).unwrap_err().to_string();
     assert!(error.contains("none"), "{error}");
     let token = |path: &str| volume(json!([{"serviceAccountToken": {"path": path}}]));
     assert_eq!(super::files(&token("t"), &sources).unwrap().unwrap()["t"].0, b"secret");
     assert!(
-        super::files(&token("other"), &sources).unwrap_err().contains("token is not available")
+        super::files(&token("other"), &sources)
+            .unwrap_err()
+            .to_string()
+            .contains("token is not available")
     );
 }
 
@@ -130,18 +134,16 @@ fn failed_volume_does_not_block_refresh() {
     let file = |volume: &str| (volume.to_owned(), "t".to_owned());
     let place = paths::create_pod_memory(folder.path(), "u").unwrap().join("volumes/access/t");
     for token in ["first", "renewed"] {
-        let tokens = [
-            (file("early"), Err("token request timed out after 5s".to_owned())),
-            (file("access"), Ok(token.to_owned())),
-        ]
-        .into();
+        let tokens =
+            [(file("early"), Err(TokenError::Timeout)), (file("access"), Ok(token.to_owned()))]
+                .into();
         let errors = refresh(folder.path(), &pod, &lookup, &node, &tokens);
         assert_eq!(errors.len(), 2, "{errors:?}");
         assert!(errors[0].contains("configmap \"none\" not found"), "{errors:?}");
         assert!(errors[1].contains("token request timed out"), "{errors:?}");
         assert_eq!(fs::read_to_string(&place).unwrap(), token);
         // Unlike a refresh, a container start fails on the first broken volume.
-        let error = prepare(folder.path(), &pod, &lookup, &node, &tokens).unwrap_err();
+        let error = prepare(folder.path(), &pod, &lookup, &node, &tokens).unwrap_err().to_string();
         assert_eq!(error, errors[0]);
     }
     assert!(!paths::on_disk(folder.path(), "u", "access").exists());

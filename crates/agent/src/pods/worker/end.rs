@@ -40,7 +40,9 @@ impl Worker {
             let new = started.is_none() && records.is_empty();
             let refusal = if new { self.context.evictions.admit(pod).err() } else { None };
             let verdict = self.verdict.as_ref().map(|v| (v.message.clone(), v.node_pressure));
-            if let Some((message, node_pressure)) = refusal.map(|why| (why, true)).or(verdict) {
+            if let Some((message, node_pressure)) =
+                refusal.map(|why| (why.to_string(), true)).or(verdict)
+            {
                 info!(pod = %self.pod, reason = message, "evicting pod");
                 self.events.warning(None, "Evicted", message.clone());
                 self.memory.termination = Some(Termination::Evicted { message, node_pressure });
@@ -192,7 +194,7 @@ impl Worker {
     pub(super) async fn unmount(&mut self, scope: Scope) -> Option<Duration> {
         let released = Box::pin(volumes::csi::release(&self.context, &self.pod.uid, scope)).await;
         let failures = std::mem::take(&mut self.unmount_failures);
-        let error = released.err()?;
+        let error = released.err()?.to_string();
         self.unmount_failures = failures.saturating_add(1);
         warn!(pod = %self.pod, error, "failed to unmount CSI volume; retrying");
         // An orphan's name and namespace are unknown, so it can have no Event.

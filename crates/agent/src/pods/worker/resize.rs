@@ -12,8 +12,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use parking_lot::Mutex;
 use quorate_objects::pod::{Resources, is_terminal, requests};
 use quorate_objects::quantity;
-use quorate_resources::{Cgroup, qos};
-use quorate_runtime::{ContainerInfo, HostInfo, RunState};
+use quorate_resources::{Cgroup, CgroupError, qos};
+use quorate_runtime::{ContainerInfo, HostInfo, RunState, RuntimeError};
 use tokio::time::Instant;
 
 use crate::pods::context::Context;
@@ -29,6 +29,20 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
 type Requirements = Option<ResourceRequirements>;
 type List = BTreeMap<String, Quantity>;
+
+/// A failure to apply new resources to a running pod.
+#[derive(Debug, thiserror::Error)]
+enum ResizeError {
+    #[error(transparent)]
+    Cgroup(#[from] CgroupError),
+    #[error("failed to resize container {container}: {source}")]
+    Update { container: String, source: RuntimeError },
+    #[error(
+        "container {container} uses {used} bytes of memory, more than its new limit of {limit}; raise the \
+         limit or wait until it uses less"
+    )]
+    BelowUsage { container: String, used: u64, limit: i64 },
+}
 
 /// The allocated requests of the node's pods that are being resized, by uid. Other pods hold what
 /// their spec requests. The lock keeps two resizes from claiming the same capacity.
@@ -96,7 +110,7 @@ impl Resize {
             return;
         }
         let result = Box::pin(self.update(context, pod, &applied, records, kills)).await;
-        self.error = result.err().map(|message| (message, Instant::now()));
+        self.error = result.err().map(|error| (error.to_string(), Instant::now()));
     }
 
     /// The pod's cgroup grows first and shrinks last, so it is never smaller than its containers.
@@ -107,7 +121,7 @@ impl Resize {
         applied: &Pod,
         records: &[ContainerInfo],
         kills: &mut BTreeMap<String, Kill>,
-    ) -> Result<(), String> {
+    ) -> Result<(), ResizeError> {
         let limits = self.cgroup_limits(pod);
         context.cgroups.ensure(&limits).await?;
         let pod_changed = lists(pod_level(applied)) != lists(pod_level(pod));
@@ -128,7 +142,10 @@ impl Resize {
                 }
                 check_usage(record, wanted.memory_limit)?;
                 let updated = context.runtime.update(&record.id, &wanted).await;
-                updated.map_err(|e| format!("failed to resize container {}: {e}", new.name))?;
+                updated.map_err(|source| ResizeError::Update {
+                    container: new.name.clone(),
+                    source,
+                })?;
             }
             self.mark_applied(pod, &new.name);
         }
@@ -364,7 +381,7 @@ fn needs_restart(old: &Container, new: &Container) -> bool {
 }
 
 /// Refuses to lower a memory limit below what the container uses, which could kill it.
-fn check_usage(record: &ContainerInfo, limit: Option<i64>) -> Result<(), String> {
+fn check_usage(record: &ContainerInfo, limit: Option<i64>) -> Result<(), ResizeError> {
     let lowered =
         limit.filter(|limit| record.resources.memory_limit.is_none_or(|old| *limit < old));
     let (Some(limit), Some(pid)) = (lowered, record.pid) else { return Ok(()) };
@@ -375,9 +392,5 @@ fn check_usage(record: &ContainerInfo, limit: Option<i64>) -> Result<(), String>
     if used < limit.unsigned_abs() {
         return Ok(());
     }
-    Err(format!(
-        "container {} uses {used} bytes of memory, more than its new limit of {limit}; raise the \
-         limit or wait until it uses less",
-        record.container
-    ))
+    Err(ResizeError::BelowUsage { container: record.container.clone(), used, limit })
 }

@@ -30,6 +30,6 @@ fn negotiates_newest_common_api_version() {
     };
     assert_eq!(select("1.12", "1.41"), Ok((1, 41)));
     assert_eq!(select("1.44", "1.100"), Ok(NEWEST_API));
-    assert!(select("1.12", "1.40").unwrap_err().contains("Docker 20.10 or later"));
-    assert!(select("1.99", "1.100").unwrap_err().contains("upgrade Quorate"));
+    assert!(select("1.12", "1.40").unwrap_err().to_string().contains("Docker 20.10 or later"));
+    assert!(select("1.99", "1.100").unwrap_err().to_string().contains("upgrade Quorate"));
 }

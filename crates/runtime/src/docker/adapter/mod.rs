@@ -34,6 +34,15 @@ const SLOW_CALL_TIMEOUT: Duration = Duration::from_secs(120);
 /// bollard's own timeout for the response headers, longer than all of the above.
 const CLIENT_TIMEOUT_SECONDS: u64 = 3600;
 
+/// Why the engine shares no API version with this client.
+#[derive(Debug, PartialEq, thiserror::Error)]
+enum VersionError {
+    #[error("version {version} is not supported; install Docker 20.10 or later")]
+    TooOld { version: String },
+    #[error("version {version} no longer supports API {major}.{minor}; upgrade Quorate")]
+    TooNew { version: String, major: usize, minor: usize },
+}
+
 /// A Docker Engine client. It reconnects for each call, so it keeps working after an engine
 /// restart.
 #[derive(Clone)]
@@ -119,20 +128,18 @@ impl Adapter {
 }
 
 /// The newest API version that both sides support.
-fn common_api(engine: &SystemVersion) -> Result<ApiVersion, String> {
+fn common_api(engine: &SystemVersion) -> Result<ApiVersion, VersionError> {
     let parse = |text: Option<&str>| -> Option<ApiVersion> {
         let (major, minor) = text?.split_once('.')?;
         Some((major.parse().ok()?, minor.parse().ok()?))
     };
     let version = engine.version.as_deref().unwrap_or("unknown");
     let Some(newest) = parse(engine.api_version.as_deref()).filter(|api| *api >= OLDEST_API) else {
-        return Err(format!("version {version} is not supported; install Docker 20.10 or later"));
+        return Err(VersionError::TooOld { version: version.to_owned() });
     };
     if parse(engine.min_api_version.as_deref()).is_some_and(|oldest| oldest > NEWEST_API) {
         let (major, minor) = NEWEST_API;
-        return Err(format!(
-            "version {version} no longer supports API {major}.{minor}; upgrade Quorate"
-        ));
+        return Err(VersionError::TooNew { version: version.to_owned(), major, minor });
     }
     Ok(newest.min(NEWEST_API))
 }

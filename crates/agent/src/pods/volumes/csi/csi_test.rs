@@ -108,8 +108,8 @@ fn block_volume_needs_volume_devices() {
     let maps =
         container(json!({"name": "c", "volumeDevices": [{"name": "a", "devicePath": "/d"}]}));
     let block = [Bound::new(&json!({"volumeMode": "Block"})).source()];
-    assert!(check_modes(&mounts, &block).unwrap_err().contains("use volumeDevices"));
-    assert!(check_modes(&maps, &[]).unwrap_err().contains("use volumeMounts"));
+    assert!(check_modes(&mounts, &block).unwrap_err().to_string().contains("use volumeDevices"));
+    assert!(check_modes(&maps, &[]).unwrap_err().to_string().contains("use volumeMounts"));
     check_modes(&maps, &block).unwrap();
 
     let mut extras = Extras::default();

@@ -11,6 +11,7 @@ use quorate_csi::{MountInputs, Strings, VolumeKind};
 use quorate_objects::{csi, time};
 use serde_json::{Map, Value, json};
 
+use super::error::CsiVolumeError;
 use super::source::{Origin, Source};
 use crate::pods::context::Context;
 use crate::pods::env;
@@ -24,7 +25,7 @@ pub(super) async fn collect(
     context: &Context,
     pod: &Pod,
     source: &Source,
-) -> Result<MountInputs, String> {
+) -> Result<MountInputs, CsiVolumeError> {
     let driver = context.objects.read().csi_driver(&source.volume.driver);
     let spec = driver.map(|driver| driver.spec.clone());
     check_lifecycle(spec.as_ref(), source)?;
@@ -68,7 +69,7 @@ pub(super) async fn collect(
 }
 
 /// Inline volumes need the driver's consent, because any pod's author chooses their attributes.
-fn check_lifecycle(spec: Option<&CSIDriverSpec>, source: &Source) -> Result<(), String> {
+fn check_lifecycle(spec: Option<&CSIDriverSpec>, source: &Source) -> Result<(), CsiVolumeError> {
     let is_inline = source.volume.kind == VolumeKind::Inline;
     let wanted = if is_inline { "Ephemeral" } else { "Persistent" };
     let modes = spec.and_then(|spec| spec.volume_lifecycle_modes.as_deref()).unwrap_or_default();
@@ -76,7 +77,7 @@ fn check_lifecycle(spec: Option<&CSIDriverSpec>, source: &Source) -> Result<(), 
         return Ok(());
     }
     let driver = &source.volume.driver;
-    Err(format!("there is no CSIDriver \"{driver}\" with {wanted} in its volumeLifecycleModes"))
+    Err(CsiVolumeError::Lifecycle { driver: driver.to_owned(), wanted })
 }
 
 /// The inputs that come from the volume's VolumeAttachment, if its driver needs one.
@@ -84,18 +85,17 @@ pub(super) fn attachment(
     assignments: &Assignments,
     source: &CSIPersistentVolumeSource,
     node: &str,
-) -> Result<MountInputs, String> {
+) -> Result<MountInputs, CsiVolumeError> {
     if !csi::needs_attachment(assignments.csi_driver(&source.driver).as_deref()) {
         return Ok(MountInputs::default());
     }
     // While the agent was down, the volume may have moved to another node.
     if !assignments.is_confirmed() {
-        return Err("waiting for a master to confirm that it is attached to this node".to_owned());
+        return Err(CsiVolumeError::Unconfirmed);
     }
     let name = csi::attachment_name(source, node);
     let found = assignments.volume_attachment(&name).filter(|found| csi::is_attached(found));
-    let found =
-        found.ok_or_else(|| format!("waiting for VolumeAttachment {name} to be attached"))?;
+    let found = found.ok_or(CsiVolumeError::NotAttached { name })?;
     let metadata = found.status.as_ref().and_then(|status| status.attachment_metadata.as_ref());
     Ok(MountInputs {
         attachment: found.metadata.uid.clone().unwrap_or_default(),
@@ -111,14 +111,15 @@ fn strings(map: Option<&BTreeMap<String, String>>) -> Strings {
 pub(super) fn secret(
     context: &Context,
     reference: Option<&SecretReference>,
-) -> Result<Strings, String> {
+) -> Result<Strings, CsiVolumeError> {
     let Some(SecretReference { name: Some(name), namespace: Some(namespace) }) = reference else {
         return Ok(Strings::new());
     };
     let found = env::secret(&SharedLookup(context.objects.clone()), namespace, name, None)
-        .map_err(|error| format!("{error} (namespace \"{namespace}\")"))?;
+        .map_err(|source| CsiVolumeError::Secret { source, namespace: namespace.to_owned() })?;
     let entries = found.data.iter().flatten().map(|(key, bytes)| {
-        let not_text = |_| format!("key \"{key}\" of secret \"{name}\" must be UTF-8 for CSI");
+        let not_text =
+            |_| CsiVolumeError::BinarySecret { key: key.to_owned(), name: name.to_owned() };
         String::from_utf8(bytes.0.clone()).map(|value| (key.clone(), value)).map_err(not_text)
     });
     entries.collect()
@@ -142,7 +143,7 @@ async fn tokens(
     context: &Context,
     pod: &Pod,
     spec: &CSIDriverSpec,
-) -> Result<Option<String>, String> {
+) -> Result<Option<String>, CsiVolumeError> {
     let mut all = Map::new();
     for request in spec.token_requests.as_deref().unwrap_or_default() {
         let wanted = ServiceAccountTokenProjection {

@@ -1,6 +1,7 @@
 //! CSI volumes of pods: decides from the assignments when a volume may be mounted, has the node's
 //! driver mount it, and adds it to containers.
 
+mod error;
 mod inputs;
 mod source;
 mod upkeep;
@@ -17,6 +18,7 @@ use quorate_objects::csi::is_in_use;
 use quorate_objects::pod_extensions::DevicePath;
 use quorate_runtime::{ContainerSpec, MountSource};
 
+use self::error::CsiVolumeError;
 pub use self::source::serves;
 use self::source::{Origin, Source};
 pub use self::upkeep::{Upkeep, usage};
@@ -53,7 +55,7 @@ pub async fn provide(
     places: &mut BTreeMap<String, MountSource>,
 ) -> Result<Extras, StepError> {
     let Some(csi) = &context.csi else { return Ok(Extras::default()) };
-    let config_error = |message| StepError::Failed { reason: CONFIG_ERROR, message };
+    let config_error = |error| StepError::failed(CONFIG_ERROR, error);
     prepare_for_driver(csi, pod, container).await.map_err(config_error)?;
     let sources = source::of_pod(&SharedLookup(context.objects.clone()), pod);
     check_modes(container, &sources).map_err(config_error)?;
@@ -96,25 +98,25 @@ impl Extras {
 }
 
 /// Block volumes must be in `volumeDevices`, and all others in `volumeMounts`.
-fn check_modes(container: &Container, sources: &[Source]) -> Result<(), String> {
+fn check_modes(container: &Container, sources: &[Source]) -> Result<(), CsiVolumeError> {
     let is_block = |name: &String| {
         sources.iter().any(|one| one.volume.kind == VolumeKind::Block && one.names.contains(name))
     };
     if let Some(mount) = container.volume_mounts.iter().flatten().find(|one| is_block(&one.name)) {
-        return Err(format!("volume \"{}\" has volumeMode Block; use volumeDevices", mount.name));
+        return Err(CsiVolumeError::BlockMounted { name: mount.name.clone() });
     }
     match container.volume_devices.iter().flatten().find(|one| !is_block(&one.name)) {
-        Some(device) => Err(format!(
-            "volumeDevices: volume \"{}\" is not a CSI volume with volumeMode Block; use \
-             volumeMounts",
-            device.name
-        )),
+        Some(device) => Err(CsiVolumeError::NotBlock { name: device.name.clone() }),
         None => Ok(()),
     }
 }
 
 /// Sets up the kubelet directory if the pod has a hostPath in it, as a driver's pod does.
-async fn prepare_for_driver(csi: &Csi, pod: &Pod, container: &Container) -> Result<(), String> {
+async fn prepare_for_driver(
+    csi: &Csi,
+    pod: &Pod,
+    container: &Container,
+) -> Result<(), CsiVolumeError> {
     let root = csi.directory().path();
     let inside = volumes_of(pod).filter(|volume| {
         volume.host_path.as_ref().is_some_and(|host| Path::new(&host.path).starts_with(root))
@@ -130,7 +132,7 @@ async fn prepare_for_driver(csi: &Csi, pod: &Pod, container: &Container) -> Resu
     let directory = csi.directory().clone();
     let prepared = quorate_host::spawn_blocking(move || directory.prepare(share)).await;
     let prepared = prepared.unwrap_or_else(|error| Err(error.into()));
-    prepared.map_err(|error| format!("failed to set up {}: {error}", root.display()))
+    prepared.map_err(|source| CsiVolumeError::KubeletDir { path: root.to_owned(), source })
 }
 
 /// Returns the path of a volume that is ready for containers.
@@ -140,8 +142,8 @@ async fn mount(
     pod: &Arc<Pod>,
     source: &Source,
     first: bool,
-) -> Result<PathBuf, String> {
-    let existing = csi.mounted(&source.volume).await.map_err(|error| error.to_string())?;
+) -> Result<PathBuf, CsiVolumeError> {
+    let existing = csi.mounted(&source.volume).await?;
     let is_new = existing.is_none();
     let Mounted { path, has_group } = match existing {
         Some(mounted) => mounted,
@@ -156,18 +158,15 @@ async fn mount(
     let (pod, is_block) = (Arc::clone(pod), source.volume.kind == VolumeKind::Block);
     let finish = move || {
         if !is_block && !mount_points::engine_sees(&path) {
-            return Err(format!(
-                "Docker does not see the mount at {}; run the agent in Docker's mount namespace",
-                path.display()
-            ));
+            return Err(CsiVolumeError::NotVisible { path });
         }
         if sets_group {
             disk::apply_fs_group(&pod, &path)
-                .map_err(|e| format!("failed to apply fsGroup: {e}"))?;
+                .map_err(|source| CsiVolumeError::FsGroup { source })?;
         }
         Ok(path)
     };
-    quorate_host::spawn_blocking(finish).await.unwrap_or_else(|error| Err(error.to_string()))
+    quorate_host::spawn_blocking(finish).await?
 }
 
 async fn publish(
@@ -175,22 +174,22 @@ async fn publish(
     csi: &Arc<Csi>,
     pod: &Pod,
     source: &Source,
-) -> Result<Mounted, String> {
+) -> Result<Mounted, CsiVolumeError> {
     let inputs = inputs::collect(context, pod, source).await?;
-    csi.reserve(&source.volume).map_err(|error| error.to_string())?;
+    csi.reserve(&source.volume)?;
     if let Origin::Persistent(binding) = &source.origin {
         // The leader detaches no volume that the Node lists. An attachment is never older than the
         // Node that arrives with it, so if both agree now, no detach can be under way.
         let assignments = context.objects.read();
         if !assignments.node().is_some_and(|node| is_in_use(node, &binding.csi)) {
-            return Err("waiting for a master to record that it is in use".to_owned());
+            return Err(CsiVolumeError::NotInUse);
         }
         let current = inputs::attachment(&assignments, &binding.csi, &context.node_name)?;
         if current.attachment != inputs.attachment {
-            return Err("its VolumeAttachment has just been replaced".to_owned());
+            return Err(CsiVolumeError::AttachmentReplaced);
         }
     }
-    csi.mount(&source.volume, inputs).await.map_err(|error| error.to_string())
+    csi.mount(&source.volume, inputs).await.map_err(CsiVolumeError::from)
 }
 
 /// The directory of one of a pod's volumes. Mounts nothing, because that could race with the
@@ -198,14 +197,18 @@ async fn publish(
 ///
 /// # Errors
 /// If the volume is not a file system that is mounted and works.
-pub async fn directory(context: &Context, pod: &Pod, name: &str) -> Result<PathBuf, String> {
-    let missing = || format!("volume \"{name}\" is not mounted as a file system");
+pub async fn directory(
+    context: &Context,
+    pod: &Pod,
+    name: &str,
+) -> Result<PathBuf, CsiVolumeError> {
+    let missing = || CsiVolumeError::NotMounted { name: name.to_owned() };
     let sources = source::of_pod(&SharedLookup(context.objects.clone()), pod);
     let source = sources.into_iter().find(|source| {
         source.volume.kind != VolumeKind::Block && source.names.iter().any(|one| one == name)
     });
     let (csi, source) = context.csi.as_ref().zip(source).ok_or_else(missing)?;
-    let mounted = csi.mounted(&source.volume).await.map_err(|error| error.to_string())?;
+    let mounted = csi.mounted(&source.volume).await?;
     mounted.map(|mounted| mounted.path).ok_or_else(missing)
 }
 
@@ -213,15 +216,15 @@ pub async fn directory(context: &Context, pod: &Pod, name: &str) -> Result<PathB
 ///
 /// # Errors
 /// If a volume may still be mounted.
-pub async fn release(context: &Context, uid: &str, scope: Scope) -> Result<(), String> {
+pub async fn release(context: &Context, uid: &str, scope: Scope) -> Result<(), CsiVolumeError> {
     let Some(csi) = context.csi.as_ref().filter(|csi| csi.holds(uid, scope)) else { return Ok(()) };
     // The driver cannot see a subPath's mount, which would keep the file system in use.
     if let Some(memory) = context.data_dir.as_deref().and_then(|dir| paths::pod_memory(dir, uid)) {
         let remove = move || mount_points::remove_sub_paths(&memory.join(paths::MOUNTS_DIR));
         let removed = quorate_host::spawn_blocking(remove).await.unwrap_or_else(|e| Err(e.into()));
-        removed.map_err(|error| format!("failed to unmount a subPath: {error}"))?;
+        removed.map_err(|source| CsiVolumeError::UnmountSubPath { source })?;
     }
-    csi.release(uid, scope).await.map_err(|error| error.to_string())
+    csi.release(uid, scope).await.map_err(CsiVolumeError::from)
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ async fn pass(context: &Context, csi: &Arc<Csi>, pod: &Pod, source: &Source) {
     let republishes = driver.is_some_and(|driver| driver.spec.requires_republish == Some(true));
     if republishes && csi.is_republish_due(volume) {
         let result = match inputs::collect(context, pod, source).await {
-            Ok(inputs) => csi.republish(volume, inputs).await.map_err(|error| error.to_string()),
+            Ok(inputs) => csi.republish(volume, inputs).await.map_err(Into::into),
             Err(error) => Err(error),
         };
         if let Err(error) = result {
@@ -72,7 +72,7 @@ pub(super) async fn expand(context: &Context, csi: &Arc<Csi>, pod: &Pod, source:
         return;
     };
     let result = match inputs::secret(context, binding.csi.node_expand_secret_ref.as_ref()) {
-        Ok(secrets) => csi.expand(volume, bytes, secrets).await.map_err(|error| error.to_string()),
+        Ok(secrets) => csi.expand(volume, bytes, secrets).await.map_err(Into::into),
         Err(error) => Err(error),
     };
     let (events, name) = (Recorder::new(context, pod_ref(pod)), &volume.name);
