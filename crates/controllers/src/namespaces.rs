@@ -1,12 +1,12 @@
 //! Namespace controller: deletes the contents of a terminating namespace before the namespace is
-//! removed.
+//! removed, and what a restore has left in a namespace that it deleted.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use quorate_objects::kinds;
-use quorate_registry::{EventKind, Object, ObjectEvent};
+use quorate_objects::{OnRestore, kinds};
+use quorate_registry::{EventKind, Object, ObjectEvent, Propagation};
 
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
@@ -24,6 +24,18 @@ impl Namespaces {
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context }
+    }
+
+    /// The objects that have no namespace any more, because a restore does not touch their kind.
+    fn left_behind(&self, namespace: Option<&str>) -> Vec<Arc<Object>> {
+        let cache = self.context.registry().cache();
+        let kept = kinds()
+            .into_iter()
+            .filter(|kind| kind.namespaced && kind.on_restore == OnRestore::Keep);
+        kept.flat_map(|kind| cache.list(kind, namespace))
+            .filter(|object| cache.get(&kinds::NAMESPACE, "", object.namespace()).is_none())
+            .filter(|object| !object.is_deleting())
+            .collect()
     }
 }
 
@@ -44,16 +56,28 @@ impl Controller for Namespaces {
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
         let object = event.object.as_ref().filter(|object| *object.kind == kinds::NAMESPACE);
         let begins = |object: &Object| object.is_deleting() && !is_being_emptied(object);
-        let object = object.filter(|object| event.kind != EventKind::Deleted && begins(object));
+        let object = object.filter(|object| event.kind == EventKind::Deleted || begins(object));
         object.map(|object| key_of(object)).into_iter().collect()
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        self.context.keys(&kinds::NAMESPACE)
+        let mut keys = self.context.keys(&kinds::NAMESPACE);
+        keys.extend(self.left_behind(None).iter().map(|object| Key {
+            kind: &kinds::NAMESPACE,
+            namespace: String::new(),
+            name: object.namespace().to_owned(),
+        }));
+        keys.dedup();
+        keys
     }
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
         if !self.context.is_terminating(&key.name) {
+            for object in self.left_behind(Some(&key.name)) {
+                self.context
+                    .delete(object.kind, &object.meta, None, Propagation::Background)
+                    .await?;
+            }
             return Ok(Requeue::Done);
         }
         let registry = self.context.registry();
@@ -61,3 +85,7 @@ impl Controller for Namespaces {
         Ok(if gone { Requeue::Done } else { Requeue::After(POLL_INTERVAL) })
     }
 }
+
+#[cfg(test)]
+#[path = "namespaces_test.rs"]
+mod tests;

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use quorate_objects::fencing::FENCED_ON;
 use quorate_objects::kinds;
 use quorate_objects::volume_access::HOLD;
 use quorate_objects::volume_backup::{BACKUP_REQUEST, RESTORE, STATUS};
@@ -13,6 +14,7 @@ use serde_json::{Value, json};
 use super::draft::{Draft, annotate, items, object, with_identity};
 use super::merge::{RECLAIM_POLICY, is_deleting, is_same, set, text};
 use super::pods::has_ended;
+use super::protected::is_temporary;
 use super::scope::{self, ACCOUNTS, CLAIMS, JOBS, PODS, REPLICA_SETS, STATEFUL_SETS, VOLUMES};
 use super::workloads::is_finished;
 
@@ -49,7 +51,7 @@ fn keep_bindings(draft: &mut Draft<'_>) {
                 annotate(&mut saved, name, value.clone());
             }
         }
-        for name in [HOLD, BACKUP_REQUEST, RESTORE, STATUS] {
+        for name in [HOLD, BACKUP_REQUEST, RESTORE, STATUS, FENCED_ON] {
             annotate(&mut saved, name, now["metadata"]["annotations"][name].clone());
         }
         draft.put(&key, &with_identity(saved, &now, &["spec", "status"]));
@@ -153,6 +155,7 @@ fn skip_unclaimed_volumes(draft: &mut Draft<'_>) {
     for key in draft.selected_of(CLAIMS) {
         let Some(saved) = object(draft.saved, &key) else { continue };
         if let Some(volume) = volume_of(&saved)
+            && !is_temporary(&saved)
             && !draft.current.contains_key(&volume)
             && !is_same(Some(&saved), draft.get(&key).as_ref())
         {

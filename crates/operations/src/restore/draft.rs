@@ -11,7 +11,7 @@ use super::owners::Owners;
 use super::plan::Current;
 use super::scope::{self, CRDS, NAMESPACES, QUOTAS, Values};
 use super::selection::Selection;
-use super::{dependencies, partial, pins, services, workloads};
+use super::{dependencies, partial, pins, protected, services, workloads};
 use crate::Result;
 
 /// The state to restore, between the snapshot and the cluster.
@@ -54,9 +54,11 @@ impl<'a> Draft<'a> {
             // Their objects are not restored with them, so they must not be deleted in between.
             draft.update_in_place(CRDS, &[]);
         }
+        protected::keep_policies(&mut draft, selection);
         draft.update_in_place(NAMESPACES, &[]);
         draft.update_in_place(QUOTAS, &["status"]);
         pins::keep(&mut draft);
+        protected::keep_objects(&mut draft, selection);
         workloads::roll_back(&mut draft);
         services::roll_back(&mut draft);
         dependencies::keep(&mut draft);

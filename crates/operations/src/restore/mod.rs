@@ -13,6 +13,7 @@ mod partial;
 mod pins;
 mod plan;
 mod pods;
+mod protected;
 mod rebuild;
 mod scope;
 mod selection;

@@ -16,6 +16,10 @@ use crate::{OperationsError, Result};
 
 /// How many names the summary gives for each count.
 const NAMES_SHOWN: usize = 5;
+/// The same for [`ACCESS_RULES`], each of which the operator has to review.
+const ACCESS_RULES_SHOWN: usize = 200;
+const ACCESS_RULES: &str = "roles, bindings, NetworkPolicies and admission rules roll back; repeat \
+                            any change to these that was meant to restrict access";
 const OTHER_CLUSTER: &str = "this snapshot was taken from another cluster";
 
 /// The cluster's state at one revision.
@@ -124,6 +128,9 @@ impl Planner<'_> {
             return;
         }
         let (resource, name) = label(key);
+        if let Some(plural) = access_rule(resource) {
+            self.merger.warnings.push((ACCESS_RULES, format!("{plural} {name}")));
+        }
         let empty = || RestoredResource { resource: resource.to_owned(), ..Default::default() };
         let summary = self.resources.entry(resource.to_owned()).or_insert_with(empty);
         let names = match (now, &wanted.value) {
@@ -131,7 +138,7 @@ impl Planner<'_> {
             (_, Some(_)) if !wanted.terminates => &mut summary.updated,
             _ => &mut summary.deleted,
         };
-        count(names.get_or_insert_default(), name);
+        count(names.get_or_insert_default(), name, NAMES_SHOWN);
         if wanted.replaces {
             self.changes.push(StagedChange { key: key.clone(), value: None });
         }
@@ -181,9 +188,18 @@ fn label(key: &[u8]) -> (&str, String) {
     }
 }
 
-fn count(names: &mut RestoredNames, name: String) {
+/// The plural of a resource that grants or restricts access.
+fn access_rule(resource: &str) -> Option<&str> {
+    match resource.split_once('.')? {
+        (plural, "rbac.authorization.k8s.io" | "admissionregistration.k8s.io")
+        | (plural @ "networkpolicies", "networking.k8s.io") => Some(plural),
+        _ => None,
+    }
+}
+
+fn count(names: &mut RestoredNames, name: String, shown: usize) {
     names.count += 1;
-    if names.first.len() < NAMES_SHOWN {
+    if names.first.len() < shown {
         names.first.push(name);
     }
 }
@@ -192,7 +208,8 @@ fn count(names: &mut RestoredNames, name: String) {
 fn describe(warnings: Vec<(&'static str, String)>) -> Vec<String> {
     let mut grouped = BTreeMap::<_, RestoredNames>::new();
     for (text, name) in warnings {
-        count(grouped.entry(text).or_default(), name);
+        let shown = if text == ACCESS_RULES { ACCESS_RULES_SHOWN } else { NAMES_SHOWN };
+        count(grouped.entry(text).or_default(), name, shown);
     }
     let line = |(text, names): (&str, RestoredNames)| {
         let more = names.count - names.first.len() as u64;

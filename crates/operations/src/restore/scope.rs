@@ -6,7 +6,7 @@ use bytes::Bytes;
 use quorate_encryption::ACTIVE_KEY;
 use quorate_objects::pushed_image::{CATALOG_NAMESPACE, CATALOG_PREFIX};
 use quorate_objects::service_account::{KEY_NAMESPACE, KEY_SECRET};
-use quorate_objects::{OnRestore, kinds};
+use quorate_objects::{OnRestore, acme, kinds, pod_network};
 use quorate_registry::remote::FRONT_PROXY_SECRET;
 use quorate_store::{KeyRange, RestoreRequest, Revision, StagedChange};
 
@@ -59,6 +59,8 @@ pub(super) fn kept() -> Vec<KeyRange> {
         KeyRange::single(format!("/registry/secrets/{KEY_NAMESPACE}/{KEY_SECRET}")),
         KeyRange::single(format!("/registry/secrets/{namespace}/{front_proxy}")),
         KeyRange::single("/registry/configmaps/kube-system/extension-apiserver-authentication"),
+        // A drill's fault lasts only while its Lease does.
+        KeyRange::prefix(key(LEASES, "kube-system/quorate-fault")),
         // These say which images are on the nodes' disks.
         KeyRange::prefix(format!("/registry/configmaps/{CATALOG_NAMESPACE}/{CATALOG_PREFIX}")),
         // The leader derives these from the Services and the cluster's CIDR.
@@ -69,6 +71,13 @@ pub(super) fn kept() -> Vec<KeyRange> {
     let kinds = kinds().into_iter().filter(|kind| kind.on_restore == OnRestore::Keep);
     kept.extend(kinds.map(|kind| all_of(&kind.resource())));
     kept
+}
+
+/// The keys of the cluster's security settings, which roll back only if they are named.
+pub(super) fn settings() -> [String; 2] {
+    let network = (pod_network::SETTINGS_NAMESPACE, pod_network::SETTINGS_NAME);
+    [network, (acme::NAMESPACE, acme::SETTINGS)]
+        .map(|(namespace, name)| key("configmaps", &format!("{namespace}/{name}")))
 }
 
 /// Whether `key` is in none of the `kept` ranges.
@@ -82,6 +91,7 @@ pub(super) fn request(base_revision: Revision) -> RestoreRequest {
     // plaintext, orphan custom resources, revive a revoked user's binding or lose a volume.
     let mut guarded = Vec::from([CRDS, CLUSTER_ROLE_BINDINGS, ROLE_BINDINGS, VOLUMES].map(all_of));
     guarded.push(KeyRange::single(ACTIVE_KEY));
+    guarded.extend(settings().map(KeyRange::single));
     // Agents keep reporting pod statuses, and applications keep renewing their Leases.
     let updatable = vec![all_of(PODS), all_of(LEASES)];
     RestoreRequest { base_revision, checksum: 0, guarded, kept: kept(), updatable }

@@ -58,6 +58,11 @@ fn object_key(RestoreObject { resource, namespace, name }: &RestoreObject) -> Re
 }
 
 impl Selection {
+    /// Whether the user has asked for this very object.
+    pub(super) fn names(&self, key: &Bytes) -> bool {
+        matches!(self, Self::Objects(named) if named.contains(key))
+    }
+
     /// The selected keys of the snapshot and of the cluster, each given with its owners.
     pub(super) fn keys(
         &self,
@@ -94,7 +99,8 @@ fn require(saved: &Values, key: &Bytes) -> Result<()> {
     let what = scope::describe(key);
     if !scope::is_restored(&scope::kept(), key) {
         return Err(OperationsError::Invalid(format!(
-            "{what} cannot be restored: nodes, Events and the cluster's credentials never roll back"
+            "{what} cannot be restored: nodes, Events, operations and the cluster's credentials \
+             never roll back"
         )));
     }
     match saved.get(key) {
