@@ -16,6 +16,7 @@ pub mod load_balancer;
 pub mod network_policy;
 pub mod node;
 pub mod node_features;
+pub mod own_keys;
 pub mod pod;
 pub mod pod_extensions;
 pub mod pod_network;

@@ -11,7 +11,7 @@ use super::admit::{Candidate, keep_owners, malformed, mutate};
 use super::allocation::Allocations;
 use super::prepare::{keep_metadata, prepare_create, set_or_remove};
 use super::request_id::WriteEffect;
-use super::{MAX_ATTEMPTS, kind_of, strategy, to_value};
+use super::{MAX_ATTEMPTS, kind_of, own_keys, strategy, to_value};
 use crate::admission::Operation;
 use crate::admission::chain::{Chain, Subject};
 use crate::error::RegistryError;
@@ -86,6 +86,11 @@ impl Registry {
         let prefix = prepare_create(kind, &mut value);
         if let Some(status) = status {
             value["status"] = status;
+        }
+        // A template is a client's input too.
+        if options.user.is_some() || is_derived(kind, options) {
+            own_keys::protect(kind, &mut value, &Value::Null, &options.warnings);
+            own_keys::check(kind, &value, &Value::Null)?;
         }
         self.catch_up_for(options.into()).await?;
         for _ in 0..MAX_ATTEMPTS {

@@ -9,6 +9,7 @@ pub(crate) mod delete;
 pub(crate) mod events;
 pub(crate) mod evict;
 pub(crate) mod images;
+mod own_keys;
 mod own_kinds;
 mod prepare;
 mod purge;

@@ -4,7 +4,7 @@
 use quorate_objects::{FieldError, Invalid, Kind, count, kinds, semantic};
 use serde_json::Value;
 
-use super::{resize, signing_request, status_metadata, strategy};
+use super::{own_keys, resize, signing_request, status_metadata, strategy};
 use crate::error::RegistryError;
 use crate::object::{metadata_mut, now_text};
 use crate::options::{Subresource, WriteOptions};
@@ -104,6 +104,10 @@ pub(super) fn merge_update(
             keep_metadata(&mut new, old);
             kind.default(&mut new)?;
             strategy::of(kind).keep(&mut new, old);
+            if options.user.is_some() {
+                own_keys::protect(kind, &mut new, old, &options.warnings);
+                own_keys::check(kind, &new, old)?;
+            }
         }
     }
     if let Some(meta) = new.get_mut("metadata") {

@@ -8,7 +8,10 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use quorate_objects::fields::{IGNORED_ANNOTATIONS, TABLE, Verdict, When};
+use quorate_objects::own_keys::{self, Form, Writer};
+use quorate_objects::{Kind, OnRestore, kinds, own};
 use quorate_testkit::{Options, TestCluster, http, process};
+use serde_json::Value;
 
 const NOTICE: &str = "<!-- Generated from the binary by `make reference`. Do not edit. -->";
 
@@ -21,6 +24,10 @@ fn check(page: &str, generated: &str) -> Result<()> {
     let difference = written.lines().zip(generated.lines()).find(|(old, new)| old != new);
     ensure!(written == generated, "{page} is out of date; run `make reference`. {difference:#?}");
     Ok(())
+}
+
+fn code(names: &str) -> String {
+    format!("`{}`", names.replace(' ', "`, `"))
 }
 
 /// Appends the help of a command and of all its subcommands.
@@ -80,7 +87,6 @@ const VERDICTS: [(Verdict, &str, &str); 5] = [
 
 #[test]
 fn the_field_reference_is_current() -> Result<()> {
-    let code = |fields: &str| format!("`{}`", fields.replace(' ', "`, `"));
     let mut page = format!(
         "# Pod and Service fields\n\n{NOTICE}\n\nEvery field of a pod spec and of a Service spec, by \
          its API type. A value that no row names is honoured.\n"
@@ -111,6 +117,103 @@ fn the_field_reference_is_current() -> Result<()> {
         writeln!(page, "| {} | {} | {} |", entry.kind, code(entry.names), entry.note)?;
     }
     check("fields.md", &page)
+}
+
+fn description(schema: &Value) -> String {
+    schema["description"].as_str().unwrap_or_default().replace('\n', " ").replace('|', "\\|")
+}
+
+/// Appends a row for each field below `path`.
+fn describe_fields(path: &str, schema: &Value, page: &mut String) -> Result<()> {
+    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+        let (list, item) = field.get("items").map_or(("", field), |item| ("[]", item));
+        let path = format!("{path}.{name}{list}");
+        let values = item["enum"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let values = values.map(code).collect::<Vec<_>>().join(", ");
+        let (type_, mut text) = (item["type"].as_str().unwrap_or("object"), description(field));
+        // k8s-openapi's text about its own type.
+        if text.starts_with("Time is a wrapper") {
+            text.clear();
+        }
+        writeln!(
+            page,
+            "| `{path}` | {} | {text} |",
+            if values.is_empty() { type_ } else { &values }
+        )?;
+        describe_fields(&path, item, page)?;
+    }
+    Ok(())
+}
+
+fn describe_kind(kind: &Kind, page: &mut String) -> Result<()> {
+    let mut generator = k8s_openapi::schemars::SchemaGenerator::default();
+    let _reference = kind.schema(&mut generator);
+    let schema =
+        generator.definitions().get(&format!("dev.quorate.v1.{kind}")).context("no schema")?;
+    let scope = if kind.namespaced { "namespaced" } else { "cluster-scoped" };
+    let columns: Vec<&str> = kind.columns.iter().map(|column| column.name).collect();
+    let restore = match kind.on_restore {
+        OnRestore::Keep => "leaves them as they are",
+        OnRestore::RollBack => "rolls them back",
+    };
+    writeln!(page, "\n### {kind}\n\n{}\n", description(schema))?;
+    writeln!(page, "`{}` are {scope}. A restore in place {restore}.", kind.resource())?;
+    writeln!(
+        page,
+        "Columns: {}.\n\n| field | type | meaning |\n|---|---|---|",
+        columns.join(", ")
+    )?;
+    describe_fields("spec", &schema["properties"]["spec"], page)?;
+    describe_fields("status", &schema["properties"]["status"], page)
+}
+
+const FORMS: [(&str, &[Form]); 7] = [
+    ("Annotations", &[Form::Annotation, Form::Flag]),
+    ("Labels", &[Form::Label]),
+    ("Taints", &[Form::Taint]),
+    ("Conditions", &[Form::Condition]),
+    ("Finalizers", &[Form::Finalizer]),
+    ("Docker labels", &[Form::DockerLabel]),
+    ("Other names", &[Form::Other]),
+];
+
+#[test]
+fn the_object_reference_is_current() -> Result<()> {
+    let mut page = format!(
+        "# Quorate's kinds, annotations and labels\n\n{NOTICE}\n\nClients [cannot write]\
+         (../security.md#what-controllers-trust) the status of these kinds, or the annotations and \
+         labels of the masters.\n\n## Kinds\n\nThey are in `quorate.dev/v1`, and need cluster version 4.\n"
+    );
+    for kind in own::ALL {
+        describe_kind(kind, &mut page)?;
+    }
+    let kept = kinds().into_iter().filter(|one| one.on_restore == OnRestore::Keep && !one.is_own());
+    writeln!(
+        page,
+        "\n## Kubernetes kinds that a restore keeps\n\n{}. The others roll back, with \
+         [exceptions](../backup.md#what-a-restore-in-place-changes).",
+        kept.map(|kind| kind.kind).collect::<Vec<_>>().join(", ")
+    )?;
+    for (heading, forms) in FORMS {
+        writeln!(
+            page,
+            "\n## {heading}\n\n| name | on | written by | meaning |\n|---|---|---|---|"
+        )?;
+        for row in own_keys::TABLE.iter().filter(|row| forms.contains(&row.form)) {
+            let writer = match row.writer {
+                Writer::User => "user",
+                Writer::Cli => "CLI",
+                Writer::Agent => "agent",
+                Writer::Shared => "masters and clients",
+                Writer::Masters => "masters",
+                Writer::MastersRemovable => "masters; a user may remove it",
+            };
+            let (names, on) = (code(row.names), row.kinds.replace(' ', ", "));
+            let value = if row.form == Form::Flag { " (if `\"true\"`)" } else { "" };
+            writeln!(page, "| {names} | {on} | {writer} | {}{value} |", row.meaning)?;
+        }
+    }
+    check("objects.md", &page)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::domain::own_keys::{self, Form, Keys, is_listed};
 use crate::domain::{fencing, rollback, volume_backup};
 use crate::kind::Kind;
 
@@ -68,19 +69,6 @@ pub static IGNORED_ANNOTATIONS: &[IgnoredAnnotations] = &[
 ];
 
 const OWN_PREFIX: &str = "quorate.dev/";
-/// The names after [`OWN_PREFIX`] that have an effect, by kind. Any other is probably misspelt, or
-/// on the wrong object.
-const OWN_ANNOTATIONS: [(&str, &str); 3] = [
-    ("Deployment", "rollback-on-failure rollback-target rolled-back"),
-    (
-        "Pod",
-        "apply-fs-group fencing hold-output hollow-* host-tools hostname keep-image-volumes \
-         populate-volumes rebalance slot volume-owners",
-    ),
-    ("Service", "all-ports dns-aliases dns-prefer-ready dns-self"),
-];
-const BOOLEAN_ANNOTATIONS: &str = "all-ports apply-fs-group dns-prefer-ready dns-self hold-output \
-                                   keep-image-volumes rollback-on-failure";
 
 const fn ignored(
     kind: &'static str,
@@ -109,15 +97,8 @@ pub(super) fn warnings<'a>(
             "set it on the pod template".to_owned()
         } else if let Some(why) = backup_note(kind, name, value) {
             why
-        } else if let Some(own) = name.strip_prefix(OWN_PREFIX) {
-            let (_, known) = OWN_ANNOTATIONS.iter().find(|(of, _)| *of == kind)?;
-            if !is_listed(own, known) {
-                format!("the {OWN_PREFIX} annotations of a {kind} are: {known}")
-            } else if is_listed(own, BOOLEAN_ANNOTATIONS) && value != "true" && value != "false" {
-                "its value must be \"true\" or \"false\"".to_owned()
-            } else {
-                return None;
-            }
+        } else if name.starts_with(OWN_PREFIX) {
+            own_note(kind, name, value)?
         } else {
             let entry = IGNORED_ANNOTATIONS.iter().find(|entry| {
                 entry.kind == kind
@@ -140,11 +121,20 @@ fn backup_note(kind: &str, name: &str, value: &Value) -> Option<String> {
     Some(format!("{why}; no backups are made"))
 }
 
-fn is_listed(name: &str, patterns: &str) -> bool {
-    patterns.split_whitespace().any(|pattern| match pattern.strip_suffix('*') {
-        Some(start) => name.starts_with(start),
-        None => name == pattern,
-    })
+/// Why one of our annotations has no effect: it is misspelt, on the wrong object, or not a boolean.
+fn own_note(kind: &str, name: &str, value: &Value) -> Option<String> {
+    if !matches!(kind, "Deployment" | "Pod" | "Service") {
+        return None;
+    }
+    let applies = |row: &&Keys| row.field() == Some("annotations") && is_listed(kind, row.kinds);
+    let rows = own_keys::TABLE.iter().filter(applies);
+    if let Some(row) = rows.clone().find(|row| is_listed(name, row.names)) {
+        let is_wrong = row.form == Form::Flag && value != "true" && value != "false";
+        return is_wrong.then(|| "its value must be \"true\" or \"false\"".to_owned());
+    }
+    let names = rows.flat_map(|row| row.names.split(' '));
+    let known: Vec<&str> = names.filter_map(|name| name.strip_prefix(OWN_PREFIX)).collect();
+    Some(format!("the {OWN_PREFIX} annotations of a {kind} are: {}", known.join(" ")))
 }
 
 #[cfg(test)]
