@@ -58,10 +58,11 @@ test-dist: dist clients ## Tests the Debian package: under systemd, and with the
 # The commit of the last release.
 RELEASED := 1b057ef
 
-test-upgrade: deps ## Upgrades a cluster of the last release under load, rolls back, upgrades again, finalizes
+test-upgrade: clients ## Upgrades a cluster of the last release under load, rolls back, upgrades again, finalizes
 	old=$${QUORATE_OLD_BIN:-$$(tools/install/old-release.sh $(RELEASED))}; \
 	$(CARGO_BUILD); \
-	QUORATE_OLD_BIN=$$old $(NEXTEST) --test e2e --run-ignored all --no-capture install::upgrade:: the_manual_works
+	QUORATE_OLD_BIN=$$old $(NEXTEST) --test e2e --run-ignored all --no-capture install::upgrade:: the_manual_works; \
+	QUORATE_OLD_BIN=$$old QUORATE_BIN=$(BIN)/quorate tests/upgrade/run.sh
 
 test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while a master is killed every 3 s
 	@tools/install/get.sh kubectl-{current,previous} helm >/dev/null

@@ -191,18 +191,8 @@ start_guestbook() {
         quorate compose -f guestbook/compose.yaml up
 }
 
-# Prints what m1's eth0 carries while its pod fetches the marker from m2's. A ping ends the capture, so
-# that the absence of the marker cannot be due to a capture that stopped early.
-capture() {
-    on 1 rm -f capture capture.log || return
-    on 1 systemd-run --quiet --collect --unit capture -p StandardOutput=file:/root/capture \
-        -p StandardError=file:/root/capture.log tcpdump -i eth0 -nlA --immediate-mode -B 32768 not tcp port '(7001 or 7101)' || return
-    eventually on 1 grep -q 'listening on' capture.log || return
-    prints $marker in_probe 1 wget -qO- "http://${probe_ip[2]}:8000/" >&2 || return
-    on 1 busybox ping -c 1 192.0.2.$outside >/dev/null || return
-    eventually on 1 grep -q "192.0.2.$outside > 192.0.2.1: ICMP echo reply" capture || return
-    on 1 systemctl stop capture && on 1 cat capture
-}
+# Prints what m1's eth0 carries while its pod fetches the marker from m2's.
+capture() { capture_during $outside prints $marker in_probe 1 wget -qO- "http://${probe_ip[2]}:8000/"; }
 
 captures_only_wireguard() {
     local packets

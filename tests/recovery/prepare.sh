@@ -44,7 +44,7 @@ boot_new_machines() {
 keep_keys() { on 1 tar -c volume-password -C /etc/quorate/pki encryption.key | on $workstation tar -x; }
 
 connect_workstation() {
-    quorate user add alice --role cluster-admin --output-dir alice >/dev/null || return
+    on "${nodes[0]}" quorate user add alice --role cluster-admin --output-dir alice >/dev/null || return
     on "${nodes[0]}" tar -c -C alice . | ws 'rm -rf ~/cluster; mkdir ~/cluster; tar -x -C ~/cluster; export QUORATE_CLUSTER=~/cluster'
 }
 

@@ -5,6 +5,7 @@
 . tests/tutorial/markdown.sh
 
 host=guestbook.example.com
+traefik_image=$(sed -n 's/^ *image: //p' deploy/addons/traefik.yaml)
 # Pebble, Let's Encrypt's test server, runs on the workstation.
 ca=192.0.2.$workstation
 
@@ -39,9 +40,12 @@ load_public_images() {
         stand_in=$(sed -n "s/^${variable^^}_IMAGE=//p" <<<"$images")
         docker save "$stand_in" | ws "docker load; docker tag $stand_in $name; docker rmi $stand_in" || return
     done
-    # conda-forge's Traefik needs no shared library, but is started by the dynamic loader.
-    name=$(sed -n 's/^ *image: //p' deploy/addons/traefik.yaml)
-    ws "cd /; tar -ch lib*/ld-linux-* -C /srv/shared traefik | docker import --change 'ENTRYPOINT [\"/traefik\"]' - $name; cd"
+    load_traefik
+}
+
+# conda-forge's Traefik needs no shared library, but is started by the dynamic loader.
+load_traefik() {
+    ws "cd /; tar -ch lib*/ld-linux-* -C /srv/shared traefik | docker import --change 'ENTRYPOINT [\"/traefik\"]' - $traefik_image; cd"
 }
 
 copy_example() {

@@ -1,0 +1,73 @@
+#!/usr/bin/env bash
+# Upgrades a cluster with volume backups, pushed images, ACME, WireGuard, a floating address and a Compose project, on test
+# machines (tests/machines). Checks them all after the upgrade, a rollback, finalizing, and a restore of the old release's
+# snapshot. The agent of m4 is never upgraded. Needs root.
+#
+#   QUORATE_OLD_BIN=FILE QUORATE_BIN=FILE tests/upgrade/run.sh
+#
+#   QUORATE_TEST_TIMEOUT=SECONDS    the timeout of each wait
+#   QUORATE_TEST_HOLD=1             after a failure, keeps the machines until this script is interrupted
+set -euo pipefail
+old_binary=$(realpath "${QUORATE_OLD_BIN:?set QUORATE_OLD_BIN to the binary of the last release}")
+new_binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
+cd "$(dirname "$0")/../.."
+# shellcheck source=tests/upgrade/features.sh
+. tests/upgrade/features.sh
+exec </dev/null
+
+# What only a finalized cluster has.
+check_new_kinds() {
+    if [ "$old_binary" = "$new_binary" ]; then
+        echo "skip  the new cluster version and its kinds: both releases are the same file"
+        return
+    fi
+    check "the cluster version is 4" has '.cluster_version == 4' quorate upgrade plan
+    check "a backup is listed as an operation" prints '[Bb]ackup' quorate get operations -A
+}
+
+now() { date --utc +%FT%TZ; }
+
+restart() { on "$1" systemctl restart "quorate-$2" && eventually healthy; } # restart MACHINE master|agent
+
+# As in docs/operations.md.
+switch_to() { # switch_to old|new
+    local n order
+    step "m1 to m3 switch to the $1 release, at $SECONDS s"
+    for n in "${masters[@]}"; do
+        check "m$n installs it" on "$n" sh -ec "tar -xf /srv/shared/${tarballs[$1]} -C /usr/local --strip-components 1
+            cp /usr/local/share/quorate/systemd/* /etc/systemd/system/; systemctl daemon-reload"
+    done
+    order=$(quorate upgrade plan -o json | jq -er '.masters[].name[1:]')
+    for n in $order; do check "m$n restarts its master" restart "$n" master; done
+    for n in "${masters[@]}"; do check "m$n restarts its agent" restart "$n" agent; done
+    cli=$1
+}
+
+start_lab
+install_old_release "$old_binary" "$new_binary"
+enable_features 5
+record_baseline
+check "the old release saves a snapshot" quorate snapshot save /root/old.snapshot
+
+switch_to new
+check_features new store-m2 new "$(now)"
+
+switch_to old
+check_features old store-m2 first "$(now)"
+
+switch_to new
+check "the upgrade is finalized" quorate upgrade finalize
+finalized=$(now)
+check_features new store-m4 first "$finalized"
+check_new_kinds
+check_features old store-m2 new "$finalized"
+
+step "a restore in place of the old release's snapshot, at $SECONDS s"
+cli=new
+check "a later object exists" shop create configmap later
+check "the snapshot is restored" quorate restore /root/old.snapshot --yes
+check "that object is gone" has 'all(.items[]; .metadata.name != "later")' shop get configmaps
+check "the volume that was restored since keeps its data" prints "^round-$round\$" quorate compose exec -T store-m2 cat /data/file
+check_features new store-m4 new "$(now)"
+check_new_kinds
+step "passed in $SECONDS s"
