@@ -12,6 +12,7 @@ pub mod error;
 pub mod json;
 pub mod local;
 mod manifests;
+mod operation;
 mod pods;
 pub mod resource;
 pub mod s3;

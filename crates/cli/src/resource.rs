@@ -36,8 +36,9 @@ pub async fn resolve<'a>(client: &Client, args: &'a [String]) -> Result<Vec<Targ
     let mut targets = Vec::new();
     for (word, names) in words(args)? {
         let kinds = match expand(word, args) {
-            Ok(kinds) => kinds,
-            Err(_) => match client.find_resource(word).await? {
+            // A CRD takes precedence over our own kind of the same name.
+            Ok(kinds) if !kinds.iter().any(|kind| kind.is_own()) => kinds,
+            _ => match client.find_resource(word).await? {
                 Some(kind) => vec![kind],
                 // Discovery has run, so a category of custom resources is known now.
                 None => expand(word, args)?,

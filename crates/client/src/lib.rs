@@ -24,6 +24,7 @@ use quorate_pki::{LiveTls, Tls};
 use transport::channel::Settings;
 use transport::pool;
 
+pub use admin::ca_progress::CaProgress;
 pub use config::{Config, ConfigError, GrpcServers};
 pub use error::{Attempt, ClientError, Field};
 pub use images::{ImagePush, LayerSender, PushEvent, PushEvents};

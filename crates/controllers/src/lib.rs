@@ -19,10 +19,10 @@ mod load_balancer;
 mod manager;
 mod namespaces;
 mod nodes;
+pub mod operations;
 mod quotas;
 mod rebalance;
 mod storage;
-mod volume_backups;
 mod workloads;
 
 pub use api_access::ApiAccess;

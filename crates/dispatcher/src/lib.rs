@@ -24,7 +24,7 @@ pub mod streams;
 mod sync_permit;
 mod table;
 mod tokens;
-mod volume_backups;
+mod volumes;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -50,7 +50,7 @@ use feeds::Feeds;
 pub use images::ImagesService;
 pub use session::check_node;
 use table::SessionTable;
-use volume_backups::BackupRelay;
+use volumes::VolumeRelay;
 
 /// Limit on concurrent Node writes, so that each meets its deadline when thousands of nodes
 /// register at once.
@@ -121,7 +121,7 @@ pub struct NodesService {
     /// Also used by the REST API to open pod streams.
     pub shared: Shared,
     /// The registry has only a weak reference to it.
-    _backups: Arc<BackupRelay>,
+    _backups: Arc<VolumeRelay>,
 }
 
 impl NodesService {
@@ -158,9 +158,9 @@ impl NodesService {
         tokio::spawn(shared.cancel.clone().run_until_cancelled_owned(async move {
             leadership::follow(changes, || leadership::wake_sessions(&table, &permits)).await;
         }));
-        let backups = Arc::new(BackupRelay(shared.clone()));
+        let backups = Arc::new(VolumeRelay(shared.clone()));
         let weak = Arc::downgrade(&backups);
-        shared.registry.set_backup_agents(weak);
+        shared.registry.set_volume_agents(weak);
         Self { shared, _backups: backups }
     }
 

@@ -1,6 +1,11 @@
-//! Deliberate defects of the store, and access to its options. Compiled only with the cargo feature
+//! Deliberate defects of the store and of operations, and access to the store's options. Compiled only with the cargo feature
 //! `fault-injection`.
 
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use quorate_controllers::operations::{OperationOptions, StepError};
 use quorate_raftstore::{Defect, Options};
 
 use crate::MasterOptions;
@@ -32,4 +37,31 @@ pub fn inject_defect(name: &str) -> Result<(), UnknownDefect> {
     tracing::error!(?defect, "FAULT INJECTION: the store is broken on purpose");
     defect.inject();
     Ok(())
+}
+
+/// Names a directory that all masters share. Its file `fault` has the words `kill` or `repeat`, for
+/// every step and undo, and the name of a step that is to fail. Each fault is injected once, after the
+/// step has taken effect, and leaves the file `OPERATION.STEP.FAULT`.
+const STEP_FAULTS: &str = "QUORATE_STEP_FAULTS";
+
+pub(crate) fn break_steps(options: OperationOptions) -> OperationOptions {
+    let Some(dir) = std::env::var_os(STEP_FAULTS).map(PathBuf::from) else { return options };
+    let after_step = move |operation: &str, step: &str| {
+        let words = fs::read_to_string(dir.join("fault")).unwrap_or_default();
+        let is_due = |word: &str, fault: &str| {
+            words.split_whitespace().any(|given| given == word)
+                && fs::File::create_new(dir.join(format!("{operation}.{step}.{fault}"))).is_ok()
+        };
+        if is_due("kill", "kill") {
+            tracing::error!(operation, step, "FAULT INJECTION: the leader dies");
+            std::process::abort();
+        } else if is_due("repeat", "repeat") {
+            Err(StepError::retry("injected repetition"))
+        } else if is_due(step, "fail") {
+            Err(StepError::failed("injected failure"))
+        } else {
+            Ok(())
+        }
+    };
+    OperationOptions { after_step: Some(Arc::new(after_step)), ..options }
 }

@@ -17,6 +17,7 @@ mod members;
 mod operations;
 mod options;
 mod raft_thread;
+mod rotation;
 mod whatif;
 
 use std::time::Duration;

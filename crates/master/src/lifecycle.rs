@@ -128,6 +128,7 @@ async fn serve(
     let (mut options, tls) =
         (leader_options(args, explainer.clone(), Some(access)), secrets.gate());
     options.api_address = Some(Arc::clone(&api_address));
+    options.operations = crate::rotation::options(shared.clone(), tls.clone());
     let pause = options.pause.clone();
     let api_options = ApiOptions {
         tls,

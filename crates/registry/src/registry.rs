@@ -30,7 +30,7 @@ use crate::object::{Object, ObjectKey, scan_metadata};
 use crate::options::RegistryOptions;
 use crate::peer_query::{self, PeerTopic, Query, Responder};
 use crate::placement::{NewPod, PlacementChannel};
-use crate::remote::{Aggregator, BackupAgents, Remote};
+use crate::remote::{Aggregator, Remote, VolumeAgents};
 use crate::txn::sealing::SealingProposer;
 use crate::txn::{Loaded, Outcome, TxnBuilder, read_object};
 
@@ -58,7 +58,7 @@ pub(crate) struct Inner {
     /// Weak, because the aggregator holds a registry.
     pub aggregator: parking_lot::Mutex<Option<Weak<dyn Aggregator>>>,
     /// Weak for the same reason.
-    pub backup_agents: parking_lot::Mutex<Option<Weak<dyn BackupAgents>>>,
+    pub volume_agents: parking_lot::Mutex<Option<Weak<dyn VolumeAgents>>>,
     pub plugins: Plugins,
     /// See [`Registry::has_caught_up`].
     pub caught_up: AtomicBool,
@@ -204,14 +204,14 @@ impl Registry {
     }
 
     /// Sets how controllers give backup tasks to agents.
-    pub fn set_backup_agents(&self, agents: Weak<dyn BackupAgents>) {
-        *self.inner.backup_agents.lock() = Some(agents);
+    pub fn set_volume_agents(&self, agents: Weak<dyn VolumeAgents>) {
+        *self.inner.volume_agents.lock() = Some(agents);
     }
 
     /// Access to the agents' backup tasks, while the API server runs.
     #[must_use]
-    pub fn backup_agents(&self) -> Option<Arc<dyn BackupAgents>> {
-        self.inner.backup_agents.lock().as_ref().and_then(Weak::upgrade)
+    pub fn volume_agents(&self) -> Option<Arc<dyn VolumeAgents>> {
+        self.inner.volume_agents.lock().as_ref().and_then(Weak::upgrade)
     }
 
     /// The cluster's pod CIDR. Stores `configured` if the cluster has none yet.

@@ -97,12 +97,62 @@ pub trait Aggregator: Send + Sync {
     ) -> Result<serde_json::Value, String>;
 }
 
-/// Access to the volume backup tasks of agents.
+/// A command in a pod's only container.
+#[derive(Clone, Copy, Debug)]
+pub struct Exec<'a> {
+    pub namespace: &'a str,
+    pub pod: &'a str,
+    pub command: &'a [&'a str],
+}
+
+/// How a command ended.
+#[derive(Debug, Default)]
+pub struct Exited {
+    pub code: i32,
+    /// The beginning of its output.
+    pub text: String,
+}
+
+/// Why an agent gave no result.
+#[derive(Debug, thiserror::Error)]
+pub enum AgentError {
+    #[error("it is not connected")]
+    NotConnected,
+    #[error("its agent is too old for volume backups; upgrade it")]
+    TooOld,
+    #[error("timed out")]
+    Timeout,
+    #[error("its reply is too large")]
+    TooLarge,
+    #[error("its reply is invalid: {0}")]
+    Invalid(#[from] serde_json::Error),
+    #[error("{0}")]
+    Stream(String),
+}
+
+/// Access to the agents, for operations on volumes.
 #[async_trait]
-pub trait BackupAgents: Send + Sync {
+pub trait VolumeAgents: Send + Sync {
     /// Starts the task on the node unless its agent knows it. `None` until it has finished.
     ///
     /// # Errors
     /// If the agent does not answer within a few seconds.
-    async fn poll(&self, node: &str, task: &Task) -> Result<Option<Outcome>, String>;
+    async fn poll(&self, node: &str, task: &Task) -> Result<Option<Outcome>, AgentError>;
+
+    /// Runs a command. The caller sets the timeout.
+    ///
+    /// # Errors
+    /// If it cannot be started, or its stream breaks.
+    async fn exec(&self, command: Exec<'_>) -> Result<Exited, AgentError>;
+
+    /// Runs two commands, each of which reads the other's standard output. `sent` gets the number of
+    /// bytes that the first one has written so far.
+    ///
+    /// # Errors
+    /// The same as [`Self::exec`].
+    async fn join(
+        &self,
+        commands: [Exec<'_>; 2],
+        sent: &(dyn Fn(u64) + Sync),
+    ) -> Result<(Exited, Exited), AgentError>;
 }

@@ -120,6 +120,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "quorate-master",
         &[
             "quorate-api",
+            "quorate-client",
             "quorate-controllers",
             "quorate-encryption",
             "quorate-objects",

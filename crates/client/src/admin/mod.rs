@@ -1,6 +1,7 @@
 //! Calls that administer the cluster.
 
 pub(crate) mod backups;
+pub(crate) mod ca_progress;
 pub(crate) mod cluster;
 pub(crate) mod credentials;
 pub(crate) mod encryption;

@@ -272,7 +272,7 @@ impl Context {
     }
 
     /// Records the revision of a successful write, for [`Context::caught_up`].
-    fn noted(
+    pub(crate) fn noted(
         &self,
         result: Result<Arc<Object>, RegistryError>,
     ) -> Result<Arc<Object>, ControllerError> {

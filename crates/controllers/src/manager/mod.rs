@@ -48,10 +48,10 @@ use crate::namespaces::Namespaces;
 use crate::nodes::{
     Fencing, NodeCidrAllocator, NodeLifecycle, NodeRoles, PodCollector, TaintEviction,
 };
+use crate::operations;
 use crate::quotas::Quotas;
 use crate::rebalance::Rebalance;
 use crate::storage::{Attachments, EphemeralClaims, PvcBinder, VolumeLeases, Volumes};
-use crate::volume_backups::VolumeBackups;
 use crate::workloads::cron_job::CronJobs;
 use crate::workloads::daemon_set::DaemonSets;
 use crate::workloads::deployment::Deployments;
@@ -138,7 +138,12 @@ impl ControllerManager {
                 return Ok(());
             }
             let mut tasks = Tasks::default();
-            let controllers = controllers(&registry, term, &options);
+            let mut controllers = controllers(&registry, term, &options);
+            let context = Arc::new(Context::new(registry.clone(), term, "operation-controller"));
+            let (runner, companions) =
+                operations::build(&context, &options.operations, &options.scheduler);
+            controllers.extend(companions.map(|one| (one, Arc::clone(&context))));
+            tasks.spawn("operation runner".to_owned(), runner.run(inner.clone()));
             start_controllers(&mut tasks, &registry, controllers, &options, &inner);
             start_rest(&mut tasks, &registry, term, standby, &inner);
             let after = begin.elapsed().as_millis();
@@ -253,7 +258,6 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("persistentvolume-controller", &|c| Arc::new(Volumes::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(VolumeLeases::new(c)));
     add("attachdetach-controller", &|c| Arc::new(Attachments::new(c)));
-    add("volume-backup-controller", &|c| Arc::new(VolumeBackups::new(c)));
     add("ephemeral-volume-controller", &|c| Arc::new(EphemeralClaims::new(c)));
     if let Some(access) = &options.api {
         add("root-ca-publisher", &|c| Arc::new(RootCa::new(c, access)));

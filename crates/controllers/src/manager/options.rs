@@ -12,6 +12,7 @@ use crate::api_access::ApiAccess;
 use crate::framework::metrics::ControllerMetrics;
 use crate::load_balancer::api_address::ApiAddressHealth;
 use crate::nodes::forecast::ForecastOptions;
+use crate::operations::OperationOptions;
 use crate::rebalance::RebalanceOptions;
 
 /// Options of the controller manager and the scheduler; the same on all masters.
@@ -44,6 +45,7 @@ pub struct LeaderOptions {
     pub scheduler: SchedulerOptions,
     /// Lets a restore stop the controllers and the scheduler that [`crate::lead`] runs.
     pub pause: Pause,
+    pub operations: OperationOptions,
     /// The work queue metrics.
     pub metrics: ControllerMetrics,
 }
@@ -83,6 +85,7 @@ impl Default for LeaderOptions {
             api: None,
             api_address: None,
             scheduler: SchedulerOptions::default(),
+            operations: OperationOptions::default(),
             pause: Pause::default(),
             metrics: ControllerMetrics::default(),
         }

@@ -1,4 +1,4 @@
-//! Volume operation controller: finishes the operations that a CLI has committed, and ends those
+//! Adapter for the moves of the CLI of release 0.3: finishes those that it has committed, and ends those
 //! whose Lease is no longer renewed ([`quorate_objects::volume_access`]). The garbage collector then
 //! deletes the holder pods and staging PVCs, which the Lease owns.
 
@@ -8,17 +8,16 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use k8s_openapi::api::coordination::v1::Lease;
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use parking_lot::Mutex;
+use quorate_objects::kinds;
 use quorate_objects::volume_access::{
-    ACCEPTED, HOLD, LEASE_PREFIX, LEASE_SECONDS, SWAP, Swap, hold_of, operation_of,
+    ACCEPTED, HOLD, LEASE_PREFIX, LEASE_SECONDS, SWAP, Swap, hold_of,
 };
-use quorate_objects::{kinds, storage};
 use quorate_registry::{DeleteOptions, EventType, Object, ObjectEvent, Propagation};
 use tokio::time::Instant;
 
-use super::swap::is_swappable;
-use super::swap_volume;
+use super::swap_all;
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -31,49 +30,20 @@ pub struct VolumeLeases {
     seen: Mutex<HashMap<Key, (u64, Instant)>>,
 }
 
-/// A [`Swap`] that can be carried out.
-struct Ready {
-    claim: Arc<PersistentVolumeClaim>,
-    staging: Arc<PersistentVolumeClaim>,
-    is_begun: bool,
-}
-
 impl VolumeLeases {
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
         Self { context, seen: Mutex::default() }
     }
 
-    fn check(&self, key: &Key, swap: &Swap) -> Option<Ready> {
-        let claim = self.context.get::<PersistentVolumeClaim>(&key.namespace, &swap.claim)?;
-        let staging = self.context.get::<PersistentVolumeClaim>(&key.namespace, &swap.staging)?;
-        let new = self.context.get::<PersistentVolume>("", storage::volume_of(&staging)?)?;
-        // The marks show that the author may write both PVCs, and that no pod has started since the
-        // last copy.
-        let is_marked = [hold_of(&claim), operation_of(staging.metadata.labels.as_ref())]
-            == [Some(key.name.as_str()); 2];
-        let current = storage::volume_of(&claim).unwrap_or_default();
-        let is_expected = current == swap.from || Some(current) == new.metadata.name.as_deref();
-        // A quota counts the PVC's own class and size, whichever PV it has.
-        let is_alike = storage::class_of(&staging) == storage::class_of(&claim)
-            && storage::requested(&staging) <= storage::requested(&claim);
-        let is_ready = is_marked && is_expected && is_alike && is_swappable(&new, &claim, &staging);
-        let is_begun = storage::is_bound_to(&new, &claim);
-        is_ready.then_some(Ready { claim, staging, is_begun })
-    }
-
-    /// Swaps all PVs or none, because a pod cannot start with its volumes on two nodes.
     async fn finish(&self, key: &Key, lease: &Lease, swaps: &str) -> Result<(), ControllerError> {
-        let swaps: Vec<Swap> = serde_json::from_str(swaps).unwrap_or_default();
-        let ready: Vec<Ready> = swaps.iter().filter_map(|swap| self.check(key, swap)).collect();
-        if ready.len() == swaps.len() || ready.iter().any(|one| one.is_begun) {
-            for Ready { claim, staging, .. } in &ready {
-                let swapped = swap_volume(&self.context, claim, staging, false).await;
-                if let Some(error) = swapped.as_ref().err().filter(|error| !error.is_benign()) {
-                    let text = format!("failed to replace the volume; retrying: {error}");
-                    self.context.event(&**claim, EventType::Warning, "VolumeReplaceFailed", &text);
-                }
-                swapped?;
+        match serde_json::from_str::<Vec<Swap>>(swaps) {
+            Ok(swaps) => {
+                drop(swap_all(&self.context, &key.namespace, &key.name, &swaps, false).await?)
+            }
+            Err(error) => {
+                let text = format!("nothing was moved: {SWAP} cannot be read: {error}");
+                self.context.event(lease, EventType::Warning, "VolumeReplaceFailed", &text);
             }
         }
         self.context.delete(&kinds::LEASE, &lease.metadata, None, Propagation::Background).await

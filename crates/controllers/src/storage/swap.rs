@@ -3,9 +3,11 @@
 //! The new PV is bound to the PVC before the PVC names it, and the old one is released only by that
 //! second write. No interruption therefore leaves the PVC without a PV that has its data.
 
+use std::sync::Arc;
+
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use quorate_objects::storage::{self, ADOPTED, SELECTED_NODE};
-use quorate_objects::volume_access::{self, REPLACES};
+use quorate_objects::volume_access::{self, REPLACES, Swap, hold_of, operation_of};
 use quorate_objects::{kinds, pod};
 use quorate_registry::{EventType, Propagation};
 
@@ -20,7 +22,7 @@ pub(super) fn replaced_by(volume: &PersistentVolume) -> Option<&str> {
 }
 
 /// Whether the staging PVC's PV can be given to `claim`, or already has been.
-pub(super) fn is_swappable(
+fn is_swappable(
     volume: &PersistentVolume,
     claim: &PersistentVolumeClaim,
     staging: &PersistentVolumeClaim,
@@ -33,13 +35,67 @@ pub(super) fn is_swappable(
         && (is_staged || storage::is_bound_to(volume, claim))
 }
 
+/// A [`Swap`] that can be carried out.
+struct Ready {
+    claim: Arc<PersistentVolumeClaim>,
+    staging: Arc<PersistentVolumeClaim>,
+    is_begun: bool,
+}
+
+fn check(context: &Context, namespace: &str, hold: &str, swap: &Swap) -> Option<Ready> {
+    let claim = context.get::<PersistentVolumeClaim>(namespace, &swap.claim)?;
+    let staging = context.get::<PersistentVolumeClaim>(namespace, &swap.staging)?;
+    let new = context.get::<PersistentVolume>("", storage::volume_of(&staging)?)?;
+    // The marks show that the author may write both PVCs, and that no pod has started since the
+    // last copy.
+    let is_marked =
+        [hold_of(&claim), operation_of(staging.metadata.labels.as_ref())] == [Some(hold); 2];
+    let current = storage::volume_of(&claim).unwrap_or_default();
+    let is_expected = current == swap.from || Some(current) == new.metadata.name.as_deref();
+    // A quota counts the PVC's own class and size, whichever PV it has.
+    let is_alike = storage::class_of(&claim)
+        .is_none_or(|class| storage::class_of(&staging) == Some(class))
+        && storage::requested(&staging) <= storage::requested(&claim);
+    let is_ready = is_marked && is_expected && is_alike && is_swappable(&new, &claim, &staging);
+    let is_begun = storage::is_bound_to(&new, &claim);
+    is_ready.then_some(Ready { claim, staging, is_begun })
+}
+
+/// Swaps the PVs of all PVCs that `hold` holds, or of none, because a pod cannot start with its volumes
+/// on two nodes. Returns whether it did.
+///
+/// # Errors
+/// If a write fails. The call must then be repeated.
+pub async fn swap_all(
+    context: &Context,
+    namespace: &str,
+    hold: &str,
+    swaps: &[Swap],
+    retain_old: bool,
+) -> Result<bool, ControllerError> {
+    let ready: Vec<Ready> =
+        swaps.iter().filter_map(|swap| check(context, namespace, hold, swap)).collect();
+    if ready.len() < swaps.len() && !ready.iter().any(|one| one.is_begun) {
+        return Ok(false);
+    }
+    for Ready { claim, staging, .. } in &ready {
+        let swapped = swap_volume(context, claim, staging, retain_old).await;
+        if let Some(error) = swapped.as_ref().err().filter(|error| !error.is_benign()) {
+            let text = format!("failed to replace the volume; retrying: {error}");
+            context.event(&**claim, EventType::Warning, "VolumeReplaceFailed", &text);
+        }
+        swapped?;
+    }
+    Ok(true)
+}
+
 /// Binds `claim` to the PV of `staging`, and deletes the pods that were placed for its old PV. That
 /// then follows its reclaim policy, unless `retain_old` is set. The hold and `staging` stay. It can be
 /// repeated for as long as they do.
 ///
 /// # Errors
 /// If `staging` has no usable PV, or a write fails.
-pub async fn swap_volume(
+async fn swap_volume(
     context: &Context,
     claim: &PersistentVolumeClaim,
     staging: &PersistentVolumeClaim,
@@ -81,7 +137,7 @@ fn is_retained(volume: &PersistentVolume) -> bool {
     spec.and_then(|spec| spec.persistent_volume_reclaim_policy.as_deref()) == Some(RETAIN)
 }
 
-fn retained(mut volume: PersistentVolume) -> PersistentVolume {
+pub fn retained(mut volume: PersistentVolume) -> PersistentVolume {
     volume.spec.get_or_insert_default().persistent_volume_reclaim_policy = Some(RETAIN.to_owned());
     volume
 }

@@ -1,14 +1,15 @@
 //! Maintenance of a PVC's content: the *holder pod* that mounts it, the *hold* that keeps its other
 //! pods from starting, and the *staging PVC* whose PV is swapped in for its own.
 //!
-//! Each belongs to an *operation*. One that a CLI drives is named after a Lease, and ends when that
+//! Each belongs to an *operation*. One that the CLI of release 0.3 drives is named after a Lease, and ends when that
 //! is no longer renewed.
 
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    Container, PersistentVolumeClaim, PersistentVolumeClaimSpec, PersistentVolumeClaimVolumeSource,
-    Pod, PodSpec, ResourceRequirements, Toleration, Volume, VolumeMount,
+    Container, PersistentVolume, PersistentVolumeClaim, PersistentVolumeClaimSpec,
+    PersistentVolumeClaimVolumeSource, Pod, PodSpec, ResourceRequirements, Toleration, Volume,
+    VolumeMount,
 };
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -90,14 +91,6 @@ pub fn holder_pod(holder: &Holder<'_>) -> Pod {
         }]),
         ..Container::default()
     };
-    let volume = Volume {
-        name: HOLDER_CONTAINER.to_owned(),
-        persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-            claim_name: holder.claim.to_owned(),
-            read_only: None,
-        }),
-        ..Volume::default()
-    };
     let any_taint = Toleration { operator: Some("Exists".to_owned()), ..Toleration::default() };
     Pod {
         metadata: ObjectMeta {
@@ -108,7 +101,7 @@ pub fn holder_pod(holder: &Holder<'_>) -> Pod {
         },
         spec: Some(PodSpec {
             containers: vec![container],
-            volumes: Some(vec![volume]),
+            volumes: Some(vec![claim_volume(holder.claim)]),
             node_name: holder.node.map(str::to_owned),
             tolerations: holder.node.map(|_| vec![any_taint]),
             restart_policy: Some("Never".to_owned()),
@@ -118,6 +111,18 @@ pub fn holder_pod(holder: &Holder<'_>) -> Pod {
             ..PodSpec::default()
         }),
         status: None,
+    }
+}
+
+/// A pod's volume for the PVC of this name.
+#[must_use]
+pub fn claim_volume(claim: &str) -> Volume {
+    let source =
+        PersistentVolumeClaimVolumeSource { claim_name: claim.to_owned(), read_only: None };
+    Volume {
+        name: HOLDER_CONTAINER.to_owned(),
+        persistent_volume_claim: Some(source),
+        ..Volume::default()
     }
 }
 
@@ -182,6 +187,21 @@ pub fn holds_back(
 pub fn is_user(pod: &Pod, claim: &str) -> bool {
     operation_of(pod.metadata.labels.as_ref()).is_none()
         && storage::claims_of(pod).any(|(_, used)| used == claim)
+}
+
+/// The node of a PV whose data belongs to that PV alone, and is on that node alone.
+#[must_use]
+pub fn local_node(volume: &PersistentVolume) -> Option<&str> {
+    let driver = storage::driver_of(volume);
+    let node = storage::docker_volume(volume)?.node;
+    (!driver.shared && !driver.mounts_device() && !node.is_empty()).then_some(node)
+}
+
+/// Whether the pod uses one of the PVCs, is on a node, and has not ended.
+#[must_use]
+pub fn is_placed_user(object: &Pod, claims: &[String]) -> bool {
+    let is_placed = super::pod::node_name(object).is_some() && !super::pod::is_terminal(object);
+    is_placed && claims.iter().any(|claim| is_user(object, claim))
 }
 
 /// One PVC's part of a committed operation.

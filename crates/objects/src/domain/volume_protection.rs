@@ -16,7 +16,7 @@ const MAX_NAMED: usize = 10;
 /// Whoever can edit a PVC can write its errors.
 const MAX_MESSAGE_CHARS: usize = 400;
 /// Annotation of the empty PVC that stands for a bind mount of Compose.
-const PINNED_PATH: &str = "compose.quorate.dev/pinned-path";
+pub const PINNED_PATH: &str = "compose.quorate.dev/pinned-path";
 /// The last parts of the topology keys by which CSI drivers name a node.
 const NODE_KEYS: [&str; 4] = ["hostname", "node", "nodeid", "nodename"];
 
@@ -53,7 +53,9 @@ pub fn assess<'a>(
         let namespace = meta.namespace.clone().unwrap_or_default();
         let parent = namespaces.get(namespace.as_str()).copied();
         let volume = storage::volume_of(claim).and_then(|name| volumes.get(name).copied());
-        let (record, problem) = (Record::of(claim), volume_backup::problem(claim, parent, now));
+        // This also reports a record that cannot be read.
+        let problem = volume_backup::problem(claim, parent, now);
+        let record = Record::of(claim).unwrap_or_default();
         let last_backup = record.last_success.map(|time| time.0.as_second());
         let scheduled = matches!(Policy::of(claim, parent), Ok(Some(_)));
         let inherited = || annotation(&parent?.metadata, SCHEDULE);
@@ -130,9 +132,10 @@ pub fn stranded(
         Some(_) => "is not ready",
         None => "was deleted",
     };
-    let remedy = match Record::of(claim).backups.first() {
-        None => "it has no known backup".to_owned(),
-        Some(backup) => format!(
+    let remedy = match Record::of(claim).as_ref().map(|record| record.backups.first()) {
+        Err(error) => error.to_string(),
+        Ok(None) => "it has no known backup".to_owned(),
+        Ok(Some(backup)) => format!(
             "if that machine is lost, run `quorate volume restore -n {} {} --node NODE` (the newest \
              backup is {} old)",
             claim.metadata.namespace.as_deref().unwrap_or_default(),

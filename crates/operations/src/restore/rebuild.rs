@@ -10,8 +10,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim, Secret};
-use quorate_objects::{kinds, volume_backup};
-use quorate_registry::{Consistency, Registry, WriteOptions};
+use quorate_objects::own::operation::{Operation, Phase};
+use quorate_objects::{kinds, own, volume_backup};
+use quorate_registry::{Consistency, DeleteOptions, Registry, WriteOptions};
 
 use crate::{OperationsError, Result};
 
@@ -60,6 +61,7 @@ async fn forbid_writes(registry: &Registry, options: &WriteOptions) -> Result<()
 }
 
 async fn request_restores(registry: &Registry, options: &WriteOptions) -> Result<()> {
+    Box::pin(forget_progress(registry, options)).await?;
     let kind = &kinds::PERSISTENT_VOLUME_CLAIM;
     for object in registry.cache().list(kind, None) {
         let (namespace, name) = (object.namespace(), object.name());
@@ -76,6 +78,24 @@ async fn request_restores(registry: &Registry, options: &WriteOptions) -> Result
                 tracing::error!(namespace, name, %error, "failed to request the restore of a PVC");
             }
         }
+    }
+    Ok(())
+}
+
+/// Ends the snapshot's operations, whose volumes are lost. The leader derives the VolumeBackups from
+/// the PVCs again.
+async fn forget_progress(registry: &Registry, options: &WriteOptions) -> Result<()> {
+    let end = |operation: &mut Operation| {
+        let is_open = !operation.status.phase.is_finished();
+        operation.status.phase = Phase::Failed;
+        operation.status.error = Some("the cluster was rebuilt from a snapshot".to_owned());
+        is_open
+    };
+    for one in registry.cache().list(&own::operation::KIND, None) {
+        registry.modify_status(one.kind, one.namespace(), one.name(), options, end).await?;
+    }
+    for one in registry.cache().list(&own::volume_backup::KIND, None) {
+        registry.delete(one.kind, one.namespace(), one.name(), &DeleteOptions::default()).await?;
     }
     Ok(())
 }

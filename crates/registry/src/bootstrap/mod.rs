@@ -69,7 +69,7 @@ impl Registry {
                 placements: PlacementChannel::default(),
                 cidrs: Cidrs::default(),
                 aggregator: parking_lot::Mutex::default(),
-                backup_agents: parking_lot::Mutex::default(),
+                volume_agents: parking_lot::Mutex::default(),
                 plugins: crate::admission::chain::Plugins::default(),
                 caught_up: false.into(),
                 failure,

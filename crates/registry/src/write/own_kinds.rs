@@ -79,6 +79,6 @@ pub(super) struct Operations;
 impl Strategy for Operations {
     /// A deleted operation stays until it has finished or is undone. A finalizer could be removed.
     fn is_held(&self, value: &Value) -> bool {
-        matches!(value["status"]["phase"].as_str(), Some("Running" | "Undoing"))
+        matches!(value["status"]["phase"].as_str(), Some("Pending" | "Running" | "Undoing"))
     }
 }

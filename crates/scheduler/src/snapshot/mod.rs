@@ -59,6 +59,11 @@ pub struct ClusterSnapshot {
 }
 
 impl ClusterSnapshot {
+    /// Adds or replaces a PV, for a trial on a copy of the state.
+    pub fn set_volume(&mut self, volume: &k8s_openapi::api::core::v1::PersistentVolume) {
+        self.claims.set_volume(volume);
+    }
+
     #[must_use]
     pub fn new() -> Self {
         Self::default()

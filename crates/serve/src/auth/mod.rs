@@ -20,6 +20,7 @@ mod grpc;
 mod impersonate;
 mod issuer;
 mod node;
+mod operations;
 mod peer;
 mod policy_params;
 mod rbac;
@@ -300,7 +301,7 @@ impl Auth {
         self.authorize(user, &grpc::store()).allowed
     }
 
-    /// The admission check that prevents privilege escalation through writing a role, an admission
+    /// The admission check that prevents privilege escalation through writing an Operation, a role, an admission
     /// policy or a binding of either. `None` for other kinds and for administrators. For
     /// CertificateSigningRequests, it is the check of `signers.rs`, which applies to everybody.
     ///
@@ -316,6 +317,10 @@ impl Auth {
             return Ok(Some(Admission::new(move |subresource, old, new| {
                 signers::check(&auth, &user, subresource, old, new)
             })));
+        }
+        if *kind == kinds::own::operation::KIND {
+            let (auth, user) = (Arc::clone(self), Arc::clone(user));
+            return Ok(Some(Admission::new(move |_, _, new| operations::check(&auth, &user, new))));
         }
         let is_rbac = kind.group == quorate_objects::rbac::GROUP;
         if user.is_in(MASTERS) || !(is_rbac || policy_params::applies_to(kind)) {

@@ -5,18 +5,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_client::{Client, ClientError, ClientOptions, Code};
-use quorate_encryption::Keys;
+use quorate_client::{Client, Code};
+use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Spec, Type};
 use quorate_proto::v1::{self, EncryptionStatusResponse};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::operation;
 use crate::output::{print, table};
 
 /// How long a master may take to report. It runs its key command, and may read every Secret.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(40);
-/// How long one step may take. It may rewrite a master's whole state.
-const STEP_TIMEOUT: Duration = Duration::from_secs(1_800);
 
 /// Arguments of `quorate encryption`.
 #[derive(Args, Debug)]
@@ -39,71 +38,39 @@ enum Action {
 /// A master that has answered.
 struct Master {
     member: v1::Member,
-    /// Of this master alone, with [`STEP_TIMEOUT`].
-    client: Client,
     status: EncryptionStatusResponse,
-}
-
-/// Which key a command works with.
-#[derive(Debug, PartialEq, Eq)]
-enum Plan {
-    /// There is nothing to do.
-    Done,
-    /// Finish the activation of the active key.
-    Resume,
-    /// Activate this key, which every master has.
-    Activate(String),
-    /// Generate a key, add it to every master's file, and activate it.
-    Generate,
 }
 
 impl Encryption {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let (masters, problems) = Box::pin(survey(context)).await?;
-        if self.action == Action::Status {
-            show(&masters)?;
-        }
-        if !problems.is_empty() {
-            let mut message = problems.join("\n  ");
-            if self.action != Action::Status {
-                message.push_str("\n  nothing was changed: every master must answer");
-            }
-            return Err(CliError::local(message));
-        }
-        if self.action != Action::Status {
-            Box::pin(change(&masters, self.action)).await?;
+        let client = context.client()?;
+        let change = |type_| operation::run(&client, CLUSTER_NAMESPACE, Spec::of(type_));
+        match self.action {
+            Action::Status => Box::pin(status(&client)).await?,
+            Action::Enable => change(Type::EnableEncryption).await?,
+            Action::Rotate => change(Type::RotateEncryptionKey).await?,
         }
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// The masters that answer, with the leader last, and what is wrong with any master. The first one
-/// has counted the values.
-async fn survey(context: &Context) -> Result<(Vec<Master>, Vec<String>)> {
-    let mut members = context.client()?.members().await?;
+/// Shows the masters that answer, and fails if anything is wrong with any master.
+async fn status(client: &Client) -> Result<()> {
+    let mut members = client.members().await?;
+    // The first one counts the values.
     members.sort_by_key(|member| member.leader);
-    let tls = context.cluster()?.tls().map_err(|error| CliError::local(error.to_string()))?;
     let (mut masters, mut problems) = (Vec::<Master>::new(), Vec::new());
     for member in members {
-        let client = |timeout| {
-            let (attempt_timeout, tls) = (timeout, tls.clone());
-            let options =
-                ClientOptions { timeout, attempt_timeout, tls, ..ClientOptions::default() };
-            Client::new(vec![member.client_url.clone()], options)
-        };
-        let count_values = masters.is_empty();
-        let ask = async {
-            let status = client(STATUS_TIMEOUT)?.encryption_status(count_values).await?;
-            Ok::<_, ClientError>((client(STEP_TIMEOUT)?, status))
-        };
-        let answer = ask.await;
-        let name = member.name.clone();
+        let (name, counts) = (member.name.clone(), masters.is_empty());
+        let answer =
+            async { client.of_member(&member, STATUS_TIMEOUT)?.encryption_status(counts).await }
+                .await;
         match answer {
-            Ok((client, status)) => {
+            Ok(status) => {
                 if !status.source_error.is_empty() {
                     problems.push(format!("{name}: {}", status.source_error));
                 }
-                masters.push(Master { member, client, status });
+                masters.push(Master { member, status });
             }
             Err(error) if error.code == Code::Unimplemented => problems.push(format!(
                 "{name} runs an older release: upgrade it, then run `quorate upgrade finalize`"
@@ -111,7 +78,8 @@ async fn survey(context: &Context) -> Result<(Vec<Master>, Vec<String>)> {
             Err(error) => problems.push(format!("{name}: {}", error.message)),
         }
     }
-    Ok((masters, problems))
+    show(&masters)?;
+    if problems.is_empty() { Ok(()) } else { Err(CliError::local(problems.join("\n  "))) }
 }
 
 fn show(masters: &[Master]) -> Result<()> {
@@ -140,124 +108,3 @@ fn show(masters: &[Master]) -> Result<()> {
 fn is_finished(status: &EncryptionStatusResponse) -> bool {
     status.complete && status.values.keys().all(|key| *key == status.active_key)
 }
-
-/// Decides from the masters' names and statuses. The first status has the counts.
-fn plan(masters: &[(&str, &EncryptionStatusResponse)], action: Action) -> Result<Plan, String> {
-    let (_, cluster) = masters.first().ok_or("the cluster lists no masters")?;
-    let enabled = !cluster.active_key.is_empty();
-    match (enabled, action) {
-        (true, _) if !is_finished(cluster) => return Ok(Plan::Resume),
-        (true, Action::Enable) => return Ok(Plan::Done),
-        (false, Action::Rotate) => {
-            return Err("encryption is not enabled: run `quorate encryption enable`".to_owned());
-        }
-        _ => {}
-    }
-    if let Some((name, _)) = masters.iter().find(|(_, s)| !s.key_command && s.key_file.is_empty()) {
-        return Err(format!(
-            "master {name} has no place for keys: restart it with --encryption-key-file or \
-             --encryption-key-command"
-        ));
-    }
-    let lacking = |id: &String| masters.iter().find(|(_, status)| !status.key_ids.contains(id));
-    let Some((name, status)) = masters.iter().find(|(_, status)| status.key_command) else {
-        // A key that the operator supplied. Rotation never returns to a key in the file.
-        let supplied = cluster.key_ids.iter().find(|id| !enabled && lacking(id).is_none());
-        return Ok(supplied.cloned().map_or(Plan::Generate, Plan::Activate));
-    };
-    let Some(new) = status.key_ids.first().filter(|id| **id != cluster.active_key) else {
-        return Err(format!(
-            "the key command of master {name} prints the active key first: make it print a new key \
-             (`head -c 32 /dev/urandom | base64`) before the old ones, on every master"
-        ));
-    };
-    match lacking(new) {
-        Some((other, _)) => Err(format!(
-            "master {other} lacks key {new}, which the key command of {name} prints first: give \
-             every master the same keys"
-        )),
-        None => Ok(Plan::Activate(new.clone())),
-    }
-}
-
-async fn change(masters: &[Master], action: Action) -> Result<()> {
-    let statuses: Vec<_> = masters.iter().map(|m| (m.member.name.as_str(), &m.status)).collect();
-    let plan = plan(&statuses, action).map_err(CliError::local)?;
-    let Some(leader) = masters.last() else { return Ok(()) };
-    let previous = leader.status.active_key.clone();
-    let id = match &plan {
-        Plan::Done => return print::line(&format!("already enabled with key {previous}")),
-        Plan::Resume => previous.clone(),
-        Plan::Activate(id) => id.clone(),
-        Plan::Generate => install_new_key(masters).await?,
-    };
-    let member_ids: Vec<u64> = masters.iter().map(|master| master.member.id).collect();
-    let request = v1::ActivateEncryptionKeyRequest {
-        key_id: id.clone(),
-        previous_key_id: previous,
-        member_ids: member_ids.clone(),
-    };
-    leader.client.activate_encryption_key(request).await.map_err(|error| leader.failed(error))?;
-    print::line(&format!("key {id} is active"))?;
-    // Before the long steps: from here on the cluster needs the key, whether or not they succeed.
-    eprintln!("{}", what_to_keep(leader, &id));
-    finish(masters, leader, &id, member_ids).await.map_err(|error| {
-        CliError::local(format!("{error}\n  run `quorate encryption enable` to finish"))
-    })?;
-    if plan == Plan::Resume && action == Action::Rotate {
-        eprintln!("This finished an interrupted run. For yet another key, run the command again.");
-    }
-    print::line(&format!("all Secrets are encrypted with key {id}"))
-}
-
-/// Returns the key's ID.
-async fn install_new_key(masters: &[Master]) -> Result<String> {
-    let failed = |error: quorate_encryption::EncryptionError| CliError::local(error.to_string());
-    let text = Keys::generate().map_err(failed)?;
-    let id = Keys::from_text(&text).map_err(failed)?.ids().concat();
-    for master in masters {
-        master.client.install_encryption_key(text.clone()).await.map_err(|e| master.failed(e))?;
-        print::line(&format!(
-            "{}: added key {id} to {}",
-            master.member.name, master.status.key_file
-        ))?;
-    }
-    Ok(id)
-}
-
-async fn finish(masters: &[Master], leader: &Master, id: &str, member_ids: Vec<u64>) -> Result<()> {
-    let rewritten = leader.client.reencrypt(id.to_owned()).await.map_err(|e| leader.failed(e))?;
-    print::line(&format!("values rewritten: {rewritten}"))?;
-    for master in masters {
-        master.client.erase_compacted().await.map_err(|error| master.failed(error))?;
-        print::line(&format!("{}: erased the old values from disk", master.member.name))?;
-    }
-    let request = v1::CompleteEncryptionRequest { key_id: id.to_owned(), member_ids };
-    leader.client.complete_encryption(request).await.map_err(|error| leader.failed(error))
-}
-
-fn what_to_keep(Master { member, status, .. }: &Master, id: &str) -> String {
-    let keep = if status.key_command {
-        "Keep every key that --encryption-key-command prints.".to_owned()
-    } else {
-        format!(
-            "Copy {} from master {} to a safe place, apart from your backups.",
-            status.key_file, member.name
-        )
-    };
-    format!(
-        "{keep}\nWithout key {id}, no master starts and no new backup can be restored.\nEarlier \
-         backups are unchanged: they remain readable with their old key, or by anyone if they were \
-         not encrypted."
-    )
-}
-
-impl Master {
-    fn failed(&self, error: ClientError) -> CliError {
-        CliError::local(format!("{}: {}", self.member.name, error.message))
-    }
-}
-
-#[cfg(test)]
-#[path = "encryption_test.rs"]
-mod tests;

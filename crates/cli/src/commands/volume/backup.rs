@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 use quorate_objects::duration;
-use quorate_objects::volume_backup::{self, BACKUP_REQUEST, BackupRequest, Record};
+use quorate_objects::volume_backup::{self, BACKUP_REQUEST, BackupRequest};
 
 use super::claim_name::parse_claim;
-use super::request::{Claim, check_masters, new_id};
+use super::request::{Claim, check_masters, new_id, record};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::{print, size};
@@ -41,7 +41,7 @@ impl Backup {
         });
         asked.await?;
         let done = claim.wait(self.timeout, |claim| BackupRequest::of(claim).is_none()).await?;
-        let record = Record::of(&done);
+        let record = record(&done)?;
         if let Some(error) = &record.error {
             return Err(CliError::local(format!("the backup of {} failed: {error}", self.claim)));
         }

@@ -97,7 +97,8 @@ async fn entries(
             name: claim.metadata.name.clone().unwrap_or_default(),
             schedule: Policy::of(claim, parent).ok().flatten().map(|policy| policy.text),
             problem: problem(claim, parent, now).map(|problem| problem.to_string()),
-            status: Record::of(claim),
+            // The problem says so if it cannot be read.
+            status: Record::of(claim).unwrap_or_default(),
             namespace,
         });
     }

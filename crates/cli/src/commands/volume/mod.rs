@@ -46,7 +46,7 @@ enum VolumeCommand {
     /// Move local PVCs and their pods to another node
     ///
     /// The data is copied while the pods run. They are then stopped for a last, verified copy, and
-    /// start on the new node. Both nodes need rsync. An interrupted move can be run again.
+    /// start on the new node. Both nodes need rsync. The leader runs the move; Ctrl-C cancels it.
     Move(relocate::Move),
 }
 

@@ -1,4 +1,5 @@
-//! Requests to the leader: annotations of a PVC that it removes when it is done.
+//! Requests to the leader: annotations of a PVC, from which it creates an Operation, and which it
+//! removes when that has finished. Unlike an Operation, they work before cluster version 4.
 
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ impl Claim<'_> {
         loop {
             match self.get().await {
                 Ok(claim) if is_done(&claim) => return Ok(claim),
-                Ok(claim) => progress.waiting(activity(&Record::of(&claim))),
+                Ok(claim) => progress.waiting(activity(&record(&claim)?)),
                 // The work goes on while the masters are unreachable.
                 Err(CliError::Local(why)) => progress.waiting(&why),
                 Err(error) => return Err(error),
@@ -83,6 +84,10 @@ impl Claim<'_> {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
+}
+
+pub(super) fn record(claim: &PersistentVolumeClaim) -> Result<Record> {
+    Record::of(claim).map_err(|error| CliError::local(error.to_string()))
 }
 
 /// What the leader is doing for a PVC that has a request.

@@ -6,16 +6,17 @@ use std::time::Duration;
 use clap::Args;
 use quorate_client::{DeleteOptions, ListOptions, WriteOptions};
 use quorate_objects::k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
+use quorate_objects::own::operation::Type;
 use quorate_objects::volume_backup::{self, Record, Stage, clear_restore, request_restore};
 use quorate_objects::{Typed as _, duration, names, node, pod, storage, time, volume_access};
 use serde_json::json;
 
 use super::claim_name::parse_claim;
-use super::request::{Claim, check_masters, new_id};
+use super::request::{Claim, check_masters, new_id, record};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::print;
-use crate::terminal;
+use crate::{operation, terminal};
 
 type Request = volume_backup::Restore;
 
@@ -65,7 +66,7 @@ impl Restore {
         let client = context.client()?;
         let claim = Claim { client: &client, namespace: context.namespace(), name: &self.claim };
         if self.cancel {
-            claim.modify(cancel).await?;
+            Box::pin(withdraw(claim)).await?;
             return print::line(&format!("The restore of {} is cancelled", self.claim));
         }
         check_masters(&client).await?;
@@ -91,7 +92,7 @@ impl Restore {
         };
         let is_pending = |claim: &PersistentVolumeClaim| matches!(Request::of(claim), Ok(Some(pending)) if pending.id == request.id);
         let is_done = |claim: &PersistentVolumeClaim| {
-            !is_pending(claim) || Record::of(claim).restore_error.is_some()
+            !is_pending(claim) || record(claim).is_ok_and(|it| it.restore_error.is_some())
         };
         let undo = format!("quorate volume restore -n {} {} --cancel", claim.namespace, claim.name);
         let done = tokio::select! {
@@ -101,7 +102,7 @@ impl Restore {
                 return Err(CliError::local(text));
             }
         };
-        let record = Record::of(&done);
+        let record = record(&done)?;
         if let Some(error) = missing_backup(&record).filter(|_| is_new && is_pending(&done)) {
             Box::pin(remove(claim, &done)).await?;
             return Err(CliError::local(format!("{error}\nDeleted the new PVC {}.", claim.name)));
@@ -138,7 +139,7 @@ impl Restore {
             let text = "--size and --storage-class apply only to a PVC that does not exist";
             return Err(CliError::local(text));
         }
-        let record = Record::of(found);
+        let record = record(found)?;
         let is_backing_up = record.job.as_ref().is_some_and(|job| job.stage == Stage::BackingUp);
         if is_backing_up && request.from.is_none() && request.backup.is_none() {
             // The backup in progress holds the very data that is to be replaced.
@@ -164,7 +165,7 @@ impl Restore {
             if current.metadata.uid != found.metadata.uid {
                 return Err(CliError::local("the PVC was recreated; nothing was restored"));
             }
-            Record { restore_error: None, ..Record::of(current) }.store(current);
+            Record { restore_error: None, ..self::record(current)? }.store(current);
             request_restore(&mut current.metadata, request);
             Ok(())
         });
@@ -215,11 +216,23 @@ async fn remove(claim: Claim<'_>, created: &PersistentVolumeClaim) -> Result<()>
     Ok(())
 }
 
+/// Cancels a restore that was created as an Operation, or else removes the PVC's request.
+async fn withdraw(claim: Claim<'_>) -> Result<()> {
+    if Request::of(&claim.get().await?) == Ok(None)
+        && let Ok(all) = operation::unfinished(claim.client, claim.namespace).await
+        && let Some(found) =
+            all.iter().find(|it| it.is(Type::RestoreVolume) && it.spec.claims() == [claim.name])
+    {
+        return operation::cancel(claim.client, found).await;
+    }
+    claim.modify(cancel).await
+}
+
 fn cancel(claim: &mut PersistentVolumeClaim) -> Result<()> {
     if Request::of(claim) == Ok(None) {
         return Err(CliError::local("the PVC has no pending restore"));
     }
-    if Record::of(claim).job.is_some_and(|job| job.stage == Stage::Swapping) {
+    if record(claim)?.job.is_some_and(|job| job.stage == Stage::Swapping) {
         return Err(CliError::local("too late: the PVC is being bound to the restored volume"));
     }
     clear_restore(&mut claim.metadata);

@@ -1,7 +1,7 @@
 //! Volume backups: their destination, a PVC's policy and record, requests to the leader, and the
 //! tasks that the leader gives to agents. `docs/volume-backups.md` describes the behaviour.
 //!
-//! Whoever can edit a PVC can write all of its annotations. Nothing in them may therefore name
+//! Whoever can edit a PVC can write its policy and requests. Nothing in them may therefore name
 //! anything outside the PVC's namespace.
 
 mod destination;
@@ -16,7 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 pub use self::destination::{Destination, READ_ONLY, Repository, SECRET};
 pub use self::policy::{KEEP, Keep, OFF, Policy, SCHEDULE, annotation_error};
 pub use self::problem::{Problem, problem};
-pub use self::record::{Backup, Job, Record, STATUS, Stage};
+pub use self::record::{Backup, Job, Record, STATUS, Stage, UnreadableRecord};
 pub use self::request::{
     BACKUP_REQUEST, BackupRequest, RESTORE, RESTORE_OPERATION, Restore, clear_restore,
     request_recovery, request_restore,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
 
-use super::{Policy, RESTORE, Record, annotation};
+use super::{Policy, RESTORE, Record, Stage, annotation};
 use crate::domain::storage;
 
 /// A backup is overdue if it has not succeeded one interval after its time, within these bounds.
@@ -16,6 +16,7 @@ const MAX_GRACE: Duration = Duration::from_secs(6 * 3600);
 /// What needs attention.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Problem {
+    /// The schedule, the retention or the record cannot be read.
     InvalidPolicy(String),
     Restoring,
     RestoreFailed(String),
@@ -51,8 +52,12 @@ pub fn problem(
     namespace: Option<&Namespace>,
     now: Timestamp,
 ) -> Option<Problem> {
-    let record = Record::of(claim);
-    if annotation(&claim.metadata, RESTORE).is_some() {
+    let record = match Record::of(claim) {
+        Ok(record) => record,
+        Err(error) => return Some(Problem::InvalidPolicy(error.to_string())),
+    };
+    let is_restoring = record.job.as_ref().is_some_and(|job| job.stage != Stage::BackingUp);
+    if is_restoring || annotation(&claim.metadata, RESTORE).is_some() {
         return Some(record.restore_error.map_or(Problem::Restoring, Problem::RestoreFailed));
     }
     if let Some(id) = &record.recreated_after

@@ -1,5 +1,4 @@
-//! Backup record: what the leader knows about a PVC's backups, and the job that it runs for it. A
-//! new leader continues from the record.
+//! Backup record: what the leader knows about a PVC's backups.
 
 use std::time::Duration;
 
@@ -11,7 +10,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Policy, annotate, annotation};
 
-/// Annotation of a PVC: its [`Record`].
+/// Annotation of a PVC, which only masters can write: its [`Record`]. From cluster version 4 that is a
+/// copy of its VolumeBackup's status.
 pub const STATUS: &str = "backup.quorate.dev/status";
 
 const FIRST_RETRY: Duration = Duration::from_secs(15);
@@ -74,7 +74,7 @@ pub struct Record {
     pub job: Option<Job>,
 }
 
-/// A backup or restore in progress.
+/// A backup or restore in progress. Before cluster version 4, a new leader continues from this.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct Job {
     /// Random.
@@ -99,14 +99,21 @@ pub enum Stage {
     Swapping,
 }
 
+/// A [`STATUS`] annotation that is not a record.
+#[derive(Debug, thiserror::Error)]
+#[error("the annotation {STATUS} cannot be read ({0}); remove it, and back the PVC up again")]
+pub struct UnreadableRecord(serde_json::Error);
+
 impl Record {
-    /// The PVC's record, which is empty if the annotation is missing, malformed or another PVC's.
-    #[must_use]
-    pub fn of(claim: &PersistentVolumeClaim) -> Self {
+    /// The record in the PVC's annotation. It is empty if there is none, or only another PVC's.
+    ///
+    /// # Errors
+    /// If the annotation is malformed.
+    pub fn of(claim: &PersistentVolumeClaim) -> Result<Self, UnreadableRecord> {
         let uid = claim.metadata.uid.clone().unwrap_or_default();
-        let stored = annotation(&claim.metadata, STATUS);
-        let stored = stored.and_then(|text| serde_json::from_str::<Self>(text).ok());
-        stored.filter(|record| record.uid == uid).unwrap_or_else(|| Self { uid, ..Self::default() })
+        let stored = annotation(&claim.metadata, STATUS).map(serde_json::from_str::<Self>);
+        let stored = stored.transpose().map_err(UnreadableRecord)?;
+        Ok(stored.filter(|record| record.uid == uid).unwrap_or(Self { uid, ..Self::default() }))
     }
 
     /// Stores the record in the PVC.

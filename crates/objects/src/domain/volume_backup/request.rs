@@ -85,12 +85,15 @@ pub fn clear_restore(meta: &mut ObjectMeta) {
 /// For a cluster that was rebuilt from a snapshot: holds back the PVC's pods until its newest backup
 /// is restored. Returns false, and changes nothing, if the PVC can have no backup.
 pub fn request_recovery(claim: &mut PersistentVolumeClaim, namespace: Option<&Namespace>) -> bool {
-    let record = Record::of(claim);
+    // A record that cannot be read may have listed backups.
+    let (uid, record) = (claim.metadata.uid.clone().unwrap_or_default(), Record::of(claim));
+    let is_unreadable = record.is_err();
+    let record = record.unwrap_or(Record { uid, ..Record::default() });
     // The first backup may be younger than the snapshot.
     let is_scheduled =
         storage::volume_of(claim).is_some() && matches!(Policy::of(claim, namespace), Ok(Some(_)));
     // The record forgets its backups when the destination changes, even if it is changed back.
-    let is_known = !record.backups.is_empty() || !record.destination.is_empty();
+    let is_known = is_unreadable || !record.backups.is_empty() || !record.destination.is_empty();
     if claim.metadata.deletion_timestamp.is_some() || !(is_known || is_scheduled) {
         return false;
     }

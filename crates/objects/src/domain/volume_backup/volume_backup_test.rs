@@ -125,7 +125,8 @@ fn backoff_is_bounded() {
 #[test]
 fn problems_follow_the_record() {
     let mut claim = claim(&json!({SCHEDULE: "@daily"}));
-    let mut record = Record { last_success: Some(Time(at("03-10T00:00"))), ..Record::of(&claim) };
+    let mut record =
+        Record { last_success: Some(Time(at("03-10T00:00"))), ..Record::of(&claim).unwrap() };
     record.store(&mut claim);
     assert_eq!(problem(&claim, None, at("03-11T05:00")), None);
     assert_eq!(problem(&claim, None, at("03-11T07:00")), Some(Problem::Overdue));
@@ -133,7 +134,7 @@ fn problems_follow_the_record() {
     record.store(&mut claim);
     assert_eq!(problem(&claim, None, at("03-11T07:00")), Some(Problem::Failed("full".into())));
     claim.metadata.uid = Some("a copy".into());
-    assert_eq!(Record::of(&claim).last_success, None);
+    assert_eq!(Record::of(&claim).unwrap().last_success, None);
 }
 
 #[test]
@@ -145,4 +146,14 @@ fn recovery_holds_only_claims_with_backups() {
     assert_eq!(problem(&claim, None, at("03-11T07:00")), Some(Problem::Restoring));
     clear_restore(&mut claim.metadata);
     assert_eq!((hold_of(&claim), Restore::of(&claim)), (None, Ok(None)));
+}
+
+#[test]
+fn an_unreadable_record_is_a_problem() {
+    let claim = serde_json::json!({"metadata": {"annotations": {STATUS: "{"}}});
+    let mut claim = serde_json::from_value(claim).unwrap();
+    assert!(
+        problem(&claim, None, at("03-10T00:00")).unwrap().to_string().contains("cannot be read")
+    );
+    assert!(request_recovery(&mut claim, None), "it may have backups");
 }

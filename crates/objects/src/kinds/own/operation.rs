@@ -153,8 +153,10 @@ pub struct Status {
     pub committed: bool,
     /// What it is doing or waiting for.
     pub message: Option<String>,
-    /// Why it was undone, or why its step is being retried.
+    /// Why it is or was undone.
     pub error: Option<String>,
+    /// Why the last attempt at the present step failed.
+    pub step_error: Option<String>,
     /// What it has done so far, as its command prints it.
     pub log: Vec<Line>,
     /// When it left the queue.
@@ -326,7 +328,8 @@ impl Typed for Operation {
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let status = &self.status;
         let or_none = |text: String| if text.is_empty() { "<none>".to_owned() } else { text };
-        let message = status.error.as_deref().or(status.message.as_deref()).unwrap_or_default();
+        let texts = [&status.step_error, &status.error, &status.message];
+        let message = texts.into_iter().find_map(Option::as_deref).unwrap_or_default();
         vec![
             self.name().to_owned(),
             self.type_name(),

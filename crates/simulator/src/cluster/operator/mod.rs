@@ -1,10 +1,9 @@
 //! What an operator does to the cluster. Steps that cannot be abandoned are repeated until they are
 //! done; the others may fail, as they would during a fault.
 
-mod authority;
-mod encryption;
 mod members;
 mod restore;
+mod rotation;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,8 +40,8 @@ pub async fn act(
         Action::TransferLeadership => {
             client.transfer_leader(None).await.map(drop).map_err(Into::into)
         }
-        Action::RotateKey => encryption::rotate(cluster).await,
-        Action::RotateCa => Ok(authority::rotate(cluster).await?),
+        Action::RotateKey => Ok(rotation::rotate_key(cluster).await?),
+        Action::RotateCa => Ok(rotation::rotate_ca(cluster).await?),
         Action::Backup => {
             cluster.client_of(victim)?.create_backup().await.map(drop).map_err(Into::into)
         }

@@ -3,7 +3,6 @@
 pub mod diagnosis;
 pub mod setting;
 mod status;
-mod switch;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,9 +11,11 @@ use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::{Client, ListOptions};
 use quorate_objects::duration;
 use quorate_objects::k8s_openapi::api::core::v1::Node;
+use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Spec, Type};
 
 use crate::context::Context;
-use crate::error::Result;
+use crate::error::{CliError, Result};
+use crate::operation;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -36,7 +37,7 @@ enum Action {
     /// Encrypt pod traffic between nodes with WireGuard
     ///
     /// Traffic moves only after all nodes have reached each other through WireGuard. If one cannot,
-    /// the earlier setting is restored. No pod restarts. If interrupted, run it again.
+    /// the earlier setting is restored. No pod restarts.
     Encrypt(Wait),
     /// Stop encrypting pod traffic between nodes
     Decrypt(Wait),
@@ -54,13 +55,28 @@ enum Format {
     Json,
 }
 
+impl Wait {
+    async fn switch(self, client: &Client, type_: Type) -> Result<()> {
+        let spec = Spec { timeout_seconds: operation::seconds(self.timeout), ..Spec::of(type_) };
+        let status = operation::attempt(client, CLUSTER_NAMESPACE, spec).await?;
+        let state = match status.previous.as_deref() {
+            None => String::new(),
+            Some("wireguard") => "\nEncryption stays on.".to_owned(),
+            Some(earlier) => {
+                format!("\nThe setting is {earlier:?} again: traffic is not encrypted.")
+            }
+        };
+        status.error.map_or(Ok(()), |why| Err(CliError::local(why + &state)))
+    }
+}
+
 impl Network {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let client = context.client()?;
         match self.action {
             Action::Status { output } => Box::pin(status::show(&client, output.is_some())).await?,
-            Action::Encrypt(wait) => Box::pin(switch::encrypt(&client, wait.timeout)).await?,
-            Action::Decrypt(wait) => Box::pin(switch::decrypt(&client, wait.timeout)).await?,
+            Action::Encrypt(wait) => Box::pin(wait.switch(&client, Type::EncryptNetwork)).await?,
+            Action::Decrypt(wait) => Box::pin(wait.switch(&client, Type::DecryptNetwork)).await?,
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -3,20 +3,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use quorate_client::Client;
+use quorate_client::{Client, ListOptions};
 use quorate_objects::k8s_openapi::api::core::v1::PersistentVolume;
-use quorate_objects::{duration, storage};
+use quorate_objects::own::operation::Spec;
+use quorate_objects::storage;
+use quorate_objects::volume_access::local_node;
 use tokio::time::{Instant, sleep};
 
-use super::operation::Operation;
-use super::plan::{Survey, list, local_node};
-use super::{DEFAULT_MAX_STOP, Move, READY_POLL_INTERVAL};
+use super::{READY_POLL_INTERVAL, execute, spec_of};
 use crate::error::{CliError, Result};
+use crate::operation;
 
 const DELETION_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn volumes(client: &Client) -> Result<Vec<PersistentVolume>> {
-    Box::pin(list(client, "", "")).await
+    Ok(Box::pin(client.list_as(&ListOptions::default())).await?)
 }
 
 /// The PVCs whose data is only on `node`, by namespace. A node's certificate may read this.
@@ -40,27 +41,28 @@ pub async fn move_all(client: &Client, node: &str, target: &str) -> Result<()> {
     if node == target {
         return Err(CliError::local("--move-volumes-to must name another node"));
     }
-    let max_stop = duration::parse(DEFAULT_MAX_STOP).map_err(CliError::local)?;
     let mut moves = Vec::new();
     for (namespace, mut names) in claims_on(client, node).await? {
-        let survey = Box::pin(Survey::read(client, &namespace, target)).await?;
-        let refused = |why: String| CliError::local(format!("namespace {namespace}: {why}"));
+        let check = |claims| {
+            let spec = Spec { dry_run: Some(true), ..spec_of(claims, target) };
+            Box::pin(operation::attempt(client, &namespace, spec))
+        };
         while let Some(first) = names.pop_first() {
-            let group = survey.group(
-                &BTreeSet::from([first]),
-                survey.able_node(target).map_err(CliError::local)?,
-            );
-            survey.plan(&group, target).map_err(refused)?;
+            // The check of one PVC finds those that have to move with it.
+            let mut checked = check(vec![first]).await?;
+            let group: Vec<String> = checked.sources.iter().map(|it| it.claim.clone()).collect();
+            if group.len() > 1 {
+                checked = check(group.clone()).await?;
+            }
+            if let Some(why) = checked.error {
+                return Err(CliError::local(format!("namespace {namespace}: {why}")));
+            }
             names.retain(|name| !group.contains(name));
-            let (claims, to) = (Vec::from_iter(group.clone()), target.to_owned());
-            let one = Move { claims, to, max_stop, disable_eviction: false };
-            let operation = Operation::new(client, &namespace);
-            Box::pin(one.check(&operation, &survey, &group)).await?;
-            moves.push((operation, one));
+            moves.extend((!group.is_empty()).then(|| (namespace.clone(), spec_of(group, target))));
         }
     }
-    for (operation, one) in moves {
-        Box::pin(one.execute(&operation)).await?;
+    for (namespace, spec) in moves {
+        Box::pin(execute(client, &namespace, spec)).await?;
     }
     // The agent deletes the old data, and is about to be stopped.
     let deadline = Instant::now() + DELETION_TIMEOUT;

@@ -1,7 +1,18 @@
-use quorate_objects::k8s_openapi::api::core::v1::{NodeAddress, NodeSystemInfo};
+#![allow(clippy::unwrap_used)]
 
-use super::super::diagnosis::tests::ready_node;
+use k8s_openapi::api::core::v1::{NodeAddress, NodeSystemInfo};
+use serde_json::{Value, json};
+
 use super::*;
+
+fn ready_node(name: &str, conditions: &[[&str; 4]]) -> Node {
+    let all = conditions.iter().chain(&[["Ready", "True", "", ""]]);
+    let all: Value = all
+        .map(|c| json!({"type": c[0], "status": c[1], "reason": c[2], "message": c[3]}))
+        .collect();
+    serde_json::from_value(json!({"metadata": {"name": name}, "status": {"conditions": all}}))
+        .unwrap()
+}
 
 fn reporting(name: &str, status: &str, why: &str) -> Node {
     ready_node(name, &[[ENCRYPTED, status, why, "details"]])
@@ -24,7 +35,10 @@ fn each_goal_waits_for_its_own_state() {
 #[test]
 fn a_failed_node_is_named_instead_of_those_that_wait_for_it() {
     let nodes = [reporting("n1", "False", "Preparing"), reporting("n2", "False", FAILED)];
-    assert_eq!(pending(&nodes, Goal::Prepared), ["node n2: WireGuardFailed: details"]);
+    assert_eq!(
+        pending(&nodes.map(Arc::new), Goal::Prepared),
+        ["node n2: WireGuardFailed: details"]
+    );
 }
 
 #[test]
@@ -33,9 +47,10 @@ fn loopback_nodes_are_refused_unless_they_are_hollow() {
     let address = NodeAddress { type_: "InternalIP".into(), address: "127.0.0.2".into() };
     local.status.as_mut().unwrap().addresses = Some(vec![address]);
     let mut nodes = [reporting("n1", "True", ""), local];
-    assert!(check_tunnels(&nodes).is_err());
+    assert!(check_tunnels(&nodes.clone().map(Arc::new)).is_err());
     let container_runtime_version = "hollow://1".to_owned();
     let info = NodeSystemInfo { container_runtime_version, ..NodeSystemInfo::default() };
     nodes[1].status.as_mut().unwrap().node_info = Some(info);
+    let nodes = nodes.map(Arc::new);
     assert!(check_tunnels(&nodes).is_ok() && pending(&nodes, Goal::Encrypted).is_empty());
 }

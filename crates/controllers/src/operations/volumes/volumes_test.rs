@@ -2,13 +2,16 @@
 
 use std::collections::BTreeSet;
 
+use async_trait::async_trait;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use parking_lot::Mutex;
 use quorate_objects::volume_access::HOLD;
 use quorate_objects::volume_backup::task::Verify;
-use quorate_objects::volume_backup::{BACKUP_REQUEST, PRE_HOOK, RESTORE, SCHEDULE};
-use quorate_registry::remote::BackupAgents;
-use quorate_registry::{DeleteOptions, WriteOptions};
+use quorate_objects::volume_backup::{BACKUP_REQUEST, PRE_HOOK, RESTORE, Record, SCHEDULE, STATUS};
+use quorate_objects::{kinds, own};
+use quorate_registry::remote::{AgentError, Exec, Exited};
+use quorate_registry::{DeleteOptions, RegistryOptions, WriteOptions};
+use quorate_store::{CommandKind, MemoryStore, Store as _, UpgradeRequest};
 use serde_json::{Value, json};
 
 use super::*;
@@ -26,10 +29,22 @@ struct FakeAgents {
 }
 
 #[async_trait]
-impl BackupAgents for FakeAgents {
-    async fn poll(&self, node: &str, task: &Task) -> Result<Option<Outcome>, String> {
+impl VolumeAgents for FakeAgents {
+    async fn poll(&self, node: &str, task: &Task) -> Result<Option<Outcome>, AgentError> {
         self.tasks.lock().insert((node.to_owned(), task.repository.location(), task.id));
         Ok(self.outcome.lock().clone())
+    }
+
+    async fn exec(&self, _: Exec<'_>) -> Result<Exited, AgentError> {
+        Err(AgentError::NotConnected)
+    }
+
+    async fn join(
+        &self,
+        _: [Exec<'_>; 2],
+        _: &(dyn Fn(u64) + Sync),
+    ) -> Result<(Exited, Exited), AgentError> {
+        Err(AgentError::NotConnected)
     }
 }
 
@@ -45,9 +60,15 @@ fn lead(cluster: &Cluster) -> ControllerManager {
 
 /// Two nodes, a destination, and a running StatefulSet with one PVC.
 async fn start() -> (Cluster, ControllerManager, Arc<FakeAgents>) {
-    let (cluster, agents) = (Cluster::new(2).await, Arc::new(FakeAgents::default()));
+    start_at(4).await
+}
+
+async fn start_at(version: u32) -> (Cluster, ControllerManager, Arc<FakeAgents>) {
+    let cluster =
+        Cluster::on_store(MemoryStore::at_version(version), 2, RegistryOptions::default()).await;
+    let agents = Arc::new(FakeAgents::default());
     let weak = Arc::downgrade(&agents);
-    cluster.registry.set_backup_agents(weak);
+    cluster.registry.set_volume_agents(weak);
     for object in cluster.registry.cache().list(&kinds::NODE, None) {
         let mut value = object.value();
         value["status"]["declaredFeatures"] = json!(["QuorateVolumeBackups"]);
@@ -69,7 +90,7 @@ fn claim(cluster: &Cluster) -> Value {
 }
 
 fn record(cluster: &Cluster) -> Record {
-    Record::of(&serde_json::from_value(claim(cluster)).unwrap())
+    Record::of(&serde_json::from_value(claim(cluster)).unwrap()).unwrap()
 }
 
 fn has_annotation(cluster: &Cluster, name: &str) -> bool {
@@ -85,6 +106,15 @@ async fn annotate(cluster: &Cluster, name: &str, text: &str) {
     cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, CLAIM, change).await;
 }
 
+async fn request_recovery(cluster: &Cluster) {
+    let change = |value: &mut Value| {
+        value["metadata"]["annotations"][HOLD] = json!("restore");
+        value["metadata"]["annotations"][RESTORE] = json!(r#"{"recovery": true}"#);
+    };
+    cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, CLAIM, change).await;
+    cluster.settle().await;
+}
+
 #[tokio::test]
 async fn a_new_leader_continues_a_backup() {
     let (cluster, leader, agents) = start().await;
@@ -94,7 +124,76 @@ async fn a_new_leader_continues_a_backup() {
     agents.succeed();
     let _leader = lead(&cluster);
     cluster.until("the backup is recorded", |c| record(c).last_success.is_some()).await;
-    assert_eq!((agents.tasks.lock().len(), record(&cluster).job), (1, None));
+    cluster.until("the job has ended", |c| record(c).job.is_none()).await;
+    assert_eq!(agents.tasks.lock().len(), 1);
+}
+
+#[tokio::test]
+async fn a_restore_continues_through_a_failover_and_finalizing() {
+    let (cluster, leader, agents) = start_at(3).await;
+    let before = claim(&cluster);
+    annotate(&cluster, RESTORE, r#"{"id": "1"}"#).await;
+    cluster.until("the task runs", |_| !agents.tasks.lock().is_empty()).await;
+    leader.stop().await.unwrap();
+    let task = std::mem::take(&mut *agents.tasks.lock());
+    let _leader = lead(&cluster);
+    cluster.until("the next leader polls it", |_| !agents.tasks.lock().is_empty()).await;
+    assert!(own::ALL.iter().all(|kind| cluster.list(kind).is_empty()));
+    cluster
+        .store
+        .propose(CommandKind::Upgrade(UpgradeRequest { version: 4 }).into())
+        .await
+        .unwrap();
+    cluster.until("it is an object", |c| c.list(&own::operation::KIND).len() == 1).await;
+    agents.succeed();
+    cluster.until("it is restored", |c| !has_annotation(c, RESTORE)).await;
+    assert_eq!(cluster.get(&own::volume_backup::KIND, CLAIM).unwrap()["status"]["restored"], "1");
+    assert_ne!(claim(&cluster)["spec"], before["spec"]);
+    assert_eq!(*agents.tasks.lock(), task);
+}
+
+#[tokio::test]
+async fn a_restore_displaces_a_backup_and_can_be_withdrawn() {
+    for version in [3, 4] {
+        let (cluster, _leader, agents) = start_at(version).await;
+        annotate(&cluster, BACKUP_REQUEST, "now").await;
+        cluster.until("the backup runs", |_| agents.tasks.lock().len() == 1).await;
+        annotate(&cluster, RESTORE, r#"{"id": "1"}"#).await;
+        cluster.until("the restore runs", |_| agents.tasks.lock().len() == 2).await;
+        let withdraw = |claim: &mut Value| {
+            drop(claim["metadata"]["annotations"].as_object_mut().unwrap().remove(RESTORE))
+        };
+        cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, CLAIM, withdraw).await;
+        cluster.until("the backup runs again", |_| agents.tasks.lock().len() == 3).await;
+        cluster
+            .until("the staging PVC is gone", |c| {
+                c.list(&kinds::PERSISTENT_VOLUME_CLAIM).len() == 1
+            })
+            .await;
+    }
+}
+
+/// Release 0.3 let users write the record.
+#[tokio::test]
+async fn a_forged_record_swaps_in_no_larger_volume() {
+    let (cluster, _leader, _) = start_at(3).await;
+    let (before, name) = (claim(&cluster), "volume-restore-00000001");
+    let typed = serde_json::from_value(before.clone()).unwrap();
+    let mut large =
+        json!(quorate_objects::volume_access::staging_claim(&typed, name, "restore", Some("n1")));
+    large["spec"]["resources"]["requests"]["storage"] = json!("10Gi");
+    cluster.create(large).await;
+    let is_bound = |c: &Cluster| {
+        c.get(&kinds::PERSISTENT_VOLUME_CLAIM, name).unwrap()["status"]["phase"] == "Bound"
+    };
+    cluster.until("it is bound", is_bound).await;
+    let job =
+        json!({"id": 1, "started": "2026-01-01T00:00:00Z", "stage": "Swapping", "request": "1"});
+    annotate(&cluster, STATUS, &json!({"uid": before["metadata"]["uid"], "job": job}).to_string())
+        .await;
+    cluster.until("it is refused", |c| record(c).restore_error.is_some()).await;
+    assert_eq!(claim(&cluster)["spec"], before["spec"]);
+    assert!(!has_annotation(&cluster, HOLD));
 }
 
 #[tokio::test]
@@ -177,9 +276,9 @@ async fn a_restore_leaves_a_lost_node() {
 async fn a_failed_recovery_keeps_its_hold() {
     let (cluster, _leader, agents) = start().await;
     let before = claim(&cluster);
-    *agents.outcome.lock() = Some(failure("no space left".to_owned()));
-    annotate(&cluster, HOLD, "restore").await;
-    annotate(&cluster, RESTORE, r#"{"recovery": true}"#).await;
+    *agents.outcome.lock() =
+        Some(Outcome { error: Some("no space left".to_owned()), ..Outcome::default() });
+    request_recovery(&cluster).await;
     cluster.until("the failure is recorded", |c| record(c).failures == 1).await;
     assert!(record(&cluster).restore_error.unwrap().contains("no space left"));
     assert!(has_annotation(&cluster, HOLD) && has_annotation(&cluster, RESTORE));
@@ -192,8 +291,7 @@ async fn a_recovery_waits_for_its_node_until_that_is_deleted() {
     let old_node = node_of_pod(&cluster).unwrap();
     cluster.silence(&[old_node.as_str()], true);
     agents.succeed();
-    annotate(&cluster, HOLD, "restore").await;
-    annotate(&cluster, RESTORE, r#"{"recovery": true}"#).await;
+    request_recovery(&cluster).await;
     let waits = |c: &Cluster| record(c).restore_error.is_some_and(|why| why.contains("not ready"));
     cluster.until("it waits for the node", waits).await;
     let options = DeleteOptions::default();

@@ -1,12 +1,14 @@
-//! Runs rsync between two holder pods, over two exec streams that this process joins.
+//! Runs rsync between two holder pods, over two exec streams that the leader joins.
 
-use quorate_client::v1::output::Data;
-use quorate_client::{PodInput, PodOutput, PodStream, v1};
+use std::time::Duration;
+
 use quorate_objects::volume_access::HOLDER_PATH;
+use quorate_registry::remote::{AgentError, Exec, Exited};
 
-use super::operation::Operation;
-use crate::error::{CliError, Result};
+use crate::operations::runner::{Run, StepError, StepResult};
+use crate::operations::volumes::agents;
 
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// Starts the sender. The stream moves to descriptors 3 and 4, for [`REMOTE_SHELL`], and rsync's own
 /// output to standard error.
 const SEND: &str = r#"exec 3<&0 4>&1 </dev/null >&2; exec rsync "$@""#;
@@ -36,13 +38,11 @@ const PARTIAL: i32 = 23;
 /// What marks the errors of the target's side.
 const TARGET_ERRORS: [&str; 2] = ["[receiver]", "[generator]"];
 /// In the output when the target's disk is full. The holder pods have no locale.
-pub const NO_SPACE: &str = "No space left on device";
+const NO_SPACE: &str = "No space left on device";
 /// An agent by default evicts pods when less than the smaller of these is free.
 const RESERVE_PERCENT: u64 = 15;
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
 const DIFFERS: &str = "differs: ";
-/// How much of a program's output is kept.
-const MAX_OUTPUT_BYTES: usize = 2048;
 
 /// One run of rsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,17 +64,20 @@ impl Pass {
         }
     }
 
-    fn judge(self, sender: &Exited, receiver: &Exited) -> Result<()> {
-        let text = format!("{}{}", sender.text(), receiver.text());
+    fn judge(self, sender: &Exited, receiver: &Exited) -> StepResult {
+        let text = format!("{}{}", sender.text, receiver.text);
         let has_target_failed = TARGET_ERRORS.iter().any(|mark| text.contains(mark));
         let is_change = |code: i32| code == VANISHED || (code == PARTIAL && !has_target_failed);
         let is_ok = |code: i32| code == 0 || (self == Self::Live && is_change(code));
         if !is_ok(sender.code) || !is_ok(receiver.code) {
             let code = if is_ok(sender.code) { receiver.code } else { sender.code };
-            return Err(CliError::local(format!("rsync exited with {code}: {}", text.trim())));
+            let why = format!("rsync exited with {code}: {}", text.trim());
+            // A full disk harms the target's other pods, so the copy must go at once.
+            let continues = self == Self::Live && !text.contains(NO_SPACE);
+            return Err(if continues { StepError::Retry(why) } else { StepError::Failed(why) });
         }
-        match sender.text().lines().find_map(|line| line.strip_prefix(DIFFERS)) {
-            Some(file) => Err(CliError::local(format!(
+        match sender.text.lines().find_map(|line| line.strip_prefix(DIFFERS)) {
+            Some(file) => Err(StepError::Failed(format!(
                 "the copy differs from the volume ({file}); stop whatever else writes to it"
             ))),
             None => Ok(()),
@@ -82,126 +85,74 @@ impl Pass {
     }
 }
 
-/// How a program ended.
-#[derive(Debug, Default)]
-struct Exited {
-    code: i32,
-    output: Vec<u8>,
-}
-
-impl Exited {
-    fn text(&self) -> String {
-        String::from_utf8_lossy(&self.output).into_owned()
-    }
-}
-
 /// The holder pods of a PVC and of its staging PVC.
-pub struct Holders {
+pub struct Holders<'a> {
+    pub run: &'a Run,
+    pub claim: &'a str,
     pub source: String,
     pub target: String,
 }
 
-impl Holders {
-    /// Runs rsync once. `sent` is called with the size of each piece that goes to the target.
-    pub async fn copy(
-        &self,
-        operation: &Operation,
-        pass: Pass,
-        sent: impl FnMut(usize),
-    ) -> Result<()> {
+async fn bounded<T>(command: impl Future<Output = Result<T, AgentError>>) -> StepResult<T> {
+    let ended = tokio::time::timeout(COMMAND_TIMEOUT, command).await;
+    ended.map_err(|_| StepError::failed("the copy timed out"))?.map_err(StepError::retry)
+}
+
+impl Holders<'_> {
+    async fn exec(&self, pod: &str, command: &[&str]) -> StepResult<Exited> {
+        bounded(agents(self.run)?.exec(Exec { namespace: self.run.namespace(), pod, command }))
+            .await
+    }
+
+    /// Runs rsync once.
+    pub async fn copy(&self, pass: Pass) -> StepResult {
         let (from, to) = (format!("{HOLDER_PATH}/"), format!("target:{HOLDER_PATH}/"));
         let mut send = vec!["sh", "-c", SEND, "sh"];
         send.extend(OPTIONS);
         send.extend(pass.options());
         send.extend(["--rsh", REMOTE_SHELL, from.as_str(), to.as_str()]);
-        let mut receiver = exec(operation, &self.target, &["sh", "-c", RECEIVE]).await?;
-        let mut sender = exec(operation, &self.source, &send).await?;
-        let (sender, receiver) = futures::future::try_join(
-            relay(&mut sender.output, Some(&receiver.input), sent),
-            relay(&mut receiver.output, Some(&sender.input), |_| {}),
-        )
-        .await?;
+        let sender = Exec { namespace: self.run.namespace(), pod: &self.source, command: &send };
+        let receiver = Exec { pod: &self.target, command: &["sh", "-c", RECEIVE], ..sender };
+        let sent = |bytes: u64| {
+            self.run.doing(format!("Copying {}: {} MiB sent", self.claim, bytes >> 20))
+        };
+        let (sender, receiver) = bounded(agents(self.run)?.join([sender, receiver], &sent)).await?;
         pass.judge(&sender, &receiver)
     }
 
     /// The bytes that the source occupies, and those that the target can spare.
-    pub async fn space(&self, operation: &Operation) -> Result<(u64, u64)> {
+    pub async fn space(&self) -> StepResult<(u64, u64)> {
         // `du` also fails when a file is deleted meanwhile, but still prints its sum.
         let script = format!("du -sxk {HOLDER_PATH} 2>&-");
-        let used = run(operation, &self.source, &["sh", "-c", &script]).await?.text();
+        let used = self.exec(&self.source, &["sh", "-c", &script]).await?.text;
         let stat = ["stat", "-f", "-c", "%a %b %S", HOLDER_PATH];
-        let free = run(operation, &self.target, &stat).await?.text();
+        let free = self.exec(&self.target, &stat).await?.text;
         let number = |text: &str, index: usize| {
             let word = text.split_whitespace().nth(index);
             word.and_then(|word| word.parse::<u64>().ok()).ok_or_else(|| {
-                CliError::local(format!("failed to measure the volume: {}", text.trim()))
+                StepError::Failed(format!("failed to measure the volume: {}", text.trim()))
             })
         };
         let used = number(&used, 0)?.saturating_mul(1024);
-        let bytes = |index: usize| -> Result<u64> {
+        let bytes = |index: usize| -> StepResult<u64> {
             Ok(number(&free, index)?.saturating_mul(number(&free, 2)?))
         };
         Ok((used, spare(bytes(0)?, bytes(1)?)))
     }
 
     /// Writes the copy to the target's disk.
-    pub async fn flush(&self, operation: &Operation) -> Result<()> {
-        let synced = run(operation, &self.target, &["sync", "-f", HOLDER_PATH]).await?;
+    pub async fn flush(&self) -> StepResult {
+        let synced = self.exec(&self.target, &["sync", "-f", HOLDER_PATH]).await?;
         if synced.code == 0 {
             return Ok(());
         }
-        Err(CliError::local(format!("failed to flush the copy: {}", synced.text().trim())))
+        Err(StepError::Failed(format!("failed to flush the copy: {}", synced.text.trim())))
     }
 }
 
 /// How much can be written to a disk without putting its node under `DiskPressure`.
 fn spare(free: u64, size: u64) -> u64 {
     free.saturating_sub((size / 100 * RESERVE_PERCENT).min(MAX_RESERVE_BYTES))
-}
-
-async fn exec(operation: &Operation, pod: &str, command: &[&str]) -> Result<PodStream> {
-    let options = v1::ExecOptions {
-        container: quorate_objects::volume_access::HOLDER_CONTAINER.to_owned(),
-        command: command.iter().map(|word| (*word).to_owned()).collect(),
-        stdin: true,
-        stdout: true,
-        stderr: true,
-        tty: false,
-    };
-    Ok(Box::pin(operation.client.exec(&operation.namespace, pod, options)).await?)
-}
-
-async fn run(operation: &Operation, pod: &str, command: &[&str]) -> Result<Exited> {
-    let mut stream = exec(operation, pod, command).await?;
-    relay(&mut stream.output, None, |_| {}).await
-}
-
-/// Passes a program's standard output to `peer`, if there is one, and collects its other output.
-async fn relay(
-    output: &mut PodOutput,
-    peer: Option<&PodInput>,
-    mut sent: impl FnMut(usize),
-) -> Result<Exited> {
-    let mut kept = Vec::new();
-    loop {
-        match (output.next().await?, peer) {
-            (Some(Data::Stdout(data)), Some(peer)) => {
-                sent(data.len());
-                // If the peer has ended, its own output says why.
-                let _ = peer.write(data).await;
-            }
-            (Some(Data::Stdout(data) | Data::Stderr(data)), _) => {
-                kept.extend(data.iter().take(MAX_OUTPUT_BYTES.saturating_sub(kept.len())));
-            }
-            (Some(Data::Exit(exit)), _) => {
-                if let Some(peer) = peer {
-                    let _ = peer.end().await;
-                }
-                return Ok(Exited { code: exit.code, output: kept });
-            }
-            (None, _) => return Err(CliError::local("the connection to a node was lost")),
-        }
-    }
 }
 
 #[cfg(test)]
@@ -216,7 +167,7 @@ mod tests {
 
     #[test]
     fn only_a_live_pass_may_see_changes() {
-        let exited = |code: i32, text: &str| Exited { code, output: text.into() };
+        let exited = |code: i32, text: &str| Exited { code, text: text.into() };
         let fine = Exited::default();
         assert!(Pass::Live.judge(&exited(VANISHED, ""), &fine).is_ok());
         assert!(Pass::Final.judge(&exited(VANISHED, ""), &fine).is_err());

@@ -1,0 +1,121 @@
+//! Starts an Operation, and prints its progress until it has finished.
+
+use std::time::Duration;
+
+use quorate_client::{Client, ListOptions, PatchOptions, PatchType, WriteOptions};
+use quorate_objects::Typed as _;
+use quorate_objects::own::operation::{KIND, Operation, Phase, Spec, Status};
+use serde_json::json;
+use tokio::time::{Instant, sleep};
+
+use crate::error::{CliError, Result};
+use crate::output::print;
+use crate::output::progress::Progress;
+
+/// The cluster version that has Operations.
+const FIRST_VERSION: u32 = 4;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The command stops waiting when the masters do not answer, or a step that must succeed keeps failing,
+/// for this long.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+/// [`attempt`], for which an operation that was undone is an error.
+pub(crate) async fn run(client: &Client, namespace: &str, spec: Spec) -> Result<()> {
+    let status = Box::pin(attempt(client, namespace, spec)).await?;
+    status.error.map_or(Ok(()), |why| Err(CliError::local(why)))
+}
+
+/// Follows the unfinished operation with this spec, or else a new one. Ctrl-C cancels it.
+pub(crate) async fn attempt(client: &Client, namespace: &str, spec: Spec) -> Result<Status> {
+    let operation = match Box::pin(start(client, namespace, spec)).await {
+        Ok(operation) => operation,
+        Err(_)
+            if Box::pin(client.status())
+                .await
+                .is_ok_and(|it| it.cluster_version < FIRST_VERSION) =>
+        {
+            return Err(CliError::local(
+                "this command needs cluster version 4: upgrade all masters and run `quorate upgrade \
+                 finalize`, or use the CLI of release 0.3 until then",
+            ));
+        }
+        Err(error) => return Err(error),
+    };
+    let followed = tokio::select! {
+        status = Box::pin(follow(client, &operation)) => status,
+        _ = tokio::signal::ctrl_c() => Err(CliError::local(match cancel(client, &operation).await {
+            Ok(()) => "interrupted; the operation is cancelled".to_owned(),
+            Err(error) => format!("interrupted, but not cancelled: {}", error.message()),
+        })),
+    };
+    followed.map_err(|error| {
+        let (why, name) = (error.message(), operation.name());
+        CliError::local(format!("{why}\nThe leader finishes or undoes it; see `quorate get -n {namespace} operation/{name}`."))
+    })
+}
+
+pub(crate) async fn unfinished(client: &Client, namespace: &str) -> Result<Vec<Operation>> {
+    let options = ListOptions { namespace: namespace.to_owned(), ..ListOptions::default() };
+    let mut all = Box::pin(client.list_as::<Operation>(&options)).await?;
+    all.retain(|one| !one.status.phase.is_finished() && !one.is_cancelled());
+    Ok(all)
+}
+
+pub(crate) async fn cancel(client: &Client, operation: &Operation) -> Result<()> {
+    let (patch, options) = (json!({"spec": {"cancel": true}}), PatchOptions::default());
+    let (namespace, name) = (operation.namespace(), operation.name());
+    Box::pin(client.patch(&KIND, namespace, name, PatchType::Merge, &patch, &options)).await?;
+    Ok(())
+}
+
+async fn start(client: &Client, namespace: &str, spec: Spec) -> Result<Operation> {
+    let mut others = unfinished(client, namespace).await?.into_iter();
+    if let Some(same) = others.find(|one| one.spec == spec && one.status.error.is_none()) {
+        eprintln!("following operation/{}, which is in progress", same.name());
+        return Ok(same);
+    }
+    let new = Operation::new(namespace, spec).to_value()?;
+    Ok(client.create(&new, &WriteOptions::default()).await?.typed()?)
+}
+
+async fn follow(client: &Client, operation: &Operation) -> Result<Status> {
+    let (mut progress, mut printed, mut fine_at) = (Progress::new(), 0, Instant::now());
+    loop {
+        let trouble =
+            match client.get_as::<Operation>(operation.namespace(), operation.name()).await {
+                Err(error) if error.is_not_found() => {
+                    return Err(CliError::local("the operation was deleted"));
+                }
+                Err(error) => Some(error.message),
+                Ok(Operation { status, spec, .. }) => {
+                    for line in status.log.iter().skip(printed) {
+                        progress.clear();
+                        match line.result {
+                            true => print::line(&line.text)?,
+                            false if spec.claims.is_some() => progress.step(&line.text),
+                            false => progress.note(&line.text),
+                        }
+                    }
+                    printed = status.log.len();
+                    if status.phase.is_finished() {
+                        return Ok(status);
+                    }
+                    let doing = [&status.message, &status.step_error, &status.step];
+                    progress
+                        .waiting(doing.into_iter().find_map(Option::as_deref).unwrap_or("queued"));
+                    status.step_error.filter(|_| status.committed || status.phase == Phase::Undoing)
+                }
+            };
+        match trouble {
+            Some(why) if fine_at.elapsed() >= PATIENCE => return Err(CliError::local(why)),
+            Some(_) => {}
+            None => fine_at = Instant::now(),
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// A duration for `timeoutSeconds`.
+pub(crate) fn seconds(duration: Duration) -> Option<u32> {
+    Some(duration.as_secs().try_into().unwrap_or(u32::MAX))
+}

@@ -1,0 +1,36 @@
+//! Operations: the runner, and the steps of each type of operation that needs only the registry and
+//! the agents. `docs/operation-objects.md` describes the behaviour.
+
+mod network;
+mod runner;
+mod volumes;
+
+use std::sync::Arc;
+
+use quorate_objects::own::operation::Type;
+use quorate_scheduler::SchedulerOptions;
+
+use self::runner::{History, Journal, Runner};
+pub use self::runner::{OperationOptions, Run, Step, StepError, StepResult};
+use crate::framework::context::Context;
+use crate::framework::controller::Controller;
+
+/// The runner of one term, and the controllers that create and delete operations.
+pub(crate) fn build(
+    context: &Arc<Context>,
+    options: &OperationOptions,
+    scheduler: &SchedulerOptions,
+) -> (Runner, [Arc<dyn Controller>; 2]) {
+    let mut options = options.clone();
+    options.procedures.extend([
+        (Type::BackUpVolume, volumes::backup::steps()),
+        (Type::RestoreVolume, volumes::restore::steps()),
+        (Type::MoveVolumes, volumes::relocate::steps(scheduler.clone())),
+        (Type::EncryptNetwork, network::encrypt()),
+        (Type::DecryptNetwork, network::decrypt()),
+    ]);
+    let journal = Arc::new(Journal::new(Arc::clone(context)));
+    let history = Arc::new(History(Arc::clone(&journal)));
+    let requests = Arc::new(volumes::requests::Requests(Arc::clone(&journal)));
+    (Runner::new(journal, options, volumes::likely_node), [history, requests])
+}

@@ -1,0 +1,111 @@
+//! The queue of operations: locks, limits, and turns between namespaces.
+
+use std::collections::BTreeMap;
+
+use quorate_objects::own::operation::{Operation, Type};
+
+// Each limit counts the operations of one type, so backups never take the room of a restore.
+const MAX_IN_CLUSTER: usize = 16;
+const MAX_IN_NAMESPACE: usize = 2;
+/// They must be of different namespaces.
+const MAX_ON_NODE: usize = 2;
+
+/// What an operation occupies.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Ticket {
+    pub uid: String,
+    namespace: String,
+    type_: Option<Type>,
+    created: Option<jiff::Timestamp>,
+    /// Within the namespace.
+    locks: Vec<String>,
+    pub node: Option<String>,
+}
+
+impl Ticket {
+    pub fn of(operation: &Operation) -> Self {
+        let (meta, type_) = (&operation.metadata, operation.spec.type_);
+        let locks = match type_ {
+            Some(Type::EncryptNetwork | Type::DecryptNetwork) => vec!["the pod network".to_owned()],
+            Some(type_) if !type_.has_claims() => vec!["the masters' keys".to_owned()],
+            _ => operation.spec.claims().iter().map(|name| format!("the PVC {name}")).collect(),
+        };
+        Self {
+            uid: meta.uid.clone().unwrap_or_default(),
+            namespace: operation.namespace().to_owned(),
+            type_,
+            created: meta.creation_timestamp.as_ref().map(|time| time.0),
+            locks,
+            node: None,
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Queue {
+    running: Vec<Ticket>,
+    /// When each namespace with waiting operations last started one, as a count of all starts.
+    turns: BTreeMap<String, u64>,
+    starts: u64,
+}
+
+impl Queue {
+    pub fn has(&self, uid: &str) -> bool {
+        self.running.iter().any(|ticket| ticket.uid == uid)
+    }
+
+    pub fn enter(&mut self, ticket: Ticket) {
+        self.starts += 1;
+        self.turns.insert(ticket.namespace.clone(), self.starts);
+        self.running.push(ticket);
+    }
+
+    pub fn leave(&mut self, uid: &str) {
+        self.running.retain(|ticket| ticket.uid != uid);
+    }
+
+    /// Enters all that can run: restores first, and the namespaces in turn. Returns the UID of each
+    /// ticket, and what it waits for.
+    pub fn admit(&mut self, mut waiting: Vec<Ticket>) -> Vec<(String, Option<String>)> {
+        if waiting.is_empty() && self.running.is_empty() {
+            self.turns.clear();
+        }
+        let mut verdicts = Vec::new();
+        loop {
+            waiting.retain(|ticket| {
+                let Some(obstacle) = self.obstacle(ticket) else { return true };
+                verdicts.push((ticket.uid.clone(), Some(obstacle)));
+                false
+            });
+            let next = waiting.iter().enumerate().min_by_key(|(_, one)| {
+                (
+                    one.type_ != Some(Type::RestoreVolume),
+                    self.turns.get(&one.namespace),
+                    one.created,
+                )
+            });
+            let Some((index, _)) = next else { return verdicts };
+            verdicts.push((waiting[index].uid.clone(), None));
+            self.enter(waiting.remove(index));
+        }
+    }
+
+    fn obstacle(&self, ticket: &Ticket) -> Option<String> {
+        let is_beside = |other: &&Ticket| other.namespace == ticket.namespace;
+        let mut held = self.running.iter().filter(is_beside).flat_map(|other| &other.locks);
+        if let Some(lock) = held.find(|lock| ticket.locks.contains(lock)) {
+            return Some(format!("waiting for another operation on {lock}"));
+        }
+        let alike = || self.running.iter().filter(|other| other.type_ == ticket.type_);
+        let on_node = || alike().filter(|other| other.node.is_some() && other.node == ticket.node);
+        let is_full = alike().count() >= MAX_IN_CLUSTER
+            || alike().filter(is_beside).count() >= MAX_IN_NAMESPACE
+            || on_node().count() >= MAX_ON_NODE
+            || on_node().any(|other| is_beside(&other));
+        is_full.then(|| "waiting for other operations of its type".to_owned())
+    }
+}
+
+#[cfg(test)]
+#[path = "queue_test.rs"]
+mod tests;

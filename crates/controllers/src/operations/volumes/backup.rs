@@ -1,0 +1,219 @@
+//! The steps of a backup: through which pod it reads the volume, and what it leaves in the record.
+
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::{Namespace, Pod};
+use quorate_objects::node_features::Feature;
+use quorate_objects::own::operation::Type;
+use quorate_objects::volume_backup::task::{Action, MAX_LISTED, Outcome, VERIFY_PARTS, Verify};
+use quorate_objects::volume_backup::{
+    BACKUP_REQUEST, Backup, BackupRequest, Keep, POST_HOOK, PRE_HOOK, Problem, Record, Repository,
+    Restore, Stage,
+};
+use quorate_objects::{fnv, pod, storage, time, volume_access};
+use quorate_registry::EventType;
+
+use super::{
+    Claim, TaskInputs, able_node, destination, holder, is_block, name_of, namespace_of, node_of,
+    only_claim, record, run_task, source_of,
+};
+use crate::framework::context::Context;
+use crate::operations::runner::{Run, Step, StepError, StepResult};
+
+const WEEK_SECONDS: i64 = 7 * 24 * 3600;
+const MAX_ERROR_CHARS: usize = 1000;
+const VERIFY_FAILED: &str = "the backups failed verification; see `quorate volume list`";
+/// The step of a record's [`Stage::BackingUp`].
+pub(super) const SAVE: &str = "Save";
+
+pub(crate) fn steps() -> Vec<Step> {
+    vec![
+        Step::new("Prepare", prepare).undo(end),
+        Step::new(SAVE, save).undo(holder::remove),
+        Step::new("Record", end).commits(),
+        Step::new("CleanUp", holder::remove),
+    ]
+}
+
+fn settings(context: &Context, claim: &Claim) -> StepResult<(Repository, Keep)> {
+    let destination = destination(context)?;
+    if destination.read_only {
+        return Err(StepError::failed(
+            "the destination is read-only; see `quorate volume configure`",
+        ));
+    }
+    let repository = destination.repository(namespace_of(claim), name_of(claim));
+    let keep = Keep::of(claim, context.get::<Namespace>("", namespace_of(claim)).as_deref());
+    Ok((repository.map_err(StepError::failed)?, keep.map_err(StepError::failed)?))
+}
+
+/// Makes the record one of the present destination. What it knows of another one is dropped.
+pub(super) fn follow_destination(context: &Context, claim: &Claim, record: &mut Record) {
+    let repository =
+        destination(context).map(|it| it.repository(namespace_of(claim), name_of(claim)));
+    let Ok(Ok(repository)) = repository else { return };
+    let hash = format!("{:x}", fnv(repository.root.as_bytes()));
+    if !record.destination.is_empty() && record.destination != hash {
+        let Record { uid, restored, restore_error, .. } = std::mem::take(record);
+        *record = Record { uid, restored, restore_error, ..Record::default() };
+    }
+    record.destination = hash;
+}
+
+async fn prepare(run: Run) -> StepResult {
+    let claim = only_claim(&run)?;
+    settings(run.context(), &claim)?;
+    place(&run, &claim)?;
+    let begin = |record: &mut Record, claim: &mut Claim| {
+        follow_destination(run.context(), claim, record);
+        record.job = Some(record::job(&run, Stage::BackingUp));
+    };
+    record::change(&run, begin).await
+}
+
+/// Chooses a running pod of the PVC, preferably one with hooks, or else the node for a holder pod.
+fn place(run: &Run, claim: &Claim) -> StepResult {
+    let context = run.context();
+    if is_block(claim) {
+        return Err(StepError::failed("a PVC with the volumeMode Block cannot be backed up"));
+    }
+    if storage::volume_of(claim).is_none() {
+        return Err(StepError::failed("the PVC has no volume yet"));
+    }
+    if volume_access::hold_of(claim).is_some() {
+        return Err(StepError::failed("the PVC is being moved or restored"));
+    }
+    let mut users = context.list::<Pod>(Some(run.namespace()));
+    users.retain(|one| {
+        pod::is_active(one) && volume_access::is_placed_user(one, run.spec().claims())
+    });
+    let is_running = |object: &Pod| pod::phase(object) == "Running";
+    let best = users.iter().max_by_key(|one| (is_running(one), has_hooks(one), pod::is_ready(one)));
+    if let Some(starting) = best.filter(|best| !is_running(best) && has_hooks(best)) {
+        // It would start to write while a holder pod's backup reads, without its hooks.
+        let name = starting.metadata.name.as_deref().unwrap_or_default();
+        return Err(StepError::Failed(format!("pod {name} has backup hooks, but is not running")));
+    }
+    // Elsewhere, a holder pod could take a ReadWriteOnce volume from a pod that is starting.
+    let beside = best.and_then(|best| pod::node_name(best)).map(str::to_owned);
+    let node = beside.or_else(|| node_of(context, claim));
+    node.as_deref().map(|name| able_node(context, name, Feature::VolumeBackups)).transpose()?;
+    run.set(|status| {
+        status.pod =
+            best.filter(|best| is_running(best)).and_then(|best| best.metadata.name.clone());
+        (status.node, status.sources) = (node, vec![source_of(context, claim)]);
+    });
+    Ok(())
+}
+
+async fn inputs(run: &Run) -> StepResult<TaskInputs> {
+    let (context, claim, job) =
+        (run.context(), only_claim(run)?, record::job(run, Stage::BackingUp));
+    let (repository, keep) = settings(context, &claim)?;
+    let object = match &job.pod {
+        Some(name) => {
+            let found = context.get::<Pod>(run.namespace(), name).filter(|one| pod::is_active(one));
+            found.ok_or_else(|| StepError::Failed(format!("pod {name} was stopped")))?
+        }
+        None => holder::running(run, &holder::task_pod(run, &claim, &claim)).await?,
+    };
+    let verify = verification(
+        &record::read(context, &claim)?,
+        run.spec().verify == Some(true),
+        job.started.0,
+    );
+    Ok((object, claim, repository, Action::Backup { time: time::now(), keep, verify }))
+}
+
+async fn save(run: Run) -> StepResult {
+    let outcome = run_task(&run, "backing up", || inputs(&run)).await?;
+    record::change(&run, |record, claim| note(&run, claim, record, outcome.clone())).await?;
+    match &outcome.backup {
+        Some(id) => run.report(format!("saved the backup {id}")),
+        None if outcome.succeeded => run.report("the volume is empty; there is nothing to back up"),
+        None => {}
+    }
+    let damaged = matches!(outcome.verified, Some(Err(_))).then(|| VERIFY_FAILED.to_owned());
+    outcome.error.or(damaged).map_or(Ok(()), |why| Err(StepError::Failed(why)))
+}
+
+fn note(run: &Run, claim: &Claim, record: &mut Record, outcome: Outcome) {
+    let warn = |reason, text: &str| run.context().event(claim, EventType::Warning, reason, text);
+    let (started, is_scheduled) = (run.status().start_time, run.spec().scheduled == Some(true));
+    if let Some(listed) = outcome.backups {
+        let is_new = |made: &&Backup| record.backups.iter().all(|known| known.id != made.id);
+        if let Some(made) = listed.first().filter(|_| outcome.backup.is_some()).filter(is_new) {
+            let volume = storage::volume_of(claim).unwrap_or_default();
+            record.note_series(volume, &made.series, !is_scheduled);
+            if let Some(id) = record.recreated_after.clone() {
+                warn("VolumeRecreated", &Problem::Recreated(id).to_string());
+            }
+        }
+        record.backups = with_sizes(listed, &record.backups);
+    }
+    if outcome.succeeded {
+        // An empty volume satisfies its schedule. Without one, it still has no backup.
+        if outcome.backup.is_some() || is_scheduled {
+            record.last_success.clone_from(&started);
+        }
+        (record.off_cluster, record.failures) = (outcome.off_cluster, 0);
+    }
+    if let Some(verified) = outcome.verified {
+        record.verify_error = verified.err().map(|why| why.chars().take(MAX_ERROR_CHARS).collect());
+        match &record.verify_error {
+            None => record.last_verified = started,
+            Some(why) => warn("BackupVerificationFailed", why),
+        }
+    }
+}
+
+/// Records how the backup has ended, and removes its request.
+async fn end(run: Run) -> StepResult {
+    let error = run.status().error.filter(|why| why != VERIFY_FAILED);
+    let mut others = run.journal.unfinished(Some(run.namespace()));
+    others.retain(|one| one.is(Type::RestoreVolume) && one.spec.claims == run.spec().claims);
+    let end = |record: &mut Record, claim: &mut Claim| {
+        record::end_job(&run, record);
+        if let Some(why) = &error {
+            // It has made way for a restore, and its request is served afterwards.
+            if !others.is_empty() || Restore::of(claim) != Ok(None) {
+                return;
+            }
+            record::count_failure(run.context(), record, "");
+            run.context().event(claim, EventType::Warning, "BackupFailed", why);
+        }
+        record.error = error;
+        if BackupRequest::of(claim).map(|request| request.id) == run.spec().request {
+            claim.metadata.annotations.get_or_insert_default().remove(BACKUP_REQUEST);
+        }
+    };
+    record::change(&run, end).await
+}
+
+fn has_hooks(object: &Pod) -> bool {
+    let Some(spec) = &object.spec else { return false };
+    let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
+    let mut variables = containers.flat_map(|container| container.env.iter().flatten());
+    variables.any(|variable| variable.name == PRE_HOOK || variable.name == POST_HOOK)
+}
+
+/// The first backup of each week verifies the next part of the data. After a failure, every backup
+/// verifies all of it.
+pub(super) fn verification(record: &Record, is_requested: bool, now: Timestamp) -> Option<Verify> {
+    if is_requested || record.verify_error.is_some() {
+        return Some(Verify::All);
+    }
+    let week = |time: Timestamp| time.as_second().div_euclid(WEEK_SECONDS);
+    let part = u8::try_from(week(now).rem_euclid(VERIFY_PARTS.into())).unwrap_or_default();
+    let last = record.last_verified.as_ref().map(|time| week(time.0));
+    (last != Some(week(now))).then_some(Verify::Part(part + 1))
+}
+
+/// An agent measures only the backup that it makes.
+fn with_sizes(mut listed: Vec<Backup>, known: &[Backup]) -> Vec<Backup> {
+    listed.truncate(MAX_LISTED);
+    for backup in &mut listed {
+        let size = known.iter().find(|old| old.id == backup.id).and_then(|old| old.bytes);
+        backup.bytes = backup.bytes.or(size);
+    }
+    listed
+}

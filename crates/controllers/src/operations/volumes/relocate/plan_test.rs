@@ -1,0 +1,137 @@
+#![allow(clippy::unwrap_used)]
+
+use quorate_objects::own::operation::{KIND, Operation, Spec, Type};
+use quorate_objects::{Typed as _, kinds, node_features};
+use quorate_registry::{DeleteOptions, WriteOptions};
+use serde_json::{Value, json};
+
+use super::*;
+use crate::fake::{Cluster, deployment, job, options, stateful_set};
+use crate::manager::ControllerManager;
+
+const HOSTNAME: &str = "kubernetes.io/hostname";
+
+/// Nodes n1 with four CPUs and n2 with one, an old agent on n3, and these local PVCs on n1.
+async fn start(names: &[&str]) -> (Cluster, ControllerManager) {
+    let cluster = Cluster::new(3).await;
+    for (name, cpu) in [("n1", "4"), ("n2", "1")] {
+        let declare = |node: &mut Node| {
+            node_features::declare(node, &Feature::ALL);
+            let room = serde_json::from_value(json!({"cpu": cpu, "pods": "99"})).unwrap();
+            node.status.get_or_insert_default().allocatable = room;
+            true
+        };
+        let options = WriteOptions::default();
+        cluster.registry.modify_status(&kinds::NODE, "", name, &options, declare).await.unwrap();
+    }
+    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    for name in names {
+        let claim = json!({
+            "apiVersion": "v1", "kind": "PersistentVolumeClaim",
+            "metadata": {"namespace": "default", "name": name, "annotations": {storage::SELECTED_NODE: "n1"}},
+            "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
+        });
+        cluster.create(claim).await;
+    }
+    let is_ready = |c: &Cluster| {
+        let mut nodes = c.registry.cache().list(&kinds::NODE, None).into_iter();
+        nodes.all(|it| quorate_objects::node::is_ready(&it.typed().unwrap()))
+            && c.list(&kinds::PERSISTENT_VOLUME_CLAIM)
+                .iter()
+                .all(|it| it["status"]["phase"] == "Bound")
+    };
+    cluster.until("the PVCs are bound", is_ready).await;
+    (cluster, leader)
+}
+
+/// Runs the workload's pod on these PVCs, with `fields` in its spec.
+async fn run_on(cluster: &Cluster, mut workload: Value, claims: &[&str], fields: Value) {
+    let (spec, before) = (&mut workload["spec"]["template"]["spec"], cluster.ready());
+    let volume = |name: &&str| json!({"name": name, "persistentVolumeClaim": {"claimName": name}});
+    spec["volumes"] = claims.iter().map(volume).collect();
+    spec.as_object_mut().unwrap().extend(fields.as_object().unwrap().clone());
+    cluster.create(workload).await;
+    cluster.until("the pod runs", |c| c.ready() > before).await;
+}
+
+/// Asserts what a dry run says: its error, or how many PVCs it would move.
+async fn expect(cluster: &Cluster, names: &[&str], node: &str, says: &str) {
+    let claims = Some(names.iter().map(|name| (*name).to_owned()).collect());
+    let spec = Spec {
+        claims,
+        node: Some(node.into()),
+        dry_run: Some(true),
+        ..Spec::of(Type::MoveVolumes)
+    };
+    let created = cluster.create(Operation::new("default", spec).to_value().unwrap()).await;
+    let status =
+        || Operation::from_value(&cluster.get(&KIND, created.name()).unwrap()).unwrap().status;
+    cluster.until("it has finished", |_| status().phase.is_finished()).await;
+    let said = status().error.unwrap_or(format!("moves {}", status().sources.len()));
+    assert!(said.contains(says), "{said}");
+}
+
+#[tokio::test]
+async fn pvcs_of_one_pod_move_together() {
+    let (cluster, _leader) = start(&["a", "b", "c", "other"]).await;
+    run_on(&cluster, deployment("x", 1, "i"), &["b", "c"], json!({})).await;
+    run_on(&cluster, deployment("y", 1, "i"), &["a", "b"], json!({})).await;
+    expect(&cluster, &["a"], "n2", "volume move a b c --to n2").await;
+    expect(&cluster, &["a", "b", "c"], "n2", "moves 3").await;
+    expect(&cluster, &["a"], "n1", "moves 0").await;
+    assert_eq!(cluster.ready(), 2);
+}
+
+#[tokio::test]
+async fn stopped_stateful_set_keeps_its_pvcs_together() {
+    let (cluster, _leader) = start(&["data-db-0", "wal-db-0", "data-db-1"]).await;
+    let mut set = stateful_set("db", 0, "i");
+    let templates = set["spec"]["volumeClaimTemplates"].as_array_mut().unwrap();
+    templates.push(json!({"metadata": {"name": "wal"}, "spec": templates[0]["spec"]}));
+    cluster.create(set).await;
+    expect(&cluster, &["data-db-0"], "n2", "move data-db-0 wal-db-0 --to").await;
+}
+
+#[tokio::test]
+async fn refuses_pods_that_would_not_come_back() {
+    let (cluster, _leader) = start(&["a", "b", "c", "d", "e"]).await;
+    let port =
+        json!([{"name": "c", "image": "i", "ports": [{"containerPort": 80, "hostPort": 80}]}]);
+    run_on(&cluster, deployment("db", 1, "i"), &[], json!({"nodeName": "n2", "containers": port}))
+        .await;
+    let anti = json!({"podAntiAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": [
+        {"topologyKey": HOSTNAME, "labelSelector": {"matchLabels": {"app": "db"}}},
+    ]}});
+    let large = json!([{"name": "c", "image": "i", "resources": {"requests": {"cpu": "2"}}}]);
+    for (name, fields, says) in [
+        ("a", json!({"nodeSelector": {HOSTNAME: "n1"}}), "selector"),
+        ("b", json!({"affinity": anti}), "anti-affinity"),
+        ("c", json!({"containers": large}), "Insufficient cpu"),
+        ("d", json!({"containers": port}), "free ports"),
+    ] {
+        run_on(&cluster, deployment(name, 1, "i"), &[name], fields).await;
+        expect(&cluster, &[name], "n2", says).await;
+    }
+    run_on(&cluster, job("e", "i", &json!({})), &["e"], json!({})).await;
+    expect(&cluster, &["e"], "n2", "wait until it has ended").await;
+    assert!(unstoppable(&Pod::default()).unwrap().contains("nothing would create it"));
+}
+
+#[tokio::test]
+async fn refuses_what_is_no_local_volume() {
+    let (cluster, _leader) = start(&["pin", "a"]).await;
+    let pin =
+        |claim: &mut Value| claim["metadata"]["annotations"][PINNED_PATH] = json!("/srv/data");
+    cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, "pin", pin).await;
+    expect(&cluster, &["pin"], "n2", "/srv/data").await;
+    expect(&cluster, &["none"], "n2", "not exist").await;
+    expect(&cluster, &["a"], "n3", "upgrade it").await;
+    cluster.delete(&kinds::STORAGE_CLASS, "local", DeleteOptions::default()).await;
+    expect(&cluster, &["a"], "n2", "StorageClass \"local\"").await;
+    let device = json!({
+        "apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "metadata": {"name": "local"},
+        "provisioner": storage::PROVISIONER, "parameters": {"option.device": "/x"},
+    });
+    cluster.create(device).await;
+    expect(&cluster, &["a"], "n2", "StorageClass \"local\"").await;
+}
