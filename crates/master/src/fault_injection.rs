@@ -39,8 +39,8 @@ pub fn inject_defect(name: &str) -> Result<(), UnknownDefect> {
     Ok(())
 }
 
-/// Names a directory that all masters share. Its file `fault` has the words `kill` or `repeat`, for
-/// every step and undo, and the name of a step that is to fail. Each fault is injected once, after the
+/// Names a directory that all masters share. Its file `fault` has the words `kill`, `kill-undo` or
+/// `repeat`, or the name of a step that is to fail. Each fault is injected once, after the
 /// step has taken effect, and leaves the file `OPERATION.STEP.FAULT`.
 const STEP_FAULTS: &str = "QUORATE_STEP_FAULTS";
 
@@ -52,7 +52,7 @@ pub(crate) fn break_steps(options: OperationOptions) -> OperationOptions {
             words.split_whitespace().any(|given| given == word)
                 && fs::File::create_new(dir.join(format!("{operation}.{step}.{fault}"))).is_ok()
         };
-        if is_due("kill", "kill") {
+        if is_due(if step.starts_with("Undo") { "kill-undo" } else { "kill" }, "kill") {
             tracing::error!(operation, step, "FAULT INJECTION: the leader dies");
             std::process::abort();
         } else if is_due("repeat", "repeat") {

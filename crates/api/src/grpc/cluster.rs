@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_objects::kinds;
+use quorate_objects::own::operation::{self, Operation};
 use quorate_operations::Operations;
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
@@ -317,7 +318,21 @@ impl ClusterService {
         };
         response.alarms.extend(s.disk_stalled.then(|| "DISK_STALLED".to_owned()));
         self.operations.report(&mut response);
+        response.warnings.extend(s.leadership.ready.and_then(|_| self.stuck_operations()));
         response
+    }
+
+    /// It names none, because every user can read the status.
+    fn stuck_operations(&self) -> Option<String> {
+        let all = self.registry.cache().list(&operation::KIND, None);
+        let is_stuck = |one: &&Arc<quorate_registry::Object>| {
+            one.mentions("stepError")
+                && !one.typed::<Operation>().is_ok_and(|it| it.status.step_error.is_none())
+        };
+        let count = all.iter().filter(is_stuck).count();
+        (count > 0).then(|| {
+            format!("operations whose step keeps failing: {count}; see `quorate get operations -A`")
+        })
     }
 
     fn member_id(&self, name: &str) -> Result<u64, Status> {

@@ -55,7 +55,7 @@ pub(super) fn finish(masters: &Masters) -> Vec<Step> {
 async fn survey(all: &Client) -> StepResult<CaProgress> {
     let progress = Box::pin(all.ca_progress()).await.map_err(retry)?;
     if !progress.unreachable.is_empty() {
-        return Err(StepError::Failed(format!(
+        return Err(StepError::Retry(format!(
             "a CA rotation needs every master: start these, or remove them with `quorate members \
              remove`\n  {}",
             progress.unreachable.join("\n  ")

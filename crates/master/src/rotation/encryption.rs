@@ -53,7 +53,7 @@ async fn survey(all: &Client, count_values: bool) -> StepResult<Vec<Master>> {
     let mut masters = Vec::new();
     for member in members {
         let failed = |why: &str| {
-            StepError::Failed(format!("{}: {why}\n  every master must answer", member.name))
+            StepError::Retry(format!("{}: {why}\n  every master must answer", member.name))
         };
         let counts = count_values && masters.is_empty();
         let status =

@@ -1,4 +1,4 @@
-//! CA rotation: the steps that `quorate ca` drives, and each master's evidence of its progress.
+//! CA rotation: the steps that the leader drives, and each master's evidence of its progress.
 
 use std::collections::BTreeSet;
 

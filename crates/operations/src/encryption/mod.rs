@@ -1,4 +1,4 @@
-//! Encryption at rest: its status, and the steps that enable it and rotate its key. The CLI runs the
+//! Encryption at rest: its status, and the steps that enable it and rotate its key. The leader runs the
 //! steps in order, some on every master; the registry does the encrypting.
 
 mod request_cache;

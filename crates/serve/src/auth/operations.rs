@@ -26,7 +26,12 @@ pub(super) fn check(auth: &Auth, user: &User, new: &Value) -> Result<(), Registr
     match operation.spec.type_ {
         Some(Type::BackUpVolume | Type::RestoreVolume) => {}
         Some(Type::MoveVolumes) => {
-            needed.extend(["create", "delete"].map(|verb| core(verb, "pods", "")))
+            needed.extend(["create", "delete"].map(|verb| core(verb, "pods", "")));
+            // Its plan looks at the whole cluster.
+            needed.push(Attributes {
+                namespace: String::new(),
+                ..core("list", "persistentvolumes", "")
+            });
         }
         Some(Type::EncryptNetwork | Type::DecryptNetwork) => {
             needed.push(core("patch", "configmaps", SETTINGS_NAME))

@@ -16,7 +16,7 @@ use serde_json::Value;
 /// Names the binary of the previous release.
 const OLD_BINARY: &str = "QUORATE_OLD_BIN";
 /// The newest cluster version of the binary under test.
-const NEW_CLUSTER_VERSION: u64 = 3;
+const NEW_CLUSTER_VERSION: u64 = 4;
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 const NODES: [&str; 2] = ["n1", "n2"];
 /// Pods that must run untouched from beginning to end.

@@ -5,6 +5,7 @@ mod damage;
 mod encryption;
 mod failover;
 mod members;
+mod operations;
 mod restore;
 mod sick_masters;
 mod unnoticed;
