@@ -11,8 +11,6 @@
 //! with its schema and columns, which is found only through [`other_versions`].
 
 mod formats;
-mod go_regex;
-pub(crate) mod pattern;
 mod schema;
 mod structural;
 mod validator;

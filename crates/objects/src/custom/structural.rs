@@ -7,10 +7,10 @@ use std::collections::HashSet;
 
 use serde_json::{Map, Value};
 
-use super::pattern::{MAX_TOTAL_BYTES, Pattern};
 use super::schema::MAX_DEPTH;
 use super::validator::Validator;
 use crate::error::{Errors, FieldError, FieldErrorKind};
+use quorate_cel::pattern::{MAX_TOTAL_BYTES, Pattern};
 
 /// A schema as JSON, in bytes.
 const MAX_BYTES: usize = 1024 * 1024;

@@ -9,9 +9,9 @@ use std::collections::BTreeSet;
 use serde_json::{Map, Value};
 
 use super::formats::is_format;
-use super::pattern::Pattern;
 use super::schema::{COMMON_FIELDS, MAX_DEPTH};
 use crate::error::{Errors, FieldError, FieldErrorKind, MAX_ERRORS};
+use quorate_cel::pattern::Pattern;
 
 /// Steps of one validation, which would otherwise grow with the size of the object times that of
 /// the schema. A step is about as much work as one regex state takes for one byte.

@@ -10,7 +10,7 @@ use cel::objects::Key;
 use cel::{IdedExpr, Value};
 
 use super::{Program, functions, shortened, values};
-use crate::custom::pattern::Pattern;
+use crate::pattern::Pattern;
 
 /// Bounds the recursion of evaluation.
 const MAX_DEPTH: usize = 100;

@@ -7,8 +7,9 @@
 mod equality;
 mod eval;
 mod functions;
+mod go_regex;
 mod meter;
-mod rules;
+pub mod pattern;
 mod source;
 mod time;
 mod tree;
@@ -24,7 +25,7 @@ use serde_json::Value as Json;
 use self::equality::UnorderedLists;
 use self::eval::Evaluator;
 use self::meter::Meter;
-pub use self::rules::{check_rules, definition_warnings, unenforced_rules, validate_rules};
+pub use self::values::property;
 
 /// Cost of one expression. A unit is one step, one value or 16 bytes of text.
 const EXPRESSION_COST: usize = 2_000_000;
@@ -72,7 +73,8 @@ pub fn compile(expression: &str) -> Result<Arc<Program>, String> {
 }
 
 /// Whether the expression is well-formed, but uses a function or a literal that is not supported.
-fn is_unsupported(expression: &str) -> bool {
+#[must_use]
+pub fn is_unsupported(expression: &str) -> bool {
     parse(expression).is_ok_and(|program| program.unsupported.is_some())
 }
 
@@ -126,6 +128,9 @@ pub struct Scope {
     spent: usize,
 }
 
+/// The result of [`Scope::convert`].
+pub struct Converted(cel::Value);
+
 impl Scope {
     /// Sets a variable.
     pub fn bind(&mut self, name: &str, value: &Json) {
@@ -171,6 +176,28 @@ impl Scope {
     #[must_use]
     pub fn is_exhausted(&self) -> bool {
         self.spent >= SCOPE_COST
+    }
+
+    /// Makes `self` and `oldSelf` the only variables, for a CRD's rule. `optional` wraps the latter.
+    pub fn bind_transition(&mut self, new: &Converted, old: Option<&Converted>, optional: bool) {
+        self.variables.clear();
+        self.set("self", Ok(new.0.clone()));
+        let old = old.map(|old| old.0.clone());
+        if let Some(old) = if optional { Some(values::optional(old)) } else { old } {
+            self.set("oldSelf", Ok(old));
+        }
+    }
+
+    /// Converts a value by its OpenAPI schema, and notes which of its lists have no order.
+    pub fn convert(&mut self, value: &Json, schema: &Json) -> Converted {
+        let value = values::from_json(value, schema);
+        self.unordered.collect(&value, schema);
+        Converted(value)
+    }
+
+    /// Forgets the lists of the values that were converted so far.
+    pub fn forget_converted(&mut self) {
+        self.unordered = UnorderedLists::default();
     }
 
     fn set(&mut self, name: &str, value: Outcome) {

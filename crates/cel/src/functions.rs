@@ -9,7 +9,7 @@ use kube_cel::KubeCelExt;
 
 use super::meter::{BYTES_PER_UNIT, Meter};
 use super::{Outcome, shortened, time, values};
-use crate::custom::pattern::Pattern;
+use crate::pattern::Pattern;
 
 /// Identifiers that qualify a function's name, as in `sets.contains`.
 pub(super) const PREFIXES: &[&str] =

@@ -11,7 +11,7 @@ use regex_syntax::ast::{self, Ast, ClassSetItem, Flag};
 use regex_syntax::hir::{self, Hir, HirKind};
 
 /// Compiled size of all distinct patterns of one CRD.
-pub(super) const MAX_TOTAL_BYTES: usize = 32 << 20;
+pub const MAX_TOTAL_BYTES: usize = 32 << 20;
 /// Size of one automaton. Version 0.1 has the same limit, and cannot serve a CRD that exceeds it.
 const MAX_AUTOMATON_BYTES: usize = 1 << 20;
 /// Compiled patterns that are kept, of all CRDs together.
@@ -37,7 +37,7 @@ impl Weighter<String, Arc<Pattern>> for BySize {
 }
 
 /// A compiled pattern.
-pub(crate) struct Pattern {
+pub struct Pattern {
     regex: meta::Regex,
     /// What it takes to compile and to keep.
     pub bytes: usize,

@@ -76,7 +76,7 @@ pub(super) fn map(entries: HashMap<Key, Value>) -> Value {
 }
 
 /// The schema of a property or of a map's value; null if there is none.
-pub(super) fn property<'a>(schema: &'a Json, name: &str) -> &'a Json {
+pub fn property<'a>(schema: &'a Json, name: &str) -> &'a Json {
     schema["properties"].get(name).unwrap_or(&schema["additionalProperties"])
 }
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 
 use serde_json::{Value, json};
 
-use super::equality::UnorderedLists;
-use super::{Program, Scope, compile_with, is_unsupported, values};
+pub use quorate_cel::{Program, Scope, compile, compile_with};
+use quorate_cel::{is_unsupported, property};
+
 use crate::error::{Errors, FieldError, FieldErrorKind, MAX_ERRORS};
 
 const RULES: &str = "x-kubernetes-validations";
@@ -80,7 +81,7 @@ fn resolve(mut schema: &Value, path: &str, mut rest: &str) -> Option<String> {
             }
         };
         path = child_path(schema, &path, name);
-        schema = Some(values::property(schema, name)).filter(|child| child.is_object())?;
+        schema = Some(property(schema, name)).filter(|child| child.is_object())?;
         rest = after;
     }
     Some(path)
@@ -123,7 +124,7 @@ fn walk(site: &Site<'_>, visit: &mut dyn FnMut(&Site<'_>) -> bool) -> bool {
     };
     match site.value {
         Value::Object(fields) => fields.iter().all(|(name, value)| {
-            let schema = values::property(site.schema, name);
+            let schema = property(site.schema, name);
             let old = site.old.and_then(|old| old.get(name));
             !may_have_rules(schema)
                 || descend(schema, value, old, child_path(site.schema, site.path, name))
@@ -186,12 +187,7 @@ pub fn validate_rules(schema: &Value, object: &Value, old: Option<&Value>) -> Ve
 /// Returns whether validation may continue.
 fn validate_site(site: &Site<'_>, scope: &mut Scope, errors: &mut Vec<FieldError>) -> bool {
     let (mut new, mut old) = (None, None);
-    scope.unordered = UnorderedLists::default();
-    let convert = |value: &Value, scope: &mut Scope| {
-        let value = values::from_json(value, site.schema);
-        scope.unordered.collect(&value, site.schema);
-        value
-    };
+    scope.forget_converted();
     for rule in rules(site.schema) {
         let Ok(program) = program(rule) else { continue };
         let optional = rule["optionalOldSelf"] == true;
@@ -200,15 +196,11 @@ fn validate_site(site: &Site<'_>, scope: &mut Scope, errors: &mut Vec<FieldError
         if skipped {
             continue;
         }
-        scope.variables.clear();
-        let new = new.get_or_insert_with(|| convert(site.value, scope)).clone();
-        scope.set("self", Ok(new));
-        if transition || rule.get("messageExpression").is_some() {
-            let old = old.get_or_insert_with(|| site.old.map(|old| convert(old, scope))).clone();
-            if let Some(old) = if optional { Some(values::optional(old)) } else { old } {
-                scope.set("oldSelf", Ok(old));
-            }
+        let new = new.get_or_insert_with(|| scope.convert(site.value, site.schema));
+        if old.is_none() && (transition || rule.get("messageExpression").is_some()) {
+            old = site.old.map(|old| scope.convert(old, site.schema));
         }
+        scope.bind_transition(new, old.as_ref(), optional);
         let (source, message) = (text(rule, "rule").trim(), text(rule, "message").trim());
         match scope.test(&program) {
             Ok(true) => {}
@@ -318,3 +310,7 @@ fn add_schema_warnings(schema: &Value, path: &str, correlatable: bool, warnings:
     add_schema_warnings(&schema["additionalProperties"], &path, correlatable, warnings);
     add_schema_warnings(&schema["items"], &path, correlatable && keyed, warnings);
 }
+
+#[cfg(test)]
+#[path = "cel_test.rs"]
+mod tests;

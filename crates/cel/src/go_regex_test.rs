@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use crate::custom::pattern::Pattern;
+use crate::pattern::Pattern;
 
 #[test]
 fn patterns_match_as_in_go() {
