@@ -28,6 +28,7 @@ use self::restic::Restic;
 use self::volume::Volume;
 use crate::pods::context::Context;
 
+/// This limit and the next count backups and restores separately, so no backup delays a restore.
 const MAX_RUNNING: usize = 2;
 /// Limit on running and waiting tasks together.
 const MAX_UNFINISHED: usize = 32;
@@ -51,6 +52,7 @@ enum BackupError {
 
 struct Entry {
     pod_uid: String,
+    is_restore: bool,
     /// Shared by the tasks of one pod, so that their hooks do not interleave.
     turn: Arc<tokio::sync::Mutex<()>>,
     finished: Option<(Instant, Outcome)>,
@@ -62,7 +64,8 @@ pub struct VolumeBackups {
     cluster: String,
     data_dir: PathBuf,
     tasks: Mutex<BTreeMap<(String, u32), Entry>>,
-    permits: Semaphore,
+    backup_permits: Semaphore,
+    restore_permits: Semaphore,
     recovered: OnceCell<()>,
     cancel: CancellationToken,
 }
@@ -79,7 +82,8 @@ impl VolumeBackups {
             cluster: cluster.to_owned(),
             data_dir: std::path::absolute(context.data_dir.as_ref()?).ok()?,
             tasks: Mutex::default(),
-            permits: Semaphore::new(MAX_RUNNING),
+            backup_permits: Semaphore::new(MAX_RUNNING),
+            restore_permits: Semaphore::new(MAX_RUNNING),
             recovered: OnceCell::new(),
             cancel: cancel.clone(),
         });
@@ -104,16 +108,23 @@ impl VolumeBackups {
         tasks.retain(|_, entry| {
             entry.finished.as_ref().is_none_or(|(at, _)| at.elapsed() < OUTCOME_LIFETIME)
         });
-        if tasks.values().filter(|entry| entry.finished.is_none()).count() >= MAX_UNFINISHED {
+        let is_restore = matches!(task.action, Action::Restore { .. });
+        let alike = tasks.values().filter(|entry| entry.is_restore == is_restore);
+        if alike.filter(|entry| entry.finished.is_none()).count() >= MAX_UNFINISHED {
             return Some(failure("too many backups and restores are waiting"));
         }
         let same_pod = tasks.values().find(|entry| entry.pod_uid == task.pod_uid);
         let turn = same_pod.map(|entry| Arc::clone(&entry.turn)).unwrap_or_default();
         let pod_uid = task.pod_uid.clone();
-        tasks.insert(key.clone(), Entry { pod_uid, turn: Arc::clone(&turn), finished: None });
+        tasks.insert(
+            key.clone(),
+            Entry { pod_uid, is_restore, turn: Arc::clone(&turn), finished: None },
+        );
         let this = Arc::clone(self);
         let work = async move {
             let _turn = turn.lock().await;
+            let permits = if is_restore { &this.restore_permits } else { &this.backup_permits };
+            let _permit = permits.acquire().await;
             let outcome = AssertUnwindSafe(Box::pin(this.run(task))).catch_unwind().await;
             let outcome = outcome.unwrap_or_else(|_| failure("the task panicked"));
             if let Some(entry) = this.tasks.lock().get_mut(&key) {
@@ -127,7 +138,6 @@ impl VolumeBackups {
     }
 
     async fn run(&self, task: Task) -> Outcome {
-        let _permit = self.permits.acquire().await;
         self.recover().await;
         let mut outcome = Outcome::default();
         let repository = &task.repository.name;

@@ -57,6 +57,7 @@ fn instead_of_creating(kind: &Kind) -> Option<&'static str> {
         "ClusterConfig" => Some("edit the one named `cluster`"),
         "Fault" => Some("run `quorate chaos drill`"),
         "Image" => Some("run `quorate image push`"),
+        "VolumeBackup" => Some("run `quorate volume backup`, or create an Operation"),
         _ => None,
     }
 }
