@@ -39,7 +39,7 @@ impl VolumeLeases {
     async fn finish(&self, key: &Key, lease: &Lease, swaps: &str) -> Result<(), ControllerError> {
         match serde_json::from_str::<Vec<Swap>>(swaps) {
             Ok(swaps) => {
-                drop(swap_all(&self.context, &key.namespace, &key.name, &swaps, false).await?)
+                swap_all(&self.context, &key.namespace, &key.name, &swaps, false).await?;
             }
             Err(error) => {
                 let text = format!("nothing was moved: {SWAP} cannot be read: {error}");

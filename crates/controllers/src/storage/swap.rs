@@ -53,8 +53,9 @@ fn check(context: &Context, namespace: &str, hold: &str, swap: &Swap) -> Option<
     let current = storage::volume_of(&claim).unwrap_or_default();
     let is_expected = current == swap.from || Some(current) == new.metadata.name.as_deref();
     // A quota counts the PVC's own class and size, whichever PV it has.
-    let is_alike = storage::class_of(&claim)
-        .is_none_or(|class| storage::class_of(&staging) == Some(class))
+    let mode = |claim: &PersistentVolumeClaim| claim.spec.as_ref()?.volume_mode.clone();
+    let is_alike = mode(&staging) == mode(&claim)
+        && storage::class_of(&claim).is_none_or(|class| storage::class_of(&staging) == Some(class))
         && storage::requested(&staging) <= storage::requested(&claim);
     let is_ready = is_marked && is_expected && is_alike && is_swappable(&new, &claim, &staging);
     let is_begun = storage::is_bound_to(&new, &claim);

@@ -17,8 +17,6 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::operation;
 
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
 /// Arguments of `quorate network`.
 #[derive(Args, Debug)]
 pub struct Network {
