@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(tools/install/get.sh cargo-deny)"
 
-.PHONY: help demo test test-binaries test-upgrade test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-operations test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -63,6 +63,12 @@ test-upgrade: clients ## Upgrades a cluster of the last release under load, roll
 	$(CARGO_BUILD); \
 	QUORATE_OLD_BIN=$$old $(NEXTEST) --test e2e --run-ignored all --no-capture install::upgrade:: the_manual_works; \
 	QUORATE_OLD_BIN=$$old QUORATE_BIN=$(BIN)/quorate tests/upgrade/run.sh
+
+test-operations: deps ## Kills the leader after each step of each operation, repeats each step, and fails each step
+	$(CARGO_BUILD)
+	wireguard=$$(tools/install/debian.sh wireguard); \
+	export PATH=$$PATH:$$wireguard/usr/bin; \
+	$(NEXTEST) --test e2e --run-ignored only --success-output final masters::operations::
 
 test-failover: deps ## Helm, kubectl rollout status and a 1 GiB kubectl cp while a master is killed every 3 s
 	@tools/install/get.sh kubectl-{current,previous} helm >/dev/null

@@ -23,6 +23,10 @@ check_new_kinds() {
     fi
     check "the cluster version is 4" has '.cluster_version == 4' quorate upgrade plan
     check "a backup is listed as an operation" prints '[Bb]ackup' quorate get operations -A
+    check "the backup records are migrated" eventually has 'any(.items[]; .status.backups != [])' quorate get volumebackups -A
+    check "the images are migrated" eventually has '.items != []' quorate get images -A
+    check "the certificate is migrated" eventually has '.items != []' quorate get certificates -A
+    check "the settings are migrated" eventually has '.spec | .encryptPodNetwork and .acme != null' quorate get clusterconfig cluster
 }
 
 now() { date --utc +%FT%TZ; }

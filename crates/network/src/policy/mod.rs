@@ -69,6 +69,8 @@ pub enum PolicyError {
     },
 }
 
+type SyncResult = Result<(), Arc<PolicyError>>;
+
 /// The interface between the pod workers and the sync task. On a hollow node the task is not
 /// started; such a node receives no policies, so nothing waits for it.
 #[derive(Default)]
@@ -77,7 +79,7 @@ pub struct PolicyEnforcer {
     /// sandbox.
     sandboxes: Mutex<BTreeMap<Ipv4Addr, String>>,
     /// Workers that wait for the result of the next sync.
-    waiting: Mutex<Vec<oneshot::Sender<Result<(), Arc<PolicyError>>>>>,
+    waiting: Mutex<Vec<oneshot::Sender<SyncResult>>>,
     changed: Notify,
     problem: watch::Sender<Option<String>>,
 }
