@@ -34,6 +34,8 @@ async fn run(cluster: &Cluster, type_: Type) -> Result<()> {
 }
 
 pub(super) async fn rotate_key(cluster: &Cluster) -> Result<()> {
+    // An upgraded cluster starts without encryption.
+    run(cluster, Type::EnableEncryption).await?;
     run(cluster, Type::RotateEncryptionKey).await?;
     let pki = cluster.masters().first().context("no master")?.directory().join(programs::PKI);
     cluster.keys.replace(std::fs::read_to_string(pki.join(KEY_FILE))?);
