@@ -245,6 +245,7 @@ impl Drill {
         eprintln!("{}. {}: {}", index + 1, describe(step, &choice), choice.describe_targets());
         self.probers.iter().for_each(|prober| *prober.tally() = Tally::default());
         let (started, mut healed) = (self.clock.now(), None);
+        let begun = Instant::now();
         // Never abandoned halfway, so that healing finds every fault.
         let calls = choice.faults.iter().map(|fault| self.client.inject_fault(fault.clone()));
         let results = join_all(calls).await;
@@ -253,6 +254,13 @@ impl Drill {
             results.into_iter().collect::<Result<Vec<_>, ClientError>>()?;
             let work = async {
                 self.await_deadline(step, &choice).await?;
+                // A machine's clock may run a little faster than this one.
+                if begun.elapsed() < step.duration().mul_f32(0.95) {
+                    let seconds = begun.elapsed().as_secs();
+                    eprintln!(
+                        "Warning: the fault lasted only {seconds} s: its target ended, or its Fault was deleted"
+                    );
+                }
                 healed = Some(self.clock.now());
                 let machine = choice.faults.first().filter(|_| step.fault.scope() != Scope::Pod);
                 self.settle(&baseline, machine, self.plan.recovery_timeout).await

@@ -41,17 +41,19 @@ pub(crate) async fn attempt(client: &Client, namespace: &str, spec: Spec) -> Res
         }
         Err(error) => return Err(error),
     };
-    let followed = tokio::select! {
+    tokio::select! {
         status = Box::pin(follow(client, &operation)) => status,
-        _ = tokio::signal::ctrl_c() => Err(CliError::local(match cancel(client, &operation).await {
-            Ok(()) => "interrupted; the operation is cancelled".to_owned(),
-            Err(error) => format!("interrupted, but not cancelled: {}", error.message()),
-        })),
-    };
-    followed.map_err(|error| {
-        let (why, name) = (error.message(), operation.name());
-        CliError::local(format!("{why}\nThe leader finishes or undoes it; see `quorate get -n {namespace} operation/{name}`."))
-    })
+        _ = tokio::signal::ctrl_c() => Err(match cancel(client, &operation).await {
+            Ok(()) => left_running(&operation, "interrupted; the operation is cancelled"),
+            Err(error) => left_running(&operation, &format!("not cancelled: {}", error.message())),
+        }),
+    }
+}
+
+fn left_running(operation: &Operation, why: &str) -> CliError {
+    let (namespace, name) = (operation.namespace(), operation.name());
+    let command = format!("quorate get -n {namespace} operation/{name}");
+    CliError::local(format!("{why}\nThe leader finishes or undoes it; see `{command}`."))
 }
 
 pub(crate) async fn unfinished(client: &Client, namespace: &str) -> Result<Vec<Operation>> {
@@ -79,35 +81,51 @@ async fn start(client: &Client, namespace: &str, spec: Spec) -> Result<Operation
 }
 
 async fn follow(client: &Client, operation: &Operation) -> Result<Status> {
-    let (mut progress, mut printed, mut fine_at) = (Progress::new(), 0, Instant::now());
+    let (mut progress, mut last, mut fine_at) =
+        (Progress::new(), Status::default(), Instant::now());
     loop {
-        let trouble =
-            match client.get_as::<Operation>(operation.namespace(), operation.name()).await {
-                Err(error) if error.is_not_found() => {
-                    return Err(CliError::local("the operation was deleted"));
-                }
-                Err(error) => Some(error.message),
-                Ok(Operation { status, spec, .. }) => {
-                    for line in status.log.iter().skip(printed) {
-                        progress.clear();
-                        match line.result {
-                            true => print::line(&line.text)?,
-                            false if spec.claims.is_some() => progress.step(&line.text),
-                            false => progress.note(&line.text),
-                        }
+        let trouble = match client
+            .get_as::<Operation>(operation.namespace(), operation.name())
+            .await
+        {
+            Err(error) if error.is_not_found() => {
+                let outcome = if last.committed {
+                    "has finished"
+                } else {
+                    "is undone unless it was committed just before"
+                };
+                return Err(CliError::local(format!("the operation was deleted, and {outcome}")));
+            }
+            Err(error) => Some(error.message),
+            Ok(Operation { status, spec, .. }) => {
+                for line in status.log.iter().skip(last.log.len()) {
+                    progress.clear();
+                    match line.result {
+                        true => print::line(&line.text)?,
+                        false if spec.claims.is_some() => progress.step(&line.text),
+                        false => progress.note(&line.text),
                     }
-                    printed = status.log.len();
-                    if status.phase.is_finished() {
-                        return Ok(status);
-                    }
-                    let doing = [&status.message, &status.step_error, &status.step];
-                    progress
-                        .waiting(doing.into_iter().find_map(Option::as_deref).unwrap_or("queued"));
-                    status.step_error.filter(|_| status.committed || status.phase == Phase::Undoing)
                 }
-            };
+                if let Some(why) = status.step_error.as_ref().filter(|_| last.step_error.is_none())
+                {
+                    progress.note(&format!("warning: {why}; retrying"));
+                }
+                if status.phase == Phase::Pending && status.message != last.message {
+                    progress.note(status.message.as_deref().unwrap_or_default());
+                }
+                last = status.clone();
+                if status.phase.is_finished() {
+                    return Ok(status);
+                }
+                let doing = [&status.message, &status.step_error, &status.step];
+                progress.waiting(doing.into_iter().find_map(Option::as_deref).unwrap_or("queued"));
+                status.step_error.filter(|_| status.committed || status.phase == Phase::Undoing)
+            }
+        };
         match trouble {
-            Some(why) if fine_at.elapsed() >= PATIENCE => return Err(CliError::local(why)),
+            Some(why) if fine_at.elapsed() >= PATIENCE => {
+                return Err(left_running(operation, &why));
+            }
             Some(_) => {}
             None => fine_at = Instant::now(),
         }

@@ -55,6 +55,12 @@ pub struct ClientError {
 }
 
 impl ClientError {
+    /// The last failure in one line, for a call to a single master.
+    #[must_use]
+    pub fn brief(&self) -> &str {
+        self.tried.last().map_or(&self.message, |attempt| &attempt.problem)
+    }
+
     /// An error made on this side of the wire.
     pub fn new(code: Code, reason: &str, message: impl Into<String>) -> Self {
         Self {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_objects::kinds;
-use quorate_objects::own::operation::{self, Operation};
+use quorate_objects::own::operation::{self, Operation, Phase};
 use quorate_operations::Operations;
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
@@ -326,12 +326,16 @@ impl ClusterService {
     fn stuck_operations(&self) -> Option<String> {
         let all = self.registry.cache().list(&operation::KIND, None);
         let is_stuck = |one: &&Arc<quorate_registry::Object>| {
-            one.mentions("stepError")
-                && !one.typed::<Operation>().is_ok_and(|it| it.status.step_error.is_none())
+            let Ok(one) = one.typed::<Operation>() else { return true };
+            // No command has shown the failure of one from a manifest.
+            let is_unseen =
+                one.status.phase == Phase::Failed && one.metadata.generate_name.is_none();
+            is_unseen || one.status.step_error.is_some()
         };
         let count = all.iter().filter(is_stuck).count();
         (count > 0).then(|| {
-            format!("operations whose step keeps failing: {count}; see `quorate get operations -A`")
+            format!("operations that are stuck or have failed: {count}; see `quorate get operations -A`, \
+                 and delete the failed ones")
         })
     }
 

@@ -46,7 +46,7 @@ impl CaProgress {
             let status = match answer {
                 Ok(status) => status,
                 Err(error) => {
-                    progress.unreachable.push(format!("master {name}: {}", error.message));
+                    progress.unreachable.push(format!("master {name}: {}", error.brief()));
                     failure = Some(error);
                     continue;
                 }

@@ -58,7 +58,7 @@ async fn survey(all: &Client, count_values: bool) -> StepResult<Vec<Master>> {
         let counts = count_values && masters.is_empty();
         let status =
             async { all.of_member(&member, STATUS_TIMEOUT)?.encryption_status(counts).await };
-        let status = Box::pin(status).await.map_err(|error| failed(&error.message))?;
+        let status = Box::pin(status).await.map_err(|error| failed(error.brief()))?;
         if !status.source_error.is_empty() {
             return Err(failed(&status.source_error));
         }

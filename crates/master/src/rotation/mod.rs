@@ -60,5 +60,5 @@ fn retry(error: ClientError) -> StepError {
 }
 
 fn retry_on(master: &str, error: ClientError) -> StepError {
-    StepError::Retry(format!("master {master}: {}", error.message))
+    StepError::Retry(format!("master {master}: {}", error.brief()))
 }

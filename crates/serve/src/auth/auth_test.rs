@@ -597,3 +597,35 @@ async fn signing_requests_need_permissions_on_their_signer() {
         f.registry.replace(changed, subresource, &options).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn an_operation_needs_the_rights_for_what_it_does() {
+    let (f, editor) = (fixture().await, Arc::new(user("jane", &[])));
+    f.bind("system:aggregate-to-edit", Some("kube-system"), jane()).await;
+    let admission = f.auth.admission(&editor, &kinds::own::operation::KIND).await.unwrap();
+    let options = WriteOptions { admission, ..WriteOptions::default() };
+    for (namespace, spec, lacks) in [
+        ("kube-system", json!({"type": "RestoreVolume", "claims": ["a"]}), None),
+        (
+            "default",
+            json!({"type": "RestoreVolume", "claims": ["a"]}),
+            Some("persistentvolumeclaims"),
+        ),
+        (
+            "kube-system",
+            json!({"type": "MoveVolumes", "claims": ["a"], "node": "n"}),
+            Some("persistentvolumes"),
+        ),
+        ("kube-system", json!({"type": "RotateCA"}), Some("masters")),
+    ] {
+        let new = json!({"apiVersion": "quorate.dev/v1", "kind": "Operation", "spec": spec,
+            "metadata": {"namespace": namespace, "generateName": "o-"}});
+        match (f.registry.create(new.clone(), &options).await, lacks) {
+            (Err(error), Some(lacks)) => assert!(error.to_string().contains(lacks), "{error}"),
+            (created, _) => assert!(created.is_ok() && lacks.is_none(), "{new}"),
+        }
+        let mut cancelled = f.create(new).await.value();
+        cancelled["spec"]["cancel"] = json!(true);
+        f.registry.update(cancelled, &options).await.unwrap();
+    }
+}

@@ -320,7 +320,10 @@ impl Auth {
         }
         if *kind == kinds::own::operation::KIND {
             let (auth, user) = (Arc::clone(self), Arc::clone(user));
-            return Ok(Some(Admission::new(move |_, _, new| operations::check(&auth, &user, new))));
+            return Ok(Some(Admission::new(move |_, old, new| {
+                // An update can only cancel it, as a deletion does.
+                old.map_or_else(|| operations::check(&auth, &user, new), |_| Ok(()))
+            })));
         }
         let is_rbac = kind.group == quorate_objects::rbac::GROUP;
         if user.is_in(MASTERS) || !(is_rbac || policy_params::applies_to(kind)) {

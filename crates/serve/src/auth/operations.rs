@@ -43,5 +43,8 @@ pub(super) fn check(auth: &Auth, user: &User, new: &Value) -> Result<(), Registr
         }),
     }
     let lacking = needed.iter().find(|wanted| !auth.authorize(user, wanted).allowed);
-    lacking.map_or(Ok(()), |wanted| Err(RegistryError::Forbidden(refusal(user, wanted))))
+    let Some(wanted) = lacking else { return Ok(()) };
+    let text =
+        format!("this type of operation needs further permissions: {}", refusal(user, wanted));
+    Err(RegistryError::Forbidden(text))
 }

@@ -97,7 +97,11 @@ impl Upgrade {
         let client = self.cluster.client_of(master, quorate_testkit::cluster::WAIT_TIMEOUT)?;
         client.get_as::<k8s_openapi::api::core::v1::Namespace>("", "default").await?;
         self.stop(master).await?;
-        let refusal = self.cluster.run_to_exit(master, &self.old).await?.fails_with(&["format"])?;
+        let refusal = self
+            .cluster
+            .run_to_exit(master, &self.old)
+            .await?
+            .fails_with(&["cluster version 4", "use a newer release"])?;
         println!("old binary on a finalized directory: {}", last_line(&refusal));
         self.cluster.start_with(master, &self.new)
     }

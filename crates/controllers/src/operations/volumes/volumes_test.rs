@@ -318,3 +318,28 @@ fn verification_rotates_weekly() {
     record.verify_error = Some("damaged".to_owned());
     assert_eq!(backup::verification(&record, false, week(3)), Some(Verify::All));
 }
+
+/// The operation may have finished after the snapshot, and its volume may have the only newer data.
+#[tokio::test]
+async fn an_operation_from_a_snapshot_is_undone_and_keeps_its_volume() {
+    let (cluster, leader, agents) = start().await;
+    let before = claim(&cluster);
+    annotate(&cluster, RESTORE, r#"{"id": "1"}"#).await;
+    let is_staged = |c: &Cluster| {
+        let claims = c.list(&kinds::PERSISTENT_VOLUME_CLAIM);
+        claims.iter().filter(|it| it["status"]["phase"] == "Bound").count() == 2
+    };
+    cluster.until("the new volume exists", is_staged).await;
+    leader.stop().await.unwrap();
+    cluster.store.set_term(cluster.term() + 1);
+    cluster.store.machine().restart(quorate_store::Restart::Restore, Vec::new()).unwrap();
+    agents.succeed();
+    let _leader = lead(&cluster);
+    cluster.until("it has ended", |c| !has_annotation(c, RESTORE)).await;
+    assert!(record(&cluster).restore_error.unwrap().contains("restored from a snapshot"));
+    assert_eq!(claim(&cluster)["spec"], before["spec"]);
+    let volumes = cluster.registry.cache().list(&kinds::PERSISTENT_VOLUME, None);
+    assert!(
+        volumes.iter().any(|it| it.value()["spec"]["persistentVolumeReclaimPolicy"] == "Retain")
+    );
+}

@@ -29,7 +29,7 @@ pub static KIND: Kind = Kind {
     has_status: true,
     // One that came back would run again.
     on_restore: OnRestore::Keep,
-    selectable: &[],
+    selectable: &["spec.type", "status.phase"],
     columns: &[
         Column::new("NAME"),
         Column::new("TYPE"),
@@ -284,6 +284,9 @@ impl Typed for Operation {
         errors.at_most("spec.claims", spec.claims().len(), if is_move { MAX_CLAIMS } else { 1 });
         for (index, name) in spec.claims().iter().enumerate().take(MAX_CLAIMS) {
             errors.check(format!("spec.claims[{index}]"), Some(name), names::dns1123_subdomain);
+            if spec.claims()[..index].contains(name) {
+                errors.push(FieldError::duplicate(format!("spec.claims[{index}]"), name));
+            }
         }
         if is_move && spec.node.is_none() {
             errors.required("spec.node", "name the target");
@@ -341,3 +344,7 @@ impl Typed for Operation {
         ]
     }
 }
+
+#[cfg(test)]
+#[path = "operation_test.rs"]
+mod tests;

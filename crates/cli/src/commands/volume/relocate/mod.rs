@@ -48,7 +48,9 @@ impl Move {
     }
 }
 
-fn spec_of(claims: Vec<String>, node: &str) -> Spec {
+fn spec_of(mut claims: Vec<String>, node: &str) -> Spec {
+    claims.sort();
+    claims.dedup();
     Spec { claims: Some(claims), node: Some(node.to_owned()), ..Spec::of(Type::MoveVolumes) }
 }
 

@@ -138,6 +138,10 @@ async fn start_holder(run: &Run, owner: &Claim, holder: Holder<'_>) -> StepResul
              pod-security.kubernetes.io/enforce=baseline for the move",
             run.namespace()
         ),
+        // Its node has restarted, or is away. The next attempt waits for it, and replaces the pod.
+        Err(StepError::Failed(why)) if find().is_some_and(|it| !pod::is_active(&it)) => {
+            return Err(StepError::Retry(why));
+        }
         Err(StepError::Failed(why)) => why,
         other => return other.map(drop),
     };

@@ -1,0 +1,34 @@
+use serde_json::{Value, json};
+
+use super::KIND;
+use crate::kinds_test::{object_of, wrong, wrong_update};
+
+fn operation(spec: Value) -> Value {
+    object_of(&KIND, json!({"spec": spec}))
+}
+
+#[test]
+fn errors_name_the_field() {
+    for (spec, path) in [
+        (json!({}), "spec.type"),
+        (json!({"type": "RotateCA"}), "metadata.namespace"),
+        (json!({"type": "BackUpVolume", "claims": ["a", "b"]}), "spec.claims"),
+        (json!({"type": "BackUpVolume", "claims": ["a"], "dryRun": true}), "spec.dryRun"),
+        (json!({"type": "RestoreVolume", "claims": ["a"], "from": "../b"}), "spec.from"),
+        (json!({"type": "MoveVolumes", "claims": ["a"]}), "spec.node"),
+        (json!({"type": "MoveVolumes", "claims": ["a", "a"], "node": "n"}), "spec.claims[1]"),
+    ] {
+        let errors = wrong(operation(spec));
+        assert!(errors.len() == 1 && errors[0].starts_with(&format!("{path}: ")), "{errors:?}");
+    }
+}
+
+#[test]
+fn an_update_can_only_cancel() {
+    let with = |claim: &str, cancel: bool| {
+        operation(json!({"type": "BackUpVolume", "claims": [claim], "cancel": cancel}))
+    };
+    assert!(wrong_update(with("a", true), with("a", false)).is_empty());
+    assert_eq!(wrong_update(with("a", false), with("a", true)).len(), 1);
+    assert_eq!(wrong_update(with("b", false), with("a", false)).len(), 1);
+}
