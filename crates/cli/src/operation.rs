@@ -17,7 +17,7 @@ const FIRST_VERSION: u32 = 4;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The command stops waiting when the masters do not answer, or a step that must succeed keeps failing,
 /// for this long.
-const PATIENCE: Duration = Duration::from_secs(60);
+const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// [`attempt`], for which an operation that was undone is an error.
 pub(crate) async fn run(client: &Client, namespace: &str, spec: Spec) -> Result<()> {
@@ -123,7 +123,7 @@ async fn follow(client: &Client, operation: &Operation) -> Result<Status> {
             }
         };
         match trouble {
-            Some(why) if fine_at.elapsed() >= PATIENCE => {
+            Some(why) if fine_at.elapsed() >= STALL_TIMEOUT => {
                 return Err(left_running(operation, &why));
             }
             Some(_) => {}

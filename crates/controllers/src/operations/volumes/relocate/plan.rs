@@ -121,7 +121,7 @@ pub(super) async fn plan(run: &Run, options: &SchedulerOptions) -> StepResult {
     schedule(run, &mut snapshot, &options.policy, users)
 }
 
-/// Has the scheduler place the users anew, on a copy of its state in which the volumes have moved.
+/// Has the scheduler place the users again, on a copy of its state in which the volumes have moved.
 fn schedule(
     run: &Run,
     snapshot: &mut ClusterSnapshot,
@@ -142,7 +142,7 @@ fn schedule(
         if spec.node_name.take().is_some_and(|node| is_template && node != to) {
             return refused("its nodeName excludes it; change that first".to_owned());
         }
-        // This adds a StatefulSet's PVCs, and leaves out ephemeral ones, which are created anew.
+        // This adds a StatefulSet's PVCs, and leaves out ephemeral ones, which are created again.
         spec.volumes =
             Some(claims.iter().map(|claim| volume_access::claim_volume(claim)).collect());
         match decide(snapshot, policy, &pod).outcome {
