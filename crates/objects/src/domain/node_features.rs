@@ -10,6 +10,8 @@ use k8s_openapi::api::core::v1::{Node, NodeStatus};
 pub enum Feature {
     /// Honours the Service annotation `quorate.dev/all-ports`.
     AllPorts,
+    /// Checks and prunes repositories, pauses pods for backups, runs restore hooks, and backs up pins.
+    BackupChecks,
     /// Understands `Assignments.continued`, and placeholders of withheld objects.
     ChunkedAssignments,
     /// Mounts the volumes of CSI drivers, and lists them in `status.volumesInUse`.
@@ -46,8 +48,9 @@ pub enum Feature {
 
 impl Feature {
     /// Every feature, sorted by name as Kubernetes requires of the list.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::AllPorts,
+        Self::BackupChecks,
         Self::ChunkedAssignments,
         Self::Csi,
         Self::Devices,
@@ -70,6 +73,7 @@ impl Feature {
     fn name(self) -> &'static str {
         match self {
             Self::AllPorts => "QuorateAllPorts",
+            Self::BackupChecks => "QuorateBackupChecks",
             Self::ChunkedAssignments => "QuorateChunkedAssignments",
             Self::Csi => "QuorateCsi",
             Self::Devices => "QuorateDevices",

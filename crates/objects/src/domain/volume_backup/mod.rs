@@ -5,6 +5,7 @@
 //! anything outside the PVC's namespace.
 
 mod destination;
+mod lineage;
 mod policy;
 mod problem;
 mod record;
@@ -14,9 +15,10 @@ pub mod task;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 pub use self::destination::{Destination, READ_ONLY, Repository, SECRET};
+pub use self::lineage::{LINEAGE, Lineage, NoDefault, RESTORED_FROM, default_backup};
 pub use self::policy::{KEEP, Keep, OFF, Policy, SCHEDULE, annotation_error};
 pub use self::problem::{Problem, problem};
-pub use self::record::{Backup, Job, Record, STATUS, Stage, UnreadableRecord};
+pub use self::record::{Backup, Job, Leftover, Record, STATUS, Stage, UnreadableRecord};
 pub use self::request::{
     BACKUP_REQUEST, BackupRequest, RESTORE, RESTORE_OPERATION, Restore, clear_restore,
     request_recovery, request_restore,
@@ -26,6 +28,10 @@ pub use self::request::{
 pub const PRE_HOOK: &str = "QUORATE_BACKUP_PRE";
 /// The same, for after the backup.
 pub const POST_HOOK: &str = "QUORATE_BACKUP_POST";
+/// Environment variable of a container: for how long a backup may pause its pod.
+pub const PAUSE: &str = "QUORATE_BACKUP_PAUSE";
+/// Environment variable of a container: the command to run before it first starts on a restored volume.
+pub const RESTORE_HOOK: &str = "QUORATE_RESTORE";
 
 fn annotation<'a>(meta: &'a ObjectMeta, name: &str) -> Option<&'a str> {
     meta.annotations.as_ref()?.get(name).map(String::as_str)

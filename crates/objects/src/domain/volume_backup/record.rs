@@ -8,7 +8,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Policy, annotate, annotation};
+use super::{Lineage, Policy, annotate, annotation};
 
 /// Annotation of a PVC, which only masters can write: its [`Record`]. From cluster version 4 that is a
 /// copy of its VolumeBackup's status.
@@ -28,6 +28,32 @@ pub struct Backup {
     /// The total size of its files, if known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,
+    /// Absent from backups of release 0.3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lineage: Option<Lineage>,
+    /// Whether files changed while it was made, so that they may not fit together. Absent if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed: Option<bool>,
+}
+
+impl Backup {
+    /// The ID of its lineage.
+    #[must_use]
+    pub fn line(&self) -> &str {
+        self.lineage.as_ref().map_or(&self.series, |lineage| &lineage.id)
+    }
+}
+
+/// A series of backups or a PV, and the space that it takes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Leftover {
+    /// `series/ID` or `pv/NAME`.
+    pub name: String,
+    /// Of a series: the size of its data in the repository, which other series may share.
+    pub bytes: Option<u64>,
+    /// Of a series: the number of its backups.
+    pub backups: u32,
 }
 
 /// The state of a PVC's backups.

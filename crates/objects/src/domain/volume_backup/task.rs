@@ -4,14 +4,14 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::{Deserialize, Serialize};
 
-use super::{Backup, Keep, Repository};
+use super::{Backup, Keep, Leftover, Lineage, Repository};
 
 /// Maximum number of backups in an outcome or a record.
 pub const MAX_LISTED: usize = 100;
 /// Periodic verifications read one of this many parts of the data each.
 pub const VERIFY_PARTS: u8 = 4;
 
-/// A backup or restore of a volume that a pod on the agent's node mounts.
+/// A backup or restore of a volume that a pod on the agent's node mounts. Other actions have no pod.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Task {
@@ -34,9 +34,24 @@ pub enum Action {
         time: Time,
         keep: Keep,
         verify: Option<Verify>,
+        #[serde(default)]
+        lineage: Option<Lineage>,
     },
-    /// Restores a backup, by default the newest, into an empty volume.
-    Restore { backup: Option<String> },
+    /// Restores a backup, by default that of [`super::default_backup`], into an empty volume.
+    Restore {
+        backup: Option<String>,
+        #[serde(default)]
+        last_known: Option<String>,
+    },
+    /// Lists the backups, and checks that all their data is there. It writes nothing to the repository.
+    Check {
+        /// Also fill [`Outcome::sizes`], with one entry for each series.
+        sizes: bool,
+    },
+    /// Removes the backups of these series, and their data.
+    Prune { series: Vec<String> },
+    /// Reports the size of this Docker volume as the only entry of [`Outcome::sizes`].
+    Measure { volume: String },
 }
 
 /// How much data a verification reads. It always checks the repository's structure.
@@ -51,7 +66,7 @@ pub enum Verify {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Outcome {
-    /// The volume was saved or restored. A later step may still have failed.
+    /// The action was done. A later step may still have failed.
     pub succeeded: bool,
     pub error: Option<String>,
     /// The ID of the backup that was made or restored.
@@ -62,4 +77,10 @@ pub struct Outcome {
     pub verified: Option<Result<(), String>>,
     /// Whether the destination is S3, NFS or SMB.
     pub off_cluster: bool,
+    /// The backup that was restored, which need not be among the newest.
+    pub restored: Option<Backup>,
+    /// restic's ID of the repository, if it exists and could be read.
+    pub repository: Option<String>,
+    /// At most [`MAX_LISTED`].
+    pub sizes: Vec<Leftover>,
 }

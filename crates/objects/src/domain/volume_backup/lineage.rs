@@ -1,0 +1,85 @@
+//! Lineage: which volume's data a volume or a backup descends from. Moves and restores pass it on,
+//! and a volume that starts empty begins another.
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use super::{Backup, annotate, annotation};
+use crate::{fnv, time};
+
+/// Annotation of a PV: its [`Lineage`], unless that is its own.
+pub const LINEAGE: &str = "backup.quorate.dev/lineage";
+/// Annotation of a PV: the ID of the backup from which it was filled.
+pub const RESTORED_FROM: &str = "backup.quorate.dev/restored-from";
+
+/// A line of volumes that had the same data.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Lineage {
+    /// Hexadecimal.
+    pub id: String,
+    /// A restore has chosen it over the others that its repository had.
+    #[serde(default)]
+    pub chosen: bool,
+}
+
+impl Lineage {
+    /// The PV's lineage. An annotation that cannot be read is a break in the line.
+    #[must_use]
+    pub fn of(volume: &PersistentVolume) -> Self {
+        let stored = annotation(&volume.metadata, LINEAGE).map(serde_json::from_str::<Self>);
+        let uid = volume.metadata.uid.as_deref().unwrap_or_default();
+        stored.and_then(Result::ok).unwrap_or_else(|| Self::starting_at(uid))
+    }
+
+    /// A new line. `event` is unique to what began it.
+    #[must_use]
+    pub fn starting_at(event: &str) -> Self {
+        Self { id: format!("{:016x}", fnv(event.as_bytes())), chosen: false }
+    }
+
+    pub fn store(&self, volume: &mut PersistentVolume) {
+        annotate(&mut volume.metadata, LINEAGE, self);
+    }
+}
+
+/// Why a restore must name its backup.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum NoDefault {
+    #[error("has no backups")]
+    Empty,
+    #[error(
+        "has backups of unrelated volumes, and the newer may have started empty; choose {earlier} \
+         of the earlier volume, or {newest} of the newer"
+    )]
+    Break { earlier: String, newest: String },
+    #[error("no longer has its newest backup, {missing}; to restore an older one, choose {newest}")]
+    Missing { missing: String, newest: String },
+}
+
+/// The backup to restore when none is named. `all` is sorted newest first, and `last_known` is the ID
+/// of the newest that the cluster has seen.
+///
+/// # Errors
+/// If the newest backup may not have the latest data. The text follows the repository's name.
+pub fn default_backup<'a>(
+    all: &'a [Backup],
+    last_known: Option<&str>,
+) -> Result<&'a Backup, NoDefault> {
+    let offer = |one: &Backup| format!("--backup {} ({})", one.id, time::format(one.time.0));
+    let newest = all.first().ok_or(NoDefault::Empty)?;
+    if let Some(id) = last_known.filter(|id| all.iter().all(|one| one.id != *id)) {
+        return Err(NoDefault::Missing { missing: id.to_owned(), newest: offer(newest) });
+    }
+    // Backups of release 0.3 have only a series, which later backups of the same volume share.
+    let line: Vec<&Backup> = all.iter().filter(|one| one.line() == newest.line()).collect();
+    let is_related = |one: &&Backup| match one.lineage {
+        Some(_) => one.line() == newest.line(),
+        None => line.iter().any(|known| known.series == one.series),
+    };
+    let is_chosen = newest.lineage.as_ref().is_some_and(|lineage| lineage.chosen);
+    match all.iter().find(|one| !is_chosen && !is_related(one)) {
+        Some(other) => Err(NoDefault::Break { earlier: offer(other), newest: offer(newest) }),
+        None => Ok(newest),
+    }
+}
