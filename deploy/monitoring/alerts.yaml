@@ -119,7 +119,7 @@ groups:
           summary: "The backup of PVC {{ $labels.namespace }}/{{ $labels.persistentvolumeclaim }} is overdue"
           description: "Run `quorate volume backup` to see why."
       - alert: VolumeBackupFailing
-        expr: max without (instance, reason) (quorate_volume_backup_problem{reason=~"Failed|VerifyFailed|InvalidPolicy|Recreated"}) == 1
+        expr: max without (instance, reason) (quorate_volume_backup_problem{reason=~"Failed|VerifyFailed|InvalidPolicy|Recreated|CheckFailed|Vanished|Lost"}) == 1
         for: 1h
         labels: {severity: warning}
         annotations:

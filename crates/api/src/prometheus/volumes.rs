@@ -27,6 +27,7 @@ pub(super) fn write(scrape: &mut Scrape, claims: &[Protection]) {
         Some(Sample([namespace, name, why], 1_u8))
     });
     let help = "What needs attention in a PVC's backups: Failed, Overdue, VerifyFailed, \
+                CheckFailed, Vanished, Lost, Deleting, RestoredChanged, \
                 Recreated, InvalidPolicy, Restoring or RestoreFailed.";
     scrape.family("quorate_volume_backup_problem", Kind::Gauge, help, problems);
     scrape.family(

@@ -26,6 +26,9 @@ pub(crate) fn build(
         (Type::BackUpVolume, volumes::backup::steps()),
         (Type::RestoreVolume, volumes::restore::steps()),
         (Type::MoveVolumes, volumes::relocate::steps(scheduler.clone())),
+        (Type::UndoRestore, volumes::undo::steps()),
+        (Type::CheckBackups, volumes::repository::check_steps()),
+        (Type::PruneBackups, volumes::repository::prune_steps()),
         (Type::EncryptNetwork, network::encrypt()),
         (Type::DecryptNetwork, network::decrypt()),
     ]);

@@ -21,7 +21,7 @@ pub use attachments::Attachments;
 pub use claims::PvcBinder;
 pub use ephemeral::EphemeralClaims;
 pub use leases::VolumeLeases;
-pub use swap::{retained, swap_all};
+pub use swap::{replaced_by, retained, swap_all, swap_back};
 pub use volumes::Volumes;
 
 /// Removes a finalizer. Returns whether it was present.

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use quorate_objects::storage::{self, ADOPTED, SELECTED_NODE};
 use quorate_objects::volume_access::{self, REPLACES, Swap, hold_of, operation_of};
+use quorate_objects::volume_backup::{Lineage, REPLACED_BY};
 use quorate_objects::{kinds, pod};
 use quorate_registry::{EventType, Propagation};
 
@@ -17,7 +18,7 @@ use crate::framework::error::ControllerError;
 const RETAIN: &str = "Retain";
 
 /// The PV that `volume` takes over from.
-pub(super) fn replaced_by(volume: &PersistentVolume) -> Option<&str> {
+pub fn replaced_by(volume: &PersistentVolume) -> Option<&str> {
     volume.metadata.annotations.as_ref()?.get(REPLACES).map(String::as_str)
 }
 
@@ -110,12 +111,17 @@ async fn swap_volume(
     if storage::volume_of(claim) != new.metadata.name.as_deref() {
         let old = volume_of(claim).filter(|old| storage::is_bound_to(old, claim));
         if !storage::is_bound_to(&new, claim) {
-            context.update(&taking_over(&new, old.as_deref(), claim)).await?;
+            let mut bound = taking_over(&new, old.as_deref(), claim);
+            if let Some(moved) = old.as_deref().filter(|_| !retain_old) {
+                Lineage::of(moved).store(&mut bound);
+            }
+            context.update(&bound).await?;
         }
-        if let Some(old) = old.filter(|old| retain_old && !is_retained(old)) {
-            context.update(&retained(PersistentVolume::clone(&old))).await?;
+        if let Some(old) = old.filter(|_| retain_old) {
+            context.update(&set_aside(&old, &new)).await?;
         }
-        context.update(&naming_volume_of(claim, staging)).await?;
+        let node = staging.metadata.annotations.as_ref().and_then(|all| all.get(SELECTED_NODE));
+        context.update(&naming(claim, &new, node.map(String::as_str))).await?;
         let text = format!(
             "Replaced volume {} with {}",
             storage::volume_of(claim).unwrap_or("<none>"),
@@ -123,6 +129,47 @@ async fn swap_volume(
         );
         context.event(claim, EventType::Normal, "VolumeReplaced", &text);
     }
+    replace_pods(context, claim).await
+}
+
+/// Binds a held PVC to `previous` again, which its present PV has replaced, and retains the present one.
+///
+/// # Errors
+/// If a write fails. The call must then be repeated.
+pub async fn swap_back(
+    context: &Context,
+    claim: &PersistentVolumeClaim,
+    previous: &PersistentVolume,
+) -> Result<(), ControllerError> {
+    let present =
+        storage::volume_of(claim).and_then(|name| context.get::<PersistentVolume>("", name));
+    if let Some(present) = present.filter(|it| it.metadata.name != previous.metadata.name) {
+        if replaced_by(previous) != storage::volume_of(claim) {
+            let mut bound = taking_over(previous, None, claim);
+            bound.metadata.annotations.get_or_insert_default().remove(REPLACED_BY);
+            Lineage { chosen: true, ..Lineage::of(previous) }.store(&mut bound);
+            context.update(&bound).await?;
+        }
+        let mut left = set_aside(&present, previous);
+        // With it, both would count as bound.
+        left.metadata.annotations.get_or_insert_default().remove(REPLACES);
+        context.update(&left).await?;
+        context.update(&naming(claim, previous, volume_access::local_node(previous))).await?;
+    }
+    replace_pods(context, claim).await
+}
+
+fn set_aside(old: &PersistentVolume, new: &PersistentVolume) -> PersistentVolume {
+    let mut old = retained(old.clone());
+    let successor = new.metadata.name.clone().unwrap_or_default();
+    old.metadata.annotations.get_or_insert_default().insert(REPLACED_BY.to_owned(), successor);
+    old
+}
+
+async fn replace_pods(
+    context: &Context,
+    claim: &PersistentVolumeClaim,
+) -> Result<(), ControllerError> {
     let name = claim.metadata.name.as_deref().unwrap_or_default();
     for object in context.list::<Pod>(claim.metadata.namespace.as_deref()) {
         let is_placed = pod::is_active(&object) && pod::node_name(&object).is_some();
@@ -160,16 +207,17 @@ fn taking_over(
     if inherits { retained(new) } else { new }
 }
 
-fn naming_volume_of(
+fn naming(
     claim: &PersistentVolumeClaim,
-    staging: &PersistentVolumeClaim,
+    volume: &PersistentVolume,
+    node: Option<&str>,
 ) -> PersistentVolumeClaim {
     let mut claim = claim.clone();
-    claim.spec.get_or_insert_default().volume_name = storage::volume_of(staging).map(str::to_owned);
+    claim.spec.get_or_insert_default().volume_name.clone_from(&volume.metadata.name);
     let annotations = claim.metadata.annotations.get_or_insert_default();
     annotations.remove(ADOPTED);
-    match staging.metadata.annotations.as_ref().and_then(|all| all.get(SELECTED_NODE)) {
-        Some(node) => annotations.insert(SELECTED_NODE.to_owned(), node.clone()),
+    match node {
+        Some(node) => annotations.insert(SELECTED_NODE.to_owned(), node.to_owned()),
         None => annotations.remove(SELECTED_NODE),
     };
     claim

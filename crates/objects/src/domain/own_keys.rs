@@ -108,6 +108,7 @@ pub static TABLE: &[Keys] = &[
     row(Annotation, Masters, PVC, "quorate.dev/fenced-on", "The fenced node from which its volume may be detached by force"),
     row(Annotation, Masters, "PersistentVolume", "backup.quorate.dev/lineage", "The first volume that had its data"),
     row(Annotation, Masters, "PersistentVolume", "backup.quorate.dev/restored-from", "The backup from which it was filled"),
+    row(Annotation, Masters, "PersistentVolume", "backup.quorate.dev/replaced-by", "The PV that a restore, or its undo, has put in its place"),
     row(Annotation, Masters, "PersistentVolume", "quorate.dev/replaces", "The PV whose PVC it takes over"),
     row(Annotation, Masters, "Deployment", "quorate.dev/rollback-target quorate.dev/rolled-back", "The ReplicaSet to return to, and the latest rollback"),
     row(Annotation, Masters, "Ingress", "quorate.dev/acme-status", "The state of its certificates"),

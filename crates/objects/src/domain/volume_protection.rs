@@ -14,9 +14,12 @@ use super::volume_backup::{self, OFF, Policy, Problem, Record, SCHEDULE};
 /// How many PVCs a [`Summary`] names in each list.
 const MAX_NAMED: usize = 10;
 /// Whoever can edit a PVC can write its errors.
-const MAX_MESSAGE_CHARS: usize = 400;
+const MAX_MESSAGE_CHARS: usize = 500;
 /// Annotation of the empty PVC that stands for a bind mount of Compose.
 pub const PINNED_PATH: &str = "compose.quorate.dev/pinned-path";
+/// The warning about a backup of files that were being written.
+pub const CHANGED: &str = "files changed during the last backup, so a database in it may be corrupt; \
+                           set QUORATE_BACKUP_PAUSE=30s in its container (docs/database-backups.md)";
 /// The last parts of the topology keys by which CSI drivers name a node.
 const NODE_KEYS: [&str; 4] = ["hostname", "node", "nodeid", "nodename"];
 
@@ -27,12 +30,14 @@ pub struct Protection {
     pub name: String,
     /// Whether it has a valid schedule.
     pub scheduled: bool,
-    /// When its last successful backup began, in Unix seconds.
+    /// When the newest restorable backup of its present volume began, in Unix seconds.
     pub last_backup: Option<i64>,
     /// When its backups last passed a verification, in Unix seconds.
     pub last_verified: Option<i64>,
     /// Whether its last backup went to a directory of a node.
     pub backup_on_node: bool,
+    /// Whether files changed during that backup, and no restore hook makes up for it.
+    pub changed: bool,
     /// Whether its data is on one node and has no backup, unless its schedule is `off`.
     pub unprotected: bool,
     pub problem: Option<Problem>,
@@ -54,15 +59,17 @@ pub fn assess<'a>(
         let parent = namespaces.get(namespace.as_str()).copied();
         let volume = storage::volume_of(claim).and_then(|name| volumes.get(name).copied());
         // This also reports a record that cannot be read.
-        let problem = volume_backup::problem(claim, parent, now);
+        let problem = volume_backup::problem(claim, volume, parent, now);
         let record = Record::of(claim).unwrap_or_default();
-        let last_backup = record.last_success.map(|time| time.0.as_second());
+        let backup = volume.and_then(|volume| record.restorable(volume));
+        let last_backup = backup.map(|backup| backup.time.0.as_second());
+        let changed = backup.is_some_and(|it| it.changed == Some(true)) && !record.has_restore_hook;
         let scheduled = matches!(Policy::of(claim, parent), Ok(Some(_)));
         let inherited = || annotation(&parent?.metadata, SCHEDULE);
         let is_waived = annotation(meta, SCHEDULE).or_else(inherited) == Some(OFF);
-        let has_data = volume.is_some() && (scheduled || !is_temporary(meta));
-        let is_listed = (has_data || problem.is_some()) && annotation(meta, PINNED_PATH).is_none();
-        is_listed.then(|| Protection {
+        let has_data = volume.is_some() && (scheduled || !volume_backup::is_temporary(claim));
+        (has_data || problem.is_some()).then(|| Protection {
+            changed,
             namespace,
             name: name(meta).to_owned(),
             scheduled,
@@ -84,13 +91,6 @@ fn name(meta: &ObjectMeta) -> &str {
 
 fn annotation<'a>(meta: &'a ObjectMeta, key: &str) -> Option<&'a str> {
     meta.annotations.as_ref()?.get(key).map(String::as_str)
-}
-
-/// Ephemeral volumes, the staging PVCs of moves and restores, and PVCs that are being deleted.
-fn is_temporary(meta: &ObjectMeta) -> bool {
-    let mut owners = meta.owner_references.iter().flatten();
-    meta.deletion_timestamp.is_some()
-        || owners.any(|owner| ["Pod", "Lease", "PersistentVolumeClaim"].contains(&&*owner.kind))
 }
 
 /// Whether other storage is replicated is not visible from here, so it counts as if it were.
@@ -156,6 +156,11 @@ pub fn reason(problem: &Problem) -> &'static str {
         Problem::Failed(_) => "Failed",
         Problem::Recreated(_) => "Recreated",
         Problem::Overdue => "Overdue",
+        Problem::Lost(_) => "Lost",
+        Problem::Deleting(_) => "Deleting",
+        Problem::CheckFailed(_) => "CheckFailed",
+        Problem::Vanished(_) => "Vanished",
+        Problem::RestoredChanged(_) => "RestoredChanged",
         Problem::VerifyFailed(_) => "VerifyFailed",
     }
 }
@@ -165,12 +170,14 @@ pub fn reason(problem: &Problem) -> &'static str {
 #[serde(rename_all = "camelCase")]
 pub struct Summary {
     pub total: usize,
-    /// How many have a backup.
+    /// How many have a restorable backup of their present volume.
     pub backed_up: usize,
     /// The last backup of the PVC that was backed up least recently, in Unix seconds.
     pub oldest_backup: Option<i64>,
     /// How many have their last backup in a directory of a node.
     pub backed_up_on_nodes: usize,
+    /// The first of those during whose last backup files changed.
+    pub changed: Vec<String>,
     pub unprotected_count: usize,
     /// The first of them, as `NAMESPACE/NAME`.
     pub unprotected: Vec<String>,
@@ -196,7 +203,9 @@ impl Summary {
         let unprotected = || all.iter().filter(|one| one.unprotected);
         let mut problems: Vec<(&Protection, &Problem)> =
             all.iter().filter_map(|one| Some((one, one.problem.as_ref()?))).collect();
-        problems.sort_by_key(|(_, problem)| matches!(problem, Problem::Restoring));
+        problems.sort_by_key(|(_, it)| {
+            (matches!(it, Problem::Restoring), !matches!(it, Problem::Lost(_)))
+        });
         let finding = |&(one, problem): &(&Protection, &Problem)| {
             let text = problem.to_string().replace(char::is_control, " ");
             let message = text.chars().take(MAX_MESSAGE_CHARS).collect();
@@ -207,6 +216,7 @@ impl Summary {
             backed_up: all.iter().filter(|one| one.last_backup.is_some()).count(),
             oldest_backup: all.iter().filter_map(|one| one.last_backup).min(),
             backed_up_on_nodes: all.iter().filter(|one| one.backup_on_node).count(),
+            changed: all.iter().filter(|one| one.changed).take(MAX_NAMED).map(id).collect(),
             unprotected_count: unprotected().count(),
             unprotected: unprotected().take(MAX_NAMED).map(id).collect(),
             problem_count: problems.len(),
@@ -231,6 +241,9 @@ impl Summary {
                  share with `quorate volume configure`",
                 claims(self.backed_up_on_nodes)
             ));
+        }
+        if !self.changed.is_empty() {
+            warnings.push(format!("{}: {CHANGED}", self.changed.join(", ")));
         }
         if self.unprotected_count > 0 {
             let more = match self.unprotected_count - self.unprotected.len() {

@@ -13,10 +13,18 @@ fn claim(name: &str, annotations: Value) -> PersistentVolumeClaim {
     serde_json::from_value(json!({"metadata": metadata, "spec": {"volumeName": "pv"}})).unwrap()
 }
 
+fn backup(age: i64) -> volume_backup::Backup {
+    let time = Time(Timestamp::from_second(NOW - age).unwrap());
+    serde_json::from_value(json!({"id": "ab", "time": time, "series": "old"})).unwrap()
+}
+
 fn recorded(name: &str, age: i64, record: Record) -> PersistentVolumeClaim {
     let mut claim = claim(name, json!({SCHEDULE: "@every 1h"}));
     let last_success = Some(Time(Timestamp::from_second(NOW - age).unwrap()));
-    Record { uid: name.into(), last_success, ..record }.store(&mut claim);
+    let backups =
+        if record.backups.is_empty() { vec![backup(age)] } else { record.backups.clone() };
+    Record { uid: name.into(), volume: "pv".into(), last_success, backups, ..record }
+        .store(&mut claim);
     claim
 }
 
@@ -65,7 +73,7 @@ fn claims_without_lasting_data_are_left_out() {
     let owner = json!([{"apiVersion": "v1", "kind": "Pod", "name": "p", "uid": "u"}]);
     ephemeral.metadata.owner_references = serde_json::from_value(owner).unwrap();
     let unbound = PersistentVolumeClaim { spec: None, ..claim("pending", json!({})) };
-    let claims = [ephemeral, unbound, claim("pin", json!({PINNED_PATH: "/srv"}))];
+    let claims = [ephemeral, unbound];
     let found = summary(&claims, docker(), json!({}));
     assert_eq!(found, Summary::default());
     assert!(found.warnings().is_empty());
@@ -107,20 +115,14 @@ fn output_is_bounded() {
     let found = summary(&claims, docker(), json!({}));
     assert_eq!((found.problem_count, found.unprotected_count), (50, 50));
     let text = found.warnings().concat();
-    assert!(text.len() < 6_000 && !text.contains(char::is_control), "{text:?}");
+    assert!(text.len() < 7_000 && !text.contains(char::is_control), "{text:?}");
     assert!(text.contains("40 more PVCs") && text.contains("and 40 more)"), "{text}");
 }
 
 #[test]
 fn a_stranded_claim_points_to_its_backup() {
     let at = |second: i64| Timestamp::from_second(second).unwrap();
-    let backup = volume_backup::Backup {
-        id: "ab".into(),
-        time: Time(at(NOW - 23)),
-        series: String::new(),
-        bytes: None,
-    };
-    let saved = recorded("db", 23, Record { backups: vec![backup], ..Record::default() });
+    let saved = recorded("db", 23, Record::default());
     let gone = stranded(&saved, "n1", None, at(NOW)).unwrap();
     assert!(gone.contains("was deleted") && gone.contains("restore -n shop db --node"), "{gone}");
     let down = stranded(&claim("db", json!({})), "n1", Some(&Node::default()), at(NOW));
@@ -133,8 +135,7 @@ fn a_stranded_claim_points_to_its_backup() {
 
 #[test]
 fn a_new_series_on_the_same_volume_is_a_problem() {
-    let time = Time(Timestamp::from_second(NOW).unwrap());
-    let backup = volume_backup::Backup { id: "ab".into(), time, series: "old".into(), bytes: None };
+    let backup = backup(0);
     let reasons = |before: &str, later: &[(&str, bool)]| {
         let mut record =
             Record { volume: before.into(), backups: vec![backup.clone()], ..Record::default() };
@@ -151,4 +152,43 @@ fn a_new_series_on_the_same_volume_is_a_problem() {
     assert!(reasons("moved", &[("new", false)]).is_empty());
     assert_eq!(reasons("pv", &[("new", true), ("new", false)]), ["Recreated"]);
     assert!(reasons("pv", &[("new", false), ("new", true)]).is_empty());
+}
+
+#[test]
+fn only_a_restorable_copy_of_the_present_volume_counts() {
+    let mut empty_run = claim("empty-run", json!({SCHEDULE: "@daily"}));
+    Record { uid: "empty-run".into(), last_success: Some(backup(1).time), ..Record::default() }
+        .store(&mut empty_run);
+    let lineage = Some(volume_backup::Lineage::starting_at("another volume"));
+    let claims = [
+        empty_run,
+        claim("pin", json!({PINNED_PATH: "/srv"})),
+        recorded(
+            "other",
+            1,
+            Record {
+                backups: vec![volume_backup::Backup { lineage, ..backup(1) }],
+                ..Record::default()
+            },
+        ),
+        recorded(
+            "damaged",
+            1,
+            Record { verify_error: Some("bad pack".into()), ..Record::default() },
+        ),
+        recorded("unseen", 1, Record { check_error: Some("denied".into()), ..Record::default() }),
+    ];
+    let found = summary(&claims, docker(), json!({}));
+    assert_eq!((found.backed_up, found.unprotected_count), (0, 5));
+}
+
+#[test]
+fn changing_files_are_reported_unless_a_hook_restores_them() {
+    let backups = vec![volume_backup::Backup { changed: Some(true), ..backup(1) }];
+    let torn = Record { backups, ..Record::default() };
+    let claims = [
+        recorded("torn", 1, torn.clone()),
+        recorded("dumped", 1, Record { has_restore_hook: true, ..torn }),
+    ];
+    assert_eq!(summary(&claims, docker(), json!({})).changed, ["shop/torn"]);
 }

@@ -24,7 +24,16 @@ pub(super) fn check(auth: &Auth, user: &User, new: &Value) -> Result<(), Registr
     let mut needed: Vec<_> =
         claims.map(|name| core("update", "persistentvolumeclaims", name)).collect();
     match operation.spec.type_ {
-        Some(Type::BackUpVolume | Type::RestoreVolume) => {}
+        Some(Type::BackUpVolume | Type::RestoreVolume | Type::UndoRestore | Type::CheckBackups) => {
+        }
+        Some(Type::PruneBackups) => {
+            let volumes =
+                operation.spec.remove.iter().flatten().filter_map(|name| name.strip_prefix("pv/"));
+            needed.extend(volumes.map(|name| Attributes {
+                namespace: String::new(),
+                ..core("delete", "persistentvolumes", name)
+            }));
+        }
         Some(Type::MoveVolumes) => {
             needed.extend(["create", "delete"].map(|verb| core(verb, "pods", "")));
             // Its plan looks at the whole cluster.

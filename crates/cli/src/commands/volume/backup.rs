@@ -5,6 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use quorate_objects::duration;
 use quorate_objects::volume_backup::{self, BACKUP_REQUEST, BackupRequest};
+use quorate_objects::volume_protection::CHANGED;
 
 use super::claim_name::parse_claim;
 use super::request::{Claim, check_masters, new_id, record};
@@ -52,6 +53,12 @@ impl Backup {
         print::line(&format!("{} is backed up as {}{size}", self.claim, made.id))?;
         if let Some(id) = &record.recreated_after {
             eprintln!("Warning: {}", volume_backup::Problem::Recreated(id.clone()));
+        }
+        if let Some(gone) = &record.vanished {
+            eprintln!("Warning: {}", volume_backup::Problem::Vanished(gone.id.clone()));
+        }
+        if made.changed == Some(true) && !record.has_restore_hook {
+            eprintln!("Warning: {CHANGED}");
         }
         if !record.off_cluster {
             eprintln!("Warning: the backup is in a directory on the cluster's machines");

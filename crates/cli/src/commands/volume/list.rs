@@ -5,16 +5,21 @@ use std::collections::BTreeMap;
 use clap::{Args, ValueEnum};
 use jiff::Timestamp;
 use quorate_client::{Client, ListOptions};
-use quorate_objects::k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
+use quorate_objects::k8s_openapi::api::core::v1::{
+    Namespace, PersistentVolume, PersistentVolumeClaim,
+};
 use quorate_objects::k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use quorate_objects::time;
+use quorate_objects::own::operation::Type;
+use quorate_objects::own::volume_backup::VolumeBackup;
 use quorate_objects::volume_backup::{Policy, Record, problem};
+use quorate_objects::{storage, time};
 use serde::Serialize;
 
 use super::claim_name::parse_claim;
 use super::request::{Claim, activity};
 use crate::context::Context;
 use crate::error::Result;
+use crate::operation;
 use crate::output::{print, size, table};
 
 const NONE: &str = "<none>";
@@ -23,12 +28,15 @@ const SERIES_CHARS: usize = 8;
 
 #[derive(Args, Debug)]
 pub struct List {
-    /// List the backups of this PVC
+    /// List the backups of this PVC, which may have been deleted
     #[arg(value_name = "PVC", value_parser = parse_claim)]
     claim: Option<String>,
     /// List the PVCs of all namespaces
     #[arg(long, short = 'A', conflicts_with = "claim")]
     all_namespaces: bool,
+    /// First check the PVC's repository, which the cluster otherwise does hourly
+    #[arg(long, requires = "claim")]
+    refresh: bool,
     /// Output format
     #[arg(long, short)]
     output: Option<Format>,
@@ -47,20 +55,37 @@ struct Entry {
     schedule: Option<String>,
     problem: Option<String>,
     status: Record,
+    /// Only its backups are left.
+    deleted: bool,
+    /// Whether its present volume has a restorable backup; null for a user who cannot read PVs.
+    #[serde(rename = "backedUp")]
+    backed_up: Option<bool>,
+}
+
+impl Entry {
+    fn of_deleted(VolumeBackup { metadata, status }: VolumeBackup) -> Self {
+        Self {
+            namespace: metadata.namespace.unwrap_or_default(),
+            name: metadata.name.unwrap_or_default(),
+            schedule: None,
+            problem: None,
+            status: Record { job: None, ..status },
+            deleted: true,
+            backed_up: None,
+        }
+    }
 }
 
 impl List {
     pub async fn run(self, context: &Context) -> Result<()> {
         let (client, namespace) = (context.client()?, context.namespace());
-        let claims = match &self.claim {
-            Some(name) => vec![Claim { client: &client, namespace, name }.get().await?],
-            None => {
-                let namespace = if self.all_namespaces { "" } else { namespace }.to_owned();
-                client.list_as(&ListOptions { namespace, ..ListOptions::default() }).await?
-            }
-        };
         let now = time::timestamp();
-        let entries = Box::pin(entries(&client, &claims, now)).await?;
+        let entries = match &self.claim {
+            Some(name) => {
+                Box::pin(self.one(Claim { client: &client, namespace, name }, now)).await?
+            }
+            None => Box::pin(self.all(&client, namespace, now)).await?,
+        };
         if self.output.is_some() {
             return print::data(&print::to_json(&serde_json::to_value(&entries)?)?);
         }
@@ -75,6 +100,54 @@ impl List {
         };
         print::text(&table::render(&rows))
     }
+
+    async fn one(&self, claim: Claim<'_>, now: Timestamp) -> Result<Vec<Entry>> {
+        let Claim { client, namespace, name } = claim;
+        let check = || operation::run(client, namespace, claim.spec(Type::CheckBackups));
+        if self.refresh {
+            check().await?;
+        }
+        let missing = match claim.get().await {
+            Err(error) if error.is_not_found() => error,
+            found => return entries(client, &[found?], now).await,
+        };
+        if !self.refresh
+            && let Err(error) = check().await
+        {
+            eprintln!("Warning: failed to look for backups of a deleted PVC: {}", error.message());
+        }
+        let object = client.get_as::<VolumeBackup>(namespace, name).await.ok();
+        let object = object.filter(|it| !it.status.backups.is_empty()).ok_or(missing)?;
+        eprintln!(
+            "The PVC was deleted; `quorate volume restore -n {namespace} {name}` brings it back."
+        );
+        Ok(vec![Entry::of_deleted(object)])
+    }
+
+    /// The JSON has only PVCs that exist, as programs expect.
+    async fn all(&self, client: &Client, namespace: &str, now: Timestamp) -> Result<Vec<Entry>> {
+        let namespace = if self.all_namespaces { "" } else { namespace }.to_owned();
+        let options = ListOptions { namespace, ..ListOptions::default() };
+        let mut all = entries(client, &client.list_as(&options).await?, now).await?;
+        if self.output.is_none() {
+            // Earlier cluster versions lack this kind.
+            for entry in client
+                .list_as(&options)
+                .await
+                .unwrap_or_default()
+                .into_iter()
+                .map(Entry::of_deleted)
+            {
+                if all
+                    .iter()
+                    .all(|one| (&one.namespace, &one.name) != (&entry.namespace, &entry.name))
+                {
+                    all.push(entry);
+                }
+            }
+        }
+        Ok(all)
+    }
 }
 
 async fn entries(
@@ -83,7 +156,12 @@ async fn entries(
     now: Timestamp,
 ) -> Result<Vec<Entry>> {
     let (mut namespaces, mut entries) = (BTreeMap::new(), Vec::new());
+    let volumes =
+        client.list_as::<PersistentVolume>(&ListOptions::default()).await.unwrap_or_default();
+    let volumes: BTreeMap<_, _> =
+        volumes.iter().map(|it| (it.metadata.name.as_deref(), it)).collect();
     for claim in claims {
+        let volume = volumes.get(&storage::volume_of(claim)).copied();
         let namespace = claim.metadata.namespace.clone().unwrap_or_default();
         if !namespaces.contains_key(&namespace) {
             let found = client.get_as::<Namespace>("", &namespace).await;
@@ -93,12 +171,15 @@ async fn entries(
             namespaces.insert(namespace.clone(), found.ok());
         }
         let parent = namespaces.get(&namespace).and_then(Option::as_ref);
+        // The problem says so if it cannot be read.
+        let status = Record::of(claim).unwrap_or_default();
         entries.push(Entry {
             name: claim.metadata.name.clone().unwrap_or_default(),
             schedule: Policy::of(claim, parent).ok().flatten().map(|policy| policy.text),
-            problem: problem(claim, parent, now).map(|problem| problem.to_string()),
-            // The problem says so if it cannot be read.
-            status: Record::of(claim).unwrap_or_default(),
+            problem: problem(claim, volume, parent, now).map(|problem| problem.to_string()),
+            deleted: false,
+            backed_up: volume.map(|volume| status.restorable(volume).is_some()),
+            status,
             namespace,
         });
     }
@@ -112,10 +193,12 @@ fn claim_rows(entries: &[Entry], with_namespace: bool, now: Timestamp) -> Vec<Ve
     for entry in entries {
         let record = &entry.status;
         let state = match &entry.problem {
+            _ if entry.deleted => "the PVC was deleted",
             _ if record.job.is_some() => activity(record),
             Some(problem) => problem.as_str(),
             None if record.error.is_some() => "the last backup failed",
             None if record.backups.is_empty() => "no backup",
+            None if entry.backed_up == Some(false) => "only backups of an earlier volume",
             None if record.off_cluster => "ok",
             None => "only on the cluster's machines",
         };
@@ -133,7 +216,9 @@ fn claim_rows(entries: &[Entry], with_namespace: bool, now: Timestamp) -> Vec<Ve
 }
 
 fn backup_rows(record: &Record, now: Timestamp) -> Vec<Vec<String>> {
-    let mut rows = vec![["ID", "TIME", "AGE", "SIZE", "SERIES"].map(str::to_owned).to_vec()];
+    let mut rows = vec![
+        ["ID", "TIME", "AGE", "SIZE", "SERIES", "ORIGIN", "FILES"].map(str::to_owned).to_vec(),
+    ];
     rows.extend(record.backups.iter().map(|backup| {
         vec![
             backup.id.clone(),
@@ -141,6 +226,20 @@ fn backup_rows(record: &Record, now: Timestamp) -> Vec<Vec<String>> {
             time::age(backup.time.0, now),
             backup.bytes.map_or_else(|| "<unknown>".to_owned(), size::bytes),
             backup.series.chars().take(SERIES_CHARS).collect(),
+            backup.lineage.as_ref().map_or_else(
+                || "<unknown>".to_owned(),
+                |line| {
+                    format!(
+                        "{}/{:.SERIES_CHARS$}",
+                        if line.chosen { "restored" } else { "new" },
+                        line.id
+                    )
+                },
+            ),
+            backup
+                .changed
+                .map_or("<unknown>", |changed| if changed { "changing" } else { "consistent" })
+                .to_owned(),
         ]
     }));
     rows

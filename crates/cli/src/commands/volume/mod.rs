@@ -4,6 +4,7 @@ mod backup;
 mod claim_name;
 mod configure;
 mod list;
+mod prune;
 mod relocate;
 mod request;
 mod restore;
@@ -43,6 +44,8 @@ enum VolumeCommand {
     /// The backup is restored into a new volume. The PVC is then bound to that, and its pods are
     /// replaced. The previous volume is kept as a Released PV. A PVC that does not exist is created.
     Restore(restore::Restore),
+    /// List and remove earlier series of backups, and the volumes that restores have replaced
+    Prune(prune::Prune),
     /// Move local PVCs and their pods to another node
     ///
     /// The data is copied while the pods run. They are then stopped for a last, verified copy, and
@@ -59,6 +62,7 @@ impl Volume {
             VolumeCommand::Backup(command) => Box::pin(command.run(context)).await?,
             VolumeCommand::List(command) => Box::pin(command.run(context)).await?,
             VolumeCommand::Restore(command) => Box::pin(command.run(context)).await?,
+            VolumeCommand::Prune(command) => Box::pin(command.run(context)).await?,
             VolumeCommand::Move(command) => Box::pin(command.run(context)).await?,
         }
         Ok(ExitCode::SUCCESS)

@@ -1,17 +1,20 @@
 //! Requests to the leader: annotations of a PVC, from which it creates an Operation, and which it
 //! removes when that has finished. Unlike an Operation, they work before cluster version 4.
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use quorate_client::{Client, WriteOptions};
 use quorate_objects::Typed as _;
 use quorate_objects::k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use quorate_objects::own::operation::{Spec, Type};
 use quorate_objects::volume_backup::{Record, Stage};
 use tokio::time::Instant;
 
 use crate::commands::release::is_older;
 use crate::error::{CliError, Result};
 use crate::output::progress::Progress;
+use crate::terminal;
 
 /// The first release whose masters serve requests.
 const FIRST_RELEASE: &str = "0.3.0";
@@ -43,6 +46,11 @@ pub(super) struct Claim<'a> {
 impl Claim<'_> {
     pub async fn get(self) -> Result<PersistentVolumeClaim> {
         Ok(Box::pin(self.client.get_as(self.namespace, self.name)).await?)
+    }
+
+    /// The spec of an operation on it.
+    pub fn spec(self, type_: Type) -> Spec {
+        Spec { claims: Some(vec![self.name.to_owned()]), ..Spec::of(type_) }
     }
 
     /// Changes the PVC, starting again if the leader changes it first.
@@ -98,6 +106,17 @@ pub(super) fn activity(record: &Record) -> &'static str {
         Some(Stage::Restoring) => "restoring into a new volume",
         Some(Stage::Swapping) => "replacing the volume",
     }
+}
+
+/// Asks the user. `done` completes "nothing was".
+pub(super) async fn confirm(question: &str, done: &str) -> Result<()> {
+    if !std::io::stdin().is_terminal() {
+        return Err(CliError::local(format!("nothing was {done}; confirm with --yes")));
+    }
+    if !terminal::confirm(question).await {
+        return Err(CliError::local(format!("not confirmed; nothing was {done}")));
+    }
+    Ok(())
 }
 
 pub(super) fn new_id() -> String {

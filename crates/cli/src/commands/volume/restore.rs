@@ -1,6 +1,5 @@
 //! `volume restore`: asks the leader to restore a PVC, and waits for it.
 
-use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::Args;
@@ -12,11 +11,11 @@ use quorate_objects::{Typed as _, duration, names, node, pod, storage, time, vol
 use serde_json::json;
 
 use super::claim_name::parse_claim;
-use super::request::{Claim, check_masters, new_id, record};
+use super::request::{Claim, check_masters, confirm, new_id, record};
 use crate::context::Context;
 use crate::error::{CliError, Result};
+use crate::operation;
 use crate::output::print;
-use crate::{operation, terminal};
 
 type Request = volume_backup::Restore;
 
@@ -25,7 +24,7 @@ pub struct Restore {
     /// Name of the PVC
     #[arg(value_name = "PVC", value_parser = parse_claim)]
     claim: String,
-    /// ID of the backup [default: the newest]
+    /// ID of the backup [default: the newest, unless the backups are of unrelated volumes]
     #[arg(long, value_name = "ID", value_parser = parse_id)]
     backup: Option<String>,
     /// Use the backups of this PVC in the same namespace, which need not exist any longer
@@ -46,6 +45,9 @@ pub struct Restore {
     /// Withdraw a pending restore, and let pods start on the PVC's present volume
     #[arg(long, conflicts_with_all = ["backup", "from", "node", "size", "storage_class"])]
     cancel: bool,
+    /// Give the PVC back the volume that its last restore replaced. The restored one is kept
+    #[arg(long, conflicts_with_all = ["backup", "from", "node", "size", "storage_class", "cancel", "timeout"])]
+    undo: bool,
     /// How long to wait; the restore continues afterwards
     #[arg(long, default_value = "24h", value_name = "DURATION", value_parser = duration::parse)]
     timeout: Duration,
@@ -68,6 +70,13 @@ impl Restore {
         if self.cancel {
             Box::pin(withdraw(claim)).await?;
             return print::line(&format!("The restore of {} is cancelled", self.claim));
+        }
+        if self.undo {
+            eprintln!("The pods of {} will restart on its previous volume.", self.claim);
+            if !self.yes {
+                confirm("Undo the restore?", "undone").await?;
+            }
+            return operation::run(&client, claim.namespace, claim.spec(Type::UndoRestore)).await;
         }
         check_masters(&client).await?;
         let mut request = Request {
@@ -143,7 +152,8 @@ impl Restore {
         let is_backing_up = record.job.as_ref().is_some_and(|job| job.stage == Stage::BackingUp);
         if is_backing_up && request.from.is_none() && request.backup.is_none() {
             // The backup in progress holds the very data that is to be replaced.
-            request.backup = record.backups.first().map(|backup| backup.id.clone());
+            let newest = volume_backup::default_backup(&record.backups, None);
+            request.backup = newest.ok().map(|backup| backup.id.clone());
         }
         let options =
             ListOptions { namespace: claim.namespace.to_owned(), ..ListOptions::default() };
@@ -153,11 +163,8 @@ impl Restore {
         for line in consequences(claim.name, &record, request, &pods) {
             eprintln!("{line}");
         }
-        if !self.yes && !std::io::stdin().is_terminal() {
-            return Err(CliError::local("nothing was restored; confirm with --yes"));
-        }
-        if !self.yes && !terminal::confirm("Restore?").await {
-            return Err(CliError::local("not confirmed; nothing was restored"));
+        if !self.yes {
+            confirm("Restore?", "restored").await?;
         }
         request.recovery = matches!(Request::of(found), Ok(Some(pending)) if pending.recovery);
         let request = &*request;
@@ -191,8 +198,14 @@ impl Restore {
             }
             (Some(error), None) => format!("{error}\n{name} is unchanged."),
             (None, _) => {
-                let kept =
-                    previous.map(|volume| format!("; its previous volume is kept as pv/{volume}"));
+                if let Some(id) = record.restored_changed.clone() {
+                    eprintln!("Warning: {}", volume_backup::Problem::RestoredChanged(id));
+                }
+                let kept = previous.map(|volume| {
+                    format!(
+                        "; its previous volume is kept as pv/{volume}, and --undo returns to it"
+                    )
+                });
                 return print::line(&format!("{name} is restored{}", kept.unwrap_or_default()));
             }
         };
@@ -200,9 +213,12 @@ impl Restore {
     }
 }
 
-/// The error of a restore that no retry can mend, because the repository lacks the backup.
+/// The error of a restore that no retry can fix, because the user must name another backup.
 fn missing_backup(record: &Record) -> Option<&str> {
-    record.restore_error.as_deref().filter(|error| error.contains(" has no backup"))
+    record
+        .restore_error
+        .as_deref()
+        .filter(|error| error.contains(" has no backup") || error.contains("--backup"))
 }
 
 /// Deletes a PVC that this command has created.
@@ -263,18 +279,17 @@ fn consequences(name: &str, record: &Record, request: &Request, pods: &[Pod]) ->
     let mut lines = vec![format!(
         "The content of {name} will be replaced with {backup} of {source}. Its present volume is kept."
     )];
-    let earlier = newest
-        .filter(|_| request.backup.is_none())
-        .and_then(|newest| record.backups.iter().find(|one| one.series != newest.series));
-    lines.extend(earlier.map(|backup| {
-        format!(
-            "The PVC has had another volume before, which is normal after a move or a restore. Only \
-             if the present one began without the data, pass --backup {}: the last backup ({}) of \
-             the previous one.",
-            backup.id,
-            time::format(backup.time.0)
-        )
-    }));
+    let is_wanted = |one: &&volume_backup::Backup| {
+        request.from.is_none() && request.backup.as_ref().is_none_or(|id| one.id.starts_with(id))
+    };
+    if record.backups.iter().find(is_wanted).is_some_and(|one| one.changed == Some(true))
+        && !record.has_restore_hook
+    {
+        lines.push(
+            "Files changed while that backup was made, so a database in it may be corrupt."
+                .to_owned(),
+        );
+    }
     for one in pods {
         let fate = match pod::controller_of(&one.metadata) {
             Some(_) => "replaced",

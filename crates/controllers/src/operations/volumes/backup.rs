@@ -4,17 +4,18 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Namespace, Pod};
 use quorate_objects::node_features::Feature;
 use quorate_objects::own::operation::Type;
-use quorate_objects::volume_backup::task::{Action, MAX_LISTED, Outcome, VERIFY_PARTS, Verify};
+use quorate_objects::volume_backup::task::{Action, Outcome, VERIFY_PARTS, Verify};
 use quorate_objects::volume_backup::{
-    BACKUP_REQUEST, Backup, BackupRequest, Keep, POST_HOOK, PRE_HOOK, Problem, Record, Repository,
-    Restore, Stage,
+    BACKUP_REQUEST, Backup, BackupRequest, Keep, Lineage, PAUSE, POST_HOOK, PRE_HOOK, Problem,
+    RESTORE_HOOK, Record, Repository, Restore, Stage,
 };
-use quorate_objects::{fnv, pod, storage, time, volume_access};
+use quorate_objects::volume_protection::{CHANGED, PINNED_PATH};
+use quorate_objects::{fnv, pod, storage, time, volume_access, volume_identity};
 use quorate_registry::EventType;
 
 use super::{
     Claim, TaskInputs, able_node, destination, holder, is_block, name_of, namespace_of, node_of,
-    only_claim, record, run_task, source_of,
+    only_claim, record, run_task, source_of, volume_of,
 };
 use crate::framework::context::Context;
 use crate::operations::runner::{Run, Step, StepError, StepResult};
@@ -47,9 +48,13 @@ fn settings(context: &Context, claim: &Claim) -> StepResult<(Repository, Keep)> 
 }
 
 /// Makes the record one of the present destination. What it knows of another one is dropped.
-pub(super) fn follow_destination(context: &Context, claim: &Claim, record: &mut Record) {
-    let repository =
-        destination(context).map(|it| it.repository(namespace_of(claim), name_of(claim)));
+pub(super) fn follow_destination(
+    context: &Context,
+    namespace: &str,
+    name: &str,
+    record: &mut Record,
+) {
+    let repository = destination(context).map(|it| it.repository(namespace, name));
     let Ok(Ok(repository)) = repository else { return };
     let hash = format!("{:x}", fnv(repository.root.as_bytes()));
     if !record.destination.is_empty() && record.destination != hash {
@@ -64,7 +69,7 @@ async fn prepare(run: Run) -> StepResult {
     settings(run.context(), &claim)?;
     place(&run, &claim)?;
     let begin = |record: &mut Record, claim: &mut Claim| {
-        follow_destination(run.context(), claim, record);
+        follow_destination(run.context(), run.namespace(), name_of(claim), record);
         record.job = Some(record::job(&run, Stage::BackingUp));
     };
     record::change(&run, begin).await
@@ -82,27 +87,51 @@ fn place(run: &Run, claim: &Claim) -> StepResult {
     if volume_access::hold_of(claim).is_some() {
         return Err(StepError::failed("the PVC is being moved or restored"));
     }
+    if let Some(loss) = volume_of(context, claim).and_then(|volume| volume_identity::loss(&volume))
+    {
+        return Err(StepError::Failed(format!("{loss}; see `quorate status`")));
+    }
     let mut users = context.list::<Pod>(Some(run.namespace()));
+    let pauses = users.iter().any(|one| {
+        !pod::is_terminal(one)
+            && volume_access::is_user(one, name_of(claim))
+            && has_variable(one, &[PAUSE])
+    });
     users.retain(|one| {
         pod::is_active(one) && volume_access::is_placed_user(one, run.spec().claims())
     });
     let is_running = |object: &Pod| pod::phase(object) == "Running";
     let best = users.iter().max_by_key(|one| (is_running(one), has_hooks(one), pod::is_ready(one)));
-    if let Some(starting) = best.filter(|best| !is_running(best) && has_hooks(best)) {
+    if let Some(starting) =
+        best.filter(|best| !is_running(best) && has_variable(best, &[PRE_HOOK, POST_HOOK]))
+    {
         // It would start to write while a holder pod's backup reads, without its hooks.
         let name = starting.metadata.name.as_deref().unwrap_or_default();
         return Err(StepError::Failed(format!("pod {name} has backup hooks, but is not running")));
     }
+    // A manual backup goes ahead, because it may be the rescue of a pod that cannot start.
+    if pauses && run.spec().scheduled == Some(true) && !best.is_some_and(|best| is_running(best)) {
+        return Err(StepError::retry("the pod that it would pause is starting or stopping"));
+    }
     // Elsewhere, a holder pod could take a ReadWriteOnce volume from a pod that is starting.
     let beside = best.and_then(|best| pod::node_name(best)).map(str::to_owned);
     let node = beside.or_else(|| node_of(context, claim));
-    node.as_deref().map(|name| able_node(context, name, Feature::VolumeBackups)).transpose()?;
+    node.as_deref()
+        .map(|name| able_node(context, name, needed_feature(claim, pauses)))
+        .transpose()?;
     run.set(|status| {
         status.pod =
             best.filter(|best| is_running(best)).and_then(|best| best.metadata.name.clone());
         (status.node, status.sources) = (node, vec![source_of(context, claim)]);
     });
     Ok(())
+}
+
+/// An earlier agent would take a pin for empty, and ignore the newer variables of containers.
+pub(super) fn needed_feature(claim: &Claim, has_new_variable: bool) -> Feature {
+    let is_pin =
+        claim.metadata.annotations.as_ref().is_some_and(|all| all.contains_key(PINNED_PATH));
+    if is_pin || has_new_variable { Feature::BackupChecks } else { Feature::VolumeBackups }
 }
 
 async fn inputs(run: &Run) -> StepResult<TaskInputs> {
@@ -121,7 +150,8 @@ async fn inputs(run: &Run) -> StepResult<TaskInputs> {
         run.spec().verify == Some(true),
         job.started.0,
     );
-    Ok((object, claim, repository, Action::Backup { time: time::now(), keep, verify }))
+    let lineage = volume_of(context, &claim).as_deref().map(Lineage::of);
+    Ok((object, claim, repository, Action::Backup { time: time::now(), keep, verify, lineage }))
 }
 
 async fn save(run: Run) -> StepResult {
@@ -139,28 +169,57 @@ async fn save(run: Run) -> StepResult {
 fn note(run: &Run, claim: &Claim, record: &mut Record, outcome: Outcome) {
     let warn = |reason, text: &str| run.context().event(claim, EventType::Warning, reason, text);
     let (started, is_scheduled) = (run.status().start_time, run.spec().scheduled == Some(true));
-    if let Some(listed) = outcome.backups {
-        let is_new = |made: &&Backup| record.backups.iter().all(|known| known.id != made.id);
-        if let Some(made) = listed.first().filter(|_| outcome.backup.is_some()).filter(is_new) {
-            let volume = storage::volume_of(claim).unwrap_or_default();
-            record.note_series(volume, &made.series, !is_scheduled);
+    if let Some(object) =
+        run.status().pod.and_then(|name| run.context().get::<Pod>(run.namespace(), &name))
+    {
+        record.has_restore_hook = has_variable(&object, &[RESTORE_HOOK]);
+    }
+    // A manual backup accepts what was reported before it.
+    if outcome.backup.is_some() && !is_scheduled {
+        (record.vanished, record.restored_changed) = (None, None);
+    }
+    if let Some(mut listed) = outcome.backups {
+        let is_new = |made: &&mut Backup| record.backups.iter().all(|known| known.id != made.id);
+        if let Some(made) = listed.first_mut().filter(|_| outcome.backup.is_some()).filter(is_new) {
+            made.lineage =
+                made.lineage.take().or(volume_of(run.context(), claim).as_deref().map(Lineage::of));
+            if record
+                .backups
+                .first()
+                .is_some_and(|last| last.lineage.is_some() && last.line() != made.line())
+            {
+                // The loss was accepted.
+                record.volume.clear();
+            }
+            record.note_series(
+                storage::volume_of(claim).unwrap_or_default(),
+                &made.series,
+                !is_scheduled,
+            );
             if let Some(id) = record.recreated_after.clone() {
                 warn("VolumeRecreated", &Problem::Recreated(id).to_string());
             }
+            if made.changed == Some(true) && !record.has_restore_hook {
+                run.note(format!("Warning: {CHANGED}"));
+            }
         }
-        record.backups = with_sizes(listed, &record.backups);
+        record.note_listing(listed, outcome.repository);
     }
     if outcome.succeeded {
-        // An empty volume satisfies its schedule. Without one, it still has no backup.
+        // An empty volume satisfies its schedule for a while, but is not backed up.
         if outcome.backup.is_some() || is_scheduled {
             record.last_success.clone_from(&started);
         }
-        (record.off_cluster, record.failures) = (outcome.off_cluster, 0);
+        (record.off_cluster, record.node, record.failures) =
+            (outcome.off_cluster, run.status().node, 0);
     }
     if let Some(verified) = outcome.verified {
         record.verify_error = verified.err().map(|why| why.chars().take(MAX_ERROR_CHARS).collect());
         match &record.verify_error {
-            None => record.last_verified = started,
+            None => {
+                (record.last_verified, record.last_check, record.check_error) =
+                    (started.clone(), started, None)
+            }
             Some(why) => warn("BackupVerificationFailed", why),
         }
     }
@@ -190,10 +249,14 @@ async fn end(run: Run) -> StepResult {
 }
 
 fn has_hooks(object: &Pod) -> bool {
+    has_variable(object, &[PRE_HOOK, POST_HOOK, PAUSE])
+}
+
+fn has_variable(object: &Pod, names: &[&str]) -> bool {
     let Some(spec) = &object.spec else { return false };
     let containers = spec.containers.iter().chain(spec.init_containers.iter().flatten());
     let mut variables = containers.flat_map(|container| container.env.iter().flatten());
-    variables.any(|variable| variable.name == PRE_HOOK || variable.name == POST_HOOK)
+    variables.any(|variable| names.contains(&variable.name.as_str()))
 }
 
 /// The first backup of each week verifies the next part of the data. After a failure, every backup
@@ -205,15 +268,5 @@ pub(super) fn verification(record: &Record, is_requested: bool, now: Timestamp) 
     let week = |time: Timestamp| time.as_second().div_euclid(WEEK_SECONDS);
     let part = u8::try_from(week(now).rem_euclid(VERIFY_PARTS.into())).unwrap_or_default();
     let last = record.last_verified.as_ref().map(|time| week(time.0));
-    (last != Some(week(now))).then_some(Verify::Part(part + 1))
-}
-
-/// An agent measures only the backup that it makes.
-fn with_sizes(mut listed: Vec<Backup>, known: &[Backup]) -> Vec<Backup> {
-    listed.truncate(MAX_LISTED);
-    for backup in &mut listed {
-        let size = known.iter().find(|old| old.id == backup.id).and_then(|old| old.bytes);
-        backup.bytes = backup.bytes.or(size);
-    }
-    listed
+    (last != Some(week(now)) || record.check_error.is_some()).then_some(Verify::Part(part + 1))
 }

@@ -4,15 +4,17 @@ pub(super) mod backup;
 mod holder;
 mod record;
 pub(super) mod relocate;
+pub(super) mod repository;
 pub(super) mod requests;
 pub(super) mod restore;
+pub(super) mod undo;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod, Secret};
 use quorate_objects::node_features::{self, Feature};
-use quorate_objects::own::operation::{Operation, Source};
+use quorate_objects::own::operation::{Operation, Source, Type};
 use quorate_objects::volume_backup::task::{Action, Outcome, Task};
 use quorate_objects::volume_backup::{Destination, Repository, SECRET};
 use quorate_objects::{node, pod, storage, volume_protection};
@@ -33,9 +35,13 @@ fn name_of(claim: &Claim) -> &str {
     claim.metadata.name.as_deref().unwrap_or_default()
 }
 
+fn volume_of(context: &Context, claim: &Claim) -> Option<Arc<PersistentVolume>> {
+    context.get("", storage::volume_of(claim)?)
+}
+
 /// The node that has the PVC's data, if only one has.
 fn node_of(context: &Context, claim: &Claim) -> Option<String> {
-    let volume = context.get::<PersistentVolume>("", storage::volume_of(claim)?)?;
+    let volume = volume_of(context, claim)?;
     volume_protection::home_node(&volume).map(str::to_owned)
 }
 
@@ -61,9 +67,11 @@ fn find_claim(run: &Run, name: &str) -> Option<Arc<Claim>> {
     known.is_none_or(|source| claim.metadata.uid == Some(source.uid)).then_some(claim)
 }
 
-/// [`find_claim`], for a step that cannot go on without it.
+/// [`find_claim`], for a step that cannot go on without it. Only a backup takes a terminating PVC.
 fn claim_named(run: &Run, name: &str) -> StepResult<Arc<Claim>> {
-    let claim = find_claim(run, name).filter(|claim| claim.metadata.deletion_timestamp.is_none());
+    let claim = find_claim(run, name).filter(|claim| {
+        claim.metadata.deletion_timestamp.is_none() || run.operation.is(Type::BackUpVolume)
+    });
     claim.ok_or_else(|| {
         StepError::Aborted(format!("the PVC {name} does not exist, or is being deleted"))
     })
@@ -117,7 +125,7 @@ async fn run_task<F>(run: &Run, doing: &str, inputs: impl Fn() -> F + Sync) -> S
 where
     F: Future<Output = StepResult<TaskInputs>>,
 {
-    let poll = || async {
+    let task = || async {
         let (object, claim, repository, action) = Box::pin(inputs()).await?;
         let task = Task {
             claim_uid: claim.metadata.uid.clone().unwrap_or_default(),
@@ -129,8 +137,19 @@ where
             repository,
             action,
         };
-        let node = pod::node_name(&object).unwrap_or_default();
-        let reply = agents(run)?.poll(node, &task).await;
+        Ok((pod::node_name(&object).unwrap_or_default().to_owned(), task))
+    };
+    run_on_node(run, doing, task).await
+}
+
+/// [`run_task`], for a node and its task.
+async fn run_on_node<F>(run: &Run, doing: &str, task: impl Fn() -> F + Sync) -> StepResult<Outcome>
+where
+    F: Future<Output = StepResult<(String, Task)>>,
+{
+    let poll = || async {
+        let (node, task) = task().await?;
+        let reply = agents(run)?.poll(&node, &task).await;
         let reply =
             reply.map_err(|why| StepError::Retry(format!("failed to reach node {node}: {why}")))?;
         Ok(reply.map(|outcome| {

@@ -3,10 +3,9 @@
 //! what release 0.3 stored, also in a snapshot.
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use quorate_objects::own::volume_backup::{KIND, VolumeBackup};
+use quorate_objects::own::volume_backup::VolumeBackup;
 use quorate_objects::volume_backup::{Job, Record, Restore, SECRET, Stage};
-use quorate_objects::{kinds, pod, time};
-use quorate_registry::Propagation;
+use quorate_objects::{kinds, time};
 
 use super::{Claim, claim_name, find_claim, name_of, namespace_of};
 use crate::framework::context::Context;
@@ -16,11 +15,11 @@ use crate::operations::runner::{Run, StepError, StepResult};
 pub(super) fn read(context: &Context, claim: &Claim) -> StepResult<Record> {
     let copy = Record::of(claim).map_err(StepError::failed);
     let object = context.get::<VolumeBackup>(namespace_of(claim), name_of(claim));
-    let Some(object) = object.filter(|one| claim.metadata.uid.as_ref() == Some(&one.status.uid))
-    else {
-        return copy;
-    };
-    let mut record = object.status.clone();
+    let Some(object) = object else { return copy };
+    let (mut record, uid) = (object.status.clone(), claim.metadata.uid.clone().unwrap_or_default());
+    if record.uid != uid {
+        return Ok(record.inherited_by(uid));
+    }
     // A new request clears the last error in the copy, where its command waits for the next one.
     if Restore::of(claim) != Ok(None) && copy.is_ok_and(|copy| copy.restore_error.is_none()) {
         record.restore_error = None;
@@ -37,32 +36,54 @@ pub(super) async fn write(
 ) -> Result<(), ControllerError> {
     let mut changed = Claim { metadata: meta, ..claim.clone() };
     record.store(&mut changed);
-    let namespace = namespace_of(claim);
-    match context.get::<VolumeBackup>(namespace, name_of(claim)) {
-        Some(old) if old.status == record => {}
-        Some(old) if old.status.uid == record.uid => {
-            let new = VolumeBackup { metadata: old.metadata.clone(), status: record };
-            Box::pin(context.update_status(&new)).await?;
-        }
-        // It belongs to an earlier PVC of this name.
-        Some(old) => {
-            Box::pin(context.delete(&KIND, &old.metadata, None, Propagation::Background)).await?
-        }
-        None if context.registry().has_own_kinds() && !context.is_terminating(namespace) => {
-            let metadata = ObjectMeta {
-                namespace: Some(namespace.to_owned()),
-                name: claim.metadata.name.clone(),
-                owner_references: Some(vec![pod::controller_reference(claim)]),
-                ..ObjectMeta::default()
-            };
-            Box::pin(context.create(&VolumeBackup { metadata, status: record })).await?;
-        }
-        None => {}
-    }
+    store(context, namespace_of(claim), name_of(claim), record).await?;
     if changed != *claim {
         Box::pin(context.update(&changed)).await?;
     }
     Ok(())
+}
+
+/// It has no owner, because the backups outlive their PVC.
+async fn store(
+    context: &Context,
+    namespace: &str,
+    name: &str,
+    status: Record,
+) -> Result<(), ControllerError> {
+    match context.get::<VolumeBackup>(namespace, name) {
+        Some(old) if old.status != status => {
+            let new = VolumeBackup { metadata: old.metadata.clone(), status };
+            Box::pin(context.update_status(&new)).await?;
+        }
+        None if context.registry().has_own_kinds() && !context.is_terminating(namespace) => {
+            let metadata = ObjectMeta {
+                namespace: Some(namespace.to_owned()),
+                name: Some(name.to_owned()),
+                ..ObjectMeta::default()
+            };
+            Box::pin(context.create(&VolumeBackup { metadata, status })).await?;
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// The record of the operation's repository, whose PVC need not exist.
+pub(super) fn of_repository(run: &Run) -> StepResult<Record> {
+    if let Some(claim) = find_claim(run, claim_name(run)) {
+        return read(run.context(), &claim);
+    }
+    let object = run.context().get::<VolumeBackup>(run.namespace(), claim_name(run));
+    Ok(object.map(|it| it.status.clone().inherited_by(String::new())).unwrap_or_default())
+}
+
+/// Replaces the record that [`of_repository`] has returned.
+pub(super) async fn replace(run: &Run, record: Record) -> StepResult {
+    let (context, name) = (run.context(), claim_name(run));
+    match find_claim(run, name) {
+        Some(claim) => Ok(write(context, &claim, claim.metadata.clone(), record).await?),
+        None => Ok(store(context, run.namespace(), name, record).await?),
+    }
 }
 
 /// Changes the record and the annotations of the operation's PVC, if that still exists.

@@ -7,15 +7,18 @@ use std::time::Duration;
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::Namespace;
 use quorate_objects::own::operation::{self, Operation, Phase, Spec, Status, Type};
+use quorate_objects::own::volume_backup::VolumeBackup;
 use quorate_objects::volume_access::{self, HOLD};
 use quorate_objects::volume_backup::{
     BACKUP_REQUEST, BackupRequest, Job, Policy, RESTORE_OPERATION, Record, Restore, SECRET, Stage,
     clear_restore,
 };
-use quorate_objects::{Errors, Typed as _, kinds, own, storage, time};
-use quorate_registry::ObjectEvent;
+use quorate_objects::{Errors, Typed as _, kinds, own, time, volume_identity};
+use quorate_registry::{ObjectEvent, Propagation};
 
-use super::{Claim, backup, holder, name_of, namespace_of, record, restore, source_of};
+use super::{
+    Claim, backup, holder, name_of, namespace_of, record, repository, restore, source_of, volume_of,
+};
 use crate::framework::context::key_of;
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -141,7 +144,7 @@ impl Idle<'_> {
             claim.metadata.annotations.get_or_insert_default().remove(HOLD);
         }
         if !record.destination.is_empty() {
-            backup::follow_destination(context, claim, record);
+            backup::follow_destination(context, namespace_of(claim), name_of(claim), record);
         }
         let operation = backup_of(claim, BackupRequest::of(claim));
         if let Some(why) = defect(&operation) {
@@ -149,25 +152,58 @@ impl Idle<'_> {
             claim.metadata.annotations.get_or_insert_default().remove(BACKUP_REQUEST);
             return Next::Wait(Requeue::Done);
         }
-        if operation.spec.request.is_none() {
-            let policy =
-                Policy::of(claim, context.get::<Namespace>("", namespace_of(claim)).as_deref());
-            let is_usable =
-                storage::volume_of(claim).is_some() && volume_access::hold_of(claim).is_none();
-            let (Ok(Some(policy)), true) = (policy, is_usable) else {
-                return Next::Wait(Requeue::Done);
-            };
-            let (now, version) = (time::timestamp(), record::version(context, ""));
-            let wait = record.until_due(&policy, now).max(record.until_retry(&version, now));
-            if !wait.is_zero() {
-                return Next::Wait(Requeue::After(wait));
+        let backup = if operation.spec.request.is_some() {
+            Some(Duration::ZERO)
+        } else {
+            self.until_scheduled()
+        };
+        let check = self
+            .record
+            .until_check(time::timestamp())
+            .filter(|_| repository::can_check(&self.requests.0.context, &self.record));
+        match (backup, check) {
+            (Some(Duration::ZERO), _) => Next::Create(Box::new(operation)),
+            (_, Some(Duration::ZERO)) => {
+                let spec = Spec { claims: operation.spec.claims, ..Spec::of(Type::CheckBackups) };
+                Next::Create(Box::new(Operation::new(namespace_of(&self.claim), spec)))
             }
+            _ => Next::Wait(
+                backup.into_iter().chain(check).min().map_or(Requeue::Done, Requeue::After),
+            ),
         }
-        Next::Create(Box::new(operation))
+    }
+
+    /// The time until the schedule's next backup. That is due at once if the newest is not of this volume.
+    fn until_scheduled(&self) -> Option<Duration> {
+        let (context, claim, record) = (&*self.requests.0.context, &self.claim, &self.record);
+        let policy =
+            Policy::of(claim, context.get::<Namespace>("", namespace_of(claim)).as_deref())
+                .ok()??;
+        let volume = volume_of(context, claim).filter(|it| {
+            volume_access::hold_of(claim).is_none() && volume_identity::loss(it).is_none()
+        })?;
+        let (now, is_newest) =
+            (time::timestamp(), record.backup_of(&volume) == record.backups.first());
+        let due = if is_newest { record.until_due(&policy, now) } else { Duration::ZERO };
+        Some(due.max(record.until_retry(&record::version(context, ""), now)))
     }
 }
 
 impl Requests {
+    /// Deletes the record of a deleted PVC, once it lists nothing.
+    async fn forget_if_empty(&self, key: &Key) -> Result<Requeue, ControllerError> {
+        let context = &self.0.context;
+        if let Some(object) = context.get::<VolumeBackup>(&key.namespace, &key.name)
+            && object.status.backups.is_empty()
+            && object.status.leftovers.is_empty()
+        {
+            context
+                .delete(&own::volume_backup::KIND, &object.metadata, None, Propagation::Background)
+                .await?;
+        }
+        Ok(Requeue::Done)
+    }
+
     /// A restore does not wait for a backup, whose node may be gone.
     async fn cancel_superseded(
         &self,
@@ -178,7 +214,7 @@ impl Requests {
             Restore::of(claim) != Ok(None) || all.iter().any(|it| it.is(Type::RestoreVolume));
         for operation in all {
             let is_superseded = match operation.spec.type_ {
-                Some(Type::BackUpVolume) => is_restoring,
+                Some(Type::BackUpVolume | Type::CheckBackups) => is_restoring,
                 _ => restore::is_withdrawn(claim, &operation.spec),
             };
             if is_superseded && !operation.is_cancelled() && operation.status.error.is_none() {
@@ -255,7 +291,7 @@ impl Controller for Requests {
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
         let context = &self.0.context;
         let read = || context.get::<Claim>(&key.namespace, &key.name);
-        let Some(claim) = read() else { return Ok(Requeue::Done) };
+        let Some(claim) = read() else { return self.forget_if_empty(key).await };
         // Both are read before the operations, so neither can be the work of one that has just begun.
         let (record, leftovers) =
             (record::read(context, &claim), holder::temporary(context, &claim));
@@ -269,8 +305,8 @@ impl Controller for Requests {
             self.cancel_superseded(&claim, &operations).await?;
             return Ok(if self.0.is_in_memory() { POLL } else { Requeue::Done });
         }
-        let is_deleting =
-            claim.metadata.deletion_timestamp.is_some() || context.is_terminating(&key.namespace);
+        // A terminating PVC can still be backed up, but a terminating namespace takes no operation.
+        let is_deleting = context.is_terminating(&key.namespace);
         if is_deleting || record.as_ref().is_ok_and(|record| record.job.is_none()) {
             holder::delete(context, leftovers, false).await?;
         }

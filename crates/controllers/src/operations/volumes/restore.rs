@@ -1,20 +1,23 @@
 //! The steps of a restore: fill a staging PVC, then give its volume to the PVC. No pod can therefore
 //! see a partial restore, and the previous volume is retained unchanged.
 
-use k8s_openapi::api::core::v1::{Node, Pod};
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use quorate_objects::node_features::Feature;
 use quorate_objects::own::operation::Spec;
 use quorate_objects::volume_access::{self, HOLD, Swap};
 use quorate_objects::volume_backup::task::Action;
 use quorate_objects::volume_backup::{
-    RESTORE_OPERATION, Record, Repository, Restore, Stage, clear_restore,
+    Lineage, Problem, RESTORE_OPERATION, RESTORED_FROM, Record, Repository, Restore, Stage,
+    clear_restore, default_backup,
 };
 use quorate_objects::{affinity, fnv, kinds, node, pod, storage};
 use quorate_registry::{EventType, Propagation};
 
 use super::{
-    Claim, TaskInputs, able_node, destination, holder, is_block, name_of, namespace_of, node_of,
-    only_claim, record, run_task, source_of,
+    Claim, TaskInputs, able_node, backup, destination, holder, is_block, name_of, namespace_of,
+    node_of, only_claim, record, run_task, source_of, volume_of,
 };
 use crate::framework::context::Context;
 use crate::operations::runner::{Run, Step, StepError, StepResult};
@@ -49,7 +52,8 @@ pub(super) fn source(context: &Context, claim: &Claim, spec: &Spec) -> StepResul
 /// The node for the new volume; `None` leaves it to the scheduler. Volumes that shared a node
 /// stay together, because a pod may need several of them.
 pub(super) fn target(context: &Context, claim: &Claim, spec: &Spec) -> StepResult<Option<String>> {
-    let check_node = |name: &str| able_node(context, name, Feature::VolumeBackups).map(drop);
+    let feature = backup::needed_feature(claim, record::read(context, claim)?.has_restore_hook);
+    let check_node = |name: &str| able_node(context, name, feature).map(drop);
     if let Some(node) = &spec.node {
         return check_node(node).map(|()| Some(node.clone()));
     }
@@ -92,9 +96,35 @@ async fn prepare(run: Run) -> StepResult {
     let (context, claim) = (run.context(), only_claim(&run)?);
     source(context, &claim, run.spec())?;
     let node = target(context, &claim, run.spec())?;
+    check_default(&run, &claim, node.as_deref())?;
     run.set(|status| (status.node, status.sources) = (node, vec![source_of(context, &claim)]));
     let job = record::job(&run, Stage::Restoring);
     record::change(&run, |record, _| (record.job, record.restore_error) = (Some(job), None)).await
+}
+
+/// Refuses the default backup where the agent, which otherwise decides that, cannot see the break.
+fn check_default(run: &Run, claim: &Claim, node: Option<&str>) -> StepResult {
+    let (context, record) = (run.context(), record::read(run.context(), claim)?);
+    if run.spec().backup.is_some() || !is_own_repository(run) || record.backups.is_empty() {
+        return Ok(());
+    }
+    if let Some(id) = record
+        .recreated_after
+        .clone()
+        .filter(|_| storage::volume_of(claim) == Some(record.volume.as_str()))
+    {
+        return Err(StepError::failed(Problem::Recreated(id)));
+    }
+    if node.is_none_or(|name| able_node(context, name, Feature::BackupChecks).is_err()) {
+        let known = record.known(volume_of(context, claim).as_deref());
+        default_backup(&record.backups, known.as_ref())
+            .map_err(|why| StepError::Failed(format!("the repository {why}")))?;
+    }
+    Ok(())
+}
+
+fn is_own_repository(run: &Run) -> bool {
+    run.spec().from.as_ref().is_none_or(|from| from == super::claim_name(run))
 }
 
 async fn inputs(run: &Run) -> StepResult<TaskInputs> {
@@ -102,13 +132,41 @@ async fn inputs(run: &Run) -> StepResult<TaskInputs> {
     let repository = source(run.context(), &claim, run.spec())?;
     let staging = holder::staging(run, &claim, &holder::object_name(run)).await?;
     let object = holder::running(run, &holder::task_pod(run, &claim, &staging)).await?;
-    Ok((object, staging, repository, Action::Restore { backup: run.spec().backup.clone() }))
+    let original = run
+        .context()
+        .get::<Claim>(run.namespace(), run.spec().from.as_deref().unwrap_or(name_of(&claim)));
+    let known = |claim: Arc<Claim>| {
+        record::read(run.context(), &claim).ok()?.known(volume_of(run.context(), &claim).as_deref())
+    };
+    let last_known = original.and_then(known).map(Box::new);
+    Ok((
+        object,
+        staging,
+        repository,
+        Action::Restore { backup: run.spec().backup.clone(), last_known },
+    ))
 }
 
 async fn fill(run: Run) -> StepResult {
     let outcome = run_task(&run, "restoring into a new volume", || inputs(&run)).await?;
+    if let Some(listed) = outcome.backups.clone().filter(|_| is_own_repository(&run)) {
+        let note = |record: &mut Record, claim: &mut Claim| {
+            backup::follow_destination(run.context(), run.namespace(), name_of(claim), record);
+            // Another node's directory of that name says nothing about the backups.
+            if outcome.off_cluster || !listed.is_empty() {
+                record.note_listing(listed, outcome.repository.clone());
+                record.off_cluster = outcome.off_cluster;
+            }
+        };
+        record::change(&run, note).await?;
+    }
     if outcome.succeeded {
-        let text = format!("Read backup {:.64}", outcome.backup.unwrap_or_default());
+        let id = format!("{:.64}", outcome.backup.unwrap_or_default());
+        mark_restored(&run, &id).await?;
+        if outcome.restored.is_some_and(|backup| backup.changed == Some(true)) {
+            run.set(|status| status.inconsistent_backup = Some(id.clone()));
+        }
+        let text = format!("Read backup {id}");
         run.context().event(&*only_claim(&run)?, EventType::Normal, "Restoring", &text);
         run.report(text);
         return Ok(());
@@ -118,13 +176,31 @@ async fn fill(run: Run) -> StepResult {
         && outcome.backups.is_some_and(|all| all.is_empty())
     {
         let give_up = |record: &mut Record, _: &mut Claim| {
-            if record.backups.is_empty() {
+            if record.known(None).is_none() {
                 record.restored = Some(String::new());
             }
         };
         record::change(&run, give_up).await?;
     }
     Err(StepError::Failed(outcome.error.unwrap_or_default()))
+}
+
+/// Records in the staging PVC's volume which backup it descends from.
+async fn mark_restored(run: &Run, id: &str) -> StepResult {
+    let context = run.context();
+    let staging = context.get::<Claim>(run.namespace(), &holder::object_name(run));
+    let volume = staging
+        .and_then(|it| volume_of(context, &it).filter(|volume| storage::is_bound_to(volume, &it)));
+    let mut volume =
+        PersistentVolume::clone(&*volume.ok_or(StepError::retry("the new volume is not bound"))?);
+    Lineage::restored(id, run.status().id).store(&mut volume);
+    volume
+        .metadata
+        .annotations
+        .get_or_insert_default()
+        .insert(RESTORED_FROM.to_owned(), id.to_owned());
+    Box::pin(context.update(&volume)).await?;
+    Ok(())
 }
 
 /// Holds back the PVC's pods, binds it to the restored volume, and replaces its pods.
@@ -179,6 +255,13 @@ async fn end(run: Run) -> StepResult {
                 "Restored",
                 "Restored the volume from a backup",
             ),
+        }
+        if error.is_none() {
+            record.restored_changed =
+                run.status().inconsistent_backup.filter(|_| !record.has_restore_hook);
+            if let Some(id) = record.restored_changed.clone() {
+                run.note(format!("Warning: {}", Problem::RestoredChanged(id)));
+            }
         }
         // The command of another request waits for its own error, and may need the hold.
         let has_other = request.is_none() && Restore::of(claim) != Ok(None);

@@ -5,10 +5,12 @@ use std::collections::BTreeSet;
 use async_trait::async_trait;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use parking_lot::Mutex;
+use quorate_objects::own::operation::{Phase, Spec};
 use quorate_objects::volume_access::HOLD;
+use quorate_objects::volume_backup::Leftover;
 use quorate_objects::volume_backup::task::Verify;
 use quorate_objects::volume_backup::{BACKUP_REQUEST, PRE_HOOK, RESTORE, Record, SCHEDULE, STATUS};
-use quorate_objects::{kinds, own};
+use quorate_objects::{kinds, own, time};
 use quorate_registry::remote::{AgentError, Exec, Exited};
 use quorate_registry::{DeleteOptions, RegistryOptions, WriteOptions};
 use quorate_store::{CommandKind, MemoryStore, Store as _, UpgradeRequest};
@@ -71,7 +73,8 @@ async fn start_at(version: u32) -> (Cluster, ControllerManager, Arc<FakeAgents>)
     cluster.registry.set_volume_agents(weak);
     for object in cluster.registry.cache().list(&kinds::NODE, None) {
         let mut value = object.value();
-        value["status"]["declaredFeatures"] = json!(["QuorateVolumeBackups"]);
+        value["status"]["declaredFeatures"] =
+            json!(["QuorateBackupChecks", "QuorateVolumeAccess", "QuorateVolumeBackups"]);
         cluster.registry.update_status(value, &WriteOptions::default()).await.unwrap();
     }
     let secret = json!({
@@ -341,5 +344,111 @@ async fn an_operation_from_a_snapshot_is_undone_and_keeps_its_volume() {
     let volumes = cluster.registry.cache().list(&kinds::PERSISTENT_VOLUME, None);
     assert!(
         volumes.iter().any(|it| it.value()["spec"]["persistentVolumeReclaimPolicy"] == "Retain")
+    );
+}
+
+/// Runs an operation on the PVC, and returns its error.
+async fn operate(cluster: &Cluster, type_: Type, remove: Option<Vec<String>>) -> Option<String> {
+    let mut operation = Operation::new(
+        "default",
+        Spec { claims: Some(vec![CLAIM.into()]), remove, ..Spec::of(type_) },
+    );
+    let name = format!("test-{}", cluster.list(&own::operation::KIND).len());
+    operation.metadata.name = Some(name.clone());
+    cluster.create(json!(operation)).await;
+    let status =
+        |c: &Cluster| c.get(&own::operation::KIND, &name).unwrap_or_default()["status"].clone();
+    cluster
+        .until("it has finished", |c| {
+            serde_json::from_value(status(c)["phase"].clone()).is_ok_and(Phase::is_finished)
+        })
+        .await;
+    status(cluster)["error"].as_str().map(str::to_owned)
+}
+
+/// The outcome of any task on a repository with one backup in each of these series.
+fn listing(series: &[&str]) -> Option<Outcome> {
+    let backup = |id: &&str| {
+        serde_json::from_value(
+            json!({"id": id, "series": id, "time": time::now(), "changed": true}),
+        )
+        .unwrap()
+    };
+    let size = |id: &&str| Leftover { name: format!("series/{id}"), bytes: Some(1), backups: 1 };
+    Some(Outcome {
+        succeeded: true,
+        verified: Some(Ok(())),
+        backup: series.first().map(|id| (*id).to_owned()),
+        restored: series.first().map(backup),
+        backups: Some(series.iter().map(backup).collect()),
+        sizes: series.iter().map(size).collect(),
+        ..Outcome::default()
+    })
+}
+
+#[tokio::test]
+async fn a_restore_is_undone_and_its_volume_pruned() {
+    let (cluster, _leader, agents) = start().await;
+    let volume = || claim(&cluster)["spec"]["volumeName"].as_str().unwrap().to_owned();
+    let original = volume();
+    *agents.outcome.lock() = listing(&["bb", "aa"]);
+    assert!(operate(&cluster, Type::UndoRestore, None).await.unwrap().contains("no restore"));
+    assert_eq!(operate(&cluster, Type::RestoreVolume, None).await, None);
+    assert_eq!(record(&cluster).restored_changed.as_deref(), Some("bb"));
+    let restored = volume();
+    for expected in [&original, &restored, &original] {
+        assert_eq!(operate(&cluster, Type::UndoRestore, None).await, None);
+        assert_eq!((&volume(), has_annotation(&cluster, HOLD)), (expected, false));
+    }
+    for needed in ["series/bb".to_owned(), format!("pv/{original}")] {
+        assert!(
+            operate(&cluster, Type::PruneBackups, Some(vec![needed]))
+                .await
+                .unwrap()
+                .contains("is needed")
+        );
+    }
+    let unneeded = vec!["series/aa".to_owned(), format!("pv/{restored}")];
+    assert_eq!(operate(&cluster, Type::PruneBackups, Some(unneeded)).await, None);
+    cluster
+        .until("the PV is deleted", |c| {
+            c.registry
+                .cache()
+                .get(&kinds::PERSISTENT_VOLUME, "", &restored)
+                .is_none_or(|it| it.is_deleting())
+        })
+        .await;
+    assert_eq!((record(&cluster).backups.len(), volume()), (1, original));
+}
+
+#[tokio::test]
+async fn a_check_withdraws_backups_that_it_cannot_see() {
+    let (cluster, _leader, agents) = start().await;
+    *agents.outcome.lock() = listing(&["aa"]);
+    assert_eq!(operate(&cluster, Type::BackUpVolume, None).await, None);
+    let backed_up = || cluster.registry.cache().volume_protection()[0].last_backup.is_some();
+    let denied = Some(Outcome { error: Some("denied".into()), ..Outcome::default() });
+    for (outcome, expected) in [(denied, false), (listing(&["aa"]), true), (listing(&[]), false)] {
+        *agents.outcome.lock() = outcome;
+        operate(&cluster, Type::CheckBackups, None).await;
+        assert_eq!(backed_up(), expected);
+    }
+    assert_eq!(record(&cluster).vanished.unwrap().id, "aa");
+}
+
+#[tokio::test]
+async fn a_terminating_claim_is_backed_up_and_its_record_outlives_it() {
+    let (cluster, _leader, agents) = start().await;
+    *agents.outcome.lock() = listing(&["aa"]);
+    let kind = &kinds::PERSISTENT_VOLUME_CLAIM;
+    cluster.registry.delete(kind, "default", CLAIM, &DeleteOptions::default()).await.unwrap();
+    annotate(&cluster, BACKUP_REQUEST, "now").await;
+    cluster.until("it is backed up", |c| !record(c).backups.is_empty()).await;
+    cluster.change(&kinds::STATEFUL_SET, "db", |set| set["spec"]["replicas"] = json!(0)).await;
+    cluster.until("the PVC is gone", |c| c.get(kind, CLAIM).is_none()).await;
+    assert_eq!(operate(&cluster, Type::CheckBackups, None).await, None);
+    assert_eq!(
+        cluster.get(&own::volume_backup::KIND, CLAIM).unwrap()["status"]["backups"][0]["id"],
+        "aa"
     );
 }

@@ -1,5 +1,5 @@
-//! Lineage: which volume's data a volume or a backup descends from. Moves and restores pass it on,
-//! and a volume that starts empty begins another.
+//! Lineage: which volume's data a volume or a backup descends from. A move passes it on, a restore
+//! branches off from a backup, and a volume that starts empty begins an unrelated line.
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use schemars::JsonSchema;
@@ -12,11 +12,13 @@ use crate::{fnv, time};
 pub const LINEAGE: &str = "backup.quorate.dev/lineage";
 /// Annotation of a PV: the ID of the backup from which it was filled.
 pub const RESTORED_FROM: &str = "backup.quorate.dev/restored-from";
+/// Annotation of a PV: the one that a restore, or its undo, has put in its place.
+pub const REPLACED_BY: &str = "backup.quorate.dev/replaced-by";
 
 /// A line of volumes that had the same data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Lineage {
-    /// Hexadecimal.
+    /// Hexadecimal. After a restore, it begins with the ID of that backup.
     pub id: String,
     /// A restore has chosen it over the others that its repository had.
     #[serde(default)]
@@ -38,9 +40,23 @@ impl Lineage {
         Self { id: format!("{:016x}", fnv(event.as_bytes())), chosen: false }
     }
 
+    /// The line that the restore with the ID `job` begins.
+    #[must_use]
+    pub fn restored(backup: &str, job: u32) -> Self {
+        Self { id: format!("{backup}{job:08x}"), chosen: true }
+    }
+
     pub fn store(&self, volume: &mut PersistentVolume) {
         annotate(&mut volume.metadata, LINEAGE, self);
     }
+}
+
+/// What the cluster knows of a repository. A rebuilt cluster may not know its latest backups.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Known {
+    pub newest: Backup,
+    /// The newest that has the data of the PVC's present volume.
+    pub own: Option<Backup>,
 }
 
 /// Why a restore must name its backup.
@@ -49,7 +65,7 @@ pub enum NoDefault {
     #[error("has no backups")]
     Empty,
     #[error(
-        "has backups of unrelated volumes, and the newer may have started empty; choose {earlier} \
+        "has backups of unrelated volumes, and the newer may lack the data; choose {earlier} \
          of the earlier volume, or {newest} of the newer"
     )]
     Break { earlier: String, newest: String },
@@ -57,19 +73,26 @@ pub enum NoDefault {
     Missing { missing: String, newest: String },
 }
 
-/// The backup to restore when none is named. `all` is sorted newest first, and `last_known` is the ID
-/// of the newest that the cluster has seen.
+/// The backup to restore when none is named. `all` is sorted newest first.
 ///
 /// # Errors
 /// If the newest backup may not have the latest data. The text follows the repository's name.
 pub fn default_backup<'a>(
     all: &'a [Backup],
-    last_known: Option<&str>,
+    known: Option<&Known>,
 ) -> Result<&'a Backup, NoDefault> {
     let offer = |one: &Backup| format!("--backup {} ({})", one.id, time::format(one.time.0));
     let newest = all.first().ok_or(NoDefault::Empty)?;
-    if let Some(id) = last_known.filter(|id| all.iter().all(|one| one.id != *id)) {
-        return Err(NoDefault::Missing { missing: id.to_owned(), newest: offer(newest) });
+    if let Some(Known { newest: last, own }) = known {
+        if last.has_vanished_from(all) {
+            return Err(NoDefault::Missing { missing: last.id.clone(), newest: offer(newest) });
+        }
+        // The PVC has left the newest line, by a restore or its undo.
+        if let Some(own) = own.as_ref().filter(|own| own.line() != last.line())
+            && newest.line() == last.line()
+        {
+            return Err(NoDefault::Break { earlier: offer(own), newest: offer(newest) });
+        }
     }
     // Backups of release 0.3 have only a series, which later backups of the same volume share.
     let line: Vec<&Backup> = all.iter().filter(|one| one.line() == newest.line()).collect();

@@ -15,8 +15,10 @@ pub mod task;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 pub use self::destination::{Destination, READ_ONLY, Repository, SECRET};
-pub use self::lineage::{LINEAGE, Lineage, NoDefault, RESTORED_FROM, default_backup};
-pub use self::policy::{KEEP, Keep, OFF, Policy, SCHEDULE, annotation_error};
+pub use self::lineage::{
+    Known, LINEAGE, Lineage, NoDefault, REPLACED_BY, RESTORED_FROM, default_backup,
+};
+pub use self::policy::{KEEP, Keep, OFF, Policy, SCHEDULE, annotation_error, is_temporary};
 pub use self::problem::{Problem, problem};
 pub use self::record::{Backup, Job, Leftover, Record, STATUS, Stage, UnreadableRecord};
 pub use self::request::{

@@ -38,11 +38,7 @@ impl Policy {
         claim: &PersistentVolumeClaim,
         namespace: Option<&Namespace>,
     ) -> Result<Option<Self>, String> {
-        // Generic ephemeral volumes and the staging PVCs of moves and restores are short-lived.
-        let mut owners = claim.metadata.owner_references.iter().flatten();
-        let is_temporary = owners
-            .any(|owner| ["Pod", "Lease", "PersistentVolumeClaim"].contains(&owner.kind.as_str()));
-        let namespace = namespace.filter(|_| !is_temporary);
+        let namespace = namespace.filter(|_| !is_temporary(claim));
         let Some(text) = inherited(claim, namespace, SCHEDULE).filter(|text| *text != OFF) else {
             return Ok(None);
         };
@@ -74,6 +70,13 @@ impl Policy {
         let between = |next: Timestamp| Some(self.next_after(next)?.duration_since(next));
         self.next_after(now).and_then(between).map_or(Duration::ZERO, |gap| gap.unsigned_abs())
     }
+}
+
+/// Whether it is a generic ephemeral volume, or the staging PVC of a move or a restore.
+#[must_use]
+pub fn is_temporary(claim: &PersistentVolumeClaim) -> bool {
+    let mut owners = claim.metadata.owner_references.iter().flatten();
+    owners.any(|owner| ["Pod", "Lease", "PersistentVolumeClaim"].contains(&owner.kind.as_str()))
 }
 
 fn inherited<'a>(

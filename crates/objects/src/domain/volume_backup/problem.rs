@@ -4,10 +4,10 @@ use std::fmt;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Namespace, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{Namespace, PersistentVolume, PersistentVolumeClaim};
 
-use super::{Policy, RESTORE, Record, Stage, annotation};
-use crate::domain::storage;
+use super::{Policy, RESTORE, Record, Stage, annotation, is_temporary};
+use crate::domain::{storage, volume_identity};
 
 /// A backup is overdue if it has not succeeded one interval after its time, within these bounds.
 const MIN_GRACE: Duration = Duration::from_secs(600);
@@ -25,6 +25,15 @@ pub enum Problem {
     Failed(String),
     Overdue,
     VerifyFailed(String),
+    /// Its volume is missing or stale; with the remedies.
+    Lost(String),
+    /// It is terminating; with the command that saves its data.
+    Deleting(String),
+    CheckFailed(String),
+    /// The ID of the newest backup that has disappeared.
+    Vanished(String),
+    /// The ID of the restored backup, during which files changed.
+    RestoredChanged(String),
 }
 
 impl fmt::Display for Problem {
@@ -36,8 +45,24 @@ impl fmt::Display for Problem {
             Self::Failed(why) => write!(f, "the last backup failed: {why}"),
             Self::Recreated(id) => write!(
                 f,
-                "its directory was created anew after backup {id}, so its data may be lost; restore \
+                "its directory was recreated after backup {id}, so its data may be lost; restore \
                  with --backup {id}, or accept the present data with `quorate volume backup`"
+            ),
+            Self::Lost(text) => f.write_str(text),
+            Self::Deleting(command) => write!(
+                f,
+                "it is deleted once its pods have stopped; to save its data, run `{command}` first"
+            ),
+            Self::CheckFailed(why) => write!(f, "its backups could not be confirmed: {why}"),
+            Self::Vanished(id) => write!(
+                f,
+                "backup {id} has disappeared from the destination; bring the repository back, or accept \
+                 that with `quorate volume backup`"
+            ),
+            Self::RestoredChanged(id) => write!(
+                f,
+                "files changed while the restored backup {id} was made, so a database in it may be \
+                 corrupt; check the data, and accept it with `quorate volume backup`"
             ),
             Self::Overdue => write!(f, "the backup is overdue"),
             Self::VerifyFailed(why) => write!(f, "the backups failed verification: {why}"),
@@ -49,6 +74,7 @@ impl fmt::Display for Problem {
 #[must_use]
 pub fn problem(
     claim: &PersistentVolumeClaim,
+    volume: Option<&PersistentVolume>,
     namespace: Option<&Namespace>,
     now: Timestamp,
 ) -> Option<Problem> {
@@ -59,6 +85,20 @@ pub fn problem(
     let is_restoring = record.job.as_ref().is_some_and(|job| job.stage != Stage::BackingUp);
     if is_restoring || annotation(&claim.metadata, RESTORE).is_some() {
         return Some(record.restore_error.map_or(Problem::Restoring, Problem::RestoreFailed));
+    }
+    let meta = &claim.metadata;
+    let command = |verb: &str| {
+        let [namespace, name] =
+            [&meta.namespace, &meta.name].map(|it| it.as_deref().unwrap_or_default());
+        format!("quorate volume {verb} -n {namespace} {name}")
+    };
+    if let Some(loss) = volume.and_then(volume_identity::loss) {
+        let caveat = if record.backups.is_empty() { " (no backup is known)" } else { "" };
+        let (restore, accept) = (command("restore"), command("accept-loss"));
+        return Some(Problem::Lost(format!("{loss}; run `{restore}`{caveat}, or `{accept}`")));
+    }
+    if meta.deletion_timestamp.is_some() && volume.is_some() && !is_temporary(claim) {
+        return Some(Problem::Deleting(command("backup")));
     }
     if let Some(id) = &record.recreated_after
         && storage::volume_of(claim) == Some(record.volume.as_str())
@@ -74,7 +114,10 @@ pub fn problem(
     let failed = record.error.filter(|_| policy.is_some()).map(Problem::Failed);
     failed
         .or(record.verify_error.map(Problem::VerifyFailed))
+        .or(record.check_error.map(Problem::CheckFailed))
+        .or(record.vanished.map(|backup| Problem::Vanished(backup.id)))
         .or(is_overdue.then_some(Problem::Overdue))
+        .or(record.restored_changed.map(Problem::RestoredChanged))
 }
 
 fn is_overdue(

@@ -3,17 +3,20 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::PersistentVolumeClaim;
+use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use super::{Lineage, Policy, annotate, annotation};
+use super::{Known, LINEAGE, Lineage, Policy, annotate, annotation};
 
 /// Annotation of a PVC, which only masters can write: its [`Record`]. From cluster version 4 that is a
 /// copy of its VolumeBackup's status.
 pub const STATUS: &str = "backup.quorate.dev/status";
 
+/// How often a repository is checked, and a volume that was empty is looked at again.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3600);
+const CHECK_RETRY: Duration = Duration::from_secs(300);
 const FIRST_RETRY: Duration = Duration::from_secs(15);
 const MAX_RETRY: Duration = Duration::from_secs(3600);
 
@@ -37,6 +40,12 @@ pub struct Backup {
 }
 
 impl Backup {
+    /// Whether `listed` lacks it, and has no later backup that could have made it expire.
+    #[must_use]
+    pub fn has_vanished_from(&self, listed: &[Self]) -> bool {
+        listed.iter().all(|one| one.id != self.id && one.time.0 <= self.time.0)
+    }
+
     /// The ID of its lineage.
     #[must_use]
     pub fn line(&self) -> &str {
@@ -89,6 +98,29 @@ pub struct Record {
     pub restore_error: Option<String>,
     /// Whether the last backup went to S3, NFS or SMB.
     pub off_cluster: bool,
+    /// The node that made the last backup.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node: Option<String>,
+    /// Whether the PVC's pod had a restore hook at the last backup, so that changing files are expected.
+    pub has_restore_hook: bool,
+    /// The ID of the backup that was last restored, if files changed while it was made. A manual backup clears this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub restored_changed: Option<String>,
+    /// restic's ID of the repository.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub repository: Option<String>,
+    /// The newest backup that has disappeared from the destination. A manual backup clears this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub vanished: Option<Backup>,
+    /// When the repository was last checked or verified.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_check: Option<Time>,
+    /// Why that check could not confirm the backups.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub check_error: Option<String>,
+    /// What `volume prune` has last found: earlier series, and PVs that restores have left.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub leftovers: Vec<Leftover>,
     /// Consecutive failed jobs.
     pub failures: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -147,6 +179,102 @@ impl Record {
         annotate(&mut claim.metadata, STATUS, self);
     }
 
+    /// The record for another PVC of the same name, which has the same repository.
+    #[must_use]
+    pub fn inherited_by(self, uid: String) -> Self {
+        let Self {
+            destination,
+            backups,
+            volume,
+            last_verified,
+            verify_error,
+            off_cluster,
+            node,
+            has_restore_hook,
+            repository,
+            vanished,
+            check_error,
+            ..
+        } = self;
+        Self {
+            uid,
+            destination,
+            backups,
+            volume,
+            last_verified,
+            verify_error,
+            off_cluster,
+            node,
+            has_restore_hook,
+            repository,
+            vanished,
+            check_error,
+            ..Self::default()
+        }
+    }
+
+    /// The newest backup of this volume's data, or else the one that it was restored from.
+    #[must_use]
+    pub fn backup_of(&self, volume: &PersistentVolume) -> Option<&Backup> {
+        let (lineage, meta) = (Lineage::of(volume), &volume.metadata);
+        let is_unchanged =
+            annotation(meta, LINEAGE).is_none() && meta.name.as_ref() == Some(&self.volume);
+        let legacy = self.backups.first().filter(|newest| newest.lineage.is_none() && is_unchanged);
+        let own = self.backups.iter().find(|one| one.line() == lineage.id);
+        own.or(legacy).or_else(|| {
+            self.backups.iter().find(|one| lineage.chosen && lineage.id.starts_with(&one.id))
+        })
+    }
+
+    /// [`Self::backup_of`], unless there is a doubt that it can be restored.
+    #[must_use]
+    pub fn restorable(&self, volume: &PersistentVolume) -> Option<&Backup> {
+        self.backup_of(volume).filter(|_| self.verify_error.is_none() && self.check_error.is_none())
+    }
+
+    /// What a restore compares the repository with.
+    #[must_use]
+    pub fn known(&self, volume: Option<&PersistentVolume>) -> Option<Known> {
+        let vanished = self.vanished.as_ref().filter(|one| one.has_vanished_from(&self.backups));
+        let own = volume.and_then(|volume| self.backup_of(volume)).cloned();
+        Some(Known { newest: vanished.or(self.backups.first())?.clone(), own })
+    }
+
+    /// Takes over a listing of the repository with this ID, and notices backups that have disappeared.
+    pub fn note_listing(&mut self, mut listed: Vec<Backup>, repository: Option<String>) {
+        listed.truncate(super::task::MAX_LISTED);
+        let is_other =
+            self.repository.as_ref().zip(repository.as_ref()).is_some_and(|(old, new)| old != new);
+        let gone = self.backups.first().filter(|last| is_other || last.has_vanished_from(&listed));
+        let still_gone =
+            self.vanished.take().filter(|old| listed.iter().all(|one| one.id != old.id));
+        self.vanished = gone.cloned().or(still_gone);
+        if gone.is_some() {
+            self.last_success = None;
+        }
+        // An agent of release 0.3 stores neither in the repository.
+        for backup in &mut listed {
+            if let Some(known) = self.backups.iter().find(|old| old.id == backup.id) {
+                backup.bytes = backup.bytes.or(known.bytes);
+                backup.lineage = backup.lineage.take().or_else(|| known.lineage.clone());
+            }
+        }
+        (self.backups, self.repository) = (listed, repository.or(self.repository.take()));
+    }
+
+    /// The time until the next check of the repository; `None` if it has never had a backup.
+    #[must_use]
+    pub fn until_check(&self, now: Timestamp) -> Option<Duration> {
+        let interval = if self.check_error.is_some() { CHECK_RETRY } else { CHECK_INTERVAL };
+        let elapsed = self
+            .last_check
+            .as_ref()
+            .and_then(|at| Duration::try_from(now.duration_since(at.0)).ok());
+        let is_used =
+            !self.backups.is_empty() || self.vanished.is_some() || self.check_error.is_some();
+        is_used.then(|| interval.saturating_sub(elapsed.unwrap_or(interval)))
+    }
+
     /// Notes a backup of `volume`, before [`Self::backups`] lists it. A new series on the same PV means
     /// that the data was lost. A requested backup that finds no further loss accepts that.
     pub fn note_series(&mut self, volume: &str, series: &str, is_requested: bool) {
@@ -163,6 +291,10 @@ impl Record {
     pub fn until_due(&self, policy: &Policy, now: Timestamp) -> Duration {
         let last = self.last_success.as_ref().map(|time| time.0).filter(|last| *last <= now);
         let next = last.and_then(|last| policy.next_after(last));
+        let again = last
+            .filter(|_| self.backups.is_empty())
+            .and_then(|last| last.checked_add(CHECK_INTERVAL).ok());
+        let next = next.into_iter().chain(again).min();
         next.and_then(|next| next.duration_since(now).try_into().ok()).unwrap_or_default()
     }
 

@@ -4,7 +4,7 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use serde::{Deserialize, Serialize};
 
-use super::{Backup, Keep, Leftover, Lineage, Repository};
+use super::{Backup, Keep, Known, Leftover, Lineage, Repository};
 
 /// Maximum number of backups in an outcome or a record.
 pub const MAX_LISTED: usize = 100;
@@ -41,7 +41,7 @@ pub enum Action {
     Restore {
         backup: Option<String>,
         #[serde(default)]
-        last_known: Option<String>,
+        last_known: Option<Box<Known>>,
     },
     /// Lists the backups, and checks that all their data is there. It writes nothing to the repository.
     Check {

@@ -28,7 +28,14 @@ fn destination(data: &[(&str, &str)]) -> Result<Destination, String> {
 }
 
 fn backup(time: &str, series: &str) -> Backup {
-    Backup { id: time.to_owned(), time: Time(at(time)), series: series.to_owned(), bytes: None }
+    Backup {
+        id: time.to_owned(),
+        time: Time(at(time)),
+        series: series.to_owned(),
+        bytes: None,
+        lineage: None,
+        changed: None,
+    }
 }
 
 #[test]
@@ -105,7 +112,11 @@ fn retention_spares_other_volumes_and_the_future() {
 fn missed_backups_are_made_up_once() {
     let policy = Policy::of(&claim(&json!({SCHEDULE: "@daily"})), None).unwrap().unwrap();
     let wait = |last: &str| {
-        let record = Record { last_success: Some(Time(at(last))), ..Record::default() };
+        let record = Record {
+            last_success: Some(Time(at(last))),
+            backups: vec![backup(last, "a")],
+            ..Record::default()
+        };
         record.until_due(&policy, at("03-10T23:00"))
     };
     assert_eq!(wait("03-01T00:00"), Duration::ZERO);
@@ -128,11 +139,14 @@ fn problems_follow_the_record() {
     let mut record =
         Record { last_success: Some(Time(at("03-10T00:00"))), ..Record::of(&claim).unwrap() };
     record.store(&mut claim);
-    assert_eq!(problem(&claim, None, at("03-11T05:00")), None);
-    assert_eq!(problem(&claim, None, at("03-11T07:00")), Some(Problem::Overdue));
+    assert_eq!(problem(&claim, None, None, at("03-11T05:00")), None);
+    assert_eq!(problem(&claim, None, None, at("03-11T07:00")), Some(Problem::Overdue));
     record.error = Some("full".into());
     record.store(&mut claim);
-    assert_eq!(problem(&claim, None, at("03-11T07:00")), Some(Problem::Failed("full".into())));
+    assert_eq!(
+        problem(&claim, None, None, at("03-11T07:00")),
+        Some(Problem::Failed("full".into()))
+    );
     claim.metadata.uid = Some("a copy".into());
     assert_eq!(Record::of(&claim).unwrap().last_success, None);
 }
@@ -143,7 +157,7 @@ fn recovery_holds_only_claims_with_backups() {
     let mut claim = claim(&json!({SCHEDULE: "@daily"}));
     assert!(request_recovery(&mut claim, None));
     assert_eq!(hold_of(&claim), Some(RESTORE_OPERATION));
-    assert_eq!(problem(&claim, None, at("03-11T07:00")), Some(Problem::Restoring));
+    assert_eq!(problem(&claim, None, None, at("03-11T07:00")), Some(Problem::Restoring));
     clear_restore(&mut claim.metadata);
     assert_eq!((hold_of(&claim), Restore::of(&claim)), (None, Ok(None)));
 }
@@ -153,7 +167,50 @@ fn an_unreadable_record_is_a_problem() {
     let claim = serde_json::json!({"metadata": {"annotations": {STATUS: "{"}}});
     let mut claim = serde_json::from_value(claim).unwrap();
     assert!(
-        problem(&claim, None, at("03-10T00:00")).unwrap().to_string().contains("cannot be read")
+        problem(&claim, None, None, at("03-10T00:00"))
+            .unwrap()
+            .to_string()
+            .contains("cannot be read")
     );
     assert!(request_recovery(&mut claim, None), "it may have backups");
+}
+
+fn in_line(time: &str, id: &str, chosen: bool) -> Backup {
+    Backup { lineage: Some(Lineage { id: id.into(), chosen }), ..backup(time, time) }
+}
+
+#[test]
+fn nothing_is_the_default_across_a_break() {
+    let (old, moved) = (in_line("03-01T00:00", "a", false), in_line("03-02T00:00", "a", false));
+    let (fresh, restored) = (in_line("03-03T00:00", "b", false), in_line("03-04T00:00", "c", true));
+    let all = [restored, fresh, moved, old];
+    assert_eq!(default_backup(&all[2..], None), Ok(&all[2]));
+    let refusal = default_backup(&all[1..], None).unwrap_err().to_string();
+    assert!(refusal.contains("choose --backup 03-02T00:00"), "{refusal}");
+    assert_eq!(default_backup(&all, None), Ok(&all[0]));
+    let undone = Known { newest: all[0].clone(), own: Some(all[2].clone()) };
+    assert!(matches!(default_backup(&all, Some(&undone)), Err(NoDefault::Break { .. })));
+}
+
+#[test]
+fn backups_of_the_last_release_are_related_by_their_series() {
+    let new = in_line("03-02T00:00", "a", false);
+    assert!(default_backup(&[new.clone(), backup("03-01T00:00", &new.series)], None).is_ok());
+    assert!(default_backup(&[new, backup("03-01T00:00", "other")], None).is_err());
+}
+
+#[test]
+fn a_backup_that_disappears_is_noticed_and_one_that_expires_is_not() {
+    let [old, last, next] =
+        ["03-01T00:00", "03-02T00:00", "03-03T00:00"].map(|time| backup(time, "a"));
+    let mut record = Record::default();
+    record.note_listing(vec![last.clone(), old.clone()], Some("r1".into()));
+    record.note_listing(vec![old.clone()], Some("r1".into()));
+    let choice = default_backup(&record.backups, record.known(None).as_ref());
+    assert!(matches!(choice, Err(NoDefault::Missing { .. })), "{choice:?}");
+    record.note_listing(vec![last, old], Some("r1".into()));
+    record.note_listing(vec![next.clone()], Some("r1".into()));
+    assert_eq!(record.vanished, None);
+    record.note_listing(vec![backup("03-04T00:00", "a")], Some("r2".into()));
+    assert_eq!(record.vanished, Some(next));
 }

@@ -14,6 +14,7 @@ use crate::values::time;
 /// The namespace of the operations that concern the whole cluster.
 pub const CLUSTER_NAMESPACE: &str = "kube-system";
 const MAX_CLAIMS: usize = 32;
+const MAX_REMOVED: usize = 200;
 const MAX_REQUEST_BYTES: usize = 200;
 
 /// Operation.
@@ -53,6 +54,9 @@ pub enum Type {
     BackUpVolume,
     RestoreVolume,
     MoveVolumes,
+    UndoRestore,
+    CheckBackups,
+    PruneBackups,
     RotateCA,
     FinishCARotation,
     EnableEncryption,
@@ -65,7 +69,15 @@ impl Type {
     /// Whether it acts on the PVCs of its namespace, and not on the whole cluster.
     #[must_use]
     pub fn has_claims(self) -> bool {
-        matches!(self, Self::BackUpVolume | Self::RestoreVolume | Self::MoveVolumes)
+        matches!(
+            self,
+            Self::BackUpVolume
+                | Self::RestoreVolume
+                | Self::MoveVolumes
+                | Self::UndoRestore
+                | Self::CheckBackups
+                | Self::PruneBackups
+        )
     }
 }
 
@@ -78,7 +90,7 @@ pub struct Spec {
     pub type_: Option<Type>,
     /// Undoes the operation, unless it is committed.
     pub cancel: Option<bool>,
-    /// BackUpVolume, RestoreVolume: one PVC. MoveVolumes: all local PVCs of their pods.
+    /// One PVC or, for MoveVolumes, all local PVCs of their pods.
     pub claims: Option<Vec<String>>,
     /// MoveVolumes: the target. RestoreVolume: where to create the volume; by default, on its present node.
     pub node: Option<String>,
@@ -96,6 +108,9 @@ pub struct Spec {
     pub request: Option<String>,
     /// MoveVolumes: delete the pods instead of evicting them. FinishCARotation: leave nodes behind.
     pub force: Option<bool>,
+    /// PruneBackups: the names of what to delete, from the VolumeBackup's `status.leftovers`. Without any,
+    /// it only updates that list.
+    pub remove: Option<Vec<String>>,
     /// MoveVolumes: only check that the move is possible.
     pub dry_run: Option<bool>,
     /// MoveVolumes: how long the pods may be stopped; 900 by default. EncryptNetwork, DecryptNetwork:
@@ -171,9 +186,11 @@ pub struct Status {
     pub pod: Option<String>,
     /// The PVCs, as it found them.
     pub sources: Vec<Source>,
+    /// The backup that a restore has read, if files changed while that was made.
+    pub inconsistent_backup: Option<String>,
     /// When a move stopped the pods.
     pub stop_time: Option<Time>,
-    /// The key's ID, the CA's certificate or the setting that it introduces.
+    /// The key's ID, the CA's certificate, the PV or the setting that it introduces.
     pub next: Option<String>,
     /// The one that it replaces.
     pub previous: Option<String>,
@@ -239,8 +256,9 @@ impl Operation {
     fn validate_settings(&self, type_: Type, errors: &mut Errors) {
         use Type::{BackUpVolume as Backup, MoveVolumes as Move, RestoreVolume as Restore};
         let (spec, timed) = (&self.spec, [Move, Type::EncryptNetwork, Type::DecryptNetwork]);
-        let settings: [(&str, bool, &[Type]); 11] = [
-            ("claims", spec.claims.is_some(), &[Backup, Restore, Move]),
+        let settings: [(&str, bool, &[Type]); 12] = [
+            ("remove", spec.remove.is_some(), &[Type::PruneBackups]),
+            ("claims", spec.claims.is_some() && !type_.has_claims(), &[]),
             ("node", spec.node.is_some(), &[Restore, Move]),
             ("verify", spec.verify.is_some(), &[Backup]),
             ("scheduled", spec.scheduled.is_some(), &[Backup]),
@@ -288,6 +306,7 @@ impl Typed for Operation {
                 errors.push(FieldError::duplicate(format!("spec.claims[{index}]"), name));
             }
         }
+        errors.at_most("spec.remove", spec.remove.as_ref().map_or(0, Vec::len), MAX_REMOVED);
         if is_move && spec.node.is_none() {
             errors.required("spec.node", "name the target");
         }

@@ -32,7 +32,7 @@ pub static KIND: Kind = Kind {
 };
 
 define! {
-    /// The backups of the PVC with the same name. The leader creates it, and the PVC owns it.
+    /// The backups of the PVC with the same name. The leader creates it, and it outlives a PVC that has backups.
     VolumeBackup("volumebackups", NamespaceResourceScope) { status: Record }
 }
 
@@ -45,7 +45,8 @@ impl Typed for VolumeBackup {
         let record = &self.status;
         let age =
             |at: Option<Timestamp>| at.map_or_else(|| "<none>".into(), |at| time::age(at, now));
-        let error = record.error.as_ref().or(record.verify_error.as_ref());
+        let error =
+            record.error.as_ref().or(record.verify_error.as_ref()).or(record.check_error.as_ref());
         vec![
             self.metadata.name.clone().unwrap_or_default(),
             record.backups.len().to_string(),

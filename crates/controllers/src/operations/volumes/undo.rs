@@ -1,0 +1,86 @@
+//! The steps that undo a finished restore: the PVC gets back the volume that the restore replaced.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::PersistentVolume;
+use quorate_objects::node_features::Feature;
+use quorate_objects::volume_access::{self, HOLD};
+use quorate_objects::volume_backup::{
+    REPLACED_BY, RESTORE_OPERATION, Record, Restore, clear_restore,
+};
+use quorate_objects::{storage, volume_identity};
+
+use super::{Claim, able_node, name_of, only_claim, record, source_of, volume_of};
+use crate::operations::runner::{Run, Step, StepError, StepResult};
+use crate::storage::{replaced_by, swap_back};
+
+pub(crate) fn steps() -> Vec<Step> {
+    vec![
+        Step::new("Prepare", prepare).undo(release),
+        Step::new("Switch", switch).commits(),
+        Step::new("Release", release),
+    ]
+}
+
+/// The PV that the operation returns to.
+fn previous(run: &Run, claim: &Claim) -> StepResult<Arc<PersistentVolume>> {
+    let name = run.status().next.unwrap_or_default();
+    let volume = run.context().get::<PersistentVolume>("", &name);
+    let volume = volume
+        .filter(|it| it.metadata.deletion_timestamp.is_none() && storage::is_bound_to(it, claim));
+    volume.ok_or_else(|| StepError::Aborted(format!("the previous volume, pv/{name}, was deleted")))
+}
+
+async fn prepare(run: Run) -> StepResult {
+    let (context, claim) = (run.context(), only_claim(&run)?);
+    if volume_access::hold_of(&claim).is_some() {
+        return Err(StepError::failed("the PVC is being moved or restored"));
+    }
+    let nothing = || StepError::failed("no restore has replaced the PVC's last volume");
+    let name = volume_of(context, &claim)
+        .and_then(|it| replaced_by(&it).map(str::to_owned))
+        .ok_or_else(nothing)?;
+    run.set(|status| {
+        (status.next, status.sources) = (Some(name), vec![source_of(context, &claim)])
+    });
+    let volume = previous(&run, &claim)?;
+    if volume.metadata.annotations.as_ref().is_none_or(|all| !all.contains_key(REPLACED_BY)) {
+        return Err(nothing());
+    }
+    if let Some(loss) = volume_identity::loss(&volume) {
+        return Err(StepError::Failed(format!("the previous volume cannot be used: {loss}")));
+    }
+    let node = volume_access::local_node(&volume);
+    node.map_or(Ok(()), |name| able_node(context, name, Feature::VolumeAccess).map(drop))
+}
+
+async fn switch(run: Run) -> StepResult {
+    let hold = |record: &mut Record, claim: &mut Claim| {
+        record.restored_changed = None;
+        claim
+            .metadata
+            .annotations
+            .get_or_insert_default()
+            .insert(HOLD.to_owned(), RESTORE_OPERATION.to_owned());
+    };
+    record::change(&run, hold).await?;
+    run.context().caught_up().await?;
+    let claim = only_claim(&run)?;
+    Box::pin(swap_back(run.context(), &claim, &*previous(&run, &claim)?)).await?;
+    let left = run.status().sources.pop().unwrap_or_default().volume;
+    run.report(format!(
+        "{} has its previous volume again; the other is kept as pv/{left}",
+        name_of(&claim)
+    ));
+    Ok(())
+}
+
+/// A restore that was requested meanwhile may need the hold.
+async fn release(run: Run) -> StepResult {
+    record::change(&run, |_, claim| {
+        if Restore::of(claim) == Ok(None) {
+            clear_restore(&mut claim.metadata);
+        }
+    })
+    .await
+}
