@@ -25,7 +25,7 @@ pub use domain::{
     withheld,
 };
 pub use domain::{csi, image_name, pod_extensions, pushed_image, rollback, volume_access};
-pub use domain::{fault, own_keys, volume_backup, volume_protection};
+pub use domain::{fault, own_keys, volume_backup, volume_identity, volume_protection};
 pub use domain::{
     fencing, flow_control, network_policy, node_features, pod_network, runtime_handler,
     service_account, signing_request,

@@ -28,5 +28,6 @@ pub mod signing_request;
 pub mod storage;
 pub mod volume_access;
 pub mod volume_backup;
+pub mod volume_identity;
 pub mod volume_protection;
 pub mod withheld;

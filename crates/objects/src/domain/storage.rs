@@ -15,6 +15,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::Selector;
 use crate::domain::affinity;
+use crate::domain::volume_identity::{IDENTITY, Identity};
 use crate::values::quantity;
 
 /// The provisioner of Docker volumes on nodes, and the driver in the volumes that it makes.
@@ -54,7 +55,7 @@ pub const DATA_FINALIZER: &str = "quorate.dev/docker-volume";
 /// The attribute of a volume that says on which node its data is.
 const NODE: &str = "node";
 /// The label by which volumes stay on their node.
-const HOSTNAME: &str = "kubernetes.io/hostname";
+pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";
 
 /// StorageClass parameters, which are also the attributes of a [`DRIVER_VOLUME`].
 const DRIVER: &str = "driver";
@@ -450,6 +451,7 @@ pub fn provision(
         *device = format!("{}/{name}", device.trim_end_matches('/'));
     }
     let mut annotations = BTreeMap::from([(PROVISIONED_BY.to_owned(), PROVISIONER.to_owned())]);
+    annotations.insert(IDENTITY.to_owned(), Identity::unused().encode());
     if allows_fs_group(&class.metadata) {
         annotations.insert(APPLY_FS_GROUP.to_owned(), "true".to_owned());
     }
