@@ -5,6 +5,7 @@ use super::*;
 #[test]
 fn exports_age_problems_and_missing_backups() {
     let cache = Protection {
+        changed: false,
         namespace: "shop".into(),
         name: "cache".into(),
         scheduled: false,

@@ -54,6 +54,10 @@ impl Rig {
                 let to = if self.node().await? == "n1" { "n2" } else { "n1" };
                 (None, format!("volume move {CLAIM} --to {to}"))
             }
+            Type::UndoRestore => (None, format!("volume restore {CLAIM} --undo --yes")),
+            Type::CheckBackups | Type::PruneBackups => {
+                anyhow::bail!("{type_:?} has nothing to undo")
+            }
             Type::RotateCA => (Some("ca finish"), "ca rotate".into()),
             Type::FinishCARotation => (Some("ca rotate"), "ca finish".into()),
             // These have the same steps.
@@ -149,9 +153,10 @@ impl Rig {
         let is_right = match (status.error.as_deref(), type_) {
             (Some(why), _) => why == "injected failure" && after == before,
             (None, Type::BackUpVolume) => {
-                after == before && status.log[0].text.starts_with("saved")
+                after == before && status.log.iter().any(|line| line.text.starts_with("saved"))
             }
             (None, Type::RestoreVolume) => after.0 != before.0 && after.1 == "saved\n",
+            (None, Type::UndoRestore) => after.0 != before.0 && after.1.starts_with("saved\n"),
             (None, _) => after.0 != before.0 && after.1 == before.1,
         };
         ensure!(is_right, "{type_:?} with {fault}: from {before:?} to {after:?}\n{status:#?}");
@@ -199,7 +204,7 @@ async fn volumes() -> Result<()> {
     rig.cluster.apply(&set.to_string()).await?;
     rig.quorate(&format!("volume configure {}", rig.dir.path().display())).await?;
     rig.shell("echo saved > /data/rows").await?;
-    for type_ in [Type::BackUpVolume, Type::RestoreVolume, Type::MoveVolumes] {
+    for type_ in [Type::BackUpVolume, Type::RestoreVolume, Type::UndoRestore, Type::MoveVolumes] {
         rig.break_each_step(type_).await?;
     }
     Ok(())

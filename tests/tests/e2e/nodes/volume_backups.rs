@@ -133,12 +133,32 @@ async fn lose_the_data(cluster: &TestCluster) -> Result<()> {
     expect_backups(cluster, 1).await?;
 
     // Without a running pod, a holder pod mounts the volume.
-    shell(cluster, "echo anew > /data/rows").await?;
+    shell(cluster, "echo other > /data/rows").await?;
     cluster.quorate(&["scale", "statefulset/ledger", "--replicas", "0"]).await?.ok()?;
     cluster.wait_pods_ready("app=ledger", 0).await?;
     cluster.quorate(&["volume", "backup", CLAIM]).await?.ok()?;
     expect_backups(cluster, 2).await?;
-    let asked = cluster.quorate(&["volume", "restore", CLAIM]).await?;
-    ensure!(asked.stderr.contains(&format!("pass --backup {good}")), "{asked}");
-    Ok(())
+    // The backups outlive the PVC, and the next volume of that name is unrelated to them.
+    cluster.quorate(&["delete", "pvc", CLAIM]).await?.ok()?;
+    expect_backups(cluster, 2).await?;
+    cluster.quorate(&["scale", "statefulset/ledger", "--replicas", "1"]).await?.ok()?;
+    cluster.wait_pods_ready("app=ledger", 1).await?;
+    shell(cluster, "echo fresh > /data/rows").await?;
+    cluster.quorate(&["volume", "backup", CLAIM]).await?.ok()?;
+    let refused = cluster.quorate(&["volume", "restore", CLAIM, "--yes"]).await?;
+    ensure!(refused.stderr.contains("backups of unrelated volumes"), "{refused}");
+    let kept = cluster.quorate(&["volume", "prune", "--yes"]).await?.ok()?;
+    ensure!(kept.contains("keep: it may be the last copy"), "{kept}");
+    for (choice, rows) in
+        [(format!("--backup={good}"), "first\nsecond\n"), ("--undo".to_owned(), "fresh\n")]
+    {
+        cluster.quorate(&["volume", "restore", CLAIM, &choice, "--yes"]).await?.ok()?;
+        let has_rows = async || {
+            ensure!(shell(cluster, "cat /data/rows").await? == rows);
+            Ok(())
+        };
+        cluster.wait("the pod has those rows", has_rows).await?;
+    }
+    cluster.quorate(&["volume", "prune", CLAIM, "--yes"]).await?.ok()?;
+    expect_backups(cluster, 1).await
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use quorate_objects::pushed_image::Catalog;
-use quorate_objects::volume_protection::Protection;
+use quorate_objects::volume_protection::{PINNED_PATH, Protection};
 use quorate_objects::{image_name, pod, storage, time};
 use quorate_registry::StoredCatalog;
 
@@ -70,6 +70,7 @@ impl Locations {
             }
             let workload = workload_of(&cluster.context, &one.pod);
             let paths = one.pod.spec.iter().flat_map(mobility::host_data);
+            let paths = paths.filter(|path| !is_pinned(cluster, &one.pod, path));
             let mut own: Vec<Finding> = paths.map(|path| path_finding(&workload, path)).collect();
             // Only a replacement needs the image.
             if one.replaced.is_ok() {
@@ -141,6 +142,16 @@ fn claim_finding(state: &Protection) -> Finding {
             )
         }
     }
+}
+
+/// Whether one of the pod's PVCs stands for the path, and so has its finding.
+fn is_pinned(cluster: &Forecaster, object: &Pod, path: &str) -> bool {
+    let namespace = object.metadata.namespace.as_deref().unwrap_or_default();
+    let claims = storage::claims_of(object)
+        .filter_map(|(_, name)| cluster.context.get::<PersistentVolumeClaim>(namespace, &name));
+    let mut pinned =
+        claims.filter_map(|claim| claim.metadata.annotations.as_ref()?.get(PINNED_PATH).cloned());
+    pinned.any(|directory| std::path::Path::new(path).starts_with(directory))
 }
 
 fn path_finding(workload: &str, path: &str) -> Finding {
