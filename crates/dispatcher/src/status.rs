@@ -66,7 +66,7 @@ impl<'a> StatusWriter<'a> {
         let (going, staying): (Vec<_>, Vec<_>) = batch
             .pods
             .iter()
-            .partition(|pod| self.deleting(pod).is_some_and(|p| !has_finalizers(&p)));
+            .partition(|pod| self.deleting(pod).is_some_and(|p| !needs_last_status(&p)));
         let mut retry_uids = self.write_pods(&staying, term).await;
         let deleted = staying.into_iter().filter(|pod| self.deleting(pod).is_some());
         let going = going.into_iter().chain(deleted).collect();
@@ -200,8 +200,12 @@ impl<'a> StatusWriter<'a> {
     }
 }
 
-fn has_finalizers(object: &Object) -> bool {
-    object.meta.finalizers.as_ref().is_some_and(|finalizers| !finalizers.is_empty())
+/// Whether the pod stays after its deletion, or has data. Its last status then tells its successor that
+/// it has stopped, and was not force-deleted.
+fn needs_last_status(object: &Object) -> bool {
+    object.mentions("claimName")
+        || object.mentions("nfs")
+        || object.meta.finalizers.as_ref().is_some_and(|finalizers| !finalizers.is_empty())
 }
 
 fn status_write(node: &str, pod: &v1::PodStatus) -> Option<Write> {

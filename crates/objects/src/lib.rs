@@ -27,7 +27,7 @@ pub use domain::{
 pub use domain::{csi, image_name, pod_extensions, pushed_image, rollback, volume_access};
 pub use domain::{fault, own_keys, volume_backup, volume_identity, volume_protection};
 pub use domain::{
-    fencing, flow_control, network_policy, node_features, pod_network, runtime_handler,
+    fencing, flow_control, network_policy, node_features, pod_data, pod_network, runtime_handler,
     service_account, signing_request,
 };
 pub use error::{Errors, FieldError, FieldErrorKind, Invalid};

@@ -13,7 +13,7 @@ use tracing::{Instrument as _, error, info, info_span};
 
 use super::context::Context;
 use super::metadata::pod_ref;
-use super::worker::{Allocations, Desired, Worker};
+use super::worker::{Allocations, Desired, Worker, Writers};
 use crate::data_dir;
 
 /// Delay before a crashed worker is restarted, so that one that always crashes starves no other.
@@ -32,6 +32,7 @@ pub struct Manager {
     workers: BTreeMap<String, Handle>,
     tasks: JoinSet<()>,
     allocations: Arc<Allocations>,
+    writers: Arc<Writers>,
 }
 
 impl Manager {
@@ -42,6 +43,7 @@ impl Manager {
             workers: BTreeMap::new(),
             tasks: JoinSet::new(),
             allocations: Arc::default(),
+            writers: Arc::default(),
         }
     }
 
@@ -49,6 +51,7 @@ impl Manager {
     pub fn assign(&mut self, pods: &[Arc<Pod>]) {
         self.context.metrics.pods.desired.set(pods.len() as i64);
         self.context.host_ports.assign(pods, self.context.local_address);
+        self.writers.assign(pods);
         let mut assigned = BTreeSet::new();
         for pod in pods {
             let reference = pod_ref(pod);
@@ -112,6 +115,7 @@ impl Manager {
             receiver,
             wake.clone(),
             self.allocations.clone(),
+            self.writers.clone(),
         );
         let span = info_span!("pod worker", pod = %pod);
         let run = async move {
@@ -156,6 +160,8 @@ impl Manager {
         // exiting.
         if died || matches!(desired, Desired::Assigned(_)) {
             self.start(handle.pod, desired, died.then_some(CRASH_DELAY));
+        } else {
+            self.writers.forget(&handle.pod.uid);
         }
     }
 

@@ -26,6 +26,9 @@ mod worker;
 #[path = "worker/suspend_test.rs"]
 mod suspend;
 
+#[path = "worker/writers_test.rs"]
+mod writers;
+
 struct Fixture {
     fake: Arc<Fake>,
     outbox: Arc<Outbox>,

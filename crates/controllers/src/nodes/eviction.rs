@@ -21,6 +21,7 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 use crate::workloads::replica_set::cannot_create;
+use crate::workloads::succession;
 
 /// How often the progress of a replacement is checked. A node that is shutting down waits for it.
 const SHUTDOWN_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -47,7 +48,9 @@ impl TaintEviction {
         let obstacle = replacing.then(|| self.obstacle(object)).flatten();
         let configured_seconds = self.configured_seconds;
         let fenced_after = fencing::replaced_after(&self.context, object, node);
-        let facts = Facts { pod: object, mobility, obstacle, configured_seconds, fenced_after };
+        let awaited = succession::is_awaited(&self.context, object);
+        let facts =
+            Facts { pod: object, mobility, obstacle, configured_seconds, fenced_after, awaited };
         outage::decide(outage, &facts)
     }
 

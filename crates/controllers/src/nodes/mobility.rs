@@ -8,6 +8,7 @@ use k8s_openapi::api::core::v1::{
     Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, PodTemplateSpec,
     ReplicationController, Volume,
 };
+use quorate_objects::pod_data::{is_system_path, is_written};
 use quorate_objects::{Typed, affinity, kinds, pod, storage};
 
 use crate::framework::context::Context;
@@ -15,8 +16,6 @@ use crate::workloads::replicated::Replicated;
 
 /// The label of everything that `quorate compose` deploys.
 const COMPOSE_PROJECT: &str = "compose.quorate.dev/project";
-/// Host directories that exist separately on every node and hold no application data.
-const SYSTEM_DIRS: [&str; 6] = ["/dev", "/etc", "/proc", "/run", "/sys", "/var/run"];
 /// The prefix of the taints that follow from a node's current state.
 const STATE_TAINTS: &str = "node.kubernetes.io/";
 /// How many nodes are tried before all of them are listed.
@@ -152,20 +151,8 @@ pub(super) fn host_data(spec: &PodSpec) -> impl Iterator<Item = &str> {
     written_host_paths(spec).filter(|path| !is_system_path(path))
 }
 
-fn is_written(spec: &PodSpec, volume: &Volume) -> bool {
-    spec.containers.iter().chain(spec.init_containers.iter().flatten()).any(|container| {
-        let mut mounts = container.volume_mounts.iter().flatten();
-        mounts.any(|mount| mount.name == volume.name && mount.read_only != Some(true))
-            || container.volume_devices.iter().flatten().any(|device| device.name == volume.name)
-    })
-}
-
-fn is_system_path(path: &str) -> bool {
-    SYSTEM_DIRS.iter().any(|dir| std::path::Path::new(path).starts_with(dir))
-}
-
 /// The controller of an object, if it exists and is a `T`.
-pub(super) fn owner<T: Typed>(context: &Context, of: &impl Typed) -> Option<Arc<T>> {
+pub(crate) fn owner<T: Typed>(context: &Context, of: &impl Typed) -> Option<Arc<T>> {
     let meta = of.metadata();
     let reference = pod::controller_of(meta).filter(|owner| owner.kind == T::kind().kind)?;
     let found = context.get::<T>(meta.namespace.as_deref().unwrap_or_default(), &reference.name)?;

@@ -6,7 +6,7 @@ mod fencing;
 pub(crate) mod forecast;
 mod health;
 mod lifecycle;
-mod mobility;
+pub(crate) mod mobility;
 mod outage;
 mod pod_cidr;
 mod pod_gc;

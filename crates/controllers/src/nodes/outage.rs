@@ -73,6 +73,8 @@ pub(super) struct Facts<'a> {
     pub configured_seconds: Option<u64>,
     /// If fencing replaces the pod: how long after the last renewal of its lease.
     pub fenced_after: Option<Duration>,
+    /// Its successor starts only once it is known to have stopped.
+    pub awaited: bool,
 }
 
 /// The decision for one pod.
@@ -123,6 +125,8 @@ fn choose(outage: &Outage<'_>, facts: &Facts<'_>) -> (&'static str, Option<i64>,
     if pod::is_deleting(facts.pod) {
         let text = if holds_name && outage.fault == Fault::Unreachable {
             format!("The pod keeps its name until the node confirms that it has stopped. {fenced}")
+        } else if facts.awaited {
+            format!("The pod keeps its data until the node confirms that it has stopped. {fenced}")
         } else if outage.fault == Fault::Unreachable {
             "The pod is deleted. It is listed until the node confirms that, or has been unreachable \
              for 5 minutes."

@@ -27,7 +27,14 @@ fn pod(owner: &str, tolerations: &Value) -> Pod {
 }
 
 fn facts(pod: &Pod, mobility: Mobility) -> Facts<'_> {
-    Facts { pod, mobility, obstacle: None, configured_seconds: None, fenced_after: None }
+    Facts {
+        pod,
+        mobility,
+        obstacle: None,
+        configured_seconds: None,
+        fenced_after: None,
+        awaited: false,
+    }
 }
 
 fn decided(node: &Node, facts: &Facts<'_>) -> (&'static str, Option<i64>) {

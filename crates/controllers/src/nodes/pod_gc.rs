@@ -20,6 +20,7 @@ use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 use crate::workloads::pod_control::BURST;
+use crate::workloads::succession;
 
 /// How many terminated pods are kept for inspection (Kubernetes' default).
 const MAX_TERMINATED_PODS: usize = 12_500;
@@ -103,7 +104,10 @@ impl PodCollector {
         }
         // A StatefulSet pod's containers may still run, and its identity must never exist twice.
         // The pod keeps its name until its agent or an administrator confirms that it has stopped.
-        if controller_key(&kinds::STATEFUL_SET, &object.metadata).is_some() {
+        // So does one whose successor would write to the same data.
+        if controller_key(&kinds::STATEFUL_SET, &object.metadata).is_some()
+            || succession::is_awaited(&self.context, object)
+        {
             return None;
         }
         let ready = node::condition(&node, node::READY)

@@ -11,6 +11,7 @@ pub(crate) mod replicated;
 pub(crate) mod revisions;
 mod slots;
 pub(crate) mod stateful_set;
+pub(crate) mod succession;
 pub(crate) mod template;
 
 #[cfg(test)]

@@ -13,8 +13,8 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use quorate_objects::{Selector, pod, pod_extensions};
-use quorate_registry::ObjectEvent;
+use quorate_objects::{Selector, kinds, pod, pod_data, pod_extensions};
+use quorate_registry::{EventKind, ObjectEvent};
 
 use crate::framework::context::Context;
 use crate::framework::controller::{Controller, Requeue};
@@ -23,23 +23,27 @@ use crate::framework::queue::Key;
 use crate::workloads::pod_control::{self, BURST, Workload, count, until_available};
 use crate::workloads::replicated::Replicated;
 use crate::workloads::slots;
+use crate::workloads::succession::Succession;
 
 /// The condition of a set that fails to create or delete pods.
 pub(crate) const REPLICA_FAILURE: &str = "ReplicaFailure";
 pub(crate) const FAILED_CREATE: &str = "FailedCreate";
 /// How many pods that were refused for a host port a set keeps. Each doubles the backoff.
 const REFUSED_KEPT: usize = 5;
+/// How often a set looks for its predecessor, whose events may be those of another set.
+const PREDECESSOR_RECHECK: Duration = Duration::from_secs(1);
 
 /// The controller of ReplicaSets or of ReplicationControllers.
 pub struct Replicas<T> {
     context: Arc<Context>,
+    succession: Succession,
     kind: PhantomData<T>,
 }
 
 impl<T> Replicas<T> {
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, kind: PhantomData }
+        Self { context, succession: Succession::default(), kind: PhantomData }
     }
 }
 
@@ -176,6 +180,25 @@ fn set_failure(
     status.conditions = Some(conditions).filter(|all| !all.is_empty());
 }
 
+/// Reports the wait for a predecessor as ReplicaFailure, which the Deployment shows, or ends that.
+fn set_waiting(status: &mut ReplicaSetStatus, why: Option<&str>, now: Timestamp) {
+    let mut conditions = status.conditions.take().unwrap_or_default();
+    conditions.retain(|one| match why {
+        Some(_) => one.type_.as_deref() != Some(REPLICA_FAILURE) || one.message.as_deref() == why,
+        None => one.reason.as_deref() != Some(pod_data::WAITING),
+    });
+    if why.is_some() && conditions.iter().all(|one| one.message.as_deref() != why) {
+        conditions.push(ReplicaSetCondition {
+            type_: Some(REPLICA_FAILURE.to_owned()),
+            status: Some("True".to_owned()),
+            reason: Some(pod_data::WAITING.to_owned()),
+            message: why.map(str::to_owned),
+            last_transition_time: Some(Time(now)),
+        });
+    }
+    status.conditions = Some(conditions).filter(|all| !all.is_empty());
+}
+
 /// Whether the set reports that pod creation is rejected, for instance by a quota.
 pub(crate) fn cannot_create<T: Replicated>(set: &T) -> bool {
     set.status().is_some_and(|status| {
@@ -200,6 +223,12 @@ impl<T: Replicated> Controller for Replicas<T> {
     }
 
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
+        if let Some(object) = &event.object
+            && event.kind == EventKind::Deleted
+            && *object.kind == kinds::POD
+        {
+            self.succession.note_removal(&self.context, object);
+        }
         pod_control::keys_for_event::<T>(&self.context, event, T::selector)
     }
 
@@ -219,6 +248,9 @@ impl<T: Replicated> Controller for Replicas<T> {
         let (refused, backoff) = refusals(&owned, quorate_objects::time::timestamp());
         let mut plan = plan(&*set, owned);
         plan.delete.extend(refused);
+        let next = if plan.create > 0 { new_pod(&*set).map(Box::new) } else { None };
+        let obstacle = next.and_then(|next| self.succession.obstacle(&self.context, &next));
+        let backoff = backoff.or(obstacle.is_some().then_some(PREDECESSOR_RECHECK));
         if backoff.is_some() {
             plan.create = 0;
         }
@@ -226,7 +258,10 @@ impl<T: Replicated> Controller for Replicas<T> {
         let scaled = scale(&workload, &plan).await;
         let now = quorate_objects::time::timestamp();
         let (mut status, wait) = status(&*set, &plan.active, now);
-        set_failure(&mut status, &scaled, plan.create > 0, now);
+        set_waiting(&mut status, obstacle.as_deref(), now);
+        if obstacle.is_none() {
+            set_failure(&mut status, &scaled, plan.create > 0, now);
+        }
         if set.status().as_deref() != Some(&status) {
             let mut updated = T::clone(&set);
             updated.set_status(status);

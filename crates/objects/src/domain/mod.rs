@@ -18,6 +18,7 @@ pub mod node;
 pub mod node_features;
 pub mod own_keys;
 pub mod pod;
+pub mod pod_data;
 pub mod pod_extensions;
 pub mod pod_network;
 pub mod pushed_image;

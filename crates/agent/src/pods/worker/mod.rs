@@ -7,6 +7,7 @@ mod history;
 mod observe;
 mod resize;
 mod suspend;
+mod writers;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +25,7 @@ use tracing::{debug, info, warn};
 use self::history::History;
 pub use self::resize::Allocations;
 use self::resize::Resize;
+pub use self::writers::Writers;
 use super::context::{
     CONFIG_ERROR, CONTAINER_CREATING, Context, NETWORK_NOT_READY, POLICY_NOT_ENFORCED, StepError,
 };
@@ -67,6 +69,7 @@ pub struct Worker {
     memory: WorkerState,
     history: History,
     resize: Resize,
+    writers: Arc<Writers>,
     prober: Prober,
     events: Recorder,
     /// The last known Pod, kept for its grace period and status.
@@ -96,11 +99,13 @@ impl Worker {
         desired: watch::Receiver<Desired>,
         wake: Arc<Notify>,
         allocations: Arc<Allocations>,
+        writers: Arc<Writers>,
     ) -> Self {
         Self {
             memory: WorkerState::default(),
             history: History::default(),
             resize: Resize::new(allocations),
+            writers,
             prober: Prober::new(wake.clone()),
             events: Recorder::new(&context, pod.clone()),
             context,
@@ -189,7 +194,8 @@ impl Worker {
         self.report_status(&pod, &records, now);
         let Plan { mut step, wake } = plan(&pod, &records, &self.memory, now);
         if matches!(step, Step::StartSandbox { .. })
-            && needs_leader_confirmation(&self.context, &pod)
+            && (needs_leader_confirmation(&self.context, &pod)
+                || writers::may_be_replaced(&self.context, &pod))
         {
             info!(pod = %self.pod, "deferring pod start until the leader confirms the assignment");
             step = Step::Idle;
@@ -229,7 +235,13 @@ impl Worker {
             probes.filter_map(|(id, probed)| Some((id.clone(), probed.failed.clone()?))).collect();
         let (context, limits) = (self.context.clone(), self.resize.cgroup_limits(pod));
         let told = self.status.clone();
-        let work = Box::pin(execute(&context, pod, &limits, told.as_ref(), records, step, &failed));
+        let writers = self.writers.clone();
+        let work = Box::pin(async {
+            if matches!(step, Step::Start { role: Role::Init | Role::App, .. }) {
+                writers.admit(&context, pod).await?;
+            }
+            Box::pin(execute(&context, pod, &limits, told.as_ref(), records, step, &failed)).await
+        });
         // Deleting the pod interrupts the step, which may be a long image pull.
         let terminating = |desired: &Desired| match desired {
             Desired::Removed => true,

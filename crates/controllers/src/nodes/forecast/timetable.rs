@@ -13,6 +13,7 @@ use crate::nodes::fencing;
 use crate::nodes::health::{self, NodeHealth};
 use crate::nodes::mobility::{self, Mobility};
 use crate::nodes::outage::{self, Facts, Obstacle, Outage};
+use crate::workloads::succession;
 
 /// Why a pod is not replaced.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,6 +26,8 @@ pub(super) enum Blocker {
     Tolerated,
     /// A StatefulSet's pod keeps its name until its node is known to be off.
     HoldsName,
+    /// The same for the data of a `Recreate` Deployment.
+    HoldsData,
     /// Holds the PVC whose volume stays attached to the lost node.
     Attached(String),
     /// Holds the message of the scheduler or of a quota.
@@ -123,6 +126,7 @@ pub(super) fn plan(cluster: &Forecaster, lost: &Node, outage: &Outage<'_>, mut c
         pod: &object,
         mobility: mobility::of(context, &object),
         obstacle: None,
+        awaited: succession::is_awaited(context, &object),
         configured_seconds: options.default_unreachable_seconds,
         fenced_after: fencing::replaced_after(context, &object, lost),
     };
@@ -147,9 +151,10 @@ pub(super) fn plan(cluster: &Forecaster, lost: &Node, outage: &Outage<'_>, mut c
         }
         _ if case.deleted.is_none() => Blocker::Tolerated,
         (Some(kind), _) if kind == kinds::STATEFUL_SET.kind => Blocker::HoldsName,
+        _ if facts.awaited => Blocker::HoldsData,
         _ => return Case { due: case.deleted, ..case },
     };
-    if controller_kind(&object) == Some(kinds::STATEFUL_SET.kind) {
+    if facts.awaited || controller_kind(&object) == Some(kinds::STATEFUL_SET.kind) {
         case.removable = None;
     }
     Case { replaced: Err(blocker), ..case }

@@ -139,6 +139,9 @@ fn explain(blocker: &Blocker) -> (String, &'static str) {
             "it tolerates an unreachable node without a limit",
             "give that toleration a tolerationSeconds",
         ),
+        Blocker::HoldsData => {
+            ("its pod may still write to its data until its node is known to be off", FENCE)
+        }
         Blocker::HoldsName => {
             ("a StatefulSet's pod is not recreated until its node is known to be off", FENCE)
         }
