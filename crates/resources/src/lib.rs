@@ -1,8 +1,9 @@
-//! The node's resources: QoS settings of containers, pod cgroups and storage measurement.
+//! The node's resources: QoS settings of containers, pod cgroups, disk usage and reservations.
 
 mod budget;
 mod cgroups;
 pub mod qos;
+pub mod reservation;
 pub mod storage;
 
 pub use budget::{Amounts, Budget, NodeResources};

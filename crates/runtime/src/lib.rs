@@ -3,6 +3,7 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 pub mod docker;
+pub mod footprint;
 pub mod hollow;
 pub mod metered;
 pub mod metrics;

@@ -157,6 +157,7 @@ fn pod_context(
         ),
         None => (LogLinks::default(), PulledImages::default()),
     };
+    let disk = Arc::new(options.eviction.reservations(machine.data_dir.as_deref(), &machine.host));
     let images = machine.data_dir.as_deref().map(|dir| PushedImages::open(dir, channel.clone()));
     Arc::new(Context {
         host_ports: HostPorts::default(),
@@ -176,6 +177,7 @@ fn pod_context(
         host: machine.host.clone(),
         resources: machine.resources,
         cgroups: Arc::clone(&machine.cgroups),
+        disk,
         evictions: Arc::default(),
         fencing: Arc::new(Fencing::open(machine.data_dir.as_deref(), machine.incarnation)),
         shutdown: Shutdown::default(),

@@ -11,17 +11,21 @@ pub mod ranking;
 pub mod thresholds;
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
-use quorate_resources::storage::PodStorage;
+use quorate_resources::reservation::Reservations;
+use quorate_resources::storage::{PodStorage, filesystem};
+use quorate_runtime::HostInfo;
+use quorate_runtime::footprint::Footprint;
 use tokio::sync::Notify;
 
 pub use self::images::PulledImages;
 pub use self::pressure::{Pressure, UnderPressure};
-use self::thresholds::ThresholdError;
 pub use self::thresholds::Thresholds;
+use self::thresholds::{Signal, ThresholdError};
 
 /// Thresholds for pod eviction and image garbage collection.
 #[derive(Debug, Clone)]
@@ -41,6 +45,20 @@ impl Default for EvictionOptions {
 }
 
 impl EvictionOptions {
+    /// Reservations that keep the node's disks above these thresholds.
+    pub(crate) fn reservations(&self, data_dir: Option<&Path>, host: &HostInfo) -> Reservations {
+        let own = data_dir.map(|dir| (dir, Signal::NodeBytes, Signal::NodeInodes));
+        let engine = host.root_dir.iter().chain(&host.log_dir).filter(|_| host.local);
+        let engine = engine.map(|dir| (dir.as_path(), Signal::ImageBytes, Signal::ImageInodes));
+        let disks = engine.chain(own).filter_map(|(dir, bytes, inodes)| {
+            let disk = filesystem(dir).ok()?;
+            let (bytes, inodes) =
+                (self.hard.of(bytes, disk.capacity), self.hard.of(inodes, disk.inodes));
+            Some((dir.to_owned(), Footprint { bytes, inodes }))
+        });
+        Reservations::new(disks.collect())
+    }
+
     /// Validates the options.
     ///
     /// # Errors

@@ -12,6 +12,7 @@ use quorate_network::bridge::NetworkState;
 use quorate_network::host::HostState;
 use quorate_network::ipam::IpAllocator;
 use quorate_network::policy::PolicyEnforcer;
+use quorate_resources::reservation::Reservations;
 use quorate_resources::{NodeResources, PodCgroups};
 use quorate_runtime::{HostInfo, Runtime, RuntimeError};
 use tokio::sync::watch;
@@ -69,6 +70,8 @@ pub struct Context {
     /// The node's capacity and allocatable.
     pub resources: NodeResources,
     pub cgroups: Arc<PodCgroups>,
+    /// Disk space for all that the agent writes on behalf of users.
+    pub disk: Arc<Reservations>,
     /// Which pods must be evicted or refused.
     pub evictions: Arc<Evictions>,
     /// Holds fenced pods back until they have a lease.

@@ -65,6 +65,7 @@ fn fixture_in(fake: Arc<Fake>, folder: tempfile::TempDir) -> Fixture {
         host: HostInfo::default(),
         resources: NodeResources { capacity: amounts, allocatable: amounts },
         cgroups: Arc::new(PodCgroups::disabled()),
+        disk: Arc::default(),
         evictions: Arc::default(),
         fencing: Arc::default(),
         host_ports: crate::pods::host_ports::HostPorts::default(),
