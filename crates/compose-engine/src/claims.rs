@@ -8,15 +8,20 @@ use quorate_cli::json::{list, name, text};
 use quorate_client::Object;
 use quorate_compose::translate::{LOCAL_CLASS, PIN_ANNOTATION, is_data_path, overlaps, pin};
 use quorate_objects::fnv;
+use quorate_objects::k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use quorate_objects::pod::{NODE_LOST, NODE_UNAVAILABLE};
 use quorate_objects::storage::{DATA_FINALIZER, PROVISIONER, SELECTED_NODE, VOLUME_PROTECTION};
+use quorate_objects::volume_backup::{RESTORE, Record, Restore};
+use quorate_objects::volume_identity::{ACCEPT_LOSS, Loss};
 use serde_json::{Value, json};
 
 use super::deployed::{Deployed, VOLUME, annotation, has_ended, is_terminating};
+use super::up::is_live;
+use super::volumes::kept_by_user;
 
 /// Annotation of a PV and its PVC: the Docker volume, which existed before them.
 const ADOPTED_ANNOTATION: &str = "quorate.dev/adopted";
-const PERSISTENT_VOLUME: &str = "PersistentVolume";
+pub const PERSISTENT_VOLUME: &str = "PersistentVolume";
 /// Binding a PVC changes it a few times.
 const MAX_PLACE_ATTEMPTS: usize = 8;
 
@@ -34,6 +39,65 @@ pub fn is_placed(claim: &Object) -> bool {
 /// The directory that a claim pins, if it is a pin.
 pub fn pinned_path(claim: &Object) -> Option<&Path> {
     annotation(&claim.value, PIN_ANNOTATION).map(Path::new)
+}
+
+/// The claims among `objects` that a workload's pods list.
+pub fn listed_by<'a>(
+    workload: &'a Value,
+    objects: &'a [Object],
+) -> impl Iterator<Item = &'a Object> {
+    let volumes = list(workload, "/spec/template/spec/volumes");
+    objects.iter().filter(move |claim| {
+        claim.kind == VOLUME
+            && volumes.iter().any(|one| text(one, "/persistentVolumeClaim/claimName") == claim.name)
+    })
+}
+
+/// Whether `volume restore` has filled a claim, or is doing so.
+pub fn is_restored(claim: &Object) -> bool {
+    claim.typed::<PersistentVolumeClaim>().is_ok_and(|claim| {
+        matches!(Restore::of(&claim), Ok(Some(_)))
+            || Record::of(&claim).is_ok_and(|record| record.restored.is_some())
+    })
+}
+
+/// Why no pod starts on a claim until its user acts, and what to do.
+pub fn blocker(claim: &Object) -> Option<String> {
+    let typed = claim.typed::<PersistentVolumeClaim>().ok()?;
+    let target = format!("-n {} {}", claim.namespace, claim.name);
+    if let Ok(Some(request)) = Restore::of(&typed) {
+        let error = Record::of(&typed).ok()?.restore_error.filter(|_| request.recovery)?;
+        return Some(format!(
+            "its restore has failed: {error}; run `quorate volume restore {target}`"
+        ));
+    }
+    let accepted = annotation(&claim.value, ACCEPT_LOSS);
+    let loss = Loss::of_claim(&typed).filter(|loss| accepted != Some(loss.id.as_str()))?;
+    Some(format!(
+        "{loss}; run `quorate volume restore {target}`, or `quorate volume accept-loss {target}` to \
+         go on without that data"
+    ))
+}
+
+/// Checks that replacing a workload's pods completes no deletion of a volume, and overtakes no restore.
+pub fn check_settled(workload: &Value, claims: &[Object], pods: &[Object]) -> Result<()> {
+    let live: Vec<&Object> = pods.iter().filter(|pod| is_live(pod)).collect();
+    for claim in listed_by(workload, claims) {
+        let (name, namespace) = (&claim.name, &claim.namespace);
+        if is_terminating(claim) && kept_by_user(&live, name).is_some() {
+            return Err(CliError::local(format!(
+                "the PVC {name} was deleted, and goes as soon as its pods stop; to keep its data, run \
+                 `quorate volume backup -n {namespace} {name}`, `quorate compose down`, `quorate \
+                 volume restore -n {namespace} {name}` and `quorate compose up`"
+            )));
+        }
+        if !is_placed(claim) && annotation(&claim.value, RESTORE).is_some() {
+            let why = blocker(claim);
+            let why = why.as_deref().unwrap_or("run this command again when that has finished");
+            return Err(CliError::local(format!("the PVC {name} is being restored; {why}")));
+        }
+    }
+    Ok(())
 }
 
 pub fn node_name(pod: &Object) -> &str {

@@ -91,6 +91,14 @@ impl Deployed {
         self.list_in(self.scope(resource::by_name(kind)?), &[kind], "").await
     }
 
+    /// The objects of a kind in all namespaces; `None` if the user may not list them.
+    pub async fn list_everywhere(&self, kind: &str, labels: &str) -> Result<Option<Vec<Object>>> {
+        match self.list_in("", &[kind], labels).await {
+            Err(error) if error.is("Forbidden") => Ok(None),
+            listed => listed.map(Some),
+        }
+    }
+
     fn scope(&self, kind: &Kind) -> &str {
         if kind.namespaced { &self.namespace } else { "" }
     }

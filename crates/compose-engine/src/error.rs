@@ -60,10 +60,36 @@ pub enum ProbeError {
 #[derive(Debug, thiserror::Error)]
 pub enum LocateError {
     #[error(
+        "the PVC {claim} was deleted, but its data is retained in the PV {volume}; to use that, run \
+         `kubectl patch pv {volume} -p '{{\"spec\":{{\"claimRef\":{{\"uid\":null}}}}}}'` and this command \
+         again, or add --no-adopt to start with an empty volume"
+    )]
+    Retained { claim: String, volume: String },
+    #[error(
+        "the volume {claim} is in namespace {namespace}, and only pods there can mount it; run \
+         `{command} up`, or add --no-adopt to start with an empty volume"
+    )]
+    OtherNamespace { claim: String, namespace: String, command: String },
+    #[error(
+        "{what} is a stale copy, which a move or a restore has superseded; run `quorate volume restore \
+         -n {namespace} {claim}`, or add --no-adopt to start with an empty volume"
+    )]
+    Superseded { what: String, namespace: String, claim: String },
+    #[error(
+        "{service} would start on the data that service {other} is running on; after a rename, run \
+         `{remedy}`. If both are meant to run, add --data-node {service}=NODE"
+    )]
+    Renamed { service: String, other: String, remedy: String },
+    #[error(
         "Docker Compose's {user} still uses {what}; run `docker compose down`, without -v, and then \
          this command again"
     )]
     UsedByDocker { what: String, user: String },
+    #[error(
+        "Docker Compose's container {user} still uses an anonymous volume, which only that container \
+         leads to; run `docker update --restart no {user}`, `docker stop {user}` and this command again"
+    )]
+    AnonymousInUse { user: String },
     #[error(
         "the data cannot move while it is in use; run `quorate compose down {services}`, copy \
          the data to the new node, and run this command again"
@@ -93,7 +119,7 @@ pub enum LocateError {
         how_to_move(.flag))]
     Scattered { services: String, clues: String, flag: String },
     #[error("the data of {services} is on node {name}, which is not in the cluster:{clues}\n  \
-         Join the machine under that name. {}",
+         Join the machine under that name, or restore each PVC with `quorate volume restore PVC --node NODE`. {}",
         how_to_move(.flag))]
     NodeMissing { services: String, name: String, clues: String, flag: String },
     #[error("the placement or platform of {service} excludes node {node}, which has the data:{clues}\n  \

@@ -253,6 +253,11 @@ impl Restart {
             !self.no_deps && !stopped::is_stopped(other) && link.is_some_and(|link| link.restart)
         };
         let workloads = found.select(&self.services, restarts);
+        let (volumes, pods) =
+            (found.deployed.list_all(VOLUME).await?, found.deployed.list(&["Pod"]).await?);
+        for workload in &workloads {
+            claims::check_settled(&workload.value, &volumes, &pods)?;
+        }
         found.warn_of_stopped_dependencies(&workloads);
         found.start(workloads, &self.services, Action::Restart, &self.wait).await
     }

@@ -6,7 +6,6 @@
 mod pod;
 mod session;
 
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use clap::Args;
@@ -26,8 +25,8 @@ use super::deployed::{Deployed, WORKLOAD_KINDS, service_name};
 use super::exec::{Process, refuse};
 use super::project::ProjectArgs;
 use super::up::{
-    Action, Data, Goal, ImageFlags, Plan, Policy, Request, Stale, Startup, WaitTimeout, enumerate,
-    lacking,
+    Action, Choices, Data, Goal, ImageFlags, Plan, Policy, Request, Stale, Startup, WaitTimeout,
+    enumerate, lacking,
 };
 
 /// Arguments of `quorate compose run`.
@@ -202,7 +201,8 @@ impl Run {
         let Plan { changes, application, existing, state } = &plan;
         let selected = plan.select(&written);
         let data = Data::new(deployed, application, &selected, state);
-        data.secure(&project.name, existing, &BTreeMap::new(), true, false).await?;
+        let choices = Choices { one_off: target, ..Choices::default() };
+        Box::pin(data.secure(project, existing, &choices)).await?;
         let (own, new): (Vec<&Workload>, Vec<&Workload>) =
             selected.iter().copied().partition(|one| target.contains(&one.service));
         changes.prepare(application, &new, &Stale::default()).await?;

@@ -9,7 +9,8 @@ use quorate_cli::output::print;
 use quorate_client::{Applied, Change, Object};
 use quorate_compose::Project;
 use quorate_compose::translate::{
-    Application, PROJECT_LABEL, SPEC_HASH_ANNOTATION, Workload, WorkloadKind, service_label,
+    Application, PROJECT_LABEL, SPEC_HASH_ANNOTATION, Workload, WorkloadKind, claim_name,
+    service_label,
 };
 use quorate_objects::rollback;
 use serde_json::Value;
@@ -19,7 +20,7 @@ use crate::deployed::{
     Deployed, VOLUME, annotation, has_owner, is_terminating, is_workload, label, namespace_object,
     reference, service_name, service_of,
 };
-use crate::stopped;
+use crate::{claims, stopped};
 
 const CONCURRENT_READS: usize = 16;
 
@@ -69,6 +70,7 @@ fn prerequisites<'a>(
 /// somebody else, and that its external objects exist.
 pub async fn check(
     deployed: &Deployed,
+    file: &Project,
     application: &Application,
     selected: &[&Workload],
 ) -> Result<()> {
@@ -78,7 +80,24 @@ pub async fn check(
     let found: Vec<_> = stream::iter(reads).buffered(CONCURRENT_READS).try_collect().await?;
     let mut problems = Vec::new();
     for object in found.iter().flatten() {
-        let owner = match label(&object.value, PROJECT_LABEL) {
+        let (name, owner) = (&object.name, label(&object.value, PROJECT_LABEL));
+        if object.kind == VOLUME && owner != Some(project.as_str()) {
+            // As in Docker Compose, projects share a volume that has its own `name`.
+            let mut named = file.volumes.iter().filter(|(_, volume)| volume.name.is_some());
+            let is_usable = match owner {
+                Some(_) => named.any(|(key, volume)| claim_name(file, key, volume) == *name),
+                None => claims::is_restored(object),
+            };
+            if !is_usable {
+                problems.push(format!(
+                    "error: the PVC {name} exists and is not part of project {project}; to use its \
+                     data, run `quorate label -n {namespace} --overwrite pvc {name} \
+                     {PROJECT_LABEL}={project}`, or else choose another namespace with -n"
+                ));
+            }
+            continue;
+        }
+        let owner = match owner {
             Some(owner) if owner == project => continue,
             Some(owner) => format!("belongs to project {owner}"),
             None => format!("is not part of project {project}"),
@@ -95,6 +114,10 @@ pub async fn check(
             ["data", "binaryData"].iter().any(|field| object.value[field].get(key).is_some())
         };
         match (deployed.get(kind, name).await?, &external.key) {
+            (None, _) if kind == VOLUME => problems.push(format!(
+                "error: the external {kind} {name} does not exist in namespace {namespace}; create or \
+                 restore it. To adopt a Docker volume, remove `external` and set `name` to that volume's"
+            )),
             (None, _) => problems.push(format!(
                 "error: the external {kind} {name} does not exist in namespace {namespace}; create \
                  it, or remove `external` from the file"
@@ -354,7 +377,13 @@ impl<'a> Changes<'a> {
 
     async fn prune(&self, objects: &[&Object]) -> Result<()> {
         for object in objects {
-            if !self.dry_run {
+            let volumes = json::list(&object.value, "/spec/template/spec/volumes");
+            // A renamed service must not start beside its earlier self.
+            let has_data = volumes.iter().any(|one| one["persistentVolumeClaim"].is_object());
+            if !self.dry_run && has_data {
+                self.deployed.delete_with_pods(object).await?;
+                self.deployed.wait_until_gone(object).await?;
+            } else if !self.dry_run {
                 self.deployed.delete(object).await?;
             }
             if is_workload(object) {

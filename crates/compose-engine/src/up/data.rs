@@ -6,16 +6,18 @@ use std::time::Duration;
 use quorate_cli::error::{CliError, Result};
 use quorate_cli::json::{list, name, text};
 use quorate_client::Object;
+use quorate_compose::Project;
 use quorate_compose::translate::{
     Application, DataGroup, MOUNT_ANNOTATION, PROJECT_LABEL, SERVICE_LABEL, Workload, service_label,
 };
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
+use super::earlier::{Earlier, defines, is_live};
 use super::host::Host;
 use super::locate::{Adoption, Facts, Location, locate, surprises};
 use super::nodes::{enumerate, is_single_machine};
-use crate::claims::{self, node_name, node_of};
+use crate::claims::{self, PERSISTENT_VOLUME, node_name, node_of};
 use crate::deployed::{
     Deployed, POLL_INTERVAL, VOLUME, annotation, is_terminating, label, service_of,
 };
@@ -42,15 +44,12 @@ pub struct State {
 impl State {
     pub async fn read(deployed: &Deployed) -> Result<Self> {
         let mut claims = deployed.list_all(VOLUME).await?;
-        // Another project's pin says nothing about this one's directories.
+        // Another project's pin is only a hint, which `Earlier` gives.
         claims.retain(|claim| {
             claims::pinned_path(claim).is_none()
-                || label(&claim.value, PROJECT_LABEL) == Some(&deployed.project)
+                || label(&claim.value, PROJECT_LABEL).is_none_or(|owner| owner == deployed.project)
         });
-        let nodes = match deployed.list_all("Node").await {
-            Err(error) if error.is("Forbidden") => None,
-            nodes => Some(nodes?),
-        };
+        let nodes = deployed.list_everywhere("Node", "").await?;
         Ok(Self { claims, pods: deployed.list(&["Pod"]).await?, nodes })
     }
 
@@ -96,39 +95,55 @@ impl State {
     }
 }
 
+/// What the command line says about the data.
+#[derive(Default)]
+pub struct Choices<'a> {
+    /// `--data-node`, by service.
+    pub stated: BTreeMap<String, String>,
+    pub no_adopt: bool,
+    pub remove_orphans: bool,
+    /// The services that only get a pod of `compose run`.
+    pub one_off: &'a [String],
+    pub dry_run: bool,
+}
+
 /// The data of the services that one run of `up` starts.
 pub struct Data<'a> {
     deployed: &'a Deployed,
     application: &'a Application,
     state: &'a State,
     groups: Vec<&'a DataGroup>,
+    selected: Vec<&'a Workload>,
 }
 
 impl<'a> Data<'a> {
     pub fn new(
         deployed: &'a Deployed,
         application: &'a Application,
-        selected: &[&Workload],
+        selected: &[&'a Workload],
         state: &'a State,
     ) -> Self {
         let is_selected =
             |group: &&DataGroup| selected.iter().any(|w| group.services.contains(&w.service));
         let groups = application.data.iter().filter(is_selected).collect();
-        Self { deployed, application, state, groups }
+        Self { deployed, application, state, groups, selected: selected.to_vec() }
     }
 
     /// Finds each group's node and, unless it is a dry run, ties its claims to it. Changes nothing if
     /// any group has a problem.
     pub async fn secure(
         &self,
-        project: &str,
+        project: &Project,
         existing: &[Object],
-        stated: &BTreeMap<String, String>,
-        adopt: bool,
-        dry_run: bool,
+        choices: &Choices<'_>,
     ) -> Result<()> {
+        let (stated, adopt) = (&choices.stated, !choices.no_adopt);
         self.check_stated(stated)?;
         let State { claims, pods, nodes } = self.state;
+        for workload in &self.selected {
+            claims::check_settled(&workload.object, claims, pods)?;
+        }
+        let earlier = &self.read_earlier().await?;
         let (workloads, none) = (&self.application.workloads, Host::default());
         let mut facts = Facts {
             claims,
@@ -136,14 +151,14 @@ impl<'a> Data<'a> {
             nodes: nodes.as_deref(),
             existing,
             host: &none,
+            earlier,
             workloads,
             stated,
             adopt,
         };
         let host;
-        if self.groups.iter().flat_map(|group| group.shared_claims()).any(|c| !facts.has_placed(c))
-        {
-            host = Host::survey(project, &self.groups, self.state.nodes()).await;
+        if self.has_new_claims() {
+            host = Host::survey(&project.name, &self.groups, self.state.nodes()).await;
             facts.host = &host;
         }
         let (mut located, mut problems) = (Vec::new(), Vec::new());
@@ -153,19 +168,75 @@ impl<'a> Data<'a> {
                 Err(problem) => problems.push(format!("error: {problem}")),
             }
         }
+        let stays = |service: &str| !choices.remove_orphans && !defines(project, service);
+        for one in &self.selected {
+            if !stated.contains_key(&one.service)
+                && !choices.one_off.contains(&one.service)
+                && let Err(problem) = earlier.check_renamed(one, stays)
+            {
+                problems.push(format!("error: {problem}"));
+            }
+        }
         if !problems.is_empty() {
             return Err(CliError::Plain(problems.join("\n")));
         }
         for (group, found) in &located {
-            for warning in surprises(group, found, &self.application.data, claims) {
+            let empty = group.claims().filter(|claim| {
+                !facts.has_placed(claim)
+                    && group.directories.values().all(|pin| pin != *claim)
+                    && found.adoptions.iter().all(|one| one.claim != **claim)
+            });
+            let mut warnings = surprises(group, found, &self.application.data, claims);
+            warnings.extend(empty.filter_map(|claim| earlier.hint(project, group, claim)));
+            for warning in warnings {
                 eprintln!("warning: [DATA] {warning}");
             }
         }
-        for (group, found) in located.iter().filter(|_| !dry_run) {
+        for (group, found) in located.iter().filter(|_| !choices.dry_run) {
             self.inherit(group).await?;
             self.place(group, found, &facts).await?;
         }
         Ok(())
+    }
+
+    fn has_new_claims(&self) -> bool {
+        let placed = || {
+            self.state.claims.iter().filter(|one| claims::is_placed(one) && !is_terminating(one))
+        };
+        self.groups
+            .iter()
+            .flat_map(|group| group.claims())
+            .any(|name| placed().all(|one| one.name != *name))
+    }
+
+    /// Reads beyond the project only for a service or a volume that is new.
+    async fn read_earlier(&self) -> Result<Earlier> {
+        let (deployed, state) = (self.deployed, self.state);
+        let (project, namespace) = (deployed.project.clone(), deployed.namespace.clone());
+        let mut earlier = Earlier { project, namespace, ..Earlier::default() };
+        let starts = self.selected.iter().any(|one| {
+            !list(&one.object, "/spec/template/spec/volumes").is_empty()
+                && !state.pods.iter().any(|pod| is_live(pod) && service_of(pod) == Some(&one.name))
+        });
+        if starts {
+            earlier.pods = match deployed.list_everywhere("Pod", PROJECT_LABEL).await? {
+                Some(pods) => pods,
+                None => deployed.list_all("Pod").await?,
+            };
+        }
+        if self.has_new_claims() {
+            let claims = deployed.list_everywhere(VOLUME, PROJECT_LABEL).await?;
+            let volumes = deployed.list_everywhere(PERSISTENT_VOLUME, "").await?;
+            if claims.is_none() || volumes.is_none() {
+                eprintln!(
+                    "warning: [DATA] you may not list all PVCs and PVs, so data outside this namespace \
+                     is not found; if there is some, ask an administrator to run this command"
+                );
+            }
+            earlier.claims = claims.unwrap_or_else(|| state.claims.clone());
+            earlier.volumes = volumes.iter().flatten().filter_map(|one| one.typed().ok()).collect();
+        }
+        Ok(earlier)
     }
 
     fn check_stated(&self, stated: &BTreeMap<String, String>) -> Result<()> {

@@ -5,9 +5,10 @@ use quorate_cli::json::{condition, int, list, text};
 use quorate_client::Object;
 use quorate_compose::translate::{Workload, WorkloadKind};
 use quorate_objects::pod::REPLACING;
+use quorate_objects::pod_data;
 use serde_json::Value;
 
-use crate::claims::outage;
+use crate::claims::{blocker, listed_by, outage};
 use crate::deployed::{annotation, has_ended, is_terminating, label, service_of};
 
 /// The kinds that [`Health::of`] looks at besides the workloads. They are read after the workloads,
@@ -86,6 +87,17 @@ impl<'a> Health<'a> {
         if !completed {
             problems.extend(pods.iter().filter_map(|pod| pod_problem(pod)));
             problems.extend(workload_problem(stored, &pods));
+            problems.extend(listed_by(value, objects).filter_map(|claim| {
+                let text = format!("cannot use its volume {}: {}", claim.name, blocker(claim)?);
+                Some(problem(Severity::Fatal, text))
+            }));
+            let lost = own().filter(|one| pods.is_empty() && is_terminating(one)).find_map(outage);
+            problems.extend(lost.map(|verdict| {
+                problem(
+                    Severity::Stuck,
+                    format!("waits for its previous pod: {}", text(verdict, "/message")),
+                )
+            }));
         }
         problems.sort_by_key(|problem| problem.severity);
         let rolled_out = if is_job {
@@ -199,6 +211,12 @@ fn workload_problem<'a>(workload: &Object, pods: &[&'a Object]) -> Option<Proble
         return Some(Problem { severity: Severity::Fatal, text, pod: pod.copied() });
     }
     if let Some(failure) = find_condition(value, "ReplicaFailure", "True") {
+        if failure["reason"] == pod_data::WAITING {
+            return Some(problem(
+                Severity::Pending,
+                format!("cannot start yet: {}", text(failure, "/message")),
+            ));
+        }
         let text = format!("cannot create its pods: {}", text(failure, "/message"));
         return Some(problem(Severity::Stuck, text));
     }

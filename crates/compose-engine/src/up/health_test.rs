@@ -48,6 +48,18 @@ fn worst(workload: &Workload, objects: &[Object]) -> (Severity, String) {
 }
 
 #[test]
+fn lost_volume_is_fatal() {
+    let file = "services: {web: {image: i, volumes: ['v:/v']}}\nvolumes: {v: {}}";
+    let mut objects = crate::testing::deployed(file);
+    let loss = json!({"id": "1", "cause": "Missing", "node": "n"}).to_string();
+    objects[0].value["metadata"]["annotations"] = json!({"quorate.dev/loss": loss});
+    let health = Health::of(&project(file, &[]).1.workloads[0], &objects);
+    let worst = health.worst().unwrap();
+    assert_eq!(worst.severity, Severity::Fatal);
+    assert!(worst.text.contains("`quorate volume restore -n app app-v`"), "{}", worst.text);
+}
+
+#[test]
 fn only_the_newest_revision_counts() {
     let web = workload(DEPLOYMENT);
     let fixed =

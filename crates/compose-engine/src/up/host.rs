@@ -34,6 +34,8 @@ pub struct Host {
     pub volume_users: BTreeMap<String, String>,
     /// The same for the host paths that the project's containers write to.
     pub path_users: BTreeMap<PathBuf, String>,
+    /// The volumes of the project's containers, by service and path in the container.
+    pub mounted: BTreeMap<(String, String), String>,
 }
 
 impl Host {
@@ -65,6 +67,15 @@ impl Host {
         let restarts = text(container, "/HostConfig/RestartPolicy/Name") == "always";
         // An image that Docker Compose built passes its labels on to a pod's containers.
         let is_pod = labels.get("quorate.dev/pod-uid").is_some();
+        let is_first_replica = labels["com.docker.compose.container-number"] == "1"
+            && labels["com.docker.compose.oneoff"] != "True";
+        if !is_pod && is_first_replica && labels[COMPOSE_PROJECT] == project {
+            let service = text(labels, "/com.docker.compose.service");
+            self.mounted.extend(list(container, "/Mounts").iter().filter_map(|mount| {
+                let key = (service.to_owned(), text(mount, "/Destination").to_owned());
+                Some((key, mount["Name"].as_str()?.to_owned()))
+            }));
+        }
         if is_pod || (container["State"]["Running"] != true && !restarts) {
             return;
         }

@@ -8,8 +8,11 @@ use std::path::Path;
 
 use quorate_cli::json::{condition, list};
 use quorate_client::Object;
-use quorate_compose::translate::{DataGroup, DockerVolume, Workload, overlaps};
+use quorate_compose::translate::{AnonymousVolume, DataGroup, DockerVolume, Workload, overlaps};
+use quorate_objects::storage::node_affinity;
+use quorate_objects::volume_identity::data_node;
 
+use super::earlier::Earlier;
 use super::host::{Content, Host};
 use super::nodes::{admits, enumerate, is_loopback};
 use super::probe::reported;
@@ -31,6 +34,7 @@ pub struct Facts<'a> {
     /// None if the user may not list them.
     pub nodes: Option<&'a [Object]>,
     pub host: &'a Host,
+    pub earlier: &'a Earlier,
     pub workloads: &'a [Workload],
     /// `--data-node`, by service.
     pub stated: &'a BTreeMap<String, String>,
@@ -89,12 +93,15 @@ pub fn locate<'a>(group: &DataGroup, facts: &Facts<'a>) -> Result<Location<'a>, 
         search.clue(node, format!("--data-node puts {service} on node {node}"));
     }
     search.claims();
+    // First, because the remedy for other mounts in use would remove the container.
+    search.anonymous_volumes()?;
     for directory in group.directories.keys() {
         search.directory(directory)?;
     }
-    search.image_volumes()?;
     for volume in group.volumes.iter().filter(|one| facts.adopt && !facts.has_placed(&one.claim)) {
-        search.docker_volume(volume)?;
+        if !search.is_reserved(&volume.claim)? {
+            search.docker_volume(volume)?;
+        }
     }
     search.found.node = search.choose()?;
     Ok(search.found)
@@ -188,7 +195,7 @@ impl<'a> Search<'a, '_> {
     fn directory(&mut self, directory: &Path) -> Result<(), LocateError> {
         let (facts, shown, before) = (self.facts, directory.display(), self.clues.len());
         let mut is_pinned = false;
-        for pin in facts.claims.iter().filter(|claim| !is_terminating(claim)) {
+        for pin in facts.claims {
             let path = pinned_path(pin).filter(|path| overlaps(path, directory));
             let (Some(path), Some(node)) = (path, node_of(pin)) else { continue };
             is_pinned = true;
@@ -210,7 +217,15 @@ impl<'a> Search<'a, '_> {
             let (service, node) = (service_name(pod), node_name(pod));
             self.clue(node, format!("{service} writes to {shown} on node {node}"));
         }
-        if self.clues.len() > before || facts.host.nodes.is_empty() {
+        if self.clues.len() > before {
+            return Ok(());
+        }
+        if facts.host.paths.get(directory) != Some(&Content::File) {
+            for (project, node) in facts.earlier.pins(directory) {
+                self.clue(node, format!("project {project} has {shown} on node {node}"));
+            }
+        }
+        if facts.host.nodes.is_empty() {
             return Ok(());
         }
         match facts.host.paths.get(directory) {
@@ -226,15 +241,42 @@ impl<'a> Search<'a, '_> {
         Ok(())
     }
 
-    /// The volumes that running pods have for their image, and that now get a claim.
-    fn image_volumes(&mut self) -> Result<(), LocateError> {
+    /// Whether a PV waits for a claim that has no data yet.
+    fn is_reserved(&mut self, claim: &str) -> Result<bool, LocateError> {
+        let earlier = self.facts.earlier;
+        let Some(volume) = earlier.reserved(claim)? else { return Ok(false) };
+        if let Some(node) = data_node(volume).filter(|_| node_affinity(volume).is_some()) {
+            self.clue(&node, format!("the PV of {claim} is on node {node}"));
+        }
+        Ok(true)
+    }
+
+    /// Looks for the anonymous volume that Docker Compose would pass on from its container.
+    fn container_volume(&mut self, volume: &AnonymousVolume) -> Result<(), LocateError> {
+        let (host, claim) = (self.facts.host, volume.claim.clone());
+        if !self.facts.adopt || self.is_reserved(&claim)? {
+            return Ok(());
+        }
+        let key = (volume.service.clone(), volume.target.clone());
+        let Some(name) = host.mounted.get(&key) else { return Ok(()) };
+        if let Some(user) = host.volume_users.get(name) {
+            return Err(LocateError::AnonymousInUse { user: user.clone() });
+        }
+        self.docker_volume(&DockerVolume { name: name.clone(), claim })
+    }
+
+    /// The volumes that pods or Docker Compose's containers have, and that now get a claim.
+    fn anonymous_volumes(&mut self) -> Result<(), LocateError> {
         let facts = self.facts;
         for volume in self.group.anonymous.iter().filter(|one| !facts.has_placed(&one.claim)) {
             let pods = pods_of(facts.pods, std::slice::from_ref(&volume.service));
             let found = pods.into_iter().filter(|pod| !is_terminating(pod)).find_map(|pod| {
                 Some((pod, reported(pod).find(|(target, _)| *target == volume.target)?.1))
             });
-            let Some((pod, name)) = found else { continue };
+            let Some((pod, name)) = found else {
+                self.container_volume(volume)?;
+                continue;
+            };
             let node = node_name(pod);
             let text = format!("{} of {} is on node {node}", volume.target, volume.service);
             if facts.node(node).is_some_and(|node| !condition(&node.value, "Ready")) {
@@ -281,6 +323,11 @@ impl<'a> Search<'a, '_> {
             && list(&first.value, "/status/volumesInUse").iter().any(|v| *v == *listed)
         {
             return Err(in_use(&what, &format!("container on node {}", first.name)));
+        }
+        let earlier = self.facts.earlier;
+        if holders.iter().any(|node| earlier.is_superseded(name, &node.name)) {
+            let (namespace, claim) = (earlier.namespace.clone(), claim.clone());
+            return Err(LocateError::Superseded { what, namespace, claim });
         }
         let nodes = holders.iter().map(|node| node.name.clone()).collect();
         self.clues.push(Clue {

@@ -19,6 +19,7 @@ struct World {
     existing: Vec<Object>,
     nodes: Vec<Object>,
     host: Host,
+    earlier: Earlier,
     stated: BTreeMap<String, String>,
     adopt: bool,
 }
@@ -34,6 +35,7 @@ impl World {
             existing: Vec::new(),
             nodes: vec![node("n1", json!({CONTROL_PLANE_LABEL: ""})), node("n2", json!({}))],
             host: Host::default(),
+            earlier: Earlier::default(),
             stated: BTreeMap::new(),
             adopt: true,
         }
@@ -57,7 +59,7 @@ impl World {
     /// The node, the adopted volumes and the number of overruled pins.
     fn locate(&self, file: &str) -> Result<(Option<String>, Vec<String>, usize), LocateError> {
         let (_, application) = project(file, &[]);
-        let Self { claims, pods, existing, nodes, host, stated, adopt } = self;
+        let Self { claims, pods, existing, nodes, host, earlier, stated, adopt } = self;
         let workloads = &application.workloads;
         let facts = Facts {
             claims,
@@ -65,6 +67,7 @@ impl World {
             existing,
             nodes: Some(nodes),
             host,
+            earlier,
             workloads,
             stated,
             adopt: *adopt,
@@ -108,6 +111,28 @@ fn an_existing_project_stays_where_it_runs_unless_that_is_ambiguous() {
     world.assert_stops(SHARED, "backup writes to /app/data on node n1");
     world.stated.insert("db".into(), "n1".into());
     world.assert_on("n1");
+}
+
+#[test]
+fn renamed_project_finds_its_directory() {
+    let mut world = World::new();
+    world.pin("/app/data", "n2");
+    world.earlier.claims = std::mem::take(&mut world.claims);
+    world.assert_on("n2");
+    world.host.nodes.insert("n1".into());
+    world.host.paths.insert("/app/data".into(), Content::Directory);
+    world.assert_stops(SHARED, "project app has /app/data on node n2");
+}
+
+#[test]
+fn stopped_container_passes_on_anonymous_volume() {
+    let (mut world, file) = (World::new(), "services: {db: {image: i, volumes: [/d]}}");
+    world.host.nodes.insert("n1".into());
+    world.host.volumes = Some(["abc".to_owned()].into());
+    world.host.mounted.insert(("db".into(), "/d".into()), "abc".into());
+    assert_eq!(world.locate(file).unwrap().1, ["abc"]);
+    world.host.volume_users.insert("abc".into(), "app-db-1".into());
+    world.assert_stops(file, "docker stop app-db-1");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 
 mod changes;
 mod data;
+mod earlier;
 mod explain;
 mod health;
 mod host;
@@ -26,7 +27,8 @@ use quorate_compose::translate::Workload;
 use quorate_objects::duration;
 
 pub use self::changes::{Action, Changes, Stale};
-pub use self::data::{Data, State};
+pub use self::data::{Choices, Data, State};
+pub use self::earlier::is_live;
 pub use self::health::{Severity, main_status, pod_problem};
 pub use self::image_source::Policy;
 pub use self::images::ImageFlags;
@@ -88,7 +90,7 @@ pub struct Up {
     /// The node that has the data of a service and of those that share it; moves their pin
     #[arg(long, value_name = "SERVICE=NODE", value_parser = parse_data_node)]
     data_node: Vec<(String, String)>,
-    /// Start new named volumes empty, even if Docker Compose has left volumes of their names
+    /// Start new named volumes empty, even if Docker Compose or another project has volumes of their names
     #[arg(long)]
     no_adopt: bool,
 }
@@ -132,8 +134,14 @@ impl Up {
         let Plan { changes, application, existing, state } = &plan;
         let selected = plan.select(services);
         let data = Data::new(&deployed, application, &selected, state);
-        let stated = self.data_node.iter().cloned().collect();
-        data.secure(&project.name, existing, &stated, !self.no_adopt, dry_run).await?;
+        let choices = Choices {
+            stated: self.data_node.iter().cloned().collect(),
+            no_adopt: self.no_adopt,
+            remove_orphans: self.remove_orphans,
+            one_off: &[],
+            dry_run,
+        };
+        Box::pin(data.secure(&project, existing, &choices)).await?;
         let stale = Stale::find(&project, application, &selected, existing, self.remove_orphans);
         if !stale.kept_orphans.is_empty() {
             eprintln!(

@@ -10,6 +10,7 @@ use quorate_compose::{Diagnostic, Location, Project};
 
 use super::changes::{self, Changes};
 use super::data::State;
+use super::earlier;
 use super::image_source::Policy;
 use super::image_volumes::Inspector;
 use super::images::{ImageFlags, Resolver};
@@ -60,7 +61,7 @@ impl<'a> Plan<'a> {
             print_warnings(first.warnings.iter().chain(&limits));
         }
         let selected = select(&first, services);
-        changes::check(deployed, &first, &selected).await?;
+        changes::check(deployed, project, &first, &selected).await?;
         nodes::check_roles(&selected, state.nodes())?;
         let build_policy = request.images.build_policy(dry_run);
         build::images(&selected, build_policy).await?;
@@ -84,12 +85,13 @@ impl<'a> Plan<'a> {
         let pinned = args.translate(context, project, &options)?;
         let inspector = Inspector { prober, existing: &existing, resolved: &resolved };
         options.image_volumes = Box::pin(inspector.run(&select(&pinned, services))).await;
-        let application = args.translate(context, project, &options)?;
+        let mut application = args.translate(context, project, &options)?;
         if request.prints_warnings {
             print_warnings(application.warnings.iter().filter(|one| !first.warnings.contains(one)));
         }
         // A build or a pull may have taken long.
-        let (existing, state) = (deployed.list(&KINDS).await?, State::read(deployed).await?);
+        let (existing, mut state) = (deployed.list(&KINDS).await?, State::read(deployed).await?);
+        earlier::take_over(&mut application, &mut state.claims);
         Ok(Self { changes, application, existing, state })
     }
 

@@ -14,7 +14,7 @@ use super::changes::{Action, Changes, Started};
 use super::explain::explain;
 use super::health::{DETAIL_KINDS, Health, Severity};
 use super::rollback::{Rollback, Verdict};
-use crate::deployed::{POLL_INTERVAL, WORKLOAD_KINDS};
+use crate::deployed::{POLL_INTERVAL, VOLUME, WORKLOAD_KINDS};
 use crate::printable;
 
 /// How long a [`Severity::Stuck`] problem may last.
@@ -213,6 +213,7 @@ impl<'a> Startup<'a> {
         loop {
             let mut objects = self.changes.deployed.list(&WORKLOAD_KINDS).await?;
             objects.extend(self.changes.deployed.list(&DETAIL_KINDS).await?);
+            objects.extend(self.changes.deployed.list_all(VOLUME).await?);
             let timed_out = (Instant::now() >= deadline).then_some(limit);
             self.observe(&objects, timed_out).await;
             self.start_next(&objects).await?;

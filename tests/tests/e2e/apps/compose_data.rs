@@ -17,6 +17,7 @@ pub(super) fn cases() -> Vec<Case> {
         anonymous_volumes_outlive_crashes_and_updates,
         a_volume_of_docker_compose_is_adopted_and_never_deleted,
         an_address_outlives_the_pods,
+        a_database_never_runs_twice,
     ]
 }
 
@@ -172,6 +173,31 @@ async fn a_volume_of_docker_compose_is_adopted_and_never_deleted(
         has(&project.run(&["down", "-v"]).await?, &["Kept the adopted Docker volume"])?;
     }
     docker(&["volume", "rm", &volume]).await.map(drop)
+}
+
+async fn a_database_never_runs_twice(cluster: Arc<TestCluster>) -> Result<()> {
+    let services = r#"
+  db:
+    <<: *app
+    stop_grace_period: 30s
+    command: [sh, -c, 'trap "sleep 3; echo stop >>/d/log; exit" TERM; echo start >>/d/log; while sleep 0.2; do :; done']
+    volumes: ['data:/d']
+volumes: {data: {}}"#;
+    let project = Project::new(&cluster, "once", services).await?;
+    let replaced = async |service: &str, times: usize| {
+        project.wait_for(service, "cat /d/log", &("start\nstop\n".repeat(times) + "start")).await
+    };
+    project.run(&["up", "-d"]).await?;
+    replaced("db", 0).await?;
+    project.quorate(&["delete", "pods", "--all"]).await?;
+    replaced("db", 1).await?;
+    project.quorate(&["delete", "pods", "--all", "--force", "--grace-period=0"]).await?;
+    replaced("db", 2).await?;
+    project.write(&services.replace("db:", "renamed:"))?;
+    project.compose(&["up", "-d"]).await?.fails_with(&["up --remove-orphans"])?;
+    project.run(&["up", "-d", "--remove-orphans"]).await?;
+    replaced("renamed", 3).await?;
+    project.run(&["down", "-v", "-t", "1s"]).await.map(drop)
 }
 
 async fn an_address_outlives_the_pods(cluster: Arc<TestCluster>) -> Result<()> {
