@@ -18,7 +18,7 @@ use quorate_store::Term;
 use tonic::Status;
 
 use crate::config_budget::ConfigBudget;
-use crate::feeds::{Dirty, Subscription, cleanup_node};
+use crate::feeds::{Dirty, Subscription, data_node};
 use crate::is_kind;
 use crate::policy;
 use crate::policy::PolicyView;
@@ -257,8 +257,8 @@ impl AgentView {
         for object in view.pods_on(&node).chain(view.get(&kinds::NODE, "", &node)) {
             self.set(object, delta);
         }
-        let doomed = view.iter(&kinds::PERSISTENT_VOLUME, None);
-        for object in doomed.filter(|object| needs_cleanup_on(object, &node)) {
+        let local = view.iter(&kinds::PERSISTENT_VOLUME, None);
+        for object in local.filter(|object| has_data_on(object, &node)) {
             self.set(object, delta);
         }
         // Skip referenced objects that still exist: `complete` handles them once all pod references
@@ -306,7 +306,7 @@ impl AgentView {
         if is_kind(kind, &kinds::NODE) {
             return key.name == self.node;
         }
-        if needs_cleanup_on(object, &self.node) {
+        if has_data_on(object, &self.node) {
             return true;
         }
         if is_referred_to(kind) {
@@ -367,12 +367,12 @@ impl AgentView {
         for object in &referenced {
             self.set(object, delta);
         }
-        let doomed = |key: &ObjectKey| {
+        let local = |key: &ObjectKey| {
             let object = view.get(key.kind, &key.namespace, &key.name);
-            object.is_some_and(|object| needs_cleanup_on(object, &self.node))
+            object.is_some_and(|object| has_data_on(object, &self.node))
         };
         let unused =
-            |key: &&ObjectKey| is_referred_to(key.kind) && !wanted.contains(*key) && !doomed(key);
+            |key: &&ObjectKey| is_referred_to(key.kind) && !wanted.contains(*key) && !local(key);
         let unused: Vec<_> = self.sent.keys().filter(unused).cloned().collect();
         for key in unused {
             self.remove(&key, delta);
@@ -393,6 +393,6 @@ fn is_referred_to(kind: &'static Kind) -> bool {
     kinds.into_iter().any(|one| is_kind(kind, one))
 }
 
-fn needs_cleanup_on(object: &Object, node: &str) -> bool {
-    cleanup_node(object).is_some_and(|on| on == node)
+fn has_data_on(object: &Object, node: &str) -> bool {
+    data_node(object).is_some_and(|on| on == node)
 }

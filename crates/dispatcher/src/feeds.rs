@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use parking_lot::Mutex;
-use quorate_objects::{Selector, kinds, storage};
+use quorate_objects::{Selector, kinds, volume_identity};
 use quorate_proto::v1;
 use quorate_registry::{EventKind, Object, ObjectKey, Registry, RegistryError};
 use tokio::sync::Notify;
@@ -182,8 +182,8 @@ impl Feeds {
         } else if is_kind(key.kind, &kinds::SERVICE) || is_kind(key.kind, &kinds::ENDPOINT_SLICE) {
             state.mark_networked(&key);
         } else {
-            let doomed = cleanup_node(object).and_then(|node| state.nodes.get(&node));
-            doomed.into_iter().for_each(|feed| feed.mark(&key));
+            let local = data_node(object).and_then(|node| state.nodes.get(&node));
+            local.into_iter().for_each(|feed| feed.mark(&key));
             let feeds = state.references.get(&key).into_iter().flat_map(BTreeMap::values);
             feeds.for_each(|feed| feed.mark(&key));
         }
@@ -237,13 +237,13 @@ impl Subscription {
     }
 }
 
-/// The node that must remove the data of a deleted PersistentVolume.
-pub(crate) fn cleanup_node(object: &Object) -> Option<String> {
-    if !is_kind(object.kind, &kinds::PERSISTENT_VOLUME) || !object.is_deleting() {
+/// The node that checks and removes the data of a PersistentVolume.
+pub(crate) fn data_node(object: &Object) -> Option<String> {
+    if !is_kind(object.kind, &kinds::PERSISTENT_VOLUME) {
         return None;
     }
     let volume = object.typed::<PersistentVolume>().ok()?;
-    storage::data_to_remove(&volume).map(|data| data.node.to_owned())
+    volume_identity::data_node(&volume)
 }
 
 fn forget<'a>(state: &mut State, id: u64, keys: impl Iterator<Item = &'a ObjectKey>) {

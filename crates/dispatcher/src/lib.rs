@@ -11,6 +11,7 @@ pub mod connect;
 mod csi;
 pub mod faults;
 mod feeds;
+mod identity;
 mod images;
 mod leadership;
 mod leases;
@@ -262,6 +263,16 @@ impl Nodes for NodesService {
         let (metadata, _, r) = request.into_parts();
         let work = tokens::create(&self.shared, caller.as_deref(), r);
         within(&metadata, Effect::Read, work).await.map(Response::new)
+    }
+
+    async fn record_volume(
+        &self,
+        request: Request<v1::RecordVolumeRequest>,
+    ) -> Result<Response<v1::RecordVolumeResponse>, Status> {
+        let caller = caller(&request);
+        let (metadata, _, r) = request.into_parts();
+        let work = Box::pin(identity::record(&self.shared, caller.as_deref(), r));
+        within(&metadata, Effect::Write, work).await.map(Response::new)
     }
 
     async fn renew_leases(

@@ -3,6 +3,8 @@
 //! Each data directory has a companion *memory directory* on a tmpfs, for data that must never be
 //! written to disk.
 
+pub mod exchange;
+pub mod mark;
 pub mod mount_table;
 pub mod safe_path;
 

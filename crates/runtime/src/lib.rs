@@ -422,6 +422,16 @@ pub trait Runtime: Send + Sync + 'static {
     /// container uses the image.
     async fn remove_image(&self, name: &str) -> Result<(), RuntimeError>;
 
+    /// A volume's data directory; `None` if the engine does not have the volume.
+    async fn find_volume(&self, _name: &str) -> Result<Option<PathBuf>, RuntimeError> {
+        Ok(None)
+    }
+
+    /// The name and each mounted host path of every running container, whoever started it.
+    async fn bind_mounts(&self) -> Result<Vec<(String, PathBuf)>, RuntimeError> {
+        Ok(Vec::new())
+    }
+
     /// Creates a volume if it is missing, and returns its data directory. For a volume with a
     /// driver or options, the data may be there only while a container uses it, or not at all.
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError>;

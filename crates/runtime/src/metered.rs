@@ -80,6 +80,14 @@ impl Runtime for Metered {
         self.metrics.measure("remove_image", self.inner.remove_image(name)).await
     }
 
+    async fn find_volume(&self, name: &str) -> Result<Option<PathBuf>, RuntimeError> {
+        self.inner.find_volume(name).await
+    }
+
+    async fn bind_mounts(&self) -> Result<Vec<(String, PathBuf)>, RuntimeError> {
+        self.inner.bind_mounts().await
+    }
+
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
         self.metrics.measure("create_volume", self.inner.ensure_volume(spec)).await
     }

@@ -27,6 +27,7 @@ use crate::AgentOptions;
 use crate::faults::Faults;
 use crate::pods::context::Context;
 use crate::pods::fencing::Renewer;
+use crate::pods::volumes::identity;
 use crate::pods::volumes::subdirectory::Subdirectory;
 
 const RETRY_DELAY: Duration = Duration::from_secs(2);
@@ -163,6 +164,11 @@ async fn with_timeout<T>(
 ) -> Result<T, RuntimeError> {
     let limited = tokio::time::timeout(PING_TIMEOUT, answer).await;
     limited.unwrap_or(Err(RuntimeError::Timeout("ping")))
+}
+
+/// Periodically checks that the node's volumes have their data.
+pub(crate) fn survey_volumes(context: Arc<Context>, cancel: CancellationToken) {
+    tokio::spawn(cancel.run_until_cancelled_owned(Box::pin(identity::survey(context))));
 }
 
 /// Deletes the data of volumes that are marked for deletion and reports each deletion to the

@@ -50,6 +50,7 @@ use crate::pods::manager::Manager;
 use crate::pods::outbox::Outbox;
 use crate::pods::shutdown::{Phase, Shutdown};
 use crate::pods::tokens::TokenCache;
+use crate::pods::volumes::identity::Identities;
 use crate::session::resumable::ResumableStreams;
 use crate::session::{SessionEvent, Sessions, streams};
 use crate::stats::{self, Stats};
@@ -169,6 +170,7 @@ fn pod_context(
         local_address: options.local_address(),
         bridge: inputs.bridge(),
         host_network: net.host.clone(),
+        identities: Identities::new(channel.clone()),
         tokens: TokenCache::new(channel),
         addresses: IpAllocator::default(),
         data_dir: machine.data_dir.clone(),
@@ -270,6 +272,7 @@ impl Agent {
         let (out, wrap) = (internal.clone(), InternalEvent::Eviction);
         eviction_monitor::start(context.clone(), &options.eviction, out, wrap, &cancel);
         let volume_deletions = Arc::new(Notify::new());
+        background::survey_volumes(context.clone(), cancel.clone());
         background::remove_data(context.clone(), volume_deletions.clone(), cancel.clone());
         if let Some(file) = file {
             background::save(shared.clone(), dirty.clone(), file, cancel.clone());

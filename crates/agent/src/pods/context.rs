@@ -22,6 +22,7 @@ use super::host_ports::HostPorts;
 use super::outbox::Outbox;
 use super::shutdown::Shutdown;
 use super::tokens::TokenCache;
+use super::volumes::identity::Identities;
 use crate::eviction::{Evictions, PulledImages};
 use crate::images::PushedImages;
 use crate::log_links::LogLinks;
@@ -57,6 +58,8 @@ pub struct Context {
     pub host_network: watch::Receiver<HostState>,
     /// Service account tokens.
     pub tokens: TokenCache,
+    /// Holds pods back from volumes that are missing or stale.
+    pub identities: Identities,
     /// Allocates pod IPs from the node's pod CIDR.
     pub addresses: IpAllocator,
     /// The data directory, which holds the volumes; `None` if the node has none.

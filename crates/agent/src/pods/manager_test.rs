@@ -57,6 +57,7 @@ fn fixture_in(fake: Arc<Fake>, folder: tempfile::TempDir) -> Fixture {
         local_address: "127.0.1.1".parse().unwrap(),
         bridge: String::new(),
         host_network: watch::channel(Default::default()).1,
+        identities: Default::default(),
         tokens: TokenCache::new(watch::channel(None).1),
         addresses: IpAllocator::default(),
         data_dir: Some(folder.path().to_owned()),

@@ -129,6 +129,13 @@ impl Nodes for Service {
         Err(Status::unimplemented("not here"))
     }
 
+    async fn record_volume(
+        &self,
+        _request: Request<v1::RecordVolumeRequest>,
+    ) -> Result<Response<v1::RecordVolumeResponse>, Status> {
+        Err(Status::unimplemented("not here"))
+    }
+
     async fn renew_leases(
         &self,
         _request: Request<v1::RenewLeasesRequest>,

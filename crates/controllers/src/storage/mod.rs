@@ -11,6 +11,7 @@ mod attachment_plan;
 mod attachments;
 mod claims;
 mod ephemeral;
+mod identity;
 mod leases;
 mod swap;
 mod volumes;

@@ -12,8 +12,8 @@ use quorate_objects::{csi, kinds, node};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
 
 use super::claims::HOLLOW;
-use super::release;
 use super::swap::replaced_by;
+use super::{identity, release};
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -200,6 +200,10 @@ impl Controller for Volumes {
             return Ok(Requeue::Done);
         };
         let phase = self.phase(&volume);
+        // That write triggers another reconcile.
+        if Box::pin(identity::reconcile(&self.context, &volume, phase == "Released")).await? {
+            return Ok(Requeue::Done);
+        }
         let known = volume.status.as_ref().and_then(|status| status.phase.as_deref());
         // A terminating PV needs its phase too: it may have been deleted before its PVC.
         // One that release 0.2 marked as failed has kept its data, which an upgrade must not delete.

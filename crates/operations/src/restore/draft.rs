@@ -11,7 +11,7 @@ use super::owners::Owners;
 use super::plan::Current;
 use super::scope::{self, CRDS, NAMESPACES, QUOTAS, Values};
 use super::selection::Selection;
-use super::{dependencies, partial, pins, protected, services, workloads};
+use super::{dependencies, identities, partial, pins, protected, services, workloads};
 use crate::Result;
 
 /// The state to restore, between the snapshot and the cluster.
@@ -62,6 +62,7 @@ impl<'a> Draft<'a> {
         workloads::roll_back(&mut draft);
         services::roll_back(&mut draft);
         dependencies::keep(&mut draft);
+        identities::keep(&mut draft);
         draft.relink_owners();
         if is_partial {
             services::allocate(&mut draft)?;

@@ -7,6 +7,7 @@
 mod commit;
 mod dependencies;
 mod draft;
+mod identities;
 mod merge;
 mod owners;
 mod partial;

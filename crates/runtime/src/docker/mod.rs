@@ -377,6 +377,14 @@ impl Runtime for Docker {
         Ok(())
     }
 
+    async fn find_volume(&self, name: &str) -> Result<Option<PathBuf>, RuntimeError> {
+        Ok(self.adapter.volume(name).await?.map(|volume| volume.mountpoint.into()))
+    }
+
+    async fn bind_mounts(&self) -> Result<Vec<(String, PathBuf)>, RuntimeError> {
+        self.find_bind_mounts().await
+    }
+
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
         self.provide_volume(spec).await
     }

@@ -18,6 +18,10 @@ fn volumes_of(container: &ContainerSummary) -> impl Iterator<Item = &String> {
     container.mounts.iter().flatten().filter_map(|mount| mount.name.as_ref())
 }
 
+fn is_running(container: &ContainerSummary) -> bool {
+    matches!(container.state, Some(State::RUNNING | State::PAUSED | State::RESTARTING))
+}
+
 impl Docker {
     pub(super) async fn provide_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
         let name = &spec.name;
@@ -46,6 +50,17 @@ impl Docker {
         Ok(PathBuf::from(volume.mountpoint))
     }
 
+    pub(super) async fn find_bind_mounts(&self) -> Result<Vec<(String, PathBuf)>, RuntimeError> {
+        let mut found = Vec::new();
+        for container in self.adapter.list(Vec::new()).await?.into_iter().filter(is_running) {
+            let name = container.names.into_iter().flatten().next().unwrap_or_default();
+            for source in container.mounts.into_iter().flatten().filter_map(|mount| mount.source) {
+                found.push((name.trim_start_matches('/').to_owned(), PathBuf::from(source)));
+            }
+        }
+        Ok(found)
+    }
+
     pub(super) async fn find_compose_volumes(&self) -> Result<ComposeVolumes, RuntimeError> {
         let all = BTreeSet::from_iter(self.adapter.volumes(vec![COMPOSE_PROJECT.into()]).await?);
         if all.is_empty() {
@@ -61,7 +76,7 @@ impl Docker {
         all.retain(|one| {
             // Exclude pod containers, which inherit the label if Docker Compose built their image.
             let is_pod = one.labels.as_ref().is_some_and(|l| l.contains_key(spec::label::UID));
-            !is_pod && matches!(one.state, Some(State::RUNNING | State::PAUSED | State::RESTARTING))
+            !is_pod && is_running(one)
         });
         Ok(all)
     }

@@ -17,6 +17,7 @@ pub(super) fn cases() -> Vec<Case> {
         anonymous_volumes_outlive_crashes_and_updates,
         a_volume_of_docker_compose_is_adopted_and_never_deleted,
         an_address_outlives_the_pods,
+        a_missing_directory_is_not_recreated,
         a_database_never_runs_twice,
     ]
 }
@@ -94,6 +95,26 @@ async fn a_directory_keeps_its_services_on_one_node(cluster: Arc<TestCluster>) -
     runs_on("n2", &["up", "-d"]).await?;
     project.run(&["down"]).await?;
     runs_on("n1", &move_it).await?;
+    project.run(&["down"]).await.map(drop)
+}
+
+async fn a_missing_directory_is_not_recreated(cluster: Arc<TestCluster>) -> Result<()> {
+    let services = "\n  db: {<<: *app, volumes: ['./data:/data']}";
+    let project = Project::new(&cluster, "missing", services).await?;
+    project.run(&["up", "-d"]).await?;
+    let data = project.dir.path().join("data");
+    fs::rename(&data, project.dir.path().join("away"))?;
+    project.quorate(&["rollout", "restart", "deploy/db"]).await?;
+    let waits = async || {
+        let why = project.pods("status.containerStatuses[*].state.waiting.message").await?;
+        has(&why, &["its data is missing", "quorate volume accept-loss -n missing"])
+    };
+    cluster.wait("the pod waits", waits).await?;
+    ensure!(!data.exists());
+    let pin = project.quorate(&["get", "pvc", "-o", "name"]).await?;
+    let accept = ["volume", "accept-loss", pin.trim(), "--yes"];
+    cluster.wait("the loss is accepted", async || project.quorate(&accept).await.map(drop)).await?;
+    project.wait_for("db", "ls -d /data", "/data").await?;
     project.run(&["down"]).await.map(drop)
 }
 

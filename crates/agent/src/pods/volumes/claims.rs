@@ -7,19 +7,19 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use quorate_assignments::SharedLookup;
 use quorate_assignments::lookup::Lookup;
+use quorate_node_fs::mark;
 use quorate_objects::storage::{self, VolumeDriver};
 use quorate_objects::volume_access;
 use quorate_runtime::{ContainerInfo, MountSource, RuntimeError, VolumeSpec};
 
 use super::error::VolumeError;
+use super::identity::{self, IdentityError, Purpose};
 use super::mounter::{self, NOT_VISIBLE};
 use super::paths::uid_of;
-use super::subdirectory::Subdirectory;
-use super::{csi, disk, host_path, is_external, mounts, recreated, remount, secrets, volumes_of};
+use super::{csi, disk, host_path, is_external, mounts, remount, secrets, volumes_of};
 use crate::pods::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, StepError};
 use crate::pods::events::Recorder;
 use crate::pods::metadata::pod_ref;
@@ -28,12 +28,7 @@ use crate::pods::metadata::pod_ref;
 #[derive(Debug, PartialEq, Eq)]
 enum Source {
     DockerVolume(VolumeSpec),
-    /// A Docker volume that mounts a directory which the agent must create first.
-    Subdirectory(VolumeSpec, Subdirectory),
-    Directory {
-        path: PathBuf,
-        kind: String,
-    },
+    Directory { path: PathBuf, kind: String },
 }
 
 /// A pod's volume, as this node provides it.
@@ -43,12 +38,12 @@ struct Resolved {
     ignored: Vec<String>,
     /// Whether `fsGroup` may change it if a driver mounts it. Others may use that file system too.
     allows_fs_group: bool,
-    /// When its PV was created.
-    provisioned: Option<Timestamp>,
+    /// Its PV.
+    object: Option<Arc<PersistentVolume>>,
 }
 
-/// The mount sources of the pod's PVCs and `nfs` volumes, by volume name. Creates missing Docker
-/// volumes. Set `first` if the pod has no containers yet; `fsGroup` is applied only then, and to a recreated volume. The
+/// The mount sources of the pod's PVCs and `nfs` volumes, by volume name. Creates unused Docker
+/// volumes. Set `first` if the pod has no containers yet; `fsGroup` is applied only then, and to an empty volume. The
 /// containers in `stoppable` are stopped if they hold on to a broken mount.
 ///
 /// A volume that a driver mounts has an empty `folder`, because its content is not there yet.
@@ -80,19 +75,16 @@ pub async fn mount_sources(
             source: Source::DockerVolume(for_pod(pod, &volume.name, String::new(), driver)),
             ignored: Vec::new(),
             allows_fs_group: storage::allows_fs_group(&pod.metadata),
-            provisioned: None,
+            object: None,
         };
         sources.push((volume.name.clone(), resolved));
     }
     let mut places = BTreeMap::new();
-    for (volume, Resolved { source, mut ignored, allows_fs_group, provisioned }) in sources {
-        if let Source::Subdirectory(_, directory) = &source
-            && context.runtime.runs_processes()
-        {
-            let created = Box::pin(directory.create(&*context.runtime)).await;
-            created.map_err(|error| waiting(format!("volume \"{volume}\": {error}")))?;
+    for (volume, Resolved { source, mut ignored, allows_fs_group, object }) in sources {
+        if let Some(object) = &object {
+            check_identity(context, &volume, object, Purpose::Start(Arc::clone(pod))).await?;
         }
-        if let Source::DockerVolume(spec) | Source::Subdirectory(spec, _) = &source
+        if let Source::DockerVolume(spec) = &source
             && spec.pod_uid.is_some()
             && !first
         {
@@ -119,14 +111,9 @@ pub async fn mount_sources(
                     place = MountSource::Path(directory);
                 }
             } else {
-                // Even if the pod has had containers: they may have been on the node's old disk.
-                let now = quorate_objects::time::timestamp();
-                let warning = provisioned.and_then(|at| recreated::warning(folder, at, now));
-                if let Some(why) = &warning {
-                    let text = format!("volume \"{volume}\": {why}");
-                    Recorder::new(context, pod_ref(pod)).warning(None, "VolumeRecreated", text);
-                }
-                if (first || warning.is_some()) && disk::fs_group(pod).is_some() {
+                // After an accepted loss, a pod that has had containers gets a new volume.
+                let is_new = || mark::is_empty(folder).unwrap_or(false);
+                if disk::fs_group(pod).is_some() && (first || is_new()) {
                     let failed = |e| volume_error(&volume, format!("failed to apply fsGroup: {e}"));
                     apply_fs_group(pod, folder).await.map_err(failed)?;
                 }
@@ -227,6 +214,12 @@ pub async fn directory(
         return Box::pin(csi::directory(context, pod, volume)).await.map_err(waiting);
     }
     let resolved = source(pod, volume, claim, &lookup, &context.node_name)?;
+    if let Some(object) = &resolved.object {
+        let purpose = Purpose::Access(Arc::clone(pod));
+        if let Some(pinned) = check_identity(context, volume, object, purpose).await? {
+            return Ok(pinned);
+        }
+    }
     match provide(context, volume, resolved.source).await? {
         MountSource::Volume { name, folder } if folder.as_os_str().is_empty() => {
             let mounted =
@@ -249,13 +242,26 @@ pub async fn unmount(context: &Context, uid: &str, pod: Option<&Pod>) -> Result<
     context.runtime.unmount_volumes(uid, None).await
 }
 
+async fn check_identity(
+    context: &Arc<Context>,
+    volume: &str,
+    object: &PersistentVolume,
+    purpose: Purpose,
+) -> Result<Option<PathBuf>, StepError> {
+    Box::pin(identity::check(context, object, purpose)).await.map_err(|error| match error {
+        IdentityError::Runtime(error) => failed(error),
+        IdentityError::HostPath(error) => volume_error(volume, error),
+        error => waiting(format!("volume \"{volume}\": {error}")),
+    })
+}
+
 async fn provide(
     context: &Context,
     volume: &str,
     source: Source,
 ) -> Result<MountSource, StepError> {
     match source {
-        Source::DockerVolume(spec) | Source::Subdirectory(spec, _) => {
+        Source::DockerVolume(spec) => {
             let mut folder = context.runtime.ensure_volume(&spec).await.map_err(failed)?;
             if spec.driver.is_some() || !spec.options.is_empty() {
                 folder = PathBuf::new();
@@ -338,7 +344,7 @@ fn source(
 fn of_volume(
     pod: &Pod,
     pod_volume: &str,
-    volume: &PersistentVolume,
+    volume: &Arc<PersistentVolume>,
     claim: &PersistentVolumeClaim,
     node: &str,
 ) -> Result<Resolved, VolumeError> {
@@ -374,10 +380,7 @@ fn of_volume(
                 adopted,
             }
         };
-        match Subdirectory::of(volume, uid_of(pod)) {
-            Some(directory) => Source::Subdirectory(docker_spec, directory),
-            None => Source::DockerVolume(docker_spec),
-        }
+        Source::DockerVolume(docker_spec)
     } else if let Some(nfs) = &spec.nfs {
         mounted = true;
         let driver = VolumeDriver::nfs(nfs, mount_options).map_err(VolumeError::InvalidNfs)?;
@@ -394,9 +397,8 @@ fn of_volume(
         ignored.push("mountOptions are not applied to this type of PersistentVolume".to_owned());
     }
     let allows_fs_group =
-        matches!(source, Source::Subdirectory(..)) || storage::allows_fs_group(&volume.metadata);
-    let provisioned = volume.metadata.creation_timestamp.as_ref().map(|time| time.0);
-    Ok(Resolved { source, ignored, allows_fs_group, provisioned })
+        storage::subdirectory_of(volume).is_some() || storage::allows_fs_group(&volume.metadata);
+    Ok(Resolved { source, ignored, allows_fs_group, object: Some(Arc::clone(volume)) })
 }
 
 #[cfg(test)]

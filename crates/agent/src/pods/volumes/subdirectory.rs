@@ -9,8 +9,10 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::Path;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
+use quorate_node_fs::mark::{self, Verdict};
 use quorate_node_fs::safe_path;
 use quorate_objects::storage;
+use quorate_objects::volume_identity::Identity;
 use quorate_runtime::{Runtime, VolumeSpec};
 
 use super::error::VolumeError;
@@ -30,7 +32,7 @@ pub struct Subdirectory {
 }
 
 impl Subdirectory {
-    /// `owner` is the uid of the pod that needs the directory, or of the PV that is being deleted.
+    /// `owner` is the uid of the pod that needs the directory, or of the PV if there is none.
     #[must_use]
     pub fn of(volume: &PersistentVolume, owner: &str) -> Option<Self> {
         let (parent, name) = storage::subdirectory_of(volume)?;
@@ -61,11 +63,29 @@ impl Subdirectory {
         removed.and(forgotten.map_err(VolumeError::from))
     }
 
-    async fn in_parent(
+    /// See [`mark::check`].
+    ///
+    /// # Errors
+    /// If the shared file system is not there, or refuses.
+    pub async fn check(
         &self,
         runtime: &dyn Runtime,
-        work: fn(&Path, &str) -> io::Result<()>,
-    ) -> Result<(), VolumeError> {
+        identity: Identity,
+        is_needed: bool,
+    ) -> Result<Verdict, VolumeError> {
+        let work = move |parent: &Path, name: &str| check(parent, name, &identity, is_needed);
+        let verdict = self.in_parent(runtime, work).await;
+        if !is_needed {
+            runtime.remove_volume(&self.parent.name).await?;
+        }
+        verdict
+    }
+
+    async fn in_parent<T: Send + 'static>(
+        &self,
+        runtime: &dyn Runtime,
+        work: impl FnOnce(&Path, &str) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, VolumeError> {
         let owner = self.parent.pod_uid.as_deref().unwrap_or_default();
         let device = self.parent.options.get("device").map_or("", String::as_str);
         let failed = |error: VolumeError| VolumeError::InSharedDirectory {
@@ -84,7 +104,7 @@ impl Subdirectory {
             };
         // The next attempt must mount the parent again, to see what has been mounted there since.
         let unmounted = runtime.unmount_volumes(owner, Some(&self.parent.name)).await;
-        result.and(unmounted.map_err(VolumeError::from)).map_err(failed)
+        result.and_then(|done| unmounted.map(|()| done).map_err(VolumeError::from)).map_err(failed)
     }
 }
 
@@ -103,10 +123,18 @@ fn create(parent: &Path, name: &str) -> io::Result<()> {
     let path = parent.join(name);
     match fs::DirBuilder::new().mode(MODE).create(&path) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
-        // Docker would follow a symlink, to any directory of the node.
-        _ if fs::symlink_metadata(&path)?.is_dir() => Ok(()),
-        _ => Err(io::Error::other(format!("{name} in it is not a directory"))),
+        _ => Ok(()),
     }
+}
+
+fn check(parent: &Path, name: &str, identity: &Identity, is_needed: bool) -> io::Result<Verdict> {
+    require_marker(parent)?;
+    let path = parent.join(name);
+    // Docker would follow a symlink, to any directory of the node.
+    if fs::symlink_metadata(&path).is_ok_and(|found| !found.is_dir()) {
+        return Err(io::Error::other(format!("{name} in it is not a directory")));
+    }
+    mark::check(&path, identity, is_needed)
 }
 
 fn remove(parent: &Path, name: &str) -> io::Result<()> {
@@ -142,6 +170,6 @@ mod tests {
         let parent = tempfile::tempdir().unwrap();
         fs::write(parent.path().join(MARKER), "").unwrap();
         std::os::unix::fs::symlink(".", parent.path().join("pvc-1")).unwrap();
-        assert!(create(parent.path(), "pvc-1").is_err());
+        assert!(check(parent.path(), "pvc-1", &Identity::unused(), true).is_err());
     }
 }

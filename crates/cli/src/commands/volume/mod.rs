@@ -1,5 +1,6 @@
 //! The `volume` command: backs up, restores and moves the data of PVCs.
 
+mod accept_loss;
 mod backup;
 mod claim_name;
 mod configure;
@@ -46,6 +47,11 @@ enum VolumeCommand {
     Restore(restore::Restore),
     /// List and remove earlier series of backups, and the volumes that restores have replaced
     Prune(prune::Prune),
+    /// Let pods start on a PVC whose data is missing or stale
+    ///
+    /// They get what its node has, or an empty volume. Nothing is deleted, and a later loss holds
+    /// them back again.
+    AcceptLoss(accept_loss::AcceptLoss),
     /// Move local PVCs and their pods to another node
     ///
     /// The data is copied while the pods run. They are then stopped for a last, verified copy, and
@@ -63,6 +69,7 @@ impl Volume {
             VolumeCommand::List(command) => Box::pin(command.run(context)).await?,
             VolumeCommand::Restore(command) => Box::pin(command.run(context)).await?,
             VolumeCommand::Prune(command) => Box::pin(command.run(context)).await?,
+            VolumeCommand::AcceptLoss(command) => Box::pin(command.run(context)).await?,
             VolumeCommand::Move(command) => Box::pin(command.run(context)).await?,
         }
         Ok(ExitCode::SUCCESS)
