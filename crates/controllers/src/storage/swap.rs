@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim, Pod};
 use quorate_objects::storage::{self, ADOPTED, SELECTED_NODE};
 use quorate_objects::volume_access::{self, REPLACES, Swap, hold_of, operation_of};
 use quorate_objects::volume_backup::{Lineage, REPLACED_BY};
+use quorate_objects::volume_identity::LOSS;
 use quorate_objects::{kinds, pod};
 use quorate_registry::{EventType, Propagation};
 
@@ -216,6 +217,7 @@ fn naming(
     claim.spec.get_or_insert_default().volume_name.clone_from(&volume.metadata.name);
     let annotations = claim.metadata.annotations.get_or_insert_default();
     annotations.remove(ADOPTED);
+    annotations.remove(LOSS);
     match node {
         Some(node) => annotations.insert(SELECTED_NODE.to_owned(), node.to_owned()),
         None => annotations.remove(SELECTED_NODE),
