@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use quorate_csi::{self as csi, KubeletDir};
+use quorate_fs_util::replace_file;
 use quorate_resources::{Cgroups, remove_unused_cgroups};
 use quorate_runtime::RuntimeError;
 use quorate_runtime::docker::{self, Purged};
@@ -29,7 +30,7 @@ pub fn record(data_dir: &Path, options: &AgentOptions) {
     let kubelet_dir = Some(options.kubelet_directory().path().to_owned());
     let locations = Locations { cgroup_root: options.cgroup_root.clone(), log_dir, kubelet_dir };
     let text = serde_json::to_vec(&locations).unwrap_or_default();
-    if let Err(error) = fs::write(data_dir.join(FILE), text) {
+    if let Err(error) = replace_file(&data_dir.join(FILE), &text, 0o644) {
         warn!(%error, "failed to write {FILE}; `quorate purge` will leave cgroups and log links");
     }
 }

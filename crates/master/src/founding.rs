@@ -47,14 +47,15 @@ impl Founding {
     /// Notes that the cluster exists.
     pub fn complete(&self) {
         if self.permitted
-            && let Err(error) = std::fs::remove_file(&self.permit)
+            && let Err(error) =
+                std::fs::remove_file(&self.permit).and_then(|()| sync_entry(&self.permit))
         {
             tracing::warn!(path = %self.permit.display(), %error, "failed to remove the founding permit");
         }
         let text =
             "While this file exists, no master with this --tls-dir founds this cluster again.\n";
         if let Some(record) = self.record.as_ref().filter(|record| !record.exists())
-            && let Err(error) = std::fs::write(record, text)
+            && let Err(error) = std::fs::write(record, text).and_then(|()| sync_entry(record))
         {
             tracing::warn!(
                 path = %record.display(),
@@ -64,6 +65,11 @@ impl Founding {
             );
         }
     }
+}
+
+/// Makes the creation or removal of a file survive a power cut.
+fn sync_entry(path: &Path) -> std::io::Result<()> {
+    std::fs::File::open(path.with_file_name("."))?.sync_all()
 }
 
 #[cfg(test)]

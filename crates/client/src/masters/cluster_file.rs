@@ -181,8 +181,9 @@ impl ClusterFile {
         let current = current_link();
         let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
         let parent = current.parent().unwrap_or(Path::new("/"));
+        let text = format!("{}\n", folder.display());
         std::fs::create_dir_all(parent)
-            .and_then(|()| std::fs::write(&current, format!("{}\n", folder.display())))
+            .and_then(|()| quorate_fs_util::replace_file(&current, text.as_bytes(), 0o644))
             .map_err(|error| ClusterFileError::Io { path: current.clone(), error })
     }
 

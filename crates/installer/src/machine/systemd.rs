@@ -172,7 +172,9 @@ pub fn start(units: &[Unit], pki: &Path) -> Result<()> {
         // The start of a master has no time limit; the caller waits for it with one.
         run(&["systemctl", "enable", "--now", "--no-block", unit.name()])?;
     }
-    Ok(())
+    // Neither systemctl nor chown syncs, nor tar, which may just have unpacked the binary.
+    let binary = if packaged { PACKAGED_BINARY } else { BINARY };
+    run(&["sync", "-f", binary, UNIT_DIR, &pki.display().to_string()])
 }
 
 /// Detects a unit that keeps failing while a command waits for it to start.
@@ -256,6 +258,7 @@ fn install_binary() -> Result<()> {
     let new = there.with_extension("new");
     fs::copy(&own, &new).map_err(failed)?;
     fs::set_permissions(&new, fs::Permissions::from_mode(0o755)).map_err(failed)?;
+    fs::File::open(&new).and_then(|file| file.sync_all()).map_err(failed)?;
     fs::rename(&new, there).map_err(failed)
 }
 

@@ -348,10 +348,13 @@ fn write_files(
     let version = format!("..{:016x}", quorate_objects::fnv(&encode(files)));
     fs::create_dir_all(place)?;
     let current = fs::read_link(place.join("..data")).ok();
-    if current.as_deref() == Some(Path::new(&version)) {
+    let folder = place.join(&version);
+    let is_current = current.as_deref() == Some(Path::new(&version));
+    // Nothing here is synced, so a power cut can leave the link with truncated files.
+    let size = |name: &str| fs::symlink_metadata(folder.join(name)).ok().map(|file| file.len());
+    if is_current && files.iter().all(|(name, file)| size(name) == Some(file.0.len() as u64)) {
         return Ok(());
     }
-    let folder = place.join(&version);
     safe_path::remove(&folder)?;
     fs::create_dir(&folder)?;
     for (name, (content, mode)) in files {
@@ -370,7 +373,7 @@ fn write_files(
     symlink(&version, &fresh)?;
     fs::rename(&fresh, place.join("..data"))?;
     link_names(place, files)?;
-    if let Some(old) = current.as_deref().and_then(version_name) {
+    if let Some(old) = current.as_deref().filter(|_| !is_current).and_then(version_name) {
         let _ = safe_path::remove(&place.join(old));
     }
     Ok(())

@@ -31,6 +31,16 @@ fn update_swaps_files_and_removes_old_version() {
 }
 
 #[test]
+fn truncated_files_are_rewritten() {
+    let folder = tempfile::tempdir().unwrap();
+    let place = folder.path().join("v");
+    write_files(&place, &files(&[("a", "1")]), None, None).unwrap();
+    fs::write(place.join("a"), "").unwrap();
+    write_files(&place, &files(&[("a", "1")]), None, None).unwrap();
+    assert_eq!(fs::read_to_string(place.join("a")).unwrap(), "1");
+}
+
+#[test]
 fn planted_data_symlink_deletes_nothing_outside() {
     let folder = tempfile::tempdir().unwrap();
     let (place, other) = (folder.path().join("v"), folder.path().join("other"));
