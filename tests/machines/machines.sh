@@ -9,10 +9,11 @@
 #   machines.sh ID mtu BYTES           sets the network's MTU, before any machine boots
 #   machines.sh ID system mN LAYERS    makes its next disk from these directories instead of this system;
 #                                      as in TOP:BOTTOM, from tools/install/debian.sh
+#   machines.sh ID size mN SIZE        gives its next disk this size, such as 4G, instead of 16G
 #   machines.sh ID boot mN             boots the machine at 192.0.2.N, and waits for Docker
 #   machines.sh ID on mN COMMAND...    runs a command there, as root in /root
 #   machines.sh ID shutdown mN         powers it off in order
-#   machines.sh ID power-cut mN        kills all its processes; the disk keeps even unsynced writes
+#   machines.sh ID power-cut mN        stops it at once: no connection is closed, and unsynced writes are lost
 #   machines.sh ID erase mN            cuts its power and empties its disk
 #   machines.sh ID disconnect mN       drops all its packets, also after a reboot; the link stays up
 #   machines.sh ID connect mN          ends that
@@ -26,9 +27,9 @@
 #
 # A lab is a PID, mount and network namespace with a bridge that leads nowhere. Its ID is the PID of its
 # first process, and a client in its network namespace has the address 192.0.2.254. A machine is a set of
-# namespaces inside it, whose disk is a tmpfs with overlays of this system's /usr and /etc. So the kernel
-# removes everything with the lab's first process. Only empty cgroups can outlast a SIGKILL, and the
-# next lab removes them.
+# namespaces inside it, with overlays of this system's /usr and /etc. Its disk is ext4 in a sparse file in
+# the lab's tmpfs, on a loop device that goes with its mount. So the kernel removes everything with the lab's
+# first process. Only empty cgroups can outlast a SIGKILL, and the next lab removes them.
 set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 self=$(realpath "$0")
@@ -68,6 +69,7 @@ serve() {
     [ "$(id -u)" = 0 ] || die "test machines need root"
     [ -x /lib/systemd/systemd ] || die "test machines need systemd (Debian package systemd)"
     [ -e /lib/systemd/system/docker.service ] || die "test machines need docker.service (Debian package docker.io)"
+    [ -e /dev/loop-control ] || die "test machines need loop devices (modprobe loop)"
     sweep
     trap sweep EXIT
     unshare --pid --fork --kill-child --mount --net "$self" hold $$
@@ -78,7 +80,7 @@ hold() {
     local id
     read -r id _ </proc/self/stat
     mount -t proc proc /proc
-    mount -t tmpfs -o mode=755 lab /run
+    mount -t tmpfs -o mode=755,size=90% lab /run
     mkdir -p $lab/shared/lib
     echo "quorate-lab-$1" >$lab/cgroup
     echo 1500 >$lab/mtu
@@ -118,15 +120,17 @@ mtu() {
 
 system() { echo "$2" >"$lab/$1.system"; }
 
-make_disk() {
-    local disk=$lab/$1 root=$lab/$1/root layers=("") layer lower dir units program
-    [ ! -e "$lab/$1.system" ] || IFS=: read -ra layers <"$lab/$1.system"
-    mkdir "$disk"
-    mount -t tmpfs -o mode=755 disk "$disk"
-    mkdir -p "$root"/{dev,proc,root,run,srv/shared,sys,var/{cache,lib,log/journal}}
-    install -d -m 1777 "$root/tmp" "$root/var/tmp"
-    ln -s /run "$root/var/run"
-    cp -P "${layers[-1]}"/{bin,sbin,lib*} "$root/"
+size() { echo "$2" >"$lab/$1.size"; }
+
+is_detached() { [ -z "$(losetup --associated "$lab/$1.disk")" ]; }
+
+mount_disk() {
+    local disk=$lab/$1 root=$lab/$1/root layers layer lower dir
+    IFS=: read -ra layers <"$lab/$1.layers"
+    # Otherwise `mount` would reuse the device, and with it the file system that has lost its power.
+    within 60 is_detached "$1" || die "the disk of $1 is still in use"
+    mkdir -p "$disk"
+    mount -t ext4 -o loop,discard,noinit_itable "$disk.disk" "$disk"
     for dir in usr etc var/lib/dpkg; do
         lower=
         for layer in "${layers[@]}"; do
@@ -136,6 +140,21 @@ make_disk() {
         mkdir -p "$disk"/{upper,work}/$dir "$root/$dir"
         mount -t overlay -o "lowerdir=$lower,upperdir=$disk/upper/$dir,workdir=$disk/work/$dir" disk "$root/$dir"
     done
+}
+
+make_disk() {
+    local disk=$lab/$1 root=$lab/$1/root layers units program
+    [ -e "$disk.system" ] || system "$1" /
+    [ -e "$disk.size" ] || size "$1" 16G
+    cp "$disk.system" "$disk.layers"
+    IFS=: read -ra layers <"$disk.layers"
+    truncate --size "$(cat "$disk.size")" "$disk.disk"
+    mkfs.ext4 -q -m 0 -J size=32 -E lazy_itable_init,lazy_journal_init "$disk.disk"
+    mount_disk "$1"
+    mkdir -p "$root"/{dev,proc,root,run,srv/shared,sys,var/{cache,lib,log/journal}}
+    install -d -m 1777 "$root/tmp" "$root/var/tmp"
+    ln -s /run "$root/var/run"
+    cp -P "${layers[-1]}"/{bin,sbin,lib*} "$root/"
 
     # None of this system's services may start: some would set its clock or its kernel's parameters.
     units=$root/usr/lib/systemd/system
@@ -156,6 +175,21 @@ SCRIPT
     touch "$root/etc/resolv.conf"
     echo 'disabled_plugins = ["cri"]' >"$root/etc/containerd/config.toml"
     echo /srv/shared/lib >"$root/etc/ld.so.conf.d/0-shared.conf"
+    sync --file-system "$disk"
+}
+
+# Stops a machine's file system without writing its cache or its journal. That would ruin any other file system,
+# so the very descriptor that gets the request must be on the loop device of this machine's disk.
+halt_disk() {
+    /usr/bin/python3 -IS - "$lab/$1" "$(losetup --noheadings --output NAME --associated "$lab/$1.disk")" <<'PYTHON'
+import fcntl, os, struct, sys
+EXT4_IOC_SHUTDOWN, NOLOGFLUSH = 0x8004587D, 2
+path, device = sys.argv[1:]
+disk = os.open(path, os.O_DIRECTORY | os.O_NOFOLLOW)
+if not device.startswith("/dev/loop") or os.fstat(disk).st_dev != os.stat(device).st_rdev:
+    sys.exit(f"machines.sh: {path} is not the disk of a test machine")
+fcntl.ioctl(disk, EXT4_IOC_SHUTDOWN, struct.pack("I", NOLOGFLUSH))
+PYTHON
 }
 
 # Runs as the machine's first process, in its namespaces, and becomes systemd.
@@ -276,6 +310,8 @@ firmware() {
         echo $! >"$lab/$1.pid"
         wait $! && status=0 || status=$?
         rm "$lab/$1.pid"
+        # In a container, systemd leaves this to the host. After a power cut it fails.
+        sync --file-system "$lab/$1" || true
         ip link delete "$1"
         ip netns delete "$1"
         [ "$status" = $((128 + $(kill -l HUP))) ] || break
@@ -285,7 +321,8 @@ firmware() {
 
 boot() {
     is_off "$1" || die "$1 is already running"
-    [ -d "$lab/$1" ] || make_disk "$1"
+    [ -e "$lab/$1.disk" ] || make_disk "$1"
+    mountpoint --quiet "$lab/$1" || mount_disk "$1"
     rm -f "$lab/$1.stopping"
     touch "$lab/$1.on"
     setsid "$self" inside firmware "$1" </dev/null &>"$lab/$1.log" &
@@ -317,10 +354,20 @@ stop() { # stop MACHINE SIGNAL
     within 150 is_off "$1" || die "$1 did not stop"
 }
 
-erase() {
+# The processes go last: their end closes connections, and unmounts overlays, which syncs the disk.
+power_cut() {
+    mountpoint --quiet "$lab/$1" || return 0
+    touch "$lab/$1.stopping"
+    # A machine that is off or rebooting has no link.
+    ip link set "$1" nomaster 2>/dev/null || true
+    halt_disk "$1"
     stop "$1" KILL
-    umount --recursive --lazy "$lab/$1"
-    rmdir "$lab/$1"
+    umount --lazy --no-canonicalize "$lab/$1"
+}
+
+erase() {
+    power_cut "$1"
+    rm "$lab/$1.disk"
 }
 
 cluster() {
@@ -348,8 +395,8 @@ inside() {
     [[ $1 =~ share|libraries|release|mtu|logs || ${2:-} =~ ^m[1-9][0-9]?$ ]] || die "a machine's name is m1 to m99"
     case $1 in
         share | libraries | mtu | system | boot | firmware | on | erase | disconnect | connect | freeze | thaw) "$@" ;;
-        release | cluster | logs) "$@" ;;
-        power-cut) stop "$2" KILL ;;
+        size | release | cluster | logs) "$@" ;;
+        power-cut) power_cut "$2" ;;
         shutdown) stop "$2" RTMIN+4 ;;
         *) die "unknown command $1" ;;
     esac

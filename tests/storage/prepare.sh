@@ -58,7 +58,7 @@ start_client() { # start_client MACHINE
     local address password
     address=$(quorate get service postgres -o json | jq -r .spec.clusterIP)
     password=$(quorate get secret postgres -o json | jq -r '.data.password | @base64d')
-    on "$1" sh -ec 'cat >/etc/systemd/system/client.service; systemctl enable --now client' <<UNIT
+    on "$1" sh -ec 'cat >/etc/systemd/system/client.service; systemctl enable --now client; sync -f /' <<UNIT
 [Service]
 ExecStart=/usr/bin/python3 /srv/shared/client.py m$1 "host=$address user=postgres password=$password"
 StandardOutput=append:/srv/shared/writes-m$1.jsonl

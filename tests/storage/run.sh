@@ -36,8 +36,7 @@ inject() { # inject KIND MACHINE
     case $1 in
         cut) lab disconnect "m$2" ;;
         freeze) lab freeze "m$2" ;;
-        # A machine without power does not close its connections.
-        power-cut) lab freeze "m$2" && lab power-cut "m$2" ;;
+        power-cut) lab power-cut "m$2" ;;
     esac
 }
 
@@ -45,7 +44,7 @@ heal() { # heal KIND MACHINE
     case $1 in
         cut) lab connect "m$2" ;;
         freeze) lab thaw "m$2" ;;
-        power-cut) lab connect "m$2" && lab boot "m$2" ;;
+        power-cut) lab boot "m$2" ;;
     esac
 }
 

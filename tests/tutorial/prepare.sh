@@ -22,7 +22,7 @@ install_machine() { # install_machine MACHINE DOCKER
             <<<'{"features": {"containerd-snapshotter": true}}' || return
     fi
     for n in "${nodes[@]}"; do echo "192.0.2.$n $host"; done | on "$1" sh -c 'cat >>/etc/hosts' || return
-    on "$1" tar -xf /srv/shared/quorate.tar -C /usr/local --strip-components 1
+    on "$1" tar -xf /srv/shared/quorate.tar -C /usr/local --strip-components 1 && on "$1" sync -f /
 }
 
 share_programs() { # share_programs BINARY

@@ -88,6 +88,7 @@ pub(super) async fn deploy(lab: &Lab) -> Result<()> {
     lab.sh(first, &build).await?;
     try_join_all(others.map(|machine| lab.sh(machine, "docker load --input /srv/shared/web.tar")))
         .await?;
+    try_join_all(MACHINES.map(|machine| lab.sh(machine, "sync -f /"))).await?;
     let up = PROJECTS.map(async |Project { name, files, .. }| {
         lab.sh(first, &format!("cd {name}; quorate compose -p {name} {files} up")).await
     });

@@ -16,7 +16,7 @@ impl Lab {
         self.share_libraries(binary).await?;
         self.boot(machines).await?;
         for machine in machines {
-            self.sh(machine, "install /srv/shared/quorate /usr/local/bin/").await?;
+            self.sh(machine, "install /srv/shared/quorate /usr/local/bin/; sync -f /").await?;
         }
         let timeout = TIMEOUT * u32::try_from(machines.len())?;
         self.script_within(timeout, &[&["cluster"], machines].concat()).await?.ok()?;

@@ -124,7 +124,7 @@ impl Lab {
         self.until(machine, &back).await.with_context(|| format!("{machine} is not back: {asked}"))
     }
 
-    /// Kills all processes of a machine, and keeps its disk.
+    /// Stops a machine at once. It closes no connection, and loses its unsynced writes.
     pub async fn cut_power(&self, machine: &str) -> Result<()> {
         self.each("power-cut", &[machine]).await
     }
