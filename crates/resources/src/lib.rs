@@ -1,5 +1,6 @@
 //! The node's resources: QoS settings of containers, pod cgroups, disk usage and reservations.
 
+pub mod ballast;
 mod budget;
 mod cgroups;
 pub mod qos;

@@ -15,6 +15,9 @@ use tokio::time::{sleep, timeout};
 
 use crate::storage::{Filesystem, filesystem};
 
+/// What a pod's projected files, or a container's populated volumes, may take without a reservation.
+/// So an ordinary pod starts wherever it is admitted.
+pub const UNRESERVED_BYTES: u64 = 1 << 20;
 /// The reserve is a fifth of the bytes and a tenth of the inodes, up to this.
 const MAX_RESERVE: Footprint = Footprint { bytes: 3 << 30, inodes: 75_000 };
 /// How much of the reserve may go while [`Reservations::guard`] watches, if a part was gone before.

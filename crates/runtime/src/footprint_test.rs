@@ -66,3 +66,12 @@ fn refuses_malformed_headers() {
         assert!(measure(&[bad]).is_err());
     }
 }
+
+#[test]
+fn vfs_copies_lower_layers() {
+    let taken = [false, true].map(|copies_layers| {
+        let host = crate::HostInfo { copies_layers, ..crate::HostInfo::default() };
+        host.image_footprint(&[100, 1].map(Footprint::of_bytes)).bytes
+    });
+    assert_eq!(taken, [101, 100 + 3 * 101]);
+}

@@ -10,7 +10,7 @@ pub mod metrics;
 mod spec;
 
 use std::net::IpAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -21,6 +21,7 @@ use jiff::Timestamp;
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use self::footprint::Footprint;
 pub use self::spec::{
     Bind, ComposeVolumes, ContainerSpec, Cpu, Dns, HostPort, ImageVolume, MountSource,
     MountedVolume, PidNamespace, Propagation, Resources, SandboxSpec, Security, VolumeSpec,
@@ -216,6 +217,8 @@ pub struct ImageInfo {
     pub user: String,
     /// The paths that the image declares with `VOLUME`.
     pub volumes: Vec<String>,
+    /// The size that the engine reports.
+    pub bytes: u64,
 }
 
 /// The chunks of a tar archive that holds an image.
@@ -245,6 +248,8 @@ pub struct HostInfo {
     pub root_dir: Option<PathBuf>,
     /// The engine's log directory, if different from `root_dir`.
     pub log_dir: Option<PathBuf>,
+    /// Each layer and each container is a full copy of the layers below, as with the `vfs` driver.
+    pub copies_layers: bool,
     /// The cgroup controllers, out of "memory", "cpu" and "pids", whose limits the engine cannot
     /// enforce.
     pub missing_controllers: Vec<&'static str>,
@@ -257,6 +262,29 @@ pub struct HostInfo {
 }
 
 impl HostInfo {
+    /// The directory of the engine's images, if this process can measure its disk.
+    #[must_use]
+    pub fn image_dir(&self) -> Option<&Path> {
+        self.root_dir.as_deref().filter(|dir| self.local && dir.exists())
+    }
+
+    /// What a new container of an image takes. It has an init layer and a writable one.
+    #[must_use]
+    pub fn container_footprint(&self, image: Footprint) -> Footprint {
+        image.times(if self.copies_layers { 2 } else { 0 })
+    }
+
+    /// What an image with these layers, lowest first, takes with its first container.
+    #[must_use]
+    pub fn image_footprint(&self, layers: &[Footprint]) -> Footprint {
+        let (mut total, mut content) = (Footprint::default(), Footprint::default());
+        for layer in layers {
+            content = content + *layer;
+            total = total + if self.copies_layers { content } else { *layer };
+        }
+        total + self.container_footprint(content)
+    }
+
     /// A message naming the limits that this node cannot enforce, with a remedy; `None` if it
     /// enforces all.
     #[must_use]
@@ -403,6 +431,16 @@ pub trait Runtime: Send + Sync + 'static {
     /// Loads an image from an archive in the format of `docker save`.
     async fn load_image(&self, _archive: ImageArchive) -> Result<(), RuntimeError> {
         Err(RuntimeError::Failed("this container runtime cannot load images".into()))
+    }
+
+    /// What copies of these directories of an image would take. `pod_uid` is the pod that asks.
+    async fn measure_in_image(
+        &self,
+        _pod_uid: &str,
+        _image: &ImageInfo,
+        _paths: &[String],
+    ) -> Result<Footprint, RuntimeError> {
+        Ok(Footprint::default())
     }
 
     /// Creates and starts a container. If only the start fails, the container is kept and

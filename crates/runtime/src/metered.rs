@@ -14,6 +14,7 @@ use super::{
     ImageError, ImageInfo, Io, LogQuery, MountedVolume, Process, Resources, Runtime, RuntimeError,
     RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
+use crate::footprint::Footprint;
 use crate::metrics::RuntimeMetrics;
 
 /// Delegates every call to `inner` and records metrics.
@@ -58,6 +59,15 @@ impl Runtime for Metered {
 
     async fn load_image(&self, archive: ImageArchive) -> Result<(), RuntimeError> {
         self.metrics.measure("load_image", self.inner.load_image(archive)).await
+    }
+
+    async fn measure_in_image(
+        &self,
+        pod_uid: &str,
+        image: &ImageInfo,
+        paths: &[String],
+    ) -> Result<Footprint, RuntimeError> {
+        self.inner.measure_in_image(pod_uid, image, paths).await
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<(), RuntimeError> {

@@ -159,7 +159,10 @@ fn pod_context(
         None => (LogLinks::default(), PulledImages::default()),
     };
     let disk = Arc::new(options.eviction.reservations(machine.data_dir.as_deref(), &machine.host));
-    let images = machine.data_dir.as_deref().map(|dir| PushedImages::open(dir, channel.clone()));
+    let images = machine
+        .data_dir
+        .as_deref()
+        .map(|dir| PushedImages::open(dir, Arc::clone(&disk), channel.clone()));
     Arc::new(Context {
         host_ports: HostPorts::default(),
         runtime: Arc::clone(runtime),

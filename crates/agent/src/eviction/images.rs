@@ -35,6 +35,7 @@ pub struct PulledImages {
     store: Option<(PathBuf, Arc<dyn Runtime>)>,
     records: Mutex<Records>,
     unsaved: AtomicBool,
+    shortage: AtomicBool,
 }
 
 fn now() -> i64 {
@@ -81,6 +82,17 @@ impl PulledImages {
             record.last_used = now();
             self.unsaved.store(true, Ordering::Relaxed);
         }
+    }
+
+    /// Asks the next collection to remove all unused images, because a pod was refused disk space.
+    /// That can happen below the usage at which collection starts.
+    pub fn report_shortage(&self) {
+        self.shortage.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether a shortage has been reported since the last call.
+    pub fn take_shortage(&self) -> bool {
+        self.shortage.swap(false, Ordering::Relaxed)
     }
 
     /// Writes the record if it has changed. After a failure, the next call tries again.

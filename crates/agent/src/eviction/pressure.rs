@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::{Pod, Taint};
 use quorate_objects::pod;
+use quorate_objects::volume_access::rescue_bytes;
 
 use super::ranking::is_critical;
 use super::thresholds::{Signal, Thresholds};
@@ -62,7 +63,7 @@ pub struct Pressure {
 pub struct UnderPressure(Vec<&'static str>);
 
 impl Pressure {
-    /// Decides whether a new pod may start, by the kubelet's rules.
+    /// Decides whether a new pod may start, by the kubelet's rules. A holder pod always may.
     pub fn admit(&self, object: &Pod) -> Result<(), UnderPressure> {
         let conditions = [
             ("MemoryPressure", &self.memory),
@@ -72,7 +73,8 @@ impl Pressure {
         let active: Vec<&str> =
             conditions.iter().filter(|(_, why)| why.is_some()).map(|(name, _)| *name).collect();
         let only_memory = self.disk.is_none() && self.pids.is_none();
-        if active.is_empty() || is_critical(object) || (only_memory && tolerates_memory(object)) {
+        let is_exempt = is_critical(object) || rescue_bytes(object).is_some();
+        if active.is_empty() || is_exempt || (only_memory && tolerates_memory(object)) {
             return Ok(());
         }
         Err(UnderPressure(active))

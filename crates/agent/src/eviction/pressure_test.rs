@@ -58,3 +58,31 @@ fn admission_depends_on_pressure_and_pod_class() {
     let refusal = both.admit(&pods[2]).unwrap_err().to_string();
     assert_eq!(refusal, "The node had condition: [MemoryPressure DiskPressure].");
 }
+
+#[test]
+fn only_real_holders_pass_disk_pressure() {
+    use k8s_openapi::api::core::v1::EphemeralContainer;
+    use quorate_objects::volume_access::{Holder, holder_pod};
+
+    use crate::eviction::ranking::{Candidate, victim};
+
+    let real = holder_pod(&Holder {
+        namespace: "a",
+        name: "h",
+        claim: "c",
+        operation: "backup",
+        node: None,
+        read_only: true,
+    });
+    let mut copy = real.clone();
+    copy.metadata.annotations = None;
+    let mut debugged = real.clone();
+    debugged.spec.get_or_insert_default().ephemeral_containers =
+        Some(vec![EphemeralContainer::default()]);
+    let full = Pressure { disk: Some(String::new()), ..Pressure::default() };
+    for (object, is_exempt) in [(real, true), (copy, false), (debugged, false)] {
+        assert_eq!(full.admit(&object).is_ok(), is_exempt);
+        let candidate = Candidate { pod: object.into(), usage: 10 };
+        assert_eq!(victim(vec![candidate], Signal::NodeInodes).is_none(), is_exempt);
+    }
+}

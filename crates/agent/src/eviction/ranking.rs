@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::pod;
+use quorate_objects::volume_access::rescue_bytes;
 
 use super::pressure::Shortage;
 use super::thresholds::Signal;
@@ -48,6 +49,7 @@ pub fn victim(candidates: Vec<Candidate>, signal: Signal) -> Option<Candidate> {
     candidates
         .into_iter()
         .filter(|candidate| candidate.usage >= minimum && !is_critical(&candidate.pod))
+        .filter(|candidate| !signal.is_disk() || rescue_bytes(&candidate.pod).is_none())
         .min_by_key(|candidate| {
             let request = request(&candidate.pod, signal).unwrap_or(0);
             let excess = i128::from(candidate.usage) - i128::from(request);

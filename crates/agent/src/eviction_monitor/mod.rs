@@ -12,7 +12,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
-use quorate_objects::{pod, pushed_image};
+use quorate_objects::{pod, pushed_image, volume_access};
+use quorate_resources::ballast;
 use quorate_resources::storage::{Filesystem, filesystem};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -172,9 +173,14 @@ impl Monitor {
     async fn collect_images(self: Arc<Self>) {
         let (high, low) = (self.options.image_gc_high_percent, self.options.image_gc_low_percent);
         loop {
-            if self.engine_disk_exceeds(high).await {
+            if self.context.host.local {
+                let monitor = Arc::clone(&self);
+                blocking(move || ballast::keep(&monitor.data_dir, &monitor.context.disk)).await;
+            }
+            let is_short = self.context.pulled.take_shortage() && high < 100;
+            if is_short || self.engine_disk_exceeds(high).await {
                 for image in self.context.pulled.unused(&self.needed_images()).await {
-                    if !self.engine_disk_exceeds(low).await {
+                    if !is_short && !self.engine_disk_exceeds(low).await {
                         break;
                     }
                     self.context.pulled.remove(&image).await;
@@ -197,6 +203,7 @@ impl Monitor {
         let containers =
             specs.flat_map(|spec| spec.init_containers.iter().flatten().chain(&spec.containers));
         let mut names: BTreeSet<String> = containers.filter_map(|it| it.image.clone()).collect();
+        names.insert(volume_access::HOLDER_IMAGE.to_owned());
         for object in &pods {
             let Some(catalog) = self.context.objects.read().image_catalog(object) else { continue };
             let pushed =

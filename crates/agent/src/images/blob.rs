@@ -2,12 +2,15 @@
 
 use std::fs::{self, File};
 use std::io::{self, Read as _, Write as _};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use quorate_objects::pushed_image::{Blob, Digest};
+use quorate_resources::reservation::{NoSpace, Reservations};
+use quorate_runtime::footprint::Footprint;
 use tempfile::NamedTempFile;
 use tracing::warn;
 
@@ -15,9 +18,6 @@ use super::verify::Verifier;
 
 /// The payload of one message to a master.
 const CHUNK_BYTES: u64 = 64 * 1024;
-/// Blobs leave a fifth of the disk free, or this much if that is less. It is more than the default
-/// eviction thresholds, so that a push evicts no pod.
-const MAX_RESERVE_BYTES: u64 = 3 << 30;
 
 /// A failure of the blob store.
 #[derive(Debug, thiserror::Error)]
@@ -29,10 +29,11 @@ pub enum StoreError {
     #[error("the data does not match {digest}: {problem}")]
     Mismatch { digest: Digest, problem: io::Error },
     #[error(
-        "not enough disk space for the image, or its namespace has reached its limit; free space \
-         in the agent's data directory, or remove images with `quorate image rm`"
+        "the namespace's images have used up their disk space on the node; remove some with `quorate image rm`"
     )]
-    NoSpace,
+    ScopeFull,
+    #[error(transparent)]
+    NoSpace(#[from] NoSpace),
     #[error("failed to access the image store: {0}")]
     Io(#[from] io::Error),
 }
@@ -45,21 +46,15 @@ pub async fn blocking<T: Send + 'static>(
     joined.map_err(|error| io::Error::other(error.to_string()))?
 }
 
-/// How much the disk of `path` has free beyond its reserve.
-pub(super) fn spare_bytes(path: &Path) -> io::Result<u64> {
-    let disk = nix::sys::statvfs::statvfs(path)?;
-    let bytes = |blocks: u64| blocks.saturating_mul(disk.fragment_size());
-    let reserve = (bytes(disk.blocks()) / 5).min(MAX_RESERVE_BYTES);
-    Ok(bytes(disk.blocks_available()).saturating_sub(reserve))
-}
-
 /// A blob that is being received. Dropping it discards the data.
 pub struct BlobWriter {
     file: NamedTempFile,
     directory: PathBuf,
     blob: Blob,
     verifier: Verifier,
+    /// What is left of the scope's limit.
     free_bytes: u64,
+    disk: Arc<Reservations>,
 }
 
 impl BlobWriter {
@@ -68,17 +63,16 @@ impl BlobWriter {
         directory: PathBuf,
         blob: Blob,
         free_bytes: u64,
+        disk: Arc<Reservations>,
     ) -> Self {
-        Self { file, directory, verifier: Verifier::new(&blob), blob, free_bytes }
+        Self { file, directory, verifier: Verifier::new(&blob), blob, free_bytes, disk }
     }
 
     pub fn write(&mut self, data: &[u8]) -> Result<(), StoreError> {
         let length = data.len() as u64;
-        // The disk is measured each time, because others write to it too.
-        if length > self.free_bytes.min(spare_bytes(self.file.path())?) {
-            return Err(StoreError::NoSpace);
-        }
-        self.free_bytes -= length;
+        self.free_bytes = self.free_bytes.checked_sub(length).ok_or(StoreError::ScopeFull)?;
+        let amount = Footprint { bytes: length, inodes: 1 };
+        let _reserved = self.disk.reserve_blocking(self.file.path(), amount)?;
         self.verifier.update(data).map_err(|problem| mismatch(&self.blob, problem))?;
         Ok(self.file.write_all(data)?)
     }
@@ -109,6 +103,8 @@ pub struct BlobReader {
     pub(super) bytes: u64,
     /// `None` after the end.
     verifier: Option<Verifier>,
+    /// Known after the end.
+    unpacked: Option<Footprint>,
 }
 
 impl BlobReader {
@@ -118,7 +114,7 @@ impl BlobReader {
             _ => error.into(),
         })?;
         let bytes = file.metadata()?.len();
-        Ok(Self { file, path, verifier: Some(Verifier::new(&blob)), blob, bytes })
+        Ok(Self { file, path, verifier: Some(Verifier::new(&blob)), blob, bytes, unpacked: None })
     }
 
     /// The next chunk; `None` at the end of a blob that matches its digest.
@@ -126,7 +122,7 @@ impl BlobReader {
         let mut chunk = Vec::new();
         (&self.file).take(CHUNK_BYTES).read_to_end(&mut chunk)?;
         let checked = if chunk.is_empty() {
-            self.verifier.take().map(Verifier::finish)
+            self.verifier.take().map(|it| it.finish().map(|found| self.unpacked = found))
         } else {
             self.verifier.as_mut().map(|verifier| verifier.update(&chunk))
         };
@@ -136,6 +132,15 @@ impl BlobReader {
             return Err(mismatch(&self.blob, problem));
         }
         Ok((!chunk.is_empty()).then(|| chunk.into()))
+    }
+
+    /// Reads a layer, and returns what it takes when it is unpacked.
+    pub(super) fn measure(mut self) -> Result<Footprint, StoreError> {
+        while self.read()?.is_some() {}
+        let digest = self.blob.digest();
+        self.unpacked.ok_or_else(|| {
+            StoreError::Invalid(format!("layer {digest} is no tar archive; build the image again"))
+        })
     }
 
     /// Streams the blob. A corrupt one ends with an error.

@@ -17,7 +17,9 @@ use parking_lot::Mutex;
 use quorate_objects::pushed_image::{Catalog, Digest};
 use quorate_proto::v1;
 use quorate_proto::v1::images_client::ImagesClient;
-use quorate_runtime::RuntimeError;
+use quorate_resources::reservation::{NoSpace, Reservations};
+use quorate_runtime::footprint::Footprint;
+use quorate_runtime::{HostInfo, RuntimeError};
 use tokio::sync::{Mutex as AsyncMutex, Semaphore, watch};
 use tokio::time::timeout;
 use tonic::transport::Channel;
@@ -39,6 +41,8 @@ pub enum LoadError {
     Store(#[from] StoreError),
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
+    #[error(transparent)]
+    NoSpace(#[from] NoSpace),
     #[error("{}", .0.message())]
     Rejected(#[from] tonic::Status),
     #[error("the master stopped responding")]
@@ -87,8 +91,12 @@ pub struct PushedImages {
 }
 
 impl PushedImages {
-    pub fn open(data_dir: &Path, channel: watch::Receiver<Option<Channel>>) -> Self {
-        let store = Arc::new(BlobStore::open(data_dir));
+    pub fn open(
+        data_dir: &Path,
+        disk: Arc<Reservations>,
+        channel: watch::Receiver<Option<Channel>>,
+    ) -> Self {
+        let store = Arc::new(BlobStore::open(data_dir, disk));
         Self { store, channel, locks: Mutex::default(), loads: Semaphore::new(CONCURRENT_LOADS) }
     }
 
@@ -116,6 +124,16 @@ impl PushedImages {
             opened = self.stored_archive(image).await;
         }
         opened.map_err(LoadError::from)
+    }
+
+    /// What a stored image will take in the engine. This reads all of its layers.
+    pub async fn footprint(
+        &self,
+        image: &Pushed,
+        host: &HostInfo,
+    ) -> Result<Footprint, StoreError> {
+        let (store, image, host) = (self.store(), image.clone(), host.clone());
+        blocking(move || store.footprint(&image.scope, &image.digest, &host)).await
     }
 
     async fn stored_archive(&self, image: &Pushed) -> Result<Chunks, StoreError> {

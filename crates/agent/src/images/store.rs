@@ -6,15 +6,19 @@ use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use quorate_objects::pushed_image::{Blob, Config, Digest};
 use quorate_proto::v1;
+use quorate_resources::reservation::Reservations;
+use quorate_runtime::HostInfo;
+use quorate_runtime::footprint::Footprint;
 use tempfile::NamedTempFile;
 use tracing::{info, warn};
 
-use super::blob::{BlobReader, BlobWriter, StoreError, spare_bytes};
+use super::blob::{BlobReader, BlobWriter, StoreError};
 
 const DIRECTORY: &str = "images";
 /// Holds the blobs that are being received. No scope has this name.
@@ -33,6 +37,7 @@ const LOW_SPACE_BYTES: u64 = 1 << 30;
 /// The blobs of one node.
 pub struct BlobStore {
     root: PathBuf,
+    disk: Arc<Reservations>,
     /// Since when each unwanted blob has been so. Locked during deletions, so that a blob that
     /// [`Self::stat`] reports is not about to be deleted.
     unwanted: Mutex<HashMap<PathBuf, Instant>>,
@@ -42,14 +47,14 @@ pub struct BlobStore {
 
 impl BlobStore {
     /// Opens the store, and discards the transfers of an earlier agent.
-    pub(super) fn open(data_dir: &Path) -> Self {
+    pub(super) fn open(data_dir: &Path, disk: Arc<Reservations>) -> Self {
         let root = data_dir.join(DIRECTORY);
         if let Err(error) = fs::remove_dir_all(root.join(INCOMING))
             && error.kind() != io::ErrorKind::NotFound
         {
             warn!(%error, "failed to remove partial image blobs");
         }
-        Self { root, unwanted: Mutex::default(), contents: Mutex::default() }
+        Self { root, disk, unwanted: Mutex::default(), contents: Mutex::default() }
     }
 
     /// The sizes of those of the blobs that are present. Restarts their grace periods.
@@ -75,15 +80,25 @@ impl BlobStore {
 
     /// How much more a scope may store.
     pub fn free_bytes(&self, scope: &str) -> Result<u64, StoreError> {
+        Ok(self.disk.spare_bytes(&self.incoming()?)?.min(self.below_limit(scope)?))
+    }
+
+    fn below_limit(&self, scope: &str) -> Result<u64, StoreError> {
         let size = |path: &PathBuf| fs::metadata(path).map_or(0, |found| found.len());
         let files = entries(&self.directory(scope)?)?;
         let used: u64 = files.iter().map(|path| size(path).max(MIN_BLOB_BYTES)).sum();
-        Ok(spare_bytes(&self.incoming()?)?.min(MAX_SCOPE_BYTES.saturating_sub(used)))
+        Ok(MAX_SCOPE_BYTES.saturating_sub(used))
     }
 
     pub fn writer(&self, scope: &str, blob: Blob) -> Result<BlobWriter, StoreError> {
         let file = NamedTempFile::new_in(self.incoming()?)?;
-        Ok(BlobWriter::new(file, self.directory(scope)?, blob, self.free_bytes(scope)?))
+        Ok(BlobWriter::new(
+            file,
+            self.directory(scope)?,
+            blob,
+            self.below_limit(scope)?,
+            Arc::clone(&self.disk),
+        ))
     }
 
     pub fn reader(&self, scope: &str, blob: Blob) -> Result<BlobReader, StoreError> {
@@ -97,6 +112,22 @@ impl BlobStore {
             json.extend_from_slice(&chunk);
         }
         Config::parse(&json).map_err(|error| StoreError::Invalid(error.to_string()))
+    }
+
+    /// The most that loading an image takes on the engine's disk, which also gets a copy of the blobs.
+    pub(super) fn footprint(
+        &self,
+        scope: &str,
+        image: &Digest,
+        host: &HostInfo,
+    ) -> Result<Footprint, StoreError> {
+        let (mut blobs, mut layers) = (Footprint::default(), Vec::new());
+        for layer in self.config(scope, image)?.layers() {
+            let reader = self.reader(scope, Blob::Layer(layer.clone()))?;
+            blobs = blobs + Footprint::of_file(reader.bytes);
+            layers.push(reader.measure()?);
+        }
+        Ok(blobs + host.image_footprint(&layers))
     }
 
     /// Keeps the blobs of the `wanted` images, and deletes the others after their grace period.
@@ -142,7 +173,7 @@ impl BlobStore {
         let mut unwanted = self.unwanted.lock();
         let before = std::mem::take(&mut *unwanted);
         for directory in entries(&self.root)?.into_iter().filter(|it| !it.ends_with(INCOMING)) {
-            let is_low = spare_bytes(&directory)? < LOW_SPACE_BYTES;
+            let is_low = self.disk.spare_bytes(&directory)? < LOW_SPACE_BYTES;
             let grace = if is_low { LOW_SPACE_GRACE } else { GRACE };
             let mut deleted = 0_usize;
             for path in entries(&directory)?.into_iter().filter(|path| !kept.contains(path)) {

@@ -50,7 +50,7 @@ fn layer(content: &str) -> BTreeSet<Blob> {
 #[test]
 fn refuses_data_that_does_not_match() {
     let dir = tempfile::tempdir().unwrap();
-    let store = BlobStore::open(dir.path());
+    let store = BlobStore::open(dir.path(), Arc::default());
     let good = gzip(b"layer");
     let trailing = [good.as_slice(), b"more bytes after it"].concat();
     let truncated = good[..good.len() - 1].to_vec();
@@ -65,7 +65,7 @@ fn refuses_data_that_does_not_match() {
 #[test]
 fn scopes_share_no_blobs() {
     let dir = tempfile::tempdir().unwrap();
-    let store = BlobStore::open(dir.path());
+    let store = BlobStore::open(dir.path(), Arc::default());
     put_image(&store, &["secret"]);
     assert_eq!(store.stat("a", &layer("secret")).unwrap().len(), 1);
     assert!(store.stat("b", &layer("secret")).unwrap().is_empty());
@@ -75,7 +75,7 @@ fn scopes_share_no_blobs() {
 #[test]
 fn collects_unwanted_blobs_after_grace() {
     let dir = tempfile::tempdir().unwrap();
-    let store = BlobStore::open(dir.path());
+    let store = BlobStore::open(dir.path(), Arc::default());
     let (old, new) = (put_image(&store, &["base", "old", "asked"]), put_image(&store, &["base"]));
     let start = Instant::now();
     assert!(complete(&store, &new, start));
@@ -89,7 +89,7 @@ fn collects_unwanted_blobs_after_grace() {
 #[tokio::test]
 async fn corrupt_blob_is_deleted_when_read() {
     let dir = tempfile::tempdir().unwrap();
-    let store = BlobStore::open(dir.path());
+    let store = BlobStore::open(dir.path(), Arc::default());
     let image = put_image(&store, &["layer"]);
     let blob = Blob::Layer(digest_of(b"layer"));
     fs::write(store.directory("a").unwrap().join(blob.to_string()), gzip(b"rot")).unwrap();
@@ -102,7 +102,7 @@ async fn corrupt_blob_is_deleted_when_read() {
 #[tokio::test]
 async fn archive_lists_repeated_layer_but_holds_it_once() {
     let dir = tempfile::tempdir().unwrap();
-    let store = BlobStore::open(dir.path());
+    let store = BlobStore::open(dir.path(), Arc::default());
     let image = put_image(&store, &["one", "two", "one"]);
     let chunks: Vec<_> =
         archive::open(&store, "a", &image, "x:1").unwrap().try_collect().await.unwrap();
@@ -116,4 +116,27 @@ async fn archive_lists_repeated_layer_but_holds_it_once() {
     let manifest: Value = serde_json::from_slice(&files["manifest.json"]).unwrap();
     assert_eq!((files.len(), &manifest[0]["RepoTags"]), (4, &json!(["x:1"])));
     assert_eq!(files[manifest[0]["Layers"][2].as_str().unwrap()], gzip(b"one"));
+}
+
+#[test]
+fn footprint_is_the_unpacked_size() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = BlobStore::open(dir.path(), Arc::default());
+    let (mut builder, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_gnu());
+    header.set_size(1 << 20);
+    builder.append_data(&mut header, "zeros", io::repeat(0).take(1 << 20)).unwrap();
+    let zeros = String::from_utf8(builder.into_inner().unwrap()).unwrap();
+    let measure =
+        |layers: &[&str]| store.footprint("a", &put_image(&store, layers), &HostInfo::default());
+    assert_eq!(measure(&[zeros.as_str(); 2]).unwrap().bytes >> 20, 2);
+    assert!(matches!(measure(&["z".repeat(512).as_str()]), Err(StoreError::Invalid(_))));
+}
+
+#[test]
+fn blobs_keep_the_reserve() {
+    let dir = tempfile::tempdir().unwrap();
+    let disk = Reservations::new(vec![(dir.path().into(), Footprint::of_bytes(u64::MAX))]);
+    let store = BlobStore::open(dir.path(), Arc::new(disk));
+    let written = put(&store, "a", Blob::Layer(digest_of(b"x")), &gzip(b"x"));
+    assert!(matches!(written, Err(StoreError::NoSpace(_))));
 }

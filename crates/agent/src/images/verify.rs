@@ -1,9 +1,10 @@
-//! Streaming verification of a blob against its digest.
+//! Streaming verification of a blob against its digest, which also measures a layer.
 
 use std::io::{self, Write};
 
 use flate2::write::MultiGzDecoder;
 use quorate_objects::pushed_image::{Blob, Digest, MAX_CONFIG_BYTES, MAX_IMAGE_BYTES};
+use quorate_runtime::footprint::{Footprint, TarMeter};
 use ring::digest::{Context, SHA256};
 
 /// Hashes content up to a size limit.
@@ -11,6 +12,8 @@ struct Hasher {
     context: Context,
     limit: u64,
     bytes: u64,
+    /// `None` once the content has turned out not to be a tar archive.
+    meter: Option<TarMeter>,
 }
 
 impl Write for Hasher {
@@ -20,6 +23,7 @@ impl Write for Hasher {
             return Err(io::Error::other(format!("its content exceeds {} bytes", self.limit)));
         }
         self.context.update(data);
+        self.meter.take_if(|meter| meter.write_all(data).is_err());
         Ok(data.len())
     }
 
@@ -41,7 +45,12 @@ pub(super) struct Verifier {
 
 impl Verifier {
     pub fn new(blob: &Blob) -> Self {
-        let hasher = |limit| Hasher { context: Context::new(&SHA256), limit, bytes: 0 };
+        let hasher = |limit| Hasher {
+            context: Context::new(&SHA256),
+            limit,
+            bytes: 0,
+            meter: Some(TarMeter::default()),
+        };
         let decoder = match blob {
             Blob::Config(_) => Decoder::Plain(Box::new(hasher(MAX_CONFIG_BYTES))),
             Blob::Layer(_) => Decoder::Gzip(Box::new(MultiGzDecoder::new(hasher(MAX_IMAGE_BYTES)))),
@@ -56,14 +65,15 @@ impl Verifier {
         }
     }
 
-    pub fn finish(self) -> io::Result<()> {
+    /// Returns what the content takes when it is unpacked, if it is a tar archive.
+    pub fn finish(self) -> io::Result<Option<Footprint>> {
         let hasher = match self.decoder {
             Decoder::Plain(hasher) => *hasher,
             Decoder::Gzip(decoder) => decoder.finish()?,
         };
         let actual = Digest::from_hash(hasher.context.finish().as_ref());
         if actual == self.expected {
-            return Ok(());
+            return Ok(hasher.meter.as_ref().map(TarMeter::total));
         }
         Err(io::Error::other(format!("its content has the digest {actual}")))
     }

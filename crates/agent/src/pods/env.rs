@@ -13,6 +13,7 @@ use quorate_objects::pod::Bound;
 use quorate_objects::quantity::{Quantity, parsed};
 use quorate_objects::withheld;
 use quorate_resources::NodeResources;
+use quorate_resources::reservation::Reservations;
 use quorate_runtime::HostInfo;
 
 use super::budget::{Budget, BudgetError};
@@ -64,6 +65,7 @@ pub struct NodeValues {
     pub resources: NodeResources,
     /// Features that the node's container engine supports.
     pub host: HostInfo,
+    pub disk: Arc<Reservations>,
 }
 
 /// Builds a container's environment: Service variables, then `envFrom`, then `env`. Later entries

@@ -22,7 +22,7 @@ impl From<StoreError> for StreamError {
         let reason = match error {
             StoreError::Invalid(_) | StoreError::Mismatch { .. } => "BadRequest",
             StoreError::Missing(_) => "NotFound",
-            StoreError::NoSpace | StoreError::Io(_) => "Failed",
+            StoreError::ScopeFull | StoreError::NoSpace(_) | StoreError::Io(_) => "Failed",
         };
         Self { reason, message: error.to_string() }
     }

@@ -18,6 +18,8 @@ pub enum Feature {
     Csi,
     /// Honours the pod annotations `devices.quorate.dev/*`.
     Devices,
+    /// Honours the pod annotation `quorate.dev/rescue`.
+    DiskReservations,
     /// Understands `StreamRequest.fault`.
     Faults,
     /// Honours the pod annotation `quorate.dev/fencing`.
@@ -48,12 +50,13 @@ pub enum Feature {
 
 impl Feature {
     /// Every feature, sorted by name as Kubernetes requires of the list.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 19] = [
         Self::AllPorts,
         Self::BackupChecks,
         Self::ChunkedAssignments,
         Self::Csi,
         Self::Devices,
+        Self::DiskReservations,
         Self::Faults,
         Self::Fencing,
         Self::FloatingAddresses,
@@ -77,6 +80,7 @@ impl Feature {
             Self::ChunkedAssignments => "QuorateChunkedAssignments",
             Self::Csi => "QuorateCsi",
             Self::Devices => "QuorateDevices",
+            Self::DiskReservations => "QuorateDiskReservations",
             Self::Faults => "QuorateFaults",
             Self::Fencing => "QuorateFencing",
             Self::FloatingAddresses => "QuorateFloatingAddresses",

@@ -113,6 +113,7 @@ pub static TABLE: &[Keys] = &[
     row(Annotation, Masters, "PersistentVolume", "backup.quorate.dev/restored-from", "The backup from which it was filled"),
     row(Annotation, Masters, "PersistentVolume", "backup.quorate.dev/replaced-by", "The PV that a restore, or its undo, has put in its place"),
     row(Annotation, Masters, "PersistentVolume", "quorate.dev/replaces", "The PV whose PVC it takes over"),
+    row(Annotation, Masters, "Pod", "quorate.dev/rescue", "A holder pod that runs under disk pressure, and the bytes reserved for its volume"),
     row(Annotation, Masters, "Deployment", "quorate.dev/rollback-target quorate.dev/rolled-back", "The ReplicaSet to return to, and the latest rollback"),
     row(Annotation, Masters, "Ingress", "quorate.dev/acme-status", "The state of its certificates"),
     row(Annotation, Masters, "Secret", "quorate.dev/acme-directory quorate.dev/acme-hash", "The CA and the hash of a certificate from ACME"),

@@ -23,6 +23,8 @@ pub const OPERATION_LABEL: &str = "quorate.dev/volume-operation";
 pub const HOLD: &str = "quorate.dev/held-by";
 /// Annotation of a holder pod: the agent mounts programs of its node into the container.
 pub const HOST_TOOLS: &str = "quorate.dev/host-tools";
+/// Annotation of a holder pod that the leader made: the bytes that its node reserves for its volume.
+pub const RESCUE: &str = "quorate.dev/rescue";
 /// The value of [`HOST_TOOLS`] for rsync, a shell and a few file utilities.
 pub const RSYNC: &str = "rsync";
 /// PV annotation: the PV whose PVC this one takes over, or has taken over.
@@ -97,6 +99,7 @@ pub fn holder_pod(holder: &Holder<'_>) -> Pod {
             name: Some(holder.name.to_owned()),
             namespace: Some(holder.namespace.to_owned()),
             labels: Some(entry(OPERATION_LABEL, holder.operation)),
+            annotations: Some(entry(RESCUE, "0")),
             ..ObjectMeta::default()
         },
         spec: Some(PodSpec {
@@ -112,6 +115,17 @@ pub fn holder_pod(holder: &Holder<'_>) -> Pod {
         }),
         status: None,
     }
+}
+
+/// The pod's [`RESCUE`], which exempts it from disk pressure. `None` once a user has added a container,
+/// or removed the label that fixes its image.
+#[must_use]
+pub fn rescue_bytes(pod: &Pod) -> Option<u64> {
+    operation_of(pod.metadata.labels.as_ref())?;
+    pod.spec
+        .as_ref()
+        .filter(|spec| spec.ephemeral_containers.as_ref().is_none_or(Vec::is_empty))?;
+    pod.metadata.annotations.as_ref()?.get(RESCUE)?.parse().ok()
 }
 
 /// A pod's volume for the PVC of this name.

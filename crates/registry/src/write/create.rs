@@ -87,8 +87,10 @@ impl Registry {
         if let Some(status) = status {
             value["status"] = status;
         }
-        // A template is a client's input too.
-        if options.user.is_some() || is_derived(kind, options) {
+        // A template is a client's input too. A holder pod, which a PVC owns, has no template.
+        let is_holder = *kind == kinds::POD
+            && value["metadata"]["ownerReferences"][0]["kind"] == "PersistentVolumeClaim";
+        if options.user.is_some() || (is_derived(kind, options) && !is_holder) {
             own_keys::protect(kind, &mut value, &Value::Null, &options.warnings);
             own_keys::check(kind, &value, &Value::Null)?;
         }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use quorate_objects::fencing::FENCED_ON;
 use quorate_objects::rollback::RECORD_ANNOTATION;
+use quorate_objects::volume_access::RESCUE;
 use serde_json::json;
 
 use super::*;
@@ -66,4 +67,21 @@ fn a_workload_cannot_pose_as_a_holder() {
     check(&kinds::POD, &workload, &Value::Null).unwrap_err();
     check(&kinds::POD, &workload, &holder).unwrap_err();
     check(&kinds::POD, &workload, &workload).unwrap();
+}
+
+#[tokio::test]
+async fn only_the_leaders_holders_are_rescues() {
+    let (f, pvc) = (fixture().await, "PersistentVolumeClaim");
+    let client = WriteOptions { user: Some(Arc::default()), ..WriteOptions::default() };
+    let leader = WriteOptions::fenced(1);
+    for (name, owner, options) in
+        [("real", pvc, &leader), ("own", pvc, &client), ("copy", "ReplicationController", &leader)]
+    {
+        let pod = json!({"apiVersion": "v1", "kind": "Pod",
+            "metadata": {"name": name, "namespace": "default", "annotations": {RESCUE: "0"},
+                "ownerReferences": [{"apiVersion": "v1", "kind": owner, "name": "o", "uid": "1"}]},
+            "spec": {"containers": [{"name": "c", "image": HOLDER_IMAGE}]}});
+        let made = f.registry.create(pod, options).await.unwrap().value();
+        assert_eq!(made["metadata"]["annotations"][RESCUE].is_string(), name == "real");
+    }
 }

@@ -112,6 +112,7 @@ fn describe(system: &SystemInfo, api: ApiVersion, local: bool) -> HostInfo {
         local,
         missing_controllers: missing.map(|(name, _)| name).collect(),
         log_dir: None,
+        copies_layers: matches!(system.driver.as_deref(), Some("vfs" | "native")),
         systemd_cgroups: system.cgroup_driver == Some(SystemInfoCgroupDriverEnum::SYSTEMD),
         root_dir: system.docker_root_dir.as_deref().map(PathBuf::from),
         apparmor: has("name=apparmor"),

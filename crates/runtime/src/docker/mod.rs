@@ -11,6 +11,7 @@ mod engine;
 mod held;
 mod host;
 mod login;
+mod measure;
 mod mounter;
 mod mounts;
 mod network;
@@ -49,6 +50,7 @@ use super::{
     ImageError, ImageInfo, Io, LogQuery, MountSource, MountedVolume, Process, Propagation,
     Resources, Runtime, RuntimeError, RuntimeInfo, Sample, SandboxSpec, StoredImage, VolumeSpec,
 };
+use crate::footprint::Footprint;
 
 /// Maximum concurrent container starts; more would only slow each one down.
 const CONCURRENT_STARTS: usize = 4;
@@ -300,7 +302,8 @@ impl Runtime for Docker {
         self.cache.store_digests(&id, digests);
         let config = found.config.unwrap_or_default();
         let (user, volumes) = (config.user.unwrap_or_default(), config.volumes.unwrap_or_default());
-        Ok(Some(ImageInfo { id, names, user, volumes }))
+        let bytes = found.size.and_then(|size| u64::try_from(size).ok()).unwrap_or(0);
+        Ok(Some(ImageInfo { id, names, user, volumes, bytes }))
     }
 
     async fn pull_image(&self, image: &str, credentials: &[Credentials]) -> Result<(), ImageError> {
@@ -318,6 +321,15 @@ impl Runtime for Docker {
 
     async fn load_image(&self, archive: ImageArchive) -> Result<(), RuntimeError> {
         self.adapter.load(archive).await
+    }
+
+    async fn measure_in_image(
+        &self,
+        pod_uid: &str,
+        image: &ImageInfo,
+        paths: &[String],
+    ) -> Result<Footprint, RuntimeError> {
+        Box::pin(self.measure_directories(pod_uid, image, paths)).await
     }
 
     async fn start_container(&self, spec: &ContainerSpec) -> Result<(), RuntimeError> {
@@ -371,7 +383,12 @@ impl Runtime for Docker {
     }
 
     async fn remove_pod_volumes(&self, pod_uid: &str) -> Result<(), RuntimeError> {
-        for name in self.adapter.volumes(self.owner.filters(Some(pod_uid))).await? {
+        let names = self.adapter.volumes(self.owner.filters(Some(pod_uid))).await?;
+        if !names.is_empty() {
+            // An interrupted measurement leaves one.
+            self.remove_mounters(pod_uid, None).await?;
+        }
+        for name in names {
             self.adapter.remove_volume(&name).await?;
         }
         Ok(())

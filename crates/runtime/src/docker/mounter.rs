@@ -88,7 +88,7 @@ impl Docker {
         }))
     }
 
-    fn mounter(&self, owner: &str, volume: &str) -> ContainerCreateBody {
+    pub(super) fn mounter(&self, owner: &str, volume: &str) -> ContainerCreateBody {
         let labels = [
             (label::CLUSTER, self.owner.cluster.as_str()),
             (label::NODE, self.owner.node.as_str()),

@@ -6,6 +6,7 @@ use quorate_objects::image_name;
 use quorate_runtime::{ContainerInfo, ImageError, ImageInfo, PullPolicy, Role, RuntimeError};
 
 use super::pushed_image;
+use crate::eviction::ranking::is_critical;
 use crate::images;
 use crate::pods::context::{Context, StepError};
 use crate::pods::events::Recorder;
@@ -23,7 +24,7 @@ pub(super) async fn ensure_image(
 ) -> Result<(Option<String>, ImageInfo), StepError> {
     match pushed_image::ensure(context, pod, container, role, previous, events).await? {
         Some((name, found)) => Ok((Some(name), found)),
-        None => Ok((None, pull(context, pod, container, role, events).await?)),
+        None => Ok((None, pull(context, pod, container, role, previous, events).await?)),
     }
 }
 
@@ -33,6 +34,7 @@ async fn pull(
     pod: &Pod,
     container: &Container,
     role: Role,
+    previous: Option<&ContainerInfo>,
     events: &Recorder,
 ) -> Result<ImageInfo, StepError> {
     let image = container.image.clone().unwrap_or_default();
@@ -77,7 +79,21 @@ async fn pull(
     events.normal(part, "Pulling", format!("Pulling image \"{image}\""));
     let begun = tokio::time::Instant::now();
     let secrets = pull_secrets::find(pod, &image, &SharedLookup(context.objects.clone()));
-    let pulled = context.runtime.pull_image(&image, &secrets.credentials).await;
+    let pulling = context.runtime.pull_image(&image, &secrets.credentials);
+    // No registry says what an image takes when it is unpacked.
+    let guarded = match context.host.image_dir().filter(|_| !is_critical(pod)) {
+        Some(engine) => context.disk.guard(engine, pulling).await,
+        None => Ok(pulling.await),
+    };
+    let pulled = match guarded {
+        Ok(pulled) => pulled,
+        Err(why) => {
+            context.pulled.report_shortage();
+            let is_restart = previous.is_some_and(|previous| previous.image == image);
+            let error = failed(ImageError::Pull { image, message: why.to_string() });
+            return before.filter(|_| is_restart).ok_or(error);
+        }
+    };
     if matches!(pulled, Err(ImageError::Pull { .. })) && !secrets.problems.is_empty() {
         let remedy = "create it with `kubectl create secret docker-registry`";
         let message = format!("{}; {remedy}", secrets.problems.join("; "));

@@ -4,6 +4,7 @@
 mod image;
 mod oom_group;
 mod pushed_image;
+mod space;
 mod stop;
 
 use std::net::Ipv4Addr;
@@ -18,7 +19,9 @@ use quorate_network::dns;
 use quorate_network::host::mtu;
 use quorate_objects::pod::controller_of;
 use quorate_objects::service_account::ROOT_CA;
-use quorate_runtime::{ContainerInfo, ContainerSpec, PidNamespace, Role, RunState, RuntimeError};
+use quorate_runtime::{
+    ContainerInfo, ContainerSpec, ImageInfo, PidNamespace, Role, RunState, RuntimeError,
+};
 
 use self::image::ensure_image;
 pub use self::stop::{FailedProbes, MIN_GRACE, stop_all};
@@ -120,6 +123,7 @@ async fn start_sandbox(
     spec.cgroup_parent =
         context.cgroups.ensure(limits).await.map_err(|e| StepError::failed(REASON, e))?;
     require_lease(context, pod).await?;
+    space::make_room(context, pod).await;
     match context.runtime.start_sandbox(&spec).await {
         Err(RuntimeError::Failed(message) | RuntimeError::NotFound(message)) => {
             Err(StepError::failed(REASON, message))
@@ -161,6 +165,7 @@ pub fn node_values(context: &Context, status: Option<&PodStatus>) -> NodeValues 
         pod_ip: status.and_then(|s| s.pod_ip.clone()).unwrap_or_default(),
         resources: context.resources,
         host: context.host.clone(),
+        disk: Arc::clone(&context.disk),
     }
 }
 
@@ -180,8 +185,11 @@ async fn start_container(
     let previous = newest(records, params.role, name);
     let (local_image, image) =
         Box::pin(ensure_image(context, pod, &container, params.role, previous, &events)).await?;
-    let image_user =
-        if resolve::leaves_user_to_image(pod, &container) { image.user } else { String::new() };
+    let image_user = if resolve::leaves_user_to_image(pod, &container) {
+        image.user.clone()
+    } else {
+        String::new()
+    };
     let pod_mtu = context.host_network.borrow().mtu;
     if let Some(pod_mtu) = pod_mtu {
         Box::pin(mtu::apply(records, &context.bridge, pod_mtu)).await;
@@ -240,21 +248,26 @@ async fn start_container(
             "seLinuxOptions are ignored, because Docker on this node does not use SELinux";
         events.warning(Some((role, name)), "SELinuxOptionsIgnored", message.to_owned());
     }
-    require_lease(context, &fenced).await?;
-    Box::pin(launch(context, begun, &spec, &events)).await
+    Box::pin(launch(context, &fenced, begun, &spec, (&image, previous), &events)).await
 }
 
 /// Creates and starts a container whose spec is resolved, and runs its postStart hook.
 async fn launch(
-    context: &Context,
+    context: &Arc<Context>,
+    pod: &Pod,
     container: Container,
     spec: &ContainerSpec,
+    (image, previous): (&ImageInfo, Option<&ContainerInfo>),
     events: &Recorder,
 ) -> Result<(), StepError> {
     let part = Some((spec.role, spec.name.as_str()));
     if let Some(message) = unenforced::warning(&context.host, &spec.resources) {
         events.warning(part, "ResourceLimitsNotEnforced", message);
     }
+    let is_restart = previous.is_some_and(|previous| previous.image == spec.image);
+    let reserved = space::for_start(context, pod, spec, image, is_restart).await?;
+    let move_guard = space::for_move(context, pod, spec).await?;
+    require_lease(context, pod).await?;
     match context.runtime.start_container(spec).await {
         // The engine keeps a container that failed to start, with its error, and restart backoff
         // handles it. A failure to create leaves no container, so it must be returned as an error.
@@ -274,6 +287,10 @@ async fn launch(
             return Err(StepError::Failed { reason: "CreateContainerError", message });
         }
         other => other?,
+    }
+    drop(reserved);
+    if let Some(guard) = move_guard {
+        tokio::spawn(guard);
     }
     oom_group::enable(context, spec).await;
     events.normal(part, "Created", format!("Created container: {}", spec.name));

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{Container, Pod};
+use quorate_objects::volume_access::HOLDER_IMAGE;
 use quorate_runtime::{ContainerInfo, ImageInfo, Role, RuntimeError};
 use tracing::debug;
 
@@ -30,7 +31,10 @@ pub(super) async fn ensure(
     events: &Recorder,
 ) -> Result<Option<Local>, StepError> {
     let name = container.image.as_deref().unwrap_or_default();
-    let Some(images) = &context.images else { return Ok(None) };
+    // A push must not replace the image of holder pods, which have exemptions.
+    let Some(images) = context.images.as_ref().filter(|_| name != HOLDER_IMAGE) else {
+        return Ok(None);
+    };
     let catalog = context.objects.read().image_catalog(pod);
     let Some(image) = catalog.and_then(|it| Pushed::resolve(&it, name)) else { return Ok(None) };
     let part = Some((role, container.name.as_str()));
@@ -85,6 +89,10 @@ async fn provide(
     for _ in 1..ATTEMPTS {
         match Box::pin(load(context, images, image)).await {
             Ok(found) => return Ok(found),
+            Err(error @ LoadError::NoSpace(_)) => {
+                context.pulled.report_shortage();
+                return Err(error);
+            }
             Err(error) => debug!(digest = %image.digest, %error, "failed to load a pushed image"),
         }
         tokio::time::sleep(RETRY_DELAY).await;
@@ -103,8 +111,13 @@ async fn load(
     }
     let archive = images.archive(&context.node_name, image).await?;
     let permit = images.loads.acquire().await;
+    let mut reserved = None;
+    if let Some(engine) = context.host.image_dir() {
+        let amount = images.footprint(image, &context.host).await?;
+        reserved = Some(context.disk.reserve_files(engine, amount).await?);
+    }
     context.runtime.load_image(archive).await?;
-    drop(permit);
+    drop((permit, reserved));
     context.pulled.record_pull(&image.local_name()).await;
     let found = find(context, image).await?;
     found.ok_or(LoadError::Missing)

@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
+use quorate_resources::reservation::NoSpace;
 use quorate_runtime::RuntimeError;
 
 use super::mounter::NOT_VISIBLE;
@@ -18,6 +19,8 @@ pub enum VolumeError {
     Task(#[from] tokio::task::JoinError),
     #[error(transparent)]
     Runtime(#[from] RuntimeError),
+    #[error(transparent)]
+    NoSpace(#[from] NoSpace),
     #[error(transparent)]
     Budget(#[from] BudgetError),
     #[error(transparent)]
@@ -77,4 +80,14 @@ pub enum VolumeError {
         "its type is not supported; use hostPath, local, nfs, csi, or a StorageClass of {provisioner}"
     )]
     UnsupportedPersistentVolume { provisioner: &'static str },
+}
+
+impl VolumeError {
+    pub(super) fn is_no_space(&self) -> bool {
+        match self {
+            Self::InVolume { source, .. } => source.is_no_space(),
+            Self::Io(error) => error.kind() == io::ErrorKind::StorageFull,
+            other => matches!(other, Self::NoSpace(_)),
+        }
+    }
 }

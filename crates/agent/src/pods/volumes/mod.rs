@@ -35,7 +35,9 @@ use quorate_assignments::lookup::Lookup;
 use quorate_node_fs::safe_path;
 use quorate_objects::pod_extensions::{Owner, volume_owner};
 use quorate_objects::service_account::is_token_volume;
+use quorate_resources::reservation::{Reservation, UNRESERVED_BYTES};
 use quorate_runtime::MountSource;
+use quorate_runtime::footprint::Footprint;
 use tracing::warn;
 
 pub use self::empty_dir::disk_volumes;
@@ -92,7 +94,16 @@ pub fn prepare(
     let sources = Sources { pod, lookup, node, tokens, budget: Budget::volume_files() };
     let own = volumes_of(pod).filter(|volume| !is_external(volume));
     own.map(|volume| {
-        let place = one(data_dir, volume, &sources)?;
+        let place = one(data_dir, volume, &sources).or_else(|error| {
+            // A container restarts with the files that it had; `refresh` reports the error.
+            let old = paths::on_disk(data_dir, uid_of(pod), &volume.name);
+            let is_on_disk = has_files(volume) && !secrets::is_confidential(volume);
+            if error.is_no_space() && is_on_disk && old.join("..data").exists() {
+                Ok(old)
+            } else {
+                Err(error)
+            }
+        })?;
         Ok((volume.name.clone(), MountSource::Path(place)))
     })
     .collect()
@@ -129,6 +140,7 @@ fn one(data_dir: &Path, volume: &Volume, sources: &Sources<'_>) -> Result<PathBu
     } else {
         files(volume, sources).and_then(|files| {
             let files = files.ok_or(VolumeError::UnsupportedType)?;
+            let _reserved = sources.reserve(data_dir, volume, &files)?;
             write_volume(data_dir, sources.pod, volume, &files).map_err(VolumeError::from)
         })
     };
@@ -253,6 +265,28 @@ impl Sources<'_> {
         self.pod.metadata.namespace.as_deref().unwrap_or_default()
     }
 
+    /// Reserves the disk space for a new version of a volume's files.
+    fn reserve(
+        &self,
+        data_dir: &Path,
+        volume: &Volume,
+        files: &Files,
+    ) -> Result<Option<Reservation>, VolumeError> {
+        let each = files.iter().map(|(path, (content, _))| {
+            let parents = Footprint::DIRECTORY.times(path.matches('/').count() as u64);
+            Footprint::of_file(content.len() as u64) + parents
+        });
+        let amount: Footprint = each.sum();
+        let place = paths::on_disk(data_dir, uid_of(self.pod), &volume.name);
+        if amount.times(volumes_of(self.pod).count() as u64).bytes <= UNRESERVED_BYTES
+            || secrets::is_confidential(volume)
+            || fs::read_link(place.join("..data")).is_ok_and(|it| it.ends_with(version_of(files)))
+        {
+            return Ok(None);
+        }
+        Ok(Some(self.node.disk.reserve_blocking(data_dir, amount)?))
+    }
+
     fn config_map(
         &self,
         name: &str,
@@ -345,7 +379,7 @@ fn write_files(
     if files.keys().any(escapes) {
         return Err(io::Error::other("a file's path must stay inside the volume"));
     }
-    let version = format!("..{:016x}", quorate_objects::fnv(&encode(files)));
+    let version = version_of(files);
     fs::create_dir_all(place)?;
     let current = fs::read_link(place.join("..data")).ok();
     let folder = place.join(&version);
@@ -409,7 +443,7 @@ fn link_names(place: &Path, files: &Files) -> io::Result<()> {
     Ok(())
 }
 
-fn encode(files: &Files) -> Vec<u8> {
+fn version_of(files: &Files) -> String {
     let mut all = Vec::new();
     for (name, (content, mode)) in files {
         for part in [name.as_bytes(), content, &mode.to_le_bytes()] {
@@ -417,7 +451,7 @@ fn encode(files: &Files) -> Vec<u8> {
             all.extend_from_slice(part);
         }
     }
-    all
+    format!("..{:016x}", quorate_objects::fnv(&all))
 }
 
 /// Frees the emptyDirs, Secrets and tokens of a finished pod. Its termination messages are kept.

@@ -213,3 +213,26 @@ fn volume_files_share_one_pod_budget() {
     assert!(errors.len() == 1 && errors[0].starts_with("volume \"over\""), "{errors:?}");
     assert!(errors[0].contains("32 MiB"), "{errors:?}");
 }
+
+#[test]
+fn full_disk_refuses_files_but_no_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let lookup = quorate_assignments::SharedLookup(std::sync::Arc::default());
+    let disks = vec![(folder.path().to_owned(), Footprint::of_bytes(u64::MAX))];
+    let disk = quorate_resources::reservation::Reservations::new(disks).into();
+    let node = NodeValues { disk, ..NodeValues::default() };
+    let [small, large] = [1, 300].map(|count| {
+        let item =
+            |n: u32| json!({"path": n.to_string(), "fieldRef": {"fieldPath": "metadata.uid"}});
+        let items: Vec<_> = (0..count).map(item).collect();
+        let spec =
+            json!({"containers": [], "volumes": [{"name": "v", "downwardAPI": {"items": items}}]});
+        serde_json::from_value::<Pod>(json!({"metadata": {"uid": "u"}, "spec": spec})).unwrap()
+    });
+    let tokens = service_account::TokenFiles::default();
+    let start = |pod: &Pod| prepare(folder.path(), pod, &lookup, &node, &tokens);
+    assert!(start(&large).unwrap_err().is_no_space());
+    start(&small).unwrap();
+    start(&large).unwrap();
+    assert!(refresh(folder.path(), &large, &lookup, &node, &tokens)[0].contains("disk space"));
+}

@@ -1,19 +1,22 @@
 //! Engine API calls for images.
 
 use std::collections::HashMap;
+use std::io::Write as _;
 use std::time::Duration;
 
 use bollard::auth::DockerCredentials;
 use bollard::errors::Error;
 use bollard::models::{CreateImageInfo, ImageInspect, ImageSummary};
 use bollard::query_parameters::{
-    CreateImageOptions, ImportImageOptions, ListImagesOptions, RemoveImageOptions,
+    CreateImageOptions, DownloadFromContainerOptions, ImportImageOptions, ListImagesOptions,
+    RemoveImageOptions,
 };
 use futures::stream::{Stream, StreamExt, TryStreamExt};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::{Adapter, CALL_TIMEOUT, SLOW_CALL_TIMEOUT, absent_is_none, explain};
 use crate::docker::spec::{split_reference, stored_name};
+use crate::footprint::{Footprint, TarMeter};
 use crate::{ImageArchive, RuntimeError};
 
 /// A pull that reports no progress for this long is aborted.
@@ -138,6 +141,18 @@ impl Adapter {
             self.docker.import_image_stream(ImportImageOptions::default(), archive, None);
         let finished = progress.try_for_each(|_| std::future::ready(Ok(())));
         self.call(LOAD_TIMEOUT, "load image", Box::pin(finished)).await
+    }
+
+    /// What a copy of a container's directory would take; nothing if it does not exist.
+    pub async fn measure_directory(&self, id: &str, path: &str) -> Result<Footprint, RuntimeError> {
+        // The dot makes the engine follow a symlink, as it does when it fills a volume.
+        let options = DownloadFromContainerOptions { path: format!("{path}/.") };
+        let archive = self.docker.download_from_container(id, Some(options));
+        let read = archive.try_fold(TarMeter::default(), |mut meter, chunk| {
+            std::future::ready(meter.write_all(&chunk).map(|()| meter).map_err(Error::from))
+        });
+        let meter = absent_is_none(self.call(LOAD_TIMEOUT, "measure image", Box::pin(read)).await)?;
+        Ok(meter.unwrap_or_default().total())
     }
 
     /// Creates an image from a tar archive of its files and Dockerfile instructions for its

@@ -7,10 +7,13 @@ mod rsync;
 use std::sync::Arc;
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
+use quorate_objects::node_features::{self, Feature};
 use quorate_objects::own::operation::Source;
-use quorate_objects::volume_access::{self, HOLD, HOST_TOOLS, Holder, RSYNC, Swap, hold_of};
-use quorate_objects::{kinds, pod, storage, time};
+use quorate_objects::volume_access::{
+    self, HOLD, HOST_TOOLS, Holder, RESCUE, RSYNC, Swap, hold_of,
+};
+use quorate_objects::{kinds, pod, storage, time, volume_identity};
 use quorate_registry::{DeleteOptions, Propagation};
 use quorate_scheduler::SchedulerOptions;
 use tokio::time::{Instant, sleep, timeout};
@@ -36,7 +39,7 @@ pub(crate) fn steps(scheduler: SchedulerOptions) -> Vec<Step> {
         Step::new("Verify", verify),
         Step::new("Switch", switch).commits(),
         Step::new("Release", release),
-        Step::new("CleanUp", holder::remove),
+        Step::new("CleanUp", clean_up),
     ]
 }
 
@@ -63,9 +66,14 @@ async fn check(run: Run, scheduler: SchedulerOptions) -> StepResult {
 async fn stage(run: Run) -> StepResult {
     let mut needed = 0_u64;
     for (source, staging) in transfers(&run) {
-        let (used, free) = holders(&run, &source, &staging).await?.space().await?;
-        // rsync writes a changed file beside its old copy, and the pods go on writing.
-        needed = needed.saturating_add(used).saturating_add(used / 10);
+        let holders = holders(&run, &source, &staging).await?;
+        let node = run.context().get::<Node>("", target(&run));
+        if node.is_some_and(|node| node_features::supports(&node, Feature::DiskReservations)) {
+            continue;
+        }
+        // An agent of release 0.3 has reserved nothing.
+        needed = needed.saturating_add(holders.needed_bytes().await?);
+        let free = holders.spare_bytes().await?;
         if needed > free {
             return Err(StepError::Failed(format!(
                 "the move needs {} MiB, and node {} has {} MiB left before it evicts pods; free \
@@ -99,6 +107,7 @@ async fn provision(run: &Run, claim: &Claim, name: &str) -> StepResult {
 /// Provides the running holder pods of a PVC and of its staging PVC.
 async fn holders<'a>(run: &'a Run, source: &'a Source, staging: &str) -> StepResult<Holders<'a>> {
     let claim = claim_named(run, &source.claim)?;
+    check_not_lost(run, source)?;
     run.wait(|| Box::pin(provision(run, &claim, staging))).await?;
     let (from, to) = (format!("{staging}-from"), format!("{staging}-to"));
     let (namespace, operation, node) =
@@ -107,12 +116,28 @@ async fn holders<'a>(run: &'a Run, source: &'a Source, staging: &str) -> StepRes
         Holder { namespace, name: &from, claim: &source.claim, operation, node, read_only: true };
     let writer =
         Holder { name: &to, claim: staging, node: Some(target(run)), read_only: false, ..reader };
-    let start = |holder| Box::pin(start_holder(run, &claim, holder));
-    futures::future::try_join(start(reader), start(writer)).await?;
-    Ok(Holders { run, claim: &source.claim, source: from, target: to })
+    let holders = Holders { run, claim: &source.claim, source: from.clone(), target: to.clone() };
+    Box::pin(start_holder(run, &claim, reader, 0)).await?;
+    let is_kept = !run.is_repeated() && run.context().get::<Pod>(namespace, &to).is_some();
+    let bytes = if is_kept { 1 } else { holders.needed_bytes().await?.max(1) };
+    Box::pin(start_holder(run, &claim, writer, bytes)).await?;
+    Ok(holders)
 }
 
-async fn start_holder(run: &Run, owner: &Claim, holder: Holder<'_>) -> StepResult {
+/// The copy of a lost volume would pass for its data.
+fn check_not_lost(run: &Run, source: &Source) -> StepResult {
+    let volume = run.context().get::<PersistentVolume>("", &source.volume);
+    let Some(loss) = volume.and_then(|volume| volume_identity::loss(&volume)) else {
+        return Ok(());
+    };
+    Err(StepError::Failed(format!(
+        "cannot move the PVC {}: {loss}; see `quorate status`",
+        source.claim
+    )))
+}
+
+/// The node of a new pod first reserves `bytes` for its volume.
+async fn start_holder(run: &Run, owner: &Claim, holder: Holder<'_>, bytes: u64) -> StepResult {
     let (context, name) = (run.context(), holder.name);
     let find = || context.get::<Pod>(run.namespace(), name);
     // The rsync of a broken stream may still be writing.
@@ -122,7 +147,9 @@ async fn start_holder(run: &Run, owner: &Claim, holder: Holder<'_>) -> StepResul
         run.wait(|| async { if find().is_some() { stopping() } else { Ok(()) } }).await?;
     }
     let mut wanted = volume_access::holder_pod(&holder);
-    wanted.metadata.annotations = Some([(HOST_TOOLS.to_owned(), RSYNC.to_owned())].into());
+    let annotations = wanted.metadata.annotations.get_or_insert_default();
+    annotations.insert(HOST_TOOLS.to_owned(), RSYNC.to_owned());
+    annotations.insert(RESCUE.to_owned(), bytes.to_string());
     wanted.metadata.owner_references = Some(vec![pod::controller_reference(owner)]);
     let started = run.wait(|| async {
         match holder::running(run, &wanted).await {
@@ -149,7 +176,7 @@ async fn start_holder(run: &Run, owner: &Claim, holder: Holder<'_>) -> StepResul
     Err(StepError::Failed(format!("failed to mount the PVC {claim} on node {node}: {why}")))
 }
 
-/// Whether a container cannot be created, for example because its node lacks rsync.
+/// Whether a container cannot be created, for example because its node lacks rsync or disk space.
 fn is_stuck(object: &Pod) -> bool {
     pod::container_statuses(object)
         .filter_map(|status| status.state.as_ref()?.waiting.as_ref()?.reason.as_deref())
@@ -274,14 +301,31 @@ async fn verify(run: Run) -> StepResult {
     let verified = async {
         for (source, staging) in transfers(&run) {
             let holders = holders(&run, &source, &staging).await?;
-            holders.copy(Pass::Final).await?;
-            holders.copy(Pass::Check).await?;
+            holders.finish().await?;
             holders.flush().await?;
+            check_not_lost(&run, &source)?;
             run.note(format!("Verified {}", source.claim));
         }
         Ok(())
     };
     while_stopped(&run, verified).await
+}
+
+/// Also deletes the evicted pods of ReplicaSets, which would keep the old data on their full node.
+async fn clean_up(run: Run) -> StepResult {
+    let sources = run.status().sources;
+    for object in run.context().list::<Pod>(Some(run.namespace())) {
+        let reason = object.status.as_ref().and_then(|status| status.reason.as_deref());
+        if reason == Some("Evicted")
+            && pod::controller_of(&object.metadata).is_some_and(|it| it.kind == "ReplicaSet")
+            && sources.iter().any(|source| volume_access::is_user(&object, &source.claim))
+        {
+            run.context()
+                .delete(&kinds::POD, &object.metadata, None, Propagation::Background)
+                .await?;
+        }
+    }
+    holder::remove(run).await
 }
 
 async fn switch(run: Run) -> StepResult {

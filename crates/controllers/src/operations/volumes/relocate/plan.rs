@@ -9,6 +9,7 @@ use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::node_features::Feature;
 use quorate_objects::volume_access::{self, local_node};
+use quorate_objects::volume_identity::{Loss, loss};
 use quorate_objects::volume_protection::PINNED_PATH;
 use quorate_objects::{pod, storage};
 use quorate_scheduler::snapshot::PodKey;
@@ -35,6 +36,8 @@ enum Immovable {
     Held(String),
     #[error("it is not bound, so it has no data")]
     Unbound,
+    #[error("{0}; first run `quorate volume restore` or `quorate volume accept-loss`")]
+    Lost(Loss),
     #[error("it is not tied to a node; use `quorate drain` to move its pods")]
     Shared,
     #[error(
@@ -207,6 +210,9 @@ fn moved_volume(
         return Err(Immovable::Held(hold.to_owned()));
     }
     let volume = volume_of(context, claim).ok_or(Immovable::Unbound)?;
+    if let Some(loss) = loss(&volume) {
+        return Err(Immovable::Lost(loss));
+    }
     match local_node(&volume) {
         None if storage::node_affinity(&volume).is_none() => return Err(Immovable::Shared),
         None => return Err(Immovable::Foreign),

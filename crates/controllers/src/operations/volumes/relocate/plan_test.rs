@@ -135,3 +135,31 @@ async fn refuses_what_is_no_local_volume() {
     cluster.create(device).await;
     expect(&cluster, &["a"], "n2", "StorageClass \"local\"").await;
 }
+
+#[tokio::test]
+async fn refuses_a_lost_volume() {
+    let (cluster, _leader) = start(&["a"]).await;
+    let claim = cluster.get(&kinds::PERSISTENT_VOLUME_CLAIM, "a").unwrap();
+    let lost = json!({"loss": {"id": "1", "cause": "Missing", "node": "n1"}}).to_string();
+    let lose = |volume: &mut Value| {
+        volume["metadata"]["annotations"][quorate_objects::volume_identity::IDENTITY] = json!(lost);
+    };
+    cluster
+        .change(&kinds::PERSISTENT_VOLUME, claim["spec"]["volumeName"].as_str().unwrap(), lose)
+        .await;
+    expect(&cluster, &["a"], "n2", "missing on node n1").await;
+}
+
+#[tokio::test]
+async fn moves_off_a_node_that_admits_no_pod() {
+    let (cluster, _leader) = start(&["a"]).await;
+    let taint = |node: &mut Value| {
+        node["spec"]["taints"] = json!([{"key": "full", "effect": "NoSchedule"}])
+    };
+    cluster.change(&kinds::NODE, "n1", taint).await;
+    let mut workload = deployment("db", 1, "i");
+    workload["spec"]["template"]["spec"]["volumes"] = json!([volume_access::claim_volume("a")]);
+    cluster.create(workload).await;
+    cluster.until("its pod waits", |c| c.active().len() == 1).await;
+    expect(&cluster, &["a"], "n2", "moves 1").await;
+}

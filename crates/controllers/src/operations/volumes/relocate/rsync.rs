@@ -16,7 +16,9 @@ const SEND: &str = r#"exec 3<&0 4>&1 </dev/null >&2; exec rsync "$@""#;
 const REMOTE_SHELL: &str =
     r#"sh -c 'shift; echo "$*" >&4; exec 5<&0; cat <&5 >&4 & exec cat <&3' relay"#;
 const RECEIVE: &str = "set -f; read -r line; exec $line";
-const OPTIONS: [&str; 12] = [
+const OPTIONS: [&str; 14] = [
+    // Compares times to the nanosecond.
+    "--modify-window=-1",
     "--archive",
     "--hard-links",
     "--acls",
@@ -24,6 +26,8 @@ const OPTIONS: [&str; 12] = [
     // The node labels the files itself, and --acls covers the system namespace.
     "--filter=-x security.selinux",
     "--filter=-x system.*",
+    // Each volume keeps its own mark, even if a webhook lets the holder pods see it.
+    "--filter=-x trusted.quorate.*",
     "--sparse",
     "--numeric-ids",
     "--delete",
@@ -35,14 +39,18 @@ const OPTIONS: [&str; 12] = [
 const VANISHED: i32 = 24;
 /// rsync's exit code when it could not transfer some files, such as one that was being truncated.
 const PARTIAL: i32 = 23;
+/// The exit code after SIGKILL.
+const KILLED: i32 = 137;
 /// What marks the errors of the target's side.
 const TARGET_ERRORS: [&str; 2] = ["[receiver]", "[generator]"];
 /// In the output when the target's disk is full. The holder pods have no locale.
 const NO_SPACE: &str = "No space left on device";
-/// An agent by default evicts pods when less than the smaller of these is free.
+/// An agent of release 0.3 by default evicts pods when less than the smaller of these is free.
 const RESERVE_PERCENT: u64 = 15;
 const MAX_RESERVE_BYTES: u64 = 2 << 30;
 const DIFFERS: &str = "differs: ";
+/// The line for a hard link that only the sender has.
+const LINK_DIFFERS: &str = "differs: h";
 
 /// One run of rsync.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,17 +59,24 @@ pub enum Pass {
     Live,
     /// Compares the content of every file, because a write through `mmap` need not change its time.
     Final,
+    /// Compares in the other direction, and changes nothing. rsync never separates hard links of
+    /// equal content, and notices them only on the sender.
+    Links,
+    /// Replaces every file, which separates them.
+    Rewrite,
     /// Fails if anything is left to copy, which means that something still writes.
     Check,
 }
 
 impl Pass {
-    fn options(self) -> [&'static str; 2] {
-        match self {
-            Self::Live => ["--modify-window=-1", "--timeout=600"],
-            Self::Final => ["--modify-window=-1", "--checksum"],
-            Self::Check => ["--dry-run", "--out-format=differs: %i %n"],
-        }
+    fn options(self) -> Vec<&'static str> {
+        let own: &[&'static str] = match self {
+            Self::Live => &["--timeout=600"],
+            Self::Final => &["--checksum"],
+            Self::Rewrite => &["--ignore-times"],
+            Self::Links | Self::Check => &["--dry-run", "--out-format=differs: %i %n"],
+        };
+        [OPTIONS.as_slice(), own].concat()
     }
 
     fn judge(self, sender: &Exited, receiver: &Exited) -> StepResult {
@@ -71,16 +86,18 @@ impl Pass {
         let is_ok = |code: i32| code == 0 || (self == Self::Live && is_change(code));
         if !is_ok(sender.code) || !is_ok(receiver.code) {
             let code = if is_ok(sender.code) { receiver.code } else { sender.code };
-            let why = format!("rsync exited with {code}: {}", text.trim());
+            let is_killed = receiver.code == KILLED;
+            let hint = if is_killed { "; check the target's disk space and memory" } else { "" };
+            let why = format!("rsync exited with {code}: {}{hint}", text.trim());
             // A full disk harms the target's other pods, so the copy must go at once.
             let continues = self == Self::Live && !text.contains(NO_SPACE);
             return Err(if continues { StepError::Retry(why) } else { StepError::Failed(why) });
         }
         match sender.text.lines().find_map(|line| line.strip_prefix(DIFFERS)) {
-            Some(file) => Err(StepError::Failed(format!(
+            Some(file) if self != Self::Links => Err(StepError::Failed(format!(
                 "the copy differs from the volume ({file}); stop whatever else writes to it"
             ))),
-            None => Ok(()),
+            _ => Ok(()),
         }
     }
 }
@@ -104,40 +121,56 @@ impl Holders<'_> {
             .await
     }
 
-    /// Runs rsync once.
-    pub async fn copy(&self, pass: Pass) -> StepResult {
+    /// Makes the copy equal to the volume, whose pods have stopped, and checks that it is.
+    pub async fn finish(&self) -> StepResult {
+        self.copy(Pass::Final).await?;
+        if self.copy(Pass::Links).await?.contains(LINK_DIFFERS) {
+            self.copy(Pass::Rewrite).await?;
+            if self.copy(Pass::Links).await?.contains(LINK_DIFFERS) {
+                return Err(StepError::failed("hard links changed during the move; try again"));
+            }
+        }
+        self.copy(Pass::Check).await.map(drop)
+    }
+
+    /// Runs rsync once, and returns the beginning of its output.
+    pub async fn copy(&self, pass: Pass) -> StepResult<String> {
+        let mut pods = [self.source.as_str(), self.target.as_str()];
+        if pass == Pass::Links {
+            pods.reverse();
+        }
         let (from, to) = (format!("{HOLDER_PATH}/"), format!("target:{HOLDER_PATH}/"));
         let mut send = vec!["sh", "-c", SEND, "sh"];
-        send.extend(OPTIONS);
         send.extend(pass.options());
         send.extend(["--rsh", REMOTE_SHELL, from.as_str(), to.as_str()]);
-        let sender = Exec { namespace: self.run.namespace(), pod: &self.source, command: &send };
-        let receiver = Exec { pod: &self.target, command: &["sh", "-c", RECEIVE], ..sender };
+        let sender = Exec { namespace: self.run.namespace(), pod: pods[0], command: &send };
+        let receiver = Exec { pod: pods[1], command: &["sh", "-c", RECEIVE], ..sender };
         let sent = |bytes: u64| {
             self.run.doing(format!("Copying {}: {} MiB sent", self.claim, bytes >> 20))
         };
         let (sender, receiver) = bounded(agents(self.run)?.join([sender, receiver], &sent)).await?;
-        pass.judge(&sender, &receiver)
+        pass.judge(&sender, &receiver)?;
+        Ok(sender.text)
     }
 
-    /// The bytes that the source occupies, and those that the target can spare.
-    pub async fn space(&self) -> StepResult<(u64, u64)> {
+    /// The space for a copy of the source.
+    pub async fn needed_bytes(&self) -> StepResult<u64> {
         // `du` also fails when a file is deleted meanwhile, but still prints its sum.
         let script = format!("du -sxk {HOLDER_PATH} 2>&-");
         let used = self.exec(&self.source, &["sh", "-c", &script]).await?.text;
+        let used = number(&used, 0)?.saturating_mul(1024);
+        // rsync writes a changed file beside its old copy, and the pods go on writing.
+        Ok(used.saturating_add(used / 10))
+    }
+
+    /// What a target without reservations can spare.
+    pub async fn spare_bytes(&self) -> StepResult<u64> {
         let stat = ["stat", "-f", "-c", "%a %b %S", HOLDER_PATH];
         let free = self.exec(&self.target, &stat).await?.text;
-        let number = |text: &str, index: usize| {
-            let word = text.split_whitespace().nth(index);
-            word.and_then(|word| word.parse::<u64>().ok()).ok_or_else(|| {
-                StepError::Failed(format!("failed to measure the volume: {}", text.trim()))
-            })
-        };
-        let used = number(&used, 0)?.saturating_mul(1024);
         let bytes = |index: usize| -> StepResult<u64> {
             Ok(number(&free, index)?.saturating_mul(number(&free, 2)?))
         };
-        Ok((used, spare(bytes(0)?, bytes(1)?)))
+        Ok(spare(bytes(0)?, bytes(1)?))
     }
 
     /// Writes the copy to the target's disk.
@@ -150,6 +183,12 @@ impl Holders<'_> {
     }
 }
 
+fn number(text: &str, index: usize) -> StepResult<u64> {
+    let number = text.split_whitespace().nth(index).and_then(|word| word.parse().ok());
+    number
+        .ok_or_else(|| StepError::Failed(format!("failed to measure the volume: {}", text.trim())))
+}
+
 /// How much can be written to a disk without putting its node under `DiskPressure`.
 fn spare(free: u64, size: u64) -> u64 {
     free.saturating_sub((size / 100 * RESERVE_PERCENT).min(MAX_RESERVE_BYTES))
@@ -158,6 +197,36 @@ fn spare(free: u64, size: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// Runs a script beside the volumes `a` and `b`. Each pass is a function that runs the real rsync.
+    fn shell(script: &str) -> String {
+        let passes =
+            [Pass::Live, Pass::Final, Pass::Links, Pass::Rewrite, Pass::Check].map(|pass| {
+                format!("{pass:?}() {{ rsync '{}' $1/ $2/; }}; ", pass.options().join("' '"))
+            });
+        let start = r#"d=$(mktemp -d); trap 'rm -r "$d"' EXIT; cd "$d"; mkdir a b"#;
+        let script = format!("{start}; {}{script}", passes.concat());
+        let output = std::process::Command::new("sh").arg("-ec").arg(script).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    }
+
+    #[test]
+    fn check_sees_a_write_within_the_second() {
+        let copied = "echo 1 >a/f; touch -d @9.1 a/f; Final a b";
+        let text = shell(&format!("{copied}; echo 2 >a/f; touch -d @9.2 a/f; Check a b"));
+        assert!(Pass::Check.judge(&Exited { code: 0, text }, &Exited::default()).is_err());
+    }
+
+    #[test]
+    fn separated_hard_links_stay_separate() {
+        let split = "echo 1 >a/f; ln a/f a/g; Live a b; rm a/g; cp -p a/f a/g; Final a b";
+        assert!(shell(&format!("{split}; Links b a")).contains(LINK_DIFFERS));
+        assert_eq!(
+            shell(&format!("{split}; Rewrite a b; Links b a; Check a b; stat -c %h b/g")),
+            "1\n"
+        );
+    }
 
     #[test]
     fn eviction_threshold_is_not_spare() {
