@@ -144,6 +144,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("quorate-assignments", &["quorate-node-fs", "quorate-objects", "quorate-proto"]),
     ("quorate-runtime", &["quorate-netlink", "quorate-objects"]),
     ("quorate-resources", &["quorate-node-fs", "quorate-objects", "quorate-runtime"]),
+    ("quorate-restic", &["quorate-node-fs", "quorate-objects"]),
     ("quorate-csi", &["quorate-node-fs", "quorate-objects", "quorate-proto"]),
     (
         "quorate-network",
@@ -168,6 +169,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-pod-streams",
             "quorate-proto",
             "quorate-resources",
+            "quorate-restic",
             "quorate-runtime",
         ],
     ),
