@@ -3,12 +3,15 @@
 # deploy/examples/guestbook, and prints the variables that make the example use them. They hold the
 # real programs (conda-forge's servers, this machine's Python) and need no registry.
 # Does nothing when they are up to date.
+#
+#   compose-images.sh [NAME...]    only these; mariadb, with Debian's server, is built only if it is named
 set -euo pipefail
 export PIP_ROOT_USER_ACTION=ignore
 
 here=$(cd "$(dirname "$0")" && pwd)
 requirements=$here/../../deploy/examples/guestbook/web/requirements.txt
 tag=$(grep -E '^(postgres|redis|nginx) ' "$here/versions" | cat - "$0" "$requirements" | sha256sum | cut -c 1-12)
+wanted=${*:-postgres redis nginx python}
 scratch=$(mktemp -d)
 trap 'rm -rf "$scratch"' EXIT
 
@@ -37,10 +40,10 @@ add_programs() {
 fill_postgres() {
     local prefix
     prefix=$("$here/get.sh" --prefix postgres)
-    add_programs "$prefix"/bin/{postgres,initdb,pg_dump,pg_isready,psql}
-    add_with_libraries "$prefix"/lib/{plpgsql,dict_snowball}.so
+    add_programs "$prefix"/bin/{postgres,initdb,pg_ctl,pg_dump,pg_dumpall,pg_isready,psql}
+    add_with_libraries "$prefix"/lib/{amcheck,plpgsql,dict_snowball}.so
     cp -rL --parents "$prefix"/share/{*.bki,*.sql,*.txt,*.sample,extension,timezonesets,tsearch_data,zoneinfo/UTC} "$root"
-    mkdir -p "$root/var/lib/postgresql"
+    install -d -m 1777 "$root/var/lib/postgresql"
     cat >"$root/usr/local/bin/entrypoint" <<'SCRIPT'
 #!/bin/sh
 set -eu
@@ -57,6 +60,32 @@ fi
 exec postgres -c 'listen_addresses=*'
 SCRIPT
     chmod +x "$root/usr/local/bin/entrypoint"
+}
+
+fill_mariadb() {
+    local packages libraries
+    packages=$("$here/debian.sh" mariadb)
+    libraries=usr/lib/$(uname -m)-linux-gnu
+    LD_LIBRARY_PATH=$packages/$libraries add_programs "$packages"/usr/{sbin/mariadbd,bin/mariadb,bin/my_print_defaults}
+    cp -a "$packages/usr" "$root"
+    mkdir -p "$root/var/lib/mysql" "$root/run/mysqld"
+    echo mysql:x:998:998::/:/bin/sh >>"$root/etc/passwd"
+    # A small redo log, because each test backup reads all of it.
+    printf '%s\n' '[mariadbd]' user=mysql skip-name-resolve innodb_log_file_size=8M >"$root/etc/my.cnf"
+    install /dev/stdin "$root/usr/local/bin/entrypoint" <<'SCRIPT'
+#!/bin/sh
+set -eu
+chown mysql /var/lib/mysql /run/mysqld
+[ ! -d /var/lib/mysql/mysql ] || exec "$@"
+mariadb-install-db --datadir=/var/lib/mysql --force --skip-test-db
+echo "CREATE DATABASE $MARIADB_DATABASE;
+ALTER USER root@localhost IDENTIFIED BY '$(cat "$MARIADB_ROOT_PASSWORD_FILE")';" >/tmp/init.sql
+exec "$@" --init-file=/tmp/init.sql
+SCRIPT
+    install /dev/stdin "$root/usr/local/bin/healthcheck.sh" <<'SCRIPT'
+#!/bin/sh
+exec mariadb --password="$(cat "$MARIADB_ROOT_PASSWORD_FILE")" --execute 'DO 1'
+SCRIPT
 }
 
 fill_redis() {
@@ -100,6 +129,7 @@ fill_python() {
 # image NAME INSTRUCTION...
 image() {
     local name=quorate-test-$1:$tag root=$scratch/$1 changes=() instruction
+    [[ " $wanted " = *" $1 "* ]] || return 0
     echo "${1^^}_IMAGE=$name"
     docker image inspect "$name" >/dev/null 2>&1 && return
     echo "building $name" >&2
@@ -111,6 +141,7 @@ image() {
 }
 
 image postgres 'ENV PGDATA=/var/lib/postgresql/18/docker' 'CMD ["entrypoint"]'
+image mariadb 'ENTRYPOINT ["entrypoint"]' 'CMD ["mariadbd"]'
 image redis 'WORKDIR /data' 'CMD ["redis-server", "--protected-mode", "no"]'
 image nginx 'CMD ["nginx", "-e", "stderr", "-c", "/etc/nginx/nginx.conf"]'
 image python 'ENV PIP_NO_INDEX=1' 'CMD ["python"]'

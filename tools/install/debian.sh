@@ -3,6 +3,7 @@
 #
 #   debian.sh etcd       etcd 3.5 or later: QUORATE_ETCD, this system's if it is that recent, or Debian 13's
 #   debian.sh promtool   the program that tests the alert rules
+#   debian.sh mariadb    MariaDB's server and client, with the libraries that this system lacks
 #   debian.sh glusterfs  an apt repository for test machines, with GlusterFS and Python's PostgreSQL driver
 #
 # Layers for `machines.sh ID system`:
@@ -90,6 +91,11 @@ build_glusterfs() {
     (cd "$work/root" && dpkg-scanpackages . >Packages)
 }
 
+build_mariadb() {
+    resolve mariadb-server-core mariadb-client-core
+    unpack "$work/root" "${packages[@]}"
+}
+
 build_puppet() {
     resolve puppet-agent
     unpack "$work/root" "${packages[@]}"
@@ -140,7 +146,7 @@ digest() { sha256sum <<<"$*" | cut -c 1-12; }
 target=$cache/$part
 case $part in
     etcd) [ -z "${QUORATE_ETCD:-}" ] || exec printenv QUORATE_ETCD ;;
-    promtool | puppet | wireguard) ;;
+    mariadb | promtool | puppet | wireguard) ;;
     glusterfs)
         resolve glusterfs-server python3-psycopg2
         target+=-$(digest "${packages[@]}")
