@@ -60,12 +60,6 @@ services:
 YAML
 }
 
-# The machines have no registry, and pushed images are in no backup.
-push_images() {
-    eventually prints 'has 0 of [0-9] copies' quorate status || return
-    connect_workstation && ws 'quorate image push -n guestbook postgres:18 redis:8 guestbook-web:1'
-}
-
 prepare_recovery() { # prepare_recovery BINARY
     share_programs "$1"
     lab share "$(tools/install/get.sh seaweedfs)" weed

@@ -32,6 +32,9 @@ is_idle() { quorate get pvc -n guestbook -o json | jq -e '[.items[].metadata.ann
 
 is_restored() { status_has '.volumes | .backedUp == 1 and .problemCount == 0'; }
 
+# The machines have no registry, so a rebuilt cluster can only get its images from their backups.
+has_images() { quorate image ls -n guestbook -o json | jq -e '.items | length >= 3 and all(.backedUp and .nodes != [])'; }
+
 deploy() {
     local entry
     step "the cluster and the guestbook"
@@ -49,6 +52,7 @@ back_up() {
     follow "Prepare for the loss of every machine"
     check "status shows the upload" shows '^Backup: .* the newest in s3://backups/cluster is'
     check "status shows the volume's backup" shows '^Volumes: +1 of 1 PVCs? backed up'
+    check "the images are backed up" eventually has_images
     check "status has no warning about backups" status_has '[.warnings[] | select(test("backup"))] == []'
     check "the keys are kept" keep_keys
     check "no volume backup is in progress" eventually is_idle
@@ -67,12 +71,12 @@ rehearse() {
     follow "Rehearse a rebuild"
     placeholders=()
     check "the volume is restored" eventually is_restored
-    check "the images are pushed again" push_images
+    check "the images are restored" eventually has_images
     check "the copy has the entries" eventually has_entries 7 "${entries[@]}"
     check "the copy backs itself up" quorate backup now
     check "the copy refuses a volume backup" prints 'read-only' sh_on_first '! quorate volume backup guestbook-db-data -n guestbook 2>&1'
     check "the cluster backups in S3 are of one cluster" prints '^1$' clusters_in_s3
-    check "the volume backups in S3 are unchanged" diff <(echo "$before") <(objects volumes)
+    check "the volume and image backups in S3 are unchanged" diff <(echo "$before") <(objects volumes)
     follow "Rehearse a rebuild"
     lab erase m7
     check "the original still serves" has_entries 1 "${entries[@]}"
@@ -96,7 +100,7 @@ rebuild() {
     follow "Rebuild from S3"
     check "the cluster is healthy" eventually healthy
     check "the volume is restored" eventually is_restored
-    check "the images are pushed again" push_images
+    check "the images are restored" eventually has_images
     check "the guestbook has its entries" eventually has_entries 5 "${entries[@]}"
 }
 

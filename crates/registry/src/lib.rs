@@ -54,7 +54,9 @@ pub use warnings::Warnings;
 pub use write::allocation::held_keys as service_allocations;
 pub use write::delete::Deleted;
 pub use write::evict::TrialEvictions;
-pub use write::images::{DamagedCatalog, StoredCatalog, image_users};
+pub use write::images::{
+    AHEAD_OF_IMAGES, DamagedCatalog, StoredCatalog, image_users, images_in_use,
+};
 pub use write::request_id::{RequestId, WriteEffect};
 pub use write::revocation::Issuance;
 

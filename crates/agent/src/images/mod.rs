@@ -4,6 +4,7 @@
 //! it cannot replace an image of another namespace or of the machine's owner.
 
 mod archive;
+pub mod backup;
 mod blob;
 mod store;
 mod verify;

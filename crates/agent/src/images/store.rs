@@ -37,7 +37,7 @@ const LOW_SPACE_BYTES: u64 = 1 << 30;
 /// The blobs of one node.
 pub struct BlobStore {
     root: PathBuf,
-    disk: Arc<Reservations>,
+    pub(super) disk: Arc<Reservations>,
     /// Since when each unwanted blob has been so. Locked during deletions, so that a blob that
     /// [`Self::stat`] reports is not about to be deleted.
     unwanted: Mutex<HashMap<PathBuf, Instant>>,
@@ -194,7 +194,7 @@ impl BlobStore {
         Ok(())
     }
 
-    fn directory(&self, scope: &str) -> Result<PathBuf, StoreError> {
+    pub(super) fn directory(&self, scope: &str) -> Result<PathBuf, StoreError> {
         if scope.is_empty() || !scope.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-') {
             return Err(StoreError::Invalid(format!("{scope:?} is not a valid namespace uid")));
         }
@@ -202,7 +202,7 @@ impl BlobStore {
     }
 
     /// Creates the directory each time, so that the store recovers if somebody deletes it.
-    fn incoming(&self) -> io::Result<PathBuf> {
+    pub(super) fn incoming(&self) -> io::Result<PathBuf> {
         let path = self.root.join(INCOMING);
         DirBuilder::new().recursive(true).mode(0o700).create(&path)?;
         Ok(path)

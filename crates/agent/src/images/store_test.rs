@@ -3,11 +3,14 @@ use std::io::{Read as _, Write as _};
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use futures::TryStreamExt as _;
+use quorate_objects::pushed_image::backup::{Action, Task};
+use quorate_objects::volume_backup::Repository;
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 use super::*;
 use crate::images::archive;
+use crate::images::backup::{self, BackupError};
 
 fn digest_of(content: &[u8]) -> Digest {
     Digest::from_hash(digest(&SHA256, content).as_ref())
@@ -45,6 +48,36 @@ fn complete(store: &BlobStore, image: &Digest, now: Instant) -> bool {
 
 fn layer(content: &str) -> BTreeSet<Blob> {
     BTreeSet::from([Blob::Layer(digest_of(content.as_bytes()))])
+}
+
+#[tokio::test]
+async fn backup_restores_and_shows_damage() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = Arc::new(BlobStore::open(dir.path(), Arc::default()));
+    let image = put_image(&store, &["one", "two"]);
+    let run = |cluster: &str, action| {
+        let (root, name) = (dir.path().display().to_string(), "backups".to_owned());
+        let repository =
+            Repository { root, name, password: "secret".into(), environment: [].into() };
+        Box::pin(backup::run(
+            Arc::clone(&store),
+            Task { repository, cluster: cluster.into(), action },
+        ))
+    };
+    let save = |read_only| Action::Save { scope: "a".into(), image: image.clone(), read_only };
+    assert!(matches!(run("old", save(true)).await, Err(BackupError::ReadOnly)));
+    assert!(!dir.path().join("backups").exists());
+    run("old", save(false)).await.unwrap();
+
+    fs::remove_dir_all(dir.path().join(DIRECTORY)).unwrap();
+    run("new", Action::Forget { images: vec![image.clone()] }).await.unwrap();
+    run("new", Action::Restore { scope: "a".into(), image: image.clone() }).await.unwrap();
+    assert!(complete(&store, &image, Instant::now()));
+
+    for index in entries(&dir.path().join("backups/index")).unwrap() {
+        fs::remove_file(index).unwrap();
+    }
+    assert!(matches!(run("new", Action::Check { part: 0 }).await, Err(BackupError::Check(..))));
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use prost::Message as _;
@@ -15,7 +15,10 @@ use quorate_runtime::Output;
 
 use super::resumable::Input;
 use super::streams::{Sink, StreamError, unknown_kind};
-use crate::images::{BlobStore, StoreError, blocking};
+use crate::images::{BlobStore, StoreError, backup, blocking};
+
+/// Interval of the empty messages by which the leader tells a long task from a dead node.
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
 impl From<StoreError> for StreamError {
     fn from(error: StoreError) -> Self {
@@ -40,6 +43,7 @@ pub(super) async fn serve(
             write(store, wanted, input).await?;
             v1::ImageStoreReply::default()
         }
+        Operation::BackupJson(json) => run_backup_task(store, &json, input, sink).await?,
         Operation::Stat(wanted) => blocking(move || stat(&store, &wanted)).await?,
         Operation::Retain(wanted) => {
             let complete = blocking(move || store.retain(&wanted.scopes, Instant::now())).await?;
@@ -51,6 +55,26 @@ pub(super) async fn serve(
     Ok(())
 }
 
+async fn run_backup_task(
+    store: Arc<BlobStore>,
+    json: &[u8],
+    input: &mut Input,
+    sink: &Sink,
+) -> Result<v1::ImageStoreReply, StreamError> {
+    // The parser's error is dropped, because it may quote the task's credentials.
+    let task = serde_json::from_slice(json).map_err(|_| unknown_kind())?;
+    let failed = |message| StreamError { reason: "Failed", message };
+    let keep_alive = async {
+        while tokio::time::timeout(KEEPALIVE_INTERVAL, input.next()).await.is_err() {
+            sink.send(Out::Stdout(bytes::Bytes::new())).await;
+        }
+    };
+    tokio::select! {
+        result = Box::pin(backup::run(store, task)) => result.map_err(|e| failed(e.to_string())),
+        () = keep_alive => Err(failed("the leader has disconnected".to_owned())),
+    }
+}
+
 fn parse(name: &str) -> Result<Blob, StoreError> {
     name.parse::<Blob>().map_err(|error| StoreError::Invalid(error.to_string()))
 }
@@ -60,7 +84,7 @@ fn stat(store: &BlobStore, wanted: &v1::StatBlobs) -> Result<v1::ImageStoreReply
     Ok(v1::ImageStoreReply {
         blobs: store.stat(&wanted.scope, &blobs)?,
         free_bytes: store.free_bytes(&wanted.scope)?,
-        complete: Vec::new(),
+        ..Default::default()
     })
 }
 

@@ -1,6 +1,7 @@
 //! gRPC service `quorate.v1.Images`: pushed images. Their blobs are on the nodes, and a master
 //! holds only the chunks that it is relaying.
 
+mod backups;
 mod catalogs;
 mod node_store;
 mod nodes;
@@ -190,7 +191,9 @@ async fn list(
     }
     let nodes = Nodes::of(cache);
     let mut images = Vec::new();
-    for Catalog { namespace, images: stored, .. } in catalogs {
+    for catalog in catalogs {
+        let backups = backups::Report::of(shared, &catalog);
+        let Catalog { namespace, images: stored, .. } = catalog;
         images.extend(stored.into_iter().map(|image| {
             let (ready, unavailable_nodes) =
                 image.nodes.into_iter().partition(|node| nodes.is_ready(node));
@@ -204,6 +207,9 @@ async fn list(
                 pushed: image.pushed,
                 nodes: ready,
                 unavailable_nodes,
+                in_use: backups.in_use.contains(&image.digest),
+                backed_up: backups.is_backed_up(&image.digest),
+                backup_problem: backups.problem(&image.digest).unwrap_or_default().to_owned(),
             }
         }));
     }

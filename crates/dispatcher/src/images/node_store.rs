@@ -9,6 +9,7 @@ use futures::stream::BoxStream;
 use prost::Message as _;
 use quorate_objects::node_features::Feature;
 use quorate_objects::pushed_image::Blob;
+use quorate_objects::pushed_image::backup::Task;
 use quorate_pod_streams::{Output, PodStream};
 use quorate_proto::v1;
 use quorate_proto::v1::image_store_request::Operation;
@@ -65,6 +66,13 @@ impl NodeStore<'_> {
     ) -> Result<Vec<v1::ScopeImages>, Status> {
         let mut stream = self.open(Operation::Retain(v1::RetainImages { scopes })).await?;
         Ok(self.reply(&mut stream.output, IDLE_TIMEOUT).await?.complete)
+    }
+
+    /// Runs a task on the backups of images. The node limits its duration.
+    pub async fn backup(self, task: &Task) -> Result<v1::ImageStoreReply, Status> {
+        let json = serde_json::to_vec(task).unwrap_or_default();
+        let mut stream = self.open(Operation::BackupJson(json.into())).await?;
+        self.reply(&mut stream.output, IDLE_TIMEOUT).await
     }
 
     /// Streams a blob. Every failure is `Unavailable`, because another node may have it.

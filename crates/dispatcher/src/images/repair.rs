@@ -20,7 +20,7 @@ use tracing::{debug, info, warn};
 use super::node_store::NodeStore;
 use super::nodes::Nodes;
 use super::transfer::Transfer;
-use super::{Relay, catalogs};
+use super::{Relay, backups, catalogs};
 use crate::assignments::caught_up;
 
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -48,7 +48,9 @@ pub(super) async fn run(relay: Arc<Relay>) {
         let ready = leadership.borrow_and_update().ready;
         let lead = async {
             match ready {
-                Some(term) => Repair::new(&relay, term).run().await,
+                Some(term) => {
+                    tokio::join!(Repair::new(&relay, term).run(), backups::run(&relay, term));
+                }
                 None => std::future::pending().await,
             }
         };

@@ -52,7 +52,7 @@ impl<'a> Transfer<'a> {
         scope: &'a str,
         image: &Image,
     ) -> Result<Self, Status> {
-        let text = "no node stores the image any longer; push it again";
+        let text = "no node stores the image any longer; unless it has a backup, push it again";
         let mut failure = status(Code::FailedPrecondition, "ImageLost", text);
         let mut nodes: Vec<&String> = image.nodes.iter().collect();
         nodes.sort_by_key(|node| relay.shared.table.now(node).is_none());

@@ -11,7 +11,7 @@ use super::owners::Owners;
 use super::plan::Current;
 use super::scope::{self, CRDS, NAMESPACES, QUOTAS, Values};
 use super::selection::Selection;
-use super::{dependencies, identities, partial, pins, protected, services, workloads};
+use super::{dependencies, identities, images, partial, pins, protected, services, workloads};
 use crate::Result;
 
 /// The state to restore, between the snapshot and the cluster.
@@ -68,6 +68,7 @@ impl<'a> Draft<'a> {
             services::allocate(&mut draft)?;
             partial::check(&mut draft)?;
         }
+        images::bring_back(&mut draft);
         Ok(draft)
     }
 

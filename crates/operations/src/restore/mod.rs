@@ -8,6 +8,7 @@ mod commit;
 mod dependencies;
 mod draft;
 mod identities;
+mod images;
 mod merge;
 mod owners;
 mod partial;

@@ -61,10 +61,15 @@ pub(super) fn plan(snapshot: &Snapshot, current: &Current, selection: &Selection
     }
     let Planner { merger, mut changes, resources } = planner;
     changes.sort_by_key(phase);
-    let request = match selection {
+    let mut request = match selection {
         Selection::Cluster => scope::request(revision),
         _ => scope::partial_request(revision, &changes),
     };
+    // A racing push must not be overwritten.
+    let catalogs = scope::catalogs();
+    if changes.iter().any(|change| catalogs.contains(&change.key)) {
+        request.guarded.push(catalogs);
+    }
     let other_cluster = is_of_other_cluster(snapshot, current);
     let origin = other_cluster.then(|| OTHER_CLUSTER.to_owned());
     let summary = RestoreResponse {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use quorate_encryption::ACTIVE_KEY;
+use quorate_objects::pushed_image::backup::RECORD_PREFIX;
 use quorate_objects::pushed_image::{CATALOG_NAMESPACE, CATALOG_PREFIX};
 use quorate_objects::service_account::{KEY_NAMESPACE, KEY_SECRET};
 use quorate_objects::{OnRestore, acme, kinds, pod_network};
@@ -61,8 +62,9 @@ pub(super) fn kept() -> Vec<KeyRange> {
         KeyRange::single("/registry/configmaps/kube-system/extension-apiserver-authentication"),
         // A drill's fault lasts only while its Lease does.
         KeyRange::prefix(key(LEASES, "kube-system/quorate-fault")),
-        // These say which images are on the nodes' disks.
-        KeyRange::prefix(format!("/registry/configmaps/{CATALOG_NAMESPACE}/{CATALOG_PREFIX}")),
+        // These say which images are on the nodes' disks and in their backups.
+        catalogs(),
+        KeyRange::prefix(format!("/registry/configmaps/{CATALOG_NAMESPACE}/{RECORD_PREFIX}")),
         // The leader derives these from the Services and the cluster's CIDR.
         KeyRange::single("/registry/servicecidrs.networking.k8s.io/kubernetes"),
         KeyRange::single("/registry/endpoints/default/kubernetes"),
@@ -71,6 +73,11 @@ pub(super) fn kept() -> Vec<KeyRange> {
     let kinds = kinds().into_iter().filter(|kind| kind.on_restore == OnRestore::Keep);
     kept.extend(kinds.map(|kind| all_of(&kind.resource())));
     kept
+}
+
+/// The keys of the image catalogs, to which a restore only adds.
+pub(super) fn catalogs() -> KeyRange {
+    KeyRange::prefix(format!("/registry/configmaps/{CATALOG_NAMESPACE}/{CATALOG_PREFIX}"))
 }
 
 /// The keys of the cluster's security settings, which roll back only if they are named.

@@ -140,8 +140,9 @@ pub(super) async fn receive(mut upload: Upload, keys: &Keys) -> Result<Snapshot>
 
 fn read(from: impl Read) -> Result<Snapshot> {
     let (kept, mut values, mut bytes) = (scope::kept(), Values::new(), 0);
+    let catalogs = scope::catalogs();
     let contents = scan(from, |kv| {
-        if kv.lease != 0 || !scope::is_restored(&kept, &kv.key) {
+        if kv.lease != 0 || !(scope::is_restored(&kept, &kv.key) || catalogs.contains(&kv.key)) {
             return Ok(());
         }
         bytes += kv.key.len() + kv.value.len();

@@ -16,6 +16,10 @@ pub(super) fn cases() -> Vec<Case> {
     cases![pushed_image_runs_only_in_its_namespace_and_survives_a_lost_disk]
 }
 
+pub(super) fn backup_cases() -> Vec<Case> {
+    cases![lost_image_returns_from_its_backup]
+}
+
 async fn docker(args: &[&str]) -> Result<String> {
     let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
     Daemon::default().run(&args).await
@@ -75,6 +79,48 @@ async fn refused_elsewhere(
 fn blobs(store: &Path) -> Result<usize> {
     let scopes = std::fs::read_dir(store)?.filter_map(|scope| scope.ok()?.path().read_dir().ok());
     Ok(scopes.map(Iterator::count).sum())
+}
+
+async fn lost_image_returns_from_its_backup(cluster: Arc<TestCluster>) -> Result<()> {
+    cluster.build_web_image(WEB_IMAGE).await?;
+    let (destination, tag) = (tempfile::tempdir()?, format!("saved-{}:1", std::process::id()));
+    let (pinned, _) = push(&cluster, &tag, &tag).await?;
+    let template = json!({
+        "metadata": {"labels": {"app": "saved"}},
+        "spec": {"terminationGracePeriodSeconds": 0, "containers": [{"name": "main", "image": tag}]},
+    });
+    let stopped = json!({
+        "apiVersion": "apps/v1",
+        "kind": "Deployment",
+        "metadata": {"namespace": "default", "name": "saved"},
+        "spec": {"replicas": 0, "selector": {"matchLabels": {"app": "saved"}}, "template": template},
+    });
+    cluster.apply(&stopped.to_string()).await?;
+    let listed = cluster.quorate(&["image", "ls"]).await?;
+    ensure!(listed.stderr.contains("has no backup: no destination is set"), "{listed}");
+    let url = destination.path().display().to_string();
+    cluster.quorate(&["volume", "configure", &url]).await?.ok()?;
+    let store = cluster.file()?.nodes[0].data_dir.join("images");
+    let stored = blobs(&store)?;
+    let is_safe = async || {
+        let images = cluster.client()?.list_images("default", false).await?.images;
+        ensure!(images.iter().any(|it| it.backed_up && !it.nodes.is_empty()), "{images:?}");
+        ensure!(blobs(&store)? == stored);
+        Ok(())
+    };
+    cluster.wait("the image is backed up", &is_safe).await?;
+
+    let snapshot = format!("{url}/state.snapshot");
+    cluster.quorate(&["snapshot", "save", &snapshot]).await?.ok()?;
+    cluster.quorate(&["image", "rm", "--force", &tag]).await?.ok()?;
+    std::fs::remove_dir_all(&store)?;
+    cluster.quorate(&["restore", &snapshot, "-n", "default", "--yes"]).await?.ok()?;
+    cluster.wait("the image is restored", &is_safe).await?;
+    ensure!(version_in(&cluster, "restored", &tag).await? == tag);
+    cluster.quorate(&["delete", "pod", "restored"]).await?.ok()?;
+    let local =
+        format!("quorate.invalid/default:{}", pinned.rsplit(':').next().unwrap_or_default());
+    docker(&["rmi", "--force", &local]).await.map(drop)
 }
 
 async fn pushed_image_runs_only_in_its_namespace_and_survives_a_lost_disk(

@@ -56,6 +56,11 @@ fn pods() -> Result<()> {
 }
 
 #[test]
+fn image_backups() -> Result<()> {
+    suite::run(Options { masters: 1, nodes: 1, ..Options::default() }, [images::backup_cases()])
+}
+
+#[test]
 fn volume_backups() -> Result<()> {
     suite::run(Options { masters: 1, nodes: 2, ..Options::default() }, [volume_backups::cases()])
 }

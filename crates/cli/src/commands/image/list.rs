@@ -1,4 +1,4 @@
-//! `image ls`, and the warning of `status` about images with too few copies.
+//! `image ls`, and the warnings of `status` about images that lack copies or a backup.
 
 use clap::{Args, ValueEnum};
 use jiff::Timestamp;
@@ -48,7 +48,13 @@ impl List {
                 eprintln!("No images found{place}; push one with `quorate image push`.");
                 Ok(())
             }
-            None => print::text(&table::render(&self.rows(&listed, time::timestamp()))),
+            None => {
+                print::text(&table::render(&self.rows(&listed, time::timestamp())))?;
+                if let Some(warning) = backup_warning(&listed) {
+                    eprintln!("warning: {warning}");
+                }
+                Ok(())
+            }
         }
     }
 
@@ -70,14 +76,24 @@ impl List {
                     format!("{}/{}", image.nodes.len(), listed.wanted_copies),
                     if nodes.is_empty() { "<none>".to_owned() } else { nodes.join(",") },
                     time::age(Timestamp::from_second(image.pushed).unwrap_or(now), now),
+                    backup_state(image).to_owned(),
                 ]);
             }
         }
         rows.sort_by(|a, b| a[..2].cmp(&b[..2]));
-        let heading = ["NAMESPACE", "NAME", "TAG", "DIGEST", "SIZE", "COPIES", "NODES", "AGE"];
+        let heading =
+            ["NAMESPACE", "NAME", "TAG", "DIGEST", "SIZE", "COPIES", "NODES", "AGE", "BACKUP"];
         rows.insert(0, heading.map(str::to_owned).into());
         let skipped = usize::from(!self.all_namespaces);
         rows.into_iter().map(|row| row[skipped..].to_vec()).collect()
+    }
+}
+
+fn backup_state(image: &v1::Image) -> &'static str {
+    match (image.backed_up, image.in_use) {
+        (true, _) => "yes",
+        (false, true) => "missing",
+        (false, false) => "unused",
     }
 }
 
@@ -98,6 +114,9 @@ fn to_value(listed: &v1::ListImagesResponse) -> Value {
             "nodes": image.nodes,
             "unavailableNodes": image.unavailable_nodes,
             "wantedCopies": listed.wanted_copies,
+            "inUse": image.in_use,
+            "backedUp": image.backed_up,
+            "backupProblem": Some(&image.backup_problem).filter(|text| !text.is_empty()),
         })
     };
     json!({"items": listed.images.iter().map(item).collect::<Vec<_>>()})
@@ -117,9 +136,29 @@ pub async fn find(client: &Client, namespace: &str, image: &str) -> Result<Optio
     Ok(found.map(|image| format!("{tag}@{}", image.digest)))
 }
 
-/// A warning if images have too few copies; `None` also if the master does not list them.
-pub async fn status_warning(client: &Client) -> Option<String> {
-    shortage(&Box::pin(client.list_images("", true)).await.ok()?)
+/// Warnings about images that lack copies or a backup; none if the master does not list them.
+pub async fn status_warnings(client: &Client) -> Vec<String> {
+    let listed = Box::pin(client.list_images("", true)).await.unwrap_or_default();
+    shortage(&listed).into_iter().chain(backup_warning(&listed)).collect()
+}
+
+fn backup_warning(listed: &v1::ListImagesResponse) -> Option<String> {
+    let is_affected =
+        |it: &&v1::Image| (it.in_use && !it.backed_up) || !it.backup_problem.is_empty();
+    let all: Vec<&v1::Image> = listed.images.iter().filter(is_affected).collect();
+    let worst = all
+        .iter()
+        .min_by_key(|it| (it.backup_problem.is_empty(), !it.nodes.is_empty(), it.backed_up))?;
+    let state = match (worst.backed_up, worst.backup_problem.as_str()) {
+        (true, problem) => format!("has a problem with its backup: {problem}"),
+        (false, "") => "is in use and has no backup yet".to_owned(),
+        (false, problem) => format!("is in use and has no backup: {problem}"),
+    };
+    let others = match all.len() - 1 {
+        0 => String::new(),
+        count => format!("; for {count} more, see `quorate image ls -A -o json`"),
+    };
+    Some(format!("image {} of namespace {} {state}{others}", worst.name, worst.namespace))
 }
 
 fn shortage(listed: &v1::ListImagesResponse) -> Option<String> {
@@ -128,6 +167,7 @@ fn shortage(listed: &v1::ListImagesResponse) -> Option<String> {
         listed.images.iter().filter(|it| it.nodes.len() < wanted).collect();
     let worst = short.iter().min_by_key(|it| (it.nodes.len(), it.unavailable_nodes.len()))?;
     let remedy = match (worst.nodes.is_empty(), worst.unavailable_nodes.is_empty()) {
+        (true, _) if worst.backed_up => "the leader restores it from its backup",
         (true, true) => "push it again",
         (true, false) => "start its nodes, or push it again",
         (false, false) => "if its node stays down, it is copied to another after 5 minutes",
@@ -165,8 +205,19 @@ mod tests {
         let list = List { all_namespaces: false, no_trunc: false, output: None };
         let rows =
             list.rows(&v1::ListImagesResponse { images, wanted_copies: 2 }, Timestamp::UNIX_EPOCH);
-        assert_eq!(rows[1].join(" "), "h:5000/web 1  0 B 0/2 <none> 0s");
-        assert_eq!(rows[2].join(" "), "h:5000/web <none>  0 B 1/2 a 0s");
+        assert_eq!(rows[1].join(" "), "h:5000/web 1  0 B 0/2 <none> 0s unused");
+        assert_eq!(rows[2].join(" "), "h:5000/web <none>  0 B 1/2 a 0s unused");
+    }
+
+    #[test]
+    fn only_used_images_need_a_backup() {
+        let images = vec![image("a:1", true, &["a"]), image("b:1", true, &["a"])];
+        let mut listed = v1::ListImagesResponse { images, wanted_copies: 1 };
+        assert_eq!(backup_warning(&listed), None);
+        listed.images[0].in_use = true;
+        assert!(backup_warning(&listed).unwrap().ends_with("has no backup yet"));
+        (listed.images[1].in_use, listed.images[1].backup_problem) = (true, "denied".into());
+        assert!(backup_warning(&listed).unwrap().contains("no backup: denied; for 1 more"));
     }
 
     #[test]

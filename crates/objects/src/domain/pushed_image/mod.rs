@@ -1,6 +1,7 @@
 //! Images pushed with `quorate image push`: their digests and blobs, and the catalog that records
 //! them for each namespace.
 
+pub mod backup;
 mod catalog;
 mod content;
 

@@ -118,15 +118,24 @@ impl Destination {
     pub fn repository(&self, namespace: &str, claim: &str) -> Result<Repository, String> {
         names::dns1123_label(namespace).map_err(|why| format!("invalid namespace: {why}"))?;
         names::dns1123_subdomain(claim).map_err(|why| format!("invalid PVC name: {why}"))?;
-        let name = format!("{namespace}/{claim}");
+        Ok(self.named(format!("{namespace}/{claim}")))
+    }
+
+    /// The repository of a namespace's pushed images, under a name that no PVC can have.
+    #[must_use]
+    pub fn image_repository(&self, namespace: &str) -> Option<Repository> {
+        names::dns1123_label(namespace).is_ok().then(|| self.named(format!("{namespace}/_images")))
+    }
+
+    fn named(&self, name: String) -> Repository {
         // Existing repositories and the manual depend on this formula.
         let hash = Sha256::digest(format!("{name}\n{}", self.password));
-        Ok(Repository {
+        Repository {
             root: self.root.clone(),
             name,
             password: format!("{hash:x}"),
             environment: self.environment.clone(),
-        })
+        }
     }
 }
 

@@ -9,13 +9,16 @@ use crate::error::RegistryError;
 use crate::object::ObjectKey;
 use crate::txn::TxnBuilder;
 
-const AHEAD_KEY: &str = "aheadOfImages";
+/// A key of the ConfigMap that makes it the record, until the leader has written the Images.
+pub const AHEAD_OF_IMAGES: &str = "aheadOfImages";
 
 impl StoredCatalog {
     /// Whether some Images have yet to be written.
     pub(super) fn is_ahead(&self) -> bool {
         let map = self.config_map.as_ref().and_then(|stored| stored.typed::<ConfigMap>().ok());
-        map.is_some_and(|map| map.data.as_ref().is_some_and(|data| data.contains_key(AHEAD_KEY)))
+        map.is_some_and(|map| {
+            map.data.as_ref().is_some_and(|data| data.contains_key(AHEAD_OF_IMAGES))
+        })
     }
 
     /// `None` also if it is left over from an earlier namespace of the same name.
@@ -37,7 +40,7 @@ impl StoredCatalog {
         let key = ObjectKey::new(&kinds::CONFIG_MAP, CATALOG_NAMESPACE, &name);
         let mut map = catalog.to_config_map();
         if is_ahead {
-            map["data"][AHEAD_KEY] = "true".into();
+            map["data"][AHEAD_OF_IMAGES] = "true".into();
         }
         put(txn, &key, self.config_map.as_deref(), map)
     }

@@ -14,7 +14,8 @@ use quorate_objects::pushed_image::{CATALOG_NAMESPACE, Catalog, catalog_name};
 use quorate_store::{Consistency, MAX_TXN_OPS};
 use serde_json::{Value, json};
 
-pub use self::users::image_users;
+pub use self::legacy::AHEAD_OF_IMAGES;
+pub use self::users::{image_users, images_in_use};
 use crate::cache::Cache;
 use crate::error::RegistryError;
 use crate::object::{Object, ObjectKey, now_text};

@@ -1,9 +1,10 @@
 //! The query for what still uses a pushed image.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use quorate_objects::pushed_image::{Catalog, references};
+use quorate_objects::pushed_image::{Catalog, Digest, references};
 use quorate_objects::{kinds, pod};
 use serde_json::Value;
 
@@ -19,6 +20,17 @@ pub fn image_users(cache: &Cache, before: &Catalog, after: &Catalog) -> Option<S
     }
 }
 
+/// The images that a pod or a workload may still start.
+#[must_use]
+pub fn images_in_use(cache: &Cache, catalog: &Catalog) -> BTreeSet<Digest> {
+    let mut used = BTreeSet::new();
+    users(cache, &catalog.namespace, |name| {
+        used.extend(catalog.resolve(name).map(|image| image.digest.clone()));
+        false
+    });
+    used
+}
+
 /// The pods of a namespace that may still start a container.
 fn live_pods(cache: &Cache, namespace: &str) -> Vec<Arc<Pod>> {
     let pods = cache.list(&kinds::POD, Some(namespace));
@@ -28,10 +40,10 @@ fn live_pods(cache: &Cache, namespace: &str) -> Vec<Arc<Pod>> {
 
 /// The pods and workloads that may still start a container of an image for which `matches` holds,
 /// each as `KIND "NAME"`. A workload counts without pods too, because it may be stopped or scheduled.
-fn users(cache: &Cache, namespace: &str, matches: impl Fn(&str) -> bool) -> Vec<String> {
+fn users(cache: &Cache, namespace: &str, mut matches: impl FnMut(&str) -> bool) -> Vec<String> {
     let mut users = Vec::new();
     for pod in live_pods(cache, namespace) {
-        if references(&pod).any(&matches) {
+        if references(&pod).any(&mut matches) {
             users.push(format!("pod {:?}", pod.metadata.name.as_deref().unwrap_or_default()));
         }
     }
@@ -49,7 +61,7 @@ fn users(cache: &Cache, namespace: &str, matches: impl Fn(&str) -> bool) -> Vec<
         let is_history = object.kind.kind == "ReplicaSet"
             && object.meta.owner_references.iter().flatten().any(|it| it.kind == "Deployment");
         let Ok(workload) = serde_json::from_slice::<Value>(&object.json) else { continue };
-        if !is_history && future_images(&workload).any(&matches) {
+        if !is_history && future_images(&workload).any(&mut matches) {
             let name = object.meta.name.as_deref().unwrap_or_default();
             users.push(format!("{} {name:?}", object.kind.kind.to_lowercase()));
         }

@@ -127,13 +127,13 @@ async fn gather(file: &ClusterFile, depth: Depth, find_process: FindProcessHook)
         |master: &&MasterResponse| master.answer.as_ref().ok().map(|status| status.revision);
     let answering = asked.iter().filter(|master| master.answer.is_ok()).max_by_key(revision);
     let (mut nodes, mut pods, mut ingresses) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut images, mut volumes, mut attached) = (None, None, Vec::new());
+    let (mut images, mut volumes, mut attached) = (Vec::new(), None, Vec::new());
     if let Some(master) = answering {
         let one = client(&master.entry.url, tls)?;
         (nodes, pods, ingresses) = match depth {
             Depth::Health => {
                 let lists = join3(list(&one, "nodes"), list(&one, "pods"), list(&one, "ingresses"));
-                let all = join3(lists, image::status_warning(&one), claims::list(&one));
+                let all = join3(lists, image::status_warnings(&one), claims::list(&one));
                 let all = join(all, list(&one, "volumeattachments"));
                 let ((lists, warning, summary), listed) = Box::pin(all).await;
                 (images, volumes, attached) = (warning, summary, listed);
