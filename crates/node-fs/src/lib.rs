@@ -6,6 +6,7 @@
 pub mod exchange;
 pub mod mark;
 pub mod mount_table;
+pub mod restore_marker;
 pub mod safe_path;
 
 use std::fs::{self, Permissions};

@@ -23,6 +23,9 @@ use crate::pods::tokens::TokenCache;
 #[path = "worker/worker_test.rs"]
 mod worker;
 
+#[path = "worker/restore_hook_test.rs"]
+mod restore_hook;
+
 #[path = "worker/suspend_test.rs"]
 mod suspend;
 

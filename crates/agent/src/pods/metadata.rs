@@ -1,6 +1,6 @@
-//! A pod's identity and grace period.
+//! A pod's identity, grace period and hooks.
 
-use k8s_openapi::api::core::v1::Pod;
+use k8s_openapi::api::core::v1::{Container, Pod};
 use quorate_runtime::PodRef;
 
 /// Kubernetes' default termination grace period.
@@ -23,4 +23,17 @@ pub fn grace(pod: &Pod) -> u32 {
     let deleting = pod.metadata.deletion_grace_period_seconds;
     let own = pod.spec.as_ref().and_then(|s| s.termination_grace_period_seconds);
     deleting.or(own).and_then(|s| u32::try_from(s).ok()).unwrap_or(DEFAULT_GRACE_SECONDS)
+}
+
+/// The command of a backup or restore hook. `$$(` is Kubernetes' escape of `$(`, which Compose uses.
+///
+/// # Errors
+/// If the variable is not a literal.
+pub fn command_of(container: &Container, variable: &str) -> Result<Option<String>, &'static str> {
+    let found = container.env.iter().flatten().rfind(|one| one.name == variable);
+    if found.is_some_and(|one| one.value_from.is_some()) {
+        return Err("must have a value, not valueFrom");
+    }
+    let text = found.and_then(|one| one.value.as_deref()).filter(|text| !text.is_empty());
+    Ok(text.map(|text| text.replace("$$(", "$(")))
 }

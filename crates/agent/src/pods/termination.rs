@@ -52,13 +52,18 @@ pub async fn message(context: &Context, container: &Container, record: &Containe
     if !said.is_empty() || !fallback || record.exit_code == 0 {
         return said;
     }
+    log_tail(context, &record.id, MAX_LOG_BYTES).await
+}
+
+/// The end of a container's log; empty if that cannot be read.
+pub async fn log_tail(context: &Context, id: &str, max_bytes: usize) -> String {
     let query = LogQuery { tail: Some(MAX_LOG_LINES), ..LogQuery::default() };
-    let Ok(mut log) = context.runtime.logs(&record.id, &query).await else { return said };
+    let Ok(mut log) = context.runtime.logs(id, &query).await else { return String::new() };
     let mut all = Vec::new();
     while let Some(Ok(piece)) = log.next().await {
         all.extend_from_slice(&piece);
     }
-    let end = &all[all.len().saturating_sub(MAX_LOG_BYTES)..];
+    let end = &all[all.len().saturating_sub(max_bytes)..];
     String::from_utf8_lossy(end).into_owned()
 }
 

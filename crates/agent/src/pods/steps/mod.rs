@@ -4,6 +4,7 @@
 mod image;
 mod oom_group;
 mod pushed_image;
+mod restore_hook;
 mod space;
 mod stop;
 
@@ -208,7 +209,7 @@ async fn start_container(
         .and_then(|r| r.ip)
         .map_or_else(|| values.host_ip.clone(), |address| address.to_string());
     let dns_server = context.objects.read().pod_cidr().and_then(|range| dns::address(&range));
-    let (begun, fenced) = (container.clone(), Arc::clone(pod));
+    let (begun, fenced, places) = (container.clone(), Arc::clone(pod), claimed.clone());
     let unlabelled = !context.host.selinux && resolve::needs_selinux(pod, &container);
     let target_container = ephemeral_target(pod, &container.name);
     let services = context.objects.read().services();
@@ -248,6 +249,7 @@ async fn start_container(
             "seLinuxOptions are ignored, because Docker on this node does not use SELinux";
         events.warning(Some((role, name)), "SELinuxOptionsIgnored", message.to_owned());
     }
+    Box::pin(restore_hook::admit(context, &fenced, &begun, &spec, &places)).await?;
     Box::pin(launch(context, &fenced, begun, &spec, (&image, previous), &events)).await
 }
 
