@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(tools/install/get.sh cargo-deny)"
 
-.PHONY: help demo test test-binaries test-upgrade test-operations test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-operations test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-recipes test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -158,6 +158,10 @@ test-tutorial: deps ## Follows docs/tutorial.md on a workstation and three machi
 test-recovery: deps ## Follows docs/recovery.md: destroys three machines, and rebuilds the cluster and its volumes from S3
 	$(CARGO_BUILD)
 	QUORATE_BIN=$(BIN)/quorate tests/recovery/run.sh
+
+test-recipes: deps ## Backs up and restores each recipe of docs/database-backups.md ten times under writes; RECIPES=sqlite selects
+	$(CARGO_BUILD)
+	QUORATE_BIN=$(BIN)/quorate tests/recipes/run.sh $(RECIPES)
 
 test-drills: dist ## Follows docs/drills.md with the Debian package, and kills what a fault could depend on to heal
 	QUORATE_TEST_OUT=$(CHAOS_OUT)/drills tests/drills/run.sh dist/quorate_*.deb

@@ -41,6 +41,7 @@ services:
     image: ${POSTGRES_IMAGE:-postgres:18}
     restart: always
     environment:
+      QUORATE_BACKUP_PAUSE: 30s # makes volume backups consistent
       POSTGRES_USER: guestbook
       POSTGRES_PASSWORD_FILE: /run/secrets/db-password
     secrets: [db-password]
