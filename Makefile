@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(tools/install/get.sh cargo-deny)"
 
-.PHONY: help demo test test-binaries test-upgrade test-operations test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-recipes test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-operations test-failover test-slow test-guards test-outages test-hosts test-tutorial test-recovery test-week test-recipes test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -40,6 +40,7 @@ test-binaries:
 unit: ## Tests inside the crates; they need neither root nor Docker
 	@tools/install/deps.sh --build
 	$(CARGO) test --workspace --lib --bins -- --test-threads 4
+	python3 -B tests/week/model_test.py
 
 e2e: clients ## Tests of the real binary: real processes, real Docker. TESTS="network:: grpc" selects
 	$(CARGO) build --workspace --bin quorate --bin quorate-chaos
@@ -162,6 +163,12 @@ test-recovery: deps ## Follows docs/recovery.md: destroys three machines, and re
 test-recipes: deps ## Backs up and restores each recipe of docs/database-backups.md ten times under writes; RECIPES=sqlite selects
 	$(CARGO_BUILD)
 	QUORATE_BIN=$(BIN)/quorate tests/recipes/run.sh $(RECIPES)
+
+test-week: deps ## Random steps of an operator against PostgreSQL under writes; SEEDS, STEPS, LABS and QUORATE_BIN select
+	$(if $(QUORATE_BIN),,$(CARGO_BUILD))
+	tests/machines/power-cut.sh
+	QUORATE_BIN=$(or $(QUORATE_BIN),$(BIN)/quorate) QUORATE_TEST_OUT=$(CHAOS_OUT)/week tests/week/run.py \
+	    $(if $(SEEDS),--seeds $(SEEDS)) $(if $(STEPS),--steps $(STEPS)) $(if $(LABS),--labs $(LABS))
 
 test-drills: dist ## Follows docs/drills.md with the Debian package, and kills what a fault could depend on to heal
 	QUORATE_TEST_OUT=$(CHAOS_OUT)/drills tests/drills/run.sh dist/quorate_*.deb

@@ -56,6 +56,7 @@ if [ ! -s "$PGDATA/PG_VERSION" ]; then
     initdb --no-sync -E UTF8 -U "$POSTGRES_USER" --pwfile "$POSTGRES_PASSWORD_FILE" --auth-local trust ${POSTGRES_INITDB_ARGS:-}
     echo 'host all all all scram-sha-256' >>"$PGDATA/pg_hba.conf"
     [ "$POSTGRES_USER" = postgres ] || echo "CREATE DATABASE \"$POSTGRES_USER\"" | postgres --single postgres
+    initdb --sync-only
 fi
 exec postgres -c 'listen_addresses=*'
 SCRIPT

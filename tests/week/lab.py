@@ -1,0 +1,101 @@
+"""A handle to a lab of tests/machines/machines.sh, which logs every command."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import subprocess
+import time
+from collections.abc import Callable, Iterable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import TypeVar
+
+from model import Failure
+
+ROOT = Path(__file__).resolve().parents[2]
+SCRIPT = ROOT / "tests/machines/machines.sh"
+# Seconds for one command or wait.
+TIMEOUT = int(os.environ.get("QUORATE_TEST_TIMEOUT", "180"))
+TIMED_OUT = 124
+MAX_LOGGED_CHARS = 4000
+
+T = TypeVar("T")
+
+
+class CommandFailed(Failure):
+    """A command ended by itself, with an error."""
+
+
+class NotYet(Failure):
+    """A condition does not hold."""
+
+
+def expect(condition: object, otherwise: str) -> None:
+    if not condition:
+        raise NotYet(otherwise)
+
+
+def eventually(what: str, attempt: Callable[[], T]) -> T:
+    deadline, pause = time.monotonic() + TIMEOUT, 0.3
+    while True:
+        try:
+            return attempt()
+        except (NotYet, CommandFailed) as error:
+            if time.monotonic() > deadline:
+                raise Failure(f"timed out waiting for {what}: {error}") from error
+        time.sleep(pause)
+        pause = min(pause * 1.4, 2)
+
+
+def each(action: Callable[[str], T], machines: Iterable[str]) -> list[T]:
+    with ThreadPoolExecutor() as pool:
+        return list(pool.map(action, machines))
+
+
+def address(machine: str) -> str:
+    return f"192.0.2.{machine[1:]}"
+
+
+class Lab:
+    """Moves the calling thread, and those that it starts later, into the lab's network."""
+
+    def __init__(self, log: Path) -> None:
+        self._log = log.open("w", buffering=1)
+        pipe = subprocess.PIPE
+        self._server = subprocess.Popen([SCRIPT, "serve"], stdin=pipe, stdout=pipe, start_new_session=True)
+        assert self._server.stdout
+        self.id = self._server.stdout.readline().decode().strip()
+        if not self.id:
+            raise Failure("failed to create the lab")
+        with open(f"/proc/{self.id}/ns/net") as network:
+            if ctypes.CDLL(None, use_errno=True).setns(network.fileno(), 0):
+                raise OSError(ctypes.get_errno(), "failed to enter the lab's network")
+
+    def close(self) -> None:
+        self._server.communicate()
+        self._log.close()
+
+    def log(self, text: str) -> None:
+        self._log.write(f"{time.strftime('%T')} {text.rstrip()}\n")
+
+    def run(self, *args: str | Path, quiet: bool = False, label: str = "") -> str:
+        """Returns the standard output. A `quiet` command is logged only if it fails."""
+        label, start = label or " ".join(map(str, args)), time.monotonic()
+        done = subprocess.run(
+            ["timeout", "--kill-after=5", str(TIMEOUT), SCRIPT, self.id, *args],
+            stdin=subprocess.DEVNULL,
+            capture_output=True,
+            errors="replace",
+        )
+        output = (done.stdout + done.stderr)[-MAX_LOGGED_CHARS:]
+        if done.returncode or not quiet:
+            self.log(f"{label} [exit {done.returncode}, {time.monotonic() - start:.1f} s]\n{output}")
+        if done.returncode == TIMED_OUT or done.returncode < 0:
+            raise Failure(f"{label} timed out: {output}")
+        if done.returncode:
+            raise CommandFailed(f"{label} failed: {output}")
+        return done.stdout.strip()
+
+    def sh(self, machine: str, script: str, quiet: bool = False) -> str:
+        return self.run("on", machine, "sh", "-ec", script, quiet=quiet, label=f"{machine}# {script}")

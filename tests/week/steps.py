@@ -1,0 +1,283 @@
+"""The steps. Each works whether the service runs or not, and tells the model of an announced loss."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator
+
+from cluster import ADMIN, BACKUP_URL
+from database import read_rows
+from lab import CommandFailed, each, eventually, expect
+from service import DIRECTORY, PROJECT, SNAPSHOT, Service
+
+# How long the database takes to stop where a successor could overtake it.
+SLOW_STOP_SECONDS = 6
+# Less than the eviction thresholds, and more than a master needs.
+NEARLY_FULL_BYTES = 400 << 20
+FULL_SECONDS = 5
+
+Step = Callable[[Service], None]
+STEPS: dict[str, Step] = {}
+
+
+def step(function: Step) -> Step:
+    STEPS[function.__name__.replace("_", "-")] = function
+    return function
+
+
+def refusable(service: Service) -> contextlib.AbstractContextManager[None]:
+    """For commands that read the volume, and so may fail once it is destroyed."""
+    return contextlib.suppress(CommandFailed) if service.model.destroyed else contextlib.nullcontext()
+
+
+@step
+def deploy(service: Service) -> None:
+    service.version += 1
+    service.up()
+
+
+@step
+def stop(service: Service) -> None:
+    if service.state != "down":
+        service.compose("stop")
+        service.state = "stop"
+
+
+@step
+def down(service: Service) -> None:
+    service.compose("down")
+    service.state = "down"
+
+
+@step
+def start(service: Service) -> None:
+    if service.state == "down":
+        service.up()
+    else:
+        service.launch("start")
+
+
+def ensure_serving(service: Service) -> None:
+    if service.state != "up":
+        start(service)
+        service.check()
+
+
+@step
+def rename(service: Service) -> None:
+    service.name = "db2" if service.name == "db" else "db"
+    service.writer.linger(SLOW_STOP_SECONDS)
+    service.up()
+
+
+@step
+def delete_pod(service: Service) -> None:
+    service.writer.linger(SLOW_STOP_SECONDS)
+    for pod in service.pods():
+        service.quorate(f"delete pod {pod['metadata']['name']}")
+
+
+@step
+def delete_namespace(service: Service) -> None:
+    """That deletes a named volume, so the operator restores it. A directory stays on its node."""
+    if service.bind_mount and service.model.destroyed:
+        ensure_serving(service)
+    node = service.node()
+    service.cluster.quorate(f"delete namespace {PROJECT}")
+    if service.bind_mount:
+        service.up(f"--data-node {service.name}={node}")
+        return
+    service.cluster.quorate(f"create namespace {PROJECT}")
+    service.restore()
+    service.model.restored()
+    service.up()
+
+
+@step
+def reinitialise(service: Service) -> None:
+    """The operator deletes the data, and regrets it once the newest backup is of an empty database."""
+    ensure_serving(service)
+    service.model.backup = service.back_up_volume()
+    service.compose("down -v")
+    if service.bind_mount:
+        each(lambda node: service.lab.sh(node, f"rm -rf {DIRECTORY}/pgdata"), service.cluster.nodes)
+        service.quorate(f"delete pvc {service.pvc}")
+    service.up()
+    eventually("the new database", lambda: read_rows(service.host()))
+    service.back_up_volume()
+    restore_volume(service)
+
+
+@step
+def drain(service: Service) -> None:
+    node = service.node()
+    service.cluster.quorate(f"drain {node} --ignore-daemonsets")
+    service.cluster.quorate(f"uncordon {node}")
+
+
+@step
+def back_up(service: Service) -> None:
+    with refusable(service):
+        service.model.backup = service.back_up_volume()
+    service.back_up_cluster()
+
+
+@step
+def move(service: Service) -> None:
+    if service.bind_mount and service.model.destroyed:
+        ensure_serving(service)
+    nodes, source = service.cluster.nodes, service.node()
+    target = nodes[nodes.index(source) - 1]
+    if not service.bind_mount:
+        with refusable(service):
+            service.quorate(f"volume move {service.pvc} --to {target}")
+        return
+    # As in docs/compose.md, which leaves a stale copy behind.
+    down(service)
+    service.lab.sh(source, f"rsync -aI --delete {DIRECTORY}/pgdata /srv/shared/")
+    service.lab.sh(target, f"rsync -aI --delete /srv/shared/pgdata {DIRECTORY}/; sync -f {DIRECTORY}")
+    service.up(f"--data-node {service.name}={target}")
+
+
+@step
+def restore_volume(service: Service) -> None:
+    service.restore()
+    service.model.restored()
+
+
+@step
+def undo_restore(service: Service) -> None:
+    ensure_serving(service)
+    before = service.model.rows()
+    restore_volume(service)
+    service.check()
+    service.restore(f"volume restore -n {PROJECT} {service.pvc} --undo")
+    service.model.return_to(before)
+
+
+@step
+def restore_in_place(service: Service) -> None:
+    """Returns to the objects of the last backup. No row may go with them."""
+    service.cluster.quorate(f"restore {SNAPSHOT} --yes")
+    service.adopt_restored_state()
+    if service.state == "up":
+        service.check()
+        service.quorate(f"rollout status deployment/{service.name}")
+
+
+@step
+def prune(service: Service) -> None:
+    node, volume = service.locate(service.pvc)
+    # Docker 23 and later prune named volumes only with the second command, which earlier ones refuse.
+    script = "docker system prune --force --volumes; docker volume prune --force --all 2>/dev/null || true"
+    if volume in service.lab.sh(node, script).split() and not service.bind_mount:
+        service.model.destroyed = True
+
+
+def has_disk_pressure(service: Service, node: str) -> bool:
+    taints = service.get(f"node {node}")["spec"].get("taints", [])
+    return any(taint["key"].endswith("/disk-pressure") for taint in taints)
+
+
+@contextlib.contextmanager
+def filled(service: Service, node: str, free: int) -> Iterator[None]:
+    available = int(service.lab.sh(node, "df --block-size 1 --output=avail /").split()[1])
+    # Others write too, so the last bytes may be gone already.
+    service.lab.sh(node, f"fallocate --length {available - free} /filler || test -s /filler")
+    yield
+    # Without the restart, the pressure lasts for another five minutes.
+    service.lab.sh(node, "rm /filler; sync /; systemctl restart quorate-agent")
+    eventually("disk space", lambda: expect(not has_disk_pressure(service, node), f"{node} is tainted"))
+    service.cluster.wait_healthy()
+
+
+@step
+def fill_disk(service: Service) -> None:
+    with filled(service, service.node(), 0):
+        time.sleep(FULL_SECONDS)
+
+
+@step
+def fill_disk_and_rescue(service: Service) -> None:
+    node = service.node()
+    with filled(service, node, NEARLY_FULL_BYTES):
+        eventually("disk pressure", lambda: expect(has_disk_pressure(service, node), f"{node} has no taint"))
+        with refusable(service):
+            service.model.backup = service.back_up_volume()
+            if not service.model.destroyed:
+                move(service)
+
+
+@step
+def replace_disk(service: Service) -> None:
+    """The disk with Docker's and the project's directories; Quorate's own stay."""
+    node = service.node()
+    service.lab.sh(node, "systemctl stop docker.socket docker; systemctl stop quorate-agent")
+    service.lab.sh(node, f"mkdir /old; mv /var/lib/docker /old; rm -rf {DIRECTORY}")
+    service.model.destroyed = True
+    service.lab.run("shutdown", node)
+    service.lab.run("boot", node)
+    service.lab.sh(node, "rm -r /old")
+    service.cluster.wait_for_agent(node)
+    service.cluster.wait_healthy()
+
+
+@step
+def replace_machine(service: Service) -> None:
+    """All its disks. For a single master that would be a rebuild, so the other machine's go instead."""
+    cluster, home = service.cluster, service.node()
+    node = cluster.nodes[1] if cluster.masters == [home] else home
+    service.lab.run("erase", node)
+    service.model.destroyed |= node == home
+    cluster.boot_new(node)
+    eventually("the loss to show", lambda: expect(cluster.status()["health"] == "degraded", "not degraded"))
+    if node not in cluster.masters:
+        cluster.quorate(f"delete node {node}")
+    cluster.join(node)
+    cluster.wait_healthy()
+
+
+def cut_power(service: Service, machines: list[str]) -> None:
+    each(lambda machine: service.lab.run("power-cut", machine), machines)
+    each(lambda machine: service.lab.run("boot", machine), machines)
+    for machine in machines:
+        service.cluster.wait_for_agent(machine)
+    service.cluster.wait_healthy()
+
+
+@step
+def power_cut(service: Service) -> None:
+    cut_power(service, [service.node()])
+
+
+@step
+def power_cut_all(service: Service) -> None:
+    cut_power(service, service.cluster.nodes)
+
+
+def rebuild_on(service: Service, machines: list[str]) -> None:
+    """From the last backups, however old. The operator pushes no image."""
+    cluster, lost = service.cluster, service.cluster.nodes
+    each(lambda machine: service.lab.run("erase", machine), lost)
+    service.model.restored()
+    cluster.nodes = machines
+    key = f"{ADMIN}/pki/encryption.key"
+    cluster.install(f"--from-snapshot {BACKUP_URL} --encryption-key-file {key} --restore-volumes")
+    if machines != lost:
+        cluster.quorate(f"delete node {' '.join(lost)}")
+    service.adopt_restored_state()
+    service.check()
+    cluster.wait_healthy()
+    service.back_up_cluster()
+
+
+@step
+def rebuild(service: Service) -> None:
+    rebuild_on(service, service.cluster.nodes)
+
+
+@step
+def rebuild_elsewhere(service: Service) -> None:
+    nodes = service.cluster.nodes
+    rebuild_on(service, (["m4", "m5", "m6"] if "m1" in nodes else ["m1", "m2", "m3"])[: len(nodes)])
