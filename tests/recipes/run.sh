@@ -18,7 +18,7 @@ rounds=${ROUNDS:-10}
 images=$(tools/install/compose-images.sh postgres mariadb python)
 mapfile -t variables <<<"$images"
 work=$(mktemp -d)
-export "${variables[@]}" QUORATE_CLUSTER=$work/cluster DB_PASSWORD=recipe-$RANDOM
+export "${variables[@]}" QUORATE_CLUSTER=$work/cluster XDG_STATE_HOME=$work/state DB_PASSWORD=recipe-$RANDOM
 
 quorate() { timeout 300 "$binary" "$@"; }
 fail() { echo "$*"; exit 1; }
