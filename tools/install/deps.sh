@@ -45,12 +45,13 @@ need protobuf-compiler have protoc
 need libprotobuf-dev test -e /usr/include/google/protobuf/descriptor.proto
 # To fetch the prebuilt RocksDB.
 need python3-pip have_python pip
+# For unit tests too.
+need restic have restic
 if [ "${1:-}" != --build ]; then
     PATH="$PATH:/usr/sbin:/sbin"
     need iproute2 have ip
     need iptables have iptables
     need nftables have nft
-    need restic have restic
     need procps have sysctl
     need e2fsprogs have mkfs.ext4
     need busybox-static have_static_busybox

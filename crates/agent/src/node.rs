@@ -75,9 +75,11 @@ pub fn object(options: &AgentOptions, runtime: &RuntimeInfo, resources: NodeReso
 fn features(address: IpAddr, has_disk: bool) -> Vec<Feature> {
     let has = |one: &Feature| match one {
         Feature::FloatingAddresses => floating::is_supported(address),
-        Feature::Faults | Feature::Fencing | Feature::PushedImages | Feature::VolumeBackups => {
-            has_disk
-        }
+        Feature::BackupChecks
+        | Feature::Faults
+        | Feature::Fencing
+        | Feature::PushedImages
+        | Feature::VolumeBackups => has_disk,
         _ => true,
     };
     Feature::ALL.into_iter().filter(has).collect()

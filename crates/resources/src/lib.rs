@@ -3,6 +3,7 @@
 pub mod ballast;
 mod budget;
 mod cgroups;
+pub mod freezer;
 pub mod qos;
 pub mod reservation;
 pub mod storage;

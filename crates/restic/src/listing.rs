@@ -16,6 +16,9 @@ use crate::{LONG, Restic, ResticError, SHORT};
 pub(crate) const UNFINISHED: &str = "unfinished";
 /// restic's exit code since 0.17.
 const NO_REPOSITORY: i32 = 10;
+const MIN_CACHE_BYTES: u64 = 256 << 20;
+const CACHE_BYTES_PER_INODE: u64 = 256;
+const DATA_PER_CACHE_BYTE: u64 = 8192;
 const ID_CHARS: usize = 64;
 const MAX_NAMED: usize = 5;
 
@@ -44,6 +47,11 @@ impl Snapshot {
     /// Its position in the repository's history; 0 if it was made with plain restic.
     pub fn number(&self) -> u64 {
         self.value("number").unwrap_or_default()
+    }
+
+    /// The number of its files and directories; 0 if unknown.
+    pub fn inodes(&self) -> u64 {
+        self.value("inodes").unwrap_or_default()
     }
 
     pub fn summary(&self) -> Backup {
@@ -78,6 +86,15 @@ pub struct Listing {
 impl Listing {
     pub fn backups(&self) -> Vec<Backup> {
         self.snapshots.iter().map(Snapshot::summary).collect()
+    }
+
+    /// An estimate of restic's cache, as if the snapshots shared nothing.
+    pub fn cache_bytes(&self) -> u64 {
+        self.snapshots.iter().fold(MIN_CACHE_BYTES, |sum, one| {
+            let index = one.value::<u64>("bytes").unwrap_or_default() / DATA_PER_CACHE_BYTE;
+            let trees = one.inodes().saturating_mul(CACHE_BYTES_PER_INODE);
+            sum.saturating_add(index).saturating_add(trees)
+        })
     }
 
     pub fn report(&self, outcome: &mut Outcome) {

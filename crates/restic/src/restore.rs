@@ -46,8 +46,7 @@ impl Restic<'_> {
             Some(bytes) => bytes,
             None => self.size("restore-size", &[snapshot.id.as_str()]).await?,
         };
-        let inodes = snapshot.value::<u64>("inodes").unwrap_or_default();
-        Ok(bytes.saturating_add(inodes.saturating_mul(BLOCK_BYTES)))
+        Ok(bytes.saturating_add(snapshot.inodes().saturating_mul(BLOCK_BYTES)))
     }
 
     /// Restores and verifies a snapshot, and makes it durable.
@@ -66,9 +65,10 @@ impl Restic<'_> {
         self.run("restore", &arguments, Some(&*root.writable), LONG).await?;
         let [owner, xattrs] =
             ["root", "xattrs"].map(|name| snapshot.tag(name).unwrap_or_default().to_owned());
-        let root = root.clone();
+        let (root, changed) = (root.clone(), snapshot.summary().changed != Some(false));
         let complete = move || {
             move_up(&root.path(), &target)?;
+            quorate_node_fs::restore_marker::write(&root.writable, changed)?;
             root.apply(&owner, &xattrs)?;
             nix::unistd::syncfs(&*root.writable).map_err(io::Error::from)
         };

@@ -18,7 +18,7 @@ const XATTR_BYTES: usize = 64 << 10;
 /// Tags are one argument of restic, and part of each listing.
 const MAX_TAG_BYTES: usize = 32 << 10;
 /// Entries that are not the user's data.
-const NOT_DATA: [&str; 2] = ["lost+found", ".quorate-restored"];
+const NOT_DATA: [&str; 2] = ["lost+found", quorate_node_fs::restore_marker::NAME];
 
 /// Two descriptors of one directory.
 #[derive(Clone)]

@@ -10,19 +10,22 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures::StreamExt as _;
-use k8s_openapi::api::core::v1::{Container, Pod};
+use k8s_openapi::api::core::v1::Pod;
 use quorate_fs_util::replace_file;
-use quorate_node_fs::{PRIVATE_FILE_MODE, make_private};
+use quorate_node_fs::{PRIVATE_FILE_MODE, create_memory_dir, make_private};
 use quorate_objects::pod::is_sidecar;
 use quorate_objects::volume_backup::{POST_HOOK, PRE_HOOK};
+use quorate_resources::freezer;
 use quorate_runtime::{ExecSpec, Process, RunState, Runtime, RuntimeError};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{info, warn};
 
 use super::{BackupError, blocking};
+use crate::pods::metadata::command_of;
 
-/// Holds a file per pod with the post hooks that are owed to it.
+/// Holds a file per pod with the post hooks that are owed to it. It is in the memory directory,
+/// which lasts as long as containers do and has room on a full disk.
 const PENDING_DIR: &str = "backup-hooks";
 /// For all pre hooks of a pod, and for each post hook.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(1800);
@@ -54,9 +57,9 @@ impl<'a> Hooks<'a> {
         pod: &Pod,
     ) -> Result<Self, BackupError> {
         let uid = pod.metadata.uid.as_deref().unwrap_or_default();
-        let records = runtime.list(Some(uid)).await;
-        let records = records.map_err(|error| BackupError::Other(error.to_string()))?;
-        let pending = data_dir.join(PENDING_DIR).join(uid);
+        let records = runtime.list(Some(uid)).await?;
+        let memory = create_memory_dir(data_dir).map_err(|e| BackupError::Other(e.to_string()))?;
+        let pending = memory.join(PENDING_DIR).join(uid);
         let mut hooks = Self { runtime, pre: Vec::new(), post: Vec::new(), pending };
         let Some(spec) = &pod.spec else { return Ok(hooks) };
         let sidecars = spec.init_containers.iter().flatten().filter(|one| is_sidecar(one));
@@ -110,13 +113,6 @@ impl<'a> Hooks<'a> {
     }
 }
 
-fn command_of(container: &Container, variable: &str) -> Result<Option<String>, &'static str> {
-    match container.env.iter().flatten().rfind(|one| one.name == variable) {
-        Some(found) if found.value_from.is_some() => Err("must have a value, not valueFrom"),
-        found => Ok(found.and_then(|one| one.value.clone()).filter(|text| !text.is_empty())),
-    }
-}
-
 /// Runs all hooks, and returns the first failure.
 async fn run_post(
     runtime: &dyn Runtime,
@@ -135,8 +131,8 @@ async fn run_post(
 }
 
 /// Runs the post hooks of backups that the previous agent did not finish.
-pub(super) async fn recover(runtime: &dyn Runtime, data_dir: &Path) {
-    let directory = data_dir.join(PENDING_DIR);
+pub(super) async fn recover(runtime: &dyn Runtime, parent: &Path) {
+    let directory = parent.join(PENDING_DIR);
     let read = move || {
         let paths = fs::read_dir(directory)?.flatten().map(|entry| entry.path());
         Ok(paths.map(|path| (fs::read(&path).unwrap_or_default(), path)).collect::<Vec<_>>())
@@ -157,6 +153,10 @@ impl Hook {
         let failed = |why: String| BackupError::Other(format!("{} failed: {why}", self.name));
         let command = vec!["/bin/sh".to_owned(), "-c".to_owned(), self.command.clone()];
         let spec = ExecSpec { command, stderr: true, ..ExecSpec::default() };
+        // The backup of another volume may have paused the container.
+        while freezer::was_paused(&self.container_id, Instant::now()) {
+            sleep(EXIT_POLL_INTERVAL).await;
+        }
         let mut attached = loop {
             match runtime.exec(&self.container_id, &spec).await {
                 Err(RuntimeError::Unavailable(_)) if Instant::now() < deadline => {
@@ -199,6 +199,7 @@ impl Hook {
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::core::v1::Container;
     use serde_json::json;
 
     use super::*;

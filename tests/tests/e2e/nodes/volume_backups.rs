@@ -13,6 +13,7 @@ use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
 const CLAIM: &str = "data-ledger-0";
+const WRITER: &str = "while :; do test -e /tmp/write && touch /data/rows; sleep 0.1; done";
 const PRE_HOOK: &str =
     "touch /data/frozen; while test -e /tmp/stall; do sleep 0.1; done; test ! -e /tmp/refuse";
 
@@ -22,9 +23,14 @@ pub(super) fn cases() -> Vec<Case> {
 
 fn stateful_set() -> Value {
     let container = json!({
-        "name": "main", "image": WEB_IMAGE, "command": ["sleep", "1000"],
+        "name": "main", "image": WEB_IMAGE, "command": ["sh", "-c", WRITER],
+        "livenessProbe": {
+            "exec": {"command": ["sh", "-c", ":"]},
+            "periodSeconds": 1, "timeoutSeconds": 60, "failureThreshold": 1,
+        },
         "volumeMounts": [{"name": "data", "mountPath": "/data"}],
         "env": [
+            {"name": "QUORATE_BACKUP_PAUSE", "value": "2m"},
             {"name": "QUORATE_BACKUP_PRE", "value": PRE_HOOK},
             {"name": "QUORATE_BACKUP_POST", "value": "rm /data/frozen; echo >> /tmp/posts"},
         ],
@@ -70,11 +76,14 @@ async fn a_backup_survives_its_node(cluster: Arc<TestCluster>) -> Result<()> {
     let pods = cluster.wait_pods_ready("app=ledger", 1).await?;
     let node = node_of(&pods[0]);
     let fill = "cd /data; echo first > rows; busybox ln -s /etc link; busybox chown 70:71 . rows; \
-                busybox chmod 750 .";
+                busybox chmod 750 .; touch /tmp/write";
     shell(&cluster, fill).await?;
     cluster.quorate(&["volume", "backup", CLAIM]).await?.ok()?;
     let status = status(&cluster).await?;
     ensure!(status["lastVerified"].is_string() && status["offCluster"] == false, "{status}");
+    // The writer was paused, and its probe did not restart it.
+    ensure!(status["backups"][0]["changed"] == false, "{status}");
+    shell(&cluster, "rm /tmp/write").await?;
 
     shell(&cluster, "echo second >> /data/rows; touch /tmp/refuse").await?;
     let refused = cluster.quorate(&["volume", "backup", CLAIM]).await?;

@@ -51,6 +51,7 @@ pub fn all(cgroup: &Path) -> bool {
             // The process may have exited already.
             let _ = kill(Pid::from_raw(*pid), Signal::SIGKILL);
         }
+        quorate_resources::freezer::thaw_killed(cgroup);
     }
     !found.is_empty()
 }

@@ -19,6 +19,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use nix::errno::Errno;
 use quorate_net_util::http1;
+use quorate_resources::freezer;
 use quorate_runtime::{Attached, ExecSpec, OutputChunks, Process, Runtime, RuntimeError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -147,7 +148,7 @@ impl From<RuntimeError> for ProbeError {
 
 /// Runs a probe periodically. Calls `failed` for every failure, and `verdict` for every result that
 /// has reached its threshold; stops when `verdict` returns true. Inconclusive probes are not
-/// counted.
+/// counted, nor are failures while a backup pauses the pod.
 pub async fn watch(
     target: &Target,
     probe: &Probe,
@@ -161,8 +162,10 @@ pub async fn watch(
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
+        let begun = tokio::time::Instant::now();
         let result = match once(target, probe, timing.timeout).await {
             Ok(()) => Ok(()),
+            Err(_) if freezer::was_paused(&target.id, begun) => continue,
             Err(ProbeError::Container(message)) => {
                 failed(&message);
                 Err(message)
@@ -233,6 +236,7 @@ fn expanded(action: &ExecAction, container: &Container) -> Result<ExecAction, En
 /// # Errors
 /// If the hook fails.
 pub async fn hook(target: &Target, handler: &LifecycleHandler) -> Result<(), String> {
+    freezer::interrupt(&target.id);
     if let Some(action) = &handler.exec {
         let run = async { ExecProcess::start(target, action).await?.end().await };
         run.await.map_err(ProbeError::message)

@@ -244,3 +244,17 @@ fn exec_probe_expands_variables() {
     let action = probe(json!({"exec": {"command": ["$(B)", "$(other)", "$$(A)"]}})).exec.unwrap();
     assert_eq!(expanded(&action, &container).unwrap().command.unwrap(), ["12", "$(other)", "$(A)"]);
 }
+
+#[tokio::test(start_paused = true)]
+async fn paused_container_fails_no_probe() {
+    let ((fake, mut to), dir) = (target(1), tempfile::tempdir().unwrap());
+    to.id = "paused".into();
+    fake.state.lock().exec_code = 1;
+    let (probe, limit) = (probe(json!({"exec": {"command": ["x"]}})), Duration::from_secs(95));
+    let record = dir.path().join("record");
+    let pause = freezer::Pause::begin(Vec::new(), vec![to.id.clone()], limit, record).unwrap();
+    let mut verdict = Box::pin(watch(&to, &probe, |_| {}, |_| true));
+    assert!(timeout(limit, &mut verdict).await.is_err());
+    drop(pause);
+    verdict.await;
+}

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
+use quorate_resources::freezer;
 use quorate_runtime::{ContainerInfo, Role, RuntimeError};
 use tracing::warn;
 
@@ -45,6 +46,7 @@ async fn stop_one(
     grace: Duration,
     why: &FailedProbes,
 ) -> Result<(), RuntimeError> {
+    freezer::interrupt(id);
     let mut grace = why.get(id).and_then(|failure| failure.grace).unwrap_or(grace);
     let begun = tokio::time::Instant::now();
     let record = records.iter().find(|record| record.id == *id);
