@@ -19,6 +19,7 @@ use quorate_node_fs::restore_marker::{self, Marker};
 use quorate_objects::pod::is_terminal;
 use quorate_objects::volume_access::HOLDER_IMAGE;
 use quorate_objects::volume_backup::{RESTORE_HOOK, RESTORED_FROM};
+use quorate_objects::volume_protection::PINNED_PATH;
 use quorate_objects::{csi, storage};
 use quorate_runtime::{Bind, ContainerSpec, MountSource, Role, RunState};
 
@@ -50,6 +51,13 @@ impl Data {
         Some(Self::Directory(PathBuf::from(&found.host_path.as_ref()?.path)))
     }
 
+    fn contains(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Directory(outer), Self::Directory(inner)) => inner.starts_with(outer),
+            _ => self == other,
+        }
+    }
+
     /// The names of the pod's containers that have a hook and mount it writable.
     fn hooks<'a>(&self, pod: &'a Pod) -> Vec<&'a str> {
         let Some(spec) = &pod.spec else { return Vec::new() };
@@ -58,7 +66,7 @@ impl Data {
             .filter(|one| {
                 one.volume_mounts.iter().flatten().any(|mount| {
                     mount.read_only != Some(true)
-                        && Self::of(pod, &mount.name).as_ref() == Some(self)
+                        && Self::of(pod, &mount.name).is_some_and(|data| self.contains(&data))
                 })
             })
             .map(|one| one.name.as_str())
@@ -112,7 +120,7 @@ impl Start<'_> {
         let mounts = self.container.volume_mounts.as_deref().unwrap_or_default();
         // The binds begin with those of the container's mounts.
         for (mount, bind) in mounts.iter().zip(&self.spec.binds) {
-            let Some(data) = Data::of(self.pod, &mount.name) else { continue };
+            let Some(data) = self.data(&mount.name) else { continue };
             if all.iter().any(|one| one.data == data) {
                 continue;
             }
@@ -139,6 +147,19 @@ impl Start<'_> {
             update(ready, |marker| marker.remove()).await?;
         }
         Ok(())
+    }
+
+    /// What a restore of the volume replaces: for a hostPath, the pinned directory around it.
+    fn data(&self, volume: &str) -> Option<Data> {
+        let own = Data::of(self.pod, volume)?;
+        let lookup = SharedLookup(self.context.objects.clone());
+        let mut pins = storage::claims_of(self.pod).filter_map(|(_, name)| {
+            let claim = lookup.claim(&self.spec.pod.namespace, &name)?;
+            let path = claim.metadata.annotations.as_ref()?.get(PINNED_PATH)?;
+            Some(Data::Directory(PathBuf::from(path)))
+        });
+        let pin = pins.find(|pin| pin.contains(&own));
+        pin.or(Some(own))
     }
 
     fn volume(&self, data: &Data) -> Option<Arc<PersistentVolume>> {
@@ -213,18 +234,17 @@ impl Start<'_> {
     /// Whether no hook is still due on the volume. Otherwise the container must wait, unless it is
     /// an init container, for which that hook is itself waiting.
     fn is_ready(&self, data: &Data, marker: Option<&Marker>) -> Result<bool, HookError> {
-        let own = data.hooks(self.pod);
-        match own.iter().find(|name| marker.is_none_or(|marker| !marker.is_done(name))) {
+        let is_due = |name: &str| marker.is_none_or(|marker| !marker.is_done(name));
+        match data.hooks(self.pod).into_iter().find(|name| is_due(name)) {
             Some(_) if self.spec.role == Role::Init => return Ok(false),
             Some(name) => return Err(HookError::Waiting(format!("container {name}"))),
-            None if !own.is_empty() => return Ok(true),
             None => {}
         }
         let objects = self.context.objects.read();
         let other = objects.pods().find(|pod| {
             pod.metadata.namespace == self.pod.metadata.namespace
                 && !is_terminal(pod)
-                && !data.hooks(pod).is_empty()
+                && data.hooks(pod).into_iter().any(is_due)
         });
         other.map_or(Ok(true), |pod| Err(HookError::Waiting(format!("pod {}", pod_ref(pod).name))))
     }
@@ -259,13 +279,15 @@ impl Start<'_> {
     fn confine(&self, spec: &mut ContainerSpec, due: &[Restored], scratch: PathBuf) {
         let (mut restored, mut changed, mut covers) = (Vec::new(), Vec::new(), Vec::new());
         for (mount, bind) in self.container.volume_mounts.iter().flatten().zip(&mut spec.binds) {
-            let data = Data::of(self.pod, &mount.name);
+            let data = self.data(&mount.name);
             let Some(one) = due.iter().find(|one| Some(&one.data) == data.as_ref()) else {
                 bind.read_only |= data.is_some() || self.places.contains_key(&mount.name);
                 continue;
             };
             let target = bind.target.trim_end_matches('/').to_owned();
-            if mount.sub_path.iter().chain(&mount.sub_path_expr).all(String::is_empty) {
+            if data == Data::of(self.pod, &mount.name)
+                && mount.sub_path.iter().chain(&mount.sub_path_expr).all(String::is_empty)
+            {
                 // A hook that empties the volume and then fails must not have removed the marker.
                 let marker = format!("{target}/{}", restore_marker::NAME);
                 covers.push(Bind::of_path(scratch.clone(), marker, false));
@@ -295,4 +317,22 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     tokio::time::timeout(timeout, quorate_host::spawn_blocking(work)).await??
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn pin_includes_hooks_below_it() {
+        let container = json!({"name": "db", "env": [{"name": RESTORE_HOOK, "value": "load"}],
+            "volumeMounts": [{"name": "v", "mountPath": "/data"}]});
+        let volume = json!({"name": "v", "hostPath": {"path": "/srv/shop/pgdata"}});
+        let spec = json!({"containers": [container], "volumes": [volume]});
+        let pod: Pod = serde_json::from_value(json!({"spec": spec})).unwrap();
+        assert_eq!(Data::Directory("/srv/shop".into()).hooks(&pod), ["db"]);
+        assert!(Data::Directory("/srv/shop/pg".into()).hooks(&pod).is_empty());
+    }
 }
