@@ -17,6 +17,7 @@ S3_ENV = f"AWS_ACCESS_KEY_ID=test AWS_SECRET_ACCESS_KEY=test-secret AWS_ENDPOINT
 BACKUP_URL = "s3://backups/cluster"
 # The administrator's copy of the first master's /etc/quorate.
 ADMIN = "/srv/shared/admin"
+MAX_IDLE_TICKS = 10
 
 
 class Cluster:
@@ -59,20 +60,29 @@ class Cluster:
             self.lab.run("share", file, name)
         self.lab.run("libraries", files["quorate"])
         self.boot_new(WORKSTATION)
-        self.lab.sh(
-            WORKSTATION,
-            f"""mkdir /srv/s3
-            systemd-run --unit s3 --working-directory /srv/s3 env {S3_ENV} /srv/shared/weed server -dir=. \
-                -ip={address(WORKSTATION)} -master.telemetry=false -master.peers=none \
-                -master.volumeSizeLimitMB=256 -volume.max=16 -volume.minFreeSpace=0 \
-                -s3 -s3.port=8333 -s3.port.iceberg=0
-            docker import --change 'CMD ["/usr/local/bin/entrypoint"]' /srv/shared/image.tar {IMAGE}""",
-        )
-        put = "curl -fsS --max-time 10 --aws-sigv4 aws:amz:us-east-1:s3 --user test:test-secret -X PUT"
-        eventually("the bucket", lambda: self.lab.sh(WORKSTATION, f"{put} {S3}/backups"))
+        command = 'CMD ["/usr/local/bin/entrypoint"]'
+        self.lab.sh(WORKSTATION, f"docker import --change '{command}' /srv/shared/image.tar {IMAGE}")
+        eventually("S3", self._start_s3)
         self.install(f"--backup-url {BACKUP_URL}")
         self.wait_healthy()
         self.quorate("volume configure s3://backups/volumes")
+
+    def _start_s3(self) -> None:
+        """Some starts of SeaweedFS 4.18 end in a busy loop that takes a whole CPU. Those fail here."""
+        pid = self.lab.sh(
+            WORKSTATION,
+            f"""systemctl stop s3 2>/dev/null || true
+            systemd-run --unit s3 --collect -p KillSignal=KILL --working-directory $(mktemp -d) \
+                env {S3_ENV} /srv/shared/weed server -dir=. -ip={address(WORKSTATION)} \
+                -master.telemetry=false -master.peers=none -master.volumeSizeLimitMB=256 \
+                -volume.max=16 -volume.minFreeSpace=0 -s3 -s3.port=8333 -s3.port.iceberg=0
+            systemctl show --property MainPID --value s3""",
+        )
+        put = "curl -fsS --max-time 10 --aws-sigv4 aws:amz:us-east-1:s3 --user test:test-secret -X PUT"
+        eventually("the bucket", lambda: self.lab.sh(WORKSTATION, f"{put} {S3}/backups"))
+        ticks = f"cut -d ' ' -f 14 /proc/{pid}/stat"
+        before, after = self.lab.sh(WORKSTATION, f"{ticks}; sleep 2; {ticks}").split()
+        expect(int(after) - int(before) <= MAX_IDLE_TICKS, "SeaweedFS is in a busy loop")
 
     def boot_new(self, machine: str) -> None:
         self.lab.run("size", machine, "6G")
@@ -89,8 +99,8 @@ class Cluster:
 
     def join(self, machine: str) -> None:
         role = "master" if machine in self.masters else "node"
-        token = eventually("a token", lambda: self.quorate(f"token create --role {role}", quiet=True))
-        self.lab.sh(machine, f"quorate join {token} --address {address(machine)}")
+        self.quorate(f"token create --role {role} >/srv/shared/token")
+        self.lab.sh(machine, f"quorate join - --address {address(machine)} </srv/shared/token")
 
     def diagnose(self, directory: Path) -> None:
         commands = {

@@ -175,9 +175,9 @@ def prune(service: Service) -> None:
         service.model.destroyed = True
 
 
-def has_disk_pressure(service: Service, node: str) -> bool:
+def has_taint(service: Service, node: str, name: str) -> bool:
     taints = service.get(f"node {node}")["spec"].get("taints", [])
-    return any(taint["key"].endswith("/disk-pressure") for taint in taints)
+    return any(taint["key"] == f"node.kubernetes.io/{name}" for taint in taints)
 
 
 @contextlib.contextmanager
@@ -188,7 +188,7 @@ def filled(service: Service, node: str, free: int) -> Iterator[None]:
     yield
     # Without the restart, the pressure lasts for another five minutes.
     service.lab.sh(node, "rm /filler; sync /; systemctl restart quorate-agent")
-    eventually("disk space", lambda: expect(not has_disk_pressure(service, node), f"{node} is tainted"))
+    eventually("disk space", lambda: expect(not has_taint(service, node, "disk-pressure"), "tainted"))
     service.cluster.wait_healthy()
 
 
@@ -202,7 +202,7 @@ def fill_disk(service: Service) -> None:
 def fill_disk_and_rescue(service: Service) -> None:
     node = service.node()
     with filled(service, node, NEARLY_FULL_BYTES):
-        eventually("disk pressure", lambda: expect(has_disk_pressure(service, node), f"{node} has no taint"))
+        eventually("disk pressure", lambda: expect(has_taint(service, node, "disk-pressure"), "no taint"))
         with refusable(service):
             service.model.backup = service.back_up_volume()
             if not service.model.destroyed:
@@ -214,7 +214,7 @@ def replace_disk(service: Service) -> None:
     """The disk with Docker's and the project's directories; Quorate's own stay."""
     node = service.node()
     service.lab.sh(node, "systemctl stop docker.socket docker; systemctl stop quorate-agent")
-    service.lab.sh(node, f"mkdir /old; mv /var/lib/docker /old; rm -rf {DIRECTORY}")
+    service.lab.sh(node, f"mkdir /old; mv /var/lib/docker/* /old; rm -rf {DIRECTORY}")
     service.model.destroyed = True
     service.lab.run("shutdown", node)
     service.lab.run("boot", node)
@@ -231,7 +231,8 @@ def replace_machine(service: Service) -> None:
     service.lab.run("erase", node)
     service.model.destroyed |= node == home
     cluster.boot_new(node)
-    eventually("the loss to show", lambda: expect(cluster.status()["health"] == "degraded", "not degraded"))
+    # `join` replaces no machine that still counts as alive.
+    eventually("the loss to show", lambda: expect(has_taint(service, node, "unreachable"), "no taint"))
     if node not in cluster.masters:
         cluster.quorate(f"delete node {node}")
     cluster.join(node)
