@@ -1,7 +1,7 @@
-//! Unmounts the CSI volumes of a node that is being removed, and whose drivers are already gone.
+//! Unmounting without a driver: subPaths, and the volumes of a node that is being removed.
 
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
 use quorate_node_fs::mount_table::{self, MountTable};
@@ -21,6 +21,7 @@ pub fn unmount_all(kubelet_dir: &KubeletDir, data_dir: &Path) -> io::Result<()> 
     let targets = ledger.publications().map(|(_, publication)| &publication.target);
     let staged = ledger.volumes.values().filter_map(|volume| volume.staging.as_ref());
     for path in targets.chain(staged) {
+        remove_sub_paths(path)?;
         unmount_below(path)?;
         directory::remove_mount_point(path);
     }
@@ -30,6 +31,23 @@ pub fn unmount_all(kubelet_dir: &KubeletDir, data_dir: &Path) -> io::Result<()> 
     if mount_table::resolve_parent(kubelet_dir.path()).starts_with(data_dir.canonicalize()?) {
         unmount_below(kubelet_dir.path())?;
     }
+    Ok(())
+}
+
+/// Unmounts and removes the subPaths of the volume at `target`, which would keep it in use.
+pub(super) fn remove_sub_paths(target: &Path) -> io::Result<()> {
+    let Some(root) = directory::sub_path_dir(target).filter(|root| root.exists()) else {
+        return Ok(());
+    };
+    unmount_below(&root)?;
+    for container in fs::read_dir(&root)? {
+        let container = container?.path();
+        for point in fs::read_dir(&container)?.collect::<io::Result<Vec<_>>>()? {
+            directory::remove_mount_point(&point.path());
+        }
+        let _ = fs::remove_dir(container);
+    }
+    directory::remove_mount_point(&root);
     Ok(())
 }
 

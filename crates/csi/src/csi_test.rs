@@ -312,3 +312,74 @@ fn only_installed_agent_uses_standard_directory() {
     assert_eq!(of("/var/lib/quorate/agent"), Path::new("/var/lib/kubelet"));
     assert_eq!(of("/srv/n1"), Path::new("/srv/n1/kubelet"));
 }
+
+#[tokio::test]
+async fn mount_after_final_error_is_unpublished() {
+    let node = Node::with_driver().await;
+    node.inject("publish h", Fault::Fail(Code::Internal));
+    node.mount("a", "h").await.unwrap_err();
+    let target = node.fake.published.lock()[0].target_path.clone();
+    node.fake.change_mounts(|mounts| mounts.push(target));
+    node.release("a").await.unwrap();
+    assert_eq!(node.calls(), "stage h, publish h, unpublish h, unstage h");
+}
+
+#[tokio::test]
+async fn dead_mount_is_staged_again() {
+    let node = Node::with_driver().await;
+    node.mount("a", "h").await.unwrap();
+    // As with a dead FUSE daemon, the mount table has it, but `statfs` fails.
+    fs::remove_dir(node.csi.directory.staging(&volume("a", "h"))).unwrap();
+    node.mount("b", "h").await.unwrap();
+    assert_eq!(node.calls(), "stage h, publish h, stage h, publish h");
+}
+
+#[tokio::test]
+async fn refused_expansion_is_not_repeated() {
+    for (code, repeats) in
+        [(Code::FailedPrecondition, false), (Code::OutOfRange, false), (Code::Internal, true)]
+    {
+        let (mut node, volume) = (Node::with_driver().await, volume("a", "h"));
+        node.mount("a", "h").await.unwrap();
+        node.inject("expand h", Fault::Fail(code));
+        node.csi.expand(&volume, 10, Strings::new()).await.unwrap_err();
+        node.heal();
+        node.csi = open(&node.root, "boot");
+        node.register().await;
+        assert_eq!(node.csi.expand(&volume, 10, Strings::new()).await.unwrap(), repeats);
+        assert!(node.csi.expand(&volume, 20, Strings::new()).await.unwrap());
+    }
+}
+
+#[tokio::test]
+async fn replaced_block_device_is_staged_again() {
+    let mut node = Node::with_driver().await;
+    let block = PodVolume { kind: VolumeKind::Block, ..volume("a", "h") };
+    let target = node.csi.directory.target(&block);
+    let disk =
+        |number| device::Device { file: tempfile::tempfile().unwrap(), sequence: Some(number) };
+    // The fake driver makes no device.
+    node.mount_under("", &block).await.unwrap_err();
+    assert!(node.csi.hold(&target, disk(1)));
+    node.csi.set_state(&PublicationId::of(&block), State::Published);
+    node.csi.save().await.unwrap();
+
+    node.csi = open(&node.root, "boot");
+    node.register().await;
+    assert!(!node.csi.hold(&target, disk(2)) && node.csi.hold(&target, disk(1)));
+    node.mount_under("", &block).await.unwrap_err();
+    assert_eq!(node.calls(), "stage h, publish h, unpublish h, unstage h, stage h, publish h");
+    assert!(node.csi.devices.lock().is_empty());
+    assert!(node.csi.hold(&target, disk(2)));
+}
+
+#[tokio::test]
+async fn sub_paths_go_with_their_volume() {
+    let node = Node::with_driver().await;
+    let parts = sub_path_dir(&node.mount("a", "h").await.unwrap().path).unwrap();
+    assert_eq!(parts, node.root.join("kubelet/pods/a/volume-subpaths/pv-h"));
+    fs::create_dir_all(parts.join("main/0")).unwrap();
+    fs::write(parts.join("main/1"), "").unwrap();
+    node.release("a").await.unwrap();
+    assert!(!node.root.join("kubelet/pods/a").exists());
+}

@@ -101,6 +101,15 @@ impl KubeletDir {
     }
 }
 
+/// Where the kubelet mounts the subPaths of the volume at `target`, as `CONTAINER/INDEX`. `None` if
+/// that is not the target of a file system.
+#[must_use]
+pub fn sub_path_dir(target: &Path) -> Option<PathBuf> {
+    let volume = target.parent().filter(|_| target.ends_with("mount"))?;
+    let pod = volume.parent().filter(|all| all.ends_with(POD_VOLUMES))?.ancestors().nth(2)?;
+    Some(pod.join("volume-subpaths").join(volume.file_name()?))
+}
+
 /// Creates a directory and its parents. An existing one need not be accessible, because it may be a
 /// broken mount that the driver is about to repair.
 pub(super) fn create(path: &Path) -> io::Result<()> {

@@ -31,6 +31,11 @@ pub(super) struct Volume {
     pub staging: Option<PathBuf>,
     /// The uid of the VolumeAttachment under which it was mounted in this boot.
     pub attachment: String,
+    /// Its disk has gone from under a publication, so it must be unstaged before further use.
+    #[serde(default)]
+    pub is_stale: bool,
+    /// A size that the driver has refused for as long as the volume stays staged.
+    pub refused_bytes: Option<i64>,
     /// The size to which this node last saw it expanded.
     pub bytes: i64,
     /// Never empty. The last one stays until the volume is unstaged.
@@ -52,6 +57,8 @@ pub(super) struct Publication {
     pub state: State,
     /// Whether the driver applied the pod's `fsGroup`.
     pub has_group: bool,
+    /// Identifies the disk of a block volume in this boot.
+    pub disk_sequence: Option<u64>,
     #[serde(skip)]
     pub published_at: Option<Instant>,
 }
@@ -86,7 +93,9 @@ impl Ledger {
             boot_id.clone_into(&mut ledger.boot_id);
             for volume in ledger.volumes.values_mut() {
                 volume.attachment.clear();
-                for one in volume.publications.iter_mut().filter(|p| p.state == State::Published) {
+                (volume.is_stale, volume.refused_bytes) = (false, None);
+                for one in volume.publications.iter_mut().filter(|p| p.state != State::Reserved) {
+                    one.disk_sequence = None;
                     one.state = State::Uncertain;
                 }
             }

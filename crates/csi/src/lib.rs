@@ -3,6 +3,7 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 mod cleanup;
+mod device;
 mod directory;
 mod driver;
 mod error;
@@ -14,6 +15,7 @@ mod unmount;
 mod upkeep;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -26,7 +28,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::info;
 
 pub use self::cleanup::unmount_all;
-pub use self::directory::{KubeletDir, REGISTRY_DIR, sha256};
+pub use self::directory::{KubeletDir, REGISTRY_DIR, sha256, sub_path_dir};
 pub use self::driver::Usage;
 use self::driver::{Driver, DriverInfo};
 pub use self::error::{CsiError, PluginError};
@@ -85,6 +87,8 @@ pub struct Csi {
     saving: tokio::sync::Mutex<()>,
     /// The mounts on which a thread of the agent is waiting.
     probing: Mutex<BTreeSet<PathBuf>>,
+    /// The block devices that are held open, by target.
+    devices: Mutex<BTreeMap<PathBuf, File>>,
     report: watch::Sender<Report>,
 }
 
@@ -102,6 +106,7 @@ impl Csi {
             Self::open(directory, data_dir, &quorate_host::boot_id(), mount_table::OWN.into())?;
         // Task "CSI plugin watcher": ends with the agent.
         tokio::spawn(cancel.clone().run_until_cancelled_owned(registration::watch(csi.clone())));
+        csi.hold_devices();
         Ok(csi)
     }
 
@@ -120,6 +125,7 @@ impl Csi {
             ledger_file,
             saving: tokio::sync::Mutex::default(),
             probing: Mutex::default(),
+            devices: Mutex::default(),
             report: watch::Sender::default(),
         };
         csi.change(|_| ());
@@ -140,6 +146,12 @@ impl Csi {
     #[must_use]
     pub fn pods(&self) -> BTreeSet<String> {
         self.ledger.lock().publications().map(|(_, one)| one.pod.clone()).collect()
+    }
+
+    /// Whether the report has the volume as in use, for any pod.
+    #[must_use]
+    pub fn is_reserved(&self, volume: &PodVolume) -> bool {
+        self.ledger.lock().volumes.contains_key(&volume.key())
     }
 
     fn driver(&self, name: &str) -> Result<Arc<Driver>, CsiError> {

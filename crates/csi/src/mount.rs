@@ -1,10 +1,9 @@
 //! Staging and publishing a volume, and checking that the result is a working mount.
 
-use std::os::unix::fs::FileTypeExt as _;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use std::{fs, io};
 
 use quorate_node_fs::mount_table::{self, MountTable};
 use quorate_proto::csi::node_service_capability::rpc::Type as Capability;
@@ -12,6 +11,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tracing::info;
 
+use super::device::Device;
 use super::driver::Driver;
 use super::error::CsiError;
 use super::ledger::{Publication, PublicationId, State, Volume};
@@ -101,6 +101,9 @@ impl Csi {
             return Ok(mounted);
         }
         let (id, driver) = (PublicationId::of(volume), self.driver(&volume.driver)?);
+        if volume.kind == VolumeKind::Block {
+            Box::pin(self.check_devices(&id)).await?;
+        }
         Box::pin(self.follow_attachment(&id, &inputs.attachment)).await?;
         if volume.kind != VolumeKind::Inline && driver.has(Capability::StageUnstageVolume) {
             Box::pin(self.stage(&driver, volume, inputs)).await?;
@@ -129,23 +132,27 @@ impl Csi {
         Ok(Mounted { path, has_group })
     }
 
-    /// Unmounts what is left of an earlier attachment. Another node may have written to the volume
-    /// since, so the kernel's cache of it must not be used.
+    /// Unmounts what is left of an earlier attachment or a lost disk. Another node may have written to
+    /// the volume since, so the kernel's cache of it must not be used.
     async fn follow_attachment(&self, id: &PublicationId, current: &str) -> Result<(), CsiError> {
         let (volume, _) = self.entry(id).ok_or(CsiError::Interrupted)?;
-        if !volume.attachment.is_empty() && !current.is_empty() && volume.attachment != current {
+        let is_replaced =
+            !volume.attachment.is_empty() && !current.is_empty() && volume.attachment != current;
+        if is_replaced || volume.is_stale {
+            // First, so that two pods that both restart do not wait for each other.
+            self.unpublish(id).await?;
             if volume.publications.iter().any(|p| !id.matches(p) && p.state != State::Reserved) {
                 return Err(CsiError::Reattached);
             }
-            self.unpublish(id).await?;
             self.unstage(id).await?;
+            self.change_volume(id, |volume| volume.is_stale = false);
         }
         self.change_volume(id, |volume| current.clone_into(&mut volume.attachment));
         Ok(())
     }
 
     async fn stage(
-        &self,
+        self: &Arc<Self>,
         driver: &Driver,
         volume: &PodVolume,
         inputs: &MountInputs,
@@ -157,9 +164,13 @@ impl Csi {
         let serves_others =
             entry.publications.iter().any(|p| !id.matches(p) && p.state == State::Published);
         // If the host has unmounted the staging path, publishing would expose an empty directory.
+        // If its FUSE daemon has died, only this call can start another.
         // The call is idempotent, so it is skipped only when it is known to be unnecessary.
         let is_mounted = self.has_mounts(&staging).await?;
-        if serves_others && is_mounted {
+        if serves_others
+            && is_mounted
+            && self.probe(&staging, VolumeKind::Filesystem).await?.is_some()
+        {
             return Ok(());
         }
         self.change_volume(&id, |entry| entry.staging = Some(staging.clone()));
@@ -175,10 +186,10 @@ impl Csi {
         Err(error)
     }
 
-    /// The canonical path of a target that is a working mount or a block device.
+    /// The canonical path of a target that is a working mount, or the right block device.
     ///
     /// The check can block forever, so it has its own thread, and at most one per target.
-    async fn probe(
+    pub(super) async fn probe(
         self: &Arc<Self>,
         target: &Path,
         kind: VolumeKind,
@@ -194,7 +205,7 @@ impl Csi {
         let (sender, receiver) = oneshot::channel();
         let (csi, path) = (Arc::clone(self), target.to_owned());
         let started = std::thread::Builder::new().name("csi-probe".into()).spawn(move || {
-            let works = is_usable(&csi.mount_table, &path, kind);
+            let works = is_usable(&csi, &path, kind);
             csi.probing.lock().remove(&path);
             let _ =
                 sender.send(works.map(|works| works.then(|| mount_table::resolve_parent(&path))));
@@ -208,11 +219,11 @@ impl Csi {
     }
 }
 
-fn is_usable(table: &Path, target: &Path, kind: VolumeKind) -> io::Result<bool> {
+fn is_usable(csi: &Csi, target: &Path, kind: VolumeKind) -> io::Result<bool> {
     if kind == VolumeKind::Block {
-        return Ok(fs::metadata(target).is_ok_and(|found| found.file_type().is_block_device()));
+        return Ok(Device::open(target)?.is_some_and(|device| csi.hold(target, device)));
     }
     // Unlike `stat`, this is never answered from a cache, so it fails if a FUSE daemon has died.
-    Ok(MountTable::read(table)?.is_mount_point(target)
+    Ok(MountTable::read(&csi.mount_table)?.is_mount_point(target)
         && nix::sys::statvfs::statvfs(target).is_ok())
 }

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use super::error::CsiError;
 use super::ledger::{PublicationId, State};
 use super::request::VolumeKind;
-use super::{Csi, blocking, directory};
+use super::{Csi, blocking, cleanup, directory};
 
 /// Which of a pod's volumes to release.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,15 +88,24 @@ impl Csi {
 
     pub(super) async fn unpublish(&self, id: &PublicationId) -> Result<(), CsiError> {
         let (volume, publication) = self.entry(id).ok_or(CsiError::Interrupted)?;
-        if publication.state != State::Reserved {
+        blocking(&publication.target, cleanup::remove_sub_paths).await?;
+        // A mount can complete after the driver has reported a final error.
+        if publication.state != State::Reserved || self.has_mounts(&publication.target).await? {
             let driver = self.driver(&volume.driver)?;
             self.set_state(id, State::Uncertain);
+            // An open device keeps its target busy. The last close flushes it, and so may block.
+            let device = self.devices.lock().remove(&publication.target);
+            let close = move |_: &Path| {
+                drop(device);
+                Ok(())
+            };
+            blocking(&publication.target, close).await?;
             ignore_not_found(
                 Box::pin(driver.unpublish(&volume.handle, &publication.target)).await,
             )?;
         }
         self.remove_mount_point(&publication.target).await?;
-        self.set_state(id, State::Reserved);
+        self.change_publication(id, |one| (one.state, one.disk_sequence) = (State::Reserved, None));
         Ok(())
     }
 
@@ -118,7 +127,12 @@ impl Csi {
             directory::remove_mount_point(path);
             Ok(())
         };
-        blocking(path, remove).await
+        blocking(path, remove).await?;
+        // A late mount may have come first. Once the path is gone, none can follow.
+        if self.has_mounts(path).await? {
+            return Err(CsiError::StillMounted(path.to_owned()));
+        }
+        Ok(())
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_proto::csi::node_service_capability::rpc::Type as Capability;
 use tokio::time::Instant;
+use tonic::Code;
 use tracing::{debug, warn};
 
 use super::Csi;
@@ -16,6 +17,8 @@ use super::request::{MountInputs, PodVolume, Strings};
 /// The least time between two periodic calls of one kind. It is shorter than the resync interval of
 /// a pod, so each resync makes one.
 const MIN_INTERVAL: Duration = Duration::from_secs(20);
+/// Errors after which the specification forbids repeating an expansion.
+const REFUSALS: [Code; 3] = [Code::FailedPrecondition, Code::InvalidArgument, Code::OutOfRange];
 
 fn is_due(last: Option<Instant>) -> bool {
     last.is_none_or(|last| last.elapsed() >= MIN_INTERVAL)
@@ -59,7 +62,7 @@ impl Csi {
     }
 
     /// Grows a mounted volume to `bytes`, and reports the outcome. Returns false without a call if
-    /// that is done already, or has failed only just now.
+    /// that is done already, was refused, or has failed only just now.
     ///
     /// # Errors
     /// If the call fails.
@@ -81,6 +84,9 @@ impl Csi {
         secrets: Strings,
     ) -> Result<bool, CsiError> {
         let Some((entry, publication)) = self.published(volume) else { return Ok(false) };
+        if entry.refused_bytes == Some(bytes) {
+            return Ok(false);
+        }
         if let Some((last, at)) = &entry.expansion
             && last.bytes == bytes
             && (last.error.is_none() || !is_due(Some(*at)))
@@ -94,19 +100,25 @@ impl Csi {
         } else {
             Ok(())
         };
-        let error = result.as_ref().err().map(ToString::to_string);
+        let refused = result.as_ref().is_err_and(|e| REFUSALS.iter().any(|code| e.has_code(*code)));
+        let remedy = if refused {
+            "; request another size, or stop the volume's pods to try again"
+        } else {
+            ""
+        };
+        let error = result.as_ref().err().map(|error| format!("{error}{remedy}"));
         self.change_volume(&PublicationId::of(volume), |entry| {
+            entry.refused_bytes = refused.then_some(bytes);
             if error.is_none() {
                 entry.bytes = bytes;
             }
             let expansion = Expansion { volume: volume.name.clone(), bytes, error };
             entry.expansion = Some((expansion, Instant::now()));
         });
-        result?;
         if let Err(error) = self.save().await {
             warn!(%error, "failed to save the list of CSI volumes");
         }
-        Ok(true)
+        result.map(|()| true)
     }
 
     /// The statistics of a mounted volume, if its driver gives any in time. Takes no lock, so a

@@ -76,6 +76,7 @@ pub struct Shared {
     pub heartbeat_interval: Duration,
     pub(crate) table: Arc<SessionTable>,
     pub(crate) feeds: Arc<Feeds>,
+    pub(crate) disks: Arc<csi::disks::DiskLocks>,
     /// The client URLs of all masters.
     pub masters: watch::Receiver<Vec<String>>,
     /// Limits concurrent Node writes during registration.
@@ -151,6 +152,7 @@ impl NodesService {
             sync_permits: Arc::new(Semaphore::new(MAX_CONCURRENT_SYNCS)),
             started: Instant::now(),
             reports: Arc::default(),
+            disks: Arc::default(),
             cancel,
         };
         let (table, permits) = (Arc::clone(&shared.table), Arc::clone(&shared.sync_permits));

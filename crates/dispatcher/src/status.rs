@@ -13,7 +13,7 @@ use quorate_store::Term;
 use tokio::sync::mpsc;
 use tonic::Status;
 
-use crate::registration::{write_public_key, write_status};
+use crate::registration::write_public_key;
 use crate::table::Session;
 use crate::{Shared, csi};
 
@@ -184,10 +184,11 @@ impl<'a> StatusWriter<'a> {
         };
         let write = async {
             write_public_key(&self.shared.registry, name, public_key, term).await?;
-            write_status(&self.shared.registry, name, &status, term).await
+            self.shared.disks.write_status(&self.shared.registry, name, status, term).await
         };
         match Box::pin(write).await {
-            Ok(()) | Err(RegistryError::NotFound { .. }) => true,
+            Ok(is_complete) => is_complete,
+            Err(RegistryError::NotFound { .. }) => true,
             Err(RegistryError::Invalid(invalid)) => {
                 tracing::error!(%invalid, "rejected invalid node status");
                 true

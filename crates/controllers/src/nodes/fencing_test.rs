@@ -1,6 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
-use quorate_objects::Kind;
+use k8s_openapi::api::storage::v1::VolumeAttachment;
+use quorate_objects::{Kind, csi};
 use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 
@@ -135,4 +136,64 @@ async fn reports_a_pod_that_it_cannot_move() {
         let message = pod::condition(&object, FAILOVER_CONDITION).unwrap().message.clone().unwrap();
         assert!(message.contains(why), "{message}");
     }
+}
+
+/// Binds the PVC to a CSI volume that n1 has mounted. `finalizers` are those of its attachment, if
+/// the driver has attachments.
+async fn mount_volume(cluster: &Cluster, fs_type: &str, finalizers: Option<Value>) {
+    let source = json!({"driver": "d.io", "volumeHandle": "h", "fsType": fs_type});
+    let volume = json!({"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "pv"},
+        "spec": {"accessModes": ["ReadWriteOnce"], "capacity": {"storage": "1Gi"}, "csi": source}});
+    cluster.create(volume).await;
+    let bind = |claim: &mut Value| claim["spec"]["volumeName"] = json!("pv");
+    cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, "data", bind).await;
+    let driver = json!({"apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver",
+        "metadata": {"name": "d.io"}, "spec": {"attachRequired": finalizers.is_some()}});
+    cluster.create(driver).await;
+    if let Some(finalizers) = finalizers {
+        let name = csi::attachment_name(&serde_json::from_value(source).unwrap(), "n1");
+        let attachment = json!({"apiVersion": "storage.k8s.io/v1", "kind": "VolumeAttachment",
+            "metadata": {"name": name, "finalizers": finalizers},
+            "spec": {"attacher": "d.io", "nodeName": "n1", "source": {"persistentVolumeName": "pv"}}});
+        cluster.create(attachment).await;
+        let attach = |one: &mut VolumeAttachment| {
+            one.status.get_or_insert_default().attached = true;
+            true
+        };
+        let (kind, options) = (&kinds::VOLUME_ATTACHMENT, WriteOptions::default());
+        cluster.registry.modify_status(kind, "", &name, &options, attach).await.unwrap();
+    }
+    let in_use = ["kubernetes.io/csi/d.io^h"];
+    set_status(cluster, json!({"declaredFeatures": ["QuorateFencing"], "volumesInUse": in_use}))
+        .await;
+}
+
+#[tokio::test]
+async fn moves_only_a_disk_that_can_be_detached() {
+    for (fs_type, finalizers, moves) in [
+        ("ext4", None, false),
+        ("ext4", Some(json!([])), false),
+        ("ext4", Some(json!(["external-attacher/d-io"])), true),
+        ("nfs", None, true),
+    ] {
+        let (cluster, fencing) = cluster_with(&["QuorateFencing"], |_| ()).await;
+        Box::pin(mount_volume(&cluster, fs_type, finalizers)).await;
+        after(WAIT * 2, &fencing, &kinds::POD, "db").await;
+        let left = cluster.get(&kinds::POD, "db");
+        assert_eq!(left.is_none(), moves, "{left:?}");
+        assert!(left.is_none_or(|left| left["status"].to_string().contains("cannot detach")));
+    }
+}
+
+#[tokio::test]
+async fn read_only_mount_does_not_share_a_disk() {
+    let read = |pod: &mut Value| {
+        pod["spec"]["containers"][0]["volumeMounts"] =
+            json!([{"name": "v", "mountPath": "/v", "readOnly": true}]);
+    };
+    let (cluster, fencing) = cluster_with(&["QuorateFencing"], read).await;
+    Box::pin(mount_volume(&cluster, "ext4", Some(json!(["external-attacher/d-io"])))).await;
+    let object = fencing.context.get::<Pod>("default", "db").unwrap();
+    let expected = Mobility::Exclusive("two nodes cannot share the PVC data".to_owned());
+    assert_eq!(mobility::of(&fencing.context, &object), expected);
 }

@@ -8,8 +8,9 @@ use k8s_openapi::api::core::v1::{
     Node, PersistentVolume, PersistentVolumeClaim, Pod, PodSpec, PodTemplateSpec,
     ReplicationController, Volume,
 };
+use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use quorate_objects::pod_data::{is_system_path, is_written};
-use quorate_objects::{Typed, affinity, kinds, pod, storage};
+use quorate_objects::{Typed, affinity, csi, kinds, node, pod, storage};
 
 use crate::framework::context::Context;
 use crate::workloads::replicated::Replicated;
@@ -56,7 +57,31 @@ impl Claim {
         let local = spec.is_none_or(|spec| spec.host_path.is_some() || spec.local.is_some());
         let mut modes = self.object.spec.iter().flat_map(|s| s.access_modes.iter().flatten());
         let many = |mode: &String| mode == "ReadWriteMany" || mode == "ReadOnlyMany";
-        !local && !storage::is_for_one_pod(&self.object) && (!self.written || modes.any(many))
+        // These have one node at a time, readers included.
+        let single = self.volume.as_deref().is_some_and(|volume| {
+            csi::is_disk(volume) || (csi::source(volume).is_some() && !csi::is_multi_node(volume))
+        });
+        !local
+            && !single
+            && !storage::is_for_one_pod(&self.object)
+            && (!self.written || modes.any(many))
+    }
+
+    /// Whether it is a disk that only the named node itself can give up. Killing the pod is not
+    /// enough, because the node's kernel goes on writing to a mounted file system.
+    fn is_stuck_on(&self, context: &Context, name: &str) -> bool {
+        let Some(volume) = self.volume.as_deref().filter(|volume| csi::is_disk(volume)) else {
+            return false;
+        };
+        let Some(source) = csi::source(volume) else { return true };
+        let has_let_go = |one: Arc<Node>| !node::is_ready(&one) && !csi::is_in_use(&one, source);
+        if context.get::<Node>("", name).is_some_and(has_let_go) {
+            return false;
+        }
+        let driver = context.get::<CSIDriver>("", &source.driver);
+        let attachment = context.get::<VolumeAttachment>("", &csi::attachment_name(source, name));
+        !csi::needs_attachment(driver.as_deref())
+            || attachment.is_some_and(|one| csi::is_attached(&one) && !csi::is_revocable(&one))
     }
 }
 
@@ -66,6 +91,14 @@ pub(super) fn of(context: &Context, object: &Pod) -> Mobility {
     let claims = claims(context, object, spec);
     if let Some(why) = pinned(context, object, spec, &claims) {
         return Mobility::Pinned(why);
+    }
+    let here = spec.node_name.as_deref().unwrap_or_default();
+    if let Some(claim) = claims.iter().find(|claim| claim.is_stuck_on(context, here)) {
+        return Mobility::Pinned(format!(
+            "the driver of the PVC {} cannot detach its disk from a node that may still write to \
+             it (if it is a network file system, add ReadWriteMany to its PV's accessModes)",
+            claim.name()
+        ));
     }
     if let Some(path) = written_host_paths(spec).next() {
         return Mobility::Exclusive(format!("it can write to the hostPath {path}"));

@@ -218,7 +218,9 @@ impl Planner {
         let Some(object) = self.nodes.get(&spec.node_name) else { return true };
         // It was created while the driver's CSIDriver was missing, and no attacher will act on it.
         let needless = !self.needs_attachment(&spec.attacher) && !csi::is_attached(attachment);
+        let is_disk = self.volumes.get(volume).is_none_or(|volume| csi::is_disk(volume));
         let fenced = !node::is_ready(object)
+            && (!is_disk || csi::is_revocable(attachment))
             && self
                 .claims
                 .get(volume)

@@ -155,14 +155,22 @@ async fn deleted_node_is_detached() {
 }
 
 #[tokio::test]
-async fn fenced_volume_is_detached() {
+async fn fenced_disk_needs_a_real_detach() {
     let world = World::stranded().await;
-    for (fenced_on, attached) in [("n2", "n1"), ("n1", "n2")] {
+    let (kind, name) = (&kinds::VOLUME_ATTACHMENT, world.attachment());
+    let (trivial, real) = (json!([]), json!(["external-attacher/disk"]));
+    for (fenced_on, finalizers, detached) in
+        [("n1", &trivial, false), ("n2", &real, false), ("n1", &real, true)]
+    {
+        let hold = |one: &mut Value| one["metadata"]["finalizers"] = finalizers.clone();
+        world.cluster.change(kind, &name, hold).await;
         let mark = |claim: &mut Value| {
             claim["metadata"]["annotations"][fencing::FENCED_ON] = json!(fenced_on);
         };
         world.cluster.change(&kinds::PERSISTENT_VOLUME_CLAIM, "data", mark).await;
-        assert_eq!(world.attached().await, [attached]);
+        assert_eq!(world.attached().await, ["n1"]);
+        let attachment = world.cluster.get(kind, &name).unwrap();
+        assert_eq!(attachment["metadata"]["deletionTimestamp"].is_string(), detached);
     }
 }
 

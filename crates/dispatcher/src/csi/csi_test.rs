@@ -137,3 +137,34 @@ async fn node_gets_only_node_secrets_of_bound_volumes() {
     claim.metadata.uid = Some("another".into());
     assert!(secrets(&claim).is_empty());
 }
+
+#[tokio::test]
+async fn disk_without_attachment_has_one_node() {
+    let (cluster, locks) = (Cluster::new().await, disks::DiskLocks::default());
+    let (registry, options) = (&cluster.registry, WriteOptions::default());
+    Box::pin(cluster.growing_claim()).await;
+    cluster.create("Node", json!({"metadata": {"name": "n2"}})).await;
+    let driver = json!({"apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver",
+        "metadata": {"name": "d.io"}, "spec": {"attachRequired": false}});
+    Box::pin(registry.create(driver, &options)).await.unwrap();
+    let gets = async |node: &str, wants: bool| {
+        let entries = wants.then_some(["kubernetes.io/csi/d.io^h"]);
+        let status = json!({"conditions": [], "volumesInUse": entries});
+        let status = serde_json::from_value(status).unwrap();
+        let done = Box::pin(locks.write_status(registry, node, status, TERM)).await.unwrap();
+        let has =
+            cluster.get(&kinds::NODE, "", node).await["status"]["volumesInUse"][0].is_string();
+        assert_eq!(done, has == wants);
+        has
+    };
+    let (first, second) = tokio::join!(gets("n1", true), gets("n2", true));
+    assert_ne!(first, second);
+    gets("n1", false).await;
+    assert!(gets("n2", true).await && !gets("n1", true).await);
+
+    let mut off = cluster.get(&kinds::NODE, "", "n2").await;
+    off["spec"]["taints"] =
+        json!([{"key": quorate_objects::node::OUT_OF_SERVICE, "effect": "NoExecute"}]);
+    Box::pin(registry.update(off, &options)).await.unwrap();
+    assert!(gets("n1", true).await && !gets("n2", true).await);
+}

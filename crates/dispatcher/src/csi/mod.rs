@@ -1,6 +1,7 @@
 //! CSI between a node and the masters: the objects that its agent needs to mount volumes, and the
 //! writes that a kubelet would make itself.
 
+pub(crate) mod disks;
 mod expansion;
 mod node_info;
 pub(crate) mod references;

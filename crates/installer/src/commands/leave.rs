@@ -4,7 +4,7 @@
 use std::fs;
 use std::io::{self, IsTerminal as _};
 use std::path::Path;
-use std::process::ExitCode;
+use std::process::{ExitCode, Stdio};
 use std::time::Duration;
 
 use clap::Args;
@@ -15,9 +15,10 @@ use quorate_cli::local::file::{FILE, write_atomically};
 use quorate_cli::output::print;
 use quorate_client::{Client, ClusterFile, Code, v1};
 use quorate_objects::duration;
-use tokio::time::{Instant, sleep};
+use tokio::process::Command;
+use tokio::time::{Instant, sleep, timeout};
 
-use crate::commands::purge::purge_node;
+use crate::commands::purge::{purge_node, vacate};
 use crate::machine::{
     Directories, Installed, LEFT_MARKER, SETTINGS_FILE, Unit, empty_data_dir, keys, remove_file,
     systemd,
@@ -26,6 +27,9 @@ use crate::machine::{
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long a person has to interrupt the command before PVCs are left behind.
 const OFFER_TIME: Duration = Duration::from_secs(10);
+/// A file in the data directory of an agent that has mounted a CSI volume.
+const CSI_LEDGER: &str = "csi.json";
+const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 /// How many of the pods that block a drain an error names.
 const MAX_PODS_SHOWN: usize = 10;
 /// The content of [`LEFT_MARKER`] when other masters are known to have the encryption key.
@@ -148,7 +152,7 @@ impl Leave {
         // An agent that still runs would register its Node again in a cluster without revocation.
         machine.ensure_stopped(&[Unit::Agent, Unit::Master])?;
         if installed.has(Unit::Agent) {
-            let deleted = async { leave_step(&node()?, true).await };
+            let deleted = Box::pin(delete_node(context, installed, &urls));
             if self.forced("delete the node", deleted.await)?.is_none() {
                 let name = installed.settings.get("NODE");
                 eprintln!("If the cluster goes on, run `quorate delete node {name}` there.");
@@ -249,6 +253,35 @@ impl Leave {
     }
 }
 
+/// Deletes the Node of a stopped agent. That gives its volumes to other nodes, so it comes after
+/// the removal of the pods that the drain has left, and of their mounts.
+async fn delete_node(context: &Context, installed: &Installed, urls: &[String]) -> Result<()> {
+    let (machine, cluster) = (&installed.machine, installed.cluster_id());
+    if machine.identity(Unit::Agent)?.is_some_and(|found| found.cluster_id == cluster) {
+        let dir = machine.data_dir(Unit::Agent);
+        // The pod of a CSI driver may be what carries the writes to the storage.
+        if dir.join(CSI_LEDGER).exists() {
+            sync().await?;
+        }
+        let docker = installed.settings.flag_values("AGENT_OPTIONS", "--docker").pop();
+        let count = vacate(context, &dir, docker.as_deref(), cluster, false).await?.containers;
+        print::line(&format!("removed {count} containers, and unmounted their volumes"))?;
+    }
+    let client = installed.client(context, &installed.node_file(), urls.to_vec())?;
+    leave_step(&client, true).await.map(drop)
+}
+
+/// Flushes all file systems, in a process that can be left behind if one of them hangs.
+async fn sync() -> Result<()> {
+    let done = Command::new("sync").stdout(Stdio::null()).stderr(Stdio::null()).status();
+    match timeout(SYNC_TIMEOUT, done).await {
+        Ok(Ok(status)) if status.success() => Ok(()),
+        _ => Err(CliError::local(
+            "`sync` failed or hangs; check the storage of this machine's volumes",
+        )),
+    }
+}
+
 /// A client with the credentials that `--cluster` names, for a machine that has only its node's.
 fn administrator(context: &Context, installed: &Installed) -> Result<Client> {
     if context.cluster().is_ok_and(|file| file.cluster_id == installed.cluster_id()) {
@@ -346,3 +379,7 @@ fn remove_if_empty(dir: &Path) {
     // It fails for a directory that has content or is a mount point, and both are meant to stay.
     let _ = fs::remove_dir(dir);
 }
+
+#[cfg(test)]
+#[path = "leave_test.rs"]
+mod tests;

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Args;
-use quorate_cli::context::Context;
+use quorate_cli::context::{Context, Purged};
 use quorate_cli::error::{CliError, Result};
 use quorate_cli::output::print;
 use serde::Deserialize;
@@ -50,17 +50,29 @@ pub(super) async fn purge_node(
 ) -> Result<()> {
     let Identity { cluster_id, node_name } = identity(dir)?;
     let _lock = lock(dir)?;
-    process::stop_dns(dir).await?;
-    let purged =
-        (context.hooks.purge)(docker::address(docker), cluster_id.clone(), volumes).await?;
-    (context.hooks.clean_up_node)(dir, false)
-        .map_err(|e| CliError::local(format!("cannot empty {}: {e}", dir.display())))?;
+    let purged = vacate(context, dir, docker, cluster_id.clone(), volumes).await?;
     empty_data_dir(context, dir)?;
     print::line(&format!(
         "removed {} containers, {} networks and {} volumes of cluster {cluster_id}, and the data of \
          node {node_name}",
         purged.containers, purged.networks, purged.volumes
     ))
+}
+
+/// The first half of [`purge_node`]: afterwards nothing runs or is mounted, but the agent's own
+/// files remain.
+pub(super) async fn vacate(
+    context: &Context,
+    dir: &Path,
+    docker: Option<&str>,
+    cluster_id: String,
+    volumes: bool,
+) -> Result<Purged> {
+    process::stop_dns(dir).await?;
+    let purged = (context.hooks.purge)(docker::address(docker), cluster_id, volumes).await?;
+    (context.hooks.clean_up_node)(dir, false)
+        .map_err(|e| CliError::local(format!("cannot empty {}: {e}", dir.display())))?;
+    Ok(purged)
 }
 
 /// Whose directory it is; nothing but an agent's is emptied.

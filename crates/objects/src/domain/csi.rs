@@ -12,6 +12,10 @@ use crate::values::quantity;
 /// The prefix of CSI volumes in a Node's `status.volumesInUse` and `status.volumesAttached`.
 pub const VOLUME_PREFIX: &str = "kubernetes.io/csi/";
 
+/// Network file systems, as a PV's `fsType` or as a word in its driver's name.
+const NETWORK_FILE_SYSTEMS: [&str; 10] =
+    ["cephfs", "cifs", "efs", "filestore", "glusterfs", "juicefs", "lustre", "nfs", "nfs4", "smb"];
+
 /// Whether the name is that of a CSI driver. PVs of Docker volumes also have `spec.csi`, but the
 /// agent serves them itself.
 #[must_use]
@@ -72,6 +76,38 @@ pub fn attachment_error(attachment: &VolumeAttachment) -> Option<&str> {
 pub fn is_multi_node(volume: &PersistentVolume) -> bool {
     let mut modes = volume.spec.iter().flat_map(|spec| spec.access_modes.iter().flatten());
     modes.any(|mode| mode == "ReadWriteMany" || mode == "ReadOnlyMany")
+}
+
+/// Whether the PV may be a disk that other nodes can reach, and that two of them would corrupt by
+/// mounting it. Storage of an unknown kind counts, unless it is `ReadWriteMany`.
+#[must_use]
+pub fn is_disk(volume: &PersistentVolume) -> bool {
+    let Some(spec) = &volume.spec else { return false };
+    let modes = spec.access_modes.as_deref().unwrap_or_default();
+    // A volume is staged in its first mode, whatever its pods ask for.
+    let is_read_only = modes.first().is_some_and(|mode| mode == "ReadOnlyMany");
+    if is_read_only || modes.iter().any(|mode| mode == "ReadWriteMany") {
+        return false;
+    }
+    let is_network = |name: &str| {
+        name.split(['.', '-', '/', ':']).any(|word| NETWORK_FILE_SYSTEMS.contains(&word))
+    };
+    if let Some(csi) = source(volume) {
+        let is_block = spec.volume_mode.as_deref() == Some("Block");
+        return is_block
+            || !(is_network(&csi.driver) || csi.fs_type.as_deref().is_some_and(is_network));
+    }
+    let driver = storage::driver_of(volume);
+    let option = |name: &str| driver.options.get(name).map_or("", String::as_str);
+    let is_device = option("device").starts_with("/dev/") && !option("o").contains("bind");
+    driver.shared && driver.name.as_deref().map_or(is_device, |plugin| !is_network(plugin))
+}
+
+/// Whether deleting the attachment takes the volume from its node. For a driver without
+/// `PUBLISH_UNPUBLISH_VOLUME`, the attacher reports success without a call, and sets no finalizer.
+#[must_use]
+pub fn is_revocable(attachment: &VolumeAttachment) -> bool {
+    attachment.metadata.finalizers.iter().flatten().any(|one| one.starts_with("external-attacher/"))
 }
 
 /// A driver's entry in a CSINode, if it is registered on that node.

@@ -44,3 +44,26 @@ fn only_network_storage_is_reachable_elsewhere() {
         "nodeAffinity": {"required": {"nodeSelectorTerms": [here]}},
     }))));
 }
+
+#[test]
+fn unknown_storage_counts_as_a_disk() {
+    let csi = |driver: &str, fs: &str| json!({"driver": driver, "volumeHandle": "h", "fsType": fs});
+    let docker = |mut attributes: Value| {
+        attributes["shared"] = json!("true");
+        json!({"driver": storage::DRIVER_VOLUME, "volumeHandle": "h", "volumeAttributes": attributes})
+    };
+    for (source, expected) in [
+        (csi("org.democratic-csi.iscsi", "ext4"), true),
+        (csi("example.com", ""), true),
+        (csi("example.com", "nfs"), false),
+        (csi("nfs.csi.k8s.io", ""), false),
+        (csi(storage::PROVISIONER, ""), false),
+        (docker(json!({"driver": "rexray/ebs"})), true),
+        (docker(json!({"option.device": "/dev/sdb", "option.type": "ext4"})), true),
+        (docker(json!({"option.device": "/mnt/quorate/volumes", "option.o": "bind"})), false),
+    ] {
+        let with = |modes: &[&str]| is_disk(&volume(json!({"csi": source, "accessModes": modes})));
+        assert_eq!(with(&["ReadWriteOnce", "ReadOnlyMany"]), expected, "{source}");
+        assert!(!with(&["ReadWriteOnce", "ReadWriteMany"]) && !with(&["ReadOnlyMany"]));
+    }
+}

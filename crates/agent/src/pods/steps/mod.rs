@@ -52,10 +52,13 @@ fn target(
 }
 
 /// Whether the pod may have been replaced while the node was unreachable, and must not run twice: a
-/// StatefulSet has one pod per name, and a Job's work must be done once.
+/// StatefulSet has one pod per name, a Job's work must be done once, and a volume may have moved.
 pub fn needs_leader_confirmation(context: &Context, pod: &Pod) -> bool {
     let owner = controller_of(&pod.metadata).map(|owner| owner.kind.as_str());
-    matches!(owner, Some("StatefulSet" | "Job")) && !context.objects.read().is_confirmed()
+    let is_confirmed = context.objects.read().is_confirmed();
+    !is_confirmed
+        && (matches!(owner, Some("StatefulSet" | "Job"))
+            || claims::may_move(&SharedLookup(context.objects.clone()), pod))
 }
 
 /// Executes one step for a pod that should be running. `told` is its last reported status. `limits`

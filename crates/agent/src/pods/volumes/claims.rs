@@ -115,7 +115,12 @@ pub async fn mount_sources(
                 let is_new = || mark::is_empty(folder).unwrap_or(false);
                 if disk::fs_group(pod).is_some() && (first || is_new()) {
                     let failed = |e| volume_error(&volume, format!("failed to apply fsGroup: {e}"));
-                    apply_fs_group(pod, folder).await.map_err(failed)?;
+                    match apply_fs_group(pod, folder).await {
+                        Err(error) if disk::is_refusal(&error) => {
+                            ignored.push(format!("fsGroup is not applied to every file: {error}"));
+                        }
+                        applied => applied.map_err(failed)?,
+                    }
                 }
             }
         }
@@ -166,7 +171,7 @@ async fn prepare_mounted(
             None => Err(io::Error::new(io::ErrorKind::Unsupported, NOT_VISIBLE)),
         };
         match applied {
-            Err(error) if is_refusal(&error) => {
+            Err(error) if disk::is_refusal(&error) => {
                 ignored.push(format!("fsGroup is not applied: {error}"));
             }
             Err(error) => {
@@ -186,10 +191,15 @@ async fn prepare_mounted(
     Ok(None)
 }
 
-/// Whether the storage does not let the agent change owners, as with NFS's `root_squash`.
-fn is_refusal(error: &io::Error) -> bool {
-    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
-    matches!(error.kind(), InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported)
+/// Whether the pod has a PV that is meant for one node, on shared storage that Docker mounts.
+pub fn may_move(lookup: &dyn Lookup, pod: &Pod) -> bool {
+    let namespace = pod.metadata.namespace.as_deref().unwrap_or_default();
+    let claims = storage::claims_of(pod).filter_map(|(_, name)| lookup.claim(namespace, &name));
+    claims.filter_map(|claim| lookup.volume(storage::volume_of(&claim)?)).any(|volume| {
+        let is_nfs = volume.spec.as_ref().is_some_and(|spec| spec.nfs.is_some());
+        (is_nfs || storage::driver_of(&volume).shared)
+            && !quorate_objects::csi::is_multi_node(&volume)
+    })
 }
 
 async fn apply_fs_group(pod: &Arc<Pod>, directory: &Path) -> io::Result<()> {

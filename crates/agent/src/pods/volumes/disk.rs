@@ -25,7 +25,8 @@ pub fn fs_group(pod: &Pod) -> Option<u32> {
 /// the group and the setgid bit.
 ///
 /// # Errors
-/// If changing a file's group or mode fails.
+/// If changing a file's group or mode fails. After [a refusal](is_refusal), the other files are
+/// still changed.
 pub fn apply_fs_group(pod: &Pod, folder: &Path) -> io::Result<()> {
     let Some(group) = fs_group(pod) else { return Ok(()) };
     let security = pod.spec.as_ref().and_then(|spec| spec.security_context.as_ref());
@@ -35,13 +36,33 @@ pub fn apply_fs_group(pod: &Pod, folder: &Path) -> io::Result<()> {
     if policy == Some("OnRootMismatch") && matches {
         return Ok(());
     }
-    let give = |path: &Path, found: &fs::Metadata| match give_to_group(path, found, group) {
+    change_all(folder, |path, found| give_to_group(path, found, group))
+}
+
+/// Whether the storage does not let the agent change owners, as with NFS's `root_squash`.
+pub fn is_refusal(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    matches!(error.kind(), InvalidInput | PermissionDenied | ReadOnlyFilesystem | Unsupported)
+}
+
+fn change_all(
+    folder: &Path,
+    mut change: impl FnMut(&Path, &fs::Metadata) -> io::Result<()>,
+) -> io::Result<()> {
+    let mut refusal = None;
+    let mut give = |path: &Path, found: &fs::Metadata| match change(path, found) {
+        // A directory that refuses is not entered: it may hold many snapshots of the whole volume.
+        Err(error) if is_refusal(&error) => {
+            refusal = Some(error);
+            Ok(false)
+        }
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
         given => given.map(|()| true),
     };
     // The root comes last, so that `OnRootMismatch` repeats a walk that was interrupted.
     safe_path::walk(folder, |path, found| Ok(path == folder || give(path, found)?))?;
-    give(folder, &fs::symlink_metadata(folder)?).map(drop)
+    give(folder, &fs::symlink_metadata(folder)?)?;
+    refusal.map_or(Ok(()), Err)
 }
 
 /// Sets one entry's group and mode without following symlinks: a container may have replaced the
@@ -69,6 +90,24 @@ mod tests {
     fn pod(security: &serde_json::Value) -> Pod {
         serde_json::from_value(json!({"spec": {"containers": [], "securityContext": security}}))
             .unwrap()
+    }
+
+    #[test]
+    fn refusal_does_not_end_the_walk() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in [".snapshot/old", "data/new"] {
+            fs::create_dir_all(folder.path().join(name)).unwrap();
+        }
+        let mut changed = 0;
+        let result = change_all(folder.path(), |path, _| {
+            if path.ends_with(".snapshot") {
+                return Err(io::ErrorKind::ReadOnlyFilesystem.into());
+            }
+            changed += 1;
+            Ok(())
+        });
+        assert!(is_refusal(&result.unwrap_err()));
+        assert_eq!(changed, 3, "the root, data and data/new");
     }
 
     #[test]

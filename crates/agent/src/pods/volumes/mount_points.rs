@@ -11,6 +11,8 @@ use quorate_node_fs::mount_table::MountTable;
 use quorate_node_fs::safe_path::PathFd;
 
 const NONE: Option<&str> = None;
+/// A CSI driver repairs a subPath by mounting over it.
+const MAX_STACKED_MOUNTS: usize = 256;
 const DOCKER_PID_FILE: &str = "/var/run/docker.pid";
 
 /// Bind-mounts an open file or directory at `target`. Returns false if this agent cannot create
@@ -63,10 +65,14 @@ fn create(target: &Path, directory: bool) -> io::Result<()> {
 /// Unmounts and removes a mount point. The removal is never recursive, so a failed unmount causes
 /// an error instead of data loss.
 fn remove(target: &Path) -> io::Result<()> {
-    // Make the mount a slave first, or the unmount would propagate to the mounts below a shared
-    // source.
-    let _ = mount(NONE, target, NONE, MsFlags::MS_REC | MsFlags::MS_SLAVE, NONE);
-    let _ = umount2(target, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW);
+    for _ in 0..MAX_STACKED_MOUNTS {
+        // Make the mount a slave first, or the unmount would propagate to the mounts below a shared
+        // source.
+        let _ = mount(NONE, target, NONE, MsFlags::MS_REC | MsFlags::MS_SLAVE, NONE);
+        if umount2(target, MntFlags::MNT_DETACH | MntFlags::UMOUNT_NOFOLLOW).is_err() {
+            break;
+        }
+    }
     match fs::symlink_metadata(target) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         Err(error) => Err(error),

@@ -7,6 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::{Container, Pod, Volume, VolumeMount};
+use quorate_node_fs::mount_table::MountTable;
 use quorate_node_fs::safe_path;
 use quorate_objects::pod::is_sidecar;
 use quorate_runtime::{Bind, MountSource, Propagation};
@@ -148,9 +149,7 @@ impl SubPath<'_> {
         if has_files(self.volume) {
             return Ok(real);
         }
-        let memory = paths::create_pod_memory(data_dir, paths::uid_of(self.pod))?;
-        let name = format!("{}.{}", self.container.name, self.index);
-        let target = memory.join(MOUNTS_DIR).join(name);
+        let target = self.mount_point(data_dir, root)?;
         if mount_points::bind(&opened, &target)? {
             return Ok(target);
         }
@@ -162,6 +161,21 @@ impl SubPath<'_> {
              mount that prevents that; run the agent as root in Docker's mount namespace, or mount \
              the whole volume",
         ))
+    }
+
+    /// CSI drivers of FUSE file systems repair the subPaths that are where the kubelet has them.
+    /// Those of a disk are not put there, because a rollback to 0.3 would leave the disk mounted.
+    fn mount_point(&self, data_dir: &Path, root: &Path) -> io::Result<PathBuf> {
+        let (container, index) = (&self.container.name, self.index);
+        let is_disk = |source: &str| source.starts_with("/dev/") && source != "/dev/fuse";
+        if self.volume.host_path.is_none()
+            && let Some(directory) = quorate_csi::sub_path_dir(root)
+            && MountTable::own()?.containing(root).is_some_and(|mount| !is_disk(&mount.source))
+        {
+            return Ok(directory.join(container).join(index.to_string()));
+        }
+        let memory = paths::create_pod_memory(data_dir, paths::uid_of(self.pod))?;
+        Ok(memory.join(MOUNTS_DIR).join(format!("{container}.{index}")))
     }
 
     /// Whether no other container can write to the volume. Only an emptyDir qualifies, because

@@ -1,6 +1,6 @@
 //! Directory layout of a pod's files on the node. Secrets, tokens and all mounts that the agent
-//! makes are in the agent's memory directory. Everything else is in the data directory, which thus
-//! contains no mounts.
+//! makes are in the agent's memory directory, except some subPaths of CSI volumes. Everything else
+//! is in the data directory, which thus contains no mounts.
 
 use std::io;
 use std::path::{Path, PathBuf};

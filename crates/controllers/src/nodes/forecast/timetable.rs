@@ -115,7 +115,8 @@ fn attached_claim(context: &Context, object: &Pod) -> Option<String> {
         let claim = context.get::<PersistentVolumeClaim>(namespace, &name)?;
         let volume = context.get::<PersistentVolume>("", storage::volume_of(&claim)?)?;
         let driver = context.get::<CSIDriver>("", &csi::source(&volume)?.driver);
-        (csi::needs_attachment(driver.as_deref()) && !csi::is_multi_node(&volume)).then_some(name)
+        let attached = csi::needs_attachment(driver.as_deref()) && !csi::is_multi_node(&volume);
+        (attached || csi::is_disk(&volume)).then_some(name)
     })
 }
 

@@ -6,11 +6,13 @@ mod plugin;
 mod sidecars;
 
 use std::fs;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
+use nix::errno::Errno;
 use nix::mount::{MsFlags, mount, umount};
 use quorate_client::{DeleteOptions, ListOptions};
 use quorate_objects::Typed as _;
@@ -118,6 +120,15 @@ async fn running(cluster: &TestCluster, pod: &str) -> Result<Vec<Container>> {
     Ok(all)
 }
 
+/// A mount point in n1's kubelet directory whose path contains `part`.
+fn mount_below(cluster: &TestCluster, part: &str) -> Result<String> {
+    let root = kubelet_dir(cluster, "n1")?.canonicalize()?;
+    let table = fs::read_to_string("/proc/self/mountinfo")?;
+    let mut points = table.lines().filter_map(|line| line.split(' ').nth(4));
+    let found = points.find(|point| point.contains(part) && Path::new(point).starts_with(&root));
+    found.map(str::to_owned).with_context(|| format!("nothing is mounted at {part}"))
+}
+
 /// What a real node plugin relies on: the directories exist, and are on a shared mount.
 ///
 /// `Bidirectional` needs a privileged container, which Docker 20.10 cannot start if its daemon lacks
@@ -159,6 +170,7 @@ async fn volume_follows_its_pod(cluster: Arc<TestCluster>) -> Result<()> {
     let script =
         "printf written > /data/file && touch /part/f && busybox stat -c %u:%g /data/part/f";
     has(&exec(&cluster, "first", script).await?, &["1000:2000"])?;
+    has(&mount_below(&cluster, "/volume-subpaths/pvc-")?, &["/main/1"])?;
     let context = driver.backend.state().last_context.clone();
     for (key, value) in [("tier", "fast"), ("csi.storage.k8s.io/pod.name", "first")] {
         ensure!(context.get(key).is_some_and(|found| found == value), "{context:?}");
@@ -228,6 +240,11 @@ async fn block_and_inline_volumes(cluster: Arc<TestCluster>) -> Result<()> {
     let script = "test -b /dev/xvda && printf written > /dev/xvda && busybox head -c 7 /dev/xvda \
                   && busybox blockdev --getsize64 /dev/xvda && cat /proc/mounts";
     has(&exec(&cluster, "raw", script).await?, &["written4194304", "csi /data tmpfs"])?;
+    let target = mount_below(&cluster, "/volumeDevices/publish/")?;
+    ensure!(
+        umount(target.as_str()) == Err(Errno::EBUSY),
+        "the agent does not hold the device open"
+    );
     driver.finish(&cluster).await.map(drop)
 }
 

@@ -152,3 +152,27 @@ fn needs_confirmed_attachment() {
     assert!(attached(true, false, None).is_none());
     assert!(attached(true, true, Some("2026-01-01T00:00:00Z")).is_none());
 }
+
+#[test]
+fn saved_assignments_mount_nothing() {
+    let Origin::Persistent(binding) = Bound::new(&json!({})).source().origin else { panic!() };
+    let driver = json!({"apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver",
+        "metadata": {"name": "d.io"}, "spec": {"attachRequired": false}});
+    for complete in [false, true] {
+        let set = vec![v1::Object { json: driver.to_string().into(), ..v1::Object::default() }];
+        let mut assignments = Assignments::default();
+        let message = v1::Assignments { term: 1, complete, set, ..v1::Assignments::default() };
+        assignments.apply(message).unwrap();
+        assert_eq!(inputs::attachment(&assignments, &binding.csi, "n").is_ok(), complete);
+    }
+    let may_move = |spec: Value| {
+        crate::pods::volumes::claims::may_move(
+            &Bound::new(&spec),
+            &pod(&json!([claim("a", false)])),
+        )
+    };
+    let nfs = json!({"server": "s", "path": "/"});
+    assert!(may_move(json!({"csi": null, "nfs": nfs})));
+    assert!(!may_move(json!({"csi": null, "nfs": nfs, "accessModes": ["ReadWriteMany"]})));
+    assert!(!may_move(json!({"csi": null, "local": {"path": "/data"}})));
+}

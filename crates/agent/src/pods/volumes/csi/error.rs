@@ -18,7 +18,7 @@ pub enum CsiVolumeError {
     Token(#[from] TokenError),
     #[error("there is no CSIDriver \"{driver}\" with {wanted} in its volumeLifecycleModes")]
     Lifecycle { driver: String, wanted: &'static str },
-    #[error("waiting for a master to confirm that it is attached to this node")]
+    #[error("waiting for a master to confirm that it still belongs to this node")]
     Unconfirmed,
     #[error("waiting for VolumeAttachment {name} to be attached")]
     NotAttached { name: String },
@@ -39,8 +39,14 @@ pub enum CsiVolumeError {
     NotVisible { path: PathBuf },
     #[error("failed to apply fsGroup: {source}")]
     FsGroup { source: io::Error },
-    #[error("waiting for a master to record that it is in use")]
+    #[error(
+        "waiting for a master to record that it is in use. A disk waits while another Node has it \
+         in status.volumesInUse: stop its pods there or, if that machine is powered off, taint it \
+         node.kubernetes.io/out-of-service"
+    )]
     NotInUse,
+    #[error("waiting for a master to record that its last use has ended")]
+    StillListed,
     #[error("its VolumeAttachment has just been replaced")]
     AttachmentReplaced,
     #[error("volume \"{name}\" is not mounted as a file system")]

@@ -86,12 +86,12 @@ pub(super) fn attachment(
     source: &CSIPersistentVolumeSource,
     node: &str,
 ) -> Result<MountInputs, CsiVolumeError> {
-    if !csi::needs_attachment(assignments.csi_driver(&source.driver).as_deref()) {
-        return Ok(MountInputs::default());
-    }
     // While the agent was down, the volume may have moved to another node.
     if !assignments.is_confirmed() {
         return Err(CsiVolumeError::Unconfirmed);
+    }
+    if !csi::needs_attachment(assignments.csi_driver(&source.driver).as_deref()) {
+        return Ok(MountInputs::default());
     }
     let name = csi::attachment_name(source, node);
     let found = assignments.volume_attachment(&name).filter(|found| csi::is_attached(found));

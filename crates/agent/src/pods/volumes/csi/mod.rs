@@ -14,7 +14,7 @@ use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Container, Pod};
 use quorate_assignments::SharedLookup;
 use quorate_csi::{Csi, Mounted, Scope, VolumeKind};
-use quorate_objects::csi::is_in_use;
+use quorate_objects::csi::{is_disk, is_in_use};
 use quorate_objects::pod_extensions::DevicePath;
 use quorate_runtime::{ContainerSpec, MountSource};
 
@@ -24,6 +24,8 @@ use self::source::{Origin, Source};
 pub use self::upkeep::{Upkeep, usage};
 use super::{disk, mount_points, paths, volumes_of};
 use crate::pods::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, StepError};
+use crate::pods::events::Recorder;
+use crate::pods::metadata::pod_ref;
 
 /// What a container gets from CSI volumes, beyond their mount sources.
 #[derive(Debug, Default, PartialEq)]
@@ -155,14 +157,18 @@ async fn mount(
     let driver = context.objects.read().csi_driver(&source.volume.driver);
     let policy = driver.as_ref().and_then(|driver| driver.spec.fs_group_policy.as_deref());
     let sets_group = (first || is_new) && !has_group && source.takes_fs_group(policy);
+    let (events, name) = (Recorder::new(context, pod_ref(pod)), source.names.join("\", \""));
     let (pod, is_block) = (Arc::clone(pod), source.volume.kind == VolumeKind::Block);
     let finish = move || {
         if !is_block && !mount_points::engine_sees(&path) {
             return Err(CsiVolumeError::NotVisible { path });
         }
-        if sets_group {
-            disk::apply_fs_group(&pod, &path)
-                .map_err(|source| CsiVolumeError::FsGroup { source })?;
+        if sets_group && let Err(source) = disk::apply_fs_group(&pod, &path) {
+            if !disk::is_refusal(&source) {
+                return Err(CsiVolumeError::FsGroup { source });
+            }
+            let text = format!("volume \"{name}\": fsGroup is not applied to every file: {source}");
+            events.warning(None, "VolumeSettingIgnored", text);
         }
         Ok(path)
     };
@@ -176,6 +182,15 @@ async fn publish(
     source: &Source,
 ) -> Result<Mounted, CsiVolumeError> {
     let inputs = inputs::collect(context, pod, source).await?;
+    // An entry that is left from an earlier use grants nothing: the leader may be removing it.
+    if let Origin::Persistent(binding) = &source.origin
+        && inputs.attachment.is_empty()
+        && is_disk(&binding.volume)
+        && !csi.is_reserved(&source.volume)
+        && context.objects.read().node().is_some_and(|node| is_in_use(node, &binding.csi))
+    {
+        return Err(CsiVolumeError::StillListed);
+    }
     csi.reserve(&source.volume)?;
     if let Origin::Persistent(binding) = &source.origin {
         // The leader detaches no volume that the Node lists. An attachment is never older than the
