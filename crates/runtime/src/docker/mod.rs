@@ -76,6 +76,8 @@ pub struct Docker {
     pulls: Semaphore,
     /// Held while the sandbox image is created.
     pause: Mutex<()>,
+    /// The pod network's last CIDR. Held while that network is reconciled.
+    cidr: Mutex<Option<String>>,
     held: HeldStreams,
 }
 
@@ -97,6 +99,7 @@ impl Docker {
             starts: Semaphore::new(CONCURRENT_STARTS),
             pulls: Semaphore::new(CONCURRENT_PULLS),
             pause: Mutex::default(),
+            cidr: Mutex::default(),
             held: HeldStreams::default(),
         })
     }
@@ -240,6 +243,8 @@ impl Runtime for Docker {
     }
 
     async fn ensure_network(&self, cidr: &str) -> Result<(), RuntimeError> {
+        let mut last = self.cidr.lock().await;
+        *last = Some(cidr.to_owned());
         self.reconcile_network(cidr).await
     }
 
@@ -271,6 +276,12 @@ impl Runtime for Docker {
         // it while no container used it.
         if matches!(started, Err((None, RuntimeError::NotFound(_)))) {
             Box::pin(self.ensure_pause_image()).await?;
+            started = self.run(&name, &body).await;
+        }
+        // Any prune removes the pod network while no pod uses it.
+        if matches!(started, Err((Some(_), RuntimeError::NotFound(_))))
+            && Box::pin(self.repair_network()).await
+        {
             started = self.run(&name, &body).await;
         }
         // The requested IP may be taken, or outside the network's current CIDR. Retry with any IP.

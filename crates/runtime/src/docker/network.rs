@@ -20,6 +20,14 @@ impl Docker {
         bridge::enable_hairpin(&self.owner.bridge()).await;
     }
 
+    /// Recreates the pod network if it was removed, and returns whether it exists. The next resync
+    /// reports a failure.
+    pub(super) async fn repair_network(&self) -> bool {
+        let last = self.cidr.lock().await;
+        let Some(cidr) = last.as_deref() else { return false };
+        self.reconcile_network(cidr).await.is_ok()
+    }
+
     /// Ensures that the pod network exists with this CIDR. Idempotent.
     pub(super) async fn reconcile_network(&self, cidr: &str) -> Result<(), RuntimeError> {
         let name = self.owner.network();
