@@ -28,6 +28,8 @@ class Service:
         # What the operator has asked for last: up, stop or down.
         self.state = "down"
         self.remedies = 0
+        # A directory that is restored while its service is stopped gets its files at the next start.
+        self.awaits_start = False
 
     def host(self) -> str:
         return address(self.cluster.nodes[0])
@@ -84,6 +86,7 @@ class Service:
     def launch(self, command: str) -> None:
         """Runs a command that starts the service. It may fail if a remedy is on offer."""
         self.state, seconds = "up", TIMEOUT * 2 // 3
+        self.awaits_start = False
         try:
             self.compose(f"{command} --wait-timeout {10 if self.model.destroyed else seconds}s")
         except CommandFailed as error:
@@ -124,6 +127,7 @@ class Service:
 
     def restore(self, command: str = "") -> None:
         """Names a backup only when asked to. Returns once nothing writes to the replaced volume."""
+        self.awaits_start = self.state != "up"
         command = command or f"volume restore -n {PROJECT} {self.pvc}"
         old = {pod["metadata"]["uid"] for pod in self.pods() if is_ready(pod)}
         try:

@@ -125,7 +125,7 @@ def back_up(service: Service) -> None:
 
 @step
 def move(service: Service) -> None:
-    if service.bind_mount and service.model.destroyed:
+    if service.bind_mount and (service.model.destroyed or service.awaits_start):
         ensure_serving(service)
     nodes, source = service.cluster.nodes, service.node()
     target = nodes[nodes.index(source) - 1]

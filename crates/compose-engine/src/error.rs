@@ -96,6 +96,11 @@ pub enum LocateError {
     )]
     UsedByPods { services: String },
     #[error(
+        "{path} on node {node} does not have its restored data yet; run `quorate compose up` without \
+         --data-node before you copy it, or restore it with --node"
+    )]
+    NotInstalled { path: String, node: String },
+    #[error(
         "{text}, which is not ready; wait for it, or delete the pod {pod} to do without \
          that data"
     )]

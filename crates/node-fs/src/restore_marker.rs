@@ -26,6 +26,8 @@ const BEGUN: &str = "begun";
 const DONE: &str = "done ";
 /// Followed by the node on which a hook may be running. Only ever the last line.
 const RUNNING: &str = "\nrunning ";
+/// Followed by the [`fingerprint`] after a hook's failure. Only ever the last line.
+const FAILED: &str = "\nfailed ";
 
 /// Marks a volume whose files have just been restored. The caller syncs its file system.
 ///
@@ -134,10 +136,30 @@ impl Marker {
     /// # Errors
     /// If the file system fails.
     pub fn begin(&mut self) -> io::Result<bool> {
-        if !self.has(BEGUN) && self.is_untouched()? {
+        if let Some(start) = self.text.find(FAILED) {
+            if self.text.ends_with(&format!("{FAILED}{}", fingerprint(&self.root)?)) {
+                self.text.truncate(start);
+                self.file.set_len(start as u64)?;
+                self.file.sync_all()?;
+            }
+        } else if !self.has(BEGUN) && self.is_untouched()? {
             self.append(&format!("\n{BEGUN}"))?;
         }
-        Ok(self.has(BEGUN))
+        Ok(self.is_begun())
+    }
+
+    /// Records the files as a failed hook has left them, so that [`Self::begin`] notices other changes.
+    ///
+    /// # Errors
+    /// If the file system fails.
+    pub fn set_failed(&mut self) -> io::Result<()> {
+        nix::unistd::syncfs(&self.file)?;
+        self.set_running_on(None)?;
+        self.append(&format!("{FAILED}{}", fingerprint(&self.root)?))
+    }
+
+    fn is_begun(&self) -> bool {
+        self.has(BEGUN) && !self.text.contains(FAILED)
     }
 
     /// # Errors

@@ -43,3 +43,16 @@ fn symlink_is_not_a_marker() {
     assert!(restore(root.path(), false).begin().unwrap());
     assert!(fs::read(other.path()).unwrap().is_empty());
 }
+
+#[test]
+fn failed_hook_is_not_repeated_on_other_changes() {
+    let root = tempfile::tempdir().unwrap();
+    let mut marker = restore(root.path(), true);
+    for attempt in ["half", "nearly all"] {
+        assert!(marker.begin().unwrap());
+        fs::write(root.path().join("rows"), attempt).unwrap();
+        marker.set_failed().unwrap();
+    }
+    fs::write(root.path().join("rows"), "of an application").unwrap();
+    assert!(!marker.begin().unwrap());
+}

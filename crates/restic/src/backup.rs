@@ -24,7 +24,16 @@ impl Restic<'_> {
             // A comma would begin another tag.
             tags.push(format!("lineage={},chosen={}", lineage.id.replace(',', ""), lineage.chosen));
         }
-        self.run("tag", &["--set", tags.join(",").as_str(), id.as_str()], None, SHORT).await?;
+        let tags = tags.join(",");
+        match self.run("tag", &["--set", &tags, &id], None, SHORT).await {
+            // A node that died during a backup has left a shared lock. Not every restic honours the flag.
+            Err(error)
+                if is_locked(&error) && !error.to_string().contains("locked exclusively") =>
+            {
+                self.run("tag", &["--no-lock", "--set", &tags, &id], None, SHORT).await?
+            }
+            tagged => tagged?,
+        };
         let mut all = self.list().await?;
         let made = all.snapshots.iter().find(|one| one.original.starts_with(&id));
         let made = made.ok_or(ResticError::Unproven("tag"))?.summary();

@@ -235,6 +235,9 @@ impl<'a> Data<'a> {
             }
             earlier.claims = claims.unwrap_or_else(|| state.claims.clone());
             earlier.volumes = volumes.iter().flatten().filter_map(|one| one.typed().ok()).collect();
+        } else if starts && state.claims.iter().any(|claim| claims::pinned_path(claim).is_some()) {
+            let volumes = deployed.list_everywhere(PERSISTENT_VOLUME, "").await?;
+            earlier.volumes = volumes.iter().flatten().filter_map(|one| one.typed().ok()).collect();
         }
         Ok(earlier)
     }

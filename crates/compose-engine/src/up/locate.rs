@@ -9,8 +9,9 @@ use std::path::Path;
 use quorate_cli::json::{condition, list};
 use quorate_client::Object;
 use quorate_compose::translate::{AnonymousVolume, DataGroup, DockerVolume, Workload, overlaps};
+use quorate_objects::k8s_openapi::api::core::v1::PersistentVolume;
 use quorate_objects::storage::node_affinity;
-use quorate_objects::volume_identity::data_node;
+use quorate_objects::volume_identity::{Identity, data_node};
 
 use super::earlier::Earlier;
 use super::host::{Content, Host};
@@ -107,6 +108,15 @@ pub fn locate<'a>(group: &DataGroup, facts: &Facts<'a>) -> Result<Location<'a>, 
     Ok(search.found)
 }
 
+/// Whether a pin's data is in its PV, from which only its next pod installs it in the directory.
+fn is_parked(pin: &Object, volumes: &[PersistentVolume]) -> bool {
+    let own = volumes
+        .iter()
+        .find(|one| one.metadata.name.as_deref() == pin.value["spec"]["volumeName"].as_str());
+    own.map(Identity::of)
+        .is_some_and(|it| it.directory.is_none() && it.mark.is_some() && it.loss.is_none())
+}
+
 /// The reasons for which a group may start without the data that its user expects. `all` are the
 /// groups of the whole file.
 pub fn surprises(
@@ -200,6 +210,10 @@ impl<'a> Search<'a, '_> {
             let (Some(path), Some(node)) = (path, node_of(pin)) else { continue };
             is_pinned = true;
             match self.stated {
+                Some(stated) if stated != node && is_parked(pin, &facts.earlier.volumes) => {
+                    let (path, node) = (path.display().to_string(), node.to_owned());
+                    return Err(LocateError::NotInstalled { path, node });
+                }
                 Some(stated) if stated != node => self.found.overruled.push(pin),
                 _ => self.clue(node, format!("{} is on node {node}", path.display())),
             }

@@ -186,3 +186,16 @@ fn a_moved_pin_and_another_project_directory_are_warned_of() {
     let warning = warn(&world.claims, &Location { node, overruled, adoptions: Vec::new() });
     assert!(warning.contains("on node n1; nothing is copied from node n2"), "{warning}");
 }
+
+#[test]
+fn a_restored_pin_does_not_move_before_it_is_installed() {
+    let mut world = World::new();
+    world.pin("/srv/db", "n1");
+    world.claims[0].value["spec"]["volumeName"] = json!("pv");
+    let mut volume = serde_json::from_value(json!({"metadata": {"name": "pv"}})).unwrap();
+    Identity { mark: Some("m".into()), ..Identity::default() }.store(&mut volume);
+    world.earlier.volumes.push(volume);
+    world.stated.insert("db".into(), "n2".into());
+    let found = world.locate("services: {db: {image: i, volumes: ['/srv/db:/d']}}");
+    assert!(matches!(found, Err(LocateError::NotInstalled { .. })), "{found:?}");
+}

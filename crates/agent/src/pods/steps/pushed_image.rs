@@ -15,6 +15,7 @@ use crate::pods::events::Recorder;
 /// Attempts before a failure is reported, so that the loss of one master or node delays a pod only
 /// briefly.
 const ATTEMPTS: usize = 3;
+const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// An image's name in the engine, and its details.
@@ -117,6 +118,12 @@ async fn load(
         reserved = Some(context.disk.reserve_files(engine, amount).await?);
     }
     context.runtime.load_image(archive).await?;
+    // Docker does not sync the layers, and would keep them truncated after a power cut.
+    if let Some(engine) = context.host.image_dir().map(std::path::Path::to_owned) {
+        let sync =
+            move || std::fs::File::open(engine).map(|directory| nix::unistd::syncfs(&directory));
+        let _ = tokio::time::timeout(SYNC_TIMEOUT, quorate_host::spawn_blocking(sync)).await;
+    }
     drop((permit, reserved));
     context.pulled.record_pull(&image.local_name()).await;
     let found = find(context, image).await?;

@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{
 use quorate_objects::own::operation::Type;
 use quorate_objects::volume_access::{self, Holder};
 use quorate_objects::volume_backup::RESTORE_OPERATION;
+use quorate_objects::volume_identity::Loss;
 use quorate_objects::{Typed, kinds, node, pod, storage};
 use quorate_registry::{Object, Propagation};
 
@@ -100,7 +101,12 @@ pub(super) async fn running(run: &Run, wanted: &Pod) -> StepResult<Arc<Pod>> {
             .get::<Node>("", name)
             .is_none_or(|found| !has_begun && !node::is_ready(&found))
     };
-    if !pod::is_active(&object) {
+    let loss = storage::claims_of(&object).find_map(|(_, name)| {
+        Loss::of_claim(&*run.context().get::<Claim>(run.namespace(), &name)?)
+    });
+    if let Some(loss) = loss {
+        Err(StepError::Failed(format!("{loss}; see `quorate status`")))
+    } else if !pod::is_active(&object) {
         Err(StepError::Failed(format!("pod {name}, which mounts the volume, was stopped")))
     } else if let Some(node) = pod::node_name(&object).filter(is_lost) {
         Err(StepError::Failed(format!("node {node} is not ready")))

@@ -268,7 +268,7 @@ impl Start<'_> {
         let done = result.is_ok().then(|| self.spec.name.clone());
         let record = move |marker: &mut Marker| match &done {
             Some(name) => marker.set_done(name),
-            None => marker.set_running_on(None),
+            None => marker.set_failed(),
         };
         let recorded = update(due, record).await;
         result?;
