@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep};
 
 use super::claims;
 use super::deployed::{
-    Deployed, KINDS, POLL_INTERVAL, VOLUME, check_services, has_owner, is_workload, label,
-    one_off_of, reference, service_name, service_of,
+    Deployed, KINDS, POLL_INTERVAL, VOLUME, check_services, has_owner, is_terminating, is_workload,
+    label, one_off_of, reference, service_name, service_of,
 };
 use super::project::ProjectArgs;
 use super::shutdown::{self, REMOVAL_TIMEOUT, waves};
@@ -248,6 +248,13 @@ impl Down {
             }
         }
         for (volume, why) in &plan.kept_volumes {
+            if is_terminating(volume) {
+                eprintln!(
+                    "Volume {} was deleted earlier, and goes with its last pod.",
+                    volume.name
+                );
+                continue;
+            }
             eprintln!("Kept volume {}: {why}.", volume.name);
         }
     }

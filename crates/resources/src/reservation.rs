@@ -231,7 +231,9 @@ fn reserve_of(disk: Filesystem, threshold: Footprint) -> Footprint {
 /// The path for a message, in which `/proc/self/fd/N` would say nothing.
 fn shown(path: &Path) -> PathBuf {
     let target = path.starts_with("/proc/self/fd").then(|| fs::read_link(path).ok());
-    target.flatten().unwrap_or_else(|| path.to_owned())
+    target.flatten().unwrap_or_else(|| {
+        if path.starts_with("/proc/self/fd") { "the volume".into() } else { path.to_owned() }
+    })
 }
 
 fn unknown(path: &Path, source: io::Error) -> NoSpace {

@@ -51,7 +51,12 @@ impl Restic<'_> {
             let ids = members(&all.snapshots, &[name.to_owned()]);
             let bytes = Some(self.size("raw-data", &ids).await?);
             let backups = u32::try_from(ids.len()).unwrap_or(u32::MAX);
-            sizes.push(Leftover { name: format!("series/{name}"), bytes, backups });
+            sizes.push(Leftover {
+                name: format!("series/{name}"),
+                bytes,
+                backups,
+                superseded: false,
+            });
         }
         Ok(sizes)
     }

@@ -265,7 +265,7 @@ impl VolumeBackups {
             path.filter(|_| is_own).ok_or_else(|| BackupError::UnknownVolume(name.into()))?;
         let usage = blocking("measure the volume", SHORT, move || Ok(tree_usage(&path))).await?;
         let bytes = (usage.inodes > 0).then_some(usage.bytes);
-        outcome.sizes = vec![Leftover { name: name.to_owned(), bytes, backups: 0 }];
+        outcome.sizes = vec![Leftover { name: name.to_owned(), bytes, ..Leftover::default() }];
         outcome.succeeded = true;
         Ok(())
     }

@@ -148,7 +148,7 @@ pub async fn swap_back(
         if replaced_by(previous) != storage::volume_of(claim) {
             let mut bound = taking_over(previous, None, claim);
             bound.metadata.annotations.get_or_insert_default().remove(REPLACED_BY);
-            Lineage { chosen: true, ..Lineage::of(previous) }.store(&mut bound);
+
             context.update(&bound).await?;
         }
         let mut left = set_aside(&present, previous);

@@ -94,6 +94,9 @@ impl List {
                 if let Some(problem) = &entry.problem {
                     eprintln!("Warning: {problem}");
                 }
+                if entry.status.backups.is_empty() && !self.refresh {
+                    eprintln!("No backup is known; --refresh looks for those of an earlier PVC.");
+                }
                 backup_rows(&entry.status, now)
             }
             None => claim_rows(&entries, self.all_namespaces, now),
@@ -198,7 +201,12 @@ fn claim_rows(entries: &[Entry], with_namespace: bool, now: Timestamp) -> Vec<Ve
             Some(problem) => problem.as_str(),
             None if record.error.is_some() => "the last backup failed",
             None if record.backups.is_empty() => "no backup",
-            None if entry.backed_up == Some(false) => "only backups of an earlier volume",
+            None if !entry
+                .backed_up
+                .unwrap_or(record.last_success.is_some() || record.restored.is_some()) =>
+            {
+                "only backups of an earlier volume"
+            }
             None if record.off_cluster => "ok",
             None => "only on the cluster's machines",
         };

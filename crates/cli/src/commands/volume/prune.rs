@@ -4,7 +4,7 @@ use clap::Args;
 use quorate_client::ListOptions;
 use quorate_objects::own::operation::{Spec, Type};
 use quorate_objects::own::volume_backup::VolumeBackup;
-use quorate_objects::volume_backup::{Leftover, default_backup};
+use quorate_objects::volume_backup::Leftover;
 
 use super::claim_name::parse_claim;
 use super::request::{Claim, confirm};
@@ -15,7 +15,7 @@ use crate::output::{print, size, table};
 
 #[derive(Args, Debug)]
 pub struct Prune {
-    /// Only this PVC. If it was deleted, all of its backups are removed
+    /// Only this PVC, and also what may be the last copy of some data, such as all backups of a deleted PVC
     #[arg(value_name = "PVC", value_parser = parse_claim)]
     claim: Option<String>,
     /// The PVCs of all namespaces
@@ -48,31 +48,40 @@ impl Prune {
         let (mut removals, mut failures) = (Vec::new(), Vec::new());
         for (namespace, name) in &names {
             let claim = Claim { client: &client, namespace, name };
-            let (found, is_last_copy) = match Box::pin(leftovers(claim)).await {
+            let found = match Box::pin(leftovers(claim)).await {
                 Ok(found) => found,
                 Err(error) => {
                     failures.push(format!("{namespace}/{name}: {}", error.message()));
                     continue;
                 }
             };
-            let (removes, action) = match (is_last_copy, &self.claim) {
-                (false, _) => (true, "remove"),
-                (true, Some(_)) => (true, "remove, although it may be the last copy"),
-                (true, None) => (false, "keep: it may be the last copy; name the PVC to remove it"),
-            };
-            rows.extend(found.iter().map(|one| {
+            for one in &found {
+                let action = match (one.superseded, &self.claim) {
+                    (true, _) => "remove",
+                    (false, Some(_)) => "remove, although it may be the last copy",
+                    (false, None) => "keep: it may be the last copy; name the PVC to remove it",
+                };
                 let size = one.bytes.map_or_else(|| "<unknown>".to_owned(), size::bytes);
-                vec![
+                rows.push(vec![
                     format!("{namespace}/{name}"),
                     one.name.clone(),
                     one.backups.to_string(),
                     size,
                     action.to_owned(),
-                ]
-            }));
-            if removes && !found.is_empty() && !self.dry_run {
-                removals.push((claim, found.into_iter().map(|one| one.name).collect()));
+                ]);
             }
+            let doomed = found
+                .into_iter()
+                .filter(|one| !self.dry_run && (one.superseded || self.claim.is_some()));
+            // Separately, because only an administrator may remove PVs.
+            let (volumes, series): (Vec<_>, _) =
+                doomed.map(|one| one.name).partition(|name| name.starts_with("pv/"));
+            removals.extend(
+                [volumes, series]
+                    .into_iter()
+                    .filter(|names| !names.is_empty())
+                    .map(|names| (claim, names)),
+            );
         }
         if rows.len() > 1 {
             print::text(&table::render(&rows))?;
@@ -93,14 +102,10 @@ impl Prune {
     }
 }
 
-/// A PVC's leftovers, and whether they may hold data that has no other copy: the PVC was deleted, or
-/// has started empty since.
-async fn leftovers(claim: Claim<'_>) -> Result<(Vec<Leftover>, bool)> {
+async fn leftovers(claim: Claim<'_>) -> Result<Vec<Leftover>> {
     operation::run(claim.client, claim.namespace, claim.spec(Type::PruneBackups)).await?;
-    let record = match claim.client.get_as::<VolumeBackup>(claim.namespace, claim.name).await {
-        Err(error) if error.is_not_found() => return Ok((Vec::new(), false)),
-        found => found?.status,
-    };
-    let is_last_copy = record.uid.is_empty() || default_backup(&record.backups, None).is_err();
-    Ok((record.leftovers, is_last_copy))
+    match claim.client.get_as::<VolumeBackup>(claim.namespace, claim.name).await {
+        Err(error) if error.is_not_found() => Ok(Vec::new()),
+        found => Ok(found?.status.leftovers),
+    }
 }

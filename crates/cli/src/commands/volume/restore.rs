@@ -7,6 +7,7 @@ use quorate_client::{DeleteOptions, ListOptions, WriteOptions};
 use quorate_objects::k8s_openapi::api::core::v1::{Node, PersistentVolumeClaim, Pod};
 use quorate_objects::own::operation::Type;
 use quorate_objects::volume_backup::{self, Record, Stage, clear_restore, request_restore};
+use quorate_objects::volume_protection::PINNED_PATH;
 use quorate_objects::{Typed as _, duration, names, node, pod, storage, time, volume_access};
 use serde_json::json;
 
@@ -115,6 +116,11 @@ impl Restore {
         if let Some(error) = missing_backup(&record).filter(|_| is_new && is_pending(&done)) {
             Box::pin(remove(claim, &done)).await?;
             return Err(CliError::local(format!("{error}\nDeleted the new PVC {}.", claim.name)));
+        }
+        if let Some(path) = done.metadata.annotations.as_ref().and_then(|all| all.get(PINNED_PATH))
+            && record.restore_error.is_none()
+        {
+            eprintln!("{path} gets the restored files when its service starts.");
         }
         self.report(
             &record,

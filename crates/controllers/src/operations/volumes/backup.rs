@@ -100,6 +100,12 @@ fn place(run: &Run, claim: &Claim) -> StepResult {
     users.retain(|one| {
         pod::is_active(one) && volume_access::is_placed_user(one, run.spec().claims())
     });
+    if let Some(failing) = users.iter().find(|one| has_failing_restore_hook(one)) {
+        let name = failing.metadata.name.as_deref().unwrap_or_default();
+        return Err(StepError::Failed(format!(
+            "{RESTORE_HOOK} of pod {name} fails; see `quorate describe pod`"
+        )));
+    }
     let is_running = |object: &Pod| pod::phase(object) == "Running";
     let best = users.iter().max_by_key(|one| (is_running(one), has_hooks(one), pod::is_ready(one)));
     if let Some(starting) =
@@ -212,6 +218,9 @@ fn note(run: &Run, claim: &Claim, record: &mut Record, outcome: Outcome) {
         }
         (record.off_cluster, record.node, record.failures) =
             (outcome.off_cluster, run.status().node, 0);
+    } else {
+        // The cause may be the repository.
+        record.last_check = None;
     }
     if let Some(verified) = outcome.verified {
         record.verify_error = verified.err().map(|why| why.chars().take(MAX_ERROR_CHARS).collect());
@@ -246,6 +255,13 @@ async fn end(run: Run) -> StepResult {
         }
     };
     record::change(&run, end).await
+}
+
+/// Its volume is half rebuilt, and must not become the newest backup.
+fn has_failing_restore_hook(object: &Pod) -> bool {
+    let mut waiting = pod::container_statuses(object)
+        .filter_map(|status| status.state.as_ref()?.waiting.as_ref());
+    waiting.any(|state| state.reason.as_deref() == Some("RestoreHookError"))
 }
 
 fn has_hooks(object: &Pod) -> bool {

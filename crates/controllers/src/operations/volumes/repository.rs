@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::{Node, PersistentVolume};
+use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod};
 use quorate_objects::node_features::{self, Feature};
 use quorate_objects::volume_backup::task::{Action, MAX_LISTED, Outcome, Task};
-use quorate_objects::volume_backup::{Leftover, REPLACED_BY, Record, Restore};
-use quorate_objects::{fnv, node, storage, time, volume_access, volume_identity};
+use quorate_objects::volume_backup::{Leftover, Lineage, REPLACED_BY, Record, Restore};
+use quorate_objects::{fnv, node, pod, storage, time, volume_access, volume_identity};
 
 use super::{
     able_node, backup, claim_name, destination, find_claim, record, run_on_node, volume_of,
@@ -140,12 +140,42 @@ fn needed_series(run: &Run, record: &Record) -> StepResult<Vec<String>> {
         .collect())
 }
 
+/// The lines from which the PVC's volume descends. None until an application has proven that volume.
+fn superseded_lines(run: &Run, record: &Record) -> Vec<String> {
+    let (context, name) = (run.context(), claim_name(run));
+    let pods = context.list::<Pod>(Some(run.namespace()));
+    let serves = pods
+        .iter()
+        .any(|one| pod::is_active(one) && pod::is_ready(one) && volume_access::is_user(one, name));
+    let volume = find_claim(run, name).and_then(|claim| volume_of(context, &claim));
+    match volume
+        .filter(|it| serves && record.restored_changed.is_none() && record.restorable(it).is_some())
+    {
+        Some(volume) => {
+            Lineage::of(&volume).ancestry(&record.backups).into_iter().map(str::to_owned).collect()
+        }
+        None => Vec::new(),
+    }
+}
+
 fn wanted(run: &Run) -> &[String] {
     run.spec().remove.as_deref().unwrap_or_default()
 }
 
 async fn list(run: Run) -> StepResult {
     let mut found = check(&run, true).await?;
+    run.context().caught_up().await?;
+    let listed = record::of_repository(&run)?;
+    let lines = superseded_lines(&run, &listed);
+    for one in &mut found {
+        let mut members = listed
+            .backups
+            .iter()
+            .filter(|it| one.name.strip_prefix("series/") == Some(&it.series))
+            .peekable();
+        one.superseded = members.peek().is_some()
+            && members.all(|it| lines.iter().any(|line| line == it.line()));
+    }
     for volume in left_volumes(&run) {
         let name = format!("pv/{}", volume.metadata.name.as_deref().unwrap_or_default());
         let mut bytes = None;
@@ -156,7 +186,12 @@ async fn list(run: Run) -> StepResult {
             let measured = ask(&run, &format!("measuring {name}"), Some(node), action).await;
             bytes = measured.ok().and_then(|outcome| outcome.sizes.first()?.bytes);
         }
-        found.push(Leftover { name, bytes, backups: 0 });
+        found.push(Leftover {
+            name,
+            bytes,
+            backups: 0,
+            superseded: lines.contains(&Lineage::of(&volume).id),
+        });
     }
     run.context().caught_up().await?;
     let record = record::of_repository(&run)?;

@@ -12,6 +12,7 @@ use quorate_objects::volume_backup::{
     Lineage, Problem, RESTORE_OPERATION, RESTORED_FROM, Record, Repository, Restore, Stage,
     clear_restore, default_backup,
 };
+use quorate_objects::volume_protection::PINNED_PATH;
 use quorate_objects::{affinity, fnv, kinds, node, pod, storage};
 use quorate_registry::{EventType, Propagation};
 
@@ -97,6 +98,9 @@ async fn prepare(run: Run) -> StepResult {
     source(context, &claim, run.spec())?;
     let node = target(context, &claim, run.spec())?;
     check_default(&run, &claim, node.as_deref())?;
+    if request_of(&claim, run.spec()).is_none_or(|request| !request.recovery) {
+        check_pin(context, &claim)?;
+    }
     run.set(|status| (status.node, status.sources) = (node, vec![source_of(context, &claim)]));
     let job = record::job(&run, Stage::Restoring);
     record::change(&run, |record, _| (record.job, record.restore_error) = (Some(job), None)).await
@@ -119,6 +123,31 @@ fn check_default(run: &Run, claim: &Claim, node: Option<&str>) -> StepResult {
         let known = record.known(volume_of(context, claim).as_deref());
         default_backup(&record.backups, known.as_ref())
             .map_err(|why| StepError::Failed(format!("the repository {why}")))?;
+    }
+    Ok(())
+}
+
+/// After a project was renamed, a pin of another namespace has the same directory.
+fn check_pin(context: &Context, claim: &Claim) -> StepResult {
+    let place = |one: &Claim| {
+        Some((one.metadata.annotations.as_ref()?.get(PINNED_PATH)?.clone(), node_of(context, one)?))
+    };
+    let Some(own) = place(claim) else { return Ok(()) };
+    let is_used = |one: &Claim| {
+        context.list::<Pod>(Some(namespace_of(one))).iter().any(|it| {
+            pod::is_active(it)
+                && pod::phase(it) == "Running"
+                && volume_access::is_user(it, name_of(one))
+        })
+    };
+    let all = context.list::<Claim>(None);
+    if all.iter().any(|one| {
+        one.metadata.uid != claim.metadata.uid && place(one).as_ref() == Some(&own) && is_used(one)
+    }) {
+        return Err(StepError::Failed(format!(
+            "another project uses {}; take that down, restore, and start this project to install the files",
+            own.0
+        )));
     }
     Ok(())
 }
@@ -268,6 +297,7 @@ async fn end(run: Run) -> StepResult {
         if has_other || (!is_alone && request.is_none()) {
             return;
         }
+        record.last_check.take_if(|_| error.is_some());
         record.restore_error = error;
         let is_retried = record.restore_error.is_some() && record.restored != spec.request;
         if let Some(request) = request.filter(|request| request.recovery && is_retried) {

@@ -374,7 +374,11 @@ fn listing(series: &[&str]) -> Option<Outcome> {
         )
         .unwrap()
     };
-    let size = |id: &&str| Leftover { name: format!("series/{id}"), bytes: Some(1), backups: 1 };
+    let size = |id: &&str| Leftover {
+        name: format!("series/{id}"),
+        bytes: Some(1),
+        ..Leftover::default()
+    };
     Some(Outcome {
         succeeded: true,
         verified: Some(Ok(())),
@@ -396,6 +400,11 @@ async fn a_restore_is_undone_and_its_volume_pruned() {
     assert_eq!(operate(&cluster, Type::RestoreVolume, None).await, None);
     assert_eq!(record(&cluster).restored_changed.as_deref(), Some("bb"));
     let restored = volume();
+    cluster.until("the pod runs", |c| c.ready() == 1).await;
+    assert_eq!(operate(&cluster, Type::PruneBackups, None).await, None);
+    let superseded: Vec<bool> =
+        record(&cluster).leftovers.iter().map(|one| one.superseded).collect();
+    assert_eq!(superseded, [false, false], "the restored backup descends from neither");
     for expected in [&original, &restored, &original] {
         assert_eq!(operate(&cluster, Type::UndoRestore, None).await, None);
         assert_eq!((&volume(), has_annotation(&cluster, HOLD)), (expected, false));

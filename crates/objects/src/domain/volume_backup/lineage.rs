@@ -46,6 +46,24 @@ impl Lineage {
         Self { id: format!("{backup}{job:08x}"), chosen: true }
     }
 
+    /// The IDs of this line and of those from which restores lead to it, as far as `all` shows.
+    #[must_use]
+    pub fn ancestry<'a>(&'a self, all: &'a [Backup]) -> Vec<&'a str> {
+        let (mut lines, mut current) = (vec![self.id.as_str()], Some(self));
+        while let Some(base) =
+            current.and_then(|line| line.base(all)).filter(|base| !lines.contains(&base.line()))
+        {
+            lines.push(base.line());
+            current = base.lineage.as_ref();
+        }
+        lines
+    }
+
+    /// The backup from which it was restored.
+    pub(super) fn base<'a>(&self, all: &'a [Backup]) -> Option<&'a Backup> {
+        all.iter().find(|one| self.chosen && self.id.starts_with(&one.id))
+    }
+
     pub fn store(&self, volume: &mut PersistentVolume) {
         annotate(&mut volume.metadata, LINEAGE, self);
     }
@@ -96,8 +114,8 @@ pub fn default_backup<'a>(
     }
     // Backups of release 0.3 have only a series, which later backups of the same volume share.
     let line: Vec<&Backup> = all.iter().filter(|one| one.line() == newest.line()).collect();
-    let is_related = |one: &&Backup| match one.lineage {
-        Some(_) => one.line() == newest.line(),
+    let is_related = |one: &&Backup| match &one.lineage {
+        Some(lineage) => lineage.ancestry(all).contains(&newest.line()),
         None => line.iter().any(|known| known.series == one.series),
     };
     let is_chosen = newest.lineage.as_ref().is_some_and(|lineage| lineage.chosen);

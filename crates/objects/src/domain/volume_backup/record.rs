@@ -55,7 +55,7 @@ impl Backup {
 
 /// A series of backups or a PV, and the space that it takes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
+#[serde(default, rename_all = "camelCase")]
 pub struct Leftover {
     /// `series/ID` or `pv/NAME`.
     pub name: String,
@@ -63,6 +63,8 @@ pub struct Leftover {
     pub bytes: Option<u64>,
     /// Of a series: the number of its backups.
     pub backups: u32,
+    /// The PVC's present volume descends from it, is backed up, and has a ready pod.
+    pub superseded: bool,
 }
 
 /// The state of a PVC's backups.
@@ -221,9 +223,7 @@ impl Record {
             annotation(meta, LINEAGE).is_none() && meta.name.as_ref() == Some(&self.volume);
         let legacy = self.backups.first().filter(|newest| newest.lineage.is_none() && is_unchanged);
         let own = self.backups.iter().find(|one| one.line() == lineage.id);
-        own.or(legacy).or_else(|| {
-            self.backups.iter().find(|one| lineage.chosen && lineage.id.starts_with(&one.id))
-        })
+        own.or(legacy).or_else(|| lineage.base(&self.backups))
     }
 
     /// [`Self::backup_of`], unless there is a doubt that it can be restored.
@@ -250,7 +250,7 @@ impl Record {
             self.vanished.take().filter(|old| listed.iter().all(|one| one.id != old.id));
         self.vanished = gone.cloned().or(still_gone);
         if gone.is_some() {
-            self.last_success = None;
+            (self.last_success, self.last_verified) = (None, None);
         }
         // An agent of release 0.3 stores neither in the repository.
         for backup in &mut listed {

@@ -214,3 +214,12 @@ fn a_backup_that_disappears_is_noticed_and_one_that_expires_is_not() {
     record.note_listing(vec![backup("03-04T00:00", "a")], Some("r2".into()));
     assert_eq!(record.vanished, Some(next));
 }
+
+#[test]
+fn an_undone_restore_is_no_break() {
+    let base = in_line("03-01T00:00", "a", false);
+    let branch = Lineage::restored(&base.id, 1);
+    let all = [in_line("03-03T00:00", "a", false), in_line("03-02T00:00", &branch.id, true), base];
+    assert_eq!(branch.ancestry(&all), [branch.id.as_str(), "a"]);
+    assert_eq!(default_backup(&all, None), Ok(&all[0]));
+}
