@@ -11,13 +11,11 @@ use quorate_objects::fnv;
 use quorate_objects::k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use quorate_objects::pod::{NODE_LOST, NODE_UNAVAILABLE};
 use quorate_objects::storage::{DATA_FINALIZER, PROVISIONER, SELECTED_NODE, VOLUME_PROTECTION};
-use quorate_objects::volume_backup::{RESTORE, Record, Restore};
+use quorate_objects::volume_backup::{Record, Restore};
 use quorate_objects::volume_identity::{ACCEPT_LOSS, Loss};
 use serde_json::{Value, json};
 
 use super::deployed::{Deployed, VOLUME, annotation, has_ended, is_terminating};
-use super::up::is_live;
-use super::volumes::kept_by_user;
 
 /// Annotation of a PV and its PVC: the Docker volume, which existed before them.
 const ADOPTED_ANNOTATION: &str = "quorate.dev/adopted";
@@ -77,27 +75,6 @@ pub fn blocker(claim: &Object) -> Option<String> {
         "{loss}; run `quorate volume restore {target}`, or `quorate volume accept-loss {target}` to \
          go on without that data"
     ))
-}
-
-/// Checks that replacing a workload's pods completes no deletion of a volume, and overtakes no restore.
-pub fn check_settled(workload: &Value, claims: &[Object], pods: &[Object]) -> Result<()> {
-    let live: Vec<&Object> = pods.iter().filter(|pod| is_live(pod)).collect();
-    for claim in listed_by(workload, claims) {
-        let (name, namespace) = (&claim.name, &claim.namespace);
-        if is_terminating(claim) && kept_by_user(&live, name).is_some() {
-            return Err(CliError::local(format!(
-                "the PVC {name} was deleted, and goes as soon as its pods stop; to keep its data, run \
-                 `quorate volume backup -n {namespace} {name}`, `quorate compose down`, `quorate \
-                 volume restore -n {namespace} {name}` and `quorate compose up`"
-            )));
-        }
-        if !is_placed(claim) && annotation(&claim.value, RESTORE).is_some() {
-            let why = blocker(claim);
-            let why = why.as_deref().unwrap_or("run this command again when that has finished");
-            return Err(CliError::local(format!("the PVC {name} is being restored; {why}")));
-        }
-    }
-    Ok(())
 }
 
 pub fn node_name(pod: &Object) -> &str {

@@ -256,7 +256,7 @@ impl Restart {
         let (volumes, pods) =
             (found.deployed.list_all(VOLUME).await?, found.deployed.list(&["Pod"]).await?);
         for workload in &workloads {
-            claims::check_settled(&workload.value, &volumes, &pods)?;
+            crate::up::settled::check_settled(&workload.value, &volumes, &pods)?;
         }
         found.warn_of_stopped_dependencies(&workloads);
         found.start(workloads, &self.services, Action::Restart, &self.wait).await

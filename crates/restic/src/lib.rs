@@ -19,6 +19,7 @@ use quorate_objects::volume_backup::NoDefault;
 
 pub use self::draft::{Draft, Plan, Saved};
 pub use self::listing::{Listing, Snapshot};
+pub use self::maintenance::is_damage;
 pub use self::root::Root;
 pub use self::runner::{LONG, Restic, SHORT};
 

@@ -104,11 +104,14 @@ fn members<'a>(all: &'a [Snapshot], series: &[String]) -> Vec<&'a str> {
     all.iter().filter(is_member).map(|one| one.id.as_str()).collect()
 }
 
-fn is_damage(error: &ResticError) -> bool {
+/// Whether the error shows that the repository's content is wrong.
+#[must_use]
+pub fn is_damage(error: &ResticError) -> bool {
     match error {
         ResticError::Unreadable(_) | ResticError::NoConfig(_) => true,
         ResticError::Failed { command, code: Some(_), message } if !is_unreachable(message) => {
-            *command == "check" || message.contains("damaged") || message.contains("no key found")
+            let signs = ["damaged", "no key found", "verification failed", "invalid data"];
+            *command == "check" || signs.iter().any(|sign| message.contains(sign))
         }
         _ => false,
     }

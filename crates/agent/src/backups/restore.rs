@@ -2,7 +2,7 @@
 
 use quorate_objects::volume_backup::Known;
 use quorate_objects::volume_backup::task::Outcome;
-use quorate_restic::Restic;
+use quorate_restic::{Restic, is_damage};
 use quorate_runtime::footprint::Footprint;
 
 use super::BackupError;
@@ -21,7 +21,10 @@ pub(super) async fn run(
     let snapshot = restic.choose(&all, wanted, known)?;
     let needed = Footprint { bytes: restic.space_for(snapshot).await?, inodes: snapshot.inodes() };
     let _space = volume.context.disk.reserve_files(&volume.root.path(), needed).await?;
-    restic.restore(snapshot, &volume.root).await?;
+    let restored = restic.restore(snapshot, &volume.root).await;
+    outcome.verified =
+        restored.as_ref().err().filter(|it| is_damage(it)).map(|it| Err(it.to_string()));
+    restored?;
     outcome.succeeded = true;
     outcome.backup = Some(snapshot.short_id.clone());
     outcome.restored = Some(snapshot.summary());

@@ -19,10 +19,10 @@ use tokio::sync::watch;
 
 use super::fencing::Fencing;
 use super::host_ports::HostPorts;
+use super::identities::Identities;
 use super::outbox::Outbox;
 use super::shutdown::Shutdown;
 use super::tokens::TokenCache;
-use super::volumes::identity::Identities;
 use crate::eviction::{Evictions, PulledImages};
 use crate::images::PushedImages;
 use crate::log_links::LogLinks;

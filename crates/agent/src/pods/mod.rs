@@ -9,6 +9,7 @@ mod etc_files;
 pub mod events;
 pub mod fencing;
 pub mod host_ports;
+pub mod identities;
 pub mod manager;
 pub mod metadata;
 pub mod outbox;

@@ -141,7 +141,7 @@ impl<'a> Data<'a> {
         self.check_stated(stated)?;
         let State { claims, pods, nodes } = self.state;
         for workload in &self.selected {
-            claims::check_settled(&workload.object, claims, pods)?;
+            super::settled::check_settled(&workload.object, claims, pods)?;
         }
         let earlier = &self.read_earlier().await?;
         let (workloads, none) = (&self.application.workloads, Host::default());

@@ -15,6 +15,7 @@ mod nodes;
 mod plan;
 mod probe;
 mod rollback;
+pub mod settled;
 mod startup;
 mod urls;
 
@@ -28,7 +29,7 @@ use quorate_objects::duration;
 
 pub use self::changes::{Action, Changes, Stale};
 pub use self::data::{Choices, Data, State};
-pub use self::earlier::is_live;
+
 pub use self::health::{Severity, main_status, pod_problem};
 pub use self::image_source::Policy;
 pub use self::images::ImageFlags;

@@ -322,3 +322,11 @@ fn generated_name(prefix: &str) -> String {
     });
     prefix.chars().take(PREFIX_MAX).chain(suffix).collect()
 }
+
+/// The controller of an object, if it exists and is a `T`.
+pub(crate) fn owner<T: Typed>(context: &Context, of: &impl Typed) -> Option<Arc<T>> {
+    let meta = of.metadata();
+    let reference = pod::controller_of(meta).filter(|owner| owner.kind == T::kind().kind)?;
+    let found = context.get::<T>(meta.namespace.as_deref().unwrap_or_default(), &reference.name)?;
+    (found.metadata().uid.as_ref() == Some(&reference.uid)).then_some(found)
+}

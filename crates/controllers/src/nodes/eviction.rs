@@ -16,7 +16,7 @@ use quorate_registry::{EventKind, EventType, Object, ObjectEvent};
 use super::mobility::{self, Mobility};
 use super::outage::{self, Facts, Fault, Obstacle, Outage, Verdict};
 use super::{disrupt, fencing, taints_of};
-use crate::framework::context::{Context, key_of};
+use crate::framework::context::{self, Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
@@ -56,8 +56,8 @@ impl TaintEviction {
 
     fn obstacle(&self, object: &Pod) -> Option<Obstacle> {
         let context = &*self.context;
-        if mobility::owner::<ReplicaSet>(context, object).is_some_and(|set| cannot_create(&*set))
-            || mobility::owner::<ReplicationController>(context, object)
+        if context::owner::<ReplicaSet>(context, object).is_some_and(|set| cannot_create(&*set))
+            || context::owner::<ReplicationController>(context, object)
                 .is_some_and(|set| cannot_create(&*set))
         {
             return Some(Obstacle::OldPod);

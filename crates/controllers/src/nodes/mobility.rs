@@ -10,9 +10,9 @@ use k8s_openapi::api::core::v1::{
 };
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 use quorate_objects::pod_data::{is_system_path, is_written};
-use quorate_objects::{Typed, affinity, csi, kinds, node, pod, storage};
+use quorate_objects::{affinity, csi, kinds, node, pod, storage};
 
-use crate::framework::context::Context;
+use crate::framework::context::{Context, owner};
 use crate::workloads::replicated::Replicated;
 
 /// The label of everything that `quorate compose` deploys.
@@ -182,14 +182,6 @@ fn written_host_paths(spec: &PodSpec) -> impl Iterator<Item = &str> {
 /// The host directories in which the pod may keep data.
 pub(super) fn host_data(spec: &PodSpec) -> impl Iterator<Item = &str> {
     written_host_paths(spec).filter(|path| !is_system_path(path))
-}
-
-/// The controller of an object, if it exists and is a `T`.
-pub(crate) fn owner<T: Typed>(context: &Context, of: &impl Typed) -> Option<Arc<T>> {
-    let meta = of.metadata();
-    let reference = pod::controller_of(meta).filter(|owner| owner.kind == T::kind().kind)?;
-    let found = context.get::<T>(meta.namespace.as_deref().unwrap_or_default(), &reference.name)?;
-    (found.metadata().uid.as_ref() == Some(&reference.uid)).then_some(found)
 }
 
 fn template_names_node(context: &Context, object: &Pod) -> bool {

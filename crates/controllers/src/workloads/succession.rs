@@ -12,8 +12,7 @@ use quorate_objects::{csi, kinds, node, pod, storage};
 use quorate_registry::Object;
 use tokio::time::Instant;
 
-use crate::framework::context::{Context, controller_key};
-use crate::nodes::mobility::owner;
+use crate::framework::context::{Context, controller_key, owner};
 
 /// The time for an agent to learn of a deletion and to kill a container.
 const KILL_MARGIN: Duration = Duration::from_secs(5);

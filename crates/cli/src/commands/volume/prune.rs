@@ -93,10 +93,9 @@ impl Prune {
         }
         for (claim, names) in removals {
             let spec = Spec { remove: Some(names), ..claim.spec(Type::PruneBackups) };
-            let status = Box::pin(operation::attempt(&client, claim.namespace, spec)).await?;
-            failures.extend(
-                status.error.map(|why| format!("{}/{}: {why}", claim.namespace, claim.name)),
-            );
+            if let Err(error) = operation::run(&client, claim.namespace, spec).await {
+                failures.push(format!("{}/{}: {}", claim.namespace, claim.name, error.message()));
+            }
         }
         if failures.is_empty() { Ok(()) } else { Err(CliError::local(failures.join("\n"))) }
     }

@@ -158,8 +158,17 @@ impl Restore {
         let is_backing_up = record.job.as_ref().is_some_and(|job| job.stage == Stage::BackingUp);
         if is_backing_up && request.from.is_none() && request.backup.is_none() {
             // The backup in progress holds the very data that is to be replaced.
-            let newest = volume_backup::default_backup(&record.backups, None);
-            request.backup = newest.ok().map(|backup| backup.id.clone());
+            let volume =
+                Box::pin(claim.client.get_as("", storage::volume_of(found).unwrap_or_default()))
+                    .await
+                    .ok();
+            let newest = volume_backup::default_backup(
+                &record.backups,
+                record.known(volume.as_ref()).as_ref(),
+            );
+            let newest = newest.map_err(|why| CliError::local(format!("{} {why}", claim.name)))?;
+            // Without an ID, the leader explains why it refuses.
+            request.backup = record.recreated_after.is_none().then(|| newest.id.clone());
         }
         let options =
             ListOptions { namespace: claim.namespace.to_owned(), ..ListOptions::default() };

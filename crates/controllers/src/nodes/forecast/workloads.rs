@@ -10,14 +10,13 @@ use super::Standstill;
 use super::finding::{Finding, FindingKind};
 use super::replacement::Displaced;
 use super::timetable::{Blocker, Cause};
-use crate::framework::context::Context;
-use crate::nodes::mobility;
+use crate::framework::context::{self, Context};
 
 const FENCE: &str = "add the annotation quorate.dev/fencing to its pods (docs/fencing.md)";
 
 /// `NAMESPACE/KIND/NAME` of the pod's Deployment or other controller, or else of the pod.
 pub(super) fn workload_of(context: &Context, object: &Pod) -> String {
-    let set = mobility::owner::<ReplicaSet>(context, object);
+    let set = context::owner::<ReplicaSet>(context, object);
     let above = set.as_ref().and_then(|set| pod::controller_of(&set.metadata));
     let (kind, name) = match above.or_else(|| pod::controller_of(&object.metadata)) {
         Some(owner) => (owner.kind.to_lowercase(), owner.name.as_str()),

@@ -125,7 +125,10 @@ fn left_volumes(run: &Run) -> Vec<Arc<PersistentVolume>> {
 fn needed_series(run: &Run, record: &Record) -> StepResult<Vec<String>> {
     let Some(claim) = find_claim(run, claim_name(run)) else { return Ok(Vec::new()) };
     let volume = volume_of(run.context(), &claim);
-    if Restore::of(&claim) != Ok(None)
+    let is_recreated = record.recreated_after.is_some()
+        && storage::volume_of(&claim) == Some(record.volume.as_str());
+    if is_recreated
+        || Restore::of(&claim) != Ok(None)
         || volume.as_deref().and_then(volume_identity::loss).is_some()
     {
         return Err(StepError::failed(

@@ -181,6 +181,9 @@ async fn fill(run: Run) -> StepResult {
     if let Some(listed) = outcome.backups.clone().filter(|_| is_own_repository(&run)) {
         let note = |record: &mut Record, claim: &mut Claim| {
             backup::follow_destination(run.context(), run.namespace(), name_of(claim), record);
+            if let Some(Err(why)) = &outcome.verified {
+                record.verify_error = Some(why.clone());
+            }
             // Another node's directory of that name says nothing about the backups.
             if outcome.off_cluster || !listed.is_empty() {
                 record.note_listing(listed, outcome.repository.clone());

@@ -113,12 +113,16 @@ pub fn default_backup<'a>(
         }
     }
     // Backups of release 0.3 have only a series, which later backups of the same volume share.
-    let line: Vec<&Backup> = all.iter().filter(|one| one.line() == newest.line()).collect();
+    let head = all
+        .iter()
+        .find(|one| one.series == newest.series && one.lineage.is_some())
+        .unwrap_or(newest);
+    let line: Vec<&Backup> = all.iter().filter(|one| one.line() == head.line()).collect();
     let is_related = |one: &&Backup| match &one.lineage {
-        Some(lineage) => lineage.ancestry(all).contains(&newest.line()),
+        Some(lineage) => lineage.ancestry(all).contains(&head.line()),
         None => line.iter().any(|known| known.series == one.series),
     };
-    let is_chosen = newest.lineage.as_ref().is_some_and(|lineage| lineage.chosen);
+    let is_chosen = head.lineage.as_ref().is_some_and(|lineage| lineage.chosen);
     match all.iter().find(|one| !is_chosen && !is_related(one)) {
         Some(other) => Err(NoDefault::Break { earlier: offer(other), newest: offer(newest) }),
         None => Ok(newest),

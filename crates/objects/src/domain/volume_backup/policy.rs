@@ -1,5 +1,6 @@
 //! Backup policy: when a PVC is backed up, and which of its backups are kept.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::Timestamp;
@@ -160,12 +161,16 @@ impl Keep {
         let mut left = self.0;
         let mut previous: [Option<String>; 6] = Default::default();
         let mut expired = Vec::new();
+        // Only the backup that was restored shows that two lines are related.
+        let bases: BTreeSet<&str> =
+            all.iter().filter(|one| one.lineage.is_some()).map(Backup::line).collect();
         for backup in all {
             if backup.series != newest.series || backup.time.0 > newest.time.0 {
                 continue;
             }
             let time = backup.time.0.to_zoned(TimeZone::UTC);
-            let mut is_kept = backup.id == newest.id;
+            let mut is_kept =
+                backup.id == newest.id || bases.iter().any(|line| line.starts_with(&backup.id));
             for ((left, previous), (_, format)) in left.iter_mut().zip(&mut previous).zip(PERIODS) {
                 let period = format.map(|format| time.strftime(format).to_string());
                 if *left > 0 && (period.is_none() || period != *previous) {

@@ -196,6 +196,7 @@ fn nothing_is_the_default_across_a_break() {
 fn backups_of_the_last_release_are_related_by_their_series() {
     let new = in_line("03-02T00:00", "a", false);
     assert!(default_backup(&[new.clone(), backup("03-01T00:00", &new.series)], None).is_ok());
+    assert!(default_backup(&[backup("03-03T00:00", &new.series), new.clone()], None).is_ok());
     assert!(default_backup(&[new, backup("03-01T00:00", "other")], None).is_err());
 }
 
@@ -220,6 +221,12 @@ fn an_undone_restore_is_no_break() {
     let base = in_line("03-01T00:00", "a", false);
     let branch = Lineage::restored(&base.id, 1);
     let all = [in_line("03-03T00:00", "a", false), in_line("03-02T00:00", &branch.id, true), base];
+    let same_volume = [
+        Backup { series: all[2].series.clone(), ..all[0].clone() },
+        all[1].clone(),
+        all[2].clone(),
+    ];
+    assert!(Keep::parse("last=1").unwrap().expired(&same_volume, &same_volume[0]).is_empty());
     assert_eq!(branch.ancestry(&all), [branch.id.as_str(), "a"]);
     assert_eq!(default_backup(&all, None), Ok(&all[0]));
 }

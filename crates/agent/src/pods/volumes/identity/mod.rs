@@ -6,7 +6,6 @@
 mod pin;
 mod site;
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,7 +13,6 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
-use parking_lot::Mutex;
 use quorate_assignments::SharedLookup;
 use quorate_assignments::lookup::Lookup as _;
 use quorate_node_fs::mark::Verdict;
@@ -24,10 +22,8 @@ use quorate_proto::v1;
 use quorate_proto::v1::nodes_client::NodesClient;
 use quorate_resources::reservation::NoSpace;
 use quorate_runtime::RuntimeError;
-use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
-use tonic::transport::Channel;
 use tracing::debug;
 
 use self::pin::Pin;
@@ -70,6 +66,13 @@ pub enum IdentityError {
     NotDirectory(String),
     #[error("the container {0} uses the directory; stop it")]
     InUse(String),
+    #[error(
+        "it has the files of another project's pin; delete that PVC to replace them, or this \
+         project's to keep them"
+    )]
+    OtherPin,
+    #[error("the pod runs on {0} without its restored files; restart it, or undo the restore")]
+    NotInstalled(String),
     #[error("failed to install the restored data in {path}: {source}")]
     Install { path: String, source: Box<Self> },
     #[error(transparent)]
@@ -85,28 +88,6 @@ pub enum IdentityError {
 }
 
 type Result<T> = std::result::Result<T, IdentityError>;
-
-/// A node's state for these checks. The default checks nothing.
-#[derive(Default)]
-pub struct Identities {
-    leader: Option<watch::Receiver<Option<Channel>>>,
-    /// By PVC, because the PVs of a pin share a directory.
-    locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
-}
-
-impl Identities {
-    #[must_use]
-    pub fn new(leader: watch::Receiver<Option<Channel>>) -> Self {
-        Self { leader: Some(leader), locks: Mutex::default() }
-    }
-
-    fn lock_of(&self, volume: &PersistentVolume) -> Arc<tokio::sync::Mutex<()>> {
-        let mut locks = self.locks.lock();
-        locks.retain(|_, lock| Arc::strong_count(lock) > 1);
-        let (namespace, name) = claim_of(volume);
-        Arc::clone(locks.entry(format!("{namespace}/{name}")).or_default())
-    }
-}
 
 /// What a volume is checked for.
 pub(super) enum Purpose {
@@ -140,7 +121,7 @@ pub(super) async fn check(
     if !is_enabled(context) {
         return Ok(None);
     }
-    let lock = context.identities.lock_of(volume).lock_owned();
+    let lock = context.identities.lock_of(claim_of(volume)).lock_owned();
     let guard = timeout(CHECK_TIMEOUT, lock).await.map_err(|_| IdentityError::Busy)?;
     let name = volume.metadata.name.as_deref().unwrap_or_default();
     let latest = SharedLookup(context.objects.clone()).volume(name);

@@ -14,7 +14,7 @@ use quorate_node_fs::exchange::{Directory, Journal};
 use quorate_node_fs::mark::{self, Verdict};
 use quorate_objects::storage;
 use quorate_objects::volume_access::{self, REPLACES};
-use quorate_objects::volume_identity::{Cause, annotation};
+use quorate_objects::volume_identity::{Cause, Identity, annotation};
 use quorate_objects::volume_protection::PINNED_PATH;
 use quorate_resources::reservation::Reservation;
 use quorate_resources::storage::tree_usage;
@@ -57,6 +57,10 @@ impl<'a> Pin<'a> {
         let unclaimed = || IdentityError::Unclaimed(self.path.clone());
         if is_parked {
             self.subject.check_own(purpose).await?;
+            // An agent of release 0.3 has started it.
+            if matches!(purpose, Purpose::Access(pod) if overlaps(pod, Path::new(&self.path))) {
+                return Err(IdentityError::NotInstalled(self.path.clone()));
+            }
             if let Purpose::Start(pod) = purpose
                 && overlaps(pod, Path::new(&self.path))
             {
@@ -171,6 +175,19 @@ impl<'a> Pin<'a> {
         }
         if blocking(move || mark::is_empty(&path)).await? {
             return Ok(());
+        }
+        let volumes = self.subject.context.objects.read().volumes();
+        let others = volumes.iter().filter(|one| {
+            claim_of(one) != claim_of(&self.subject.volume)
+                && one.metadata.deletion_timestamp.is_none()
+        });
+        let has_directory = |it: Identity| {
+            it.directory.as_ref() == Some(&self.path)
+                && it.superseded.is_none()
+                && it.loss.is_none()
+        };
+        if others.map(|one| Identity::of(one)).any(has_directory) {
+            return Err(IdentityError::OtherPin);
         }
         let name = format!("{}-replaced-{:08x}", self.own.name, rand::random::<u32>());
         let spec = VolumeSpec { name, ..self.own.clone() };
