@@ -15,10 +15,17 @@ impl Restic<'_> {
         earlier: &Listing,
         outcome: &mut Outcome,
     ) -> Result<(), ResticError> {
-        let Some(Saved { id, mut tags }) = saved else {
+        let Some(Saved { id, mut tags, bytes }) = saved else {
             outcome.succeeded = earlier.snapshots.is_empty() && earlier.unreadable.is_empty();
             return if outcome.succeeded { Ok(()) } else { Err(ResticError::Empty) };
         };
+        // A hook's lock file must not let an emptied volume make its backups expire.
+        if bytes == 0
+            && earlier.snapshots.first().is_some_and(|last| last.tag("bytes") != Some("0"))
+        {
+            self.discard_unfinished().await?;
+            return Err(ResticError::Empty);
+        }
         tags.push(format!("job={},number={}", plan.job, next_number(earlier, plan)));
         if let Some(lineage) = &plan.lineage {
             // A comma would begin another tag.

@@ -25,6 +25,7 @@ pub struct Plan {
 pub struct Saved {
     pub(crate) id: String,
     pub(crate) tags: Vec<String>,
+    pub(crate) bytes: u64,
 }
 
 /// A backup that is being made.
@@ -115,7 +116,7 @@ impl<'a> Draft<'a> {
             self.parent = Some(id.clone());
             tags.push(format!("boot={}", quorate_host::boot_id().trim()));
         }
-        Ok((Saved { id, tags }, changed))
+        Ok((Saved { id, tags, bytes }, changed))
     }
 }
 
