@@ -57,7 +57,7 @@ def query(host: str, statement: str) -> list[str]:
 
 
 def read_rows(host: str) -> list[int]:
-    """A database that was initialised anew has none."""
+    """A database that was reinitialised has none."""
     try:
         return [int(row) for row in query(host, "SELECT id FROM entries")]
     except NotYet as error:

@@ -24,7 +24,7 @@ pub enum BackupError {
     NotFound(String),
     #[error("the destination is read-only; see `quorate volume configure --read-only=false`")]
     ReadOnly,
-    #[error("{1}; if {0} is damaged, move it away, and the images are backed up anew")]
+    #[error("{1}; if {0} is damaged, move it away, and the images are backed up again")]
     Check(String, Box<ResticError>),
 }
 
