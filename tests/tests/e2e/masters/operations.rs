@@ -134,8 +134,11 @@ impl Rig {
         fs::write(self.dir.path().join("fault"), fault)?;
         let run = async {
             let printed = self.quorate(&command).await;
-            let new =
-                self.finished_operations().await?.into_iter().find(|one| !earlier.contains(one));
+            let new = self
+                .finished_operations()
+                .await?
+                .into_iter()
+                .find(|one| one.is(type_) && !earlier.contains(one));
             let new = new.with_context(|| format!("no operation: {printed:?}"))?;
             ensure!(
                 printed.is_ok() == (new.status.phase == Phase::Succeeded),
