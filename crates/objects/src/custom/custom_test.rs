@@ -1,10 +1,12 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::sync::Arc;
+
 use jiff::Timestamp;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
 use serde_json::{Value, json};
 
-use super::{fill_defaults, other_versions, register, unregister};
+use super::{fill_defaults, other_versions, register, unregister, validate_content};
 use crate::kinds_test::{ready, with, wrong, wrong_update};
 use crate::{FieldValidation, Kind, decode, decode_with};
 
@@ -201,4 +203,32 @@ fn read_defaults_leave_metadata_alone() {
     assert_eq!(object["spec"]["replicas"], 1);
     assert_eq!(object["metadata"], tab(group)["metadata"]);
     assert!(!fill_defaults(kind, &mut object), "nothing else is missing");
+}
+
+#[test]
+fn updates_and_deletion_free_schemas() {
+    let group = "free.example.com";
+    let schema = |kind: &Kind| Arc::downgrade(&kind.structure().unwrap());
+    let mut value = definition(group);
+    serve(&value);
+    let kind = Kind::by_gvk("free.example.com/v1", "CronTab").unwrap();
+    let beta = other_versions().into_iter().find(|other| other.stored == kind).unwrap().kind;
+    let (first, removed) = (schema(kind), schema(beta));
+    assert_eq!((first.strong_count(), removed.strong_count()), (1, 1));
+
+    value["spec"]["names"]["shortNames"] = json!(["other"]);
+    value["spec"]["versions"].as_array_mut().unwrap().remove(0);
+    serve(&value);
+    assert_eq!((first.strong_count(), removed.strong_count()), (0, 0));
+    assert!(validate_content(kind, &tab(group), None).is_ok(), "an earlier identity still works");
+
+    let second = schema(kind);
+    unregister("crontabs.free.example.com");
+    assert_eq!(second.strong_count(), 0);
+    let mut late = tab(group);
+    super::prune(kind, &mut late);
+    assert_eq!(late, tab(group));
+    assert!(validate_content(kind, &late, None).is_err());
+    serve(&value);
+    assert!(validate_content(kind, &late, None).is_ok());
 }

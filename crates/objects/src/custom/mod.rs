@@ -4,8 +4,8 @@
 //! columns) is leaked once, at a few hundred bytes, and reused when the same CRD returns.
 //! Reapplying or recreating a CRD therefore leaks nothing more. Schemas are large and change, so
 //! they are not part of the identity and are replaced in place. After its CRD is deleted, a kind
-//! can no longer be looked up by name; the CRD's finalizer ensures that its objects are gone by
-//! then.
+//! can no longer be looked up by name and its schema is freed; the CRD's finalizer ensures that its
+//! objects are gone by then.
 //!
 //! Objects are written in the storage version. Each other served version is a [`Kind`] of its own,
 //! with its schema and columns, which is found only through [`other_versions`].
@@ -15,6 +15,7 @@ mod schema;
 mod structural;
 mod validator;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use jiff::Timestamp;
@@ -37,7 +38,8 @@ pub(crate) use structural::{SchemaBudget, check};
 
 /// What only custom resources have.
 pub(crate) struct Custom {
-    schema: RwLock<Arc<Schema>>,
+    /// `None` while no CRD defines this version.
+    schema: RwLock<Option<Arc<Schema>>>,
     columns: Vec<PrinterColumn>,
     scale: Option<ScalePaths>,
     /// Do clients get this version? Objects may be stored in one that they do not.
@@ -75,15 +77,21 @@ struct Table {
     others: Vec<OtherVersion>,
     /// Conversion webhooks of served kinds. No part of the identity, because CA bundles rotate.
     webhooks: Vec<(&'static Kind, Arc<WebhookConversion>)>,
-    /// All that ever were, by their head.
-    known: Vec<(CrdIdentity, &'static Kind)>,
+    /// All that ever were, by the name of their CRD.
+    known: BTreeMap<String, Vec<(CrdIdentity, &'static Kind)>>,
 }
 
 impl Table {
-    fn forget(&mut self, resource: &str) {
+    /// Removes a CRD's kinds, and frees the schemas of all versions but `kept`.
+    fn retire(&mut self, resource: &str, kept: &[&str]) {
         self.served.retain(|kind| kind.resource() != resource);
         self.others.retain(|other| other.stored.resource() != resource);
         self.webhooks.retain(|(kind, _)| kind.resource() != resource);
+        for (_, kind) in self.known.get(resource).into_iter().flatten() {
+            if !kept.contains(&kind.version) {
+                set_schema(kind, None);
+            }
+        }
     }
 
     /// The kind that a version of a definition makes, with its schema.
@@ -96,16 +104,24 @@ impl Table {
         let root = root.and_then(|root| serde_json::to_value(root).ok()).unwrap_or_default();
         let schema = Arc::new(Schema::new(root));
         let identity = identity(definition, version);
-        let known = self.known.iter().find(|(other, _)| *other == identity).map(|(_, kind)| *kind);
+        let all = self.known.entry(resource(definition)).or_default();
+        let known = all.iter().find(|(other, _)| *other == identity).map(|(_, kind)| *kind);
         let kind = known.unwrap_or_else(|| {
             let kind: &'static Kind = Box::leak(Box::new(make(definition, version)));
-            self.known.push((identity, kind));
+            all.push((identity, kind));
             kind
         });
-        if let Ops::Custom(custom) = &kind.ops {
-            *custom.schema.write().unwrap_or_else(PoisonError::into_inner) = schema;
+        // Requests and watches may still hold an earlier identity of this version.
+        for (_, same) in all.iter().filter(|(_, other)| other.version == kind.version) {
+            set_schema(same, Some(Arc::clone(&schema)));
         }
         kind
+    }
+}
+
+fn set_schema(kind: &Kind, schema: Option<Arc<Schema>>) {
+    if let Some(custom) = custom_of(kind) {
+        *custom.schema.write().unwrap_or_else(PoisonError::into_inner) = schema;
     }
 }
 
@@ -141,8 +157,9 @@ pub fn other_versions() -> Vec<OtherVersion> {
 /// as long as its names are not accepted.
 pub fn register(definition: &CustomResourceDefinition) {
     let mut table = TABLE.get().write().unwrap_or_else(PoisonError::into_inner);
-    table.forget(&resource(definition));
     let versions = &definition.spec.versions;
+    let kept: Vec<&str> = versions.iter().map(|version| version.name.as_str()).collect();
+    table.retire(&resource(definition), &kept);
     let Some(storage) = versions.iter().find(|version| version.storage) else { return };
     if !is_established(definition) {
         return;
@@ -248,7 +265,7 @@ pub fn validate_converted_metadata(value: &Value) -> Vec<FieldError> {
 
 /// Serves a definition's kind no longer. `name`: `PLURAL.GROUP`, the definition's name.
 pub fn unregister(name: &str) {
-    TABLE.get().write().unwrap_or_else(PoisonError::into_inner).forget(name);
+    TABLE.get().write().unwrap_or_else(PoisonError::into_inner).retire(name, &[]);
 }
 
 /// Are its names accepted, so that its objects can be made?
@@ -277,7 +294,7 @@ fn identity(
     version.schema = None;
     let (spec, names) = (&definition.spec, names(definition));
     let converts = webhook_of(definition).is_some();
-    format!("{} {} {names:?} {version:?} {converts}", spec.group, spec.scope)
+    json!([spec.scope, names, version, converts]).to_string()
 }
 
 fn make(definition: &CustomResourceDefinition, version: &CustomResourceDefinitionVersion) -> Kind {
@@ -341,7 +358,8 @@ fn make(definition: &CustomResourceDefinition, version: &CustomResourceDefinitio
 
 impl Custom {
     pub fn schema(&self) -> Arc<Schema> {
-        Arc::clone(&self.schema.read().unwrap_or_else(PoisonError::into_inner))
+        let current = self.schema.read().unwrap_or_else(PoisonError::into_inner).clone();
+        current.unwrap_or_else(|| Arc::new(Schema::retired()))
     }
 
     pub fn scale(&self) -> Option<ScalePaths> {

@@ -40,16 +40,25 @@ const METADATA_FIELDS: [&str; 15] = [
 ];
 
 /// The schema of one version of a custom resource, ready for use.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Schema {
     pub root: Arc<Value>,
     /// A hash of the defaults and their paths; 0 if there are none.
     pub defaults_hash: u64,
+    is_retired: bool,
 }
 
 impl Schema {
     pub fn new(root: Value) -> Self {
-        Self { defaults_hash: hash_defaults(&root, 0), root: Arc::new(root) }
+        Self { defaults_hash: hash_defaults(&root, 0), root: Arc::new(root), is_retired: false }
+    }
+
+    /// Stands in for a freed schema in requests that outlast their version. It prunes nothing and
+    /// accepts no new content, so they can neither lose fields nor skip validation.
+    pub fn retired() -> Self {
+        let root =
+            serde_json::json!({"type": "object", "x-kubernetes-preserve-unknown-fields": true});
+        Self { is_retired: true, ..Self::new(root) }
     }
 
     /// Removes what the schema does not know, and nulls that it does not allow.
@@ -83,6 +92,11 @@ impl Schema {
     pub fn validate_change(&self, object: &Value, old: Option<&Value>, errors: &mut Errors) {
         // An update of the metadata alone, such as the removal of a finalizer, is always possible.
         if old.is_some_and(|old| content(old).eq(content(object))) {
+            return;
+        }
+        if self.is_retired {
+            let version = object["apiVersion"].as_str().unwrap_or_default();
+            errors.invalid("apiVersion", version, "this version is no longer served");
             return;
         }
         let before = errors.0.len();

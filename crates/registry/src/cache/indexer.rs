@@ -106,6 +106,9 @@ impl View {
         };
         if names.is_empty() {
             namespaces.remove(&key.namespace);
+            if namespaces.is_empty() {
+                self.objects.remove(key.kind);
+            }
         }
         if let Some(old) = &old {
             // Most updates change only the status; the new version then overwrites the entries.

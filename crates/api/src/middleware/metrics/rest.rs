@@ -1,15 +1,17 @@
 //! REST request metrics, with kube-apiserver's names and labels.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Duration;
 
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{Method, Request, StatusCode};
 use parking_lot::RwLock;
 use quorate_metrics::{Collect, Counter, Histogram, Labels, Scrape};
+use quorate_objects::kinds;
 
 use super::LATENCY_BOUNDS;
 use crate::rest::{resource_request, served_as};
+use crate::versions::Version;
 
 /// The status recorded when the client disconnects before the response, as in nginx.
 pub(super) const CLIENT_CLOSED: u16 = 499;
@@ -148,8 +150,8 @@ impl RouteMetrics {
     }
 }
 
-/// The series of all routes. Only a request that creates a series, or is past the limit, takes the
-/// write lock.
+/// The series of all routes. A request takes the write lock only if it creates a series or is past
+/// the limit.
 #[derive(Debug, Default)]
 pub(super) struct RestMetrics(RwLock<HashMap<Route, RouteMetrics>>);
 
@@ -166,6 +168,9 @@ impl RestMetrics {
         let limit =
             if code < StatusCode::BAD_REQUEST.as_u16() { MAX_ROUTES } else { MAX_ROUTES / 2 };
         let fits = routes.len() < limit || routes.contains_key(&route);
+        if fits {
+            retain_served(&mut routes);
+        }
         let metrics = routes.entry(if fits { route } else { Route::OTHER }).or_default();
         metrics.codes.entry(code).or_default().inc();
         if let Some(took) = took {
@@ -174,8 +179,19 @@ impl RestMetrics {
     }
 }
 
+/// Drops the series of deleted CRDs, which would otherwise use up [`MAX_ROUTES`].
+fn retain_served(routes: &mut HashMap<Route, RouteMetrics>) {
+    let stored = kinds::kinds().into_iter().map(|kind| (kind.group, kind.plural));
+    let others = Version::all().into_iter().map(|other| (other.group, other.kind.plural));
+    let served: HashSet<_> = stored.chain(others).collect();
+    routes.retain(|route, _| {
+        route.group.is_empty() || served.contains(&(route.group, route.resource))
+    });
+}
+
 impl Collect for RestMetrics {
     fn write_metrics(&self, scrape: &mut Scrape) {
+        retain_served(&mut self.0.write());
         // Copy the map so that encoding does not hold the lock and block requests.
         let routes: BTreeMap<Route, RouteMetrics> =
             self.0.read().iter().map(|(route, metrics)| (*route, metrics.clone())).collect();
@@ -192,5 +208,26 @@ impl Collect for RestMetrics {
                 .iter()
                 .filter_map(|(route, metrics)| Some((route.labels(), metrics.latency.clone()?))),
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deleted_kinds_lose_their_series() {
+        let route = |group, resource| Route { group, resource, ..Route::OTHER };
+        let deleted = route("deleted.example.com", "things");
+        let kept = [Route::OTHER, route("apps", "deployments"), route("events.k8s.io", "events")];
+        let metrics = RestMetrics::default();
+        let known = || metrics.0.read().keys().copied().collect::<HashSet<_>>();
+        for one in [deleted].into_iter().chain(kept) {
+            metrics.record(one, 200, None);
+        }
+        assert_eq!(known(), HashSet::from(kept));
+        metrics.record(deleted, 200, None);
+        metrics.write_metrics(&mut Scrape::default());
+        assert_eq!(known(), HashSet::from(kept));
     }
 }
