@@ -26,7 +26,7 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::warn;
 
-use self::entry::Entry;
+use self::entry::{Entry, Indexed};
 use self::retention::{MAX_BYTES, MAX_BYTES_UNDER_PRESSURE};
 use self::tail::Pieces;
 
@@ -56,7 +56,7 @@ pub struct LogArchive {
     directory: PathBuf,
     disk: Arc<Reservations>,
     /// By container id, which is also the name of the file.
-    index: Mutex<BTreeMap<String, Entry>>,
+    index: Mutex<BTreeMap<String, Indexed>>,
     copies: Arc<Semaphore>,
 }
 
@@ -70,7 +70,8 @@ impl LogArchive {
             let path = file.path();
             match Entry::load(&path) {
                 Ok(entry) => {
-                    index.insert(entry.log.id.clone(), entry);
+                    let (id, indexed) = Indexed::pack(entry);
+                    index.insert(id, indexed);
                 }
                 Err(error) => {
                     warn!(path = %path.display(), %error, "failed to load archived log; deleting it");
@@ -93,13 +94,14 @@ impl LogArchive {
     }
 
     async fn add(self: &Arc<Self>, mut entry: Entry, pieces: Pieces<'_>) {
-        if self.index.lock().get(&entry.log.id).is_some_and(|known| known.log.size > 0) {
+        if self.index.lock().get(&entry.log.id).is_some_and(|known| known.has_content) {
             return;
         }
         if let Err(error) = self.copy(entry.clone(), pieces).await {
             warn!(namespace = entry.namespace, pod = entry.log.pod, %error, "failed to archive log");
             entry.log.error = error.to_string();
-            self.index.lock().entry(entry.log.id.clone()).or_insert(entry);
+            let (id, indexed) = Indexed::pack(entry);
+            self.index.lock().entry(id).or_insert(indexed);
         }
     }
 
@@ -130,7 +132,8 @@ impl LogArchive {
         let _reservation = self.disk.reserve_blocking(&self.directory, size)?;
         let path = self.directory.join(&entry.log.id);
         entry.save(&path, content).inspect_err(|_| delete(&path))?;
-        self.index.lock().insert(entry.log.id.clone(), entry);
+        let (id, indexed) = Indexed::pack(entry);
+        self.index.lock().insert(id, indexed);
         self.prune(MAX_BYTES);
         Ok(())
     }
@@ -178,8 +181,10 @@ impl LogArchive {
     ) -> Result<Vec<v1::ArchivedLog>, SelectorError> {
         let labels = Selector::parse(&wanted.label_selector)?;
         let index = self.index.lock();
-        let found = index.values().filter(|one| one.matches(wanted, &labels, namespace_created));
-        Ok(found.map(|entry| entry.log.clone()).collect())
+        let named = index.iter().filter(|(id, _)| wanted.id.is_empty() || **id == wanted.id);
+        let entries = named.filter_map(|(id, one)| one.unpack(id));
+        let found = entries.filter(|one| one.matches(wanted, &labels, namespace_created));
+        Ok(found.map(|entry| entry.log).collect())
     }
 }
 

@@ -131,7 +131,10 @@ fn the_noisiest_workload_of_the_noisiest_namespace_pays_first() {
     for (archived, name) in (0_i64..).zip(oldest_first) {
         let (id, (namespace, workload)) = (archived.to_string(), name.split_once('/').unwrap());
         let (namespace, workload) = (namespace.to_owned(), workload.to_owned());
-        index.insert(id.clone(), Entry { namespace, workload, archived, ..sample(&id) });
+        let entry = Entry { namespace, workload, archived, ..sample(&id) };
+        let (id, indexed) = Indexed::pack(entry.clone());
+        assert_eq!(indexed.unpack(&id), Some(entry));
+        index.insert(id, indexed);
     }
     assert!(take_excess(&mut index, 5 * MIN_CHARGE, 0).is_empty());
     assert_eq!(take_excess(&mut index, 3 * MIN_CHARGE, 5), ["3", "2"]);

@@ -3,7 +3,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::entry::Entry;
+use crate::entry::Indexed;
+
+/// An entry with its id.
+type Item<'a> = (&'a String, &'a Indexed);
 
 pub const MAX_AGE_SECONDS: i64 = 7 * 24 * 3600;
 pub const MAX_BYTES: u64 = 256 << 20;
@@ -13,19 +16,23 @@ pub const MIN_CHARGE: u64 = 128 << 10;
 
 /// Removes the expired entries. Then, until the rest fits `limit`, removes the oldest entry of the
 /// largest workload in the largest namespace. Returns the ids.
-pub fn take_excess(index: &mut BTreeMap<String, Entry>, limit: u64, now: i64) -> Vec<String> {
-    let (mut excess, mut rest): (Vec<&Entry>, Vec<&Entry>) =
-        index.values().partition(|one| now.saturating_sub(one.archived) > MAX_AGE_SECONDS);
-    rest.sort_by_key(|one| Reverse((one.archived, one.log.ended_millis)));
-    let rest = interleave(rest, |one| (one.namespace.as_str(), one.workload.as_str()));
+pub fn take_excess(index: &mut BTreeMap<String, Indexed>, limit: u64, now: i64) -> Vec<String> {
+    let is_expired = |one: &Indexed| now.saturating_sub(one.archived) > MAX_AGE_SECONDS;
+    if !index.values().any(is_expired) && index.values().map(charge).sum::<u64>() <= limit {
+        return Vec::new();
+    }
+    let (mut excess, mut rest): (Vec<Item<'_>>, Vec<Item<'_>>) =
+        index.iter().partition(|(_, one)| is_expired(one));
+    rest.sort_by_key(|(_, one)| Reverse((one.archived, one.ended_millis)));
+    let rest = interleave(rest, |one| (one.namespace, one.workload));
     let mut total = 0;
-    for one in interleave(rest, |one| one.namespace.as_str()) {
-        total += charge(one);
+    for one in interleave(rest, |one| one.namespace) {
+        total += charge(one.1);
         if total > limit {
             excess.push(one);
         }
     }
-    let ids: Vec<String> = excess.into_iter().map(|one| one.log.id.clone()).collect();
+    let ids: Vec<String> = excess.into_iter().map(|(id, _)| id.clone()).collect();
     for id in &ids {
         index.remove(id);
     }
@@ -33,21 +40,18 @@ pub fn take_excess(index: &mut BTreeMap<String, Entry>, limit: u64, now: i64) ->
 }
 
 /// Fair queuing: orders entries by what their group takes up to and including them.
-fn interleave<'a, K: Ord>(
-    entries: Vec<&'a Entry>,
-    group: impl Fn(&'a Entry) -> K,
-) -> Vec<&'a Entry> {
+fn interleave<K: Ord>(entries: Vec<Item<'_>>, group: impl Fn(&Indexed) -> K) -> Vec<Item<'_>> {
     let mut totals: BTreeMap<K, u64> = BTreeMap::new();
     let mut ranked = Vec::new();
     for one in entries {
-        let total = totals.entry(group(one)).or_default();
-        *total += charge(one);
+        let total = totals.entry(group(one.1)).or_default();
+        *total += charge(one.1);
         ranked.push((*total, one));
     }
     ranked.sort_by_key(|(total, _)| *total);
     ranked.into_iter().map(|(_, one)| one).collect()
 }
 
-fn charge(entry: &Entry) -> u64 {
-    entry.file_size().max(MIN_CHARGE)
+fn charge(entry: &Indexed) -> u64 {
+    entry.file_size.max(MIN_CHARGE)
 }
