@@ -17,6 +17,8 @@ pub struct FencingLeases(Mutex<State>);
 #[derive(Default)]
 struct State {
     renewed: HashMap<String, Instant>,
+    /// The latest renewal dropped from `renewed`. It counts for every node without an entry.
+    dropped: Option<Instant>,
     /// The pods whose deletion may be in flight, by uid, with the term of that write.
     revoked: HashMap<String, Term>,
 }
@@ -46,7 +48,8 @@ impl FencingLeases {
         leading_since: Instant,
     ) -> Result<(), Duration> {
         let mut state = self.0.lock();
-        let last = state.renewed.get(node).map_or(leading_since, |at| leading_since.max(*at));
+        let renewed = state.renewed.get(node).copied().or(state.dropped);
+        let last = renewed.map_or(leading_since, |at| leading_since.max(at));
         let left = wait.saturating_sub(last.elapsed());
         if !left.is_zero() {
             return Err(left);
@@ -59,6 +62,14 @@ impl FencingLeases {
     #[must_use]
     pub fn is_revoked(&self, uid: &str, term: Term) -> bool {
         self.0.lock().revoked.get(uid) == Some(&term)
+    }
+
+    /// Keeps the renewals that `keep` accepts, given their node and age. Never shortens a wait.
+    pub(crate) fn retain(&self, keep: impl Fn(&str, Duration) -> bool) {
+        let mut state = self.0.lock();
+        let dropped = state.renewed.extract_if(|node, at| !keep(node, at.elapsed()));
+        let latest = dropped.map(|(_, at)| at).max();
+        state.dropped = state.dropped.max(latest);
     }
 
     /// Forgets a pod that no longer exists.
@@ -87,6 +98,16 @@ mod tests {
         assert!(!leases.is_revoked("a", 1));
         advance(SECOND).await;
         assert_eq!(leases.revoke("n1", "a", WAIT, 1, since), Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn dropped_renewal_still_counts() {
+        let (leases, since) = (FencingLeases::default(), Instant::now());
+        advance(WAIT * 2).await;
+        leases.renew("n1", 1);
+        leases.retain(|_, _| false);
+        assert!(leases.0.lock().renewed.is_empty());
+        assert_eq!(leases.revoke("n1", "a", WAIT, 1, since), Err(WAIT));
     }
 
     #[tokio::test(start_paused = true)]

@@ -128,6 +128,14 @@ impl Heartbeats {
         }
     }
 
+    /// Keeps the records that `keep` accepts, given their key and age.
+    pub(crate) fn retain(&self, now: Instant, keep: impl Fn(&str, Duration) -> bool) {
+        let age = |at: Instant| now.saturating_duration_since(at);
+        let mut known = self.nodes.write();
+        known.retain(|key, heard| keep(key, age(heard.anywhere)));
+        self.unsynced.write().retain(|node, at| known.contains_key(node) || keep(node, age(*at)));
+    }
+
     /// Notifies when a node sends its first heartbeat or is removed.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<u64> {

@@ -59,3 +59,17 @@ fn stalls_extend_grace_but_outages_do_not() {
         assert_eq!(heartbeats.extra_grace(node, ms(2000), now + ms(600_000)), ms(0), "{node}");
     }
 }
+
+#[test]
+fn only_departed_nodes_expire() {
+    let (heartbeats, later) = (Heartbeats::default(), Instant::now() + 100 * GRACE);
+    let names = ["down", "deleted", "connected"];
+    for name in names {
+        heartbeats.expect_sync(name);
+        heartbeats.record(name);
+    }
+    heartbeats.record_all(["connected"], later);
+    heartbeats.retain(later, |name, age| name == "down" || age < GRACE);
+    assert_eq!(names.map(|name| heartbeats.last(name).is_some()), [true, false, true]);
+    assert_eq!(names.map(|name| heartbeats.unsynced_since(name).is_some()), [true, false, true]);
+}

@@ -7,6 +7,7 @@ mod bootstrap;
 mod cache;
 mod cidrs;
 mod converted_selector;
+mod departed_nodes;
 mod error;
 mod events;
 mod fencing_leases;

@@ -362,6 +362,7 @@ impl Runtime for Hollow {
             let mut state = self.0.state.lock();
             if state.pods.get(uid).is_some_and(|pod| pod.containers.is_empty()) {
                 state.pods.remove(uid);
+                state.due.retain(|(_, of)| of != uid);
             }
         }
         Ok(())

@@ -77,7 +77,8 @@ struct Record {
 #[derive(Default)]
 struct Inner {
     running: Option<(Term, mpsc::Sender<ExplainRequest>)>,
-    records: HashMap<(String, String), Record>,
+    /// Boxed, because churn can leave the table with four buckets for each record.
+    records: HashMap<(String, String), Box<Record>>,
     /// Record keys, least recently updated first.
     order: BTreeMap<u64, (String, String)>,
     sequence: u64,

@@ -363,6 +363,9 @@ impl Controller for NodeLifecycle {
     /// one unreachable node, to trigger a query of the other masters before their last answer goes
     /// stale.
     fn all_keys(&self) -> Vec<Key> {
+        // An evaluation that races with a Node's deletion adds its entry again.
+        let cache = self.context.registry().cache();
+        self.first_seen.lock().retain(|name, _| cache.get(&kinds::NODE, "", name).is_some());
         let nodes = self.context.list::<Node>(None);
         let now = Instant::now();
         let situation = OnceCell::new();

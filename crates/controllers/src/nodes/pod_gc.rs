@@ -149,7 +149,9 @@ impl Controller for PodCollector {
         let cache = self.context.registry().cache();
         let nodes = cache.list(&kinds::NODE, None);
         let nodes: HashSet<&str> = nodes.iter().map(|node| node.name()).collect();
-        self.missing.lock().retain(|name, _| !nodes.contains(name.as_str()));
+        let is_awaited = |name: &str| !nodes.contains(name) && !cache.pods_on(name).is_empty();
+        self.missing.lock().retain(|name, _| is_awaited(name));
+        self.silent.0.lock().retain(|name, _| nodes.contains(name.as_str()));
         // Agents handle all other pods. In a large cluster, reconciling each of those would cost
         // more than all of a new leader's other work.
         let concerns = |pod: &Object| {

@@ -53,3 +53,23 @@ async fn keeps_newest_terminated_pods() {
     assert_eq!(left, ["a", "c", "d"]);
     assert!(collector.all_keys().is_empty());
 }
+
+#[tokio::test]
+async fn forgets_deleted_nodes_without_pods() {
+    let cluster = Cluster::new(0).await;
+    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
+    let collector = PodCollector::new(context, Duration::MAX, Duration::MAX);
+    let spec = json!({"nodeName": "used", "containers": [{"name": "c", "image": "i"}]});
+    let meta = json!({"name": "a", "namespace": "default"});
+    cluster
+        .create(json!({"apiVersion": "v1", "kind": "Pod", "metadata": meta, "spec": spec}))
+        .await;
+    cluster.settle().await;
+    for node in ["used", "empty"] {
+        collector.missing.lock().insert(node.to_owned(), Instant::now());
+        collector.silent.of(node, Timestamp::UNIX_EPOCH, Instant::now());
+    }
+    assert_eq!(collector.all_keys().len(), 1);
+    assert_eq!(collector.missing.lock().keys().cloned().collect::<Vec<_>>(), ["used"]);
+    assert!(collector.silent.0.lock().is_empty());
+}

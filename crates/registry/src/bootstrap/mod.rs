@@ -75,6 +75,9 @@ impl Registry {
                 failure,
             }),
         };
+        // Task "departed nodes": cannot fail, and exits only on `cancel`.
+        let sweep = crate::departed_nodes::run(registry.clone());
+        tokio::spawn(cancel.clone().run_until_cancelled_owned(sweep));
         // Task "event recorder": exits only on `cancel`. An event that cannot be written is logged
         // and dropped.
         tokio::spawn(events::run(registry.clone(), queue, cancel));

@@ -199,6 +199,7 @@ impl Tree {
                 self.leftovers.lock().insert(uid, cgroup);
                 return;
             }
+            self.pods.lock().remove(&uid);
         }
     }
 

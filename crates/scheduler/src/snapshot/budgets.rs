@@ -39,6 +39,9 @@ impl Budgets {
     pub fn remove(&mut self, namespace: &str, name: &str) {
         if let Some(budgets) = self.all.get_mut(namespace) {
             budgets.remove(name);
+            if budgets.is_empty() {
+                self.all.remove(namespace);
+            }
         }
     }
 
@@ -79,5 +82,20 @@ impl<'a> BudgetLedger<'a> {
             }
         }
         within
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn last_budget_frees_its_namespace() {
+        let mut budgets = Budgets::default();
+        budgets.set(&PodDisruptionBudget::default());
+        budgets.remove("", "other");
+        assert_eq!(budgets.all.len(), 1);
+        budgets.remove("", "");
+        assert!(budgets.all.is_empty());
     }
 }
