@@ -8,7 +8,8 @@ use std::fmt;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::Deserialize as _;
 use serde::de::value::{MapAccessDeserializer, StrDeserializer};
-use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, Visitor};
+use serde::de::{DeserializeSeed, Deserializer, MapAccess, Visitor};
+use serde_json::value::RawValue;
 
 use super::partial_decode::{Key, behind};
 
@@ -56,10 +57,10 @@ impl<'a, A: MapAccess<'a>> MapAccess<'a> for Members<'a, A> {
     ) -> Result<Option<K::Value>, A::Error> {
         while let Some(Key(key)) = self.map.next_key()? {
             if key == "managedFields"
-                && let Some(span) = value_span(self.text, &key)
+                && let Some(begin) = behind(self.text, &key, b"\":")
             {
-                self.omitted = Some(span);
-                self.map.next_value::<IgnoredAny>()?;
+                let value: &'a RawValue = self.map.next_value()?;
+                self.omitted = behind(self.text, value.get(), b"").map(|end| (begin, end));
             } else {
                 return seed.deserialize(StrDeserializer::new(&key)).map(Some);
             }
@@ -70,14 +71,6 @@ impl<'a, A: MapAccess<'a>> MapAccess<'a> for Members<'a, A> {
     fn next_value_seed<V: DeserializeSeed<'a>>(&mut self, seed: V) -> Result<V::Value, A::Error> {
         self.map.next_value_seed(seed)
     }
-}
-
-/// The byte range of the value of `key`, if `key` is borrowed from `text`.
-fn value_span(text: &[u8], key: &str) -> Option<(usize, usize)> {
-    let begin = behind(text, key, b"\":")?;
-    let mut values = serde_json::Deserializer::from_slice(&text[begin..]).into_iter::<IgnoredAny>();
-    values.next()?.ok()?;
-    Some((begin, begin + values.byte_offset()))
 }
 
 #[cfg(test)]

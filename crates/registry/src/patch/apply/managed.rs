@@ -62,8 +62,9 @@ impl Manager {
             "operation": if self.apply { "Apply" } else { "Update" },
             "apiVersion": self.api_version,
             "fieldsType": "FieldsV1",
-            "fieldsV1": self.fields.encode(),
         });
+        // `json!` would copy the tree.
+        entry["fieldsV1"] = self.fields.encode();
         for (field, text) in [("time", &self.time), ("subresource", &self.subresource)] {
             if !text.is_empty() {
                 entry[field] = text.as_str().into();
@@ -125,13 +126,7 @@ fn encode(object: &mut Value, mut managers: Vec<Manager>) {
 
 /// Merges the oldest Update entries under `ANCIENT_MANAGER` while there are too many.
 fn join_ancient(managers: &mut Vec<Manager>) {
-    let mut updates: Vec<Manager> = Vec::new();
-    managers.retain(|manager| {
-        if !manager.apply {
-            updates.push(manager.clone());
-        }
-        manager.apply
-    });
+    let mut updates: Vec<Manager> = managers.extract_if(.., |manager| !manager.apply).collect();
     updates.sort_by(|a, b| {
         (a.name != ANCIENT_MANAGER, &a.time).cmp(&(b.name != ANCIENT_MANAGER, &b.time))
     });

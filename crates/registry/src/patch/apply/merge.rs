@@ -16,39 +16,45 @@ pub(crate) struct MergeError {
     pub problem: String,
 }
 
+impl MergeError {
+    /// The error as seen from one `step` further up.
+    fn below(mut self, step: &str) -> Self {
+        self.path.insert_str(0, step);
+        self
+    }
+}
+
 /// The fields of a configuration: its leaves, empty objects and lists, and items of lists.
 ///
 /// # Errors
 /// If a list item has no key, or two items have the same key.
 pub(crate) fn fields_of(value: &Value, place: SchemaCursor<'_>) -> Result<FieldSet, MergeError> {
-    fields_at(value, place, "")
-}
-
-fn fields_at(value: &Value, place: SchemaCursor<'_>, path: &str) -> Result<FieldSet, MergeError> {
     let shape = place.shape(value);
     match (value, &shape) {
         (Value::Object(map), Shape::Granular) if !map.is_empty() => {
             let mut set = FieldSet::default();
             for (name, value) in map {
-                let below = fields_at(value, place.child(name), &format!("{path}.{name}"))?;
+                let below = fields_of(value, place.child(name))
+                    .map_err(|error| error.below(&format!(".{name}")))?;
                 set.insert(Element::field(name), below);
             }
             Ok(set)
         }
         (Value::Array(items), Shape::Set | Shape::Keys(_)) if !items.is_empty() => {
             let mut set = FieldSet::default();
-            let mut seen = BTreeSet::new();
             for item in items {
-                let wrong = |problem: String| MergeError { path: path.to_owned(), problem };
+                let wrong = |problem: String| MergeError { path: String::new(), problem };
                 let element = element(&shape, item).map_err(wrong)?;
-                if !seen.insert(element.clone()) {
+                if set.children.contains_key(&element) {
                     let name =
                         FieldSet { own: false, children: [(element, FieldSet::leaf())].into() };
                     let name = name.paths().concat();
                     return Err(wrong(format!("duplicate entries for key {name}")));
                 }
                 let mut below = match shape {
-                    Shape::Keys(_) => fields_at(item, place.item(), &format!("{path}[]"))?,
+                    Shape::Keys(_) => {
+                        fields_of(item, place.item()).map_err(|error| error.below("[]"))?
+                    }
                     _ => FieldSet::default(),
                 };
                 below.own = true;

@@ -23,9 +23,9 @@ impl Element {
 
     fn encode(&self) -> String {
         match self {
-            Self::Field(name) => format!("f:{name}"),
-            Self::Key(key) => format!("k:{key}"),
-            Self::Item(value) => format!("v:{value}"),
+            Self::Field(name) => ["f:", name.as_str()].concat(),
+            Self::Key(key) => ["k:", key.as_str()].concat(),
+            Self::Item(value) => ["v:", value.as_str()].concat(),
         }
     }
 
@@ -81,8 +81,14 @@ impl FieldSet {
 
     /// Adds a subtree under `element`, unless the subtree is empty.
     pub(crate) fn insert(&mut self, element: Element, subtree: Self) {
-        if !subtree.is_empty() {
-            self.child(element).add(&subtree);
+        if subtree.is_empty() {
+            return;
+        }
+        let child = self.child(element);
+        if child.is_empty() {
+            *child = subtree;
+        } else {
+            child.add(&subtree);
         }
     }
 
