@@ -36,30 +36,45 @@ pub fn decode_with(
     kind: &Kind,
     validation: FieldValidation,
 ) -> Result<Value, Invalid> {
-    let invalid = |errors| Invalid::new(kind, name_of(&value), errors);
-    let errors = identity(&value, kind);
+    Ok(decode_reporting(&value, kind, validation)?.0)
+}
+
+/// [`decode_with`], which also returns the unknown fields under [`FieldValidation::Warn`].
+///
+/// # Errors
+/// As [`decode`].
+pub fn decode_reporting(
+    value: &Value,
+    kind: &Kind,
+    validation: FieldValidation,
+) -> Result<(Value, Vec<FieldError>), Invalid> {
+    let invalid = |errors| Invalid::new(kind, name_of(value), errors);
+    let errors = identity(value, kind);
     if !errors.is_empty() {
         return Err(invalid(errors));
     }
-    let known = kind.known(&value).map_err(invalid)?;
-    let mut errors = Vec::new();
-    if validation == FieldValidation::Strict && !covers(&known, &value) {
-        unknown_fields(&value, &known, "", &mut errors);
+    let known = kind.known(value).map_err(invalid)?;
+    let mut unknown = Vec::new();
+    if validation != FieldValidation::Ignore && !covers(&known, value) {
+        unknown_fields(value, &known, "", &mut unknown);
     }
-    if errors.is_empty() { Ok(known) } else { Err(invalid(errors)) }
+    if validation == FieldValidation::Strict && !unknown.is_empty() {
+        return Err(invalid(unknown));
+    }
+    Ok((known, unknown))
 }
 
-/// The result of [`decode_complete`]: a decoded and defaulted object, and its validation result.
+/// The result of [`decode_complete`]: a decoded and defaulted object.
 pub struct Defaulted {
     /// As its kind knows it, with its defaults.
     pub value: Value,
-    /// What [`Kind::validate`] says of that.
-    pub verdict: Result<(), Invalid>,
     /// The same as its type; custom resources have none.
     pub decoded: Option<Decoded>,
+    /// The fields that were dropped under [`FieldValidation::Warn`].
+    pub unknown: Vec<FieldError>,
 }
 
-/// [`decode_with`], [`Kind::default`] and [`Kind::validate`] in one step.
+/// [`decode_reporting`] and [`Kind::default`] in one step.
 ///
 /// # Errors
 /// As [`decode`].
@@ -73,13 +88,13 @@ pub fn decode_complete(
     if !errors.is_empty() {
         return Err(invalid(errors));
     }
-    let (complete, errors, decoded) = kind.check_complete(value).map_err(invalid)?;
-    if validation == FieldValidation::Strict && !covers(&complete, value) {
+    let (complete, decoded) = kind.complete(value).map_err(invalid)?;
+    let mut unknown = Vec::new();
+    if validation != FieldValidation::Ignore && !covers(&complete, value) {
         // Something is not known, or was moved by the defaults.
-        decode_with(value.clone(), kind, validation)?;
+        unknown = decode_reporting(value, kind, validation)?.1;
     }
-    let verdict = kind.verdict(&complete, errors);
-    Ok(Defaulted { value: complete, verdict, decoded })
+    Ok(Defaulted { value: complete, decoded, unknown })
 }
 
 /// Has `known` everything that `given` has? [`unknown_fields`] then finds nothing.

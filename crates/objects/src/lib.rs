@@ -19,7 +19,9 @@ pub mod semantic;
 mod validation;
 mod values;
 
-pub use decode::{Defaulted, FieldValidation, decode, decode_complete, decode_with};
+pub use decode::{
+    Defaulted, FieldValidation, decode, decode_complete, decode_reporting, decode_with,
+};
 pub use domain::{
     acme, affinity, api_address, bootstrap_token, ingress, job, load_balancer, node, pod, storage,
     withheld,

@@ -15,7 +15,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-pub(crate) use self::ops::{Checked, Ops};
+pub(crate) use self::ops::{Complete, Ops};
 use crate::custom::Custom;
 use crate::error::{Errors, FieldError, Invalid, MAX_ERRORS};
 
@@ -152,7 +152,7 @@ pub trait Typed:
     /// # Errors
     /// When it is not such an object.
     fn from_value(value: &Value) -> Result<Self, serde_json::Error> {
-        serde_json::from_slice(value.to_string().as_bytes())
+        serde_json::from_slice(&serde_json::to_vec(value)?)
     }
 
     /// To JSON, with `apiVersion` and `kind`.
@@ -160,7 +160,7 @@ pub trait Typed:
     /// # Errors
     /// When a time is out of range.
     fn to_value(&self) -> Result<Value, serde_json::Error> {
-        serde_json::from_slice(&serde_json::to_vec(self)?)
+        serde_json::from_str(&serde_json::to_string(self)?)
     }
 }
 
@@ -232,7 +232,7 @@ impl Kind {
         match &self.ops {
             Ops::Typed(_) => {
                 let complete = self.complete(value);
-                *value = complete.map_err(|errors| Invalid::new(self, name_of(value), errors))?;
+                *value = complete.map_err(|errors| Invalid::new(self, name_of(value), errors))?.0;
             }
             Ops::Custom(custom) => custom.default(value),
         }
@@ -244,8 +244,22 @@ impl Kind {
     /// # Errors
     /// All that is wrong.
     pub fn validate(&self, value: &Value) -> Result<(), Invalid> {
+        self.validate_decoded(value, None)
+    }
+
+    /// [`Self::validate`], which need not decode `value` if it is given as its type too.
+    ///
+    /// # Errors
+    /// All that is wrong.
+    pub fn validate_decoded(
+        &self,
+        value: &Value,
+        decoded: Option<&Decoded>,
+    ) -> Result<(), Invalid> {
         let errors = match &self.ops {
-            Ops::Typed(ops) => (ops.validate)(value),
+            Ops::Typed(ops) => {
+                decoded.and_then(ops.validate_decoded).unwrap_or_else(|| (ops.validate)(value))
+            }
             Ops::Custom(custom) => custom.validate(self, value),
         };
         self.verdict(value, errors)
@@ -307,25 +321,13 @@ impl Kind {
     }
 
     /// The object as the kind knows it, with defaults.
-    pub(crate) fn complete(&self, value: &Value) -> Result<Value, Vec<FieldError>> {
+    pub(crate) fn complete(&self, value: &Value) -> Result<Complete, Vec<FieldError>> {
         match &self.ops {
             Ops::Typed(ops) => (ops.complete)(value),
             Ops::Custom(custom) => {
                 let mut known = custom.decode(value)?;
                 custom.default(&mut known);
-                Ok(known)
-            }
-        }
-    }
-
-    /// [`Self::complete`], and what [`Self::validate`] finds in the result.
-    pub(crate) fn check_complete(&self, value: &Value) -> Result<Checked, Vec<FieldError>> {
-        match &self.ops {
-            Ops::Typed(ops) => (ops.check_complete)(value),
-            Ops::Custom(custom) => {
-                let complete = self.complete(value)?;
-                let errors = custom.validate(self, &complete);
-                Ok((complete, errors, None))
+                Ok((known, None))
             }
         }
     }

@@ -21,14 +21,14 @@ pub(crate) enum Ops {
     Custom(Box<Custom>),
 }
 
-/// An object with its defaults, what its kind's rules say against it, and the same as its type.
-pub(crate) type Checked = (Value, Vec<FieldError>, Option<Decoded>);
+/// An object with its defaults: as JSON and, for a built-in kind, as its type.
+pub(crate) type Complete = (Value, Option<Decoded>);
 
 /// A built-in kind's functions, over JSON. Made from its [`Typed`] implementation.
 pub(crate) struct TypedOps {
     pub decode: fn(&Value) -> Result<Value, Vec<FieldError>>,
-    pub complete: fn(&Value) -> Result<Value, Vec<FieldError>>,
-    pub check_complete: fn(&Value) -> Result<Checked, Vec<FieldError>>,
+    pub complete: fn(&Value) -> Result<Complete, Vec<FieldError>>,
+    pub validate_decoded: fn(&Decoded) -> Option<Vec<FieldError>>,
     pub validate: fn(&Value) -> Vec<FieldError>,
     pub validate_update: fn(&Value, &Value) -> Vec<FieldError>,
     pub row: fn(&Value, Timestamp) -> Vec<String>,
@@ -43,7 +43,7 @@ impl Ops {
         Self::Typed(TypedOps {
             decode: decode_json::<T>,
             complete: complete_json::<T>,
-            check_complete: check_complete_json::<T>,
+            validate_decoded: validate_decoded::<T>,
             validate: validate_json::<T>,
             validate_update: validate_update_json::<T>,
             row: row_json::<T>,
@@ -58,13 +58,16 @@ impl Ops {
 /// Decodes and encodes through JSON text: serde code for these large types is then compiled for
 /// one deserializer and one serializer only, which halves this crate's build time.
 fn typed<T: Typed>(value: &Value) -> Result<T, Vec<FieldError>> {
-    crate::decode::from_text(&value.to_string())
+    crate::decode::from_text(&serde_json::to_string(value).map_err(unencodable)?)
 }
 
 fn untyped<T: Typed>(object: &T) -> Result<Value, Vec<FieldError>> {
-    serde_json::to_vec(object)
-        .and_then(|text| serde_json::from_slice(&text))
-        .map_err(|error| vec![FieldError::invalid("", "", error.to_string())])
+    // A `str` spares the parser a UTF-8 check of each string.
+    serde_json::to_string(object).and_then(|text| serde_json::from_str(&text)).map_err(unencodable)
+}
+
+fn unencodable(error: serde_json::Error) -> Vec<FieldError> {
+    vec![FieldError::invalid("", "", error.to_string())]
 }
 
 fn decode_json<T: Typed>(value: &Value) -> Result<Value, Vec<FieldError>> {
@@ -72,17 +75,14 @@ fn decode_json<T: Typed>(value: &Value) -> Result<Value, Vec<FieldError>> {
 }
 
 /// As the kind knows it, with defaults.
-fn complete_json<T: Typed>(value: &Value) -> Result<Value, Vec<FieldError>> {
+fn complete_json<T: Typed>(value: &Value) -> Result<Complete, Vec<FieldError>> {
     let mut object: T = typed(value)?;
     object.set_defaults();
-    untyped(&object)
+    Ok((untyped(&object)?, Some(Arc::new(object))))
 }
 
-/// The same, and what its rules say: without decoding it once more for them.
-fn check_complete_json<T: Typed>(value: &Value) -> Result<Checked, Vec<FieldError>> {
-    let mut object: T = typed(value)?;
-    object.set_defaults();
-    Ok((untyped(&object)?, validation_errors(&object), Some(Arc::new(object))))
+fn validate_decoded<T: Typed>(object: &Decoded) -> Option<Vec<FieldError>> {
+    object.downcast_ref::<T>().map(validation_errors)
 }
 
 fn validate_json<T: Typed>(value: &Value) -> Vec<FieldError> {

@@ -143,7 +143,8 @@ fn decoding_and_defaults_in_one_step_are_the_same_as_in_two() {
         let one = text(one.map(|complete| complete.value));
         assert_eq!(one, text(decode(wrong.clone(), kind)));
         let complete = decode_complete(&wrong, kind, FieldValidation::Ignore).unwrap();
-        assert_eq!((&complete.value, complete.verdict), (&expected, kind.validate(&expected)));
+        let verdict = kind.validate_decoded(&complete.value, complete.decoded.as_ref());
+        assert_eq!((&complete.value, verdict), (&expected, kind.validate(&expected)));
     }
 }
 

@@ -2,7 +2,9 @@
 //! PriorityClasses, StorageClasses, IngressClasses and LimitRanges, and warns about settings that
 //! have no effect. ResourceQuotas are in `quota.rs`.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{
     Container, LimitRange, LimitRangeItem, PersistentVolumeClaim, Pod, PodSpec, ServiceAccount,
@@ -11,7 +13,7 @@ use k8s_openapi::api::scheduling::v1::PriorityClass;
 use k8s_openapi::api::storage::v1::StorageClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 use quorate_objects::quantity::{Quantity, parsed};
-use quorate_objects::{Kind, Typed, fields, kinds, pod, storage};
+use quorate_objects::{Defaulted, Kind, Typed, fields, kinds, pod, storage};
 use serde_json::{Value, json};
 
 use super::{network, token_volume, volumes};
@@ -39,43 +41,33 @@ pub(crate) struct Admitter<'a> {
 }
 
 impl Admitter<'_> {
-    /// Applies ServiceAccount and priority admission before defaulting, which they do not depend
-    /// on, so that a single decode can both default and validate the pod. Returns whether they were
-    /// applied.
-    pub(crate) fn admit_first(
-        &self,
-        kind: &'static Kind,
-        value: &mut Value,
-    ) -> Result<bool, RegistryError> {
-        let is_text = |value: &Value| value.is_null() || value.is_string();
-        let spec = &value["spec"];
-        // Leave fields of the wrong type for validation to report.
-        let sound = spec.is_object()
-            && value["metadata"]["namespace"].is_string()
-            && (spec["priority"].is_null() || spec["priority"].is_i64())
-            && ["serviceAccountName", "serviceAccount", "priorityClassName", "preemptionPolicy"]
-                .into_iter()
-                .all(|field| is_text(&spec[field]));
-        if *kind != kinds::POD || !sound {
-            return Ok(false);
+    /// Applies ServiceAccount and priority admission to a new pod. They change every pod, so they
+    /// edit both of its forms, and neither has to be derived from the other again. Idempotent.
+    pub(crate) fn admit_pod(&self, kind: &Kind, new: &mut Defaulted) -> Result<(), RegistryError> {
+        if *kind != kinds::POD {
+            return Ok(());
         }
-        self.service_account(value)?;
-        self.priority(value)?;
-        Ok(true)
+        let decoded = new.decoded.as_mut().and_then(Arc::get_mut);
+        let Some(pod) = decoded.and_then(|decoded| decoded.downcast_mut::<Pod>()) else {
+            return Err(RegistryError::Internal("a new pod is not decoded".into()));
+        };
+        // Validation rejects a pod without a spec.
+        let Some(spec) = &mut pod.spec else { return Ok(()) };
+        self.service_account(&mut new.value, spec)?;
+        self.priority(&mut new.value, spec)
     }
 
-    /// Whether [`Self::mutate`] has nothing left to change. `first` is the result of
-    /// [`Self::admit_first`].
-    pub(crate) fn is_admitted(&self, kind: &'static Kind, value: &Value, first: bool) -> bool {
+    /// Whether [`Self::mutate`] has nothing to change.
+    pub(crate) fn is_admitted(&self, kind: &'static Kind, value: &Value) -> bool {
         let filled = [&kinds::INGRESS, &kinds::PERSISTENT_VOLUME_CLAIM, &kinds::PERSISTENT_VOLUME];
         if *kind == kinds::POD {
-            return first && self.ranges(value).is_empty();
+            return self.ranges(value).is_empty();
         }
         !filled.contains(&kind)
     }
 
-    /// Applies the built-in mutations to a new object, after defaulting and before validation.
-    /// Idempotent.
+    /// Applies the other built-in mutations to a new object, after [`Self::admit_pod`] and before
+    /// validation. Idempotent.
     pub(crate) fn mutate(
         &self,
         kind: &'static Kind,
@@ -86,8 +78,6 @@ impl Admitter<'_> {
             return Ok(());
         }
         if *kind == kinds::POD {
-            self.service_account(value)?;
-            self.priority(value)?;
             self.default_resources(value)?;
         } else if *kind == kinds::PERSISTENT_VOLUME_CLAIM {
             self.storage_class(value);
@@ -127,13 +117,15 @@ impl Admitter<'_> {
         }
     }
 
-    /// Adds the warnings for an object that a client has created or updated.
-    pub(crate) fn warn(&self, object: &Object, warnings: &Warnings) {
+    /// Adds the warnings for an object that a client has created or updated. `parsed` is its
+    /// JSON, if the caller still has it.
+    pub(crate) fn warn(&self, object: &Object, parsed: Option<&Value>, warnings: &Warnings) {
         if !warnings.is_collecting() {
             return;
         }
         if fields::is_covered(object.kind) {
-            for text in fields::warnings(object.kind, &object.value()) {
+            let value = parsed.map_or_else(|| Cow::Owned(object.value()), Cow::Borrowed);
+            for text in fields::warnings(object.kind, &value) {
                 warnings.add(&text);
             }
         }
@@ -154,25 +146,21 @@ impl Admitter<'_> {
         volumes::warn(self.cache, object, warnings);
     }
 
-    fn service_account(&self, value: &mut Value) -> Result<(), RegistryError> {
-        let spec = &mut value["spec"];
-        // `serviceAccount` is the deprecated alias of `serviceAccountName`.
-        if spec["serviceAccountName"].as_str().is_none_or(str::is_empty) {
-            let older = spec["serviceAccount"].as_str().filter(|name| !name.is_empty());
-            let name = older.unwrap_or(DEFAULT_SERVICE_ACCOUNT).to_owned();
-            spec["serviceAccountName"] = name.into();
-        }
-        let account = spec["serviceAccountName"].as_str().unwrap_or_default().to_owned();
-        spec["serviceAccount"] = account.clone().into();
+    fn service_account(&self, value: &mut Value, spec: &mut PodSpec) -> Result<(), RegistryError> {
+        // Defaulting has already resolved the deprecated alias, `serviceAccount`.
+        let named = spec.service_account_name.as_deref().filter(|name| !name.is_empty());
+        let account = named.unwrap_or(DEFAULT_SERVICE_ACCOUNT).to_owned();
+        set(value, "serviceAccountName", &mut spec.service_account_name, account.clone());
+        set(value, "serviceAccount", &mut spec.service_account, account.clone());
         let namespace = value["metadata"]["namespace"].as_str().unwrap_or_default().to_owned();
         // The default ServiceAccount may be missing: it is created shortly after its namespace.
         let found = self.cache.get(&kinds::SERVICE_ACCOUNT, &namespace, &account);
         let found = found.and_then(|object| object.typed::<ServiceAccount>().ok());
         if let Some(found) = &found {
-            inherit(&mut value["spec"], found);
+            inherit(value, spec, found);
         }
         if account == DEFAULT_SERVICE_ACCOUNT || found.is_some() {
-            token_volume::add(value);
+            token_volume::add(value, spec);
             return Ok(());
         }
         Err(forbidden(
@@ -187,10 +175,10 @@ impl Admitter<'_> {
 
     /// Sets a pod's priority from its PriorityClass. If pods could set their own, any user could
     /// preempt everyone else's pods.
-    fn priority(&self, value: &mut Value) -> Result<(), RegistryError> {
+    fn priority(&self, value: &mut Value, spec: &mut PodSpec) -> Result<(), RegistryError> {
         let classes = || self.cache.list(&kinds::PRIORITY_CLASS, None);
         let typed = |object: &Object| object.typed::<PriorityClass>().ok();
-        let name = value["spec"]["priorityClassName"].as_str().filter(|name| !name.is_empty());
+        let name = spec.priority_class_name.as_deref().filter(|name| !name.is_empty());
         let system = SYSTEM_CLASSES.iter().find(|(class, _)| name == Some(class));
         let class = match (system, name) {
             (Some(_), _) => None,
@@ -212,10 +200,13 @@ impl Admitter<'_> {
         let mut priority = system.map_or(0, |(_, priority)| *priority);
         let mut policy = DEFAULT_PREEMPTION_POLICY;
         if let Some(class) = &class {
-            value["spec"]["priorityClassName"] = class.metadata.name.clone().into();
+            let name = class.metadata.name.clone().unwrap_or_default();
+            set(value, "priorityClassName", &mut spec.priority_class_name, name);
             priority = class.value.unwrap_or_default();
             policy = class.preemption_policy.as_deref().unwrap_or(DEFAULT_PREEMPTION_POLICY);
         }
+        spec.priority = Some(priority);
+        spec.preemption_policy = Some(policy.to_owned());
         computed(value, "priority", "integer value of priority", priority.into())?;
         computed(value, "preemptionPolicy", "string value of PreemptionPolicy", policy.into())
     }
@@ -276,17 +267,23 @@ impl Admitter<'_> {
 
 /// Copies the ServiceAccount's token automount setting and image pull secrets to a pod that does
 /// not set its own.
-fn inherit(spec: &mut Value, account: &ServiceAccount) {
-    const TOKEN: &str = "automountServiceAccountToken";
-    const SECRETS: &str = "imagePullSecrets";
-    if account.automount_service_account_token == Some(false) && spec[TOKEN].is_null() {
-        spec[TOKEN] = false.into();
+fn inherit(value: &mut Value, spec: &mut PodSpec, account: &ServiceAccount) {
+    let automount = &mut spec.automount_service_account_token;
+    if account.automount_service_account_token == Some(false) && automount.is_none() {
+        set(value, "automountServiceAccountToken", automount, false);
     }
     let secrets = account.image_pull_secrets.as_deref().unwrap_or_default();
-    let none = spec[SECRETS].is_null() || spec[SECRETS].as_array().is_some_and(Vec::is_empty);
-    if none && !secrets.is_empty() {
-        spec[SECRETS] = secrets.iter().map(|secret| json!({"name": secret.name})).collect();
+    if spec.image_pull_secrets.as_ref().is_none_or(Vec::is_empty) && !secrets.is_empty() {
+        value["spec"]["imagePullSecrets"] =
+            secrets.iter().map(|secret| json!({"name": secret.name})).collect();
+        spec.image_pull_secrets = Some(secrets.to_vec());
     }
+}
+
+/// Sets a field of a pod's spec in the JSON and in the `decoded` pod.
+fn set<T: Clone + Into<Value>>(pod: &mut Value, field: &str, decoded: &mut Option<T>, new: T) {
+    pod["spec"][field] = new.clone().into();
+    *decoded = Some(new);
 }
 
 /// Adds a protection finalizer, which the controller removes once the object is no longer in use.

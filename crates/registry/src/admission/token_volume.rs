@@ -3,6 +3,7 @@
 
 use std::sync::LazyLock;
 
+use k8s_openapi::api::core::v1::{Container, PodSpec, Volume, VolumeMount};
 use quorate_objects::service_account::{MOUNT_PATH, PROJECTION, VOLUME_PREFIX, is_mount_path};
 use quorate_objects::size::MAX_VOLUMES;
 use serde_json::{Value, json};
@@ -15,42 +16,68 @@ const NAME_SUFFIX_LENGTH: usize = 5;
 static SOURCE: LazyLock<Value> = LazyLock::new(|| json!(&*PROJECTION));
 
 /// Mounts the volume in each container of a new pod that has nothing at its path, unless the pod
-/// opts out. Idempotent. Fields of the wrong type are left for validation to report.
-pub(super) fn add(pod: &mut Value) {
-    let spec = &pod["spec"];
-    if spec["automountServiceAccountToken"] == false {
-        return remove_own(pod);
+/// opts out. Changes both the JSON and its decoded `spec`. Idempotent.
+pub(super) fn add(pod: &mut Value, spec: &mut PodSpec) {
+    if spec.automount_service_account_token == Some(false) {
+        return remove_own(pod, spec);
     }
-    let present = items(&spec[VOLUMES]).iter().find(|volume| has_token_name(volume));
+    let volumes = spec.volumes.as_deref().unwrap_or_default();
+    let present = volumes.iter().find(|volume| volume.name.starts_with(VOLUME_PREFIX));
+    let is_new = present.is_none();
     // A pod at the limit gets the volume from its agent.
-    let full = present.is_none() && items(&spec[VOLUMES]).len() >= MAX_VOLUMES;
-    if full {
+    if is_new && volumes.len() >= MAX_VOLUMES {
         return;
     }
-    let is_new = present.is_none();
-    let name = match present.and_then(|volume| volume["name"].as_str()) {
-        Some(name) => name.to_owned(),
-        None => own_name(pod),
-    };
-    let Some(spec) = pod.get_mut("spec") else { return };
+    let name = present.map_or_else(|| own_name(pod), |volume| volume.name.clone());
+    let json = &mut pod["spec"];
     let mut mounted = false;
-    for list in CONTAINER_LISTS {
-        for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
-            let Some(mounts) = list_mut(container, MOUNTS) else { continue };
-            if !mounts.iter().any(is_at_token_path) {
-                mounts.push(json!({"mountPath": MOUNT_PATH, "name": name, "readOnly": true}));
-                mounted = true;
-            }
+    for_each_container(json, spec, |json, container| {
+        if !items(&json[MOUNTS]).iter().any(is_at_token_path)
+            && let Some(mounts) = list_mut(json, MOUNTS)
+        {
+            mounts.push(json!({"mountPath": MOUNT_PATH, "name": name, "readOnly": true}));
+            let mount = VolumeMount {
+                mount_path: MOUNT_PATH.to_owned(),
+                name: name.clone(),
+                read_only: Some(true),
+                ..VolumeMount::default()
+            };
+            push(&mut container.volume_mounts, mount);
+            mounted = true;
         }
-    }
+    });
     if mounted
         && is_new
-        && let Some(volumes) = list_mut(spec, VOLUMES)
+        && let Some(volumes) = list_mut(json, VOLUMES)
     {
         let mut volume = json!({"name": name});
         volume["projected"] = (*SOURCE).clone();
         volumes.push(volume);
+        let projected = Some((*PROJECTION).clone());
+        push(&mut spec.volumes, Volume { name, projected, ..Volume::default() });
     }
+}
+
+/// Visits each container in both forms of a pod's spec.
+fn for_each_container(
+    json: &mut Value,
+    spec: &mut PodSpec,
+    mut visit: impl FnMut(&mut Value, &mut Container),
+) {
+    let decoded = [spec.init_containers.as_mut(), Some(&mut spec.containers)];
+    for (list, decoded) in CONTAINER_LISTS.into_iter().zip(decoded) {
+        let list = json.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten();
+        for (json, container) in list.zip(decoded.into_iter().flatten()) {
+            visit(json, container);
+        }
+    }
+}
+
+/// Appends without adding spare capacity: the items are large, and the cache may keep the pod.
+fn push<T>(list: &mut Option<Vec<T>>, item: T) {
+    let list = list.get_or_insert_default();
+    list.reserve_exact(1);
+    list.push(item);
 }
 
 fn own_name(pod: &Value) -> String {
@@ -59,20 +86,23 @@ fn own_name(pod: &Value) -> String {
 }
 
 /// Undoes an earlier [`add`], for a pod that a webhook has opted out since.
-fn remove_own(pod: &mut Value) {
+fn remove_own(pod: &mut Value, spec: &mut PodSpec) {
     let name = own_name(pod);
     let remove = |parent: &mut Value, field: &str| {
         if let Some(list) = parent.get_mut(field).and_then(Value::as_array_mut) {
             list.retain(|item| item["name"] != name.as_str());
         }
     };
-    let Some(spec) = pod.get_mut("spec") else { return };
-    remove(spec, VOLUMES);
-    for list in CONTAINER_LISTS {
-        for container in spec.get_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
-            remove(container, MOUNTS);
-        }
+    remove(&mut pod["spec"], VOLUMES);
+    if let Some(volumes) = &mut spec.volumes {
+        volumes.retain(|volume| volume.name != name);
     }
+    for_each_container(&mut pod["spec"], spec, |json, container| {
+        remove(json, MOUNTS);
+        if let Some(mounts) = &mut container.volume_mounts {
+            mounts.retain(|mount| mount.name != name);
+        }
+    });
 }
 
 /// Restores the volume and its mounts in an update that drops or moves them. A client's manifest
@@ -130,10 +160,12 @@ mod tests {
     #[test]
     fn a_webhook_can_opt_a_pod_out() {
         let mut pod = json!({"metadata": {"uid": "12345678"}, "spec": {"containers": [{}]}});
-        add(&mut pod);
+        let mut spec = PodSpec { containers: vec![Container::default()], ..PodSpec::default() };
+        add(&mut pod, &mut spec);
         assert!(pod.to_string().contains(VOLUME_PREFIX));
-        pod["spec"]["automountServiceAccountToken"] = false.into();
-        add(&mut pod);
+        spec.automount_service_account_token = Some(false);
+        add(&mut pod, &mut spec);
+        assert!(!format!("{spec:?}").contains(VOLUME_PREFIX), "{spec:?}");
         assert!(!pod.to_string().contains(VOLUME_PREFIX), "{pod}");
     }
 }

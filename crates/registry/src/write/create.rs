@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use quorate_objects::{
-    Decoded, Defaulted, FieldValidation, Kind, Typed, decode_complete, decode_with, kinds,
+    Decoded, Defaulted, FieldError, FieldValidation, Kind, Typed, decode_complete,
+    decode_reporting, kinds,
 };
 use serde_json::Value;
 
@@ -33,7 +34,7 @@ fn is_derived(kind: &Kind, options: &WriteOptions) -> bool {
 struct Admitted {
     key: ObjectKey,
     value: Value,
-    /// The typed form of `value`, if it is available.
+    /// The typed form of `value`, apart from `managedFields`, if it is available.
     decoded: Option<Decoded>,
     /// The cached revision of the namespace (0: not cached), if its labels select plugins.
     namespace_revision: Option<u64>,
@@ -50,6 +51,7 @@ enum Attempt {
 
 impl Registry {
     /// Creates an object. Sets name (from generateName), uid, creationTimestamp, generation.
+    /// Under [`FieldValidation::Warn`], a built-in kind's unknown fields become the last warnings.
     ///
     /// # Errors
     /// [`RegistryError::AlreadyExists`]; [`RegistryError::Invalid`]; [`RegistryError::NotFound`] or
@@ -60,22 +62,33 @@ impl Registry {
         value: Value,
         options: &WriteOptions,
     ) -> Result<Arc<Object>, RegistryError> {
-        let Some(id) = &options.request_id else { return self.try_create(value, options).await };
         let kind = kind_of(&value)?;
-        let write = Box::pin(self.try_create(value, options));
-        Box::pin(self.once(id, kind, write, |object, _| object)).await
+        let mut unknown = Vec::new();
+        let write = Box::pin(self.try_create(kind, value, &mut unknown, options));
+        let created = match &options.request_id {
+            Some(id) => Box::pin(self.once(id, kind, write, |object, _| object)).await?,
+            None => write.await?,
+        };
+        // A custom resource may have been converted, so its fields need not be the client's.
+        if !kind.is_custom() {
+            for field in &unknown {
+                options.warnings.add(&field.to_string());
+            }
+        }
+        Ok(created)
     }
 
     async fn try_create(
         &self,
+        kind: &'static Kind,
         mut value: Value,
+        unknown: &mut Vec<FieldError>,
         options: &WriteOptions,
     ) -> Result<Arc<Object>, RegistryError> {
-        let kind = kind_of(&value)?;
         check_size(&mut value)?;
         if !value["metadata"].is_object() || (kind.has_status && !value["status"].is_null()) {
             // Check the metadata and status before `prepare_create` overwrites or drops them.
-            value = decode_with(value, kind, options.field_validation)?;
+            (value, *unknown) = decode_reporting(&value, kind, options.field_validation)?;
         }
         if kind.is_own() {
             Box::pin(self.check_own_create(kind, &value, options)).await?;
@@ -99,10 +112,17 @@ impl Registry {
             if let Some(prefix) = &prefix {
                 value["metadata"]["name"] = format!("{prefix}{}", random_suffix()).into();
             }
-            let admitted = self.admit_create(kind, &mut value, prefix.is_some(), options).await?;
-            match self.commit_create(admitted, options).await {
+            let text = |field: &str| value["metadata"][field].as_str().unwrap_or_default();
+            let key = ObjectKey::new(kind, text("namespace"), text("name"));
+            // The object already has its name, because some defaults derive from it.
+            let mut new = decode_complete(&value, kind, options.field_validation)?;
+            unknown.append(&mut new.unknown);
+            let mut admitted = self.admit_create(key, new, prefix.is_some(), options).await?;
+            match self.commit_create(&mut admitted, options).await {
                 Ok(Attempt::Created(object)) => {
-                    self.admitter().warn(&object, &options.warnings);
+                    // Only the stored Service has its allocations.
+                    let parsed = (*kind != kinds::SERVICE).then_some(&admitted.value);
+                    self.admitter().warn(&object, parsed, &options.warnings);
                     return Ok(object);
                 }
                 Ok(Attempt::NamespaceChanged(revision)) => {
@@ -128,17 +148,16 @@ impl Registry {
         self.create(to_value(object)?, options).await
     }
 
-    /// Defaults, mutates and validates a new object. Holds no lock, because it may call webhooks.
-    /// `given` already has its name, `generated` or not: some defaults derive from it.
+    /// Mutates and validates a new object, whose name may be `generated`. Holds no lock, because it
+    /// may call webhooks.
     async fn admit_create(
         &self,
-        kind: &'static Kind,
-        given: &mut Value,
+        key: ObjectKey,
+        mut new: Defaulted,
         generated: bool,
         options: &WriteOptions,
     ) -> Result<Admitted, RegistryError> {
-        let text = |field: &str| given["metadata"][field].as_str().unwrap_or_default();
-        let key = ObjectKey::new(kind, text("namespace"), text("name"));
+        let kind = key.kind;
         // Read before the plugins read it, so that a concurrent change is noticed.
         let namespace = self.inner.cache.get(&kinds::NAMESPACE, "", &key.namespace);
         let subject = Subject {
@@ -151,17 +170,17 @@ impl Registry {
         let selects = kind.namespaced && (chain.is_active() || *kind == kinds::POD);
         let namespace_revision = selects.then(|| namespace.map_or(0, |found| found.revision));
         // The manager must not own what admission fills in, so its fields are recorded first.
-        let filled = options.field_manager.is_none() && self.admitter().admit_first(kind, given)?;
-        let Defaulted { mut value, verdict, mut decoded } =
-            decode_complete(given, kind, options.field_validation)?;
-        let complete = self.admitter().is_admitted(kind, &value, filled)
+        let owners =
+            options.field_manager.as_deref().map(|name| owners(kind, &mut new.value, name));
+        self.admitter().admit_pod(kind, &mut new)?;
+        let Defaulted { mut value, mut decoded, .. } = new;
+        let verdict = kind.validate_decoded(&value, decoded.as_ref());
+        if let Some(owners) = owners {
+            set_or_remove(&mut value["metadata"], "managedFields", owners);
+        }
+        let complete = self.admitter().is_admitted(kind, &value)
             && !chain.has_webhooks()
             && !chain.uses_runtime_class(&value);
-        if let Some(manager) = options.field_manager.as_deref() {
-            metadata_mut(&mut value).remove("managedFields");
-            crate::patch::apply::record(kind, &mut value, &Value::Null, manager, Subresource::Main);
-            decoded = None;
-        }
         let inherited = match verdict {
             Err(invalid) if is_derived(kind, options) => {
                 kind.validate_derived(&value)?;
@@ -207,7 +226,10 @@ impl Registry {
             // The initial status derives from the spec: a pod's QoS class, for example.
             set_or_remove(&mut mutated, "status", None);
         }
-        *value = decode_complete(&mutated, kind, FieldValidation::Ignore).map_err(malformed)?.value;
+        let mut new =
+            decode_complete(&mutated, kind, FieldValidation::Ignore).map_err(malformed)?;
+        self.admitter().admit_pod(kind, &mut new)?;
+        *value = new.value;
         self.admitter().mutate(kind, value)?;
         chain.apply_runtime_class(&key.name, value)
     }
@@ -216,7 +238,7 @@ impl Registry {
     /// conflicts without admitting the object again.
     async fn commit_create(
         &self,
-        mut new: Admitted,
+        new: &mut Admitted,
         options: &WriteOptions,
     ) -> Result<Attempt, RegistryError> {
         let namespace = new.key.namespace.as_str();
@@ -227,7 +249,7 @@ impl Registry {
             None => None,
         };
         for round in 0..MAX_ATTEMPTS {
-            match self.create_once(&mut new, round > 0, options).await? {
+            match self.create_once(new, round > 0, options).await? {
                 Attempt::Conflict => {}
                 settled => return Ok(settled),
             }
@@ -348,6 +370,13 @@ impl Registry {
     }
 }
 
+/// The `managedFields` of a new object that `manager` has written. Removes those that it came with.
+fn owners(kind: &Kind, value: &mut Value, manager: &str) -> Option<Value> {
+    metadata_mut(value).remove("managedFields");
+    crate::patch::apply::record(kind, value, &Value::Null, manager, Subresource::Main);
+    metadata_mut(value).remove("managedFields")
+}
+
 fn random_suffix() -> String {
     (0..5)
         .map(|_| {
@@ -386,3 +415,7 @@ fn terminating(key: &ObjectKey) -> RegistryError {
 fn already_exists(key: &ObjectKey) -> RegistryError {
     RegistryError::AlreadyExists { resource: key.kind.resource(), name: key.name.clone() }
 }
+
+#[cfg(test)]
+#[path = "create_test.rs"]
+mod tests;

@@ -178,7 +178,7 @@ impl Registry {
         let done = |object: Arc<Object>| {
             // The writer of a status is a controller, which cannot act on a warning.
             if matches!(subresource, Subresource::Main | Subresource::EphemeralContainers) {
-                self.admitter().warn(&object, &options.warnings);
+                self.admitter().warn(&object, None, &options.warnings);
             }
             object
         };

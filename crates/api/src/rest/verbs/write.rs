@@ -28,7 +28,8 @@ impl Call {
         }
         let mut value = self.object(body)?;
         self.set_namespace(&mut value)?;
-        let unknown = self.unknown_fields(&value)?;
+        // The registry reports those of built-in kinds, which reach it unpruned.
+        let unknown = if self.kind.is_custom() { self.unknown_fields(&value)? } else { Vec::new() };
         let created = self.object_writer("CreateOptions.meta.k8s.io")?.create(value).await?;
         self.written(StatusCode::CREATED, &created, &unknown)
     }
