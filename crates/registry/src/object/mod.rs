@@ -2,6 +2,7 @@
 //! [`ObjectKey`], which maps it to a store key.
 
 pub(crate) mod conversion;
+mod fields;
 mod lenient_patch;
 mod metadata;
 pub(crate) mod partial_decode;
@@ -23,7 +24,8 @@ use k8s_openapi::jiff::Timestamp;
 use quorate_objects::{FieldSelector, Kind, Typed, custom, kinds};
 use serde_json::{Map, Value};
 
-use self::partial_decode::{FieldOffsets, Fields, ScannedObject};
+use self::fields::Fields;
+use self::partial_decode::{FieldOffsets, ScannedObject};
 use self::typed_cache::LazyTyped;
 use crate::error::RegistryError;
 
@@ -431,7 +433,7 @@ impl Object {
             "metadata.name" => Some(self.name()),
             "metadata.namespace" => Some(self.namespace()),
             _ => {
-                let found = self.fields.iter().find(|(p, _)| *p == path).map(|(_, v)| v.as_str());
+                let found = self.fields.get(self.kind, path);
                 let is_source = path == "source" && !self.kind.is_custom();
                 if is_source && found.is_none_or(str::is_empty) {
                     // An event of `events.k8s.io` names its source only there.

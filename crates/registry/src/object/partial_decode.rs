@@ -12,10 +12,8 @@ use serde::de::{DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess,
 use serde::{Deserialize, de};
 use serde_json::Value;
 
+use super::fields::Fields;
 use super::metadata::MetadataSeed;
-
-/// Selectable fields, as (selector path, value) pairs.
-pub(crate) type Fields = Vec<(&'static str, String)>;
 
 /// Byte offsets of the most frequently written parts of an object's JSON.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -73,9 +71,9 @@ impl<'a> Visitor<'a> for RootVisitor<'a> {
         let mut stored: Option<ScannedObject> = None;
         let mut offsets = FieldOffsets::default();
         let (mut status, mut odd) = (None, false);
-        let mut fields = Fields::new();
-        let wanted = self.kind.selectable.iter().map(|path| (*path, place(self.kind, path)));
-        let wanted: Vec<_> = wanted.collect();
+        let mut fields = Fields::default();
+        let wanted = self.kind.selectable.iter().map(|path| place(self.kind, path));
+        let wanted: Vec<_> = (0..=u8::MAX).zip(wanted).collect();
         while let Some(Key(key)) = map.next_key()? {
             if let Some(begin) = status.take() {
                 // The status ends before the `,"` that precedes this key.
@@ -88,7 +86,8 @@ impl<'a> Visitor<'a> for RootVisitor<'a> {
                     let inside = behind(self.text, &key, b"\":{");
                     let (meta, managed_fields) = map.next_value_seed(MetadataSeed(self.text))?;
                     offsets.managed_fields = managed_fields;
-                    stored = Some(ScannedObject { meta, fields: Fields::new(), inside, offsets });
+                    stored =
+                        Some(ScannedObject { meta, fields: Fields::default(), inside, offsets });
                     continue;
                 }
                 "spec" => offsets.spec = behind(self.text, &key, b"\":{"),
@@ -152,18 +151,18 @@ pub(crate) fn unset(kind: &Kind, path: &str) -> Option<&'static str> {
 }
 
 /// The paths that start with `key`, with that segment removed.
-fn below<'p>(wanted: &[(&'static str, &'p str)], key: &str) -> Vec<(&'static str, &'p str)> {
-    let below = wanted.iter().filter_map(|(path, rest)| {
+fn below<'p>(wanted: &[(u8, &'p str)], key: &str) -> Vec<(u8, &'p str)> {
+    let below = wanted.iter().filter_map(|(index, rest)| {
         let (first, rest) = rest.split_once('.').unwrap_or((rest, ""));
-        (first == key).then_some((*path, rest))
+        (first == key).then_some((*index, rest))
     });
     below.collect()
 }
 
 /// Extracts the wanted fields from a value and skips the rest.
 struct FieldPicker<'p, 'f> {
-    /// Each wanted path, with its remaining segments below this value.
-    wanted: Vec<(&'static str, &'p str)>,
+    /// The index of each wanted path, with its remaining segments below this value.
+    wanted: Vec<(u8, &'p str)>,
     fields: &'f mut Fields,
 }
 
@@ -178,14 +177,13 @@ impl<'de> DeserializeSeed<'de> for FieldPicker<'_, '_> {
             return deserializer.deserialize_any(self);
         }
         let value = Value::deserialize(deserializer)?;
-        for (path, rest) in self.wanted {
+        for (index, rest) in self.wanted {
             let mut parts = rest.split('.').filter(|part| !part.is_empty());
-            let text = match parts.try_fold(&value, |value, part| value.get(part)) {
-                Some(Value::String(text)) => text.clone(),
-                Some(Value::Null) | None => continue,
-                Some(other) => other.to_string(),
-            };
-            self.fields.push((path, text));
+            match parts.try_fold(&value, |value, part| value.get(part)) {
+                Some(Value::String(text)) => self.fields.push(index, text),
+                Some(Value::Null) | None => {}
+                Some(other) => self.fields.push(index, &other.to_string()),
+            }
         }
         Ok(())
     }

@@ -6,8 +6,20 @@ use serde_json::json;
 use super::*;
 use crate::Object;
 
-fn fields(kind: &'static Kind, value: &Value) -> Fields {
-    scan_metadata(kind, value.to_string().as_bytes()).unwrap().unwrap().fields
+fn fields(kind: &'static Kind, value: &Value) -> Vec<(&'static str, String)> {
+    let fields = scan_metadata(kind, value.to_string().as_bytes()).unwrap().unwrap().fields;
+    let paths = kind.selectable.iter().copied();
+    let mut found: Vec<_> =
+        paths.filter_map(|path| Some((path, fields.get(kind, path)?.to_owned()))).collect();
+    found.sort_unstable();
+    found
+}
+
+#[test]
+fn fields_hold_any_text() {
+    let long = "é\0".repeat(30_000);
+    let event = json!({"metadata": {"name": "e"}, "reason": long, "type": ""});
+    assert_eq!(fields(&kinds::EVENT, &event), [("reason", long), ("type", String::new())]);
 }
 
 #[test]
@@ -50,8 +62,7 @@ fn extracts_only_selectable_fields() {
     assert_eq!(fields(&kinds::NODE, &node), [("spec.unschedulable", "true".to_owned())]);
     let event = json!({"metadata": {"name": "e"}, "reason": "Killed", "source": {
         "component": "agent", "host": "n1"}, "involvedObject": {"kind": "Pod", "name": "p"}});
-    let mut found = fields(&kinds::EVENT, &event);
-    found.sort_unstable();
+    let found = fields(&kinds::EVENT, &event);
     assert_eq!(
         found,
         [

@@ -1,16 +1,18 @@
 //! Event writer: the task that rate-limits, aggregates and stores queued Events, and the deletion
 //! of expired ones.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::{Event, EventSource};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use k8s_openapi::jiff::{SignedDuration, Timestamp};
 use quorate_objects::{kinds, time};
 use quorate_store::Term;
+use serde::Deserialize;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
@@ -42,30 +44,13 @@ const NORMAL_BURST: u32 = 1_000;
 /// Longer messages are truncated to this many bytes.
 const MESSAGE_MAX: usize = 1024;
 
-/// The fields that identify repetitions of one event.
-type EventKey = (String, String, String, String, String, String, &'static str);
-
-fn event_key(record: &EventRecord) -> EventKey {
-    let object = &record.object;
-    (
-        object.kind.clone().unwrap_or_default(),
-        namespace_of(record).to_owned(),
-        format!(
-            "{}/{}",
-            object.name.as_deref().unwrap_or_default(),
-            object.uid.as_deref().unwrap_or_default()
-        ),
-        record.reason.clone(),
-        record.message.clone(),
-        record.component.clone(),
-        record.event_type.as_str(),
-    )
-}
+/// A keyed hash of the fields that identify repetitions of one event.
+type EventKey = u64;
 
 /// The distinct messages of recent events with the same object and reason.
 struct EventAggregate {
     since: Instant,
-    messages: HashSet<String>,
+    messages: Vec<EventKey>,
 }
 
 /// Aggregates floods of similar events, so that a workload that creates a thousand pods produces
@@ -73,30 +58,32 @@ struct EventAggregate {
 #[derive(Default)]
 struct EventAggregator {
     groups: HashMap<EventKey, EventAggregate>,
+    hasher: RandomState,
 }
 
 impl EventAggregator {
     /// Returns the event's deduplication key and the event to write, which may be an aggregate.
     fn combine(&mut self, mut record: EventRecord, now: Instant) -> (EventKey, EventRecord) {
-        let same = event_key(&record);
-        let mut group = same.clone();
-        group.4.clear();
+        let EventRecord { object, reason, component, event_type, .. } = &record;
+        let about = (&object.kind, namespace_of(&record), &object.name, &object.uid);
+        let group = self.hasher.hash_one((about, reason, component, event_type));
+        let same = self.hasher.hash_one((group, &record.message));
         if self.groups.len() >= MAX_TRACKED_EVENTS {
             self.groups.clear();
         }
-        let fresh = || EventAggregate { since: now, messages: HashSet::new() };
-        let similar = self.groups.entry(group.clone()).or_insert_with(fresh);
+        let fresh = || EventAggregate { since: now, messages: Vec::new() };
+        let similar = self.groups.entry(group).or_insert_with(fresh);
         if now.saturating_duration_since(similar.since) >= AGGREGATE_WINDOW {
             *similar = fresh();
         }
-        if similar.messages.len() < AGGREGATE_THRESHOLD
-            || similar.messages.contains(&record.message)
-        {
-            similar.messages.insert(record.message.clone());
+        if similar.messages.contains(&same) {
+            return (same, record);
+        }
+        if similar.messages.len() < AGGREGATE_THRESHOLD {
+            similar.messages.push(same);
             return (same, record);
         }
         record.message.insert_str(0, AGGREGATE_PREFIX);
-        AGGREGATE_PREFIX.clone_into(&mut group.4);
         (group, record)
     }
 }
@@ -267,9 +254,16 @@ impl Registry {
     }
 }
 
+/// The part of an Event that expiry reads. [`Object::typed`] would keep every Event decoded.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct LastSeen {
+    last_timestamp: Option<Time>,
+}
+
 fn is_old(object: &Object, now: Timestamp) -> bool {
-    let Ok(event) = object.typed::<Event>() else { return false };
-    let created = event.metadata.creation_timestamp.as_ref();
+    let Ok(event) = serde_json::from_slice::<LastSeen>(&object.json) else { return false };
+    let created = object.meta.creation_timestamp.as_ref();
     let last = event.last_timestamp.as_ref().or(created);
     last.is_some_and(|last| now.duration_since(last.0) >= EVENT_TTL)
 }
@@ -285,6 +279,8 @@ fn removal(object: &Object) -> Write {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::HashSet;
+
     use k8s_openapi::api::core::v1::ObjectReference;
 
     use super::*;
@@ -326,5 +322,30 @@ mod tests {
         assert_eq!(known.message, "Created pod: web-3", "a repetition is none of the flood");
         let (_, later) = aggregator.combine(created(2000), start + AGGREGATE_WINDOW);
         assert_eq!(later.message, "Created pod: web-2000");
+    }
+
+    #[test]
+    fn recreated_object_gets_own_event() {
+        let (mut aggregator, now) = (EventAggregator::default(), Instant::now());
+        let (first, _) = aggregator.combine(created(0), now);
+        assert_eq!(aggregator.combine(created(0), now).0, first);
+        let mut recreated = created(0);
+        recreated.object.uid = Some("other".into());
+        assert_ne!(aggregator.combine(recreated, now).0, first);
+    }
+
+    #[test]
+    fn age_counts_from_last_occurrence() {
+        let now: Timestamp = "2030-01-01T02:00:00Z".parse().unwrap();
+        for (last, expected) in [
+            (None, true),
+            (Some("2030-01-01T01:00:00Z"), true),
+            (Some("2030-01-01T01:00:01Z"), false),
+        ] {
+            let event = serde_json::json!({"lastTimestamp": last,
+                "metadata": {"name": "e", "creationTimestamp": "2030-01-01T00:00:00Z"}});
+            let event = Object::from_value(&kinds::EVENT, event, 1).unwrap();
+            assert_eq!(is_old(&event, now), expected, "{last:?}");
+        }
     }
 }
