@@ -3,14 +3,25 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
+use std::time::Duration;
 
 use quorate_objects::Kind;
+use tokio::time::Instant;
 
 use crate::error::RegistryError;
 use crate::object::Object;
 
 /// Memory limit for the replaced and deleted objects that the history retains.
 pub(super) const MAX_BYTES: usize = 64 << 20;
+/// The limit between bursts. Without it, each kind's ring buffer would go on filling for hours.
+const SETTLED_BYTES: usize = MAX_BYTES / 2;
+/// [`SETTLED_BYTES`] never evicts a change that is younger than this.
+const MIN_AGE: Duration = Duration::from_secs(60);
+/// [`SETTLED_BYTES`] leaves each kind this many changes.
+const MIN_CHANGES: usize = 100;
+const SETTLE_INTERVAL: Duration = Duration::from_secs(1);
+/// Approximate memory of an object without its JSON and its metadata items.
+const OBJECT_BYTES: usize = 1280;
 /// Memory overhead of a decoded label, annotation or other metadata item, excluding its text.
 const METADATA_ITEM_BYTES: usize = 128;
 
@@ -24,6 +35,7 @@ pub(crate) struct Change {
     pub old: Option<Arc<Object>>,
     /// `None` for a deletion.
     pub new: Option<Arc<Object>>,
+    recorded: Instant,
 }
 
 /// The latest changes of one kind.
@@ -58,7 +70,7 @@ pub(super) fn retained_bytes(old: Option<&Object>) -> usize {
         let finalizers = meta.finalizers.iter().flatten().map(String::len);
         let owners = meta.owner_references.iter().flatten().map(|owner| owner.name.len());
         let items = text.chain(finalizers).chain(owners);
-        json.len() + items.map(|bytes| bytes + METADATA_ITEM_BYTES).sum::<usize>()
+        OBJECT_BYTES + json.len() + items.map(|bytes| bytes + METADATA_ITEM_BYTES).sum::<usize>()
     })
 }
 
@@ -73,11 +85,19 @@ pub(super) struct History {
     /// its own revision, so the state at the revisions in between is unknown.
     pub relisted: Option<(u64, u64)>,
     bytes: usize,
+    settled: Instant,
 }
 
 impl History {
     pub fn new(capacity: usize) -> Self {
-        Self { rings: HashMap::new(), seq: 0, capacity, relisted: None, bytes: 0 }
+        Self {
+            rings: HashMap::new(),
+            seq: 0,
+            capacity,
+            relisted: None,
+            bytes: 0,
+            settled: Instant::now(),
+        }
     }
 
     /// Fails if a relist has skipped `revision`.
@@ -90,6 +110,19 @@ impl History {
         }
     }
 
+    /// Evicts the oldest changes of all kinds, down to [`SETTLED_BYTES`].
+    fn settle(&mut self, now: Instant) {
+        self.settled = now;
+        while self.bytes > SETTLED_BYTES {
+            let long = self.rings.values_mut().filter(|ring| ring.changes.len() > MIN_CHANGES);
+            let Some(oldest) = long.min_by_key(|ring| ring.changes[0].seq) else { return };
+            if now.duration_since(oldest.changes[0].recorded) < MIN_AGE {
+                return;
+            }
+            self.bytes -= oldest.evict();
+        }
+    }
+
     /// Appends a change. Over [`MAX_BYTES`], the kind that uses the most memory loses its oldest
     /// changes, so large objects of one kind do not shorten the history of the others.
     pub fn record(
@@ -99,13 +132,17 @@ impl History {
         old: Option<Arc<Object>>,
         new: Option<Arc<Object>>,
     ) {
+        let recorded = Instant::now();
+        if recorded.duration_since(self.settled) >= SETTLE_INTERVAL {
+            self.settle(recorded);
+        }
         self.seq += 1;
         let ring = self.rings.entry(kind).or_default();
         if ring.changes.len() >= self.capacity.max(1) {
             self.bytes -= ring.evict();
         }
         let bytes = retained_bytes(old.as_deref());
-        ring.changes.push_back(Change { seq: self.seq, revision, old, new });
+        ring.changes.push_back(Change { seq: self.seq, revision, old, new, recorded });
         ring.bytes += bytes;
         self.bytes += bytes;
         while self.bytes > MAX_BYTES
@@ -149,5 +186,24 @@ mod tests {
         assert_eq!((ring.changes.len(), ring.floor, ring.floor_seq), (63, 137, 137));
         assert_eq!(history.rings[small.kind].changes.len(), 1);
         assert_eq!(history.bytes, history.rings.values().map(|ring| ring.bytes).sum::<usize>());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn settles_after_burst() {
+        let (small, large) = (object(&kinds::SECRET, 4), object(&kinds::CONFIG_MAP, 100_000));
+        let mut history = History::new(1000);
+        for revision in 1..=800 {
+            let old = if revision <= 200 { &small } else { &large };
+            history.record(old.kind, revision, Some(Arc::clone(old)), None);
+        }
+        tokio::time::advance(MIN_AGE / 2).await;
+        history.record(large.kind, 801, None, Some(Arc::clone(&large)));
+        assert!(history.rings.values().all(|ring| ring.floor == 0), "recent changes stay");
+
+        tokio::time::advance(MIN_AGE / 2).await;
+        history.record(large.kind, 802, None, Some(Arc::clone(&large)));
+        assert!((SETTLED_BYTES - 110_000..=SETTLED_BYTES).contains(&history.bytes));
+        let ring = &history.rings[small.kind];
+        assert_eq!((ring.changes.len(), ring.floor), (MIN_CHANGES, 100));
     }
 }
