@@ -1,11 +1,11 @@
 //! Change history of the watch cache: a ring buffer per kind, limited in length and, over all kinds,
 //! in memory.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_objects::Kind;
+use quorate_objects::{Kind, kinds};
 use tokio::time::Instant;
 
 use crate::error::RegistryError;
@@ -110,6 +110,20 @@ impl History {
         }
     }
 
+    /// Frees the changes of kinds whose CRD is gone, after [`MIN_AGE`]. Their floors stay, so that a
+    /// watcher that has missed them relists.
+    fn clear_deleted(&mut self, served: &HashSet<&'static Kind>, now: Instant) {
+        let is_old = |change: &Change| now.duration_since(change.recorded) >= MIN_AGE;
+        for (kind, ring) in &mut self.rings {
+            if ring.changes.back().is_some_and(is_old) && !served.contains(kind) {
+                while !ring.changes.is_empty() {
+                    self.bytes -= ring.evict();
+                }
+                ring.changes.shrink_to_fit();
+            }
+        }
+    }
+
     /// Evicts the oldest changes of all kinds, down to [`SETTLED_BYTES`].
     fn settle(&mut self, now: Instant) {
         self.settled = now;
@@ -134,6 +148,7 @@ impl History {
     ) {
         let recorded = Instant::now();
         if recorded.duration_since(self.settled) >= SETTLE_INTERVAL {
+            self.clear_deleted(&kinds().into_iter().collect(), recorded);
             self.settle(recorded);
         }
         self.seq += 1;
@@ -163,7 +178,6 @@ impl History {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use quorate_objects::kinds;
     use serde_json::json;
 
     use super::*;
@@ -186,6 +200,20 @@ mod tests {
         assert_eq!((ring.changes.len(), ring.floor, ring.floor_seq), (63, 137, 137));
         assert_eq!(history.rings[small.kind].changes.len(), 1);
         assert_eq!(history.bytes, history.rings.values().map(|ring| ring.bytes).sum::<usize>());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn deleted_kind_keeps_only_its_floor() {
+        let (kept, deleted) = (object(&kinds::SECRET, 4), object(&kinds::CONFIG_MAP, 4));
+        let mut history = History::new(1000);
+        history.record(kept.kind, 1, Some(Arc::clone(&kept)), None);
+        history.record(deleted.kind, 2, Some(Arc::clone(&deleted)), None);
+        let served = HashSet::from([kept.kind]);
+        history.clear_deleted(&served, Instant::now());
+        assert_eq!(Arc::strong_count(&deleted), 2, "watchers may still need it");
+        history.clear_deleted(&served, Instant::now() + MIN_AGE);
+        assert_eq!((Arc::strong_count(&deleted), history.rings[deleted.kind].floor), (1, 2));
+        assert_eq!(history.bytes, retained_bytes(Some(&*kept)));
     }
 
     #[tokio::test(start_paused = true)]
