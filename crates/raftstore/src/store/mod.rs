@@ -55,9 +55,6 @@ const TASK_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a measurement of the size on disk is cached.
 const DISK_USAGE_TTL: Duration = Duration::from_secs(10);
 
-/// With more writes in flight, the cost of request IDs would limit the etcd API's throughput.
-const MAX_IN_FLIGHT_WITH_ID: usize = 16;
-
 /// The replicated store of one master.
 pub struct RaftStore {
     pub(crate) id: MemberId,
@@ -401,7 +398,7 @@ impl RaftStore {
     /// Gives a transaction a request ID when that is cheap, so that it can be retried safely after
     /// a leader change. The state machine caches its result for 30 s.
     fn with_request_id(&self, mut command: Command) -> Command {
-        if self.proposer.in_flight() < MAX_IN_FLIGHT_WITH_ID
+        if self.proposer.is_lightly_loaded()
             && command.txns().iter().all(has_small_result)
             && Feature::RequestIdAge.is_enabled(self.state.machine.cluster().version)
         {

@@ -25,6 +25,7 @@ use crate::raft::leadership::replaced;
 use crate::state::State;
 use crate::waiters::{Waiter, answer_all};
 use crate::write::group_commit::GroupCommit;
+use crate::write::load::WriteLoad;
 use crate::write::outcome::{Applied, ProposeError};
 
 /// Maximum number of concurrent forwarding calls to the leader.
@@ -42,6 +43,7 @@ pub(crate) struct LocalProposer {
     /// One permit per in-flight write on this master, whether proposed locally or forwarded.
     permits: Semaphore,
     limit: usize,
+    load: WriteLoad,
     /// How long a pause waits for in-flight writes to drain.
     drain: Duration,
     /// Number of active pauses, for leadership transfer or shutdown. New writes are rejected while
@@ -70,14 +72,19 @@ impl Drop for Pause<'_> {
 impl LocalProposer {
     pub(crate) fn new(raft: Raft, options: &Options, state: Arc<State>) -> Self {
         let (limit, drain) = (options.max_in_flight, options.timers().scale(options.drain));
-        let (pauses, begun) = Default::default();
+        let (load, pauses, begun) = Default::default();
         let groups = GroupCommit::new(raft);
-        Self { groups, permits: Semaphore::new(limit), limit, drain, pauses, begun, state }
+        Self { groups, permits: Semaphore::new(limit), limit, load, drain, pauses, begun, state }
     }
 
     /// The number of in-flight writes.
     pub(crate) fn in_flight(&self) -> usize {
         self.limit - self.permits.available_permits()
+    }
+
+    /// Whether few writes have been in flight lately.
+    pub(crate) fn is_lightly_loaded(&self) -> bool {
+        self.load.is_light(self.in_flight())
     }
 
     /// Stops new proposals, and waits up to the drain timeout for in-flight writes. A write

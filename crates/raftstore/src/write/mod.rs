@@ -2,4 +2,5 @@
 
 pub(crate) mod forward;
 pub(crate) mod group_commit;
+mod load;
 pub(crate) mod outcome;
