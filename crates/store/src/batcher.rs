@@ -153,6 +153,9 @@ impl<T> Batcher<T> {
     /// Allows a batch beyond the limit if none has been sent for `timeout`. The caller then has to
     /// [`take`](Self::take) it.
     pub fn start_another(&mut self, timeout: Duration) -> bool {
+        // A linger ends by itself. A batch sent beside it would split the callers that it collects.
+        let is_lingering = self.enough.is_some();
+        let timeout = if is_lingering { timeout.max(BATCH_STALL_TIMEOUT) } else { timeout };
         let stuck = !self.is_empty() && self.sent.elapsed() >= timeout;
         if stuck {
             self.in_flight += 1;

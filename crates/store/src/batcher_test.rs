@@ -94,6 +94,18 @@ async fn batch_lingers_until_most_callers_resubmit() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_stall_allows_extra_batch_during_linger() {
+    let mut batcher = Batcher::with_linger(2, 100);
+    crowd(&mut batcher, 20).await;
+    assert!(matches!(batcher.next(20), Next::Linger(_)));
+    assert!(!batcher.push(1, 1));
+    let short = Duration::from_millis(1);
+    assert!(!batcher.start_another(short));
+    tokio::time::advance(BATCH_STALL_TIMEOUT).await;
+    assert!(batcher.start_another(short));
+}
+
+#[tokio::test(start_paused = true)]
 async fn lingering_stops_when_callers_leave() {
     let mut batcher = Batcher::with_linger(2, 100);
     crowd(&mut batcher, 64).await;
