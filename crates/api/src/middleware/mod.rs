@@ -22,7 +22,7 @@ use quorate_etcd_api as etcd;
 use quorate_registry::Registry;
 use quorate_serve::auth::{Attributes, Auth, Caller, MASTERS, Peer, Target};
 use quorate_serve::concurrency::{Classifier, Metrics, Overloaded, Permit, Schema};
-use quorate_serve::connections::Connection;
+use quorate_serve::connections::{Connection, is_etcd_kv};
 use quorate_serve::error::{status, unavailable};
 use quorate_serve::kubernetes_status::StatusError;
 use quorate_serve::limits::MAX_REQUEST_BYTES;
@@ -97,6 +97,8 @@ struct RequestClass {
     stream: bool,
     /// Whether the path is served without authentication.
     public: bool,
+    /// An etcd KV call, which is so cheap that preparing what only other handlers use would show.
+    kv: bool,
 }
 
 impl RequestClass {
@@ -105,9 +107,13 @@ impl RequestClass {
         let kind = request.headers().get(CONTENT_TYPE).map(HeaderValue::as_bytes);
         let grpc =
             is_method(path) && kind.is_some_and(|kind| kind.starts_with(b"application/grpc"));
-        let stream =
-            if grpc { is_stream(path) } else { rest::is_stream(request.method(), request.uri()) };
-        Self { grpc, stream, public: !grpc && rest::is_public(path) }
+        let kv = grpc && is_etcd_kv(path);
+        let stream = if grpc {
+            !kv && is_stream(path)
+        } else {
+            rest::is_stream(request.method(), request.uri())
+        };
+        Self { grpc, stream, public: !grpc && rest::is_public(path), kv }
     }
 
     /// Adds a read timeout to the body of a unary gRPC call, because the handler and its deadline
@@ -277,7 +283,7 @@ where
             connection.establish();
         }
         if let Some(caller) = &entry.caller {
-            identify(&mut request, caller);
+            identify(&mut request, &class, caller);
         }
         let request = request.map(|body| class.body(body));
         // Use the service that `poll_ready` was called on, and leave the clone in its place.
@@ -300,7 +306,8 @@ where
                 entry.discard();
                 return Ok(observation.finish(refused));
             };
-            let user = entry.caller.as_ref().map_or(0, |caller| metrics.bucket_of(caller));
+            let charged = entry.caller.as_ref().filter(|_| !class.kv);
+            let user = charged.map_or(0, |caller| metrics.bucket_of(caller));
             let response = offload::on_behalf_of(user, inner.call(request));
             let span = tracing::debug_span!("request", method = %entry.method, path = %entry.path);
             let response = Target::scope(entry.target(), response).instrument(span).await?;
@@ -327,8 +334,11 @@ where
 }
 
 /// Adds the caller's identity to the request extensions for the handlers.
-fn identify<B>(request: &mut Request<B>, caller: &Caller) {
+fn identify<B>(request: &mut Request<B>, class: &RequestClass, caller: &Caller) {
     request.extensions_mut().insert(Arc::clone(&caller.user));
+    if class.kv {
+        return;
+    }
     let peer = request.extensions().get::<Arc<Peer>>();
     if let Some((presented, _)) = peer.and_then(|peer| peer.certificate.as_ref())
         && caller.acting_as().is_none()

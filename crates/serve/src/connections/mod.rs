@@ -209,7 +209,7 @@ fn prepare(stream: &TcpStream) -> std::io::Result<()> {
     socket.set_tcp_user_timeout(Some(TCP_USER_TIMEOUT))
 }
 
-/// Attached to every request as an extension, to close its connection gracefully.
+/// An extension of every request but etcd's KV calls, to close its connection gracefully.
 #[derive(Clone, Debug, Default)]
 pub struct Reconnect(Arc<Notify>);
 
@@ -245,14 +245,17 @@ where
     let requested = Arc::clone(&reconnect.0);
     let service = hyper::service::service_fn(move |mut request: Request<Incoming>| {
         heard.notify_one();
+        let is_kv = is_etcd_kv(request.uri().path());
         if request.version() == Version::HTTP_2 {
             socket.cork();
-            if is_etcd_kv(request.uri().path()) {
+            if is_kv {
                 executor.next_is_light();
             }
         }
         request.extensions_mut().insert(Arc::clone(&peer));
-        request.extensions_mut().insert(reconnect.clone());
+        if !is_kv {
+            request.extensions_mut().insert(reconnect.clone());
+        }
         service.clone().oneshot(request)
     });
     let mut builder = Builder::new(calls.clone());
