@@ -24,6 +24,11 @@ fn message(term: u64, full: bool, set: Vec<v1::Object>) -> v1::Assignments {
     v1::Assignments { term, revision: 1, full, set, ..v1::Assignments::default() }
 }
 
+/// A leader of release 0.3.
+fn old_leader(term: u64) -> v1::Leadership {
+    v1::Leadership { term, ..Default::default() }
+}
+
 fn uids(all: &Assignments) -> Vec<String> {
     all.pods().filter_map(|p| p.metadata.uid.clone()).collect()
 }
@@ -117,7 +122,7 @@ fn listing_cached_objects_does_not_adopt_term() {
     .unwrap()
     .into();
     all.apply(message(3, true, vec![pod])).unwrap();
-    let holding = all.holding(5).unwrap();
+    let holding = all.holding(&old_leader(5)).unwrap();
     let held = v1::Held {
         kind: Some(v1::KindRef { api_version: "v1".into(), kind: "Pod".into() }),
         namespace: "d".into(),
@@ -125,11 +130,30 @@ fn listing_cached_objects_does_not_adopt_term() {
         uid: "1".into(),
         revision: 7,
     };
-    assert_eq!(holding, v1::Holding { term: 5, objects: vec![held] });
+    assert_eq!(holding, v1::Holding { term: 5, objects: vec![held], ..Default::default() });
     assert_eq!(all.fence().term(), 3);
     let complete = v1::Assignments { complete: true, ..message(5, false, Vec::new()) };
     all.apply(complete).unwrap();
     assert_eq!(uids(&all), ["1"]);
+}
+
+#[test]
+fn cursor_survives_restart_but_not_damage() {
+    let leader = v1::Leadership { accepts_cursor: true, ..Default::default() };
+    let service = object("Service", "web", "1");
+    let mut cursor = quorate_proto::cursor::Cursor::default();
+    cursor.insert(&service.json);
+    let mut all = Assignments::default();
+    all.apply(message(1, true, vec![service, object("Pod", "a", "2")])).unwrap();
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join(FILE);
+    all.save(&file).unwrap();
+    let stored = || Assignments::load(&file).unwrap().holding(&leader).unwrap();
+    assert_eq!((stored().objects.len(), stored().cursor), (1, cursor.encode()));
+
+    let damaged = std::fs::read_to_string(&file).unwrap().replace("10.1.", "10.2.");
+    std::fs::write(&file, damaged).unwrap();
+    assert_ne!(stored().cursor, cursor.encode());
 }
 
 #[test]
@@ -138,9 +162,9 @@ fn oversized_cache_listing_is_not_sent() {
     let name = |number: usize| format!("{number:0>200}");
     let services = (0..6000).map(|number| object("Service", &name(number), "1")).collect();
     all.apply(message(1, true, services)).unwrap();
-    assert_eq!(all.holding(2), None);
+    assert_eq!(all.holding(&old_leader(2)), None);
     all.apply(message(2, true, vec![object("Service", "a", "1")])).unwrap();
-    assert_eq!(all.holding(2).unwrap().objects.len(), 1);
+    assert_eq!(all.holding(&old_leader(2)).unwrap().objects.len(), 1);
 }
 
 #[test]
@@ -181,7 +205,11 @@ fn load_tolerates_missing_or_corrupt_cache() {
     std::fs::write(&file, stored).unwrap();
     let all = Assignments::load(&file).unwrap();
     assert_eq!((uids(&all), all.fence().term()), (vec!["1".to_owned()], 3));
-    assert_eq!(all.holding(3).unwrap().objects.len(), 1, "the leader sends the others again");
+    assert_eq!(
+        all.holding(&old_leader(3)).unwrap().objects.len(),
+        1,
+        "the leader sends the others again"
+    );
 }
 
 #[test]
@@ -248,7 +276,10 @@ fn secrets_stay_off_disk_and_reboot_marks_them_lost() {
     Assignments::load(&file).unwrap().save(&file).unwrap();
     let mut all = Assignments::load(&file).unwrap();
     assert!(all.has_lost_secret("d", "s") && !all.has_lost_secret("d", "other"));
-    assert!(all.holding(3).unwrap().objects.is_empty(), "the leader has to send it again");
+    assert!(
+        all.holding(&old_leader(3)).unwrap().objects.is_empty(),
+        "the leader has to send it again"
+    );
     assert!(all.apply(message(3, true, Vec::new())).unwrap().configs);
     assert!(!all.has_lost_secret("d", "s"), "it was deleted meanwhile");
 }

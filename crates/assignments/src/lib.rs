@@ -4,6 +4,7 @@
 
 mod change;
 pub mod fence;
+mod holding;
 pub mod lookup;
 pub mod policies;
 mod record;
@@ -35,12 +36,6 @@ use self::lookup::Lookup;
 use self::policies::Policies;
 use self::record::Record;
 use self::secrets::SecretId;
-
-/// Size limit of the list of cached objects sent to a master, which accepts messages twice as
-/// large.
-const MAX_HOLDING_BYTES: usize = 1 << 20;
-/// Encoded size of one entry of that list apart from its names: lengths and the revision.
-const HELD_OVERHEAD_BYTES: usize = 32;
 
 /// Name of the file in the data directory.
 pub const FILE: &str = "assignments.json";
@@ -224,19 +219,12 @@ impl Assignments {
         Ok(change)
     }
 
-    /// Lists the cached objects for the leader of `term`; `None` if the list is too large for one
-    /// message. The term is not adopted, because only assignments show which cluster the leader
-    /// belongs to.
-    #[must_use]
-    pub fn holding(&self, term: u64) -> Option<v1::Holding> {
-        let objects: Vec<v1::Held> = self.records().map(Record::held).collect();
-        let fits = objects.iter().map(size).sum::<usize>() <= MAX_HOLDING_BYTES;
-        fits.then_some(v1::Holding { term, objects })
-    }
-
     /// Updates the routes to other nodes, or replaces them if `all` is set. Returns whether any
     /// changed.
     fn take_routes(&mut self, routes: Vec<v1::NodeRoute>, all: bool) -> bool {
+        if routes.is_empty() && !all {
+            return false;
+        }
         let before = self.routes.clone();
         if all {
             self.routes.clear();
@@ -476,12 +464,6 @@ impl Assignments {
     pub fn slices(&self) -> Vec<Arc<EndpointSlice>> {
         self.slices.values().map(|held| held.typed.clone()).collect()
     }
-}
-
-/// An upper estimate of the entry's encoded size, in bytes.
-fn size(held: &v1::Held) -> usize {
-    let kind = held.kind.as_ref().map_or(0, |kind| kind.api_version.len() + kind.kind.len());
-    kind + held.namespace.len() + held.name.len() + held.uid.len() + HELD_OVERHEAD_BYTES
 }
 
 /// Assignments shared between tasks; the lock is held only for a lookup.

@@ -17,14 +17,16 @@ use quorate_serve::messages;
 use quorate_store::Term;
 use tonic::Status;
 
+use crate::chunks::{CHUNK_BYTES, Chunks};
 use crate::config_budget::ConfigBudget;
 use crate::feeds::{Dirty, Subscription, data_node};
 use crate::is_kind;
 use crate::policy;
 use crate::policy::PolicyView;
+use crate::service_log::Known;
 use crate::sync_permit::SyncPermit;
 use crate::table::Session;
-use crate::{Shared, chunks, csi, projection};
+use crate::{Shared, csi, projection};
 
 /// How long the cache may take to reach the store's applied revision.
 const CACHE_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
@@ -55,6 +57,8 @@ pub(crate) async fn send(
     let mut subscription = shared.feeds.subscribe(&session.node, session.without_services);
     let cache = shared.registry.cache();
     let incarnation = shared.store.incarnation();
+    let chunk_bytes =
+        if session.supports(Feature::ChunkedAssignments) { CHUNK_BYTES } else { usize::MAX };
     let mut full = holding.is_none();
     let mut known = AgentView::new(session, holding.unwrap_or_default());
     let mut dirty = Dirty::All;
@@ -63,31 +67,35 @@ pub(crate) async fn send(
         if complete {
             sync.reacquire().await;
         }
+        if full {
+            known = AgentView::new(session, v1::Holding::default());
+        }
         let (delta, revision) = known.diff(cache, &mut subscription, &dirty);
-        let tell = complete || !delta.is_empty();
-        let message = tell.then(|| v1::Assignments {
-            incarnation,
-            ..delta.encode(term, revision, full, complete)
-        });
+        // Read after the pods, whose environment names the Services that were created before them.
+        let Some(services) = subscription.services(cache, &dirty, &mut known.services) else {
+            tracing::debug!("the agent's Services are not in the log; sending full assignments");
+            (dirty, full) = (Dirty::All, true);
+            continue;
+        };
+        let tell = complete
+            || !delta.is_empty()
+            || !services.set.is_empty()
+            || !services.removed.is_empty();
+        let mut message =
+            v1::Assignments { incarnation, ..delta.encode(term, revision, full, complete) };
+        message.removed.extend(services.removed);
         // Do not hold the permit while sending, which can block on a slow agent.
         sync.release();
         known.policies.report_oversized(shared.registry.events(), term);
-        let messages = match message {
-            Some(message) if session.supports(Feature::ChunkedAssignments) => {
-                chunks::split(message)
-            }
-            message => Vec::from_iter(message),
-        };
-        for message in messages {
-            if session.send(ToAgent::Assignments(message)).await.is_none() {
-                return session.reason();
+        if tell {
+            for chunk in Chunks::new(message, services.set, chunk_bytes) {
+                if session.send(ToAgent::Assignments(chunk)).await.is_none() {
+                    return session.reason();
+                }
             }
         }
         dirty = subscription.feed().changes().await;
         full = dirty == Dirty::All;
-        if full {
-            known = AgentView::new(session, v1::Holding::default());
-        }
     }
 }
 
@@ -108,7 +116,7 @@ impl Delta {
             && self.policies.is_none()
     }
 
-    fn encode(&self, term: Term, revision: u64, full: bool, complete: bool) -> v1::Assignments {
+    fn encode(self, term: Term, revision: u64, full: bool, complete: bool) -> v1::Assignments {
         let removed = self.removed.iter().map(|(key, uid)| v1::ObjectKey {
             kind: Some(messages::kind_ref(key.kind)),
             namespace: key.namespace.clone(),
@@ -122,10 +130,10 @@ impl Delta {
             complete,
             set: self.set.values().map(|object| projection::object(object)).collect(),
             removed: removed.collect(),
-            routes: self.routes.clone(),
+            routes: self.routes,
             incarnation: None,
             continued: false,
-            policies: self.policies.clone(),
+            policies: self.policies,
         }
     }
 }
@@ -137,7 +145,8 @@ struct AgentView {
     /// Whether the agent needs the image catalogs of its pods' namespaces.
     runs_pushed_images: bool,
     mounts_csi: bool,
-    /// Revision and uid of each object.
+    services: Known,
+    /// Revision and uid of each other object.
     sent: HashMap<ObjectKey, (u64, String)>,
     /// The objects that each of the node's pods references.
     references: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
@@ -147,7 +156,8 @@ struct AgentView {
 }
 
 impl AgentView {
-    fn new(session: &Session, holding: v1::Holding) -> Self {
+    fn new(session: &Session, mut holding: v1::Holding) -> Self {
+        let services = Known::take(&mut holding);
         let sent = holding.objects.into_iter().filter_map(|held| {
             let kind = held.kind.unwrap_or_default();
             let kind = Kind::by_gvk(&kind.api_version, &kind.kind)?;
@@ -159,6 +169,7 @@ impl AgentView {
             without_services: session.without_services,
             runs_pushed_images: session.supports(Feature::PushedImages),
             mounts_csi: session.supports(Feature::Csi),
+            services,
             sent: sent.collect(),
             references: BTreeMap::new(),
             policies: PolicyView::default(),
@@ -188,6 +199,9 @@ impl AgentView {
             let changes = self.policies.diff(policies, subscription.peers(), cache);
             let send = *dirty == Dirty::All || changes != v1::NetworkPolicies::default();
             delta.policies = send.then_some(changes);
+        }
+        if matches!(dirty, Dirty::Keys(keys) if keys.is_empty()) {
+            return (delta, cache.read(View::revision));
         }
         let mut direct: BTreeSet<ObjectKey> = self.references.values().flatten().cloned().collect();
         direct.extend(self.network_settings());
@@ -248,12 +262,6 @@ impl AgentView {
     fn everything(&mut self, view: &View, delta: &mut Delta) {
         let node = self.node.clone();
         let held: Vec<_> = self.sent.keys().cloned().collect();
-        if !self.without_services {
-            let services = view.iter(&kinds::SERVICE, None);
-            for object in services.chain(view.iter(&kinds::ENDPOINT_SLICE, None)) {
-                self.set(object, delta);
-            }
-        }
         for object in view.pods_on(&node).chain(view.get(&kinds::NODE, "", &node)) {
             self.set(object, delta);
         }
@@ -309,13 +317,9 @@ impl AgentView {
         if has_data_on(object, &self.node) {
             return true;
         }
-        if is_referred_to(kind) {
-            return self.references.values().any(|references| references.contains(key))
-                || self.network_settings().as_ref() == Some(key);
-        }
-        // These two kinds are not sent as objects. Their keys only signal that policies or peers
-        // changed.
-        !is_kind(kind, &kinds::NETWORK_POLICY) && !is_kind(kind, &kinds::NAMESPACE)
+        is_referred_to(kind)
+            && (self.references.values().any(|references| references.contains(key))
+                || self.network_settings().as_ref() == Some(key))
     }
 
     fn set(&mut self, object: &Arc<Object>, delta: &mut Delta) {

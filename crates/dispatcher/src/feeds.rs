@@ -1,30 +1,38 @@
 //! Change fan-out to node sessions. One watch per master marks changed keys as dirty for each
 //! affected node, and the node's session then reads their current state from the cache. So a slow
 //! agent costs only a set of keys, and repeated changes to one object become one message.
+//! Changes of Services, EndpointSlices and peers mark no key, and only wake the sessions.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use quorate_objects::{Selector, kinds, volume_identity};
 use quorate_proto::v1;
-use quorate_registry::{EventKind, Object, ObjectKey, Registry, RegistryError};
+use quorate_registry::{Cache, EventKind, Object, ObjectKey, Registry, RegistryError};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use crate::is_kind;
 use crate::policy::PeerIndex;
 use crate::routes::Routes;
+use crate::service_log::{Known, ServiceLog, Update};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+/// A session with more dirty keys than this resyncs instead.
+const MAX_DIRTY_KEYS: usize = 4096;
+/// The pause after waking all nodes, for each of them. The changes made meanwhile share a message.
+const PAUSE_PER_NODE: Duration = Duration::from_micros(200);
+const MAX_PAUSE: Duration = Duration::from_millis(100);
 
 /// The changes that a session has not processed yet.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) enum Dirty {
     #[default]
     Nothing,
+    /// Empty if only Services, EndpointSlices or peers have changed.
     Keys(BTreeSet<ObjectKey>),
     /// Changes were missed, so a full resync is needed.
     All,
@@ -51,12 +59,24 @@ impl Feed {
     }
 
     fn mark(&self, key: &ObjectKey) {
-        match &mut *self.dirty.lock() {
+        let mut dirty = self.dirty.lock();
+        match &mut *dirty {
             Dirty::All => return,
-            Dirty::Keys(keys) => drop(keys.insert(key.clone())),
-            nothing => *nothing = Dirty::Keys(BTreeSet::from([key.clone()])),
+            Dirty::Keys(keys) if keys.len() < MAX_DIRTY_KEYS => drop(keys.insert(key.clone())),
+            Dirty::Keys(_) => *dirty = Dirty::All,
+            Dirty::Nothing => *dirty = Dirty::Keys(BTreeSet::from([key.clone()])),
         }
+        drop(dirty);
         self.changed.notify_one();
+    }
+
+    fn wake(&self) {
+        let mut dirty = self.dirty.lock();
+        if *dirty == Dirty::Nothing {
+            *dirty = Dirty::Keys(BTreeSet::new());
+            drop(dirty);
+            self.changed.notify_one();
+        }
     }
 
     fn mark_all(&self) {
@@ -76,9 +96,9 @@ struct State {
 }
 
 impl State {
-    /// Marks a key dirty for all nodes except hollow nodes.
-    fn mark_networked(&self, key: &ObjectKey) {
-        self.nodes.values().filter(|feed| !feed.without_services).for_each(|feed| feed.mark(key));
+    /// The feeds of the nodes that take Services, routes and policies.
+    fn networked(&self) -> impl Iterator<Item = &Arc<Feed>> {
+        self.nodes.values().filter(|feed| !feed.without_services)
     }
 }
 
@@ -87,6 +107,9 @@ impl State {
 pub(crate) struct Feeds {
     state: Mutex<State>,
     peers: PeerIndex,
+    services: RwLock<ServiceLog>,
+    /// Signals a change of `services` or `peers`.
+    shared_changed: Notify,
 }
 
 /// A node's subscription to changes. Dropping it unsubscribes.
@@ -105,7 +128,10 @@ impl Feeds {
         let watching = Arc::clone(&feeds);
         let work = async move { watching.watch(&registry).await };
         // Task "assignment feeds": runs until shutdown, and restarts the watch if it fails.
-        tokio::spawn(cancel.run_until_cancelled_owned(work));
+        tokio::spawn(cancel.clone().run_until_cancelled_owned(work));
+        let waking = Arc::clone(&feeds);
+        // Task "shared changes": runs until shutdown.
+        tokio::spawn(cancel.run_until_cancelled_owned(async move { waking.wake_nodes().await }));
         feeds
     }
 
@@ -124,6 +150,27 @@ impl Feeds {
         }
     }
 
+    async fn wake_nodes(&self) {
+        loop {
+            self.shared_changed.notified().await;
+            let mut pause = Duration::ZERO;
+            for feed in self.state.lock().networked() {
+                feed.wake();
+                pause += PAUSE_PER_NODE;
+            }
+            tokio::time::sleep(pause.min(MAX_PAUSE)).await;
+        }
+    }
+
+    fn load_services(&self, cache: &Cache) {
+        // Within the read, so that the watch cannot apply a later change first.
+        cache.read(|view| {
+            let all =
+                view.iter(&kinds::SERVICE, None).chain(view.iter(&kinds::ENDPOINT_SLICE, None));
+            self.services.write().load(all.collect(), view.revision());
+        });
+    }
+
     async fn watch(&self, registry: &Registry) {
         loop {
             let revision = registry.cache().revision();
@@ -139,9 +186,10 @@ impl Feeds {
         }
     }
 
-    /// Rebuilds peers and routes from the cache and makes all subscribers resync, to cover changes
-    /// made before the watch starts.
+    /// Rebuilds Services, peers and routes from the cache and makes all subscribers resync, to
+    /// cover changes made before the watch starts.
     fn begin(&self, registry: &Registry) {
+        self.load_services(registry.cache());
         self.peers.reload(registry.cache());
         let routes = registry.cache().read(|view| Routes::of(view.iter(&kinds::NODE, None)));
         let mut state = self.state.lock();
@@ -153,13 +201,17 @@ impl Feeds {
         let mut watcher = registry.watch(None, None, Selector::everything(), revision)?;
         loop {
             let event = watcher.next().await?;
-            if let Some(object) = &event.object {
-                self.dispatch(object, event.kind == EventKind::Deleted);
-                if self.peers.update(registry.cache(), object)
-                    || is_kind(object.kind, &kinds::NETWORK_POLICY)
-                {
-                    self.state.lock().mark_networked(&object.key());
-                }
+            let Some(object) = &event.object else { continue };
+            let gone = event.kind == EventKind::Deleted;
+            if is_kind(object.kind, &kinds::SERVICE) || is_kind(object.kind, &kinds::ENDPOINT_SLICE)
+            {
+                self.services.write().note(object, gone, event.revision);
+                self.shared_changed.notify_one();
+                continue;
+            }
+            self.dispatch(object, gone);
+            if self.peers.update(registry.cache(), object) {
+                self.shared_changed.notify_one();
             }
         }
     }
@@ -179,8 +231,8 @@ impl Feeds {
                 *node == object.name() || (moved && !feed.without_services)
             };
             state.nodes.iter().filter(concerned).for_each(|(_, feed)| feed.mark(&key));
-        } else if is_kind(key.kind, &kinds::SERVICE) || is_kind(key.kind, &kinds::ENDPOINT_SLICE) {
-            state.mark_networked(&key);
+        } else if is_kind(key.kind, &kinds::NETWORK_POLICY) {
+            state.networked().for_each(|feed| feed.mark(&key));
         } else {
             let local = data_node(object).and_then(|node| state.nodes.get(&node));
             local.into_iter().for_each(|feed| feed.mark(&key));
@@ -198,6 +250,18 @@ impl Subscription {
     /// The peers of NetworkPolicies. A change of any group wakes this feed.
     pub fn peers(&self) -> &PeerIndex {
         &self.feeds.peers
+    }
+
+    /// The Services and EndpointSlices that the agent lacks; see [`ServiceLog::advance`].
+    pub fn services(&self, cache: &Cache, dirty: &Dirty, known: &mut Known) -> Option<Update> {
+        if self.feed.without_services {
+            return Some(Update::default());
+        }
+        // The watch may lag behind what the previous leader has sent.
+        if *dirty == Dirty::All {
+            self.feeds.load_services(cache);
+        }
+        self.feeds.services.read().advance(known)
     }
 
     /// The routes to other nodes that `dirty` marks as changed.

@@ -70,9 +70,25 @@ async fn feed_tracks_own_pods_and_their_references() {
     }
     let mut names = until(one.feed(), "own").await;
     names.sort();
-    assert_eq!(names, ["own", "used", "web"]);
+    assert_eq!(names, ["own", "used"]);
+    let has_web = |subscription: &Subscription| {
+        let mut known = Known::Listed(Vec::new());
+        let update = subscription.services(registry.cache(), &Dirty::Nothing, &mut known);
+        update.unwrap().set.iter().any(|object| object.name == "web")
+    };
+    assert!(has_web(&one) && !has_web(&two));
     registry.create(pod("last", "n2"), &options).await.unwrap();
     assert_eq!(until(two.feed(), "last").await, ["far", "last"], "it wants no services");
+}
+
+#[test]
+fn dirty_keys_are_bounded() {
+    let feed = Feed::default();
+    for number in 0..=MAX_DIRTY_KEYS {
+        feed.mark(&ObjectKey::new(&kinds::POD, "default", &number.to_string()));
+    }
+    feed.wake();
+    assert_eq!(*feed.dirty.lock(), Dirty::All);
 }
 
 fn node(name: &str, range: &str, ready: &str) -> serde_json::Value {
@@ -105,7 +121,7 @@ async fn route_changes_reach_other_nodes() {
 
     // A status change that leaves the route unchanged does not notify other nodes.
     registry.update_status(node("n2", "10.1.2.0/24", "False"), &options).await.unwrap();
-    registry.create(service("after"), &options).await.unwrap();
+    registry.create(pod("after", "n1"), &options).await.unwrap();
     assert_eq!(until(one.feed(), "after").await, ["after"]);
 
     let now = quorate_registry::DeleteOptions::default();

@@ -22,6 +22,7 @@ mod projection;
 mod registration;
 pub mod restart;
 mod routes;
+mod service_log;
 mod session;
 mod status;
 pub mod streams;

@@ -193,6 +193,7 @@ fn leadership(now: &Leadership) -> v1::Leadership {
         leader_name: leader.map(|m| m.name.clone()).unwrap_or_default(),
         leader_url: leader.map(|m| m.client_url.clone()).unwrap_or_default(),
         self_ready: now.ready.is_some(),
+        accepts_cursor: true,
     }
 }
 
@@ -262,7 +263,7 @@ async fn read(
                 let now = std::time::Instant::now();
                 shared.registry.heartbeats().probes.record(&session.node, report.answers, now);
             }
-            Some(FromAgent::Holding(holding)) => drop(session.holding.send_replace(holding)),
+            Some(FromAgent::Holding(holding)) => session.receive_holding(holding),
             Some(FromAgent::Heartbeat(_)) | None => {}
             Some(FromAgent::Register(_)) => return bad_request("duplicate Register message"),
         }

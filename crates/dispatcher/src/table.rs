@@ -29,6 +29,15 @@ pub(crate) struct AgentEnd {
     pub input: mpsc::Sender<v1::Input>,
 }
 
+/// Keeps the agent's report of its objects only until it is used, because an agent of release 0.3
+/// lists every Service.
+#[derive(Default)]
+struct HoldingSlot {
+    report: Option<v1::Holding>,
+    /// The last term whose assignments have begun, which outdates any report for it.
+    begun: Term,
+}
+
 /// One agent's session.
 pub struct Session {
     pub node: String,
@@ -50,8 +59,7 @@ pub struct Session {
     /// The error sent to the agent when the session ends.
     reason: Mutex<Option<Status>>,
     last_heartbeat: Mutex<Instant>,
-    /// The agent's latest list of the objects it holds.
-    pub holding: watch::Sender<v1::Holding>,
+    holding: watch::Sender<HoldingSlot>,
     /// See [`crate::leadership`].
     pub leadership_changed: Notify,
     /// Calls that wait for the agent to open its end of a stream, by id.
@@ -98,16 +106,27 @@ impl Session {
         self.features.contains(&feature)
     }
 
-    /// Waits for the agent to report the objects it holds in `term`. `None` on timeout, or if the
-    /// agent does not support this.
+    pub fn receive_holding(&self, holding: v1::Holding) {
+        self.holding.send_modify(|slot| {
+            if holding.term > slot.begun {
+                slot.report = Some(holding);
+            }
+        });
+    }
+
+    /// Waits for the agent to report the objects it holds in `term`. `None` on timeout, if the
+    /// agent does not support this, and after the first call in a term.
     pub async fn holding(&self, term: Term) -> Option<v1::Holding> {
         if !self.supports(Feature::Holding) {
             return None;
         }
-        let mut holding = self.holding.subscribe();
-        let answer = holding.wait_for(|holding| holding.term == term);
-        let answer = tokio::time::timeout(HOLDING_TIMEOUT, answer).await.ok()?;
-        answer.ok().map(|holding| holding.clone())
+        let mut changes = self.holding.subscribe();
+        let answer = changes.wait_for(|slot| {
+            slot.begun >= term || slot.report.as_ref().is_some_and(|report| report.term == term)
+        });
+        drop(tokio::time::timeout(HOLDING_TIMEOUT, answer).await);
+        let slot = self.holding.send_replace(HoldingSlot { report: None, begun: term });
+        slot.report.filter(|report| report.term == term)
     }
 
     /// Registers a request that waits for the agent to open a stream.

@@ -2,6 +2,7 @@
 //! and the descriptors of Kubernetes' protobuf messages.
 
 mod codec;
+pub mod cursor;
 pub mod failover;
 mod struct_limit;
 

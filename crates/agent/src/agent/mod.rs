@@ -213,7 +213,7 @@ impl Agent {
             FromMaster::Assignments(assignments) => self.assignments(session, assignments),
             FromMaster::StatusAck(ack) => self.acknowledged(session, &ack),
             FromMaster::Leadership(leadership) if leadership.self_ready => {
-                self.report_held_objects(session, leadership.term);
+                self.report_held_objects(session, &leadership);
             }
             FromMaster::Leadership(_) if self.leader == Some(session) => self.lose_leader(),
             FromMaster::Leadership(_) => {}

@@ -8,6 +8,7 @@ use quorate_client::v1::stream_request::Kind;
 use quorate_client::v1::{input, output};
 use quorate_client::{Code, v1};
 use quorate_objects::kinds;
+use quorate_proto::cursor::Cursor;
 use quorate_registry::{Consistency, WriteOptions};
 use serde_json::json;
 use tokio::sync::mpsc;
@@ -147,7 +148,7 @@ async fn agent_reporting_held_objects_receives_delta() {
         incarnation += 1;
         let register = v1::Register { tells_holding: true, ..register("n1", incarnation) };
         let mut session = NodeSession::open(&master, register).await.unwrap();
-        let holding = v1::Holding { term: 1, objects: objects.clone() };
+        let holding = v1::Holding { term: 1, objects: objects.clone(), ..Default::default() };
         session.send(ToMaster::Holding(holding)).await.unwrap();
         let first = assignments(&mut session).await;
         // The master sends the full set if the agent's `Holding` message arrives too late, so
@@ -163,6 +164,46 @@ async fn agent_reporting_held_objects_receives_delta() {
     let mut removed: Vec<_> = first.removed.iter().map(|key| key.name.as_str()).collect();
     removed.sort_unstable();
     assert_eq!(removed, ["deleted", "gone", "moved", "unused"]);
+}
+
+#[tokio::test]
+async fn cursor_replaces_the_list_of_services() {
+    let master = Master::start().await;
+    let mut first = session(&master, 1).await;
+    let mut objects = assignments(&mut first).await.set;
+    objects.retain(|object| Cursor::covers(&object.kind.as_ref().unwrap().kind));
+    for name in ["kept", "deleted"] {
+        let service = json!({"apiVersion": "v1", "kind": "Service",
+            "metadata": {"name": name, "namespace": "default"}, "spec": {"ports": [{"port": 80}]}});
+        master.registry.create(service, &WriteOptions::default()).await.unwrap();
+        objects.push(set(&mut first, name).await);
+    }
+    let mut cursor = Cursor::default();
+    objects.iter().for_each(|object| cursor.insert(&object.json));
+    master
+        .registry
+        .delete(&kinds::SERVICE, "default", "deleted", &Default::default())
+        .await
+        .unwrap();
+    removed(&mut first, "deleted").await;
+
+    let resume = async |cursor: Cursor| {
+        let register = v1::Register { tells_holding: true, ..register("n1", 1) };
+        let mut session = NodeSession::open(&master, register).await.unwrap();
+        let holding = v1::Holding { term: 1, objects: Vec::new(), cursor: cursor.encode() };
+        session.send(ToMaster::Holding(holding)).await.unwrap();
+        assignments(&mut session).await
+    };
+    let mut delta = resume(cursor).await;
+    // A `Holding` that arrives too late gets the full set.
+    if delta.full {
+        delta = resume(cursor).await;
+    }
+    assert!(delta.complete && !delta.full && delta.set.iter().all(|object| object.name != "kept"));
+    assert_eq!(delta.removed[0].name, "deleted");
+    cursor.insert(b"of another cluster");
+    let all = resume(cursor).await;
+    assert!(all.full && all.set.iter().any(|object| object.name == "kept"));
 }
 
 #[tokio::test]

@@ -1,0 +1,176 @@
+//! The Services and EndpointSlices that all nodes receive, each encoded once, and the log of their
+//! recent changes. A session keeps only its position in that log.
+//!
+//! All masters apply the same changes in the same order, so a new leader finds an agent's
+//! [`Cursor`] in its own log.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate_proto::cursor::Cursor;
+use quorate_proto::v1;
+use quorate_registry::{Object, ObjectKey};
+use quorate_serve::messages;
+
+use crate::projection;
+
+/// A node that is more changes behind than this gets full assignments.
+const MAX_CHANGES: usize = 8192;
+
+/// The Services and EndpointSlices that an agent has.
+pub(crate) enum Known {
+    /// Those after this many changes of this master's log.
+    Position(usize),
+    /// Those that this encoded [`Cursor`] names.
+    Cursor(Bytes),
+    /// Those listed: none before full assignments, or the report of an agent of release 0.3.
+    Listed(Vec<v1::Held>),
+}
+
+impl Known {
+    /// Removes from `holding` what it says about Services and EndpointSlices.
+    pub fn take(holding: &mut v1::Holding) -> Self {
+        if !holding.cursor.is_empty() {
+            return Self::Cursor(std::mem::take(&mut holding.cursor));
+        }
+        let all = std::mem::take(&mut holding.objects).into_iter();
+        let (listed, own): (Vec<_>, Vec<_>) = all.partition(|held| Cursor::covers(kind_of(held)));
+        holding.objects = own;
+        Self::Listed(listed)
+    }
+}
+
+fn kind_of(held: &v1::Held) -> &str {
+    held.kind.as_ref().map_or("", |kind| kind.kind.as_str())
+}
+
+/// What brings an agent up to date.
+#[derive(Default)]
+pub(crate) struct Update {
+    pub set: Vec<Arc<v1::Object>>,
+    pub removed: Vec<v1::ObjectKey>,
+}
+
+#[derive(Default)]
+pub(crate) struct ServiceLog {
+    objects: BTreeMap<ObjectKey, Arc<v1::Object>>,
+    /// Of `objects`.
+    cursor: Cursor,
+    /// The cursor before each change, and the object that changed. Oldest first.
+    changes: VecDeque<(Cursor, ObjectKey)>,
+    /// The number of changes that have left `changes`.
+    trimmed: usize,
+    /// The revision of the last [`Self::load`], which includes all events up to it.
+    loaded: u64,
+}
+
+impl ServiceLog {
+    /// Applies a watch event.
+    pub fn note(&mut self, object: &Object, gone: bool, revision: u64) {
+        if revision > self.loaded {
+            self.put(object.key(), (!gone).then_some(object));
+        }
+    }
+
+    /// Moves ahead of the watch, to the objects at `revision`. Cheap if nothing has changed and
+    /// they are in the order of their keys.
+    pub fn load(&mut self, mut all: Vec<&Arc<Object>>, revision: u64) {
+        self.loaded = revision;
+        let is_same = |kept: &v1::Object, object: &Object| {
+            kept.revision == object.revision && kept.uid == object.uid()
+        };
+        if all.len() == self.objects.len()
+            && self.objects.values().zip(&all).all(|(kept, object)| is_same(kept, object))
+        {
+            return;
+        }
+        // In the watch's order, as far as possible, so that the log has the same cursors.
+        all.sort_by_key(|object| object.revision);
+        let mut gone: BTreeSet<ObjectKey> = self.objects.keys().cloned().collect();
+        for object in all {
+            let key = object.key();
+            gone.remove(&key);
+            if self.objects.get(&key).is_none_or(|kept| !is_same(kept, object)) {
+                self.put(key, Some(object.as_ref()));
+            }
+        }
+        for key in gone {
+            self.put(key, None);
+        }
+    }
+
+    fn put(&mut self, key: ObjectKey, object: Option<&Object>) {
+        if self.changes.len() == MAX_CHANGES {
+            self.changes.pop_front();
+            self.trimmed += 1;
+        }
+        self.changes.push_back((self.cursor, key.clone()));
+        if let Some(old) = self.objects.remove(&key) {
+            self.cursor.remove(&old.json);
+        }
+        if let Some(new) = object.map(projection::object) {
+            self.cursor.insert(&new.json);
+            self.objects.insert(key, Arc::new(new));
+        }
+    }
+
+    /// Moves `known` to the end of the log. `None` if the log does not contain that state.
+    pub fn advance(&self, known: &mut Known) -> Option<Update> {
+        let update = match &*known {
+            Known::Position(position) => self.since(position.checked_sub(self.trimmed)?),
+            Known::Cursor(cursor) => self.since(self.find(Cursor::decode(cursor)?)?),
+            Known::Listed(listed) => self.difference(listed),
+        };
+        *known = Known::Position(self.trimmed + self.changes.len());
+        Some(update)
+    }
+
+    /// The index of the first change after `cursor`.
+    fn find(&self, cursor: Cursor) -> Option<usize> {
+        if cursor == self.cursor {
+            return Some(self.changes.len());
+        }
+        self.changes.iter().rposition(|(before, _)| *before == cursor)
+    }
+
+    fn since(&self, index: usize) -> Update {
+        let keys: BTreeSet<&ObjectKey> = self.changes.range(index..).map(|(_, key)| key).collect();
+        let mut update = Update::default();
+        for key in keys {
+            match self.objects.get(key) {
+                Some(object) => update.set.push(Arc::clone(object)),
+                None => update.removed.push(v1::ObjectKey {
+                    kind: Some(messages::kind_ref(key.kind)),
+                    namespace: key.namespace.clone(),
+                    name: key.name.clone(),
+                    uid: String::new(),
+                }),
+            }
+        }
+        update
+    }
+
+    fn difference(&self, listed: &[v1::Held]) -> Update {
+        let mut rest: HashMap<_, _> = listed
+            .iter()
+            .map(|held| ((kind_of(held), held.namespace.as_str(), held.name.as_str()), held))
+            .collect();
+        let mut set = Vec::new();
+        for (key, object) in &self.objects {
+            let held = rest.remove(&(key.kind.kind, key.namespace.as_str(), key.name.as_str()));
+            if held.is_none_or(|held| held.revision != object.revision || held.uid != object.uid) {
+                set.push(Arc::clone(object));
+            }
+        }
+        let removed = rest.into_values().cloned().map(|held| {
+            let v1::Held { kind, namespace, name, uid, .. } = held;
+            v1::ObjectKey { kind, namespace, name, uid }
+        });
+        Update { set, removed: removed.collect() }
+    }
+}
+
+#[cfg(test)]
+#[path = "service_log_test.rs"]
+mod tests;
