@@ -6,6 +6,7 @@
 mod lifecycle_test;
 mod mirror;
 mod readiness;
+mod selectors;
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::Ipv4Addr;
@@ -20,9 +21,10 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference}
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use parking_lot::Mutex;
 use quorate_objects::{Selector, kinds, names, pod};
-use quorate_registry::{ObjectEvent, Propagation};
+use quorate_registry::{Object, ObjectEvent, Propagation};
 
 use self::readiness::NodeState;
+use self::selectors::SelectorIndex;
 use crate::framework::context::{Context, key_of};
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -38,34 +40,21 @@ const SLICE_MAX: usize = 100;
 /// The EndpointSlice controller. Keys are Services.
 pub struct Endpoints {
     context: Arc<Context>,
-    /// The pods that backed each Service at its last reconcile, so that a pod that stops matching
-    /// the selector still triggers that Service.
-    behind: Mutex<HashMap<Key, HashSet<String>>>,
+    /// The selector of each Service at its last reconcile.
+    selectors: Mutex<SelectorIndex>,
 }
 
 impl Endpoints {
     #[must_use]
     pub fn new(context: Arc<Context>) -> Self {
-        Self { context, behind: Mutex::default() }
+        Self { context, selectors: Mutex::default() }
     }
 
-    fn services_of(
-        &self,
-        namespace: &str,
-        name: &str,
-        labels: &BTreeMap<String, String>,
-    ) -> Vec<Key> {
-        let services = self.context.list::<Service>(Some(namespace));
-        let matching = services
-            .iter()
-            .filter(|service| selector_of(service).is_some_and(|s| s.matches(labels)))
-            .map(|service| key(service));
-        let mut keys: HashSet<Key> = matching.collect();
-        let behind = self.behind.lock();
-        let before =
-            behind.iter().filter(|(key, pods)| key.namespace == namespace && pods.contains(name));
-        keys.extend(before.map(|(key, _)| key.clone()));
-        keys.into_iter().collect()
+    fn services_of<'a>(&self, pods: impl Iterator<Item = &'a Arc<Object>>) -> Vec<Key> {
+        let selectors = self.selectors.lock();
+        let keys: HashSet<&Key> =
+            pods.flat_map(|one| selectors.matching(one.namespace(), one.labels())).collect();
+        keys.into_iter().cloned().collect()
     }
 
     /// Writes the legacy Endpoints object, for clients that do not read slices.
@@ -257,17 +246,8 @@ fn resolve(port: &ServicePort, object: &Pod) -> Option<EndpointPort> {
     })
 }
 
-fn selector_of(service: &Service) -> Option<Selector> {
-    let map = service.spec.as_ref()?.selector.as_ref().filter(|map| !map.is_empty())?;
-    Some(Selector::from_map(map))
-}
-
-fn key(service: &Service) -> Key {
-    Key {
-        kind: &kinds::SERVICE,
-        namespace: service.metadata.namespace.clone().unwrap_or_default(),
-        name: service.metadata.name.clone().unwrap_or_default(),
-    }
+fn selector_of(service: &Service) -> Option<&BTreeMap<String, String>> {
+    service.spec.as_ref()?.selector.as_ref().filter(|map| !map.is_empty())
 }
 
 #[async_trait]
@@ -285,7 +265,8 @@ impl Controller for Endpoints {
             return vec![Key { kind: &kinds::SERVICE, ..key_of(object) }];
         }
         if *object.kind == kinds::POD {
-            return self.services_of(object.namespace(), object.name(), object.labels());
+            // With its previous labels, for the Services that no longer select it.
+            return self.services_of(event.previous.iter().chain([object]));
         }
         if *object.kind == kinds::ENDPOINT_SLICE {
             let ours = is_ours(Some(object.labels()));
@@ -300,8 +281,7 @@ impl Controller for Endpoints {
             return Vec::new();
         }
         let pods = self.context.registry().cache().pods_on(object.name());
-        let keys = pods.iter().flat_map(|p| self.services_of(p.namespace(), p.name(), p.labels()));
-        keys.collect::<HashSet<_>>().into_iter().collect()
+        self.services_of(pods.iter())
     }
 
     fn all_keys(&self) -> Vec<Key> {
@@ -311,14 +291,15 @@ impl Controller for Endpoints {
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
         let service = self.context.get::<Service>(&key.namespace, &key.name);
         let service = service.filter(|service| service.metadata.deletion_timestamp.is_none());
+        // Before the pods are read, so that any later change of them triggers this Service.
+        self.selectors.lock().set(key, service.as_deref().and_then(selector_of));
         let Some(service) = service else {
             // The garbage collector deletes the slices of a deleted Service.
-            self.behind.lock().remove(key);
             return Ok(Requeue::Done);
         };
         let mut present = self.context.owned::<EndpointSlice>(&service.metadata);
         present.retain(|slice| is_ours(slice.metadata.labels.as_ref()));
-        let Some(selector) = selector_of(&service) else {
+        let Some(selector) = selector_of(&service).map(Selector::from_map) else {
             // Without a selector, users supply the backends, as Endpoints or as their own slices.
             let given = self.context.get::<Addresses>(&key.namespace, &key.name);
             let given = given.filter(|given| !mirror::is_ours(given));
@@ -329,8 +310,6 @@ impl Controller for Endpoints {
         let all = self.context.registry().cache().list(&kinds::POD, Some(&key.namespace));
         let matching = all.iter().filter(|object| selector.matches(object.labels()));
         let pods: Vec<Arc<Pod>> = matching.filter_map(|object| object.typed().ok()).collect();
-        let names = pods.iter().filter_map(|object| object.metadata.name.clone()).collect();
-        self.behind.lock().insert(key.clone(), names);
         let node_state = |name: &str| NodeState::of(self.context.get::<Node>("", name).as_deref());
         let wanted = slices(&service, &pods, node_state);
         let addresses = mirror::addresses(&service, &wanted);
