@@ -18,6 +18,7 @@ use tokio_rustls::rustls::{RootCertStore, ServerConfig};
 use tokio_rustls::server::TlsStream;
 
 use crate::bundle::{BUNDLE_FILE, trust_anchors};
+use crate::copies::Copies;
 use crate::info::unix_now;
 use crate::tls::{certified_key, invalid};
 use crate::{CertificateInfo, LiveTls, Revocations, Tls};
@@ -59,6 +60,7 @@ struct Shared {
     revocations: watch::Sender<Arc<Revocations>>,
     configuration: Mutex<Option<Arc<Configuration>>>,
     connections: Mutex<Vec<Weak<Presented>>>,
+    copies: Mutex<Copies>,
 }
 
 /// Everything that is derived from one version of the certificates. It has its own session cache,
@@ -92,6 +94,7 @@ impl Gate {
             revocations: watch::Sender::new(Arc::default()),
             configuration: Mutex::default(),
             connections: Mutex::default(),
+            copies: Mutex::default(),
         }))
     }
 
@@ -139,6 +142,7 @@ impl Gate {
         let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
         let presented = configuration.identify(chain)?.map(Arc::new);
         if let Some(presented) = &presented {
+            self.0.copies.lock().see(&presented.info, unix_now());
             let mut connections = self.0.connections.lock();
             if connections.len() == connections.capacity() {
                 connections.retain(|connection| connection.strong_count() > 0);
@@ -186,6 +190,18 @@ impl Gate {
     #[must_use]
     pub fn connections(&self) -> Vec<Arc<Presented>> {
         self.0.connections.lock().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Of the copies of `file`, "admin" or "monitoring", that clients have used in the last day, the
+    /// one that expires first.
+    #[must_use]
+    pub fn oldest_copy(&self, file: &str) -> Option<CertificateInfo> {
+        let (open, now) = (self.connections(), unix_now());
+        let mut copies = self.0.copies.lock();
+        for presented in open {
+            copies.see(&presented.info, now);
+        }
+        copies.oldest(file, now).cloned()
     }
 
     fn configuration(&self) -> io::Result<Arc<Configuration>> {

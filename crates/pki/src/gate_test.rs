@@ -92,3 +92,12 @@ async fn a_rotation_trusts_both_cas_and_then_drops_the_old_one() {
     assert!(connect(&gate, &new, Some(&of_new)).await.is_ok());
     assert!(connect(&gate, &new, Some(&of_old)).await.is_err());
 }
+
+#[tokio::test]
+async fn a_copy_is_remembered_after_its_connection() {
+    let (gate, authority, _dir) = setup();
+    let copy = authority.issue(&Profile::monitoring()).unwrap();
+    drop(connect(&gate, &authority, Some(&copy)).await.unwrap());
+    assert_eq!(gate.oldest_copy("monitoring").unwrap().id, copy.info().unwrap().id);
+    assert!(gate.oldest_copy("admin").is_none());
+}

@@ -8,6 +8,7 @@
 
 mod bundle;
 mod ca;
+mod copies;
 mod credential_id;
 mod gate;
 mod info;

@@ -58,6 +58,9 @@ pub struct Profile {
 }
 
 impl Profile {
+    pub(crate) const ADMIN_NAME: &'static str = "kubernetes-admin";
+    pub(crate) const MONITORING_NAME: &'static str = "system:quorate:monitoring";
+
     pub(crate) fn new(common_name: impl Into<String>, organisation: &str) -> Self {
         let (common_name, organisation) = (common_name.into(), organisation.to_owned());
         Self { common_name, organisation, hosts: Vec::new(), lifetime: None, id: None }
@@ -89,13 +92,13 @@ impl Profile {
     /// Who may do everything.
     #[must_use]
     pub fn admin() -> Self {
-        Self::new("kubernetes-admin", MASTERS)
+        Self::new(Self::ADMIN_NAME, MASTERS)
     }
 
     /// Who may read the masters' metrics, and nothing else.
     #[must_use]
     pub fn monitoring() -> Self {
-        Self::new("system:quorate:monitoring", "system:monitoring")
+        Self::new(Self::MONITORING_NAME, "system:monitoring")
     }
 
     /// `quorate endpoint`, which only asks masters whether they live.

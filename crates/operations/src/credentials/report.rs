@@ -2,7 +2,7 @@
 
 use quorate_health::control_plane::codes;
 use quorate_health::control_plane::own::{self, Holder};
-use quorate_health::model::expiry::is_near;
+use quorate_health::model::expiry::{describe, is_near};
 use quorate_health::{Finding, Subject};
 use quorate_metrics::{Kind, Sample, Scrape};
 use quorate_pki::{CertificateInfo, split_bundle};
@@ -34,6 +34,7 @@ impl Credentials {
             findings.push(finding.with_remedy(""));
         }
         findings.extend(self.expiring_users());
+        findings.extend(EXPORTED.into_iter().filter_map(|file| self.expiring_copy(file)));
         if self.own_trust().is_some_and(|trust| trust.is_rotating()) {
             let cause = "a CA rotation is in progress, and the old CA is still trusted";
             findings.push(codes::CA_ROTATION_UNFINISHED.finding(Subject::cluster(), cause));
@@ -70,6 +71,19 @@ impl Credentials {
         let nodes = connections.iter().map(|it| &it.info).filter(|info| node_name(info).is_some());
         all.push(("node", nodes.min_by_key(|info| info.not_after).cloned()));
         all.into_iter().filter_map(|(name, info)| Some((name, info?))).collect()
+    }
+
+    fn expiring_copy(&self, file: &str) -> Option<Finding> {
+        let copy = self.gate.oldest_copy(file)?;
+        is_near(copy.issued(), copy.not_after, now()).then(|| {
+            let expiry = describe(copy.not_after, now());
+            let cause = format!("a copy of {file}.crt that was used in the last day {expiry}");
+            let remedy = format!(
+                "copy {file}.crt and {file}.key from a master again, and print again any \
+                 kubeconfig that contains them"
+            );
+            codes::CERTIFICATE_EXPIRING.finding(Subject::cluster(), cause).with_remedy(remedy)
+        })
     }
 
     /// One finding for all users, without their names: every authenticated caller sees the status.
