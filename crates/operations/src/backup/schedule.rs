@@ -3,8 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use jiff::Timestamp;
 use quorate_net_util::Backoff;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Backups, name};
@@ -14,6 +15,7 @@ const FIRST_DELAY: Duration = Duration::from_secs(60);
 /// Delay after a failure. It doubles with each further one.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(15);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(1_800);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Backups {
     /// Makes scheduled backups and uploads them until cancelled. Failures are logged, reported in
@@ -36,7 +38,7 @@ impl Backups {
         }
         let (mut delay, mut failures) = (first_delay(interval, self.age()), 0);
         loop {
-            sleep(delay).await;
+            wait(delay, name::now).await;
             let started = tokio::time::Instant::now();
             if self.back_up("scheduled").await.is_ok() {
                 failures = 0;
@@ -68,6 +70,18 @@ impl Backups {
             }
         }
     }
+}
+
+/// Waits until `delay` has passed by either clock: the monotonic one stops while the machine is
+/// suspended, and the wall clock can be set back.
+async fn wait(delay: Duration, now: impl Fn() -> Timestamp) {
+    let start = now();
+    let by_wall_clock = async move {
+        while Duration::try_from(now().duration_since(start)).unwrap_or_default() < delay {
+            sleep(CLOCK_CHECK_INTERVAL).await;
+        }
+    };
+    let _ = timeout(delay, by_wall_clock).await;
 }
 
 fn first_delay(interval: Duration, age: Option<Duration>) -> Duration {
