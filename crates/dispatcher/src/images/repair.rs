@@ -24,10 +24,10 @@ use super::{Relay, backups, catalogs};
 use crate::assignments::caught_up;
 
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Every so many rounds, also collect garbage and ask the nodes that should store nothing.
-const FULL_ROUND_EVERY: u64 = 30;
+/// How often a round also collects garbage and asks the nodes that should store nothing.
+const FULL_INTERVAL: Duration = Duration::from_secs(300);
 /// The same while the term has seen no catalog, when only leftovers can be found.
-const IDLE_ROUND_EVERY: u64 = 360;
+const IDLE_INTERVAL: Duration = Duration::from_secs(3600);
 /// An unreachable node's copies count for this long, so that a reboot copies nothing.
 const OUTAGE_GRACE: Duration = Duration::from_secs(300);
 /// Delay after a failed copy of an image.
@@ -121,7 +121,8 @@ impl<'a> Repair<'a> {
 
     async fn run(mut self) {
         let mut has_seen_catalog = false;
-        for round in 0_u64.. {
+        let (start, mut last_full) = (Instant::now(), None::<Instant>);
+        loop {
             tokio::time::sleep(INTERVAL).await;
             caught_up(&self.relay.shared).await;
             let registry = &self.relay.shared.registry;
@@ -129,10 +130,13 @@ impl<'a> Repair<'a> {
             let all = catalogs::all(registry.cache());
             has_seen_catalog |= !all.readable.is_empty();
             let is_full = if has_seen_catalog {
-                round.is_multiple_of(FULL_ROUND_EVERY)
+                last_full.is_none_or(|at| at.elapsed() >= FULL_INTERVAL)
             } else {
-                (round + 1).is_multiple_of(IDLE_ROUND_EVERY)
+                last_full.unwrap_or(start).elapsed() >= IDLE_INTERVAL
             };
+            if is_full {
+                last_full = Some(Instant::now());
+            }
             if is_full || !all.readable.is_empty() {
                 Box::pin(self.round(&all, is_full)).await;
             }
