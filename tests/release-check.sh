@@ -13,7 +13,7 @@ targets=("$@")
     test-upgrade test-upgrade-apply test-failover test-slow test-guards test-outages test-network-faults test-hosts test-cgroup2
     test-tutorial test-recovery conformance chaos chaos-encrypted chaos-storage simulate-damage simulate-zones fuzz test-dist
     test-drills test-operations test-releases test-recipes test-week
-    test-standbys test-zones test-small-third advisories
+    test-standbys test-zones test-small-third test-year advisories
 )
 
 # The committed files, uncommitted changes and new files.

@@ -63,12 +63,12 @@ class Fleet(Cluster):
 
 
 @contextlib.contextmanager
-def installed(machines: dict[str, Machine]) -> Iterator[Fleet]:
+def installed(machines: dict[str, Machine], kind: type[Fleet] = Fleet) -> Iterator[Fleet]:
     out = Path(os.environ.get("QUORATE_TEST_OUT") or tempfile.mkdtemp(prefix="quorate-redundancy."))
     out.mkdir(parents=True, exist_ok=True)
     print(f"Logs: {out}")
     with contextlib.closing(Lab(out / "commands.log")) as lab, wan.running():
-        fleet = Fleet(lab, machines)
+        fleet = kind(lab, machines)
         try:
             fleet.set_up()
             print(f"ok    {len(machines)} machines are installed")

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs one test on the binary QUORATE_BIN: run.sh standbys|zones|small-third. Needs root. See README.md.
+# Runs one test on the binary QUORATE_BIN: run.sh standbys|zones|small-third|year. Needs root. See README.md.
 set -euo pipefail
 name=${1:?name the test}
 here=$(realpath "$(dirname "$0")")
@@ -14,6 +14,9 @@ if [ "$name" = zones ]; then
     # It has the example's packages already, and the lab has no mirror.
     tar -cf "$SHARED/debian.tar" --numeric-owner --exclude './etc/apt/sources.list*' -C "$debian" .
     tar -cf "$SHARED/example.tar" -C "$here/../../deploy/examples/patroni" . -C "$here" rows_server.py web.yaml
+elif [ "$name" = year ]; then
+    cc -O2 -Wall -shared -fPIC -DOFFSETS='"/srv/shared/offsets"' -o "$SHARED/clock.so" "$here/clock.c" -ldl
+    truncate --size 16 "$SHARED/offsets"
 else
     kubectl=$("$install/get.sh" kubectl-current)
     ln -s "$kubectl" "$SHARED/kubectl"
