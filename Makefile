@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(tools/install/get.sh cargo-deny)"
 
-.PHONY: help demo test test-binaries test-upgrade test-upgrade-apply test-operations test-failover test-failover-matrix test-slow test-guards test-outages test-hosts test-tutorial test-releases test-recovery test-week test-recipes test-standbys test-zones test-small-third test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage simulate-zones reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-upgrade-apply test-operations test-failover test-failover-matrix test-slow test-guards test-outages test-hosts test-tutorial test-releases test-recovery test-week test-recipes test-standbys test-zones test-small-third test-year test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage simulate-zones reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -195,7 +195,8 @@ test-week: deps ## Random steps of an operator against PostgreSQL under writes; 
 test-standbys: ## Of three voters and two standbys, the leader loses power for good three times; QUORATE_BIN selects
 test-zones: ## Three distant zones are lost in turn, under the Patroni example; QUORATE_BIN selects
 test-small-third: ## Two servers and a distant voter of low priority, and what that needs; QUORATE_BIN selects
-test-standbys test-zones test-small-third: test-%: deps
+test-year: ## 400 days by the clock: credentials renew, backups rotate, records are collected; QUORATE_BIN selects
+test-standbys test-zones test-small-third test-year: test-%: deps
 	$(if $(QUORATE_BIN),,$(CARGO_BUILD))
 	QUORATE_BIN=$(or $(QUORATE_BIN),$(BIN)/quorate) QUORATE_TEST_OUT=$(CHAOS_OUT)/$* tests/redundancy/run.sh $*
 
