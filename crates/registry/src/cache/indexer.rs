@@ -115,7 +115,7 @@ impl View {
             if !new.as_ref().is_some_and(|new| has_same_entries(old, new)) {
                 self.index(key, old, false);
             }
-            old.mark_superseded();
+            old.mark_superseded(new.as_deref());
         }
         if let Some(new) = &new {
             self.index(key, new, true);

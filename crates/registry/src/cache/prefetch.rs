@@ -12,8 +12,8 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::object::Object;
 use crate::object::reference_scan::may_have_references;
+use crate::object::{Object, typed_cache};
 
 /// How long an object must stay unchanged before it is worth decoding.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
@@ -21,6 +21,8 @@ const SETTLE_TIME: Duration = Duration::from_secs(2);
 const QUEUE_CAPACITY: usize = 256 * 1024;
 /// Objects decoded before yielding to other tasks.
 const DECODES_PER_YIELD: usize = 64;
+/// Longer than the controllers' resync interval, so that what they read stays decoded.
+const IDLE_TIME: Duration = Duration::from_secs(60);
 
 type QueuedObject = (Instant, Weak<Object>);
 
@@ -28,9 +30,10 @@ type QueuedObject = (Instant, Weak<Object>);
 pub(crate) struct Prefetcher(mpsc::Sender<QueuedObject>);
 
 impl Prefetcher {
-    /// Starts the "cache warmer" task, which exits on `cancel`.
+    /// Starts the tasks "cache warmer" and "idle eviction", which exit on `cancel`.
     pub fn start(cancel: CancellationToken) -> Self {
         let (sender, noted) = mpsc::channel(QUEUE_CAPACITY);
+        tokio::spawn(cancel.clone().run_until_cancelled_owned(evict_idle()));
         tokio::spawn(cancel.run_until_cancelled_owned(run(noted)));
         Self(sender)
     }
@@ -40,6 +43,13 @@ impl Prefetcher {
             // If the queue is full, the object is decoded on its first read instead.
             let _ = self.0.try_send((Instant::now(), Arc::downgrade(object)));
         }
+    }
+}
+
+async fn evict_idle() {
+    loop {
+        tokio::time::sleep(IDLE_TIME).await;
+        typed_cache::evict_idle();
     }
 }
 

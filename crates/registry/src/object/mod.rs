@@ -10,18 +10,15 @@ pub(crate) mod patch_operations;
 pub(crate) mod pod_status_patch;
 pub(crate) mod precondition;
 pub(crate) mod reference_scan;
-mod typed_cache;
+mod typed;
+pub(crate) mod typed_cache;
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::Arc;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
-use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
-use k8s_openapi::jiff::Timestamp;
-use quorate_objects::{FieldSelector, Kind, Typed, custom, kinds};
+use quorate_objects::{FieldSelector, Kind, custom, kinds};
 use serde_json::{Map, Value};
 
 use self::fields::Fields;
@@ -213,7 +210,7 @@ impl Object {
             managed_fields: offsets.managed_fields.and_then(moved_span),
         };
         meta.resource_version = Some(number);
-        let typed = LazyTyped::new(json.len());
+        let typed = LazyTyped::new();
         let json = json.freeze();
         Self {
             kind,
@@ -345,85 +342,6 @@ impl Object {
             text.insert_str(1, &format!("\"managedFields\":{owners},"));
         }
         Ok(text)
-    }
-
-    /// The JSON to decode: without `managedFields`, unless a CRD's columns may select them.
-    fn json_to_decode(&self) -> Cow<'_, [u8]> {
-        match self.offsets.managed_fields.filter(|_| !self.kind.is_custom()) {
-            Some((from, to)) => [&self.json[..from], b"null", &self.json[to..]].concat().into(),
-            None => Cow::Borrowed(&self.json),
-        }
-    }
-
-    /// The decoded object, cached and shared until it is evicted. It has no `managedFields`; an
-    /// update without them keeps the stored ones.
-    ///
-    /// # Errors
-    /// [`RegistryError::Internal`] if the object is not a `T`.
-    pub fn typed<T: Typed>(&self) -> Result<Arc<T>, RegistryError> {
-        let wrong = || {
-            RegistryError::Internal(format!(
-                "cannot decode {} as {}",
-                self.kind.kind,
-                T::kind().kind
-            ))
-        };
-        if T::kind() != self.kind {
-            return Err(wrong());
-        }
-        if let Some(ready) = self.typed.get() {
-            return ready.downcast::<T>().map_err(|_| wrong());
-        }
-        let decoded = Arc::new(T::from_json(&self.json_to_decode()).map_err(|error| {
-            RegistryError::Internal(format!("failed to decode {}: {error}", self.kind.kind))
-        })?);
-        self.typed.keep(decoded).downcast::<T>().map_err(|_| wrong())
-    }
-
-    /// The decoded pod, for a reader that needs it only once: it is not added to the cache.
-    ///
-    /// # Errors
-    /// The same as [`Self::typed`].
-    pub fn transient_pod(&self) -> Result<Arc<Pod>, RegistryError> {
-        if *self.kind != kinds::POD || self.typed.get().is_some() {
-            return self.typed();
-        }
-        Pod::from_json(&self.json_to_decode()).map(Arc::new).map_err(|e| broken(self.kind, &e))
-    }
-
-    /// Caches a pod that the writer has already decoded, after setting its resourceVersion.
-    pub(crate) fn keep_typed(&self, mut pod: Arc<Pod>) {
-        let metadata = &mut Arc::make_mut(&mut pod).metadata;
-        metadata.resource_version.clone_from(&self.meta.resource_version);
-        metadata.managed_fields = None;
-        self.typed.keep(pod);
-    }
-
-    /// Called when a newer version has replaced this object in the cache.
-    pub(crate) fn mark_superseded(&self) {
-        self.typed.mark_superseded();
-    }
-
-    /// Decodes the object ahead of time for [`Self::typed`], which reports any decoding error.
-    pub(crate) fn decode_ahead(&self) {
-        if self.typed.is_wanted()
-            && let Ok(decoded) = self.kind.parse(&self.json_to_decode())
-        {
-            self.typed.keep(decoded);
-        }
-    }
-
-    /// The object's table row, one cell per column. All cells are `<unknown>` if the object cannot
-    /// be decoded.
-    #[must_use]
-    pub fn cells(&self, now: Timestamp) -> Vec<String> {
-        if let Some(ready) = self.typed.get() {
-            return self.kind.cells(&*ready, now);
-        }
-        match self.kind.parse(&self.json_to_decode()) {
-            Ok(decoded) => self.kind.cells(&*self.typed.keep(decoded), now),
-            Err(_) => vec!["<unknown>".into(); self.kind.columns.len()],
-        }
     }
 
     /// The value of a selectable field.

@@ -253,6 +253,7 @@ impl Scheduler {
         let QueuedPod { pod, revision, class, .. } = waiting;
         // Drop the assumption left by an earlier attempt with an unknown outcome.
         self.cluster.snapshot.forget(&key);
+        self.assumed_pods.hand_over(&key);
         let decision = self.decide(&key, &class);
         let (mut open, mut provisioning) = (Vec::new(), None);
         match (&decision.outcome, &decision.preemption) {

@@ -2,6 +2,7 @@
 //! binding it take one write. Pods that cannot be placed this way are stored unbound and go through
 //! the scheduling queue.
 
+use std::collections::HashSet;
 use std::time::Instant;
 
 use futures::future::BoxFuture;
@@ -25,9 +26,17 @@ pub(super) struct AssumedPods {
     being_written: FuturesUnordered<BoxFuture<'static, WriteOutcome>>,
     /// Pods whose write has an unknown outcome, with the time at which that was reported.
     unconfirmed: Vec<(Instant, PodKey)>,
+    /// The pods of both lists, except those that the queue has taken over.
+    reserved: HashSet<PodKey>,
 }
 
 impl AssumedPods {
+    /// Ignores the outcome for a pod that was stored unbound, so that it cannot release the capacity
+    /// which the queue assumes for that pod.
+    pub fn hand_over(&mut self, key: &PodKey) {
+        self.reserved.remove(key);
+    }
+
     /// Waits for the outcome of any one write. Cancel-safe.
     pub async fn next(&mut self) -> Option<WriteOutcome> {
         self.being_written.next().await
@@ -54,6 +63,10 @@ impl Scheduler {
             return;
         }
         let key = PodKey::of(&pod);
+        // A follower's request can arrive after the pod that it has stored meanwhile.
+        if self.cluster.snapshot.placed(&key).is_some() || self.cluster.queue.was_tried(&key) {
+            return;
+        }
         let started = Instant::now();
         let decision = self.decide(&key, &class);
         let Some(node) = decision.node().map(str::to_owned) else { return };
@@ -63,6 +76,7 @@ impl Scheduler {
         drop(pod);
         if answer.send(placement).is_ok() {
             self.cluster.snapshot.assume(key.clone(), &class, &node);
+            self.assumed_pods.reserved.insert(key.clone());
             let outcome = async move { (key, decision, started, outcome.await.ok()) };
             self.assumed_pods.being_written.push(outcome.boxed());
         }
@@ -73,7 +87,9 @@ impl Scheduler {
         let mut decisions = Vec::new();
         let mut next = Some(first);
         while let Some((key, decision, started, written)) = next {
+            let is_reserved = self.assumed_pods.reserved.remove(&key);
             match (written, decision.node()) {
+                _ if !is_reserved => {}
                 // The pod stays assumed until its watch event arrives.
                 (Some(true), Some(node)) => {
                     self.registry.events().record(bind::assigned(&key, node, self.term));
@@ -82,6 +98,7 @@ impl Scheduler {
                 }
                 (None, _) => {
                     self.options.metrics.attempted(AttemptResult::Error, started.elapsed());
+                    self.assumed_pods.reserved.insert(key.clone());
                     self.assumed_pods.unconfirmed.push((Instant::now(), key));
                 }
                 _ => self.forget(&key),
@@ -97,6 +114,10 @@ impl Scheduler {
         let timeout = self.options.resync_interval;
         let late = |(since, _): &mut (Instant, PodKey)| since.elapsed() >= timeout;
         let late: Vec<_> = self.assumed_pods.unconfirmed.extract_if(.., late).collect();
-        late.iter().for_each(|(_, key)| self.forget(key));
+        for (_, key) in late {
+            if self.assumed_pods.reserved.remove(&key) {
+                self.forget(&key);
+            }
+        }
     }
 }

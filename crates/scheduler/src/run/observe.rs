@@ -1,6 +1,7 @@
 //! Watch event handlers: apply each event to the snapshot and the queue, and record which
 //! unschedulable pods it may unblock.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim, Pod};
@@ -67,10 +68,9 @@ impl ClusterCache {
         match object.kind.kind {
             "Node" if *object.kind == kinds::NODE => self.observe_node(object, deleted, seen),
             "Pod" if *object.kind == kinds::POD => {
-                // The snapshot keeps what it needs of a bound pod, and a standby has no other reader.
-                let is_bound = object.field("spec.nodeName").is_some_and(|node| !node.is_empty());
-                let pod = if is_bound { object.transient_pod() } else { object.typed::<Pod>() };
-                if let Ok(pod) = readable(pod) {
+                if let Some(node) = object.field("spec.nodeName").filter(|node| !node.is_empty()) {
+                    self.observe_bound(object, node, deleted, seen);
+                } else if let Ok(pod) = readable(object.typed::<Pod>()) {
                     self.observe_pod(pod, object.revision, deleted, seen);
                 }
             }
@@ -148,6 +148,41 @@ impl ClusterCache {
         }
     }
 
+    /// Decodes a bound pod only if its requirements may have changed, and does not keep it decoded.
+    fn observe_bound(
+        &mut self,
+        object: &Object,
+        node: &str,
+        deleted: bool,
+        seen: &mut ClusterChanges,
+    ) {
+        let key = PodKey {
+            namespace: object.namespace().to_owned(),
+            name: object.name().to_owned(),
+            uid: object.uid().to_owned(),
+        };
+        let has_ended =
+            deleted || matches!(object.field("status.phase"), Some("Succeeded" | "Failed"));
+        if has_ended && !object.mentions(pod::DISRUPTION_TARGET) {
+            self.queue.remove(&key);
+            seen.add(self.snapshot.remove_pod(&key), node);
+            return;
+        }
+        // A resize raises the generation, and the status then tells what the pod holds.
+        let text =
+            object.around_status().filter(|_| !has_ended && object.meta.generation <= Some(1));
+        let source = text.map(|text| BuildHasherDefault::<DefaultHasher>::default().hash_one(text));
+        if source.is_some()
+            && self.snapshot.placed(&key).is_some_and(|known| known.source == source)
+        {
+            return;
+        }
+        if let Ok(pod) = readable(object.transient_pod()) {
+            self.observe_pod(pod, object.revision, deleted, seen);
+            self.snapshot.set_source(&key, source);
+        }
+    }
+
     fn observe_pod(
         &mut self,
         object: Arc<Pod>,
@@ -211,3 +246,7 @@ fn unless_deleted<T: DeserializeOwned>(object: &Object, deleted: bool) -> Option
 fn readable<T, E: std::fmt::Display>(result: Result<T, E>) -> Result<T, E> {
     result.inspect_err(|error| tracing::error!(%error, "failed to decode cached object"))
 }
+
+#[cfg(test)]
+#[path = "observe_test.rs"]
+mod tests;

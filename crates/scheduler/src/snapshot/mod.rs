@@ -237,6 +237,7 @@ impl ClusterSnapshot {
                     assumed: false,
                     deleting: pod::is_deleting(object),
                     since: since(object),
+                    source: None,
                 })
             }
             // The cache shows the pod unbound. If it is assumed, it stays so until its binding
@@ -272,6 +273,7 @@ impl ClusterSnapshot {
             assumed: true,
             deleting: false,
             since: i64::MAX,
+            source: None,
         });
     }
 
@@ -342,7 +344,7 @@ impl ClusterSnapshot {
     /// Marks a pod as terminating before the watch cache shows it.
     pub(crate) fn mark_deleting(&mut self, key: &PodKey) {
         if let Some(placed) = self.take(key) {
-            self.place(AssignedPod { deleting: true, ..placed });
+            self.place(AssignedPod { deleting: true, source: None, ..placed });
         }
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 
+use super::ClusterSnapshot;
 use super::topology::ClassId;
 use crate::requirements::PodRequirements;
 
@@ -69,6 +70,19 @@ pub(crate) struct AssignedPod {
     pub since: i64,
     /// Hash of the UID, for tie-breaking without comparing names.
     pub hash: u64,
+    /// Hash of the JSON from which the class was derived, if the status had no part in that.
+    pub source: Option<u64>,
+}
+
+impl ClusterSnapshot {
+    /// Records [`AssignedPod::source`].
+    pub(crate) fn set_source(&mut self, key: &PodKey, source: Option<u64>) {
+        if let Some(id) = self.by_key.get(key)
+            && let Some(placed) = &mut self.pods[*id as usize]
+        {
+            placed.source = source;
+        }
+    }
 }
 
 /// Computes [`AssignedPod::since`].

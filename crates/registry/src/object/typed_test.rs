@@ -1,0 +1,43 @@
+#![allow(clippy::unwrap_used)]
+
+use serde_json::json;
+
+use super::*;
+
+fn version(revision: u64, image: &str, phase: &str) -> Object {
+    let value = json!({
+        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": "a"},
+        "spec": {"containers": [{"name": "c", "image": image}]}, "status": {"phase": phase},
+    });
+    Object::from_value(&kinds::POD, value, revision).unwrap()
+}
+
+#[test]
+fn status_change_reuses_the_decoded_pod() {
+    let (old, new) = (version(9, "i", "Pending"), version(10, "i", "Running"));
+    let pod = Arc::downgrade(&old.typed::<Pod>().unwrap());
+    old.mark_superseded(Some(&new));
+    assert_eq!(pod.strong_count(), 1);
+    let expected = Pod::from_json(&new.json).unwrap();
+    assert_eq!(*new.transient_pod().unwrap(), expected);
+    assert_eq!(new.cached().unwrap().downcast_ref::<Pod>(), Some(&expected));
+}
+
+#[test]
+fn reader_of_the_old_version_sees_no_change() {
+    let (old, new) = (version(1, "i", "Pending"), version(2, "i", "Running"));
+    let held = old.typed::<Pod>().unwrap();
+    old.mark_superseded(Some(&new));
+    assert_eq!(*new.typed::<Pod>().unwrap(), Pod::from_json(&new.json).unwrap());
+    assert_eq!(*held, Pod::from_json(&old.json).unwrap());
+}
+
+#[test]
+fn spec_change_and_deletion_free_the_decoded_pod() {
+    for new in [Some(version(2, "j", "Pending")), None] {
+        let old = version(1, "i", "Pending");
+        let pod = Arc::downgrade(&old.typed::<Pod>().unwrap());
+        old.mark_superseded(new.as_ref());
+        assert_eq!(pod.strong_count(), 0);
+    }
+}
