@@ -4,16 +4,25 @@
 //! release reads only `nodes`, and therefore answers a topic without a `reply`.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use parking_lot::RwLock;
 use quorate_store::{MemberId, Store};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use tokio::sync::{mpsc, oneshot};
 
 use crate::heartbeats::Heartbeats;
+
+/// How a placement request begins. It is recognised without parsing, because queries arrive on the
+/// Raft thread.
+pub(crate) const PLACEMENT_PREFIX: &[u8] = br#"{"nodes":[],"pods":["#;
+
+/// A placement request, and the channel for its reply.
+pub(crate) type PlacementCall = (Bytes, oneshot::Sender<Bytes>);
 
 /// Answers other masters' queries on one topic.
 pub trait PeerTopic: Send + Sync {
@@ -45,19 +54,32 @@ pub(crate) struct Responder {
     heartbeats: Arc<Heartbeats>,
     /// Weak, because the store holds the responder and a handler may hold the store.
     topics: RwLock<HashMap<&'static str, Weak<dyn PeerTopic>>>,
+    pub placements: OnceLock<mpsc::Sender<PlacementCall>>,
 }
 
 impl Responder {
     /// Installs a responder as the store's handler.
     pub(crate) fn install(store: &dyn Store, heartbeats: Arc<Heartbeats>) -> Arc<Self> {
-        let responder = Arc::new(Self { heartbeats, topics: RwLock::default() });
+        let responder =
+            Arc::new(Self { heartbeats, topics: RwLock::default(), placements: OnceLock::new() });
         let handler = Arc::clone(&responder);
-        store.answer_members(Arc::new(move |query| handler.respond(&query)));
+        store.answer_members(Arc::new(move |query| Arc::clone(&handler).handle(query).boxed()));
         responder
     }
 
     pub(crate) fn serve(&self, topic: &'static str, handler: Weak<dyn PeerTopic>) {
         self.topics.write().insert(topic, handler);
+    }
+
+    pub(crate) async fn handle(self: Arc<Self>, query: Bytes) -> Bytes {
+        let Some(server) = self.placements.get().filter(|_| query.starts_with(PLACEMENT_PREFIX))
+        else {
+            return self.respond(&query);
+        };
+        let (reply, replied) = oneshot::channel();
+        // If the queue is full, the reply is empty.
+        let _ = server.try_send((query, reply));
+        replied.await.unwrap_or_default()
     }
 
     fn respond(&self, query: &[u8]) -> Bytes {

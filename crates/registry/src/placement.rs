@@ -1,25 +1,53 @@
 //! Create-time scheduling: asks the scheduler for a node before a new pod is stored, which saves
-//! the second write that binding would need.
+//! the second write that binding would need. A follower's `client` asks the leader's `server`.
+
+mod client;
+mod server;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use k8s_openapi::api::core::v1::{Pod, PodStatus};
 use parking_lot::RwLock;
 use quorate_objects::{Decoded, Kind, Typed as _, kinds, pod};
 use quorate_store::Term;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 use crate::error::RegistryError;
 use crate::options::WriteOptions;
-use crate::txn::Outcome;
+use crate::registry::Registry;
+use crate::txn::{Outcome, TxnBuilder};
 
 /// Pods that can wait for a placement. Further pods are written without a node and go through the
 /// scheduler's regular queue.
 const QUEUE_CAPACITY: usize = 1024;
 /// How long a create waits for the scheduler before writing the pod without a node.
 const PLACEMENT_TIMEOUT: Duration = Duration::from_millis(500);
+/// A follower's placement is valid only while this key is unchanged. The leader writes it before it
+/// releases unused capacity, so that a late write cannot overcommit the node.
+const GUARD_KEY: Bytes = Bytes::from_static(b"\0quorate/placements");
+
+/// The leader's reply to a follower.
+#[derive(Serialize, Deserialize)]
+struct Reply {
+    /// The revision of [`GUARD_KEY`].
+    guard: u64,
+    /// For each pod of the request, its node and the scheduler's term.
+    placed: Vec<Option<(String, Term)>>,
+}
+
+/// Starts the tasks "placement server" and "placement client", which exit on `cancel`. Without them,
+/// followers store pods unbound.
+pub(crate) fn start(registry: &Registry, cancel: &CancellationToken) {
+    let (sender, calls) = mpsc::channel(server::MAX_QUEUED_CALLS);
+    registry.inner.responder.placements.get_or_init(|| sender);
+    tokio::spawn(cancel.clone().run_until_cancelled_owned(server::run(registry.clone(), calls)));
+    tokio::spawn(cancel.clone().run_until_cancelled_owned(client::run(registry.clone())));
+}
 
 /// An unbound pod that is about to be created.
 pub struct NewPod {
@@ -36,9 +64,18 @@ pub struct Placement {
     pub fence: Term,
     /// Receives whether the pod was written; dropped if the outcome is unknown.
     pub written: oneshot::Sender<bool>,
+    /// On a follower, the revision of the key with which the leader revokes placements.
+    pub guard: Option<u64>,
 }
 
 impl Placement {
+    /// Makes the transaction fail if the placement has been revoked.
+    pub(crate) fn add_to(&self, txn: &mut TxnBuilder) {
+        if let Some(revision) = self.guard {
+            txn.expect(GUARD_KEY, revision);
+        }
+    }
+
     /// Reports to the scheduler whether the pod was written.
     pub(crate) fn report_outcome<T>(self, written: &Result<(Outcome, T), RegistryError>) {
         let written = match written {
@@ -51,28 +88,45 @@ impl Placement {
     }
 }
 
-/// The channel to the scheduler, if one runs on this master.
+/// A queue of new pods, which is open while its receiver exists.
 #[derive(Default)]
-pub(crate) struct PlacementChannel(RwLock<Option<mpsc::Sender<NewPod>>>);
+struct PodQueue(RwLock<Option<mpsc::Sender<NewPod>>>);
 
-impl PlacementChannel {
-    async fn ask(&self, pod: &Arc<Pod>) -> Option<Placement> {
-        let decider = self.0.read().clone()?;
-        let (answer, answered) = oneshot::channel();
-        decider.try_send(NewPod { pod: Arc::clone(pod), answer }).ok()?;
-        tokio::time::timeout(PLACEMENT_TIMEOUT, answered).await.ok()?.ok()
+impl PodQueue {
+    fn open(&self) -> mpsc::Receiver<NewPod> {
+        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        *self.0.write() = Some(sender);
+        receiver
     }
 
-    /// Whether a scheduler runs on this master.
-    pub(crate) fn is_open(&self) -> bool {
+    fn is_open(&self) -> bool {
         self.0.read().as_ref().is_some_and(|decider| !decider.is_closed())
+    }
+
+    async fn ask(&self, pod: Arc<Pod>) -> Option<Placement> {
+        let decider = self.0.read().clone()?;
+        let (answer, answered) = oneshot::channel();
+        decider.try_send(NewPod { pod, answer }).ok()?;
+        tokio::time::timeout(PLACEMENT_TIMEOUT, answered).await.ok()?.ok()
+    }
+}
+
+/// The channel to the scheduler, on this master or on the leader.
+#[derive(Default)]
+pub(crate) struct PlacementChannel {
+    local: PodQueue,
+    remote: PodQueue,
+}
+
+impl PlacementChannel {
+    /// Whether a scheduler can be asked.
+    pub(crate) fn is_open(&self) -> bool {
+        self.local.is_open() || self.remote.is_open()
     }
 
     /// Replaces the channel; the caller receives all new pods from now on.
     pub(crate) fn subscribe(&self) -> mpsc::Receiver<NewPod> {
-        let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-        *self.0.write() = Some(sender);
-        receiver
+        self.local.open()
     }
 
     /// Binds a new pod before it is written, if the scheduler finds a node. `pod` is the decoded
@@ -86,7 +140,8 @@ impl PlacementChannel {
         if pod::node_name(pod).is_some() || options.dry_run {
             return None;
         }
-        let placement = self.ask(pod).await?;
+        let queue = if self.local.is_open() { &self.local } else { &self.remote };
+        let placement = queue.ask(Arc::clone(pod)).await?;
         if options.origin.fence().is_some_and(|fence| fence != placement.fence) {
             // The scheduler's and the writer's terms differ, so one of them has ended.
             let _ = placement.written.send(false);

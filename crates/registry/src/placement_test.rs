@@ -2,10 +2,9 @@
 
 use quorate_store::{MemoryStore, Store as _};
 use serde_json::json;
-use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::{Registry, RegistryOptions};
+use crate::RegistryOptions;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -33,7 +32,9 @@ async fn create(registry: &Registry, name: &str, term: Term) -> (Option<String>,
         let NewPod { pod, answer } = new_pods.recv().await.unwrap();
         assert_eq!(pod.metadata.name.as_deref(), Some(name));
         let (written, told) = oneshot::channel();
-        assert!(answer.send(Placement { node: "n1".into(), fence: term, written }).is_ok());
+        assert!(
+            answer.send(Placement { node: "n1".into(), fence: term, written, guard: None }).is_ok()
+        );
         told.await.ok()
     };
     let options = WriteOptions::default();
@@ -85,4 +86,80 @@ async fn pod_without_placement_is_created_unbound() {
     drop(new_pods);
     let created = registry.create(pod("b"), &options).await.unwrap();
     assert_eq!(created.field("spec.nodeName"), None);
+}
+
+/// A second registry on the leader's store, whose placement requests go to `ask_leader`.
+async fn follower<F: Future<Output = Option<Bytes>> + Send + 'static>(
+    leader: &Registry,
+    ask_leader: impl Fn(Bytes) -> F + Send + Sync + 'static,
+) -> Registry {
+    let store = Arc::clone(&leader.inner.store);
+    let follower = Registry::start(store, RegistryOptions::default(), CancellationToken::new());
+    follower.sync_cache(quorate_store::Consistency::Linearizable).await.unwrap();
+    tokio::spawn(client::relay(follower.inner.placements.remote.open(), ask_leader));
+    follower
+}
+
+async fn call(leader: Registry, request: Bytes) -> Option<Bytes> {
+    Some(Arc::clone(&leader.inner.responder).handle(request).await)
+}
+
+/// Places the next pod on "n1", and returns the outcome that the scheduler is told.
+async fn schedule(mut new_pods: mpsc::Receiver<NewPod>) -> bool {
+    let (written, told) = oneshot::channel();
+    let placement = Placement { node: "n1".into(), fence: 1, written, guard: None };
+    assert!(new_pods.recv().await.unwrap().answer.send(placement).is_ok());
+    drop(new_pods);
+    told.await.unwrap()
+}
+
+async fn node_of_new(registry: &Registry, name: &str) -> Option<String> {
+    let created = registry.create(pod(name), &WriteOptions::default()).await.unwrap();
+    created.field("spec.nodeName").map(str::to_owned)
+}
+
+#[tokio::test(start_paused = true)]
+async fn followers_pods_share_a_request_and_take_one_write_each() {
+    let (store, leader) = registry().await;
+    let (peer, calls) = (leader.clone(), Arc::new(RwLock::new(0)));
+    let counted = Arc::clone(&calls);
+    let ask = move |request| {
+        *counted.write() += 1;
+        call(peer.clone(), request)
+    };
+    let follower = follower(&leader, ask).await;
+    let told = tokio::spawn(schedule(leader.place_new_pods()));
+    let before = store.status().revision;
+    let names = ["a", "b", "c"];
+    let nodes = futures::future::join_all(names.map(|name| node_of_new(&follower, name))).await;
+    assert_eq!(nodes, [Some("n1".to_owned()), None, None]);
+    assert!(told.await.unwrap());
+    assert!(store.status().revision <= before + 3);
+    assert_eq!(*calls.read(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unused_reservation_ends_and_cannot_be_used_later() {
+    let (_, leader) = registry().await;
+    let told = tokio::spawn(schedule(leader.place_new_pods()));
+    let mut new = pod("a");
+    new["metadata"]["uid"] = json!("u");
+    let request = format!(r#"{{"nodes":[],"pods":[{new}]}}"#);
+    let reply = call(leader.clone(), request.into()).await;
+    assert!(!told.await.unwrap());
+    let late = follower(&leader, move |_| std::future::ready(reply.clone())).await;
+    assert_eq!(node_of_new(&late, "a").await, None);
+    assert!(late.inner.placements.is_open(), "the reply was understood");
+}
+
+#[tokio::test(start_paused = true)]
+async fn silent_or_older_leader_is_not_asked_again() {
+    let (_, leader) = registry().await;
+    let silent = follower(&leader, |_| std::future::pending()).await;
+    let reply = Some(Bytes::from_static(br#"{"ages_ms":{}}"#));
+    let older = follower(&leader, move |_| std::future::ready(reply.clone())).await;
+    for (name, follower) in [("a", silent), ("b", older)] {
+        assert_eq!(node_of_new(&follower, name).await, None);
+        assert!(!follower.inner.placements.is_open());
+    }
 }

@@ -247,7 +247,7 @@ impl Registry {
         self.inner.cidrs.ignored_options()
     }
 
-    /// Subscribes to the pods created on this master, to choose their nodes before they are
+    /// Subscribes to the pods created on any master, to choose their nodes before they are
     /// written. The subscription ends when the receiver is dropped or this is called again.
     #[must_use]
     pub fn place_new_pods(&self) -> mpsc::Receiver<NewPod> {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 
 use crate::command::{
@@ -225,7 +226,7 @@ pub struct Snapshot {
 
 /// Handles queries from other members; see [`Store::ask_members`]. Runs on an async thread, so it
 /// must not block.
-pub type PeerQueryHandler = Arc<dyn Fn(Bytes) -> Bytes + Send + Sync>;
+pub type PeerQueryHandler = Arc<dyn Fn(Bytes) -> BoxFuture<'static, Bytes> + Send + Sync>;
 
 /// The key-value store interface, implemented by the replicated and the in-memory store.
 ///
@@ -415,6 +416,12 @@ pub trait Store: Send + Sync + 'static {
     /// needed. Returns the responses that arrive before the timeout; none in a single-member store.
     async fn ask_members(&self, _question: Bytes, _patience: Duration) -> Vec<(MemberId, Bytes)> {
         Vec::new()
+    }
+
+    /// Like [`Store::ask_members`], for the leader alone; the caller limits the time. `None` if the
+    /// call fails or no other member leads.
+    async fn ask_leader(&self, _question: Bytes) -> Option<Bytes> {
+        None
     }
 
     /// Whether another member reports a working leader. For a member that reaches none itself.

@@ -17,10 +17,10 @@ impl QueryHandler {
         *self.0.write() = Some(answerer);
     }
 
-    pub(crate) fn handle(&self, request: pb::AskRequest) -> Result<pb::AskReply, Status> {
+    pub(crate) async fn handle(&self, request: pb::AskRequest) -> Result<pb::AskReply, Status> {
         let answerer = self.0.read().clone();
         let nobody = || Status::unavailable("this master is not ready to serve peer queries");
-        let answer = answerer.ok_or_else(nobody)?(request.question);
+        let answer = answerer.ok_or_else(nobody)?(request.question).await;
         Ok(pb::AskReply { answer })
     }
 }

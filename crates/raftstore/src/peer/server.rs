@@ -360,7 +360,7 @@ impl Peer for Handlers {
         &self,
         request: Request<pb::AskRequest>,
     ) -> Result<Response<pb::AskReply>, Status> {
-        self.answers.handle(request.into_inner()).map(Response::new)
+        self.answers.handle(request.into_inner()).await.map(Response::new)
     }
 }
 

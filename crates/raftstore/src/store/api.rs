@@ -296,6 +296,12 @@ impl Store for RaftStore {
         replies.into_iter().map(|(id, reply)| (id, reply.answer)).collect()
     }
 
+    async fn ask_leader(&self, question: Bytes) -> Option<Bytes> {
+        let leader = self.leading_peer().ok().flatten().filter(|peer| !peer.is_suspected())?;
+        let reply = leader.bulk().ask(pb::AskRequest { question }).await.ok()?;
+        Some(reply.into_inner().answer)
+    }
+
     async fn has_leader_elsewhere(&self) -> bool {
         self.peers_have_leader().await
     }

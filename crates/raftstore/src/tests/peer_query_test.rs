@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures::FutureExt as _;
 use quorate_store::{MemberId, Store as _};
 
 use crate::tests::cluster_test::{Cluster, TIMEOUT, until};
@@ -27,7 +28,9 @@ async fn peer_queries_work_without_quorum() {
     let say = |i: usize| format!("who? {i}");
     for i in 0..3 {
         let answer = move |question: Bytes| format!("{}? {i}", str::from_utf8(&question).unwrap());
-        cluster.store(i).answer_members(Arc::new(move |question| answer(question).into()));
+        cluster.store(i).answer_members(Arc::new(move |question| {
+            std::future::ready(Bytes::from(answer(question))).boxed()
+        }));
     }
     let others = (0..3).filter(|i| *i != leader);
     let expected = others.map(|i| (cluster.store(i).id(), Bytes::from(say(i))));
@@ -35,6 +38,11 @@ async fn peer_queries_work_without_quorum() {
     // Retry, since members that time out are omitted.
     let both = async || Some(asked(&cluster, leader, TIMEOUT).await).filter(|all| all.len() == 2);
     assert_eq!(until("both have answered", both).await, expected);
+    let ask = |store: Arc<crate::RaftStore>| async move {
+        store.ask_leader(Bytes::from_static(b"who")).await
+    };
+    let answered = async || cluster.on((leader + 1) % 3, ask).await;
+    assert_eq!(until("the leader has answered", answered).await, Bytes::from(say(leader)));
 
     // Queries need no quorum, and a dead member delays them by at most the timeout.
     let left = (0..3).find(|i| *i != leader).unwrap();

@@ -22,7 +22,7 @@ use crate::heartbeats::Heartbeats;
 use crate::leader_monitor::LeaderMonitor;
 use crate::options::{RegistryOptions, WriteOptions};
 use crate::peer_query::Responder;
-use crate::placement::PlacementChannel;
+use crate::placement::{self, PlacementChannel};
 use crate::registry::{Inner, Registry};
 use crate::sealer::Sealer;
 use crate::txn::proposer::Proposer;
@@ -78,6 +78,7 @@ impl Registry {
         // Task "departed nodes": cannot fail, and exits only on `cancel`.
         let sweep = crate::departed_nodes::run(registry.clone());
         tokio::spawn(cancel.clone().run_until_cancelled_owned(sweep));
+        placement::start(&registry, &cancel);
         // Task "event recorder": exits only on `cancel`. An event that cannot be written is logged
         // and dropped.
         tokio::spawn(events::run(registry.clone(), queue, cancel));

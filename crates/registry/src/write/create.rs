@@ -294,7 +294,8 @@ impl Registry {
             _ => None,
         };
         let stored = encode(value)?;
-        if placement.is_some() {
+        if let Some(placement) = &placement {
+            placement.add_to(&mut txn);
             // A retry writes the pod unbound.
             set_or_remove(value, "status", unbound_status);
             set_or_remove(&mut value["spec"], "nodeName", None);

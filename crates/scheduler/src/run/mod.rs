@@ -72,8 +72,15 @@ pub async fn run(standby: Standby, term: Term, cancel: CancellationToken) {
     let Standby { registry, options, mut cluster_cache } = standby;
     let explainer = options.explainer.clone();
     let mut requests = explainer.begin(term);
-    loop {
+    for round in 0_u64.. {
         let attempt = async {
+            if round > 0 {
+                // The new snapshot will lack the reservations for followers' pods.
+                match Box::pin(registry.revoke_placements(term)).await {
+                    Err(RegistryError::Fenced(_)) => return Ok(()),
+                    revoked => revoked?,
+                }
+            }
             let cluster = match cluster_cache.take() {
                 Some(mut cluster_cache) => {
                     cluster_cache.catch_up().await.map(|()| cluster_cache)?

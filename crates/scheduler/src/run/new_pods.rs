@@ -71,7 +71,7 @@ impl Scheduler {
         let decision = self.decide(&key, &class);
         let Some(node) = decision.node().map(str::to_owned) else { return };
         let (written, outcome) = oneshot::channel();
-        let placement = Placement { node: node.clone(), fence: self.term, written };
+        let placement = Placement { node: node.clone(), fence: self.term, written, guard: None };
         // Release our reference first, so that the requester can modify the pod without cloning it.
         drop(pod);
         if answer.send(placement).is_ok() {
