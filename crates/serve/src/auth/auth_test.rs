@@ -489,49 +489,6 @@ async fn review_apis_report_access_and_identity() {
     assert_eq!(token["status"]["authenticated"], false);
 }
 
-/// Benchmark: `cargo test -p quorate-serve bench_authorization_and_authentication -- --ignored
-/// --nocapture`.
-#[tokio::test]
-#[ignore = "prints figures"]
-async fn bench_authorization_and_authentication() {
-    const ROUNDS: u32 = 2000;
-    let f = fixture().await;
-    f.create(account("robot")).await;
-    for number in 0..200 {
-        let name = format!("user{number}");
-        f.bind("edit", Some("default"), json!({"kind": "User", "name": name})).await;
-    }
-    f.bind("admin", Some("default"), jane()).await;
-    let jane_ = user("jane", &[]);
-    let started = Instant::now();
-    for _ in 0..ROUNDS {
-        assert!(f.may(&jane_, "list pods default"));
-        assert!(!f.may(&jane_, "list nodes"));
-    }
-    eprintln!("a decision among 200 bindings: {:?}", started.elapsed() / (2 * ROUNDS));
-    let wanted = TokenRequest {
-        namespace: "default".into(),
-        account: "robot".into(),
-        ..TokenRequest::default()
-    };
-    let token = f.auth.tokens.issue(&wanted, None).await.unwrap().token;
-    f.caught_up().await;
-    let started = Instant::now();
-    f.auth.tokens.authenticate(&token).unwrap();
-    eprintln!("a token for the first time: {:?}", started.elapsed());
-    let started = Instant::now();
-    for _ in 0..ROUNDS {
-        f.auth.tokens.authenticate(&token).unwrap();
-    }
-    eprintln!("and then: {:?}", started.elapsed() / ROUNDS);
-    let peer = certified("jane", "dev");
-    let started = Instant::now();
-    for _ in 0..ROUNDS {
-        f.auth.authenticate(&peer, &HeaderMap::new()).unwrap();
-    }
-    eprintln!("a certificate: {:?}", started.elapsed() / ROUNDS);
-}
-
 #[test]
 fn grpc_methods_map_to_rbac_resources() {
     let resource = |path: &str| grpc::wanted(path).map(|wanted| wanted.resource);
