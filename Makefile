@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(tools/install/get.sh cargo-deny)"
 
-.PHONY: help demo test test-binaries test-upgrade test-upgrade-apply test-operations test-failover test-failover-matrix test-slow test-guards test-outages test-hosts test-tutorial test-releases test-recovery test-week test-recipes test-standbys test-zones test-small-third test-year test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage simulate-zones reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-scheduler bench-scale bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-upgrade-apply test-operations test-failover test-failover-matrix test-slow test-guards test-outages test-hosts test-tutorial test-releases test-recovery test-week test-recipes test-standbys test-zones test-small-third test-year test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage simulate-zones reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-fleet bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -235,9 +235,7 @@ fix: ## Formats, and applies what clippy can fix by itself
 	$(CARGO) clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
 # Benchmarks measure the release profile, without fault injection or the simulator's features.
-BENCH_CARGO := QUORATE_FAULT_INJECTION=0 $(CARGO)
-BENCH_PACKAGES := --workspace --exclude quorate-simulator
-BENCH_BUILD := $(BENCH_CARGO) build $(BENCH_PACKAGES) --release --bin quorate --bin quorate-bench
+BENCH_BUILD := QUORATE_FAULT_INJECTION=0 $(CARGO) build --workspace --exclude quorate-simulator --release --bin quorate --bin quorate-bench
 BENCH_RUN := $(CARGO_TARGET_DIR)/release/quorate-bench
 
 bench: ## The store against etcd 3.5, three members each; BENCH=... for its options
@@ -267,12 +265,10 @@ bench-small: ## A small cluster against etcd and Kubernetes: idle, and on slow d
 	    $(BENCH_RUN) store --loads puts --clients 1,64 --watchers 0 --sync-ms $$ms --out $(CARGO_TARGET_DIR)/bench-small-$$ms $(SMALL); \
 	done
 
-bench-scheduler: ## Pods decided about per second, by size of the cluster (about a minute)
-	$(BENCH_CARGO) bench $(BENCH_PACKAGES) --bench scheduler --bench binding -- --json $(CARGO_TARGET_DIR)/bench-scheduler.json
-
-bench-scale: ## Three masters, many hollow nodes, 30 pods each; SCALE="--nodes 5000" for the largest step
+bench-fleet: ## What 500 nodes with their own connections and 1,000 Services cost the masters; FLEET=... for its options
+	tools/install/deps.sh --build
 	$(BENCH_BUILD)
-	$(BENCH_RUN) scale --json $(CARGO_TARGET_DIR)/bench-scale.json $(SCALE)
+	$(BENCH_RUN) fleet --json $(CARGO_TARGET_DIR)/bench-fleet.json $(FLEET)
 
 bench-network: deps ## Services against direct connections, and floating addresses; NETWORK=... for its options
 	$(BENCH_BUILD)

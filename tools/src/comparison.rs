@@ -72,6 +72,12 @@ impl<S: Copy + Ord + Display> Comparison<S> {
         self.metrics.is_empty()
     }
 
+    /// The subject's median in the metric `name`.
+    #[must_use]
+    pub fn median(&self, name: &str) -> Option<f64> {
+        self.metrics.iter().find(|metric| metric.name == name)?.median(self.subject)
+    }
+
     /// The subject's advantage over `other` in each metric that both have.
     #[must_use]
     pub fn advantages(&self, other: S) -> Vec<(String, f64)> {

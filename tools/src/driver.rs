@@ -54,7 +54,7 @@ pub trait Results: Display {
 /// was measured before it. SIGINT and SIGTERM drop the measurement, which removes its clusters.
 ///
 /// # Errors
-/// When `measure` fails or is interrupted, or a file cannot be written. A missed target is no error.
+/// When `measure` fails or is interrupted, or a file cannot be written.
 pub async fn run<R: Results>(
     name: &str,
     file: Option<&Path>,

@@ -273,7 +273,14 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "quorate-tools",
-        &["quorate-chaos", "quorate-client", "quorate-objects", "quorate-proto", "quorate-testkit"],
+        &[
+            "quorate-chaos",
+            "quorate-client",
+            "quorate-objects",
+            "quorate-pki",
+            "quorate-proto",
+            "quorate-testkit",
+        ],
     ),
     (
         "quorate-tests",

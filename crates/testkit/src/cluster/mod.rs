@@ -52,6 +52,8 @@ pub struct Options {
     pub spare_host: bool,
     /// Number of hollow nodes, all of one process.
     pub hollow: u32,
+    /// The pod CIDR of `quorate up`, whose default has room for 256 nodes.
+    pub pod_cidr: Option<&'static str>,
     /// Plain HTTP instead of mutual TLS.
     pub insecure: bool,
     /// Pods that may be moving at the same time to even out nodes; 0: none is ever moved.
@@ -82,6 +84,7 @@ impl Default for Options {
             installed: false,
             spare_host: false,
             hollow: 0,
+            pod_cidr: None,
             insecure: false,
             rebalance_max_moves: 0,
             links: false,
@@ -185,6 +188,9 @@ impl TestCluster {
         let mut args = vec!["--masters", masters, "--nodes", nodes, "--port-base", base];
         if options.hollow > 0 {
             args.extend(["--hollow", &hollow, "--wait", "300s"]);
+        }
+        if let Some(cidr) = options.pod_cidr {
+            args.extend(["--pod-cidr", cidr]);
         }
         if options.insecure {
             args.push("--insecure");

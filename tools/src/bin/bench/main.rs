@@ -1,9 +1,9 @@
 //! `quorate-bench`: the benchmarks that start real clusters, one subcommand each.
 
 mod control_plane;
+mod fleet;
 mod network;
 mod node;
-mod scale;
 mod store;
 
 use anyhow::Result;
@@ -33,8 +33,8 @@ enum Benchmark {
     Network(network::Args),
     /// Measure pod start latency and the idle agent
     Node(node::Args),
-    /// Measure Quorate with many nodes and pods
-    Scale(scale::Args),
+    /// Measure what nodes with their own connections, Services and policies cost the masters
+    Fleet(fleet::Args),
 }
 
 impl Cli {
@@ -50,7 +50,7 @@ async fn main() -> Result<()> {
         Benchmark::ControlPlane(args) => Box::pin(control_plane::run(&args)).await,
         Benchmark::Network(args) => Box::pin(network::run(&args)).await,
         Benchmark::Node(args) => Box::pin(node::run(&args)).await,
-        Benchmark::Scale(args) => Box::pin(scale::run(&args)).await,
+        Benchmark::Fleet(args) => Box::pin(fleet::run(&args)).await,
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn options_belong_after_the_subcommand() {
-        for name in ["control-plane", "network", "node", "scale"] {
+        for name in ["control-plane", "network", "node", "fleet"] {
             assert!(parse(&format!("{name} --json out.json")).unwrap().contains("out.json"));
             assert_eq!(parse(&format!("--rounds 5 {name}")), None);
         }

@@ -47,6 +47,12 @@ impl Client {
         self.request(Method::POST, path, body, Some(StatusCode::CONFLICT)).await.map(drop)
     }
 
+    /// Applies a JSON merge patch, and returns the object.
+    pub async fn patch(&self, path: &str, patch: &Value) -> Result<Value> {
+        let body = serde_json::to_vec(patch)?.into();
+        Ok(serde_json::from_slice(&self.request(Method::PATCH, path, body, None).await?)?)
+    }
+
     async fn request(
         &self,
         method: Method,
@@ -54,12 +60,17 @@ impl Client {
         body: Bytes,
         also_accept: Option<StatusCode>,
     ) -> Result<Bytes> {
+        let content_type = if method == Method::PATCH {
+            "application/merge-patch+json"
+        } else {
+            "application/json"
+        };
         let request = Request::builder()
             .method(&method)
             .uri(path)
             .header(HOST, self.url.trim_start_matches("https://"))
             .header(ACCEPT, "application/json")
-            .header(CONTENT_TYPE, "application/json")
+            .header(CONTENT_TYPE, content_type)
             .body(Full::new(body))?;
         let what = || format!("{method} {}{path}", self.url);
         let exchange = tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(self.exchange(request)));

@@ -2,17 +2,18 @@
 //! Kubernetes control-plane machines and three Nomad servers. They run in turn on loopback, with
 //! mTLS and the same HTTP client. It measures pod throughput, CPU time, memory and failover time.
 
+mod callgrind;
 mod failover;
-mod http;
+pub mod http;
 mod idle;
-mod interface;
+pub mod interface;
 mod kubernetes;
-mod load;
+pub mod load;
 mod msgpack;
 mod nomad;
-mod poll;
-mod quorate;
-mod rest;
+pub mod poll;
+pub mod quorate;
+pub mod rest;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -85,6 +86,9 @@ pub struct Args {
     /// Also watch the masters for this long once the pods are there; 0 skips that
     #[arg(long, default_value = "0")]
     idle_seconds: u64,
+    /// Only count the instructions of Quorate's masters per pod, and write callgrind's profiles here
+    #[arg(long, value_name = "DIR", conflicts_with_all = ["sync_ms", "idle_seconds"])]
+    callgrind: Option<PathBuf>,
     #[command(flatten)]
     hardware: HardwareOption,
     #[command(flatten)]
@@ -137,6 +141,8 @@ pub async fn run(args: &Args) -> Result<()> {
     ensure!(pods <= capacity, "--pods {pods}: {nodes} nodes take at most {capacity} pods");
     let is_supported = args.hardware.sync_ms.is_none() || !args.only.contains(&System::Nomad);
     ensure!(is_supported, "--sync-ms does not cover Nomad; add --only kubernetes,quorate");
+    let is_countable = args.callgrind.is_none() || args.only == [System::Quorate];
+    ensure!(is_countable, "--callgrind covers only Quorate; add --only quorate");
     let mut versions = BTreeMap::new();
     for system in args.only.iter().copied().chain(args.versus.binary()?.map(|_| System::Versus)) {
         let version = match system {
@@ -156,6 +162,11 @@ async fn run_rounds(args: &Args, results: &mut Comparison<System>) -> Result<()>
     for (round, system) in results.schedule(args.rounds.get()) {
         eprintln!("round {round} of {}: {system}", args.rounds);
         let mut record = |name: &str, unit, value| results.add(system, name, unit, value);
+        if let Some(dir) = &args.callgrind {
+            let (binary, dir) = (args.binary(system)?, dir.join(system.to_string()));
+            Box::pin(callgrind::measure(&binary, &dir, args, &mut record)).await?;
+            continue;
+        }
         let mut hardware = Hardware::new(args.hardware);
         let outcome = match system {
             System::Kubernetes => {
@@ -173,7 +184,7 @@ async fn run_rounds(args: &Args, results: &mut Comparison<System>) -> Result<()>
 }
 
 /// Takes the name, unit and value of a measurement.
-type Record<'a> = dyn FnMut(&str, &'static str, f64) + 'a;
+pub type Record<'a> = dyn FnMut(&str, &'static str, f64) + 'a;
 
 /// One system in one round.
 async fn run_one(

@@ -21,7 +21,10 @@ pub struct Quorate {
 
 impl Quorate {
     pub async fn start(binary: &Path, hardware: &mut Hardware) -> Result<Self> {
-        let cluster = masters::start(binary, hardware).await?;
+        Self::new(masters::start(binary, hardware).await?)
+    }
+
+    pub fn new(cluster: TestCluster) -> Result<Self> {
         let certificates = masters::certificates(&cluster);
         let mut all = Vec::new();
         for (url, pid) in masters::urls(&cluster)?.into_iter().zip(masters::pids(&cluster)?) {

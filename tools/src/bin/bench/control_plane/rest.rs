@@ -11,7 +11,7 @@ use super::http::Client;
 use super::interface::{IMAGE, PHASE_TIMEOUT, POD_MEMORY_MIB, POD_MILLICPUS, PodApi, Stage};
 
 pub const NODES: &str = "/api/v1/nodes";
-const PODS: &str = "/api/v1/namespaces/default/pods";
+pub const PODS: &str = "/api/v1/namespaces/default/pods";
 /// Pause between lists of all nodes, which are expensive.
 const NODE_LIST_PAUSE: Duration = Duration::from_millis(500);
 
@@ -61,7 +61,7 @@ pub async fn wait_for_nodes(api: &Client, count: usize) -> Result<()> {
     .map(drop)
 }
 
-async fn list(api: &Client, path: &str) -> Result<Vec<Value>> {
+pub async fn list(api: &Client, path: &str) -> Result<Vec<Value>> {
     let mut list = api.get(path).await?;
     let items = list.get_mut("items").and_then(Value::as_array_mut);
     items.map(std::mem::take).with_context(|| format!("GET {path} did not return a list"))
