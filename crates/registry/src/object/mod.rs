@@ -395,7 +395,8 @@ fn broken(kind: &Kind, error: &serde_json::Error) -> RegistryError {
 /// Serializes an object for storage, without the resourceVersion, which is the key's revision.
 pub(crate) fn without_revision(value: &mut Value) -> Bytes {
     metadata_mut(value).remove("resourceVersion");
-    value.to_string().into()
+    // Faster than `to_string`, which goes through a formatter. A `Value` always serializes.
+    serde_json::to_vec(value).unwrap_or_default().into()
 }
 
 pub(crate) fn metadata_mut(value: &mut Value) -> &mut Map<String, Value> {

@@ -153,8 +153,9 @@ pub(crate) fn unset(kind: &Kind, path: &str) -> Option<&'static str> {
 /// The paths that start with `key`, with that segment removed.
 fn below<'p>(wanted: &[(u8, &'p str)], key: &str) -> Vec<(u8, &'p str)> {
     let below = wanted.iter().filter_map(|(index, rest)| {
-        let (first, rest) = rest.split_once('.').unwrap_or((rest, ""));
-        (first == key).then_some((*index, rest))
+        let rest = rest.strip_prefix(key)?;
+        let rest = if rest.is_empty() { rest } else { rest.strip_prefix('.')? };
+        (!key.contains('.')).then_some((*index, rest))
     });
     below.collect()
 }
