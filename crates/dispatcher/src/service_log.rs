@@ -52,13 +52,20 @@ pub(crate) struct Update {
     pub removed: Vec<v1::ObjectKey>,
 }
 
+struct Change {
+    key: ObjectKey,
+    before: Cursor,
+    /// `None` if the change created the object.
+    old_uid: Option<String>,
+}
+
 #[derive(Default)]
 pub(crate) struct ServiceLog {
     objects: BTreeMap<ObjectKey, Arc<v1::Object>>,
     /// Of `objects`.
     cursor: Cursor,
-    /// The cursor before each change, and the object that changed. Oldest first.
-    changes: VecDeque<(Cursor, ObjectKey)>,
+    /// Oldest first.
+    changes: VecDeque<Change>,
     /// The number of changes that have left `changes`.
     trimmed: usize,
     /// The revision of the last [`Self::load`], which includes all events up to it.
@@ -105,8 +112,10 @@ impl ServiceLog {
             self.changes.pop_front();
             self.trimmed += 1;
         }
-        self.changes.push_back((self.cursor, key.clone()));
-        if let Some(old) = self.objects.remove(&key) {
+        let old = self.objects.remove(&key);
+        let old_uid = old.as_ref().map(|old| old.uid.clone());
+        self.changes.push_back(Change { key: key.clone(), before: self.cursor, old_uid });
+        if let Some(old) = old {
             self.cursor.remove(&old.json);
         }
         if let Some(new) = object.map(projection::object) {
@@ -131,20 +140,25 @@ impl ServiceLog {
         if cursor == self.cursor {
             return Some(self.changes.len());
         }
-        self.changes.iter().rposition(|(before, _)| *before == cursor)
+        self.changes.iter().rposition(|change| change.before == cursor)
     }
 
     fn since(&self, index: usize) -> Update {
-        let keys: BTreeSet<&ObjectKey> = self.changes.range(index..).map(|(_, key)| key).collect();
+        let mut seen = BTreeSet::new();
         let mut update = Update::default();
-        for key in keys {
-            match self.objects.get(key) {
-                Some(object) => update.set.push(Arc::clone(object)),
-                None => update.removed.push(v1::ObjectKey {
+        for Change { key, old_uid, .. } in self.changes.range(index..) {
+            // An object's first change tells what the agent has.
+            if !seen.insert(key) {
+                continue;
+            }
+            match (self.objects.get(key), old_uid) {
+                (None, None) => {}
+                (Some(object), _) => update.set.push(Arc::clone(object)),
+                (None, Some(uid)) => update.removed.push(v1::ObjectKey {
                     kind: Some(messages::kind_ref(key.kind)),
                     namespace: key.namespace.clone(),
                     name: key.name.clone(),
-                    uid: String::new(),
+                    uid: uid.clone(),
                 }),
             }
         }

@@ -100,3 +100,13 @@ fn listing_agent_gets_the_difference() {
     assert_eq!(sent(&loaded(80), &mut Known::take(&mut holding)), "b1 c1 -x");
     assert_eq!(holding.objects, [held("Pod", "c", 1)]);
 }
+
+#[test]
+fn removals_name_only_what_the_agent_has() {
+    let mut log = loaded(80);
+    log.note(&service("brief", 2, 80), false, 2);
+    log.note(&service("brief", 3, 80), true, 3);
+    log.note(&service("a", 4, 80), true, 4);
+    let removed = log.advance(&mut Known::Position(3)).unwrap().removed;
+    assert_eq!(removed.into_iter().map(|key| key.uid).collect::<Vec<_>>(), ["a"]);
+}
