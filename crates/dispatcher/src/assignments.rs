@@ -71,8 +71,10 @@ pub(crate) async fn send(
             known = AgentView::new(session, v1::Holding::default());
         }
         let (delta, revision) = known.diff(cache, &mut subscription, &dirty);
-        // Read after the pods, whose environment names the Services that were created before them.
-        let Some(services) = subscription.services(cache, &dirty, &mut known.services) else {
+        // The Services must not be older than those of the previous leader, or than a pod, whose
+        // environment names them.
+        let needed = if complete { u64::MAX } else { delta.newest_pod() };
+        let Some(services) = subscription.services(cache, needed, &mut known.services) else {
             tracing::debug!("the agent's Services are not in the log; sending full assignments");
             (dirty, full) = (Dirty::All, true);
             continue;
@@ -114,6 +116,12 @@ impl Delta {
             && self.removed.is_empty()
             && self.routes.is_empty()
             && self.policies.is_none()
+    }
+
+    /// The highest revision of the pods to set, or 0.
+    fn newest_pod(&self) -> u64 {
+        let pods = self.set.values().filter(|object| is_kind(object.kind, &kinds::POD));
+        pods.map(|pod| pod.revision).max().unwrap_or_default()
     }
 
     fn encode(self, term: Term, revision: u64, full: bool, complete: bool) -> v1::Assignments {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::PersistentVolume;
@@ -108,6 +109,8 @@ pub(crate) struct Feeds {
     state: Mutex<State>,
     peers: PeerIndex,
     services: RwLock<ServiceLog>,
+    /// The revision that the watch has reached.
+    watched: AtomicU64,
     /// Signals a change of `services` or `peers`.
     shared_changed: Notify,
 }
@@ -201,6 +204,7 @@ impl Feeds {
         let mut watcher = registry.watch(None, None, Selector::everything(), revision)?;
         loop {
             let event = watcher.next().await?;
+            self.watched.store(event.revision, Ordering::Release);
             let Some(object) = &event.object else { continue };
             let gone = event.kind == EventKind::Deleted;
             if is_kind(object.kind, &kinds::SERVICE) || is_kind(object.kind, &kinds::ENDPOINT_SLICE)
@@ -252,13 +256,13 @@ impl Subscription {
         &self.feeds.peers
     }
 
-    /// The Services and EndpointSlices that the agent lacks; see [`ServiceLog::advance`].
-    pub fn services(&self, cache: &Cache, dirty: &Dirty, known: &mut Known) -> Option<Update> {
+    /// The Services and EndpointSlices that the agent lacks; see [`ServiceLog::advance`]. Includes
+    /// all cached changes before `revision`, even if the watch has not delivered them yet.
+    pub fn services(&self, cache: &Cache, revision: u64, known: &mut Known) -> Option<Update> {
         if self.feed.without_services {
             return Some(Update::default());
         }
-        // The watch may lag behind what the previous leader has sent.
-        if *dirty == Dirty::All {
+        if revision > self.feeds.watched.load(Ordering::Acquire) {
             self.feeds.load_services(cache);
         }
         self.feeds.services.read().advance(known)

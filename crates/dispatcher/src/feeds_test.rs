@@ -73,12 +73,24 @@ async fn feed_tracks_own_pods_and_their_references() {
     assert_eq!(names, ["own", "used"]);
     let has_web = |subscription: &Subscription| {
         let mut known = Known::Listed(Vec::new());
-        let update = subscription.services(registry.cache(), &Dirty::Nothing, &mut known);
+        let update = subscription.services(registry.cache(), 0, &mut known);
         update.unwrap().set.iter().any(|object| object.name == "web")
     };
     assert!(has_web(&one) && !has_web(&two));
     registry.create(pod("last", "n2"), &options).await.unwrap();
     assert_eq!(until(two.feed(), "last").await, ["far", "last"], "it wants no services");
+}
+
+#[tokio::test]
+async fn pod_ahead_of_the_watch_brings_its_services() {
+    let (registry, _feeds, _guard) = registry().await;
+    let unwatched = Arc::new(Feeds::default()).subscribe("n1", false);
+    let options = WriteOptions::default();
+    registry.create(service("web"), &options).await.unwrap();
+    let revision = registry.create(pod("own", "n1"), &options).await.unwrap().revision;
+    registry.cache().wait(revision, TEST_TIMEOUT).await.unwrap();
+    let update = unwatched.services(registry.cache(), revision, &mut Known::Position(0));
+    assert!(update.unwrap().set.iter().any(|object| object.name == "web"));
 }
 
 #[test]
