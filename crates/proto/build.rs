@@ -50,11 +50,13 @@ fn generate(
         let out = PathBuf::from(std::env::var("OUT_DIR")?).join(name);
         std::fs::write(out, set.encode_to_vec())?;
     }
-    // On the wire a message in a field is its bytes. So a master encodes an event once, and not for each
-    // of its watchers.
-    let etcd = set.file.iter_mut().filter(|file| file.package() == "etcdserverpb");
-    let fields = etcd.flat_map(|file| &mut file.message_type).flat_map(|of| &mut of.field);
-    for field in fields.filter(|field| field.type_name() == ".mvccpb.Event") {
+    // On the wire a message in a field is its bytes. So a master encodes an event or a route once, and
+    // not for each receiver.
+    let shared = [".mvccpb.Event", ".quorate.v1.NodeRoute"];
+    let files =
+        set.file.iter_mut().filter(|file| matches!(file.package(), "etcdserverpb" | "quorate.v1"));
+    let fields = files.flat_map(|file| &mut file.message_type).flat_map(|of| &mut of.field);
+    for field in fields.filter(|field| shared.contains(&field.type_name())) {
         field.set_type(Type::Bytes);
         field.type_name = None;
     }

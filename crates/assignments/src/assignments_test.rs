@@ -1,5 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use prost::Message as _;
 use serde_json::{Value, json};
 
 use super::*;
@@ -78,8 +79,11 @@ fn routes_update_incrementally_and_persist() {
         pod_cidr: range.into(),
         ..Default::default()
     };
-    let told =
-        |routes, complete| v1::Assignments { routes, complete, ..message(1, false, Vec::new()) };
+    let told = |routes: Vec<v1::NodeRoute>, complete| v1::Assignments {
+        routes: routes.iter().map(|route| route.encode_to_vec().into()).collect(),
+        complete,
+        ..message(1, false, Vec::new())
+    };
     let mut all = Assignments::default();
     let known = |all: &Assignments| all.routes().into_keys().collect::<Vec<_>>();
     let two = vec![route("a", "10.1.1.0/24"), route("b", "10.1.2.0/24")];

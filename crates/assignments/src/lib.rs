@@ -208,7 +208,11 @@ impl Assignments {
         if let Some(keep) = keep {
             self.retain(&keep, &mut change);
         }
-        change.routes = self.take_routes(message.routes, complete);
+        let routes = message.routes.into_iter().filter_map(|encoded| {
+            let route = <v1::NodeRoute as prost::Message>::decode(encoded);
+            route.inspect_err(|error| warn!(%error, "failed to decode a route")).ok()
+        });
+        change.routes = self.take_routes(routes.collect(), complete);
         change.policies = self.take_policies(message.policies, complete);
         for key in message.removed {
             self.remove(&key, &mut change);

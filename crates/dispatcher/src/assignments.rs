@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use quorate_objects::node_features::Feature;
 use quorate_objects::pod_network::{SETTINGS_NAME, SETTINGS_NAMESPACE};
@@ -106,7 +107,7 @@ pub(crate) async fn send(
 struct Delta {
     set: BTreeMap<ObjectKey, Arc<Object>>,
     removed: BTreeMap<ObjectKey, String>,
-    routes: Vec<v1::NodeRoute>,
+    routes: Vec<Bytes>,
     policies: Option<v1::NetworkPolicies>,
 }
 

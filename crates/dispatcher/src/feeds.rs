@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use bytes::Bytes;
 use k8s_openapi::api::core::v1::PersistentVolume;
 use parking_lot::{Mutex, RwLock};
 use quorate_objects::{Selector, kinds, volume_identity};
-use quorate_proto::v1;
 use quorate_registry::{Cache, EventKind, Object, ObjectKey, Registry, RegistryError};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -268,8 +268,8 @@ impl Subscription {
         self.feeds.services.read().advance(known)
     }
 
-    /// The routes to other nodes that `dirty` marks as changed.
-    pub fn routes(&self, dirty: &Dirty) -> Vec<v1::NodeRoute> {
+    /// The encoded routes to other nodes that `dirty` marks as changed.
+    pub fn routes(&self, dirty: &Dirty) -> Vec<Bytes> {
         if self.feed.without_services {
             return Vec::new();
         }
@@ -277,7 +277,7 @@ impl Subscription {
         let state = self.feeds.state.lock();
         match dirty {
             Dirty::Nothing => Vec::new(),
-            Dirty::All => state.routes.nodes().filter(others).map(|n| state.routes.to(n)).collect(),
+            Dirty::All => state.routes.except(&self.node),
             Dirty::Keys(keys) => {
                 let nodes = keys.iter().filter(|key| is_kind(key.kind, &kinds::NODE));
                 nodes.map(|key| &key.name).filter(others).map(|n| state.routes.to(n)).collect()

@@ -1,3 +1,5 @@
+use prost::Message as _;
+use quorate_proto::v1;
 use quorate_store::MemoryStore;
 use serde_json::json;
 
@@ -121,7 +123,7 @@ async fn route_changes_reach_other_nodes() {
     let key = ObjectKey::new(&kinds::NODE, "", "n2");
     let changed = Dirty::Keys(BTreeSet::from([key.clone()]));
     let range = |subscription: &Subscription, dirty: &Dirty| {
-        let routes = subscription.routes(dirty).into_iter();
+        let routes = subscription.routes(dirty).into_iter().flat_map(v1::NodeRoute::decode);
         routes.map(|route| (route.node, route.pod_cidr)).collect::<Vec<_>>()
     };
     let there = [("n2".to_owned(), "10.1.2.0/24".to_owned())];

@@ -3,14 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use k8s_openapi::api::core::v1::Node;
+use prost::Message as _;
 use quorate_objects::{node, pod_network};
 use quorate_proto::v1;
 use quorate_registry::Object;
 
-/// The routes to all nodes that have a pod CIDR, by node name.
+/// The encoded routes to all nodes that have a pod CIDR, by node name.
 #[derive(Debug, Default)]
-pub(crate) struct Routes(BTreeMap<String, v1::NodeRoute>);
+pub(crate) struct Routes(BTreeMap<String, Bytes>);
 
 impl Routes {
     pub fn of<'a>(nodes: impl Iterator<Item = &'a Arc<Object>>) -> Self {
@@ -24,7 +26,7 @@ impl Routes {
     /// Updates a node's route, or removes it if the node was deleted (`gone`). Returns whether the
     /// route changed.
     pub fn note(&mut self, object: &Object, gone: bool) -> bool {
-        let route = if gone { None } else { route(object) };
+        let route = if gone { None } else { route(object).map(encode) };
         match route {
             Some(route) if self.0.get(object.name()) == Some(&route) => false,
             Some(route) => {
@@ -35,16 +37,24 @@ impl Routes {
         }
     }
 
-    /// The names of the nodes that have a route.
-    pub fn nodes(&self) -> impl Iterator<Item = &String> {
-        self.0.keys()
+    /// The routes to all other nodes.
+    pub fn except(&self, node: &str) -> Vec<Bytes> {
+        self.0
+            .iter()
+            .filter(|(name, _)| name.as_str() != node)
+            .map(|(_, route)| route.clone())
+            .collect()
     }
 
     /// The route to a node. An empty pod CIDR means that the node has no route.
-    pub fn to(&self, node: &str) -> v1::NodeRoute {
-        let none = || v1::NodeRoute { node: node.to_owned(), ..Default::default() };
+    pub fn to(&self, node: &str) -> Bytes {
+        let none = || encode(v1::NodeRoute { node: node.to_owned(), ..Default::default() });
         self.0.get(node).cloned().unwrap_or_else(none)
     }
+}
+
+fn encode(route: v1::NodeRoute) -> Bytes {
+    route.encode_to_vec().into()
 }
 
 fn route(object: &Object) -> Option<v1::NodeRoute> {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, Result};
 use bytes::Bytes;
 use parking_lot::Mutex;
+use prost::Message as _;
 use quorate_objects::net::Ipv4Net;
 use quorate_proto::cursor::Cursor;
 use quorate_proto::v1;
@@ -97,8 +98,14 @@ impl Node {
             for object in chunk.set {
                 self.set(object, versions)?;
             }
-            let routes = chunk.routes.into_iter().filter(|route| !route.pod_cidr.is_empty());
-            self.routes.extend(routes.map(|route| route.node));
+            for encoded in chunk.routes {
+                let route = v1::NodeRoute::decode(encoded)?;
+                if route.pod_cidr.is_empty() {
+                    self.routes.remove(&route.node);
+                } else {
+                    self.routes.insert(route.node);
+                }
+            }
             self.policies += chunk.policies.map_or(0, |policies| policies.set.len());
         }
         Ok(())
