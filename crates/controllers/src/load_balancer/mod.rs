@@ -9,6 +9,7 @@ mod status;
 use std::collections::{BTreeSet, HashMap};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{ConfigMap, Endpoints, Node, Service};
@@ -19,7 +20,7 @@ use quorate_objects::load_balancer::{condition, floating_address};
 use quorate_objects::net::Ipv4Net;
 use quorate_registry::{EventType, ObjectEvent};
 
-use self::plan::{Decision, Inputs, is_local};
+use self::plan::{Decision, Inputs, affects_plan, is_local};
 use self::pool::{InUse, Pool};
 use self::status::{Outcome, READY, managed};
 use crate::endpoints::SERVICE_NAME;
@@ -56,13 +57,21 @@ pub struct LoadBalancers {
     in_flight: Mutex<HashMap<Ipv4Addr, Version>>,
     /// The last pool error reported as an Event, to avoid repeating it.
     reported: Mutex<Option<String>>,
+    /// Whether the last reconcile found no pool and no load balancer, so that nodes do not matter.
+    is_idle: AtomicBool,
 }
 
 impl LoadBalancers {
     /// `pod_cidr` applies unless the cluster has stored a different one.
     #[must_use]
     pub fn new(context: Arc<Context>, pod_cidr: Ipv4Net) -> Self {
-        Self { context, pod_cidr, in_flight: Mutex::default(), reported: Mutex::default() }
+        Self {
+            context,
+            pod_cidr,
+            in_flight: Mutex::default(),
+            reported: Mutex::default(),
+            is_idle: AtomicBool::new(false),
+        }
     }
 
     /// Parses the address pool. `None` if its ConfigMap does not exist.
@@ -179,8 +188,11 @@ impl Controller for LoadBalancers {
             service.is_some_and(|service| managed(&service).is_some_and(is_local))
         } else if *object.kind == kinds::CONFIG_MAP {
             object.namespace() == pool::NAMESPACE && object.name() == pool::NAME
+        } else if *object.kind == kinds::SERVICE {
+            let mut versions = event.previous.iter().chain([object]);
+            versions.any(|one| one.typed::<Service>().is_ok_and(|service| affects_plan(&service)))
         } else {
-            *object.kind == kinds::SERVICE || *object.kind == kinds::NODE
+            *object.kind == kinds::NODE && !self.is_idle.load(Ordering::SeqCst)
         };
         if matters { self.all_keys() } else { Vec::new() }
     }
@@ -195,12 +207,16 @@ impl Controller for LoadBalancers {
     }
 
     async fn reconcile(&self, _key: &Key) -> Result<Requeue, ControllerError> {
+        // Before the nodes are read, so that no later change of them is ignored.
+        self.is_idle.store(false, Ordering::SeqCst);
         let nodes = self.context.list::<Node>(None);
         let mut machines = machines(&self.context, &nodes);
         machines.extend(api_address::recorded(&self.context));
         let pool = self.pool(&machines).await?;
+        let decisions = self.decide(pool.as_ref(), &nodes, &machines);
+        self.is_idle.store(pool.is_none() && decisions.is_empty(), Ordering::SeqCst);
         let mut failure = None;
-        for (service, outcome) in self.decide(pool.as_ref(), &nodes, &machines) {
+        for (service, outcome) in decisions {
             // A conflict on one Service must not block the others.
             failure = self.publish(&service, outcome.as_ref()).await.err().or(failure);
         }

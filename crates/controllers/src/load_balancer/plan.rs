@@ -53,6 +53,17 @@ pub fn plan(inputs: &Inputs<'_>) -> Vec<Decision> {
     decisions
 }
 
+/// Whether the plan can depend on this Service.
+pub fn affects_plan(service: &Service) -> bool {
+    let external = service.spec.as_ref().and_then(|spec| spec.external_ips.as_ref());
+    managed(service).is_some()
+        || condition(service, READY).is_some()
+        || announcer(service).is_some()
+        || !ingress(service).is_empty()
+        || external.is_some()
+        || quorate_objects::api_address::is_service(service)
+}
+
 /// Whether a Service is served only by nodes that have one of its endpoints.
 pub fn is_local(spec: &ServiceSpec) -> bool {
     spec.external_traffic_policy.as_deref() == Some("Local")

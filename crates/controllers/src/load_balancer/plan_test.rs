@@ -212,3 +212,12 @@ fn shutting_down_announcer_drains_connections() {
     cluster.step();
     assert!(condition(&cluster.services[0], DRAINING).is_none());
 }
+
+#[test]
+fn plain_services_do_not_affect_the_plan() {
+    let affects = |spec| affects_plan(&Service { spec: Some(spec), ..Default::default() });
+    assert!(!affects(ServiceSpec { type_: Some("NodePort".into()), ..Default::default() }));
+    assert!(affects(ServiceSpec { type_: Some("LoadBalancer".into()), ..Default::default() }));
+    let external_ips = Some(vec!["192.0.2.1".to_owned()]);
+    assert!(affects(ServiceSpec { external_ips, ..Default::default() }));
+}
