@@ -88,7 +88,12 @@ fn main() -> ExitCode {
         Command::FailoverProxy(args) => return failover_proxy::run(args),
         _ => {}
     }
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
+    let mut builder = match &cli.command {
+        // It mostly waits, and each further thread's heap would grow to a peak of its own.
+        Command::Endpoint(_) => tokio::runtime::Builder::new_current_thread(),
+        _ => tokio::runtime::Builder::new_multi_thread(),
+    };
+    let runtime = match builder.enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
             eprintln!("failed to start the async runtime: {error}");
