@@ -273,3 +273,27 @@ pub fn from_template(template: &PodTemplateSpec) -> Pod {
         status: None,
     }
 }
+
+/// Frees spare capacity. Lists come out of the decoder with room for four, and most pods have one
+/// container, whose status is large: masters keep tens of thousands of them decoded.
+pub fn shrink_lists(pod: &mut Pod) {
+    if let Some(spec) = &mut pod.spec {
+        spec.containers.shrink_to_fit();
+        fit(&mut spec.init_containers);
+        fit(&mut spec.volumes);
+        for container in &mut spec.containers {
+            fit(&mut container.volume_mounts);
+        }
+    }
+    if let Some(status) = &mut pod.status {
+        fit(&mut status.conditions);
+        fit(&mut status.container_statuses);
+        fit(&mut status.init_container_statuses);
+    }
+}
+
+fn fit<T>(list: &mut Option<Vec<T>>) {
+    if let Some(list) = list {
+        list.shrink_to_fit();
+    }
+}

@@ -66,23 +66,9 @@ impl Typed for Pod {
         &KIND
     }
 
-    /// Lists come out of the decoder with room for four, and most pods have one container, whose
-    /// status is large: masters keep tens of thousands of them decoded.
     fn from_json(text: &[u8]) -> Result<Self, serde_json::Error> {
         let mut pod: Self = serde_json::from_slice(text)?;
-        if let Some(spec) = &mut pod.spec {
-            spec.containers.shrink_to_fit();
-            fit(&mut spec.init_containers);
-            fit(&mut spec.volumes);
-            for container in &mut spec.containers {
-                fit(&mut container.volume_mounts);
-            }
-        }
-        if let Some(status) = &mut pod.status {
-            fit(&mut status.conditions);
-            fit(&mut status.container_statuses);
-            fit(&mut status.init_container_statuses);
-        }
+        pod::shrink_lists(&mut pod);
         Ok(pod)
     }
 
@@ -205,12 +191,6 @@ fn validate_deadline_update(new: Option<i64>, old: Option<i64>, errors: &mut Err
 fn without_seconds(tolerations: &Option<Vec<Toleration>>) -> Option<Vec<Toleration>> {
     let strip = |one: &Toleration| Toleration { toleration_seconds: None, ..one.clone() };
     Some(tolerations.as_ref()?.iter().map(strip).collect())
-}
-
-fn fit<T>(list: &mut Option<Vec<T>>) {
-    if let Some(list) = list {
-        list.shrink_to_fit();
-    }
 }
 
 /// Lets images, and nothing else of containers, be as they are in `new`.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::jiff::Timestamp;
-use quorate_objects::{Decoded, Typed, kinds};
+use quorate_objects::{Decoded, Typed, kinds, pod};
 
 use super::{Object, broken};
 use crate::error::RegistryError;
@@ -65,9 +65,10 @@ impl Object {
 
     /// Caches a pod that the writer has already decoded, after setting its resourceVersion.
     pub(crate) fn keep_typed(&self, mut pod: Arc<Pod>) {
-        let metadata = &mut Arc::make_mut(&mut pod).metadata;
-        metadata.resource_version.clone_from(&self.meta.resource_version);
-        metadata.managed_fields = None;
+        let own = Arc::make_mut(&mut pod);
+        own.metadata.resource_version.clone_from(&self.meta.resource_version);
+        own.metadata.managed_fields = None;
+        pod::shrink_lists(own);
         self.keep(pod);
     }
 

@@ -41,3 +41,13 @@ fn spec_change_and_deletion_free_the_decoded_pod() {
         assert_eq!(pod.strong_count(), 0);
     }
 }
+
+#[test]
+fn writers_pod_is_kept_without_spare_capacity() {
+    let object = version(1, "i", "Pending");
+    let mut written = Pod::from_json(&object.json).unwrap();
+    written.spec.as_mut().unwrap().containers.reserve(3);
+    object.keep_typed(Arc::new(written));
+    let kept = object.cached().unwrap().downcast::<Pod>().unwrap();
+    assert_eq!(kept.spec.as_ref().unwrap().containers.capacity(), 1);
+}
