@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{mpsc, oneshot};
+use quorate_store::Leadership;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{sleep, timeout};
 
-use super::{NewPod, Placement, Reply};
+use super::{NewPod, Placement, PodQueue, Reply};
 use crate::peer_query::PLACEMENT_PREFIX;
 use crate::registry::Registry;
 
@@ -19,23 +20,30 @@ const MAX_BATCH_PODS: usize = 128;
 /// A pod that would take a request past this size is stored unbound.
 const MAX_REQUEST_BYTES: usize = 256 << 10;
 
-/// Keeps the remote queue open while another master leads and replies.
 pub(super) async fn run(registry: Registry) {
-    let mut leadership = registry.inner.store.leadership();
+    let store = Arc::clone(&registry.inner.store);
+    let leadership = store.leadership();
+    let ask_leader = move |request: Bytes| {
+        let store = Arc::clone(&store);
+        async move { store.ask_leader(request).await }
+    };
+    follow(&registry.inner.placements.remote, leadership, ask_leader).await;
+}
+
+/// Keeps `queue` open while another master leads and replies.
+async fn follow<F: Future<Output = Option<Bytes>>>(
+    queue: &PodQueue,
+    mut leadership: watch::Receiver<Leadership>,
+    ask_leader: impl Fn(Bytes) -> F + Clone,
+) {
     loop {
-        let follows = leadership.wait_for(|now| now.leader.is_some() && now.ready.is_none());
+        let follows = leadership.wait_for(is_follower);
         let Ok(term) = follows.await.map(|now| now.term) else { return };
         let ended = async {
-            let _ = leadership.wait_for(|now| now.term != term || now.leader.is_none()).await;
+            let _ = leadership.wait_for(|now| now.term != term || !is_follower(now)).await;
         };
         let relayed = async {
-            let pods = registry.inner.placements.remote.open();
-            let store = Arc::clone(&registry.inner.store);
-            let ask_leader = move |request: Bytes| {
-                let store = Arc::clone(&store);
-                async move { store.ask_leader(request).await }
-            };
-            relay(pods, ask_leader).await;
+            relay(queue.open(), ask_leader.clone()).await;
             sleep(PAUSE).await;
         };
         tokio::select! {
@@ -47,6 +55,11 @@ pub(super) async fn run(registry: Registry) {
             return;
         }
     }
+}
+
+/// Also true on a new leader until it is ready.
+fn is_follower(leadership: &Leadership) -> bool {
+    leadership.leader.is_some() && leadership.ready.is_none()
 }
 
 /// Relays pods until a request fails, as it does with a leader of an earlier release. All waiting
@@ -89,3 +102,7 @@ fn encode_batch(
     request.extend_from_slice(b"]}");
     (request.into(), answers)
 }
+
+#[cfg(test)]
+#[path = "client_test.rs"]
+mod tests;
