@@ -71,6 +71,11 @@ async fn reserve(registry: &Registry, pod: Arc<Pod>) -> Option<Reservation> {
         return None;
     }
     let placement = registry.inner.placements.local.ask(pod).await?;
+    *registry.inner.placements.granted_in.write() = Some(placement.fence);
+    // If the scheduler has stopped, its successor may have read that term too early.
+    if placement.written.is_closed() {
+        return None;
+    }
     Some(Reservation { namespace, name, uid, placement })
 }
 
@@ -101,6 +106,12 @@ async fn settle(registry: Registry, mut open: Vec<Reservation>) {
 }
 
 impl Registry {
+    /// Whether a scheduler on this master has placed a follower's pod in `term`.
+    #[must_use]
+    pub fn has_granted_placements(&self, term: Term) -> bool {
+        *self.inner.placements.granted_in.read() == Some(term)
+    }
+
     /// Invalidates the placements that followers have not yet stored, and waits until the cache has
     /// those that they have.
     ///

@@ -74,8 +74,9 @@ pub async fn run(standby: Standby, term: Term, cancel: CancellationToken) {
     let mut requests = explainer.begin(term);
     for round in 0_u64.. {
         let attempt = async {
-            if round > 0 {
-                // The new snapshot will lack the reservations for followers' pods.
+            // After a relist, or a restart within the term as for a restore, the snapshot lacks the
+            // reservations for followers' pods.
+            if round > 0 || registry.has_granted_placements(term) {
                 match Box::pin(registry.revoke_placements(term)).await {
                     Err(RegistryError::Fenced(_)) => return Ok(()),
                     revoked => revoked?,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use quorate_metrics::{Collect as _, Scrape};
 use quorate_objects::{Typed as _, pod, storage};
 use quorate_registry::{DeleteOptions, RegistryOptions, WriteOptions};
-use quorate_store::MemoryStore;
+use quorate_store::{MemoryStore, RangeRequest};
 use serde_json::json;
 
 use super::*;
@@ -436,4 +436,39 @@ async fn metrics_track_attempts_and_pending_pods() {
     task.await.unwrap();
     assert!(has(r#"scheduler_pending_pods{queue="unschedulable"} 0"#));
     assert!(attempts("scheduled", 1));
+}
+
+#[tokio::test]
+async fn relist_revokes_followers_placements() {
+    // The second term belongs to another leader.
+    for (is_behind, term, revocations) in [(false, 1, 0), (true, 1, 1), (true, 2, 0)] {
+        let (store, cancel) = (MemoryStore::new(), CancellationToken::new());
+        let short = RegistryOptions { watch_ring: 1, ..RegistryOptions::default() };
+        let registry = Registry::start(store.clone(), short, cancel.clone());
+        registry.wait_synced(WAIT_TIMEOUT).await.unwrap();
+        let options = SchedulerOptions::default();
+        let explainer = options.explainer.clone();
+        let mut standby = Standby::new(registry.clone(), options);
+        standby.step().await.unwrap();
+        if is_behind {
+            create_node(&registry, "n1", "1").await;
+            create_node(&registry, "n2", "1").await;
+        }
+        store.set_term(term);
+        let task = tokio::spawn(run(standby, 1, cancel.clone()));
+        let is_scheduling = async {
+            while explainer.explain("default", "a").await == Err(ExplainError::NotRunning) {
+                if task.is_finished() {
+                    return false;
+                }
+                tokio::task::yield_now().await;
+            }
+            true
+        };
+        assert_eq!(tokio::time::timeout(WAIT_TIMEOUT, is_scheduling).await.unwrap(), term == 1);
+        let guard = store.machine().range(&RangeRequest::key("\0quorate/placements")).unwrap();
+        assert_eq!(guard.kvs.first().map_or(0, |found| found.version), revocations);
+        cancel.cancel();
+        task.await.unwrap();
+    }
 }
