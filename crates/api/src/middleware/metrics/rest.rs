@@ -181,7 +181,7 @@ impl RestMetrics {
 
 /// Drops the series of deleted CRDs, which would otherwise use up [`MAX_ROUTES`].
 fn retain_served(routes: &mut HashMap<Route, RouteMetrics>) {
-    let stored = kinds::kinds().into_iter().map(|kind| (kind.group, kind.plural));
+    let stored = kinds().into_iter().map(|kind| (kind.group, kind.plural));
     let others = Version::all().into_iter().map(|other| (other.group, other.kind.plural));
     let served: HashSet<_> = stored.chain(others).collect();
     routes.retain(|route, _| {
