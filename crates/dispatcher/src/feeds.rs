@@ -263,7 +263,11 @@ impl Subscription {
             return Some(Update::default());
         }
         if revision > self.feeds.watched.load(Ordering::Acquire) {
-            self.feeds.load_services(cache);
+            // After a failover all sessions get here, and one load serves them.
+            let loaded = self.feeds.services.read().loaded();
+            if loaded != cache.revision() {
+                self.feeds.load_services(cache);
+            }
         }
         self.feeds.services.read().advance(known)
     }

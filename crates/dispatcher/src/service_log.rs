@@ -107,6 +107,11 @@ impl ServiceLog {
         }
     }
 
+    /// The revision of the last [`Self::load`].
+    pub fn loaded(&self) -> u64 {
+        self.loaded
+    }
+
     fn put(&mut self, key: ObjectKey, object: Option<&Object>) {
         if self.changes.len() == MAX_CHANGES {
             self.changes.pop_front();
