@@ -196,7 +196,8 @@ impl Monitor {
     }
 
     async fn check_health(&self, mut changed: impl FnMut(&[String])) {
-        let first = self.client.borrow().clone();
+        // Not the client itself: once replaced, it would stay connected with an old certificate.
+        let given = self.client.borrow().endpoints();
         let mut members = BTreeSet::new();
         // That of the first master to answer.
         let mut cluster_id = None;
@@ -213,7 +214,7 @@ impl Monitor {
                 if next != members {
                     members = next;
                     changed(&members.iter().cloned().collect::<Vec<_>>());
-                    self.client.send_replace(follow(&first, client, &members));
+                    self.client.send_replace(follow(&given, client, &members));
                 }
             }
             sleep(HEALTH_CHECK_INTERVAL).await;
@@ -295,12 +296,12 @@ fn next_members(known: &BTreeSet<String>, membership: &Membership) -> BTreeSet<S
 }
 
 /// A client of the masters that were given, and of the members.
-fn follow(first: &Client, present: Client, members: &BTreeSet<String>) -> Client {
-    let urls: BTreeSet<String> = members.iter().cloned().chain(first.endpoints()).collect();
+fn follow(given: &[String], present: Client, members: &BTreeSet<String>) -> Client {
+    let urls: BTreeSet<String> = members.iter().chain(given).cloned().collect();
     if present.endpoints().into_iter().collect::<BTreeSet<_>>() == urls {
         return present;
     }
-    first.with_endpoints(&Vec::from_iter(urls), first.options.clone()).unwrap_or_else(|error| {
+    present.with_endpoints(&Vec::from_iter(urls), present.options.clone()).unwrap_or_else(|error| {
         tracing::warn!(%error, "failed to update the list of masters; keeping the old one");
         present
     })

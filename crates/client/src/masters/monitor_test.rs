@@ -30,6 +30,25 @@ fn one_master_adds_members_but_only_a_majority_removes_them() {
 }
 
 #[tokio::test]
+async fn a_replaced_client_keeps_no_connections() {
+    let (_ports, [given, joined]) = crate::testing::ports([true, true]);
+    let client = |url: String| Client::new(vec![url], ClientOptions::default()).unwrap();
+    let monitor = Monitor::new(client(given));
+    let mut checks = Box::pin(monitor.check_health(|_| {}));
+    assert!(checks.as_mut().now_or_never().is_none());
+    let old = Arc::downgrade(&monitor.client.send_replace(client(joined)).pool);
+    let released = async {
+        while old.strong_count() > 0 {
+            sleep(PROBE_AFTER).await;
+        }
+    };
+    tokio::select! {
+        () = checks => unreachable!(),
+        result = timeout(Duration::from_secs(20), released) => result.unwrap(),
+    }
+}
+
+#[tokio::test]
 async fn traffic_reveals_a_failed_master_without_a_health_check() {
     let (_ports, urls) = crate::testing::ports([true, false]);
     let monitor = Monitor::new(Client::new(urls.to_vec(), ClientOptions::default()).unwrap());
