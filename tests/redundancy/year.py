@@ -24,6 +24,8 @@ STEP_DAYS, LAST_DAY = 25, 400
 WARNING_DAY = 350
 # More than the longest grace period, and less than the interval of backups.
 STALL_SECONDS = HOUR + 60
+# Long enough for the agents to reconnect, and for the leader to check their images.
+IMAGE_ROUND_SECONDS = 15
 PKI, AGENT = "/etc/quorate/pki", "/var/lib/quorate/agent"
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 USER = "/srv/shared/ann"
@@ -86,6 +88,9 @@ class Year:
         self.horizon = time.strftime("%Y-%m-%d", time.gmtime(self.now() - DAY))
         for master in self.fleet.masters:
             eventually(f"the clock of {master}", partial(self.expect_clock, master))
+        self.stall()
+
+    def stall(self) -> None:
         self.offsets[0] += STALL_SECONDS
         self.offsets[1] += STALL_SECONDS
 
@@ -223,15 +228,13 @@ class Year:
         fleet.wait_healthy()
         fleet.quorate(f"--cluster {USER} get pods -n shop")
 
-    def expect_limits(self, replaced_blobs: set[str]) -> None:
+    def expect_limits(self) -> None:
         types = [it["spec"]["type"] for it in self.items("operations -n shop")]
         counts = {
             **{f"backups of {it}": (len(self.backups(it)), 8) for it in self.fleet.masters},
             "backups of the volume": (len(self.volume_backups()), 3),
             "releases": (len(self.items("releases -n shop")), 10),
             "operations of one type": (max(map(types.count, types), default=0), 10),
-            "images": (len(self.items("images -n default")), 1),
-            "blobs of the replaced image": (len(replaced_blobs & self.files("images")), 0),
         }
         for what, (found, wanted) in counts.items():
             expect(found == wanted, f"there are {found} {what} instead of {wanted}")
@@ -250,6 +253,23 @@ class Year:
         fleet.wait_healthy()
         eventually("no warning", self.expect_warnings)
         self.litter()
+
+    def collect_images(self, replaced_blobs: set[str]) -> None:
+        """A stall costs a leader its quorum, which restarts an image's grace period. A sole voter keeps it."""
+        for master in self.fleet.masters[1:]:
+            self.fleet.quorate(f"members remove {master}")
+            self.fleet.lab.sh(master, "systemctl stop quorate-master")
+            self.fleet.wait_healthy()
+
+        def check() -> None:
+            self.stall()
+            time.sleep(IMAGE_ROUND_SECONDS)
+            images = self.items("images -n default")
+            expect(len(images) == 1, f"there are {len(images)} images instead of 1")
+            expect(not replaced_blobs & self.files("images"), "a node still has one of its blobs")
+
+        eventually("the collection of the replaced image", check)
+        self.fleet.wait_healthy()
 
 
 def main() -> None:
@@ -270,14 +290,16 @@ def main() -> None:
                 year.step(day)
                 expect(not requests.errors(start), f"requests failed: {requests.errors(start)}")
                 print(f"ok    day {day}, after {time.monotonic() - start:.0f} s")
-            eventually("the limits", partial(year.expect_limits, blobs))
-            expect(in_use <= year.files("images"), "the application's image has lost a blob")
+            eventually("the limits", year.expect_limits)
             expect(year.repeat_write() != written, "the idempotency key is still stored")
-            print("ok    backups, releases, operations, images and idempotency keys are collected")
+            print("ok    backups, releases, operations and idempotency keys are collected")
             year.restart_and_join()
+            print("ok    all processes have restarted, and a machine has joined")
+            year.collect_images(blobs)
+            expect(in_use <= year.files("images"), "the application's image has lost a blob")
             requests.wait_steady()
         expect(not requests.errors(start), f"requests failed: {requests.errors(start)}")
-        print(f"ok    all processes have restarted, and a machine has joined; {requests.summary(start)}")
+        print(f"ok    a replaced image and its blobs are collected; {requests.summary(start)}")
 
 
 if __name__ == "__main__":
