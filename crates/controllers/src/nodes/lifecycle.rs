@@ -138,8 +138,8 @@ pub struct NodeLifecycle {
     context: Arc<Context>,
     heartbeats: Arc<Heartbeats>,
     grace: Duration,
-    /// When this master became the leader. Every node gets a full grace period from then.
-    begun: Instant,
+    /// The first and the latest check since this master became the leader, or last stalled.
+    checks: Mutex<(Instant, Instant)>,
     /// When each node without any heartbeat was first seen, so that a new Node also gets a full
     /// grace period.
     first_seen: Mutex<HashMap<String, Instant>>,
@@ -158,7 +158,19 @@ impl NodeLifecycle {
         let (begun, first_seen) = (Instant::now(), Mutex::default());
         let asked = tokio::sync::Mutex::new(PeerReport { at: begun, silent: HashMap::new() });
         let (deferring, unwitnessed_at) = (Mutex::default(), Mutex::new(begun));
-        Self { context, heartbeats, grace, begun, first_seen, asked, deferring, unwitnessed_at }
+        let checks = Mutex::new((begun, begun));
+        Self { context, heartbeats, grace, checks, first_seen, asked, deferring, unwitnessed_at }
+    }
+
+    /// Records a check, and returns the time from which every node gets a full grace period. A master
+    /// receives no heartbeats while it stalls, and may still be the leader afterwards.
+    fn watching_since(&self, now: Instant) -> Instant {
+        let mut checks = self.checks.lock();
+        let (first, latest) = *checks;
+        // A node's last heartbeat may precede the stall by a quarter of the grace period.
+        let has_stalled = now.saturating_duration_since(latest) >= self.grace * 3 / 4;
+        *checks = (if has_stalled { now } else { first }, latest.max(now));
+        checks.0
     }
 
     /// How often nodes are checked.
@@ -217,7 +229,8 @@ impl NodeLifecycle {
     fn heartbeat_age(&self, node: &str, now: Instant) -> HeartbeatAge {
         let ago = |at: Instant| now.saturating_duration_since(at);
         let (here, last) = (self.heartbeats.last_here(node), self.heartbeats.last(node));
-        let known = if last.is_some() { self.begun } else { self.first_seen(node, now) };
+        let begun = self.watching_since(now);
+        let known = if last.is_some() { begun } else { self.first_seen(node, now).max(begun) };
         let extra = self.heartbeats.extra_grace(node, self.grace, now);
         let age = |at| ago(at).saturating_sub(extra);
         HeartbeatAge {
@@ -242,7 +255,8 @@ impl NodeLifecycle {
             situation().classify_silent(node, overdue, self.heartbeats.probes.answers(name, now))
         });
         let unsynced = self.heartbeats.unsynced_since(name);
-        let unsynced = unsynced.map(|at| now.saturating_duration_since(at.max(self.begun)));
+        let unsynced =
+            unsynced.map(|at| now.saturating_duration_since(at.max(self.watching_since(now))));
         match with_sync(node, health, unsynced) {
             NodeHealth::Ready
                 if pod_network::reports_isolation(node) && !situation().most_isolated =>

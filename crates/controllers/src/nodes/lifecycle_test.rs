@@ -247,6 +247,23 @@ async fn healthy_node_needs_no_cluster_scan() {
 }
 
 #[tokio::test]
+async fn the_leaders_own_stall_is_not_a_nodes_silence() {
+    let cluster = crate::fake::Cluster::new(0).await;
+    let context = Arc::new(Context::new(cluster.registry.clone(), 1, "test"));
+    let lifecycle = NodeLifecycle::new(context, Duration::from_secs(3600));
+    lifecycle.heartbeats.record("n");
+    let resumed = Instant::now() + lifecycle.grace * 10;
+    let verdict = |check: u32| {
+        let now = resumed + lifecycle.monitor_period() * check;
+        lifecycle.verdict(&tainted(json!([])), ClusterHealth::default, now)
+    };
+    for check in 0..CHECKS_PER_GRACE {
+        assert_eq!(verdict(check), NodeHealth::Ready, "check {check}");
+    }
+    assert_eq!(verdict(CHECKS_PER_GRACE), NodeHealth::Unreachable);
+}
+
+#[tokio::test]
 async fn only_a_situation_that_defers_evictions_is_reused() {
     let cluster = crate::fake::Cluster::new(0).await;
     let context = Arc::new(Context::new(cluster.registry.clone(), 1, "test"));
