@@ -255,7 +255,7 @@ class Year:
         self.litter()
 
     def collect_images(self, replaced_blobs: set[str]) -> None:
-        """A stall costs a leader its quorum, which restarts an image's grace period. A sole voter keeps it."""
+        """Needs a sole voter: other leaders lose their quorum in a stall, and restart the grace period."""
         for master in self.fleet.masters[1:]:
             self.fleet.quorate(f"members remove {master}")
             self.fleet.lab.sh(master, "systemctl stop quorate-master")
