@@ -19,7 +19,7 @@ SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
 DENY = "$$(tools/install/get.sh cargo-deny)"
 
-.PHONY: help demo test test-binaries test-upgrade test-upgrade-apply test-operations test-failover test-failover-matrix test-slow test-guards test-outages test-hosts test-tutorial test-releases test-recovery test-week test-recipes test-standbys test-zones test-small-third test-year test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage simulate-zones reference fuzz unit e2e chaos release-check verify lint advisories fix bench bench-control-plane bench-small bench-fleet bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-upgrade-apply test-operations test-failover test-failover-matrix test-slow test-guards test-outages test-hosts test-tutorial test-releases test-recovery test-week test-recipes test-standbys test-zones test-small-third test-year test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage simulate-zones reference fuzz unit e2e chaos release-check verify lint lint-sources advisories fix bench bench-control-plane bench-small bench-fleet bench-network bench-node build release dist test-dist up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
@@ -34,7 +34,7 @@ test: deps ## All tests; those of real processes last
 
 # One call, so that cargo can keep all cores busy.
 test-binaries:
-	$(CARGO_BUILD) --tests
+	$(CARGO_BUILD) --tests $(BUILD_FLAGS)
 
 # More threads than CI has cores: the slowest tests wait for Raft's timers.
 unit: ## Tests inside the crates; they need neither root nor Docker
@@ -220,11 +220,14 @@ release-check: ## Everything that CI does not run, one line for each part; resum
 
 verify: lint test ## Everything that CI checks; changes no file of the checkout
 
-lint: deps ## Format, linters and type checkers of all languages, licences and bans of dependencies
+lint: lint-sources ## Format, linters and type checkers of all languages, licences and bans of dependencies
+	$(CARGO) clippy --workspace --all-targets --features quorate-fuzz/libfuzzer -- -D warnings
+
+# The checks that compile nothing.
+lint-sources: deps
 	cargo fmt --all --check
 	deploy/lint/run
 	"$$(tools/install/debian.sh promtool)" test rules deploy/monitoring/alerts_test.yaml
-	$(CARGO) clippy --workspace --all-targets --features quorate-fuzz/libfuzzer -- -D warnings
 	$(DENY) check bans licenses sources
 
 advisories: ## Checks dependencies against the advisory database (downloads it)
