@@ -464,6 +464,26 @@ async fn controllers_restart_in_new_term() {
     tokio::time::timeout(WAIT_TIMEOUT, task).await.unwrap().unwrap().unwrap();
 }
 
+#[tokio::test]
+async fn controllers_restart_if_the_quorum_returns_while_they_stop() {
+    let cluster = Cluster::new(1).await;
+    let (changes, leadership) = watch::channel(cluster.store.leadership().borrow().clone());
+    let mut leading =
+        Box::pin(lead(leadership, cluster.registry.clone(), options(), CancellationToken::new()));
+    cluster.create(deployment("web", 1, "a")).await;
+    for replicas in [1_u8, 2] {
+        cluster.scale("web", replicas.into()).await;
+        tokio::select! {
+            result = &mut leading => panic!("ended with {result:?}"),
+            () = cluster.until("it is scaled", |c| c.ready() == usize::from(replicas)) => {}
+        }
+        changes.send_modify(|now| now.ready = None);
+        // On one thread, this begins to stop the controllers but cannot finish.
+        assert!(futures::FutureExt::now_or_never(&mut leading).is_none());
+        changes.send_modify(|now| now.ready = Some(now.term));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pause_stops_and_resumes_controllers() {
     let cluster = Cluster::new(1).await;

@@ -445,30 +445,22 @@ pub async fn lead(
         let known = std::mem::replace(&mut waiting, standby());
         let mut leader =
             ControllerManager::start_with(known, registry.clone(), term, options.clone());
-        let mut paused = false;
         let ended = tokio::select! {
             () = cancel.cancelled() => None,
             result = leader.ended() => Some(result),
             _ = leadership.wait_for(|now| now.ready != Some(term)) => None,
-            () = options.pause.requested() => {
-                paused = true;
-                None
-            }
+            () = options.pause.requested() => None,
         };
-        match ended {
-            Some(result) => result?,
-            None => leader.stop().await?,
+        if let Some(result) = ended {
+            result?;
+            // A write may be fenced before the leadership channel reports the end of the term.
+            tokio::time::sleep(RETRY_DELAY).await;
+        } else {
+            leader.stop().await?;
         }
         drop(running);
-        if paused {
-            continue;
-        }
-        // A write may be fenced before the leadership channel reports the end of the term.
-        let gone = tokio::select! {
-            () = cancel.cancelled() => true,
-            next = leadership.wait_for(|now| now.ready != Some(term)) => next.is_err(),
-        };
-        if gone {
+        // Do not wait for another term: after a stall, this master may be ready again in this one.
+        if cancel.is_cancelled() || leadership.has_changed().is_err() {
             return Ok(());
         }
     }
