@@ -66,6 +66,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(100);
 const SLOW_STOP_THRESHOLD: Duration = Duration::from_secs(5);
 /// How often expired Events are deleted.
 const EVENT_EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
+/// The first time is after the work of a failover, but soon: leadership may be brief.
+const FIRST_EVENT_EXPIRY: Duration = Duration::from_secs(10);
 
 /// The running controllers and scheduler of one leadership term.
 ///
@@ -348,10 +350,11 @@ fn start_rest(
     });
     let (registry, cancel) = (registry.clone(), cancel.clone());
     tasks.spawn("event expiry".to_owned(), async move {
+        let mut delay = FIRST_EVENT_EXPIRY;
         loop {
             tokio::select! {
                 () = cancel.cancelled() => return,
-                () = tokio::time::sleep(EVENT_EXPIRY_INTERVAL) => {}
+                () = tokio::time::sleep(delay) => delay = EVENT_EXPIRY_INTERVAL,
             }
             tokio::select! {
                 () = cancel.cancelled() => return,
