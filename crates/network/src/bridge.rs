@@ -12,6 +12,9 @@ use tracing::warn;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Resync interval, after which a deleted network is recreated.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
+/// A new node gets its CIDR within moments. After this long, it reports that it has none.
+const CIDR_TIMEOUT: Duration = Duration::from_secs(20);
+const NO_CIDR: &str = "the node has been given no pod CIDR; if the cluster's has no free /24, delete a Node that is no longer used";
 
 /// Whether the pod network can give sandboxes an IP.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +32,9 @@ pub fn maintain(
     cancel: CancellationToken,
 ) {
     let work = async move {
+        if tokio::time::timeout(CIDR_TIMEOUT, cidr.wait_for(Option::is_some)).await.is_err() {
+            state.send_replace(NetworkState::NotReady(NO_CIDR.to_owned()));
+        }
         loop {
             let wanted = cidr.borrow_and_update().clone();
             let mut wait = RESYNC_INTERVAL;
@@ -59,3 +65,7 @@ pub fn maintain(
     };
     tokio::spawn(cancel.run_until_cancelled_owned(work));
 }
+
+#[cfg(test)]
+#[path = "bridge_test.rs"]
+mod tests;

@@ -2,6 +2,7 @@
 //! snapshot.
 
 mod backups;
+mod cidrs;
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
@@ -133,6 +134,9 @@ impl Init {
         let summary = self.inspect_snapshot(context, file)?;
         if let Some(summary) = &summary {
             machine.check_cluster_version(summary.cluster_version)?;
+        } else {
+            let nodes = cidrs::check(self.pod_cidr, self.service_cidr)?;
+            eprintln!("Pod CIDR {} has room for {nodes} node(s), and cannot change", self.pod_cidr);
         }
         self.check_api_address().await?;
         let keys = self.keys(&machine, summary.as_ref()).await?;
