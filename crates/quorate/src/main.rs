@@ -28,10 +28,10 @@ use clap::{CommandFactory, Parser, Subcommand};
 use quorate_cli::context::{Context, Globals, Hooks, Purged};
 use quorate_operations::backup::{check_bucket, download};
 
-/// A fifth of a loaded master's time was glibc's malloc; with many small messages of many sizes
-/// on several threads this one takes a quarter of that.
+/// glibc's malloc takes a fifth of a loaded master's time, and mimalloc keeps each thread's peak.
+/// `.cargo/config.toml` has the settings.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// A container orchestrator whose masters may die at any moment without anyone noticing.
 #[derive(Parser)]
@@ -89,7 +89,7 @@ fn main() -> ExitCode {
         _ => {}
     }
     let mut builder = match &cli.command {
-        // It mostly waits, and each further thread's heap would grow to a peak of its own.
+        // It mostly waits, and each further thread costs memory.
         Command::Endpoint(_) => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };

@@ -14,11 +14,6 @@ use quorate_cli::error::{CliError, Result};
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Time that a DNS server gets to answer the queries in flight.
 const DNS_SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
-/// Settings of the allocator that RocksDB uses, as in the master's systemd unit.
-const MALLOC_SETTINGS: (&str, &str) = (
-    "GLIBC_TUNABLES",
-    "glibc.malloc.arena_max=1:glibc.malloc.mmap_threshold=4194304:glibc.malloc.trim_threshold=33554432",
-);
 
 /// Starts this very binary in the background, in a process group of its own, so that neither
 /// Ctrl-C nor the end of the terminal reaches it.
@@ -37,11 +32,8 @@ pub fn spawn(args: &[String], log: &Path) -> Result<Child> {
         .open(log)
         .map_err(|e| failed(&format!("open {}", log.display()), e))?;
     let second = file.try_clone().map_err(|e| failed("duplicate the log file descriptor", e))?;
-    let is_master = args.first().is_some_and(|command| command == "master");
-    let tunes_malloc = is_master && std::env::var_os(MALLOC_SETTINGS.0).is_none();
     Command::new(&exe)
         .args(args)
-        .envs(tunes_malloc.then_some(MALLOC_SETTINGS))
         .stdin(Stdio::null())
         .stdout(file)
         .stderr(second)

@@ -11,7 +11,7 @@ use clap::{Parser, Subcommand};
 
 /// The clients share the CPUs with the servers, so they should be cheap.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Runs a benchmark; `store` if none is named. QUORATE_BIN selects the binary to measure.
 #[derive(Debug, Parser)]
