@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 use std::io::{self, Read as _};
 use std::path::Path;
 
@@ -15,7 +14,7 @@ use quorate_proto::v1;
 use quorate_runtime::ContainerInfo;
 
 const LENGTH_BYTES: usize = size_of::<u64>();
-/// These two bound the index, which is in memory.
+/// These two bound an entry, which stays in memory if it cannot be written.
 const MAX_LABELS: usize = 64;
 const MAX_OWNER_BYTES: usize = 320;
 /// A CronJob appends the minutes since 1970 to the names of its Jobs.
@@ -93,44 +92,6 @@ impl Entry {
 
     pub fn load(path: &Path) -> io::Result<Self> {
         open(path).map(|(entry, _)| entry)
-    }
-}
-
-/// An entry in the index. It stays encoded, because an agent keeps thousands for days.
-pub struct Indexed {
-    /// Without the id, which is the index's key.
-    encoded: Box<[u8]>,
-    /// Retention groups by these hashes. A collision only makes two groups split one share.
-    pub namespace: u64,
-    pub workload: u64,
-    pub archived: i64,
-    pub ended_millis: i64,
-    pub file_size: u64,
-    pub has_content: bool,
-}
-
-impl Indexed {
-    /// Returns the entry's id too.
-    pub fn pack(mut entry: Entry) -> (String, Self) {
-        let hasher = BuildHasherDefault::<DefaultHasher>::default();
-        let file_size = entry.file_size();
-        let id = std::mem::take(&mut entry.log.id);
-        let indexed = Self {
-            encoded: entry.encode_to_vec().into(),
-            namespace: hasher.hash_one(entry.namespace.as_str()),
-            workload: hasher.hash_one(entry.workload.as_str()),
-            archived: entry.archived,
-            ended_millis: entry.log.ended_millis,
-            file_size,
-            has_content: entry.log.size > 0,
-        };
-        (id, indexed)
-    }
-
-    pub fn unpack(&self, id: &str) -> Option<Entry> {
-        let mut entry = Entry::decode(&*self.encoded).ok()?;
-        id.clone_into(&mut entry.log.id);
-        Some(entry)
     }
 }
 

@@ -3,10 +3,10 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 mod entry;
+mod index;
 mod retention;
 mod tail;
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +26,8 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::warn;
 
-use self::entry::{Entry, Indexed};
+use self::entry::Entry;
+use self::index::Index;
 use self::retention::{MAX_BYTES, MAX_BYTES_UNDER_PRESSURE};
 use self::tail::Pieces;
 
@@ -37,6 +38,8 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(1);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(600);
 /// Bounds the memory of a drain, and the threads that a hung disk can hold.
 const MAX_CONCURRENT_COPIES: usize = 16;
+/// Bounds the threads that queries hold on a hung disk.
+const MAX_CONCURRENT_QUERIES: usize = 4;
 
 /// Why a log was not archived or read.
 #[derive(Debug, thiserror::Error)]
@@ -55,9 +58,9 @@ pub enum ArchiveError {
 pub struct LogArchive {
     directory: PathBuf,
     disk: Arc<Reservations>,
-    /// By container id, which is also the name of the file.
-    index: Mutex<BTreeMap<String, Indexed>>,
+    index: Mutex<Index>,
     copies: Arc<Semaphore>,
+    queries: Arc<Semaphore>,
 }
 
 impl LogArchive {
@@ -65,14 +68,11 @@ impl LogArchive {
     #[must_use]
     pub fn open(data_dir: &Path, disk: Arc<Reservations>) -> Arc<Self> {
         let directory = data_dir.join(DIRECTORY);
-        let mut index = BTreeMap::new();
+        let mut index = Index::default();
         for file in fs::read_dir(&directory).into_iter().flatten().flatten() {
             let path = file.path();
             match Entry::load(&path) {
-                Ok(entry) => {
-                    let (id, indexed) = Indexed::pack(entry);
-                    index.insert(id, indexed);
-                }
+                Ok(entry) => index.insert(&entry),
                 Err(error) => {
                     warn!(path = %path.display(), %error, "failed to load archived log; deleting it");
                     delete(&path);
@@ -80,7 +80,8 @@ impl LogArchive {
             }
         }
         let copies = Arc::new(Semaphore::new(MAX_CONCURRENT_COPIES));
-        Arc::new(Self { directory, disk, index: Mutex::new(index), copies })
+        let queries = Arc::new(Semaphore::new(MAX_CONCURRENT_QUERIES));
+        Arc::new(Self { directory, disk, index: Mutex::new(index), copies, queries })
     }
 
     /// Archives the log of a container that is about to be removed. Idempotent.
@@ -94,14 +95,13 @@ impl LogArchive {
     }
 
     async fn add(self: &Arc<Self>, mut entry: Entry, pieces: Pieces<'_>) {
-        if self.index.lock().get(&entry.log.id).is_some_and(|known| known.has_content) {
+        if self.index.lock().has_content(&entry.log.id) {
             return;
         }
         if let Err(error) = self.copy(entry.clone(), pieces).await {
             warn!(namespace = entry.namespace, pod = entry.log.pod, %error, "failed to archive log");
             entry.log.error = error.to_string();
-            let (id, indexed) = Indexed::pack(entry);
-            self.index.lock().entry(id).or_insert(indexed);
+            self.index.lock().insert_unsaved(&entry);
         }
     }
 
@@ -132,8 +132,7 @@ impl LogArchive {
         let _reservation = self.disk.reserve_blocking(&self.directory, size)?;
         let path = self.directory.join(&entry.log.id);
         entry.save(&path, content).inspect_err(|_| delete(&path))?;
-        let (id, indexed) = Indexed::pack(entry);
-        self.index.lock().insert(id, indexed);
+        self.index.lock().insert(&entry);
         self.prune(MAX_BYTES);
         Ok(())
     }
@@ -162,29 +161,50 @@ impl LogArchive {
     /// Answers a master with an encoded [`v1::ArchivedLogsResponse`].
     ///
     /// # Errors
-    /// If the label selector is invalid, or the requested file cannot be read.
-    pub async fn answer(&self, request: &v1::LogArchiveQuery) -> Result<Bytes, ArchiveError> {
+    /// If the label selector is invalid, or the archive cannot be read.
+    pub async fn answer(
+        self: &Arc<Self>,
+        request: &v1::LogArchiveQuery,
+    ) -> Result<Bytes, ArchiveError> {
         let wanted = request.request.clone().unwrap_or_default();
-        let mut logs = self.find(&wanted, request.namespace_created)?;
-        if let Some(log) = logs.first_mut().filter(|log| log.id == wanted.id && log.size > 0) {
-            let path = self.directory.join(&log.id);
-            let read = quorate_host::spawn_blocking(move || entry::content(&path));
-            log.content = read.await.map_err(io::Error::from)??;
-        }
+        let (this, namespace_created) = (Arc::clone(self), request.namespace_created);
+        let permit = Arc::clone(&self.queries).acquire_owned().await;
+        let read = quorate_host::spawn_blocking(move || {
+            let _permit = permit;
+            this.find(&wanted, namespace_created)
+        });
+        let logs = read.await.map_err(io::Error::from)??;
         Ok(v1::ArchivedLogsResponse { logs, ..Default::default() }.encode_to_vec().into())
     }
 
+    /// Blocks.
     fn find(
         &self,
         wanted: &v1::ArchivedLogsRequest,
         namespace_created: i64,
-    ) -> Result<Vec<v1::ArchivedLog>, SelectorError> {
+    ) -> Result<Vec<v1::ArchivedLog>, ArchiveError> {
         let labels = Selector::parse(&wanted.label_selector)?;
-        let index = self.index.lock();
-        let named = index.iter().filter(|(id, _)| wanted.id.is_empty() || **id == wanted.id);
-        let entries = named.filter_map(|(id, one)| one.unpack(id));
-        let found = entries.filter(|one| one.matches(wanted, &labels, namespace_created));
-        Ok(found.map(|entry| entry.log).collect())
+        let candidates = self.index.lock().candidates(wanted);
+        let mut logs = Vec::new();
+        for one in candidates {
+            match one.load(&self.directory) {
+                Ok(entry) if entry.matches(wanted, &labels, namespace_created) => {
+                    logs.push(entry.log)
+                }
+                Ok(_) => {}
+                // Retention has just deleted it.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                // A corrupt file does not fail a listing.
+                Err(error) if wanted.id.is_empty() && error.raw_os_error().is_none() => {
+                    warn!(id = one.id.text(), %error, "failed to load archived log");
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        if let Some(log) = logs.first_mut().filter(|log| log.id == wanted.id && log.size > 0) {
+            log.content = entry::content(&self.directory.join(&log.id))?;
+        }
+        Ok(logs)
     }
 }
 

@@ -1,8 +1,11 @@
 #![allow(clippy::unwrap_used)]
 
+use std::collections::BTreeMap;
+
 use futures::{StreamExt as _, stream};
 use serde_json::json;
 
+use super::index::{Id, Indexed};
 use super::retention::{MAX_AGE_SECONDS, MIN_CHARGE, take_excess};
 use super::tail::MAX_LOG_BYTES;
 use super::*;
@@ -29,7 +32,7 @@ fn shop() -> v1::ArchivedLogsRequest {
     v1::ArchivedLogsRequest { namespace: "shop".into(), ..Default::default() }
 }
 
-async fn read(archive: &LogArchive, id: &str) -> v1::ArchivedLog {
+async fn read(archive: &Arc<LogArchive>, id: &str) -> v1::ArchivedLog {
     let request = Some(v1::ArchivedLogsRequest { id: id.into(), ..shop() });
     let query = v1::LogArchiveQuery { request, namespace_created: CREATED };
     let answer = archive.answer(&query).await.unwrap();
@@ -52,6 +55,7 @@ async fn pods_of_one_name_stay_apart_across_a_restart_that_tears_a_file() {
     let torn = archive.directory.join("torn");
     let whole = fs::read(&torn).unwrap();
     fs::write(&torn, &whole[..whole.len() - 1]).unwrap();
+    assert_eq!(archive.find(&shop(), CREATED).unwrap().len(), 2);
     let archive = LogArchive::open(temp.path(), Arc::default());
     assert_eq!(archive.find(&shop(), CREATED).unwrap().len(), 2);
     assert_eq!(read(&archive, "first").await.content, "first");
@@ -71,6 +75,7 @@ fn a_query_sees_only_its_own_namespace_and_selection() {
         change(&mut wanted);
         !archive.find(&wanted, CREATED).unwrap().is_empty()
     };
+    assert!(finds(|it| it.pod = "db-0".into()));
     assert!(finds(|it| it.owner = "StatefulSet/db".into()));
     assert!(finds(|it| it.label_selector = "app in (db,web)".into()));
     assert!(!finds(|it| it.owner = "Deployment/db".into()));
@@ -126,20 +131,29 @@ async fn a_long_log_keeps_its_end_in_whole_lines() {
 
 #[test]
 fn the_noisiest_workload_of_the_noisiest_namespace_pays_first() {
-    let mut index = BTreeMap::new();
+    let mut index = Index::default();
     let oldest_first = ["quiet/a", "loud/db", "loud/web", "loud/web", "loud/web"];
     for (archived, name) in (0_i64..).zip(oldest_first) {
         let (id, (namespace, workload)) = (archived.to_string(), name.split_once('/').unwrap());
         let (namespace, workload) = (namespace.to_owned(), workload.to_owned());
         let entry = Entry { namespace, workload, archived, ..sample(&id) };
-        let (id, indexed) = Indexed::pack(entry.clone());
-        assert_eq!(indexed.unpack(&id), Some(entry));
-        index.insert(id, indexed);
+        index.insert(&entry);
     }
     assert!(take_excess(&mut index, 5 * MIN_CHARGE, 0).is_empty());
     assert_eq!(take_excess(&mut index, 3 * MIN_CHARGE, 5), ["3", "2"]);
     assert_eq!(take_excess(&mut index, 2 * MIN_CHARGE, 5), ["1"]);
     assert_eq!(take_excess(&mut index, MAX_BYTES, MAX_AGE_SECONDS + 1), ["0"]);
+}
+
+#[test]
+fn the_index_is_small_and_keeps_every_id_exactly() {
+    let size = size_of::<Indexed>();
+    assert!(size <= 104, "{size}");
+    let docker = "0a".repeat(32);
+    assert!(matches!(Id::new(&docker), Id::Hex(_)));
+    for id in [docker, "0A".repeat(32), "0a".repeat(33), "€".repeat(22), String::new()] {
+        assert_eq!(Id::new(&id).text(), id);
+    }
 }
 
 #[test]

@@ -3,10 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::entry::Indexed;
-
-/// An entry with its id.
-type Item<'a> = (&'a String, &'a Indexed);
+use crate::index::{Index, Indexed};
 
 pub const MAX_AGE_SECONDS: i64 = 7 * 24 * 3600;
 pub const MAX_BYTES: u64 = 256 << 20;
@@ -16,23 +13,24 @@ pub const MIN_CHARGE: u64 = 128 << 10;
 
 /// Removes the expired entries. Then, until the rest fits `limit`, removes the oldest entry of the
 /// largest workload in the largest namespace. Returns the ids.
-pub fn take_excess(index: &mut BTreeMap<String, Indexed>, limit: u64, now: i64) -> Vec<String> {
+pub fn take_excess(index: &mut Index, limit: u64, now: i64) -> Vec<String> {
     let is_expired = |one: &Indexed| now.saturating_sub(one.archived) > MAX_AGE_SECONDS;
-    if !index.values().any(is_expired) && index.values().map(charge).sum::<u64>() <= limit {
+    let all = index.entries();
+    if !all.iter().any(is_expired) && all.iter().map(charge).sum::<u64>() <= limit {
         return Vec::new();
     }
-    let (mut excess, mut rest): (Vec<Item<'_>>, Vec<Item<'_>>) =
-        index.iter().partition(|(_, one)| is_expired(one));
-    rest.sort_by_key(|(_, one)| Reverse((one.archived, one.ended_millis)));
+    let (mut excess, mut rest): (Vec<&Indexed>, Vec<&Indexed>) =
+        all.iter().partition(|one| is_expired(one));
+    rest.sort_by_key(|one| Reverse((one.archived, one.ended_millis)));
     let rest = interleave(rest, |one| (one.namespace, one.workload));
     let mut total = 0;
     for one in interleave(rest, |one| one.namespace) {
-        total += charge(one.1);
+        total += charge(one);
         if total > limit {
             excess.push(one);
         }
     }
-    let ids: Vec<String> = excess.into_iter().map(|(id, _)| id.clone()).collect();
+    let ids: Vec<String> = excess.into_iter().map(|one| one.id.text()).collect();
     for id in &ids {
         index.remove(id);
     }
@@ -40,12 +38,12 @@ pub fn take_excess(index: &mut BTreeMap<String, Indexed>, limit: u64, now: i64) 
 }
 
 /// Fair queuing: orders entries by what their group takes up to and including them.
-fn interleave<K: Ord>(entries: Vec<Item<'_>>, group: impl Fn(&Indexed) -> K) -> Vec<Item<'_>> {
+fn interleave<K: Ord>(entries: Vec<&Indexed>, group: impl Fn(&Indexed) -> K) -> Vec<&Indexed> {
     let mut totals: BTreeMap<K, u64> = BTreeMap::new();
     let mut ranked = Vec::new();
     for one in entries {
-        let total = totals.entry(group(one.1)).or_default();
-        *total += charge(one.1);
+        let total = totals.entry(group(one)).or_default();
+        *total += charge(one);
         ranked.push((*total, one));
     }
     ranked.sort_by_key(|(total, _)| *total);
@@ -53,5 +51,5 @@ fn interleave<K: Ord>(entries: Vec<Item<'_>>, group: impl Fn(&Indexed) -> K) -> 
 }
 
 fn charge(entry: &Indexed) -> u64 {
-    entry.file_size.max(MIN_CHARGE)
+    u64::from(entry.file_size).max(MIN_CHARGE)
 }

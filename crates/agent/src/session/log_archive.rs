@@ -1,5 +1,7 @@
 //! Serves the masters' queries of the log archive.
 
+use std::sync::Arc;
+
 use quorate_log_archive::LogArchive;
 use quorate_proto::v1;
 use quorate_runtime::Output;
@@ -8,7 +10,7 @@ use super::streams::{Sink, StreamError};
 
 /// A hollow node has no archive, and finds nothing.
 pub(super) async fn serve(
-    archive: Option<&LogArchive>,
+    archive: Option<&Arc<LogArchive>>,
     query: &v1::LogArchiveQuery,
     sink: &Sink,
 ) -> Result<(), StreamError> {

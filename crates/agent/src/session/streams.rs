@@ -168,7 +168,7 @@ async fn handle(
             () = until_gone(&mut input) => Ok(()),
         }
     } else if let Some(Kind::LogArchive(query)) = &request.kind {
-        log_archive::serve(sources.log_archive.as_deref(), query, &sink).await
+        log_archive::serve(sources.log_archive.as_ref(), query, &sink).await
     } else if let Some(Kind::Restart(options)) = &request.kind {
         restart::serve(sources.restart, options.dry_run, &sink).await;
         Ok(())
