@@ -192,6 +192,7 @@ impl Outbox {
         while events.gone < batch.events_until && events.waiting.pop_front().is_some() {
             events.gone += 1;
         }
+        events.waiting.shrink_to_fit();
         drop(events);
         let mut entries = self.entries.lock();
         for (uid, version) in &batch.versions {

@@ -115,3 +115,13 @@ fn batch_respects_size_limit() {
     let told: PodStatus = serde_json::from_slice(&batch.pods[0].status_json).unwrap();
     assert_eq!(told, status("Pending"));
 }
+
+#[test]
+fn a_burst_of_events_leaves_no_capacity_behind() {
+    let outbox = Outbox::default();
+    for _ in 0..MAX_QUEUED_EVENTS {
+        outbox.enqueue(v1::PodEvent::default());
+    }
+    outbox.acknowledge(&outbox.batch().unwrap(), &[]);
+    assert_eq!(outbox.events.lock().waiting.capacity(), 0);
+}

@@ -1,7 +1,7 @@
 //! Rate limiter for pod Events: per pod, container and reason, the first ten pass, then one per
 //! minute.
 
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use quorate_proto::v1;
@@ -14,7 +14,7 @@ const MIN_INTERVAL: Duration = Duration::from_secs(60);
 /// Keeps a repeating Event, such as that of a probe that keeps failing, from flooding the masters.
 #[derive(Default)]
 pub(super) struct Throttle {
-    seen: HashMap<(String, String, String), (u32, Instant)>,
+    seen: BTreeMap<(String, String, String), (u32, Instant)>,
 }
 
 impl Throttle {
