@@ -116,8 +116,6 @@ impl PodQueue {
 pub(crate) struct PlacementChannel {
     local: PodQueue,
     remote: PodQueue,
-    /// The latest term in which this master has placed a follower's pod.
-    granted_in: RwLock<Option<Term>>,
 }
 
 impl PlacementChannel {

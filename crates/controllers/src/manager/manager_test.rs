@@ -477,6 +477,9 @@ async fn controllers_restart_if_the_quorum_returns_while_they_stop() {
             result = &mut leading => panic!("ended with {result:?}"),
             () = cluster.until("it is scaled", |c| c.ready() == usize::from(replicas)) => {}
         }
+        let guard = quorate_store::RangeRequest::key("\0quorate/placements");
+        let has_settled = !cluster.store.machine().range(&guard).unwrap().kvs.is_empty();
+        assert_eq!(has_settled, replicas == 2, "only a restart settles earlier writes");
         changes.send_modify(|now| now.ready = None);
         // On one thread, this begins to stop the controllers but cannot finish.
         assert!(futures::FutureExt::now_or_never(&mut leading).is_none());

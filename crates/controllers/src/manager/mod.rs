@@ -122,14 +122,16 @@ impl ControllerManager {
     #[must_use]
     pub fn start(registry: Registry, term: Term, options: LeaderOptions) -> Self {
         let standby = Standby::new(registry.clone(), options.scheduler.clone());
-        Self::start_with(standby, registry, term, options)
+        Self::start_with(standby, registry, term, false, options)
     }
 
     /// [`ControllerManager::start`] with a standby scheduler whose cache is already warm.
+    /// `is_restart` says that a manager has run in this term before.
     fn start_with(
         standby: Standby,
         registry: Registry,
         term: Term,
+        is_restart: bool,
         options: LeaderOptions,
     ) -> Self {
         let cancel = CancellationToken::new();
@@ -137,7 +139,7 @@ impl ControllerManager {
         let inner = cancel.clone();
         // The supervisor task. `ControllerManager::ended` returns its result.
         let supervisor = tokio::spawn(async move {
-            if !prepare(&registry, term, &inner).await {
+            if !prepare(&registry, term, is_restart, &inner).await {
                 return Ok(());
             }
             let mut tasks = Tasks::default();
@@ -204,11 +206,19 @@ impl Drop for ControllerManager {
     }
 }
 
-/// Waits until the cache reflects all writes from earlier terms, and creates the system objects and
+/// Waits until the cache reflects all writes of earlier managers, and creates the system objects and
 /// roles. Returns false if cancelled or fenced.
-async fn prepare(registry: &Registry, term: Term, cancel: &CancellationToken) -> bool {
+async fn prepare(
+    registry: &Registry,
+    term: Term,
+    is_restart: bool,
+    cancel: &CancellationToken,
+) -> bool {
     loop {
         let attempt = async {
+            if is_restart {
+                Box::pin(registry.settle_writes(term)).await?;
+            }
             let everything = ListOptions { limit: 1, ..ListOptions::default() };
             let kind = &quorate_objects::kinds::NAMESPACE;
             registry.list(kind, None, &everything, Consistency::Linearizable).await?;
@@ -425,6 +435,7 @@ pub async fn lead(
     // Assumed pods are invalid once a term ends, so each term uses a new scheduler.
     let standby = || Standby::new(registry.clone(), options.scheduler.clone());
     let mut waiting = standby();
+    let mut last_term = None;
     loop {
         let ready = leadership.borrow_and_update().ready;
         let Some(term) = ready else {
@@ -446,8 +457,14 @@ pub async fn lead(
             continue;
         }
         let known = std::mem::replace(&mut waiting, standby());
-        let mut leader =
-            ControllerManager::start_with(known, registry.clone(), term, options.clone());
+        let is_restart = last_term.replace(term) == Some(term);
+        let mut leader = ControllerManager::start_with(
+            known,
+            registry.clone(),
+            term,
+            is_restart,
+            options.clone(),
+        );
         let ended = tokio::select! {
             () = cancel.cancelled() => None,
             result = leader.ended() => Some(result),

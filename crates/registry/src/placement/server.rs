@@ -71,11 +71,6 @@ async fn reserve(registry: &Registry, pod: Arc<Pod>) -> Option<Reservation> {
         return None;
     }
     let placement = registry.inner.placements.local.ask(pod).await?;
-    *registry.inner.placements.granted_in.write() = Some(placement.fence);
-    // If the scheduler has stopped, its successor may have read that term too early.
-    if placement.written.is_closed() {
-        return None;
-    }
     Some(Reservation { namespace, name, uid, placement })
 }
 
@@ -106,18 +101,20 @@ async fn settle(registry: Registry, mut open: Vec<Reservation>) {
 }
 
 impl Registry {
-    /// Whether a scheduler on this master has placed a follower's pod in `term`.
-    #[must_use]
-    pub fn has_granted_placements(&self, term: Term) -> bool {
-        *self.inner.placements.granted_in.read() == Some(term)
+    /// Waits until each write that stopped controllers or a stopped scheduler began in `term` is in
+    /// the cache or can no longer be applied. Fencing does not cover a restart within one term.
+    ///
+    /// # Errors
+    /// [`RegistryError::Fenced`] if `term` has ended, and the usual write errors.
+    pub async fn settle_writes(&self, term: Term) -> Result<(), RegistryError> {
+        self.inner.proposer.proposer.drain().await;
+        // In the log, this write follows those that timed out but may still be committed.
+        self.revoke_placements(term).await
     }
 
     /// Invalidates the placements that followers have not yet stored, and waits until the cache has
     /// those that they have.
-    ///
-    /// # Errors
-    /// [`RegistryError::Fenced`] if `term` has ended, and the usual write errors.
-    pub async fn revoke_placements(&self, term: Term) -> Result<(), RegistryError> {
+    async fn revoke_placements(&self, term: Term) -> Result<(), RegistryError> {
         let mut txn = TxnBuilder::default();
         txn.essential = true;
         txn.put(GUARD_KEY, Bytes::new());

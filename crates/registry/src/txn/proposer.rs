@@ -14,7 +14,7 @@ use quorate_store::{
     BATCH_STALL_TIMEOUT, BatchRequest, Batcher, Command, CommandKind, CommandResult, Fit,
     MAX_BATCH, Next, OpResult, SharedStore, StoreError, Term, TxnRequest, TxnResponse,
 };
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 
 use crate::error::RegistryError;
@@ -43,6 +43,8 @@ struct PendingTxn {
     conditions: Conditions,
     deadline: Instant,
     done: oneshot::Sender<TxnResult>,
+    /// Held until the transaction will not be proposed again.
+    generation: Option<watch::Receiver<()>>,
 }
 
 type ProposeResult = Result<CommandResult, StoreError>;
@@ -55,6 +57,8 @@ pub(crate) struct Proposer {
     propose_fn: ProposeFn,
     timeout: Duration,
     waiting: Arc<Mutex<Batcher<PendingTxn>>>,
+    /// Fenced transactions subscribe to the last of these. Each drain appends one.
+    generations: Arc<Mutex<Vec<watch::Sender<()>>>>,
 }
 
 impl Proposer {
@@ -71,6 +75,7 @@ impl Proposer {
             propose_fn,
             timeout,
             waiting: Arc::new(Mutex::new(Batcher::with_linger(MAX_IN_FLIGHT, MAX_BATCH))),
+            generations: Arc::new(Mutex::new(vec![watch::Sender::new(())])),
         }
     }
 
@@ -79,7 +84,11 @@ impl Proposer {
     pub async fn propose(&self, txn: TxnRequest, conditions: Conditions) -> TxnResult {
         let deadline = Instant::now() + self.timeout;
         let (done, mut answer) = oneshot::channel();
-        let mut start = self.waiting.lock().push(PendingTxn { txn, conditions, deadline, done }, 1);
+        let generation = conditions
+            .fence
+            .and_then(|_| self.generations.lock().last().map(watch::Sender::subscribe));
+        let mut start =
+            self.waiting.lock().push(PendingTxn { txn, conditions, deadline, done, generation }, 1);
         let lost = |text: &str| Err(RegistryError::OutcomeUnknown(text.to_owned()));
         loop {
             if start {
@@ -96,6 +105,21 @@ impl Proposer {
                 }
                 Err(_) => start = self.waiting.lock().start_another(BATCH_STALL_TIMEOUT),
             }
+        }
+    }
+
+    /// Waits until no fenced transaction from before this call will be proposed again; a batch is
+    /// retried even if its callers are gone. Delays no other transaction. Cancel-safe.
+    pub async fn drain(&self) {
+        let earlier = {
+            let mut generations = self.generations.lock();
+            generations.retain(|generation| !generation.is_closed());
+            let earlier = generations.clone();
+            generations.push(watch::Sender::new(()));
+            earlier
+        };
+        for generation in earlier {
+            generation.closed().await;
         }
     }
 
@@ -147,10 +171,10 @@ impl Proposer {
         let deadline = group.iter().map(|waiting| waiting.deadline).max().unwrap_or(now);
         let (txns, waiting): (Vec<_>, Vec<_>) = group
             .into_iter()
-            .map(|waiting| ((waiting.txn, waiting.conditions), waiting.done))
+            .map(|waiting| ((waiting.txn, waiting.conditions), (waiting.done, waiting.generation)))
             .unzip();
         let answers = self.answers(txns, deadline).await;
-        for (done, answer) in waiting.into_iter().zip(answers) {
+        for ((done, _generation), answer) in waiting.into_iter().zip(answers) {
             // The caller may have given up.
             let _ = done.send(answer);
         }

@@ -148,3 +148,29 @@ async fn stalled_proposals_do_not_block_new_ones() {
         assert!(matches!(answer, Err(RegistryError::OutcomeUnknown(_))), "{answer:?}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn drain_waits_for_retries_of_abandoned_transactions() {
+    let store = MemoryStore::new();
+    let second = Duration::from_secs(1);
+    let (behind, quorum_returns) = (Arc::clone(&store), Instant::now() + 3 * second);
+    let propose_fn = move |command| {
+        let store = Arc::clone(&behind);
+        async move {
+            if Instant::now() < quorum_returns {
+                return Err(StoreError::OutcomeUnknown("no quorum".into()));
+            }
+            store.propose(command).await
+        }
+        .boxed()
+    };
+    let proposer = Proposer::over(Arc::new(propose_fn), 5 * second);
+    let before = store.status().revision;
+    let write = proposer.propose(put("a", 0), Conditions { fence: Some(1), essential: false });
+    assert!(tokio::time::timeout(second, write).await.is_err());
+    assert!(tokio::time::timeout(second, proposer.drain()).await.is_err());
+    assert_eq!(store.status().revision, before);
+    // The cancelled drain must not hide the transaction from this one.
+    tokio::time::timeout(2 * second, proposer.drain()).await.unwrap();
+    assert_eq!(store.status().revision, before + 1);
+}

@@ -13,6 +13,7 @@ use quorate_objects::kinds;
 use quorate_registry::{NewPod, Registry, RegistryError};
 use quorate_store::Term;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use self::cluster_cache::ClusterCache;
@@ -67,19 +68,23 @@ impl Default for SchedulerOptions {
     }
 }
 
-/// Runs the scheduler from `standby`'s cache, until it is cancelled or loses leadership.
+/// The tasks that commit batches. Each returns its result and how long the batch took.
+type Commits = JoinSet<(BatchResult, Duration)>;
+
+/// Runs the scheduler from `standby`'s cache, until it is cancelled or loses leadership. Call
+/// [`Registry::settle_writes`] before running it again in the same term.
 pub async fn run(standby: Standby, term: Term, cancel: CancellationToken) {
     let Standby { registry, options, mut cluster_cache } = standby;
     let explainer = options.explainer.clone();
     let mut requests = explainer.begin(term);
     for round in 0_u64.. {
+        let mut commits = Commits::new();
         let attempt = async {
-            // After a relist, or a restart within the term as for a restore, the snapshot lacks the
-            // reservations for followers' pods.
-            if round > 0 || registry.has_granted_placements(term) {
-                match Box::pin(registry.revoke_placements(term)).await {
+            // After a relist, the snapshot lacks the pods that were assumed.
+            if round > 0 {
+                match Box::pin(registry.settle_writes(term)).await {
                     Err(RegistryError::Fenced(_)) => return Ok(()),
-                    revoked => revoked?,
+                    settled => settled?,
                 }
             }
             let cluster = match cluster_cache.take() {
@@ -92,12 +97,15 @@ pub async fn run(standby: Standby, term: Term, cancel: CancellationToken) {
             tracing::info!(term, placed = pods.0, waiting = pods.1, "scheduler started");
             let mut scheduler = Scheduler::new(registry.clone(), term, options.clone(), cluster);
             let mut new_pods = registry.place_new_pods();
-            scheduler.schedule_all(&mut requests, &mut new_pods).await
+            scheduler.schedule_all(&mut requests, &mut new_pods, &mut commits).await
         };
         let end = tokio::select! {
-            () = cancel.cancelled() => break,
-            end = attempt => end,
+            () = cancel.cancelled() => None,
+            end = attempt => Some(end),
         };
+        // The next snapshot will not know of these decisions.
+        commits.shutdown().await;
+        let Some(end) = end else { break };
         match end {
             Ok(()) => {
                 tracing::info!(term, "leadership lost; scheduler stopped");
@@ -122,9 +130,6 @@ struct Scheduler {
     term: Term,
     options: SchedulerOptions,
     cluster: ClusterCache,
-    settled: mpsc::Receiver<(BatchResult, Duration)>,
-    report: mpsc::Sender<(BatchResult, Duration)>,
-    in_flight: usize,
     assumed_pods: AssumedPods,
 }
 
@@ -135,9 +140,8 @@ impl Scheduler {
         options: SchedulerOptions,
         cluster: ClusterCache,
     ) -> Self {
-        let (report, settled) = mpsc::channel(options.batches_in_flight.max(1));
         let assumed_pods = AssumedPods::default();
-        Self { registry, term, options, cluster, settled, report, in_flight: 0, assumed_pods }
+        Self { registry, term, options, cluster, assumed_pods }
     }
 
     /// Schedules pods until leadership is lost.
@@ -148,16 +152,22 @@ impl Scheduler {
         &mut self,
         requests: &mut mpsc::Receiver<ExplainRequest>,
         new_pods: &mut mpsc::Receiver<NewPod>,
+        commits: &mut Commits,
     ) -> Result<(), RegistryError> {
         let mut passes = tokio::time::interval(self.options.resync_interval);
         loop {
             self.cluster.queue.tick(Instant::now());
-            self.schedule();
+            self.schedule(commits);
             self.options.metrics.set_pending(self.cluster.queue.pending());
             let due = self.cluster.queue.next_due().map(tokio::time::Instant::from_std);
             let event = tokio::select! {
                 event = self.cluster.next() => event?,
-                Some((settled, took)) = self.settled.recv() => {
+                Some(joined) = commits.join_next() => {
+                    // After a panic, the batch's pods stay in flight until the scheduler restarts.
+                    let (settled, took) = joined.unwrap_or_else(|error| {
+                        tracing::error!(%error, "failed to commit scheduling batch");
+                        (BatchResult::default(), Duration::ZERO)
+                    });
                     if !self.settle(settled, took) {
                         return Ok(());
                     }
@@ -217,8 +227,8 @@ impl Scheduler {
     }
 
     /// Schedules active pods in batches, and spawns a task to commit each batch.
-    fn schedule(&mut self) {
-        while self.in_flight < self.options.batches_in_flight && self.cluster.queue.has_active() {
+    fn schedule(&mut self, commits: &mut Commits) {
+        while commits.len() < self.options.batches_in_flight && self.cluster.queue.has_active() {
             let started = Instant::now();
             let mut attempts = Vec::new();
             let mut decisions = Vec::new();
@@ -230,21 +240,8 @@ impl Scheduler {
                 attempts.push(attempt);
             }
             self.options.explainer.decided(decisions);
-            self.in_flight += 1;
-            let commit = bind::commit(self.registry.clone(), self.term, attempts);
-            let report = self.report.clone();
-            // The registry's timeout bounds this task. If it panics, its pods stay in flight until
-            // the scheduler restarts, so the panic is logged as an error.
-            let task = tokio::spawn(commit);
-            // Report the result to the main loop, even if the commit panicked.
-            tokio::spawn(async move {
-                let settled = task.await.unwrap_or_else(|error| {
-                    tracing::error!(%error, "failed to commit scheduling batch");
-                    BatchResult::default()
-                });
-                // The receiver is gone if the scheduler has stopped.
-                let _ = report.send((settled, started.elapsed())).await;
-            });
+            let commit = Box::pin(bind::commit(self.registry.clone(), self.term, attempts));
+            commits.spawn(async move { (commit.await, started.elapsed()) });
         }
     }
 
@@ -303,7 +300,6 @@ impl Scheduler {
 
     /// Processes the results of a batch. Returns false if leadership was lost.
     fn settle(&mut self, settled: BatchResult, took: Duration) -> bool {
-        self.in_flight -= 1;
         let now = Instant::now();
         for key in settled.staying {
             let object = self.registry.cache().get(&kinds::POD, &key.namespace, &key.name);

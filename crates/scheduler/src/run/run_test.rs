@@ -472,3 +472,26 @@ async fn relist_revokes_followers_placements() {
         task.await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn stopped_scheduler_binds_nothing() {
+    let (store, stop) = (MemoryStore::new(), CancellationToken::new());
+    let registry = registry(&store, &CancellationToken::new()).await;
+    create_pod(&registry, "a", "1").await;
+    create_node(&registry, "n1", "1").await;
+    let mut standby = Standby::new(registry.clone(), SchedulerOptions::default());
+    standby.step().await.unwrap();
+    standby.step().await.unwrap();
+    tokio::task::yield_now().await;
+    let runtime = tokio::runtime::Handle::current().metrics();
+    let tasks = runtime.num_alive_tasks();
+    let mut running = Box::pin(run(standby, 1, stop.clone()));
+    // On one thread, this spawns the commit but cannot run it.
+    assert!(futures::FutureExt::now_or_never(&mut running).is_none());
+    assert!(runtime.num_alive_tasks() > tasks);
+    stop.cancel();
+    running.await;
+    Box::pin(registry.settle_writes(1)).await.unwrap();
+    create_node(&registry, "n2", "1").await;
+    assert!(!is_bound(&registry, "a"));
+}
