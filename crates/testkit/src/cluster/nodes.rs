@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_client::ListOptions;
 use serde_json::json;
 use tokio::time::timeout;
@@ -21,6 +21,8 @@ use crate::net::ports::PROXY_PORT_OFFSET;
 pub(crate) const CLUSTER_LABEL: &str = "quorate.dev/cluster";
 /// Label on each container: the node's name.
 const NODE_LABEL: &str = "quorate.dev/node";
+/// Label on each container of a pod: the pod's UID.
+const POD_UID_LABEL: &str = "quorate.dev/pod-uid";
 /// Timeout of a best-effort container listing.
 const LIST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -85,6 +87,25 @@ impl TestCluster {
             }
         }
         all
+    }
+
+    /// Waits until no container of a deleted or terminating pod is left. Call it before listing
+    /// containers for a later comparison: they can outlive their pod's object.
+    ///
+    /// # Errors
+    /// If such a container stays.
+    pub async fn wait_no_leftover_containers(&self) -> Result<()> {
+        let removed = async || {
+            let mut pods: Vec<Pod> = self.client()?.list_as(&ListOptions::default()).await?;
+            pods.retain(|pod| pod.metadata.deletion_timestamp.is_none());
+            let uids: Vec<String> = pods.into_iter().filter_map(|pod| pod.metadata.uid).collect();
+            for container in self.containers().await? {
+                let uid = container.labels.get(POD_UID_LABEL);
+                ensure!(uid.is_none_or(|uid| uids.contains(uid)), "{} is left", container.name);
+            }
+            Ok(())
+        };
+        Box::pin(self.wait("the containers of deleted pods are removed", removed)).await
     }
 
     /// All containers of one node.

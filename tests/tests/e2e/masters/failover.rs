@@ -48,6 +48,7 @@ async fn containers_under_watch(cluster: &TestCluster) -> Result<Vec<Container>>
     );
     cluster.apply(&manifest).await?;
     cluster.wait_pods_ready("app=steady", 2).await?;
+    cluster.wait_no_leftover_containers().await?;
     cluster.containers().await
 }
 

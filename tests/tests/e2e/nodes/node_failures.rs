@@ -32,7 +32,7 @@ const PORT: u16 = 30040;
 const TOLERATION: &str = "      tolerations: [{key: node.kubernetes.io/unreachable, operator: Exists, \
                        effect: NoExecute, tolerationSeconds: 120}]\n";
 
-/// Waits for `replicas` ready pods; `more` of their spec.
+/// Waits for `replicas` ready pods, and until earlier cases' pods are removed; `more` of their spec.
 async fn deploy(cluster: &TestCluster, app: &str, replicas: usize, more: &str) -> Result<()> {
     build_web_image(WEB_IMAGE).await?;
     let manifest = format!(
@@ -42,7 +42,8 @@ async fn deploy(cluster: &TestCluster, app: &str, replicas: usize, more: &str) -
          containers: [{{name: web, image: '{WEB_IMAGE}'}}]\n"
     );
     cluster.apply(&manifest).await?;
-    cluster.wait_pods_ready(&format!("app={app}"), replicas).await.map(drop)
+    cluster.wait_pods_ready(&format!("app={app}"), replicas).await?;
+    cluster.wait_no_leftover_containers().await
 }
 
 /// Waits until the agent of `node` reports again: its Ready condition is refreshed by a pod
@@ -94,6 +95,7 @@ async fn a_restarted_agent_keeps_its_containers(cluster: Arc<TestCluster>) -> Re
 }
 
 async fn a_clone_of_a_node_is_refused(cluster: Arc<TestCluster>) -> Result<()> {
+    cluster.wait_no_leftover_containers().await?;
     let (file, before) = (cluster.file()?, cluster.containers().await?);
     let copy = tempfile::tempdir()?;
     for entry in std::fs::read_dir(&file.nodes[0].data_dir)? {
@@ -274,9 +276,7 @@ async fn a_dead_nodes_pods_come_back_elsewhere(cluster: Arc<TestCluster>) -> Res
     let survivors: Vec<String> =
         pods.iter().filter(|pod| node_of(pod) == "n1").map(|pod| name(pod).to_owned()).collect();
     ensure!(survivors.len() < 4, "nothing runs on n2");
-    let mut on_n1 = cluster.containers_of("n1").await?;
-    // Those of the case before may still be on their way out.
-    on_n1.retain(|c| !c.labels.values().any(|value| value.starts_with("orphan-")));
+    let on_n1 = cluster.containers_of("n1").await?;
     forecasts_the_loss(&cluster, survivors.is_empty()).await?;
     cluster.kill_node("n2").await?;
     let pods = cluster
