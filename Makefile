@@ -89,7 +89,7 @@ test-failover: test-failover-matrix ## That matrix, then Helm, kubectl rollout s
 test-slow: clients ## The Ansible role, the Puppet module, the chaos tests that take minutes, and the simulator's search for defects
 	$(CARGO_BUILD)
 	$(SLOW_TESTS) the_ansible_role the_puppet_module chaos::power_cuts chaos::service_flows chaos::daemons_that_die \
-	    chaos::a_deaf_leader chaos::fault_injection::
+	    chaos::a_deaf_leader chaos::empty_and_older_disks chaos::fault_injection::
 	$(NEXTEST) --test simulator --run-ignored only --no-capture
 
 test-guards: deps ## Objects of every kind near their limits, and a flood of requests; GUARDS_SEED=... repeats a run

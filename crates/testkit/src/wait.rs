@@ -8,6 +8,9 @@ use anyhow::{Result, bail};
 /// Interval between checks: short compared with any deadline, long compared with a check.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
+/// Longest pause of [`wait_paced`].
+const MAX_PAUSE: Duration = Duration::from_millis(250);
+
 /// Timeout of one check, so that a hanging check does not silently use up the deadline.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -16,13 +19,25 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 ///
 /// # Errors
 /// When `deadline` passed.
-pub async fn wait_for<T>(
+pub fn wait_for<T>(
     what: &str,
     deadline: Duration,
+    check: impl AsyncFnMut() -> Result<T>,
+) -> impl Future<Output = Result<(T, Duration)>> {
+    wait_paced(what, deadline, 0, check)
+}
+
+/// Like [`wait_for`], but pauses `factor` times as long as a check took, within limits. Checks that
+/// start processes would otherwise take the CPU from the cluster that they wait for.
+pub(crate) async fn wait_paced<T>(
+    what: &str,
+    deadline: Duration,
+    factor: u32,
     mut check: impl AsyncFnMut() -> Result<T>,
 ) -> Result<(T, Duration)> {
     let start = Instant::now();
     loop {
+        let began = Instant::now();
         let reason = match tokio::time::timeout(CHECK_TIMEOUT, check()).await {
             Ok(Ok(value)) => return Ok((value, start.elapsed())),
             Ok(Err(reason)) => format!("{reason:#}"),
@@ -31,7 +46,7 @@ pub async fn wait_for<T>(
         if start.elapsed() >= deadline {
             bail!("timed out after {deadline:?} waiting for: {what}; last error: {reason}");
         }
-        tokio::time::sleep(POLL_INTERVAL).await;
+        tokio::time::sleep((began.elapsed() * factor).clamp(POLL_INTERVAL, MAX_PAUSE)).await;
     }
 }
 

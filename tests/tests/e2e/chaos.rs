@@ -175,6 +175,7 @@ async fn a_deaf_leader_keeps_every_promise() -> Result<()> {
 
 /// A cluster made by `init` and `join` whose founder comes back empty, and a follower outdated.
 #[tokio::test]
+#[ignore = "may take minutes: run `make test-slow`"]
 async fn empty_and_older_disks_split_no_installed_cluster() -> Result<()> {
     let promises = ["one cluster per id", "status is truthful", "no lost acknowledged write"];
     keeps(&["--scenario", "founder", "--seed", "1"], 3, &promises).await.map(drop)
@@ -245,6 +246,7 @@ mod fault_injection {
 
     /// Clocks that jump by hours and a day.
     #[tokio::test]
+    #[ignore = "may take minutes: run `make test-slow`"]
     async fn clocks_that_jump_keep_every_promise() -> Result<()> {
         let promises = ["no burst of cron runs", "leases live their time", "one leader per term"];
         keeps(&["--scenario", "clocks", "--hollow", "3", "--seed", "1"], 10, &promises)

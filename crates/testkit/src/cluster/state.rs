@@ -10,10 +10,12 @@ use quorate_client::v1::StatusResponse;
 use quorate_client::{Client, ClientOptions, ListOptions};
 
 use crate::cluster::{TestCluster, WAIT_TIMEOUT};
-use crate::wait::wait_for;
+use crate::wait::wait_paced;
 
 /// Lines of each log in a description of the cluster.
 const LOG_TAIL: usize = 25;
+/// A wait pauses this many times as long as its last check took.
+const PAUSE_FACTOR: u32 = 3;
 
 impl TestCluster {
     /// A client of all masters.
@@ -104,7 +106,7 @@ impl TestCluster {
         deadline: Duration,
         check: impl AsyncFnMut() -> Result<T>,
     ) -> Result<T> {
-        match wait_for(what, deadline, check).await {
+        match wait_paced(what, deadline, PAUSE_FACTOR, check).await {
             Ok((value, _)) => Ok(value),
             Err(error) => Err(anyhow!("{error:#}\n{}", self.describe().await)),
         }
