@@ -91,10 +91,13 @@ pub fn has_label(node: &Node, label: &str) -> bool {
     node.metadata.labels.as_ref().is_some_and(|labels| labels.contains_key(label))
 }
 
-/// Whether a node's own address stays published. A node that is shutting down still forwards to
-/// the other nodes' pods, and would close the port if it were removed.
+/// Whether a node's own address stays published. A node that is shutting down, or whose runtime does
+/// not respond, still forwards to pods, and would close the port if it were removed.
 fn forwards(this: &Node) -> bool {
-    can_serve(this) || is_draining(this)
+    let reason = node::condition(this, node::READY).and_then(|ready| ready.reason.as_deref());
+    let lacks_only_runtime = reason == Some(node::RUNTIME_NOT_READY)
+        && !quorate_objects::pod_network::reports_isolation(this);
+    can_serve(this) || is_draining(this) || lacks_only_runtime
 }
 
 fn can_serve(this: &Node) -> bool {

@@ -110,6 +110,18 @@ fn address_fails_over_only_to_ready_node() {
 }
 
 #[test]
+fn a_node_with_an_unresponsive_runtime_keeps_its_ports() {
+    let mut cluster = Cluster::new(None);
+    cluster.add(json!({}));
+    let both = cluster.step();
+    cluster.nodes[0] = test_node(1, "False");
+    assert_ne!(cluster.step(), both);
+    let status = Arc::make_mut(&mut cluster.nodes[0]).status.as_mut().unwrap();
+    status.conditions.as_mut().unwrap()[0].reason = Some(node::RUNTIME_NOT_READY.to_owned());
+    assert_eq!(cluster.step(), both);
+}
+
+#[test]
 fn only_eligible_nodes_announce() {
     for obstacle in [EXCLUDED, HOLLOW, "old agent", "no endpoint"] {
         let mut cluster = Cluster::new(Some("192.0.2.10"));

@@ -81,7 +81,7 @@ pub(crate) fn condition(node: &Node, verdict: NodeHealth) -> Option<NodeConditio
             "the agent is connected, but has not applied its assignments; see its log",
         ),
         NodeHealth::RuntimeDown => {
-            ("False", "RuntimeNotReady", "the agent cannot reach its container runtime")
+            ("False", node::RUNTIME_NOT_READY, "the agent cannot reach its container runtime")
         }
         NodeHealth::ShuttingDown => ("False", node::SHUTDOWN, "the node is shutting down"),
         NodeHealth::EvictionDeferred => ("Unknown", node::EVICTION_DEFERRED, SILENT),

@@ -10,6 +10,8 @@ pub const READY: &str = "Ready";
 pub const RUNTIME_READY: &str = "RuntimeReady";
 /// The reason of a false [`RUNTIME_READY`] while the agent stops the node's pods for a shutdown.
 pub const SHUTDOWN: &str = "NodeShutdown";
+/// The reason of a false [`READY`] while the agent runs, but its container runtime does not respond.
+pub const RUNTIME_NOT_READY: &str = "RuntimeNotReady";
 /// The reason of an unknown [`READY`] while the node counts as down, but its pods are not evicted.
 pub const EVICTION_DEFERRED: &str = "EvictionDeferred";
 /// The condition by which an agent says that it has no network for pods.
