@@ -3,6 +3,7 @@
 
 pub(crate) mod disk_stall;
 mod erase;
+pub(crate) mod idle_flush;
 pub(crate) mod leader;
 pub(crate) mod log_purge;
 pub(crate) mod mvcc_gc;

@@ -22,7 +22,7 @@ use crate::log::{Promise, extent_path};
 use crate::maintenance::leader::LeaderMaintenance;
 use crate::maintenance::log_purge::LogPurger;
 use crate::maintenance::quota::QuotaMonitor;
-use crate::maintenance::{disk_stall, mvcc_gc};
+use crate::maintenance::{disk_stall, idle_flush, mvcc_gc};
 use crate::membership::Members;
 use crate::membership::bootstrap::{admit, notice_removal, register};
 use crate::membership::{attributes, cluster_version, swap};
@@ -257,6 +257,7 @@ impl RaftStore {
         self.spawn_while_running(trim.run());
         let sweep = mvcc_gc::run(Arc::clone(&self.state), self.fatal.clone(), self.cancel.clone());
         self.tasks.spawn(sweep);
+        self.tasks.spawn(idle_flush::run(Arc::clone(self)));
         self.spawn_while_running(QuotaMonitor { store: Arc::clone(self), rewritten: 0 }.run());
         self.spawn_while_running(alarm::watch(Arc::clone(self), election));
         self.spawn_while_running(alarm::clear_after_refill(Arc::clone(self)));
