@@ -137,6 +137,12 @@ impl History {
         }
     }
 
+    /// Applies the limits that depend on the age of changes.
+    pub fn trim(&mut self, now: Instant) {
+        self.clear_deleted(&kinds().into_iter().collect(), now);
+        self.settle(now);
+    }
+
     /// Appends a change. Over [`MAX_BYTES`], the kind that uses the most memory loses its oldest
     /// changes, so large objects of one kind do not shorten the history of the others.
     pub fn record(
@@ -148,8 +154,7 @@ impl History {
     ) {
         let recorded = Instant::now();
         if recorded.duration_since(self.settled) >= SETTLE_INTERVAL {
-            self.clear_deleted(&kinds().into_iter().collect(), recorded);
-            self.settle(recorded);
+            self.trim(recorded);
         }
         self.seq += 1;
         let ring = self.rings.entry(kind).or_default();

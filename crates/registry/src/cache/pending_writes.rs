@@ -31,6 +31,12 @@ impl PendingWrites {
         entries.insert(key, (text, seen, pod));
     }
 
+    /// Drops the entry of a deleted key. An update that removes the last finalizer is noted like any
+    /// other, but arrives as a deletion.
+    pub fn forget(&self, key: &[u8]) {
+        self.0.lock().remove(key);
+    }
+
     /// Removes and returns the entry for `key` if its JSON equals `text`. Called when the change
     /// arrives or the write has failed.
     pub fn take(&self, key: &[u8], text: &[u8]) -> Option<(ScannedObject, Option<Arc<Pod>>)> {

@@ -27,6 +27,7 @@ const MIN_PAGE_SIZE: u64 = 1000;
 /// Limit on the pages after the first, because the store counts all remaining keys for each page.
 const MAX_PAGES: u64 = 8;
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const TRIM_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, thiserror::Error)]
 enum SyncError {
@@ -46,6 +47,8 @@ pub(crate) async fn run(
     cancel: CancellationToken,
 ) -> Result<(), EncryptionError> {
     let prefetcher = Prefetcher::start(cancel.clone());
+    // Task "history trimmer": exits on `cancel`.
+    tokio::spawn(cancel.clone().run_until_cancelled_owned(trim_history(Arc::clone(&cache))));
     let mut listed = false;
     loop {
         let step = async {
@@ -79,6 +82,14 @@ pub(crate) async fn run(
             () = cancel.cancelled() => return Ok(()),
             () = tokio::time::sleep(RETRY_INTERVAL) => {}
         }
+    }
+}
+
+/// Lets the history shrink after a burst, even if no change follows.
+async fn trim_history(cache: Arc<Cache>) {
+    loop {
+        tokio::time::sleep(TRIM_INTERVAL).await;
+        cache.state.write().history.trim(tokio::time::Instant::now());
     }
 }
 
@@ -283,6 +294,7 @@ fn change(
             Some((key, revision, Some(object)))
         }
         EventType::Delete => {
+            pending_writes.forget(&event.kv.key);
             let key = ObjectKey::parse(&event.kv.key)?;
             sync_crd(&key, None);
             Some((key, revision, None))

@@ -130,3 +130,30 @@ async fn startup_history_respects_memory_limit() {
     assert_eq!(watched(&registry, last - 2, last).await.unwrap().len(), 2);
     assert_eq!(watched(&registry, last - 80, last).await.unwrap_err().code(), Code::Gone);
 }
+
+#[test]
+fn deletion_drops_pending_write() {
+    let key = ObjectKey::new(&kinds::POD, "default", "a").store_key();
+    let text = Bytes::from_static(br#"{"metadata":{"name":"a"}}"#);
+    let seen = Arc::new(crate::object::scan_metadata(&kinds::POD, &text).unwrap());
+    let pending = PendingWrites::default();
+    pending.note(key.clone(), text.clone(), seen, None);
+    let kv = KeyValue { key: key.clone(), ..KeyValue::default() };
+    let event = Event { kind: EventType::Delete, kv, prev_kv: None };
+    assert!(change(&event, b"", &pending).is_some());
+    assert!(pending.take(&key, &text).is_none());
+}
+
+#[tokio::test(start_paused = true)]
+async fn idle_history_shrinks() {
+    let value = map("a", &"x".repeat(30_000));
+    let old = Arc::new(Object::from_value(&kinds::CONFIG_MAP, value, 1).unwrap());
+    let cache = Arc::new(Cache::new(1000));
+    for revision in 1..=600 {
+        cache.state.write().history.record(old.kind, revision, Some(Arc::clone(&old)), None);
+    }
+    assert_eq!(Arc::strong_count(&old), 601);
+    let trim = trim_history(Arc::clone(&cache));
+    assert!(tokio::time::timeout(Duration::from_secs(70), trim).await.is_err());
+    assert!(Arc::strong_count(&old) < 400);
+}
