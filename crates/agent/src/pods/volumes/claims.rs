@@ -114,15 +114,15 @@ pub async fn mount_sources(
                 // After an accepted loss, a pod that has had containers gets a new volume.
                 let is_new = || mark::is_empty(folder).unwrap_or(false);
                 if disk::fs_group(pod).is_some() && (first || is_new()) {
-                    let failed = |e| volume_error(&volume, format!("failed to apply fsGroup: {e}"));
-                    match apply_fs_group(pod, folder).await {
-                        Err(error) if disk::is_refusal(&error) => {
-                            ignored.push(format!("fsGroup is not applied to every file: {error}"));
-                        }
-                        applied => applied.map_err(failed)?,
-                    }
+                    set_group(pod, &volume, folder, &mut ignored).await?;
                 }
             }
+        } else if first
+            && context.runtime.runs_processes()
+            && object.as_deref().is_some_and(is_local)
+            && sets_group(pod, &volume, true, &mut ignored)
+        {
+            set_group(pod, &volume, place.path(), &mut ignored).await?;
         }
         if first && !ignored.is_empty() {
             let text = format!("volume \"{volume}\": {}", ignored.join(". "));
@@ -133,7 +133,32 @@ pub async fn mount_sources(
     Ok(places)
 }
 
-/// Whether the pod's `fsGroup` is to be applied to a volume that a driver mounts.
+/// As in Kubernetes, `fsGroup` changes a `local` PV, and never a `hostPath` PV.
+fn is_local(volume: &PersistentVolume) -> bool {
+    volume.spec.as_ref().is_some_and(|spec| spec.local.is_some())
+}
+
+/// Applies `fsGroup` to a directory of the node, which may be named by a symlink.
+async fn set_group(
+    pod: &Arc<Pod>,
+    volume: &str,
+    directory: &Path,
+    ignored: &mut Vec<String>,
+) -> Result<(), StepError> {
+    let (pod, directory) = (Arc::clone(pod), directory.to_owned());
+    let apply = move || disk::apply_fs_group(&pod, &directory.canonicalize()?);
+    match quorate_host::spawn_blocking(apply).await.unwrap_or_else(|e| Err(e.into())) {
+        Err(error) if disk::is_refusal(&error) => {
+            ignored.push(format!("fsGroup is not applied to every file: {error}"));
+            Ok(())
+        }
+        applied => {
+            applied.map_err(|e| volume_error(volume, format!("failed to apply fsGroup: {e}")))
+        }
+    }
+}
+
+/// Whether the pod's `fsGroup` is to be applied to a `local` PV or a volume that a driver mounts.
 fn sets_group(pod: &Pod, volume: &str, is_allowed: bool, ignored: &mut Vec<String>) -> bool {
     let Some(volume) = volumes_of(pod).find(|one| one.name == volume) else { return false };
     let is_wanted = disk::fs_group(pod).is_some() && !mounts::is_read_only(volume);

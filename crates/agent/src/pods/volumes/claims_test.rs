@@ -1,5 +1,8 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use std::fs;
+use std::os::unix::fs::{MetadataExt as _, symlink};
+
 use quorate_assignments::{Assignments, SharedAssignments};
 use quorate_objects::storage::{PROVISIONER, SELECTED_NODE};
 use quorate_proto::v1;
@@ -136,6 +139,24 @@ fn fs_group_changes_an_export_only_with_consent() {
     assert!(!sets && warning.contains(storage::APPLY_FS_GROUP), "{warning}");
     export["metadata"]["annotations"] = json!({storage::APPLY_FS_GROUP: "true"});
     assert_eq!(decide(&export), (true, String::new()));
+}
+
+#[tokio::test]
+async fn fs_group_reaches_local_pv_behind_symlink() {
+    let root = tempfile::tempdir().unwrap();
+    let (data, link) = (root.path().join("disk/data"), root.path().join("link"));
+    fs::create_dir_all(&data).unwrap();
+    symlink("disk", &link).unwrap();
+    for (kind, is_changed) in [("local", true), ("hostPath", false)] {
+        let object = volume(&json!({kind: {"path": link}}));
+        let object: PersistentVolume = serde_json::from_value(object).unwrap();
+        assert_eq!(is_local(&object), is_changed);
+    }
+    let (mut pod, mut ignored) = (pod(), Vec::new());
+    let security = json!({"fsGroup": fs::metadata(&data).unwrap().gid()});
+    pod.spec.as_mut().unwrap().security_context = serde_json::from_value(security).unwrap();
+    assert!(set_group(&Arc::new(pod), "data", &link, &mut ignored).await.is_ok());
+    assert_eq!(fs::metadata(&data).unwrap().mode() & 0o2070, 0o2070, "{ignored:?}");
 }
 
 #[test]
