@@ -16,6 +16,7 @@ use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use quorate_assignments::service_of;
+use quorate_objects::load_balancer::is_proxied;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -44,7 +45,7 @@ pub type Checks = BTreeMap<u16, Check>;
 /// Builds the health checks that `node` must serve.
 #[must_use]
 pub fn build(services: &[Arc<Service>], slices: &[Arc<EndpointSlice>], node: &str) -> Checks {
-    let checks = services.iter().filter_map(|service| {
+    let checks = services.iter().filter(|service| is_proxied(service)).filter_map(|service| {
         let spec = service.spec.as_ref().filter(|spec| {
             spec.type_.as_deref() == Some("LoadBalancer")
                 && spec.external_traffic_policy.as_deref() == Some("Local")
@@ -193,5 +194,9 @@ mod tests {
         assert_eq!(of("n1").status(), StatusCode::OK);
         assert!(of("n1").body().contains("\"localEndpoints\":1"));
         assert_eq!(of("n2").status(), StatusCode::SERVICE_UNAVAILABLE);
+        let mut other = Service::clone(&services[0]);
+        let label = "service.kubernetes.io/service-proxy-name".to_owned();
+        other.metadata.labels = Some([(label, "other".to_owned())].into());
+        assert!(build(&[Arc::new(other)], &slices, "n1").is_empty());
     }
 }

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Service, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use quorate_objects::load_balancer::{ANNOUNCED, condition};
+use quorate_objects::load_balancer::{ANNOUNCED, condition, is_proxied};
 use quorate_objects::time;
 
 /// The condition that marks a Service's status as managed by this controller.
@@ -51,9 +51,9 @@ pub fn ingress(service: &Service) -> &[LoadBalancerIngress] {
 }
 
 /// The Service's spec if this controller manages it: a LoadBalancer with no class and no address
-/// from another controller.
+/// from another controller, which is not left to another proxy.
 pub fn managed(service: &Service) -> Option<&ServiceSpec> {
-    let spec = service.spec.as_ref()?;
+    let spec = service.spec.as_ref().filter(|_| is_proxied(service))?;
     let ours = condition(service, READY).is_some() || ingress(service).is_empty();
     (spec.type_.as_deref() == Some("LoadBalancer") && spec.load_balancer_class.is_none() && ours)
         .then_some(spec)

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::Service;
 use quorate_netlink as netlink;
 use quorate_netlink::NetlinkError;
-use quorate_objects::load_balancer::{announcer, floating_address};
+use quorate_objects::load_balancer::{announcer, floating_address, is_proxied};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
@@ -85,6 +85,8 @@ impl Assigned {
     #[must_use]
     pub fn new(services: &[Arc<Service>], node: &str, confirmed: bool) -> Self {
         let own = services.iter().filter(|service| announcer(service) == Some(node));
+        // Without the Service's rules, its address would expose the node's own ports.
+        let own = own.filter(|service| is_proxied(service));
         let own = own.filter_map(|service| Some((floating_address(service)?, service)));
         let revision =
             |service: &Service| service.metadata.resource_version.as_ref()?.parse::<u64>().ok();

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 use quorate_assignments::service_of;
 use quorate_objects::api_address;
-use quorate_objects::load_balancer::{self, RESERVED_PORTS, floating_address};
+use quorate_objects::load_balancer::{self, RESERVED_PORTS, floating_address, is_proxied};
 use quorate_objects::net::Ipv4Net;
 
 use crate::dns::fittest;
@@ -214,7 +214,8 @@ pub fn build(
     let reserved = services.iter().find_map(|service| api_address::published(service));
     let (mut table, mut problems) = (Table::new(), Vec::new());
     let slices_of = |service| by_service.get(&identity(service)).map_or(&[][..], Vec::as_slice);
-    let costs = services.iter().map(|one| (identity(one), cost(one, slices_of(one), node)));
+    let services = services.iter().filter(|service| is_proxied(service));
+    let costs = services.clone().map(|one| (identity(one), cost(one, slices_of(one), node)));
     let excess = over_budget(costs.collect());
     for service in services {
         let (namespace, name) = identity(service);

@@ -70,6 +70,18 @@ fn skips_headless_and_external_name_services() {
 }
 
 #[test]
+fn skips_services_of_other_proxies() {
+    let spec = json!({"clusterIP": "10.9.0.1", "ports": [{"port": 80, "nodePort": 30080}]});
+    for (label, served) in [("service-proxy-name", 0), ("headless", 0), ("other", 2)] {
+        let mut labelled = service(spec.clone(), json!([]));
+        let labels = [(format!("service.kubernetes.io/{label}"), String::new())];
+        Arc::make_mut(&mut labelled).metadata.labels = Some(labels.into());
+        let plan = build(&[labelled], &[slice()], NODE);
+        assert_eq!((plan.table.len(), plan.problems.len()), (served, 0), "{label}");
+    }
+}
+
+#[test]
 fn mismatched_port_name_has_no_endpoints() {
     let table = table(json!({"clusterIP": "10.9.0.1", "ports": [{"name": "x", "port": 80}]}));
     assert!(table[&tcp("10.9.0.1:80")].backends.is_empty());

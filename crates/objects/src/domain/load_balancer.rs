@@ -24,6 +24,17 @@ pub const RESERVED_PORTS: [(u16, &str); 3] = [(7001, "TCP"), (7101, "TCP"), (720
 /// The predecessor of `spec.loadBalancerSourceRanges`, which overrides it.
 pub const SOURCE_RANGES: &str = "service.beta.kubernetes.io/load-balancer-source-ranges";
 
+/// Labels that make kube-proxy ignore a Service, whatever their value.
+const UNPROXIED_LABELS: [&str; 2] =
+    ["service.kubernetes.io/service-proxy-name", "service.kubernetes.io/headless"];
+
+/// Whether the agents serve the Service's addresses, rather than leaving them to another proxy.
+#[must_use]
+pub fn is_proxied(service: &Service) -> bool {
+    let labels = service.metadata.labels.as_ref();
+    labels.is_none_or(|labels| !UNPROXIED_LABELS.iter().any(|key| labels.contains_key(*key)))
+}
+
 /// The CIDRs of the clients that a load balancer admits; empty if it admits all.
 #[must_use]
 pub fn source_ranges(service: &Service) -> Vec<&str> {
