@@ -132,6 +132,7 @@ async fn kubernetes_endpoints_and_slices_agree() {
         targets(&slices, "endpoints", "/addresses/0") == masters
     };
     cluster.until("the slices list the masters", listed).await;
+    assert!(cluster.get(&kinds::ENDPOINT_SLICE, "kubernetes").is_some());
     let endpoints = cluster.get(&kinds::ENDPOINTS, "kubernetes").unwrap();
     assert_eq!(targets(endpoints["subsets"].as_array().unwrap(), "addresses", "/ip"), masters);
     leader.stop().await.unwrap();

@@ -98,6 +98,12 @@ impl Registry {
         quorate_store::Feature::OwnKinds.is_enabled(self.inner.store.status().cluster_version)
     }
 
+    /// Whether the cluster version allows Kubernetes' `managed-by` values on EndpointSlices.
+    #[must_use]
+    pub fn has_standard_slices(&self) -> bool {
+        quorate_store::Feature::StandardSlices.is_enabled(self.inner.store.status().cluster_version)
+    }
+
     /// The node heartbeat tracker.
     #[must_use]
     pub fn heartbeats(&self) -> Arc<Heartbeats> {

@@ -35,6 +35,8 @@ pub enum Feature {
     OwnKinds,
     /// Members may have a zone and a leader priority, and be standbys.
     MemberAttributes,
+    /// EndpointSlices have Kubernetes' `managed-by` values, which earlier leaders take as foreign.
+    StandardSlices,
 }
 
 impl Feature {
@@ -44,7 +46,7 @@ impl Feature {
         let since = match self {
             Self::EssentialWrites | Self::RequestIdAge | Self::CompressedSnapshots => 2,
             Self::Encryption | Self::Credentials | Self::LiveRestore | Self::MemberUpdate => 3,
-            Self::OwnKinds | Self::MemberAttributes => 4,
+            Self::OwnKinds | Self::MemberAttributes | Self::StandardSlices => 4,
         };
         version >= since
     }

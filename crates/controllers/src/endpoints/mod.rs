@@ -33,7 +33,10 @@ use crate::framework::queue::Key;
 /// The label by which readers find a Service's slices.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-const MANAGER: &str = "endpointslice-controller.quorate.dev";
+const MANAGER: &str = "endpointslice-controller.k8s.io";
+const MIRROR_MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
+/// Takes the place of both before cluster version 4.
+const LEGACY_MANAGER: &str = "endpointslice-controller.quorate.dev";
 /// Maximum endpoints per slice (Kubernetes' default).
 const SLICE_MAX: usize = 100;
 
@@ -65,7 +68,12 @@ impl Endpoints {
             self.context.get::<Addresses>(namespace.unwrap_or_default(), name.unwrap_or_default());
         match present {
             None => self.context.create(&wanted).await?,
-            Some(old) if old.subsets == wanted.subsets && mirror::is_ours(&old) => return Ok(()),
+            Some(old)
+                if old.subsets == wanted.subsets
+                    && old.metadata.labels == wanted.metadata.labels =>
+            {
+                return Ok(());
+            }
             Some(old) => {
                 wanted.metadata.resource_version.clone_from(&old.metadata.resource_version);
                 self.context.update(&wanted).await?
@@ -74,14 +82,30 @@ impl Endpoints {
         Ok(())
     }
 
+    /// Whether a Service's first slice gets the Service's own name. Clients look up the API's slice
+    /// that way, but a user's slice may have the name already.
+    fn takes_service_name(&self, key: &Key, present: &[Arc<EndpointSlice>]) -> bool {
+        key.namespace == "default"
+            && key.name == "kubernetes"
+            && self.context.registry().has_standard_slices()
+            && (present.iter().any(|slice| slice.metadata.name.as_ref() == Some(&key.name))
+                || self.context.get::<EndpointSlice>(&key.namespace, &key.name).is_none())
+    }
+
+    /// Updates slices in place and deletes last, so a new manager or name interrupts no traffic.
     async fn write(
         &self,
+        manager: &str,
         wanted: Vec<EndpointSlice>,
         present: Vec<Arc<EndpointSlice>>,
     ) -> Result<(), ControllerError> {
         let mut present: HashMap<_, _> =
             present.into_iter().map(|slice| (slice.metadata.name.clone(), slice)).collect();
+        let is_standard = self.context.registry().has_standard_slices();
+        let manager = if is_standard { manager } else { LEGACY_MANAGER };
         for mut slice in wanted {
+            let labels = slice.metadata.labels.get_or_insert_default();
+            labels.insert(MANAGED_BY.to_owned(), manager.to_owned());
             match present.remove(&slice.metadata.name) {
                 None => {
                     self.context.create(&slice).await?;
@@ -102,7 +126,8 @@ impl Endpoints {
 }
 
 fn is_ours(labels: Option<&BTreeMap<String, String>>) -> bool {
-    labels.and_then(|labels| labels.get(MANAGED_BY)).is_some_and(|manager| manager == MANAGER)
+    let manager = labels.and_then(|labels| labels.get(MANAGED_BY)).map(String::as_str);
+    matches!(manager, Some(MANAGER | MIRROR_MANAGER | LEGACY_MANAGER))
 }
 
 fn same(old: &EndpointSlice, new: &EndpointSlice) -> bool {
@@ -175,7 +200,6 @@ fn slice(
     let short: String = uid.chars().filter(char::is_ascii_alphanumeric).take(5).collect();
     let mut labels = meta.labels.clone().unwrap_or_default();
     labels.insert(SERVICE_NAME.to_owned(), name.clone());
-    labels.insert(MANAGED_BY.to_owned(), MANAGER.to_owned());
     EndpointSlice {
         address_type: "IPv4".to_owned(),
         endpoints: Some(endpoints),
@@ -303,8 +327,14 @@ impl Controller for Endpoints {
             // Without a selector, users supply the backends, as Endpoints or as their own slices.
             let given = self.context.get::<Addresses>(&key.namespace, &key.name);
             let given = given.filter(|given| !mirror::is_ours(given));
-            let wanted = given.map(|given| mirror::slices(&service, &given)).unwrap_or_default();
-            self.write(wanted, present).await?;
+            let mut wanted =
+                given.map(|given| mirror::slices(&service, &given)).unwrap_or_default();
+            if self.takes_service_name(key, &present)
+                && let Some(first) = wanted.first_mut()
+            {
+                first.metadata.name = Some(key.name.clone());
+            }
+            self.write(MIRROR_MANAGER, wanted, present).await?;
             return Ok(Requeue::Done);
         };
         let all = self.context.registry().cache().list(&kinds::POD, Some(&key.namespace));
@@ -313,7 +343,7 @@ impl Controller for Endpoints {
         let node_state = |name: &str| NodeState::of(self.context.get::<Node>("", name).as_deref());
         let wanted = slices(&service, &pods, node_state);
         let addresses = mirror::addresses(&service, &wanted);
-        self.write(wanted, present).await?;
+        self.write(MANAGER, wanted, present).await?;
         self.write_addresses(addresses).await?;
         Ok(Requeue::Done)
     }
