@@ -106,7 +106,8 @@ fn remedy(service: &Service, pod: &Value) -> String {
     if text(pod, "/spec/nodeName").is_empty() {
         return format!("While the pod exists, `quorate why {target}` has details.");
     }
-    if !is_job(&service.workload) && status["lastState"]["terminated"]["exitCode"] == 0 {
+    let exit = status.pointer("/state/terminated").unwrap_or(&status["lastState"]["terminated"]);
+    if !is_job(&service.workload) && exit["exitCode"] == 0 {
         return "If it is meant to run once, give it `restart: \"no\"`.".to_owned();
     }
     format!("For its whole log, run `quorate logs {target}`, with --archived once the pod is gone.")

@@ -322,19 +322,36 @@ async fn restarts_crashed_container_with_backoff() {
     let mut fixture = fixture(Arc::default());
     fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
     fixture.until("running", |fake, _| running(fake, "a")).await;
-    fixture.fake.exit("a", 3);
-    fixture
-        .until("backing off", |_, outbox| {
-            told(outbox).is_some_and(|(s, _)| {
-                let status = &s["containerStatuses"][0];
-                status["state"]["waiting"]["reason"] == "CrashLoopBackOff"
-                    && status["lastState"]["terminated"]["exitCode"] == 3
+    let mut seen: Vec<Value> = Vec::new();
+    for restarts in [1, 2] {
+        fixture.fake.exit("a", 2 + restarts);
+        fixture
+            .until("running again", |_, outbox| {
+                let Some((status, _)) = told(outbox) else { return false };
+                let status = &status["containerStatuses"][0];
+                let (state, last) = (&status["state"], &status["lastState"]);
+                let (code, reason) =
+                    (&state["terminated"]["exitCode"], &state["waiting"]["reason"]);
+                seen.push(json!([code, reason, last["terminated"]["exitCode"]]));
+                status["restartCount"] == restarts && state["running"].is_object()
             })
-        })
-        .await;
-    fixture.until("running again", |fake, _| running(fake, "a")).await;
+            .await;
+    }
+    seen.dedup();
+    seen.retain(|one| !(one[0].is_null() && one[2].is_null()));
+    // The exit code, the waiting reason and the previous exit code.
+    let expected = [
+        json!([3, null, null]),
+        json!([null, null, 3]),
+        json!([4, null, 3]),
+        json!([null, "CrashLoopBackOff", 4]),
+        json!([null, null, 4]),
+    ];
+    // The first backoff ends about when it would be reported.
+    seen.retain(|one| *one != json!([null, "CrashLoopBackOff", 3]));
+    assert_eq!(seen, expected);
     let newest = fixture.fake.records().into_iter().map(|r| (r.attempt, r.failures)).max().unwrap();
-    assert_eq!(newest, (1, 1));
+    assert_eq!(newest, (2, 2));
 }
 
 #[tokio::test]

@@ -111,8 +111,13 @@ fn carried_over(wanted: &Value, stored: Option<&Value>) -> ImageConfig {
 pub fn long_running(existing: &[Object], pods: &[Object]) -> BTreeSet<String> {
     let repeats = |pod: &&Object| {
         let status = &pod.value["status"]["containerStatuses"][0];
-        status["state"]["waiting"]["reason"] == "CrashLoopBackOff"
-            && status["lastState"]["terminated"]["exitCode"] == 0
+        if status["state"]["waiting"]["reason"] == "CrashLoopBackOff" {
+            return status["lastState"]["terminated"]["exitCode"] == 0;
+        }
+        // A pod that was evicted or deleted may have exited with 0 too.
+        status["state"]["terminated"]["exitCode"] == 0
+            && pod.value["status"]["phase"] == "Running"
+            && pod.value["metadata"]["deletionTimestamp"].is_null()
     };
     let ending: BTreeSet<&str> = pods.iter().filter(repeats).filter_map(service_of).collect();
     let deployments = existing.iter().filter(|one| one.kind == "Deployment");
@@ -152,6 +157,14 @@ mod tests {
             }]}});
             let pods = [of_web("Pod", "p", None, status)];
             assert_eq!(long_running(&existing, &pods).contains("web"), code != 0);
+        }
+        for (phase, code, lasts) in
+            [("Running", 0, false), ("Running", 1, true), ("Failed", 0, true)]
+        {
+            let container = json!({"state": {"terminated": {"exitCode": code}}});
+            let status = json!({"status": {"phase": phase, "containerStatuses": [container]}});
+            let pods = [of_web("Pod", "p", None, status)];
+            assert_eq!(long_running(&existing, &pods).contains("web"), lasts);
         }
     }
 }

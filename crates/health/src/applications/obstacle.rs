@@ -135,6 +135,6 @@ fn is_running(status: &ContainerStatus) -> bool {
     status.state.as_ref().is_some_and(|state| state.running.is_some())
 }
 
-fn last_exit(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
+pub(super) fn last_exit(status: &ContainerStatus) -> Option<&ContainerStateTerminated> {
     status.state.iter().chain(&status.last_state).find_map(|state| state.terminated.as_ref())
 }

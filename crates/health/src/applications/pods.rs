@@ -82,7 +82,8 @@ pub(super) fn failing_restore_hook(subject: &Subject, object: &Pod) -> Option<Fi
 }
 
 pub(super) fn crashing(subject: &Subject, object: &Pod, now: Timestamp) -> Option<Finding> {
-    let (container, exit) = statuses(object).find_map(|it| Some((&it.name, crash(it, now)?)))?;
+    let (container, exit) =
+        statuses(object).find_map(|it| Some((&it.name, crash(object, it, now)?)))?;
     let (namespace, name, exit) = (&subject.namespace, name(object), obstacle::describe_exit(exit));
     let text = format!("keeps crashing: container {container} of pod {name} {exit}");
     let remedy = format!("see `quorate logs -n {namespace} {name} -c {container} --previous`");
@@ -91,17 +92,31 @@ pub(super) fn crashing(subject: &Subject, object: &Pod, now: Timestamp) -> Optio
 
 /// The last exit of a container in a crash loop. Between two crashes it looks healthy, so it has to
 /// outlast its previous run by far.
-fn crash(status: &ContainerStatus, now: Timestamp) -> Option<&ContainerStateTerminated> {
-    let (state, exit) = (status.state.as_ref()?, status.last_state.as_ref()?.terminated.as_ref()?);
+fn crash<'a>(
+    object: &Pod,
+    status: &'a ContainerStatus,
+    now: Timestamp,
+) -> Option<&'a ContainerStateTerminated> {
+    let (state, exit) = (status.state.as_ref()?, obstacle::last_exit(status)?);
     let times = exit.started_at.as_ref().zip(exit.finished_at.as_ref());
     let times = times.filter(|_| exit.reason.as_deref() != Some("StartError"));
     let ran = times.map_or(0, |(start, end)| end.0.as_second() - start.0.as_second());
     let is_over = match &state.running {
         Some(run) => has_lasted(run.started_at.as_ref(), RECOVERY_SECONDS.max(2 * ran), now),
-        // One that will be restarted is waiting.
-        None => state.terminated.is_some(),
+        // One that will be restarted is terminated only briefly. A completed init container is ready.
+        None if state.terminated.is_some() => {
+            status.ready
+                || (exit.exit_code == 0 && runs_to_completion(object))
+                || has_lasted(exit.finished_at.as_ref(), RECOVERY_SECONDS, now)
+        }
+        None => false,
     };
     (status.restart_count >= CRASH_RESTARTS && ran < LONG_RUN_SECONDS && !is_over).then_some(exit)
+}
+
+fn runs_to_completion(object: &Pod) -> bool {
+    let policy = object.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref());
+    matches!(policy, Some("Never" | "OnFailure"))
 }
 
 pub(super) fn unready_since(object: &Pod) -> Option<&Time> {
@@ -115,8 +130,6 @@ pub(super) fn lasting_obstacle(object: &Pod, now: Timestamp) -> Option<String> {
         return None;
     }
     let (found, since) = (obstacle::of_pod(object)?, unready_since(object));
-    let policy = object.spec.as_ref().and_then(|spec| spec.restart_policy.as_deref());
-    let runs_to_completion = matches!(policy, Some("Never" | "OnFailure"));
     let started = pod::container_statuses(object)
         .filter_map(|status| Some(status.state.as_ref()?.running.as_ref()?.started_at.as_ref()?.0))
         .max();
@@ -126,7 +139,7 @@ pub(super) fn lasting_obstacle(object: &Pod, now: Timestamp) -> Option<String> {
     let is_overdue =
         started.is_some_and(|start| now.as_second() - start.as_second() >= warm_up_seconds(object));
     let grace = match found.outlook {
-        Outlook::NotHealthy | Outlook::Restarting if runs_to_completion => return None,
+        Outlook::NotHealthy | Outlook::Restarting if runs_to_completion(object) => return None,
         Outlook::NotHealthy if was_ready || is_overdue => FAILING_SECONDS,
         Outlook::Pending | Outlook::NotHealthy | Outlook::Restarting => STARTING_SECONDS,
         Outlook::Stuck | Outlook::Fatal => FAILING_SECONDS,

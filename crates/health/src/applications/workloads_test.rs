@@ -150,3 +150,18 @@ fn a_ready_pod_can_have_impaired_fencing() {
     ]);
     assert_eq!(judged(2, [fenced]), "FencingImpaired web");
 }
+
+#[test]
+fn a_terminated_container_crashes_only_if_it_restarts() {
+    for (policy, code, age, crashes) in [
+        ("Always", 0, 1, true),
+        ("OnFailure", 1, 1, true),
+        ("OnFailure", 0, 1, false),
+        ("Never", 1, 60, false),
+    ] {
+        let exit = json!({"exitCode": code, "startedAt": ago(age + 1), "finishedAt": ago(age)});
+        let mut pod = restarted("up", 1, json!({"terminated": exit}));
+        pod["spec"]["restartPolicy"] = json!(policy);
+        assert_eq!(judged(0, [pod]) == "ContainerCrashing web", crashes, "{policy} {code}");
+    }
+}

@@ -97,6 +97,8 @@ pub struct WorkerState {
     pub probes: ProbeResults,
     /// Termination messages of exited containers, by container ID.
     pub messages: HashMap<String, String>,
+    /// When the worker first saw each exited container, by container ID.
+    pub exits: HashMap<String, Timestamp>,
     /// Containers that the agent is stopping or has stopped in order to restart them, by container
     /// ID.
     pub kills: BTreeMap<String, Kill>,
@@ -104,6 +106,16 @@ pub struct WorkerState {
     pub termination: Option<Termination>,
     /// When the pod started on this node.
     pub started_at: Option<Timestamp>,
+}
+
+impl WorkerState {
+    /// Until when a crashed container is reported as terminated, before its backoff is; `None` once
+    /// that has passed. The outbox keeps only a pod's latest status, so the state has to last.
+    #[must_use]
+    pub fn exit_shown_until(&self, id: &str, now: Timestamp) -> Option<Timestamp> {
+        let until = after(*self.exits.get(id)?, SignedDuration::from_secs(1), now);
+        (until > now).then_some(until)
+    }
 }
 
 /// One action on a pod's containers.
@@ -416,13 +428,13 @@ fn step_for(
     let again = restarts(pod, record, memory);
     // Completed app containers do not rerun in a new sandbox.
     let lost_sandbox = record.sandbox != sandbox.id && (again || role != Role::App);
-    // A new image may fix a crash loop, so it skips the backoff.
+    // A new image may fix a crash loop, so it resets the backoff.
     let changed = again && has_new_image(container, record);
     let kill = memory.kills.get(&record.id);
-    if kill == Some(&Kill::Shutdown) {
+    if changed || kill == Some(&Kill::Shutdown) {
         return Ok(start(record.attempt + 1, 0));
     }
-    if lost_sandbox || changed || kill == Some(&Kill::SpecChanged) {
+    if lost_sandbox || kill == Some(&Kill::SpecChanged) {
         return Ok(start(record.attempt + 1, recent_failures(record)));
     }
     if !again {
@@ -430,7 +442,10 @@ fn step_for(
     }
     let (delay, failures) = restart_delay(record);
     let due = after(record.end_time(), delay, now);
-    if due > now { Err(Some(due)) } else { Ok(start(record.attempt + 1, failures)) }
+    if due <= now {
+        return Ok(start(record.attempt + 1, failures));
+    }
+    Err(Some(memory.exit_shown_until(&record.id, now).map_or(due, |shown| shown.min(due))))
 }
 
 /// Plans the next teardown step: stop and remove the containers, then remove the sandbox.

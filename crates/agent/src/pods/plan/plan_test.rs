@@ -375,3 +375,13 @@ fn container_restart_rules_override_pod_policy() {
         assert_eq!(found, restart, "{of_pod} {own} {operator} {code}");
     }
 }
+
+#[test]
+fn image_change_resets_backoff() {
+    let mut pod = pod("p", "Always", &["a"]);
+    pod.spec.as_mut().unwrap().containers[0].image = Some("img:2".into());
+    let mut failed = ended("a", 7, 1);
+    failed.failures = 7;
+    let next = step(&pod, &[sandbox(), failed]);
+    assert!(matches!(next, Step::Start { attempt: 8, failures: 0, .. }), "{next:?}");
+}

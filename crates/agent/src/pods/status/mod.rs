@@ -27,6 +27,8 @@ use super::plan::{
 /// keeps the status of a pod with many containers within the masters' message limit.
 const MAX_POD_MESSAGE_BYTES: usize = 12 * 1024;
 
+/// Reason of a container that waits out its restart backoff.
+pub const CRASH_LOOP: &str = "CrashLoopBackOff";
 /// Reason of a container whose exit was not observed.
 pub const STATUS_UNKNOWN: &str = "ContainerStatusUnknown";
 /// Message of a container that was removed from the engine while it was known to be running.
@@ -214,8 +216,14 @@ fn container_status(
     if !record.ended() {
         status.state = Some(not_begun(input, initialized));
     } else if waiting.is_some() || (!over && restarts(input.pod, record, input.memory)) {
-        status.last_state = Some(terminated(input, record));
-        status.state = Some(waiting.unwrap_or_else(|| back_off(input, container, record)));
+        let next = waiting.unwrap_or_else(|| back_off(input, container, record));
+        let reason = next.waiting.as_ref().and_then(|state| state.reason.as_deref());
+        if reason == Some(CRASH_LOOP) && is_new_exit(input, record) {
+            status.state = Some(terminated(input, record));
+        } else {
+            status.last_state = Some(terminated(input, record));
+            status.state = Some(next);
+        }
     } else {
         status.state = Some(terminated(input, record));
         status.ready = role == Role::Init
@@ -224,6 +232,16 @@ fn container_status(
             && !record.start_failed();
     }
     status
+}
+
+/// Whether a crash still belongs in `state`. It never moves back from `lastState`, although a
+/// restarted agent sees every exit for the first time.
+fn is_new_exit(input: &Input<'_>, record: &ContainerInfo) -> bool {
+    let lists = [&input.previous.init_container_statuses, &input.previous.container_statuses];
+    let has_moved = (lists.into_iter().flatten().flatten())
+        .filter_map(|one| one.last_state.as_ref()?.terminated.as_ref()?.container_id.as_ref())
+        .any(|id| id.ends_with(&record.id));
+    !has_moved && input.memory.exit_shown_until(&record.id, input.now).is_some()
 }
 
 /// Mounts of the image's `VOLUME`s that are not in the pod's spec, each named after its Docker
@@ -311,7 +329,7 @@ fn back_off(input: &Input<'_>, container: &Container, record: &ContainerInfo) ->
     if record.start_failed() {
         message = format!("{message}: {}", record.error);
     }
-    waiting("CrashLoopBackOff", Some(message))
+    waiting(CRASH_LOOP, Some(message))
 }
 
 fn terminated(input: &Input<'_>, record: &ContainerInfo) -> ContainerState {

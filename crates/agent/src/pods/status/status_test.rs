@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::*;
 use crate::pods::fake::{pod, record};
+use crate::pods::plan::{Step, plan};
 use crate::pods::probe_results::ProbeState;
 
 fn now() -> Timestamp {
@@ -275,4 +276,60 @@ fn reports_observed_generation_and_host_ips() {
     let status = status(&object, &[], &WorkerState::default(), now());
     assert_eq!(status.observed_generation, Some(3));
     assert_eq!(status.host_ips, Some(vec![HostIP { ip: "127.0.1.1".to_owned() }]));
+}
+
+#[test]
+fn crash_shows_exit_then_backoff() {
+    let object = pod("p", "Always", &["a"]);
+    let crashed = |attempt, exit_code| ContainerInfo {
+        state: RunState::Exited,
+        exit_code,
+        failures: attempt,
+        started_at: Some(now()),
+        finished_at: Some(now()),
+        ..record("p", Role::App, "a", attempt)
+    };
+    let records = [record("p", Role::Sandbox, "", 0), crashed(2, 0), crashed(3, 7)];
+    let at = |seconds| now() + SignedDuration::from_secs(seconds);
+    let mut previous = PodStatus::default();
+    // The exit is seen 2 s late, and again by a restarted agent at 5 s.
+    for (seen, time, state, last, wake) in [
+        (2, 2, "Error", "Completed", 3),
+        (2, 2, "Error", "Completed", 3),
+        (2, 3, CRASH_LOOP, "Error", 8),
+        (5, 5, CRASH_LOOP, "Error", 6),
+    ] {
+        let exits = [(records[2].id.clone(), at(seen))].into();
+        let memory = WorkerState { exits, ..WorkerState::default() };
+        previous = compute(&Input {
+            pod: &object,
+            records: &records,
+            memory: &memory,
+            previous: &previous,
+            host_ip: "127.0.1.1".parse().unwrap(),
+            now: at(time),
+        });
+        assert_eq!(previous.phase.as_deref(), Some("Running"));
+        let container = &previous.container_statuses.as_ref().unwrap()[0];
+        assert_eq!(reason(container.state.as_ref()), state);
+        assert_eq!(reason(container.last_state.as_ref()), last);
+        assert!(!container.ready);
+        let next = plan(&object, &records, &memory, at(time));
+        assert_eq!((next.step, next.wake), (Step::Idle, Some(at(wake))));
+    }
+}
+
+#[test]
+fn ready_to_start_follows_sandbox() {
+    let object = pod("p", "Never", &["a"]);
+    let value = |records: &[ContainerInfo]| {
+        let status = status(&object, records, &WorkerState::default(), now());
+        condition(&status, "PodReadyToStartContainers").status
+    };
+    let mut records = [record("p", Role::Sandbox, "", 0), record("p", Role::App, "a", 0)];
+    assert_eq!([value(&[]), value(&records[..1]), value(&records)], ["False", "True", "True"]);
+    records[1].state = RunState::Exited;
+    assert_eq!(value(&records), "False", "the pod has ended");
+    records[0].state = RunState::Exited;
+    assert_eq!(value(&records[..1]), "False", "the sandbox is lost");
 }

@@ -52,6 +52,10 @@ impl Worker {
         self.probe(&pod, &records);
         mark_changed_images(&pod, &records, &mut self.memory);
         self.read_termination_messages(&pod, &records).await;
+        self.memory.exits.retain(|id, _| records.iter().any(|record| record.id == *id));
+        for record in records.iter().filter(|record| record.state == RunState::Exited) {
+            self.memory.exits.entry(record.id.clone()).or_insert(now);
+        }
         self.context.log_links.sync(&self.pod, present).await;
         (pod, records)
     }
@@ -189,7 +193,7 @@ impl Worker {
         for (role, name, reason) in reasons(now).into_iter().filter(|now| !known.contains(now)) {
             let part = Some((role, name.as_str()));
             match reason.as_deref() {
-                Some("CrashLoopBackOff") => {
+                Some(status::CRASH_LOOP) => {
                     let text = format!(
                         "Back-off restarting failed container {name} in pod {}_{}({})",
                         self.pod.name, self.pod.namespace, self.pod.uid
