@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_net_util::Backoff;
 use quorate_objects::node_features::{self, Feature};
-use quorate_objects::{count, kinds, node, pod_network};
+use quorate_objects::{count, kinds, node, pod, pod_network};
 use quorate_proto::v1;
 use quorate_registry::{
     Consistency, EventRecord, EventType, Object, Registry, RegistryError, WriteOptions,
@@ -263,6 +263,14 @@ fn merged(old: &NodeStatus, given: &NodeStatus) -> NodeStatus {
     new.addresses = new.addresses.or_else(|| old.addresses.clone());
     new.capacity = new.capacity.or_else(|| old.capacity.clone());
     new.allocatable = new.allocatable.or_else(|| old.allocatable.clone());
+    // Clients write the extended resources, so an agent's lists lack them.
+    for (list, stored) in
+        [(&mut new.capacity, &old.capacity), (&mut new.allocatable, &old.allocatable)]
+    {
+        for (name, amount) in stored.iter().flatten().filter(|(name, _)| pod::is_extended(name)) {
+            list.get_or_insert_default().entry(name.clone()).or_insert_with(|| amount.clone());
+        }
+    }
     new.node_info = new.node_info.or_else(|| old.node_info.clone());
     new.images = new.images.or_else(|| old.images.clone());
     new.daemon_endpoints = new.daemon_endpoints.or_else(|| old.daemon_endpoints.clone());

@@ -75,3 +75,13 @@ fn rollback_withdraws_declared_features() {
     assert_eq!(merged(&NodeStatus::default(), &declared), declared);
     assert_eq!(merged(&declared, &NodeStatus::default()).declared_features, None);
 }
+
+#[test]
+fn registration_keeps_extended_resources() {
+    let with = |list: Value| -> NodeStatus {
+        serde_json::from_value(json!({"capacity": list, "allocatable": list})).unwrap()
+    };
+    let old = with(json!({"cpu": "2", "ephemeral-storage": "1Gi", "example.com/dongle": "2"}));
+    let new = merged(&old, &with(json!({"cpu": "4"})));
+    assert_eq!(new, with(json!({"cpu": "4", "example.com/dongle": "2"})));
+}

@@ -8,6 +8,7 @@ mod create;
 pub(crate) mod delete;
 pub(crate) mod events;
 pub(crate) mod evict;
+mod extended_resources;
 pub(crate) mod images;
 mod own_keys;
 mod own_kinds;

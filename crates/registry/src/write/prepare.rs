@@ -4,7 +4,7 @@
 use quorate_objects::{FieldError, Invalid, Kind, count, kinds, semantic};
 use serde_json::Value;
 
-use super::{own_keys, resize, signing_request, status_metadata, strategy};
+use super::{extended_resources, own_keys, resize, signing_request, status_metadata, strategy};
 use crate::error::RegistryError;
 use crate::object::{metadata_mut, now_text};
 use crate::options::{Subresource, WriteOptions};
@@ -122,6 +122,10 @@ pub(super) fn merge_update(
         }
         let old = defaulted.as_ref().unwrap_or(old);
         crate::patch::apply::record(kind, &mut new, old, manager, subresource);
+    }
+    // After the fields are recorded, so that the writer does not come to own `allocatable`.
+    if *kind == kinds::NODE && subresource == Subresource::Status {
+        extended_resources::follow_capacity(&mut new, old);
     }
     if let Some(template) = untouched {
         new["spec"]["template"].clone_from(template);

@@ -1,0 +1,31 @@
+#![allow(clippy::unwrap_used)]
+
+use quorate_store::MemoryStore;
+use serde_json::json;
+use tokio_util::sync::CancellationToken;
+
+use crate::{Registry, RegistryOptions, WriteOptions};
+
+#[tokio::test]
+async fn allocatable_follows_extended_capacity() {
+    let registry =
+        Registry::start(MemoryStore::new(), RegistryOptions::default(), CancellationToken::new());
+    let options = WriteOptions::default();
+    let mut node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
+    registry.create(node.clone(), &options).await.unwrap();
+    let list = |cpu: &str, dongles: Option<&str>| match dongles {
+        Some(count) => json!({"cpu": cpu, "example.com/dongle": count}),
+        None => json!({"cpu": cpu}),
+    };
+    for (capacity, given, stored) in [
+        (Some("2"), None, Some("2")),
+        (Some("4"), Some("2"), Some("4")),
+        (Some("8"), Some("6"), Some("6")),
+        (Some("8"), Some("6"), Some("6")),
+        (None, Some("6"), None),
+    ] {
+        node["status"] = json!({"capacity": list("2", capacity), "allocatable": list("1", given)});
+        let written = registry.update_status(node.clone(), &options).await.unwrap().value();
+        assert_eq!(written["status"]["allocatable"], list("1", stored), "{capacity:?}");
+    }
+}
