@@ -2,6 +2,7 @@
 //! readiness and liveness probes, and the postStart and preStop hooks.
 
 pub mod prober;
+mod redirect;
 mod tls;
 
 use std::collections::BTreeMap;
@@ -29,6 +30,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 use tracing::debug;
 
+use self::redirect::Url;
 use super::budget::Budget;
 use super::env::{EnvError, expand};
 
@@ -36,6 +38,8 @@ use super::env::{EnvError, expand};
 const DEFAULT_PERIOD_SECONDS: i32 = 10;
 const DEFAULT_TIMEOUT_SECONDS: i32 = 1;
 const DEFAULT_FAILURE_THRESHOLD: i32 = 3;
+/// An HTTP probe fails at this many redirects, as in Kubernetes.
+const MAX_REDIRECTS: usize = 10;
 /// How much of the exec output's tail, where the error usually is, goes into a failure message.
 /// With its prefix, the message still fits in an Event.
 const MAX_OUTPUT_BYTES: usize = 900;
@@ -111,6 +115,9 @@ impl Counter {
     }
 }
 
+/// The result of a check. A success may carry a warning.
+type Outcome = Result<Option<String>, ProbeError>;
+
 /// Why a check did not succeed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum ProbeError {
@@ -146,13 +153,14 @@ impl From<RuntimeError> for ProbeError {
     }
 }
 
-/// Runs a probe periodically. Calls `failed` for every failure, and `verdict` for every result that
-/// has reached its threshold; stops when `verdict` returns true. Inconclusive probes are not
-/// counted, nor are failures while a backup pauses the pod.
+/// Runs a probe periodically. Calls `failed` for every failure, `warned` for every warning, and
+/// `verdict` for every result that has reached its threshold; stops when `verdict` returns true.
+/// Inconclusive probes are not counted, nor are failures while a backup pauses the pod.
 pub async fn watch(
     target: &Target,
     probe: &Probe,
     failed: impl Fn(&str),
+    warned: impl Fn(&str),
     mut verdict: impl FnMut(Result<(), String>) -> bool,
 ) {
     let timing = ProbeTiming::of(probe);
@@ -164,7 +172,11 @@ pub async fn watch(
         ticks.tick().await;
         let begun = tokio::time::Instant::now();
         let result = match once(target, probe, timing.timeout).await {
-            Ok(()) => Ok(()),
+            Ok(None) => Ok(()),
+            Ok(Some(warning)) => {
+                warned(&warning);
+                Ok(())
+            }
             Err(_) if freezer::was_paused(&target.id, begun) => continue,
             Err(ProbeError::Container(message)) => {
                 failed(&message);
@@ -182,7 +194,7 @@ pub async fn watch(
 }
 
 /// Runs a probe once, with `limit` as its timeout.
-async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), ProbeError> {
+async fn once(target: &Target, probe: &Probe, limit: Duration) -> Outcome {
     let late = || format!("timed out after {limit:?}");
     if let Some(action) = &probe.exec {
         let action = &expanded(action, &target.container).map_err(|error| error.to_string())?;
@@ -198,7 +210,7 @@ async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), Pro
             started => started?,
         };
         if let Ok(ended) = timeout(limit, Box::pin(program.end())).await {
-            return ended;
+            return ended.map(|()| None);
         }
         // Blame the container only if the engine still responds; otherwise the engine may have
         // caused the timeout.
@@ -209,11 +221,11 @@ async fn once(target: &Target, probe: &Probe, limit: Duration) -> Result<(), Pro
         if let Some(action) = &probe.http_get {
             http(target, action).await
         } else if let Some(action) = &probe.tcp_socket {
-            tcp(target, action).await
+            tcp(target, action).await.map(|()| None)
         } else if let Some(action) = &probe.grpc {
-            grpc(target, action).await
+            grpc(target, action).await.map(|()| None)
         } else {
-            Ok(())
+            Ok(None)
         }
     };
     timeout(limit, Box::pin(check)).await.unwrap_or_else(|_| Err(late().into()))
@@ -241,7 +253,7 @@ pub async fn hook(target: &Target, handler: &LifecycleHandler) -> Result<(), Str
         let run = async { ExecProcess::start(target, action).await?.end().await };
         run.await.map_err(ProbeError::message)
     } else if let Some(action) = &handler.http_get {
-        http(target, action).await.map_err(ProbeError::message)
+        http(target, action).await.map(drop).map_err(ProbeError::message)
     } else if let Some(action) = &handler.tcp_socket {
         tcp(target, action).await.map_err(ProbeError::message)
     } else {
@@ -363,31 +375,46 @@ async fn tcp(target: &Target, action: &TCPSocketAction) -> Result<(), ProbeError
     connect(target, action.host.as_deref(), port).await.map(drop)
 }
 
-async fn http(target: &Target, action: &HTTPGetAction) -> Result<(), ProbeError> {
-    let port = port(&target.container, &action.port)?;
-    let stream = connect(target, action.host.as_deref(), port).await?;
+/// Follows redirects within the host. Any other redirect is a success with a warning.
+async fn http(target: &Target, action: &HTTPGetAction) -> Outcome {
     let host = action.host.clone().filter(|host| !host.is_empty());
     let host = host.unwrap_or_else(|| match target.ip {
         IpAddr::V4(ip) => ip.to_string(),
         IpAddr::V6(ip) => format!("[{ip}]"),
     });
-    if action.scheme.as_deref() == Some("HTTPS") {
-        // As in Kubernetes, probes do not verify the certificate.
-        let stream = tls::unverified(stream, &host).await.map_err(|e| e.to_string())?;
-        return Ok(request(stream, &host, port, action).await?);
+    let path = action.path.as_deref().unwrap_or("/");
+    let mut url = Url {
+        https: action.scheme.as_deref() == Some("HTTPS"),
+        host,
+        port: port(&target.container, &action.port)?,
+        path: if path.starts_with('/') { path.to_owned() } else { format!("/{path}") },
+    };
+    for _ in 0..MAX_REDIRECTS {
+        let stream = connect(target, action.host.as_deref(), url.port).await?;
+        let location = if url.https {
+            // As in Kubernetes, probes do not verify the certificate.
+            let stream = tls::unverified(stream, &url.host).await.map_err(|e| e.to_string())?;
+            Box::pin(request(stream, &url, action)).await?
+        } else {
+            Box::pin(request(stream, &url, action)).await?
+        };
+        let Some(location) = location else { return Ok(None) };
+        match url.follow(&location) {
+            Some(next) => url = next,
+            None => return Ok(Some(format!("Probe terminated redirects, Location: {location}"))),
+        }
     }
-    Ok(request(stream, &host, port, action).await?)
+    Err(format!("stopped after {MAX_REDIRECTS} redirects").into())
 }
 
+/// Sends one request. Returns the `Location` if the response is a redirect.
 async fn request(
     stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    host: &str,
-    port: u16,
+    url: &Url,
     action: &HTTPGetAction,
-) -> Result<(), String> {
-    let path = action.path.as_deref().unwrap_or("/");
-    let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
-    let mut request = hyper::Request::get(path)
+) -> Result<Option<String>, String> {
+    let Url { host, port, path, .. } = url;
+    let mut request = hyper::Request::get(path.as_str())
         .header("User-Agent", concat!("kube-probe/quorate-", env!("CARGO_PKG_VERSION")))
         .header("Accept", "*/*")
         .header("Connection", "close");
@@ -399,11 +426,14 @@ async fn request(
         request = request.header(&header.name, &header.value);
     }
     let request = request.body(String::new()).map_err(|e| e.to_string())?;
-    let status = http1::response_head(stream, request).await.map_err(|e| e.to_string())?.status();
-    if (200..400).contains(&status.as_u16()) {
-        Ok(())
-    } else {
-        Err(format!("HTTP probe failed with statuscode: {}", status.as_u16()))
+    let response = http1::response_head(stream, request).await.map_err(|e| e.to_string())?;
+    let location = response.headers().get("location").filter(|value| !value.is_empty());
+    match response.status().as_u16() {
+        301..=303 | 307 | 308 => {
+            Ok(location.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()))
+        }
+        code if (200..400).contains(&code) => Ok(None),
+        code => Err(format!("HTTP probe failed with statuscode: {code}")),
     }
 }
 

@@ -31,7 +31,8 @@ fn target(port: u16) -> (Arc<Fake>, Target) {
 
 /// Starts a server that replies to every request with `answer`. Returns its port and the requests
 /// that it receives.
-async fn server(answer: &'static str) -> (u16, tokio::sync::mpsc::UnboundedReceiver<String>) {
+async fn server(answer: &str) -> (u16, tokio::sync::mpsc::UnboundedReceiver<String>) {
+    let answer = answer.to_owned();
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let (sender, receiver) = tokio::sync::mpsc::unbounded_channel();
@@ -50,7 +51,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the message of a failure that counts against the container, and panics on any other
 /// result.
-fn bad(result: Result<(), ProbeError>) -> String {
+fn bad(result: Outcome) -> String {
     match result {
         Err(ProbeError::Container(message)) => message,
         other => panic!("{other:?}"),
@@ -111,11 +112,11 @@ async fn probes_report_success_failure_and_timeout() {
     let (port, _requests) = server("").await;
     let (fake, to) = target(port);
     let tcp = probe(json!({"tcpSocket": {"port": port}}));
-    assert_eq!(once(&to, &tcp, TEST_TIMEOUT).await, Ok(()));
+    assert_eq!(once(&to, &tcp, TEST_TIMEOUT).await, Ok(None));
     let nobody = probe(json!({"tcpSocket": {"port": "nobody"}}));
     assert!(bad(once(&to, &nobody, TEST_TIMEOUT).await).contains("nobody"));
     let exec = probe(json!({"exec": {"command": ["true"]}}));
-    assert_eq!(once(&to, &exec, TEST_TIMEOUT).await, Ok(()));
+    assert_eq!(once(&to, &exec, TEST_TIMEOUT).await, Ok(None));
     fake.state.lock().exec_code = 4;
     assert!(bad(once(&to, &exec, TEST_TIMEOUT).await).contains("exit code 4"));
     fake.state.lock().exec_output = vec!["traceback ".repeat(500).into(), "the error".into()];
@@ -146,7 +147,7 @@ async fn grpc_probe_follows_health_service() {
     tokio::spawn(serving);
     let (_, to) = target(port);
     let grpc = |port: u16| probe(json!({"grpc": {"port": port}}));
-    assert_eq!(once(&to, &grpc(port), TEST_TIMEOUT).await, Ok(()));
+    assert_eq!(once(&to, &grpc(port), TEST_TIMEOUT).await, Ok(None));
     reporter.set_service_status("", tonic_health::ServingStatus::NotServing).await;
     assert!(bad(once(&to, &grpc(port), TEST_TIMEOUT).await).contains("NOT_SERVING"));
     // Bound but not listening, so that no other test can take the port.
@@ -170,10 +171,16 @@ async fn watch_probes_until_callback_stops_it() {
         assert!(message.contains("exit code 1"), "{message}");
         heard.fetch_add(1, Ordering::Relaxed);
     };
-    watch(&to, &probe, failed, |result| {
-        assert!(result.is_err());
-        verdicts.fetch_add(1, Ordering::Relaxed) == 1
-    })
+    watch(
+        &to,
+        &probe,
+        failed,
+        |_| {},
+        |result| {
+            assert!(result.is_err());
+            verdicts.fetch_add(1, Ordering::Relaxed) == 1
+        },
+    )
     .await;
     // After the initial delay, three probes reach the first verdict and a fourth gives the second.
     assert_eq!(begun.elapsed().as_secs(), 7 + 3 * 5);
@@ -193,7 +200,7 @@ async fn engine_outage_does_not_fail_probe() {
     };
     let verdict = |_| verdicts.fetch_add(1, Ordering::Relaxed) == 0;
     let begun = tokio::time::Instant::now();
-    let mut watching = std::pin::pin!(watch(&to, &probe, failed, verdict));
+    let mut watching = std::pin::pin!(watch(&to, &probe, failed, |_| {}, verdict));
     // Probes run at 0, 5, 10 and 15 s.
     let away = timeout(Duration::from_secs(17), &mut watching).await;
     assert!(away.is_err(), "a verdict without any answer");
@@ -253,8 +260,43 @@ async fn paused_container_fails_no_probe() {
     let (probe, limit) = (probe(json!({"exec": {"command": ["x"]}})), Duration::from_secs(95));
     let record = dir.path().join("record");
     let pause = freezer::Pause::begin(Vec::new(), vec![to.id.clone()], limit, record).unwrap();
-    let mut verdict = Box::pin(watch(&to, &probe, |_| {}, |_| true));
+    let mut verdict = Box::pin(watch(&to, &probe, |_| {}, |_| {}, |_| true));
     assert!(timeout(limit, &mut verdict).await.is_err());
     drop(pause);
     verdict.await;
+}
+
+async fn redirected_to(location: &str) -> Outcome {
+    let answer = format!("HTTP/1.1 302 Found\r\nLocation: {location}\r\nContent-Length: 0\r\n\r\n");
+    let (port, _requests) = server(&answer).await;
+    once(&target(port).1, &probe(json!({"httpGet": {"port": port}})), TEST_TIMEOUT).await
+}
+
+#[tokio::test]
+async fn http_probe_follows_local_redirects() {
+    let (port, _requests) = server("HTTP/1.1 503 Busy\r\nContent-Length: 0\r\n\r\n").await;
+    assert!(bad(redirected_to(&format!("http://127.0.0.1:{port}/")).await).contains("503"));
+    let other_host = format!("http://localhost:{port}/");
+    assert!(redirected_to(&other_host).await.unwrap().unwrap().contains(&other_host));
+    assert_eq!(bad(redirected_to("/again").await), "stopped after 10 redirects");
+}
+
+#[test]
+fn resolves_redirect_locations() {
+    let base = Url { https: false, host: "pod".into(), port: 81, path: "/a/b?c=/d".into() };
+    for (location, expected) in [
+        ("/x?to=http://y#z", Some((false, 81, "/x?to=http://y"))),
+        ("./x", Some((false, 81, "/a/x"))),
+        ("../../x/.", Some((false, 81, "/x/"))),
+        ("?x", Some((false, 81, "/a/b?x"))),
+        ("https://pod", Some((true, 443, "/"))),
+        ("//pod:82/x", Some((false, 82, "/x"))),
+        ("//other/x", None),
+        ("ftp://pod/x", None),
+        ("/x y", None),
+    ] {
+        let next = base.follow(location);
+        let found = next.as_ref().map(|url| (url.https, url.port, url.path.as_str()));
+        assert_eq!(found, expected, "{location}");
+    }
 }

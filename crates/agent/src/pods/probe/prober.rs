@@ -127,6 +127,7 @@ impl Task {
                 &self.target,
                 probe,
                 |m| self.unhealthy("Startup", m),
+                |m| self.warn("Startup", m),
                 |result| {
                     alive = result.is_ok();
                     match result {
@@ -147,6 +148,7 @@ impl Task {
                 &self.target,
                 probe,
                 |m| self.unhealthy("Liveness", m),
+                |m| self.warn("Liveness", m),
                 |result| {
                     let Err(message) = result else { return false };
                     self.mark_failed("liveness", probe, message);
@@ -161,6 +163,7 @@ impl Task {
                 &self.target,
                 probe,
                 |m| self.unhealthy("Readiness", m),
+                |m| self.warn("Readiness", m),
                 |result| {
                     self.note(|probed| probed.ready = result.is_ok());
                     false
@@ -174,6 +177,11 @@ impl Task {
     fn unhealthy(&self, kind: &str, message: &str) {
         let part = Some((self.role, self.target.container.name.as_str()));
         self.events.warning(part, "Unhealthy", format!("{kind} probe failed: {message}"));
+    }
+
+    fn warn(&self, kind: &str, message: &str) {
+        let part = Some((self.role, self.target.container.name.as_str()));
+        self.events.warning(part, "ProbeWarning", format!("{kind} probe warning: {message}"));
     }
 
     fn note(&self, change: impl FnOnce(&mut ProbeState)) {
