@@ -4,7 +4,7 @@
 use axum::http::header::{CONTENT_SECURITY_POLICY, CONTENT_TYPE};
 use axum::http::request::Parts;
 use axum::http::{Method, StatusCode};
-use axum::response::{IntoResponse as _, Response};
+use axum::response::{IntoResponse as _, Redirect, Response};
 use quorate_dispatcher::streams;
 use quorate_proto::v1;
 use quorate_registry::ObjectKey;
@@ -16,11 +16,12 @@ use crate::rest::{Call, within};
 /// The port on which a kubelet serves these endpoints.
 const KUBELET_PORT: &str = "10250";
 /// The paths that are served, with their content types.
-const ENDPOINTS: [(&str, &str); 5] = [
+const ENDPOINTS: [(&str, &str); 6] = [
     ("healthz", "text/plain; charset=utf-8"),
     ("metrics", quorate_metrics::CONTENT_TYPE),
     ("metrics/cadvisor", quorate_metrics::CONTENT_TYPE),
     ("metrics/resource", quorate_metrics::CONTENT_TYPE),
+    ("pods", "application/json"),
     ("stats/summary", "application/json"),
 ];
 
@@ -37,6 +38,9 @@ impl Call {
             json!({"apiVersion": "v1", "kind": "NodeProxyOptions", "path": format!("/{path}")});
         let (key, options) = (ObjectKey::new(self.kind, "", node), self.client_options());
         self.rest.registry.admit_connect(&key, "proxy", &connection, &options).await?;
+        if path == "pods" {
+            return Ok(pods_of(node));
+        }
         let read = v1::NodeReadOptions { path: path.to_owned(), only_cpu_and_memory };
         let read = async {
             streams::read_node(&self.rest.nodes, node, read).await.map_err(StatusError::from)
@@ -45,6 +49,14 @@ impl Call {
         Ok(([(CONTENT_TYPE, content_type), (CONTENT_SECURITY_POLICY, "sandbox")], body)
             .into_response())
     }
+}
+
+/// Redirects to the list of a node's pods. Pod specs can hold passwords, so reading them takes the
+/// permission to list pods, which a metrics scraper need not have.
+fn pods_of(node: &str) -> Response {
+    let node: String = form_urlencoded::byte_serialize(node.as_bytes()).collect();
+    Redirect::temporary(&format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}"))
+        .into_response()
 }
 
 /// Extracts the node name from `NAME`, `NAME:PORT` or `SCHEME:NAME:PORT`.

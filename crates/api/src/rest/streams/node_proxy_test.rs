@@ -23,3 +23,10 @@ fn serves_only_read_only_endpoints() {
         assert!(error.message.contains("metrics/resource"), "{}", error.message);
     }
 }
+
+#[test]
+fn pods_redirect_to_the_list() {
+    let response = pods_of("n1&x");
+    assert_eq!(response.status(), StatusCode::TEMPORARY_REDIRECT);
+    assert_eq!(response.headers()["location"], "/api/v1/pods?fieldSelector=spec.nodeName%3Dn1%26x");
+}
