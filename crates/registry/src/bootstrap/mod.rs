@@ -130,9 +130,9 @@ impl Registry {
         }
     }
 
-    /// Creates missing default roles and bindings, and restores the rules of modified roles unless
-    /// they opt out with `rbac.authorization.kubernetes.io/autoupdate: "false"`. Writes nothing if
-    /// all are up to date.
+    /// Creates missing default roles and bindings, and restores the rules of roles and the subjects
+    /// of bindings unless they opt out with `rbac.authorization.kubernetes.io/autoupdate: "false"`.
+    /// Writes nothing if all are up to date.
     ///
     /// # Errors
     /// The same as [`Registry::create`] and [`Registry::update`].
@@ -142,15 +142,25 @@ impl Registry {
         for wanted in roles::all() {
             let kind = kind_of(&wanted)?;
             let name = wanted["metadata"]["name"].as_str().unwrap_or_default();
-            let done = match self.cache().get(kind, "", name) {
-                None => self.create(wanted, &options).await,
-                Some(found) if differs(&found.value(), &wanted) => {
-                    self.update(wanted, &options).await
-                }
-                Some(_) => continue,
+            let Some(found) = self.cache().get(kind, "", name) else {
+                self.create_if_missing(wanted, &options).await?;
+                continue;
             };
-            match done {
-                Ok(_) | Err(RegistryError::AlreadyExists { .. }) => {}
+            let is_binding = wanted["roleRef"].is_object();
+            let Some(object) = restored(found.value(), wanted) else { continue };
+            match self.update(object, &options).await {
+                Ok(_) => {}
+                Err(
+                    error @ (RegistryError::Fenced(_)
+                    | RegistryError::Timeout(_)
+                    | RegistryError::OutcomeUnknown(_)
+                    | RegistryError::Conflict { .. }),
+                ) => return Err(error),
+                // A full store, or a binding at the size limit, must not keep the controllers from
+                // starting. The next leader tries again.
+                Err(error) if is_binding => {
+                    tracing::warn!(name = found.name(), %error, "failed to restore default binding");
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -158,13 +168,26 @@ impl Registry {
     }
 }
 
-/// Whether a default role has been modified and allows auto-update. Always false for a binding, so
-/// subjects that users add to it are kept.
-fn differs(found: &Value, wanted: &Value) -> bool {
-    let keep = "rbac.authorization.kubernetes.io/autoupdate";
-    if found["metadata"]["annotations"][keep] == "false" {
-        return false;
+/// The update that a default role or binding needs, if any. A binding keeps added subjects.
+fn restored(mut found: Value, wanted: Value) -> Option<Value> {
+    if found["metadata"]["annotations"]["rbac.authorization.kubernetes.io/autoupdate"] == "false" {
+        return None;
     }
+    let Some(defaults) = wanted["subjects"].as_array() else {
+        return rules_differ(&found, &wanted).then_some(wanted);
+    };
+    let present = found["subjects"].as_array().map_or(&[][..], Vec::as_slice);
+    let missing: Vec<&Value> = defaults.iter().filter(|it| !present.contains(it)).collect();
+    // A binding that was recreated for another role must not grant that to the default subjects.
+    if missing.is_empty() || found["roleRef"] != wanted["roleRef"] {
+        return None;
+    }
+    let subjects: Value = present.iter().chain(missing).cloned().collect();
+    found["subjects"] = subjects;
+    Some(found)
+}
+
+fn rules_differ(found: &Value, wanted: &Value) -> bool {
     let same = |field: &str| {
         let empty = |value: &Value| value.is_null() || value.as_array().is_some_and(Vec::is_empty);
         found[field] == wanted[field] || (empty(&found[field]) && empty(&wanted[field]))
@@ -174,3 +197,7 @@ fn differs(found: &Value, wanted: &Value) -> bool {
         && found["metadata"]["annotations"][rbac::AGGREGATED_ANNOTATION].is_string();
     !((filled || same("rules")) && same("aggregationRule"))
 }
+
+#[cfg(test)]
+#[path = "bootstrap_test.rs"]
+mod tests;
