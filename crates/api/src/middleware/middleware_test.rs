@@ -233,6 +233,50 @@ async fn failed_logins_and_denials_are_audited() {
     assert!(!text.contains("wrong"), "{text}");
 }
 
+#[tokio::test]
+async fn streams_are_audited_at_both_ends() {
+    let master = Fixture::new();
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("audit.log");
+    let options =
+        AuditFileOptions { path: path.clone(), max_bytes: 1 << 20, max_backups: 1, max_age: None };
+    let log = AuditLog::to_file(options).unwrap();
+    // Responds with the request's body, including its trailers.
+    let echo = tower::service_fn(|request: Request<Body>| async {
+        Ok::<_, Infallible>(Response::new(request.into_body()))
+    });
+    let mut filter = master.layer(Some(log.clone())).layer(echo);
+    let mut expected = Vec::new();
+    for (uri, end, code) in [
+        ("/quorate.v1.Images/Push", Some(Code::Ok), Some(200)),
+        ("/quorate.v1.Images/Push", Some(Code::NotFound), Some(404)),
+        ("/quorate.v1.Images/Push", None, Some(499)),
+        ("/quorate.v1.Nodes/Exec", Some(Code::Unavailable), Some(503)),
+        ("/quorate.v1.Nodes/Exec", None, Some(200)),
+        ("/api/v1/secrets?watch=true", None, Some(200)),
+        ("/api/v1/pods?watch=true", None, None),
+    ] {
+        let trailers = end.map(|end| {
+            let headers = Status::new(end, "").into_http::<Body>().headers().clone();
+            Ok::<_, Infallible>(http_body::Frame::<Bytes>::trailers(headers))
+        });
+        let body = Body::new(http_body_util::StreamBody::new(futures::stream::iter(trailers)));
+        let request = by(&User::trusted()).uri(uri).header(GRPC.0, GRPC.1);
+        let response = filter.call(request.body(body).unwrap()).await.unwrap();
+        if let Some(code) = code {
+            let id = response.headers()["audit-id"].to_str().unwrap();
+            expected.push(json!([id, "ResponseStarted", 200]));
+            expected.push(json!([id, "ResponseComplete", code]));
+        }
+        axum::body::to_bytes(response.into_body(), 1024).await.unwrap();
+    }
+    log.flush().await;
+    let text = std::fs::read_to_string(path).unwrap();
+    let events = text.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let found = events.map(|it| json!([it["auditID"], it["stage"], it["responseStatus"]["code"]]));
+    assert_eq!(found.collect::<Vec<_>>(), expected, "{text}");
+}
+
 /// A tracing subscriber that collects audit log lines.
 #[derive(Clone, Default)]
 struct Lines(Arc<Mutex<Vec<String>>>);
@@ -297,4 +341,8 @@ async fn logs_mutations_including_impersonated_and_abandoned() {
     }
     call("GET", PODS, ("accept", "*/*")).await.unwrap();
     assert_eq!(line(), "");
+    let push = call("POST", "/quorate.v1.Images/Push", GRPC).await.unwrap();
+    assert!(line().contains("outcome=\"started\""));
+    drop(push);
+    assert!(line().contains("outcome=\"no answer\""));
 }

@@ -319,8 +319,7 @@ where
             let (method, path) = (&entry.method, &entry.path);
             tracing::debug!(%method, path, code, failed, elapsed = ?start.elapsed(), "request");
             let response = if failed { reword(response, path) } else { response };
-            let mut response = name_schema(observation.finish(response));
-            entry.answered(&mut response, &class);
+            let response = entry.answered(name_schema(observation.finish(response)), &class);
             // A stream is open until its body is dropped, not until its headers are sent.
             Ok(if class.stream && !failed {
                 attach_guard(response, permit.map(Permit::without_seat))

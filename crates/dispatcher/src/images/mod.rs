@@ -20,7 +20,7 @@ use quorate_proto::v1;
 use quorate_proto::v1::images_server::Images;
 use quorate_registry::{Consistency, Origin, PeerTopic, image_users};
 use quorate_serve::auth::call::{caller, forbidden, require};
-use quorate_serve::auth::{Attributes, User};
+use quorate_serve::auth::{Attributes, Target, User};
 use quorate_serve::error::{bad_request, registry_status, status, unavailable};
 use quorate_serve::limits::{Effect, within};
 use serde_json::Value;
@@ -70,7 +70,14 @@ impl ImagesService {
         Self(relay)
     }
 
-    fn require(&self, caller: Option<&User>, verb: &str, namespace: &str) -> Result<(), Status> {
+    /// Authorizes a call for the whole namespace. `image` is for the audit log.
+    fn require(
+        &self,
+        caller: Option<&User>,
+        verb: &str,
+        namespace: &str,
+        image: &str,
+    ) -> Result<(), Status> {
         let wanted = Attributes {
             verb: verb.into(),
             group: "quorate.dev".into(),
@@ -78,7 +85,9 @@ impl ImagesService {
             namespace: namespace.into(),
             ..Attributes::default()
         };
-        require(&self.0.shared.auth, caller, &wanted)
+        let decision = require(&self.0.shared.auth, caller, &wanted);
+        Target::note_name(image);
+        decision
     }
 }
 
@@ -100,7 +109,7 @@ impl Images for ImagesService {
         else {
             return Err(bad_request("a push must begin with a start message"));
         };
-        self.require(caller.as_deref(), "create", &start.namespace)?;
+        self.require(caller.as_deref(), "create", &start.namespace, &start.name)?;
         let relay = Arc::clone(&self.0);
         Ok(respond(&self.0.shared.cancel, move |responses| async move {
             push::run(&relay, start, requests, responses).await
@@ -111,7 +120,7 @@ impl Images for ImagesService {
         &self,
         request: Request<v1::ListImagesRequest>,
     ) -> Result<Response<v1::ListImagesResponse>, Status> {
-        self.require(caller(&request).as_deref(), "list", &request.get_ref().namespace)?;
+        self.require(caller(&request).as_deref(), "list", &request.get_ref().namespace, "")?;
         let (metadata, _, wanted) = request.into_parts();
         within(&metadata, Effect::Read, list(&self.0.shared, wanted)).await.map(Response::new)
     }
@@ -120,7 +129,8 @@ impl Images for ImagesService {
         &self,
         request: Request<v1::RemoveImageRequest>,
     ) -> Result<Response<v1::RemoveImageResponse>, Status> {
-        self.require(caller(&request).as_deref(), "delete", &request.get_ref().namespace)?;
+        let v1::RemoveImageRequest { namespace, name, .. } = request.get_ref();
+        self.require(caller(&request).as_deref(), "delete", namespace, name)?;
         let (metadata, _, wanted) = request.into_parts();
         within(&metadata, Effect::Write, Box::pin(remove(&self.0.shared, &wanted))).await?;
         Ok(Response::new(v1::RemoveImageResponse {}))

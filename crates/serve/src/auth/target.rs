@@ -28,12 +28,12 @@ impl Target {
         CURRENT.scope(target, handler)
     }
 
-    pub fn take(&self) -> Option<Attributes> {
-        self.object.lock().take()
+    pub fn object(&self) -> Option<Attributes> {
+        self.object.lock().clone()
     }
 
-    pub fn take_annotations(&self) -> Vec<(&'static str, String)> {
-        std::mem::take(&mut self.annotations.lock())
+    pub fn annotations(&self) -> Vec<(&'static str, String)> {
+        self.annotations.lock().clone()
     }
 
     /// Adds an annotation to the request's audit event.
@@ -48,6 +48,15 @@ impl Target {
     pub(super) fn note_authorization(wanted: &Attributes) {
         Self::update(|known| {
             known.get_or_insert_with(|| wanted.clone());
+        });
+    }
+
+    /// Records the name of a target that was authorized without one.
+    pub fn note_name(name: &str) {
+        Self::update(|known| {
+            if let Some(known) = known {
+                name.clone_into(&mut known.name);
+            }
         });
     }
 

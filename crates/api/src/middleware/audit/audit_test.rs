@@ -4,6 +4,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_client::{Client, ClientOptions, WriteOptions};
 use quorate_objects::kinds;
+use quorate_proto::v1::PushImageStart;
 use quorate_registry::{Registry, RegistryOptions};
 use quorate_store::MemoryStore;
 use serde_json::{Value, json};
@@ -79,4 +80,25 @@ async fn events_identify_objects_over_rest_and_grpc() {
         assert_eq!(event["user"]["username"], "system:admin");
         assert_eq!(event["sourceIPs"], json!(["127.0.0.1"]));
     }
+}
+
+#[tokio::test]
+async fn image_events_have_name_and_outcome() {
+    let log = Box::pin(audit(async |client| {
+        let (namespace, name) = ("default".to_owned(), "shop:1".to_owned());
+        let without_config = PushImageStart { namespace, name, ..PushImageStart::default() };
+        let mut push = client.push_image(without_config).await.unwrap();
+        push.events.next().await.unwrap_err();
+        client.remove_image("default", "shop:2", false).await.unwrap_err();
+    }))
+    .await;
+    let events = log.lines().map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let summary =
+        |it: Value| json!([it["stage"], it["objectRef"]["name"], it["responseStatus"]["code"]]);
+    let expected = json!([
+        ["ResponseStarted", "shop:1", 200],
+        ["ResponseComplete", "shop:1", 400],
+        ["ResponseComplete", "shop:2", 404],
+    ]);
+    assert_eq!(events.map(summary).collect::<Value>(), expected, "{log}");
 }

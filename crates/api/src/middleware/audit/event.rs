@@ -30,7 +30,6 @@ pub(super) struct PendingEvent {
     version: String,
     source: Option<IpAddr>,
     user_agent: Option<HeaderValue>,
-    stream: bool,
     pub target: Target,
 }
 
@@ -40,6 +39,8 @@ pub(super) struct Outcome<'a> {
     pub code: Option<u16>,
     /// Whether to record the request regardless of its target resource.
     pub is_notable: bool,
+    /// Whether a stream has only started, so that a second event follows.
+    pub is_open: bool,
 }
 
 impl PendingEvent {
@@ -56,7 +57,6 @@ impl PendingEvent {
             version: resource.map(|resource| resource.version).unwrap_or_default(),
             source: request.extensions().get::<Arc<Connection>>().map(|it| it.client.ip()),
             user_agent: request.headers().get(USER_AGENT).cloned(),
-            stream: class.stream,
         }
     }
 
@@ -67,37 +67,37 @@ impl PendingEvent {
     }
 
     /// Records the event if the request is notable, targets a Secret or is a failed login (rate
-    /// limited).
-    pub fn finish(&self, outcome: &Outcome<'_>) {
-        let target = self.target.take().filter(|target| target.path.is_empty());
+    /// limited). Returns whether it did.
+    pub fn record(&self, outcome: &Outcome<'_>) -> bool {
+        let target = self.target.object().filter(|target| target.path.is_empty());
         let is_secret =
             |it: &Attributes| it.group.is_empty() && it.resource == kinds::SECRET.plural;
         let is_failed_login = outcome.code == Some(401)
             || (self.uri.path() == ETCD_LOGIN && outcome.code.is_some_and(|code| code >= 400));
         let mut omitted = 0;
         if is_failed_login {
-            let Some(count) = self.log.admit_failed_login(Instant::now()) else { return };
+            let Some(count) = self.log.admit_failed_login(Instant::now()) else { return false };
             omitted = count;
         } else if !outcome.is_notable && !target.as_ref().is_some_and(is_secret) {
-            return;
+            return false;
         }
         let mut event = self.event(target.as_ref(), outcome);
         if omitted > 0 {
             event["annotations"] =
                 json!({"quorate.dev/omitted-failed-logins": omitted.to_string()});
         }
-        for (key, value) in self.target.take_annotations() {
+        for (key, value) in self.target.annotations() {
             event["annotations"][key] = value.into();
         }
         self.log.record(&event);
+        true
     }
 
     fn event(&self, target: Option<&Attributes>, outcome: &Outcome<'_>) -> Value {
-        let is_open = self.stream && outcome.code.is_some_and(|code| code < 400);
         let mut event = json!({
             "kind": "Event", "apiVersion": "audit.k8s.io/v1", "level": "Metadata",
             "auditID": self.id(),
-            "stage": if is_open { "ResponseStarted" } else { "ResponseComplete" },
+            "stage": if outcome.is_open { "ResponseStarted" } else { "ResponseComplete" },
             "requestURI": short(self.uri.path_and_query().map_or("/", |it| it.as_str())),
             "verb": short(target.map_or(&self.verb, |target| &target.verb)),
             "user": outcome.caller.map_or_else(|| json!({}), |it| user(it.authenticated_user())),
@@ -142,7 +142,7 @@ fn status(code: Option<u16>) -> Value {
         Some(code) => json!({"metadata": {}, "status": "Failure", "code": code}),
         None => json!({
             "metadata": {}, "status": "Failure", "code": 499,
-            "message": "the client left before the response; a write may have taken effect",
+            "message": "the client left before the response ended; a write may have taken effect",
         }),
     }
 }

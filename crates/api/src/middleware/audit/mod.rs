@@ -1,6 +1,6 @@
 //! Audit logging. Every mutating request logs one line in the master's log. With an [`AuditLog`],
 //! Kubernetes audit events are also written for mutating requests, Secret reads, failed logins and
-//! requests that the middleware denies.
+//! requests that the middleware denies. A stream has one event at its start and one at its end.
 
 mod event;
 mod file;
@@ -10,11 +10,13 @@ use std::sync::Arc;
 
 use axum::body::Body;
 use axum::http::header::USER_AGENT;
-use axum::http::{HeaderValue, Method, Request, Response};
+use axum::http::{HeaderMap, HeaderValue, Method, Request, Response};
+use http_body_util::BodyExt as _;
 use quorate_etcd_api as etcd;
 use quorate_registry::RegistryError;
 use quorate_serve::auth::{Caller, Target, User};
 use quorate_serve::kubernetes_status::StatusError;
+use quorate_serve::response_body::attach_guard;
 use tonic::Status;
 
 use super::RequestClass;
@@ -57,6 +59,15 @@ const UNAUDITED_PREFIXES: &[&str] = &[
     "/grpc.",
 ];
 
+/// Streams that succeed only by reaching their end. Any other is a session, which its client may
+/// close at any time.
+const TRANSFERS: &[&str] = &[
+    "/quorate.v1.Images/Push",
+    "/quorate.v1.Images/Fetch",
+    "/quorate.v1.Cluster/Snapshot",
+    "/etcdserverpb.Maintenance/Snapshot",
+];
+
 /// The audit record of one request. It is logged on drop, so a client cannot evade the log by
 /// disconnecting early.
 pub(crate) struct AuditEntry {
@@ -66,6 +77,8 @@ pub(crate) struct AuditEntry {
     changes: bool,
     /// Whether the middleware rejected the request.
     refused: bool,
+    /// The outcome that the master's log already has.
+    logged: Option<&'static str>,
     /// The response's HTTP status, and the effective status (the HTTP equivalent of a gRPC error
     /// code).
     answer: Option<(u16, u16)>,
@@ -88,7 +101,16 @@ impl AuditEntry {
         };
         let event = log.map(|log| Box::new(PendingEvent::new(log, request, class)));
         let (method, path) = (method.clone(), uri.path().to_owned());
-        Self { caller: None, method, path, changes, refused: false, answer: None, event }
+        Self {
+            caller: None,
+            method,
+            path,
+            changes,
+            refused: false,
+            logged: None,
+            answer: None,
+            event,
+        }
     }
 
     /// The record of a write that the leader makes for the author of a release.
@@ -118,12 +140,53 @@ impl AuditEntry {
         self.event.as_ref().map(|event| event.target.clone())
     }
 
-    /// Records the response status and adds the `audit-id` header.
-    pub(super) fn answered(mut self, response: &mut Response<Body>, class: &RequestClass) {
+    /// Records a handler's response. An audited stream keeps the entry until it ends.
+    pub(super) fn answered(
+        mut self,
+        mut response: Response<Body>,
+        class: &RequestClass,
+    ) -> Response<Body> {
+        self.note_response(&mut response, class);
+        if !class.stream || self.answer.is_some_and(|(_, code)| code >= 400) {
+            return response;
+        }
+        if !self.record(true) {
+            self.discard();
+            return response;
+        }
+        if !class.grpc {
+            return attach_guard(response, self);
+        }
+        if self.is_transfer() {
+            self.answer = None;
+        }
+        response.map(|body| {
+            Body::new(body.map_frame(move |frame| {
+                if let Some(trailers) = frame.trailers_ref() {
+                    self.note_grpc_status(trailers);
+                }
+                frame
+            }))
+        })
+    }
+
+    fn is_transfer(&self) -> bool {
+        TRANSFERS.contains(&self.path.as_str())
+    }
+
+    fn note_grpc_status(&mut self, headers: &HeaderMap) {
+        if let Some(status) = Status::from_header_map(headers) {
+            self.answer = Some((200, etcd::http_code(status.code()).as_u16()));
+        }
+    }
+
+    /// Notes the response status and adds the `audit-id` header.
+    fn note_response(&mut self, response: &mut Response<Body>, class: &RequestClass) {
         let code = response.status().as_u16();
-        let call = class.grpc.then(|| Status::from_header_map(response.headers())).flatten();
-        let failure = call.map(|status| status.code()).filter(|code| *code != tonic::Code::Ok);
-        self.answer = Some((code, failure.map_or(code, |code| etcd::http_code(code).as_u16())));
+        self.answer = Some((code, code));
+        if class.grpc {
+            self.note_grpc_status(response.headers());
+        }
         if let Some(Ok(id)) = self.event.as_ref().map(|event| HeaderValue::try_from(event.id())) {
             response.headers_mut().insert("audit-id", id);
         }
@@ -132,37 +195,48 @@ impl AuditEntry {
     /// Records a request that failed authentication or path-level authorization.
     pub(super) fn refused(mut self, response: &mut Response<Body>, class: &RequestClass) {
         self.refused = true;
-        self.answered(response, class);
+        self.note_response(response, class);
     }
 
-    /// Skips auditing for a shed request: it had no effect, and a flood must not fill the log.
+    /// Skips auditing, as for a shed request: it had no effect, and a flood must not fill the log.
     pub fn discard(mut self) {
         (self.changes, self.event) = (false, None);
     }
-}
 
-impl Drop for AuditEntry {
-    fn drop(&mut self) {
-        let Self { caller, method, path, changes, refused, answer, event } = &*self;
-        if let Some(event) = event {
+    /// Writes the event, and the log line unless it would repeat the last one. Returns whether the
+    /// request is audited.
+    fn record(&mut self, is_open: bool) -> bool {
+        let Self { caller, method, path, changes, refused, logged, answer, event } = &*self;
+        let has_event = event.as_ref().is_some_and(|event| {
             let code = answer.map(|(_, code)| code);
             let is_notable = if *refused { code == Some(403) } else { *changes };
-            event.finish(&Outcome { caller: caller.as_ref(), code, is_notable });
-        }
+            event.record(&Outcome { caller: caller.as_ref(), code, is_notable, is_open })
+        });
         if !changes || *refused {
-            return;
+            return has_event;
         }
         let user = caller.as_ref().map(|caller| caller.authenticated_user().name.as_str());
         let acting_as = caller.as_ref().and_then(Caller::acting_as);
         let code = answer.map(|(code, _)| code);
         let outcome = match answer {
+            _ if is_open && self.is_transfer() => "started",
             Some((_, ..400)) => "done",
             Some(_) => "failed",
             None => "no answer",
         };
-        tracing::info!(
-            target: "quorate::audit", user, acting_as, %method, path, code, outcome, "audit"
-        );
+        if *logged != Some(outcome) {
+            tracing::info!(
+                target: "quorate::audit", user, acting_as, %method, path, code, outcome, "audit"
+            );
+        }
+        self.logged = Some(outcome);
+        true
+    }
+}
+
+impl Drop for AuditEntry {
+    fn drop(&mut self) {
+        self.record(false);
     }
 }
 
