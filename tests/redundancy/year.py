@@ -22,6 +22,7 @@ HOUR, DAY = 3600, 24 * 3600
 STEP_DAYS, LAST_DAY = 25, 400
 # The one step that falls into the last 30 days of a certificate that lasts a year.
 WARNING_DAY = 350
+TOKEN_DAYS = 365
 # More than the longest grace period, and less than the interval of backups.
 STALL_SECONDS = HOUR + 60
 # Long enough for the agents to reconnect, and for the leader to check their images.
@@ -78,6 +79,8 @@ class Year:
             self.offsets = memoryview(mmap.mmap(file.fileno(), 0)).cast("q")
         # Whatever is dated earlier belongs to an earlier step.
         self.horizon = ""
+        # The pod's earlier tokens, by the day of their issue.
+        self.tokens: dict[int, str] = {}
 
     def now(self) -> float:
         return time.time() + self.offsets[0]
@@ -177,12 +180,15 @@ class Year:
             needed = min((ends - begins) / 2, LAST_DAY * DAY)
             expect(ends - self.now() > needed, f"{file} of {machine} expires on {end}")
 
-    def expect_token(self, old: str) -> None:
-        for token, wanted in ((self.pod_token(), "200"), (old, "401")):
+    def expect_token(self, day: int) -> None:
+        current = self.pod_token()
+        expect(current not in self.tokens.values(), "the pod still has its old token")
+        for issued, token in {**self.tokens, day: current}.items():
+            wanted = "200" if day - issued < TOKEN_DAYS else "401"
             script = f"""curl -sS -m 10 -o /dev/null -w '%{{http_code}}' --cacert {PKI}/failover-ca.pem \
                 -H 'Authorization: Bearer {token}' https://127.0.0.1:7100/api"""
             code = self.sh(WORKER, script)
-            expect(code == wanted, f"a token got {code} instead of {wanted}")
+            expect(code == wanted, f"the token of day {issued} got {code} instead of {wanted}")
 
     def expect_backup(self, master: str) -> None:
         newest = max(self.backups(master))
@@ -210,11 +216,12 @@ class Year:
     def step(self, day: int) -> None:
         fleet = self.fleet
         self.litter()
-        token, logs = eventually("the pod's token", self.pod_token), self.files("log-archive")
+        self.tokens[day - STEP_DAYS] = eventually("the pod's token", self.pod_token)
+        logs = self.files("log-archive")
         self.advance(day)
         for machine in fleet.nodes:
             eventually("renewed certificates", partial(self.expect_certificates, machine))
-        eventually("a renewed token", partial(self.expect_token, token))
+        eventually("a renewed token", partial(self.expect_token, day))
         for master in fleet.masters:
             eventually(f"a backup of {master}", partial(self.expect_backup, master))
         eventually("a backup of the volume", self.expect_volume_backup)

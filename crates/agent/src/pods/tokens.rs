@@ -169,7 +169,7 @@ impl TokenCache {
         let answer = tokio::time::timeout(REQUEST_TIMEOUT, client.create_token(request)).await;
         let answer = answer.map_err(|_| TokenError::Timeout)?;
         let answer = answer?.into_inner();
-        // Masters grant exactly the requested lifetime or refuse. The expiry that they return is by
+        // Masters grant at least the requested lifetime or refuse. The expiry that they return is by
         // their own clock, so it is not used.
         let life = Duration::from_secs(seconds.unsigned_abs());
         Ok(CachedToken { token: answer.token, life, asked })

@@ -34,8 +34,9 @@ pub const MOUNT_PATH: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 pub const VOLUME_PREFIX: &str = "kube-api-access-";
 /// Name of the token volume that the agent adds for containers whose stored spec lacks the mount.
 pub const AGENT_VOLUME: &str = "kube-api-access";
-/// Kubernetes' lifetime for the token in that volume.
-const TOKEN_TTL_SECONDS: i64 = 3607;
+/// Kubernetes' lifetime for the token in that volume. Masters recognize the token by this odd
+/// value, and extend it.
+pub const TOKEN_TTL_SECONDS: i64 = 3607;
 
 /// The content of the token volume, with all defaults: the token, CA certificate and namespace.
 pub static PROJECTION: LazyLock<ProjectedVolumeSource> = LazyLock::new(|| {

@@ -11,7 +11,9 @@ use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
 use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::kinds;
-use quorate_objects::service_account::{KEY_FIELD, KEY_NAMESPACE, KEY_SECRET, PREVIOUS_KEY_FIELD};
+use quorate_objects::service_account::{
+    KEY_FIELD, KEY_NAMESPACE, KEY_SECRET, PREVIOUS_KEY_FIELD, TOKEN_TTL_SECONDS,
+};
 use quorate_operations::credentials::new_signing_key_secret;
 use quorate_registry::{DEFAULT_SERVICE_ACCOUNT, Object, Registry, RegistryError, WriteOptions};
 use ring::rand::{SecureRandom as _, SystemRandom};
@@ -28,6 +30,10 @@ const DEFAULT_SECONDS: i64 = 3600;
 /// Kubernetes' bounds on the requested lifetime; the maximum is 136 years.
 const MIN_SECONDS: i64 = 600;
 const MAX_SECONDS: i64 = 1 << 32;
+/// The real lifetime of a pod's automatic token, for programs that read it only once.
+const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
+/// How long that extension outlasts the grace period of a deleted pod.
+const DELETION_LEEWAY: i64 = 60;
 /// Tolerated clock skew between masters, in seconds.
 const LEEWAY: i64 = 5;
 /// Size of the cache of verified tokens: the number of workloads expected to use the API at once.
@@ -75,6 +81,9 @@ struct Bound {
     /// The pod's node, for whoever receives the token. The token does not depend on it.
     #[serde(skip_serializing_if = "Option::is_none")]
     node: Option<Reference>,
+    /// The requested expiry of an extended token.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warnafter: Option<i64>,
 }
 
 /// An object that a token is bound to. The token is valid only while the object exists.
@@ -125,6 +134,7 @@ impl TokenRequest {
 #[derive(Clone, Debug)]
 pub struct IssuedToken {
     pub token: String,
+    /// The requested expiry, also of an extended token, so that its holder renews it as usual.
     pub expires: Timestamp,
     pub audiences: Vec<String>,
     pub seconds: i64,
@@ -220,7 +230,7 @@ impl Tokens {
         if fitting.is_empty() {
             return Err(invalid("audience does not match"));
         }
-        Ok((self.bound_user(&claims)?, fitting))
+        Ok((self.bound_user(&claims, now)?, fitting))
     }
 
     /// Verifies a token's signature and returns its claims. Expiry and bound objects are not
@@ -253,19 +263,27 @@ impl Tokens {
 
     /// Returns the token's user if its service account and bound objects still exist with the same
     /// UIDs.
-    fn bound_user(&self, claims: &Claims) -> Result<User, TokenError> {
-        let Bound { namespace, serviceaccount: account, pod, secret, node } = &claims.bound;
+    fn bound_user(&self, claims: &Claims, now: i64) -> Result<User, TokenError> {
+        let Bound { namespace, serviceaccount: account, pod, secret, node, warnafter } =
+            &claims.bound;
         let same = |kind, reference: &Reference| {
             let found = self.registry.cache().get(kind, namespace, &reference.name);
-            found.is_some_and(|object| object.uid() == reference.uid)
+            found.filter(|object| object.uid() == reference.uid)
         };
-        if !same(&kinds::SERVICE_ACCOUNT, account) {
+        if same(&kinds::SERVICE_ACCOUNT, account).is_none() {
             return Err(invalid("its service account no longer exists"));
         }
-        if pod.as_ref().is_some_and(|pod| !same(&kinds::POD, pod)) {
-            return Err(invalid("its pod no longer exists"));
+        if let Some(pod) = pod {
+            let pod = same(&kinds::POD, pod).ok_or_else(|| invalid("its pod no longer exists"))?;
+            // A deleted pod can remain for good: on a lost node, or with a finalizer.
+            let deleted = pod.meta.deletion_timestamp.as_ref();
+            if deleted.is_some_and(|at| at.0.as_second() + DELETION_LEEWAY < now)
+                && warnafter.is_some_and(|at| at + LEEWAY < now)
+            {
+                return Err(invalid("it has expired, and its pod is deleted"));
+            }
         }
-        if secret.as_ref().is_some_and(|secret| !same(&kinds::SECRET, secret)) {
+        if secret.as_ref().is_some_and(|secret| same(&kinds::SECRET, secret).is_none()) {
             return Err(invalid("its Secret no longer exists"));
         }
         let mut user = User {
@@ -342,9 +360,11 @@ impl Tokens {
             some => some.to_vec(),
         };
         let now = quorate_objects::time::timestamp().as_second();
+        // Other audiences may verify a token offline, and would not notice that its pod is gone.
+        let is_extended = pod.is_some() && seconds == TOKEN_TTL_SECONDS && audiences == [AUDIENCE];
         let claims = Claims {
             aud: audiences.clone(),
-            exp: now + seconds,
+            exp: now + if is_extended { EXTENDED_SECONDS } else { seconds },
             iat: now,
             nbf: now,
             iss: ISSUER.into(),
@@ -359,6 +379,7 @@ impl Tokens {
                 pod,
                 secret,
                 node: node.flatten(),
+                warnafter: is_extended.then_some(now + seconds),
             },
         };
         let keys = self.ensured_keys().await?;
@@ -366,7 +387,7 @@ impl Tokens {
         header.kid = Some(keys.verifying.id.clone());
         let token = jsonwebtoken::encode(&header, &claims, &keys.signing)
             .map_err(|error| TokenError::Key(error.to_string()))?;
-        let expires = Timestamp::from_second(claims.exp)
+        let expires = Timestamp::from_second(now + seconds)
             .map_err(|error| TokenError::Key(error.to_string()))?;
         Ok(IssuedToken { token, expires, audiences, seconds })
     }

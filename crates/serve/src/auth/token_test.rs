@@ -3,7 +3,7 @@
 use jsonwebtoken::DecodingKey;
 use jsonwebtoken::jwk::JwkSet;
 use k8s_openapi::ByteString;
-use quorate_registry::{Consistency, RegistryOptions};
+use quorate_registry::{Consistency, DeleteOptions, RegistryOptions};
 use quorate_store::MemoryStore;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -38,8 +38,7 @@ async fn set_keys(registry: &Registry, current: &ByteString, previous: Option<&B
     registry.sync_cache(Consistency::Linearizable).await.unwrap();
 }
 
-#[tokio::test]
-async fn previous_key_verifies_tokens_until_removed() {
+async fn registry_with_account() -> Registry {
     let registry =
         Registry::start(MemoryStore::new(), RegistryOptions::default(), CancellationToken::new());
     registry.sync_cache(Consistency::Linearizable).await.unwrap();
@@ -47,6 +46,54 @@ async fn previous_key_verifies_tokens_until_removed() {
     let account = json!({"apiVersion": "v1", "kind": "ServiceAccount",
                          "metadata": {"name": "robot", "namespace": "default"}});
     registry.create(account, &WriteOptions::default()).await.unwrap();
+    registry
+}
+
+#[tokio::test]
+async fn automatic_token_is_extended_until_pod_deletion() {
+    let registry = Box::pin(registry_with_account()).await;
+    registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    let pod = json!({
+        "apiVersion": "v1", "kind": "Pod",
+        "metadata": {"name": "p", "namespace": "default", "finalizers": ["example.com/keep"]},
+        "spec": {"serviceAccountName": "robot", "containers": [{"name": "c", "image": "i"}]},
+    });
+    Box::pin(registry.create(pod, &WriteOptions::default())).await.unwrap();
+    let tokens = Tokens::new(registry.clone());
+    let automatic = || TokenRequest {
+        namespace: "default".into(),
+        account: "robot".into(),
+        seconds: Some(TOKEN_TTL_SECONDS),
+        pod: Some(("p".into(), String::new())),
+        ..TokenRequest::default()
+    };
+    let audiences = vec![AUDIENCE.to_owned(), "vault".to_owned()];
+    let mut all = Vec::new();
+    for (wanted, lifetime) in [
+        (automatic(), EXTENDED_SECONDS),
+        (TokenRequest { seconds: None, ..automatic() }, DEFAULT_SECONDS),
+        (TokenRequest { pod: None, ..automatic() }, TOKEN_TTL_SECONDS),
+        (TokenRequest { audiences, ..automatic() }, TOKEN_TTL_SECONDS),
+    ] {
+        let issued = Box::pin(tokens.issue(&wanted, None)).await.unwrap();
+        registry.sync_cache(Consistency::Linearizable).await.unwrap();
+        let claims = tokens.verified(&issued.token).unwrap();
+        assert_eq!(claims.exp - claims.iat, lifetime, "{wanted:?}");
+        assert_eq!(issued.expires.as_second() - claims.iat, wanted.lifetime());
+        all.push(claims);
+    }
+
+    let is_valid_after = |seconds: i64| tokens.bound_user(&all[0], all[0].iat + seconds).is_ok();
+    assert!(is_valid_after(2 * TOKEN_TTL_SECONDS));
+    let options = DeleteOptions::default();
+    Box::pin(registry.delete(&kinds::POD, "default", "p", &options)).await.unwrap();
+    registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    assert!(is_valid_after(TOKEN_TTL_SECONDS) && !is_valid_after(2 * TOKEN_TTL_SECONDS));
+}
+
+#[tokio::test]
+async fn previous_key_verifies_tokens_until_removed() {
+    let registry = Box::pin(registry_with_account()).await;
     let [first, second] = [(); 2].map(|()| new_signing_key_secret().unwrap());
     registry.create_typed(&first, &WriteOptions::default()).await.unwrap();
     let [first, second] = [first, second].map(|secret| secret.data.unwrap()[KEY_FIELD].clone());
