@@ -112,6 +112,13 @@ fn reference(one: &Job) -> ObjectReference {
     }
 }
 
+/// The names in `status.active` whose Jobs no longer exist.
+fn missing_jobs<'a>(owner: &'a CronJob, jobs: &[Arc<Job>]) -> Vec<&'a str> {
+    let listed = owner.status.iter().flat_map(|status| status.active.iter().flatten());
+    let missing = listed.filter(|listed| jobs.iter().all(|one| one.metadata.uid != listed.uid));
+    missing.filter_map(|listed| listed.name.as_deref()).collect()
+}
+
 impl CronJobs {
     fn jobs(&self, owner: &CronJob) -> Vec<Arc<Job>> {
         let uid = owner.metadata.uid.as_deref().unwrap_or_default();
@@ -235,6 +242,10 @@ impl CronJobs {
             && self.run(owner, active, at).await?
         {
             status.last_schedule_time = Some(Time(at));
+            if spec.concurrency_policy.as_deref() == Some("Replace") {
+                // The replaced Jobs must not count as missing. The next pass lists the new one.
+                status.active = None;
+            }
         }
         let wait = due.next.map(|next| next.duration_since(now).unsigned_abs() + TIMER_SLACK);
         Ok(wait)
@@ -283,6 +294,10 @@ impl Controller for CronJobs {
             let mut updated = CronJob::clone(&owner);
             updated.status = Some(status);
             self.context.update_status(&updated).await?;
+            for name in missing_jobs(&owner, &jobs) {
+                let text = format!("Active job went missing: {name}");
+                self.context.event(&*owner, EventType::Normal, "MissingJob", &text);
+            }
         }
         Ok(outcome?.map_or(Requeue::Done, Requeue::After))
     }

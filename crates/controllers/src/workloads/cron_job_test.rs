@@ -99,6 +99,8 @@ async fn two_runs(settings: serde_json::Value) -> [Vec<String>; 2] {
         // The first pass starts the run, and the second lists its Job as active.
         for _ in 0..2 {
             cluster.settle().await;
+            let owner = context.get::<CronJob>("default", "backup").unwrap();
+            assert!(missing_jobs(&owner, &controller.jobs(&owner)).is_empty());
             controller.reconcile(&key).await.unwrap();
         }
         cluster.settle().await;
@@ -107,6 +109,7 @@ async fn two_runs(settings: serde_json::Value) -> [Vec<String>; 2] {
         let active = owner.status.clone().unwrap().active.unwrap_or_default();
         let active: Vec<String> = active.into_iter().filter_map(|one| one.name).collect();
         assert_eq!(active, *names);
+        assert_eq!(missing_jobs(&owner, &[]), *names, "deleted Jobs count as missing");
     }
     runs
 }
