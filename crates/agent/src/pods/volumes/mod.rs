@@ -200,8 +200,8 @@ pub fn host_path(path: &Path, kind: &str) -> Result<PathBuf, VolumeError> {
     }
 }
 
-/// Content and mode of each file, by path within the volume.
-type Files = BTreeMap<String, (Vec<u8>, i32)>;
+/// Content, mode and owning user of each file, by path within the volume.
+type Files = BTreeMap<String, (Vec<u8>, i32, Option<u32>)>;
 
 fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, VolumeError> {
     if let Some(source) = &volume.config_map {
@@ -245,7 +245,10 @@ fn files(volume: &Volume, sources: &Sources<'_>) -> Result<Option<Files>, Volume
                 continue;
             }
             let token = token.ok_or(VolumeError::NoToken)?;
-            all.insert(source.path.clone(), (token.clone()?.into_bytes(), mode));
+            let is_root = nix::unistd::geteuid().is_root();
+            let (mode, user) =
+                service_account::token_access(sources.pod, &volume.name, mode, is_root);
+            all.insert(source.path.clone(), (token.clone()?.into_bytes(), mode, user));
         }
     }
     Ok(Some(all))
@@ -272,7 +275,7 @@ impl Sources<'_> {
         volume: &Volume,
         files: &Files,
     ) -> Result<Option<Reservation>, VolumeError> {
-        let each = files.iter().map(|(path, (content, _))| {
+        let each = files.iter().map(|(path, (content, ..))| {
             let parents = Footprint::DIRECTORY.times(path.matches('/').count() as u64);
             Footprint::of_file(content.len() as u64) + parents
         });
@@ -345,7 +348,7 @@ impl Sources<'_> {
         mode: i32,
     ) -> Result<(), VolumeError> {
         self.budget.charge(FILE_OVERHEAD_BYTES + content.len())?;
-        files.insert(path.to_owned(), (content.to_vec(), mode));
+        files.insert(path.to_owned(), (content.to_vec(), mode, None));
         Ok(())
     }
 
@@ -391,7 +394,7 @@ fn write_files(
     }
     safe_path::remove(&folder)?;
     fs::create_dir(&folder)?;
-    for (name, (content, mode)) in files {
+    for (name, (content, mode, user)) in files {
         let path = folder.join(name);
         if let Some(parent) = path.parent() {
             fs::create_dir_all(parent)?;
@@ -400,7 +403,8 @@ fn write_files(
         let readable = if group.is_some() && owner.is_none() { 0o440 } else { 0 };
         let mode = fs::Permissions::from_mode(mode.unsigned_abs() | readable);
         fs::set_permissions(&path, mode)?;
-        lchown(&path, owner.map(|owner| owner.user), owner.map(|owner| owner.group).or(group))?;
+        let user = owner.map(|owner| owner.user).or(*user);
+        lchown(&path, user, owner.map(|owner| owner.group).or(group))?;
     }
     let fresh = place.join("..data_new");
     let _ = fs::remove_file(&fresh);
@@ -445,7 +449,7 @@ fn link_names(place: &Path, files: &Files) -> io::Result<()> {
 
 fn version_of(files: &Files) -> String {
     let mut all = Vec::new();
-    for (name, (content, mode)) in files {
+    for (name, (content, mode, _)) in files {
         for part in [name.as_bytes(), content, &mode.to_le_bytes()] {
             all.extend_from_slice(&(part.len() as u64).to_le_bytes());
             all.extend_from_slice(part);

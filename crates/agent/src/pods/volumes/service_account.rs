@@ -12,11 +12,12 @@ use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, Volume, VolumeMount};
 use quorate_node_fs::safe_path;
+use quorate_objects::pod_extensions::volume_owner;
 use quorate_objects::service_account::{
     AGENT_VOLUME, MOUNT_PATH, PROJECTION, is_mount_path, is_token_volume,
 };
 
-use super::paths;
+use super::{disk, paths};
 use crate::pods::tokens::{TokenCache, TokenError};
 
 /// Returns the pod with a token volume for the containers that mount none, unless it already has a
@@ -93,6 +94,33 @@ pub async fn token_files(cache: &TokenCache, data_dir: &Path, pod: &Pod) -> Toke
         files.insert((volume.name.clone(), wanted.path.clone()), token);
     }
     files
+}
+
+/// The mode and owner of a token file. As in Kubernetes, it is private if the pod has an `fsGroup`,
+/// or all its containers have the same `runAsUser`. Only root can give a file to that user.
+pub(super) fn token_access(
+    pod: &Pod,
+    volume: &str,
+    mode: i32,
+    is_root: bool,
+) -> (i32, Option<u32>) {
+    // The agent's own volume serves ephemeral containers, which may run as any user.
+    if volume == AGENT_VOLUME || volume_owner(pod, volume).is_some() {
+        return (mode, None);
+    }
+    let user = common_user(pod).filter(|_| is_root);
+    let is_private = user.is_some() || disk::fs_group(pod).is_some();
+    (if is_private { 0o600 } else { mode }, user)
+}
+
+fn common_user(pod: &Pod) -> Option<u32> {
+    let spec = pod.spec.as_ref()?;
+    let of_pod = spec.security_context.as_ref().and_then(|it| it.run_as_user);
+    let all = spec.init_containers.iter().flatten().chain(&spec.containers);
+    let mut users =
+        all.map(|one| one.security_context.as_ref().and_then(|it| it.run_as_user).or(of_pod));
+    let first = users.next()??;
+    u32::try_from(first).ok().filter(|_| users.all(|user| user == Some(first)))
 }
 
 /// The token projections of a pod, each with its volume.

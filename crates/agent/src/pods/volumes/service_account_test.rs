@@ -85,3 +85,21 @@ async fn stored_volume_is_used_and_optional_after_reboot() {
     let mount = &completed["spec"]["ephemeralContainers"][0]["volumeMounts"][0];
     assert_eq!(mount["name"], AGENT_VOLUME);
 }
+
+#[test]
+fn token_is_private_to_common_user_or_fs_group() {
+    let user = json!({"runAsUser": 7});
+    let other = json!([{"name": "i", "securityContext": {"runAsUser": 8}}]);
+    for (spec, expected) in [
+        (json!({}), (0o644, None)),
+        (json!({"securityContext": user}), (0o600, Some(7))),
+        (json!({"securityContext": {"fsGroup": 9}}), (0o600, None)),
+        (json!({"securityContext": user, "initContainers": other}), (0o644, None)),
+        (json!({"initContainers": other}), (0o644, None)),
+    ] {
+        assert_eq!(token_access(&pod(&spec), "own", 0o644, true), expected, "{spec}");
+    }
+    let pod = pod(&json!({"securityContext": user}));
+    assert_eq!(token_access(&pod, "own", 0o644, false), (0o644, None));
+    assert_eq!(token_access(&pod, AGENT_VOLUME, 0o644, true), (0o644, None));
+}

@@ -10,7 +10,7 @@ use crate::pods::tokens::TokenError;
 
 fn files(list: &[(&str, &str)]) -> Files {
     list.iter()
-        .map(|(name, text)| ((*name).to_owned(), (text.as_bytes().to_vec(), 0o644)))
+        .map(|(name, text)| ((*name).to_owned(), (text.as_bytes().to_vec(), 0o644, None)))
         .collect()
 }
 
