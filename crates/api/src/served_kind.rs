@@ -204,7 +204,7 @@ impl ServedKind {
         }
         self.store(&mut value);
         let revision = &mut value["metadata"]["resourceVersion"];
-        if revision.is_null() || revision.as_str() == Some("") {
+        if revision.is_null() || matches!(revision.as_str(), Some("" | "0")) {
             *revision = old.revision.to_string().into();
         }
         Ok(value)

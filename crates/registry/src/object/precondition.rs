@@ -13,7 +13,7 @@ pub(crate) const MODIFIED_MESSAGE: &str =
 /// The revision in `metadata.resourceVersion`; `None` for an unconditional write.
 pub(crate) fn revision(key: &ObjectKey, value: &Value) -> Result<Option<u64>, RegistryError> {
     match value["metadata"]["resourceVersion"].as_str().unwrap_or_default() {
-        "" => Ok(None),
+        "" | "0" => Ok(None),
         text => text.parse().map(Some).map_err(|_| {
             let error = FieldError::invalid("metadata.resourceVersion", text, "must be a number");
             Invalid::new(key.kind, &key.name, vec![error]).into()

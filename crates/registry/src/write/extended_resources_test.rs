@@ -13,6 +13,8 @@ async fn allocatable_follows_extended_capacity() {
     let options = WriteOptions::default();
     let mut node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
     registry.create(node.clone(), &options).await.unwrap();
+    // As in Kubernetes, this makes the updates unconditional.
+    node["metadata"]["resourceVersion"] = json!("0");
     let list = |cpu: &str, dongles: Option<&str>| match dongles {
         Some(count) => json!({"cpu": cpu, "example.com/dongle": count}),
         None => json!({"cpu": cpu}),

@@ -45,7 +45,7 @@ impl Call {
         let is_required = self.kind.is_custom()
             || GROUPS.contains(&self.kind.group)
             || KINDS.contains(&self.kind.kind);
-        if !given.is_empty() || !is_required {
+        if !matches!(given, "" | "0") || !is_required {
             return Ok(());
         }
         // If the object does not exist, create-on-update or NotFound takes precedence.
