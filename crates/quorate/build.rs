@@ -1,4 +1,5 @@
 //! Sets `QUORATE_VERSION`, the text of `--version`: release, commit, and whether faults can be injected.
+//! `QUORATE_BUILD_COMMIT` is the commit alone. Other crates get it at run time, so no commit rebuilds them.
 
 use std::env;
 use std::process::Command;
@@ -29,5 +30,6 @@ fn main() {
     let commit = commit().unwrap_or_else(|| "unknown".to_owned());
     let faults = env::var_os("CARGO_FEATURE_FAULT_INJECTION").map_or("", |_| ", fault injection");
     let release = env!("CARGO_PKG_VERSION");
+    println!("cargo::rustc-env=QUORATE_BUILD_COMMIT={commit}");
     println!("cargo::rustc-env=QUORATE_VERSION={release} (commit {commit}{faults})");
 }

@@ -117,6 +117,8 @@ pub struct ApiOptions {
     pub tls: Option<Gate>,
     /// Version of the binary.
     pub version: String,
+    /// The commit that the binary was built from.
+    pub commit: &'static str,
     /// Agents with a different cluster ID are rejected.
     pub cluster_id: String,
     /// Implements `Scheduler.Explain` while this master is the leader.
@@ -146,6 +148,7 @@ impl ApiOptions {
             listen: listen.into(),
             tls: None,
             version: env!("CARGO_PKG_VERSION").to_owned(),
+            commit: "",
             cluster_id: cluster_id.into(),
             explain: None,
             what_if: None,
@@ -318,6 +321,7 @@ impl Server {
             registry: self.registry.clone(),
             store: Arc::clone(&self.store),
             version: self.options.version.clone(),
+            commit: self.options.commit,
             nodes: nodes.shared(),
             outbound: Outbound::start(&self.registry, nodes.shared()),
             backends: Backends::default(),

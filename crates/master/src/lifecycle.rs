@@ -105,7 +105,7 @@ async fn start_and_serve(
 async fn serve(
     args: &MasterArgs,
     store: &Arc<RaftStore>,
-    Prepared { secrets, backup, audit, founding, on_ready, restart }: Prepared,
+    Prepared { secrets, backup, audit, founding, on_ready, restart, commit }: Prepared,
     listener: Bound,
     shutdown: &CancellationToken,
     base: CancellationToken,
@@ -135,7 +135,7 @@ async fn serve(
     let pause = options.pause.clone();
     let api_options = ApiOptions {
         tls,
-        version: env!("CARGO_PKG_VERSION").to_owned(),
+        commit,
         explain: Some(explain(explainer)),
         what_if: Some(what_if(registry.clone(), shared.clone(), options.forecast())),
         etcd_admin: args.etcd_admin,

@@ -30,6 +30,7 @@ pub(crate) struct Prepared {
     pub founding: Founding,
     pub on_ready: Box<dyn FnOnce() + Send + Sync>,
     pub restart: Handler,
+    pub commit: &'static str,
 }
 
 impl MasterOptions {
@@ -55,9 +56,23 @@ impl MasterOptions {
         store_options.find_backup = FindBackup(Arc::new(move |cluster| backups.newest(cluster)));
         let audit = args.audit.open()?;
         let on_ready = Box::new(on_ready);
-        let prepared =
-            Prepared { secrets, backup, audit, founding, on_ready, restart: unsupported };
+        let prepared = Prepared {
+            secrets,
+            backup,
+            audit,
+            founding,
+            on_ready,
+            restart: unsupported,
+            commit: "",
+        };
         Ok(Self { args, store_options, prepared, raft })
+    }
+
+    /// Sets the commit that `/version` reports.
+    #[must_use]
+    pub fn with_commit(mut self, commit: &'static str) -> Self {
+        self.prepared.commit = commit;
+        self
     }
 
     /// Lets an upgrade restart this master.

@@ -43,7 +43,8 @@ pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
         managed: args.tls_dir.as_deref().is_some_and(|pki| is_installed(pki, &args.cluster_id)),
     };
     let options = MasterOptions::load(args, installation, raft, systemd::ready).await?;
-    let options = options.with_restart(crate::restart::master);
+    let options =
+        options.with_restart(crate::restart::master).with_commit(env!("QUORATE_BUILD_COMMIT"));
     systemd::status("waiting for free disk space");
     match signal.run_until_cancelled(options.wait_for_disk_space()).await {
         Some(waited) => waited?,

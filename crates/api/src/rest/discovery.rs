@@ -6,14 +6,17 @@ use std::sync::Arc;
 use axum::http::header::CONTENT_TYPE;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::response::Response;
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use quorate_objects::{Kind, kinds};
 use quorate_serve::auth::Review;
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use serde_json::{Value, json};
+use sha2::{Digest as _, Sha256};
 
-use super::metrics;
 use super::request::accept::{Accept, MediaType};
 use super::response::render::respond;
+use super::{components, metrics};
 use crate::versions::Version;
 
 /// The verbs that nearly every kind supports.
@@ -42,7 +45,7 @@ pub(super) struct RemoteVersion {
 }
 
 /// A resource or subresource as listed by discovery.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct ApiResource {
     pub group: &'static str,
     pub version: &'static str,
@@ -57,6 +60,8 @@ pub(super) struct ApiResource {
     pub verbs: &'static [&'static str],
     pub short_names: &'static [&'static str],
     pub categories: &'static [&'static str],
+    /// The kind in its storage version, for a resource that is stored.
+    pub stored: Option<&'static Kind>,
 }
 
 impl ApiResource {
@@ -87,6 +92,7 @@ impl ApiResource {
             verbs,
             short_names,
             categories,
+            stored: None,
         }
     }
 
@@ -106,6 +112,10 @@ impl ApiResource {
         if (self.kind.0, self.kind.1) != (self.group, self.version) {
             value["group"] = self.kind.0.into();
             value["version"] = self.kind.1.into();
+        }
+        if let Some(kind) = self.stored {
+            let hash = Sha256::digest(format!("{}/{}/{}", kind.group, kind.version, kind.kind));
+            value["storageVersionHash"] = STANDARD.encode(&hash[..8]).into();
         }
         if !self.short_names.is_empty() {
             value["shortNames"] = json!(self.short_names);
@@ -131,6 +141,7 @@ pub(super) fn served() -> Vec<ApiResource> {
             singular: kind.singular,
             short_names: kind.short_names,
             categories: kind.categories,
+            stored: Some(kind),
             ..ApiResource::part(place, kind.namespaced, "", own, verbs(kind))
         });
         if kind.has_status {
@@ -162,8 +173,17 @@ pub(super) fn served() -> Vec<ApiResource> {
     all.push(ApiResource::part(("", "v1", "serviceaccounts"), true, "token", token, CREATE_VERBS));
     all.extend(Review::ALL.iter().map(|(review, group, resource, kind)| {
         let place = (*group, "v1", *resource);
-        ApiResource::part(place, review.namespaced(), "", (*group, "v1", *kind), CREATE_VERBS)
+        ApiResource {
+            singular: place.2.trim_end_matches('s'),
+            ..ApiResource::part(place, review.namespaced(), "", (*group, "v1", *kind), CREATE_VERBS)
+        }
     }));
+    let (place, kind) = (("", "v1", components::RESOURCE), ("", "v1", "ComponentStatus"));
+    all.push(ApiResource {
+        singular: "componentstatus",
+        short_names: &["cs"],
+        ..ApiResource::part(place, false, "", kind, &["get", "list"])
+    });
     all.extend(metrics::served());
     all
 }
@@ -177,6 +197,7 @@ fn other_versions() -> impl Iterator<Item = ApiResource> {
             singular: kind.singular,
             short_names: kind.short_names,
             categories: kind.categories,
+            stored: Some(kind),
             ..ApiResource::part(place, kind.namespaced, "", own, verbs(kind))
         }];
         if kind.has_status {

@@ -49,3 +49,12 @@ fn accept_header_selects_aggregated_discovery() {
     assert_eq!(choose("application/json"), None);
     assert_eq!(choose("*/*"), None);
 }
+
+#[test]
+fn versions_share_the_storage_version_hash() {
+    let all = served();
+    let events = all.iter().filter(|one| one.resource == "events");
+    let hashes: Vec<Value> = events.map(|one| one.plain()["storageVersionHash"].take()).collect();
+    // The value of kube-apiserver.
+    assert_eq!(hashes, ["r2yiGXH7wu8="; 2]);
+}

@@ -75,7 +75,7 @@ async fn as_etcd(rest: &Rest) -> Response {
 }
 
 /// Runs a check and returns the failure reason, if any.
-async fn problem(rest: &Rest, check: &str) -> Option<&'static str> {
+pub(super) async fn problem(rest: &Rest, check: &str) -> Option<&'static str> {
     let (fails, reason) = match check {
         "caches" => (!rest.registry.cache().synced(), "watch cache not synced yet"),
         "data" => (

@@ -30,6 +30,7 @@ async fn rest(store: SharedStore) -> Rest {
         auth,
         store,
         version: "0.0.0".into(),
+        commit: "",
         nodes: nodes.shared(),
         backends: crate::rest::Backends::default(),
         outage: crate::rest::Outage::default(),
@@ -49,4 +50,15 @@ async fn partitioned_master_is_live_but_not_ready() {
     store.cut_off.store(true, Ordering::Relaxed);
     assert_eq!(code("/readyz/leader").await, StatusCode::INTERNAL_SERVER_ERROR);
     assert_eq!(code("/livez").await, StatusCode::OK);
+}
+
+#[tokio::test]
+async fn components_are_unhealthy_without_a_leader() {
+    let store = FaultyStore::new(MemoryStore::new());
+    let rest = rest(store.clone()).await;
+    for (is_cut_off, healthy) in [(false, "True"), (true, "False")] {
+        store.cut_off.store(is_cut_off, Ordering::Relaxed);
+        let components = rest.components().await;
+        assert!(components.iter().all(|one| one["conditions"][0]["status"] == healthy));
+    }
 }

@@ -5,6 +5,7 @@
 //! behaviour belongs to the kind's definition; only subresources are special-cased here.
 
 mod aggregation;
+mod components;
 mod discovery;
 mod health;
 mod issuer;
@@ -71,6 +72,7 @@ pub(crate) struct Rest {
     pub store: SharedStore,
     /// Version of the binary.
     pub version: String,
+    pub commit: &'static str,
     /// Node agent sessions, used to open streams to pods.
     pub nodes: nodes::Shared,
     /// Concurrency limit for exec, attach and port-forward sessions and proxied requests.
@@ -169,10 +171,13 @@ impl Rest {
 
     /// Serves non-resource paths: the dashboard, OpenAPI, issuer discovery, version and health.
     async fn plain(&self, parts: &Parts, query: &Query) -> Result<Response> {
-        if !matches!(parts.method, Method::GET | Method::HEAD) {
-            return Err(StatusError::no_resource());
-        }
         let path = parts.uri.path();
+        if !matches!(parts.method, Method::GET | Method::HEAD) {
+            return Err(match path {
+                "/version" => StatusError::method_not_allowed(),
+                _ => StatusError::no_resource(),
+            });
+        }
         if ui::is_ours(path) {
             return ui::serve(path).ok_or_else(StatusError::no_resource);
         }
@@ -200,7 +205,7 @@ impl Rest {
         let version = json!({
             "major": major, "minor": minor,
             "gitVersion": format!("v{major}.{minor}.0+quorate.{}", self.version),
-            "gitCommit": "", "gitTreeState": "", "buildDate": "",
+            "gitCommit": self.commit, "gitTreeState": "", "buildDate": "",
             "goVersion": "", "compiler": "rustc",
             // Clients of etcd's gRPC gateway read the etcd version from these fields.
             "etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION,
@@ -222,6 +227,9 @@ impl Rest {
             return self.review(review, &user, &request, &parts, body).await;
         }
         let ResourceRequest { group, version, resource, .. } = &request;
+        if group.is_empty() && version == "v1" && resource == components::RESOURCE {
+            return Box::pin(self.component_statuses(&request, &query, &parts.headers)).await;
+        }
         let measures = group == metrics::GROUP && version == metrics::VERSION;
         let mut other = Version::find(group, version, resource);
         if other.is_none() && !measures && find(group, version, resource).is_none() {
@@ -354,6 +362,11 @@ impl Call {
             // Only reads may span all namespaces.
             return Err(StatusError::method_not_allowed());
         }
+        if self.request.name.is_empty() && matches!(verb, "update" | "patch") {
+            return Err(StatusError::method_not_allowed());
+        }
+        // Nothing is written if the response cannot be rendered.
+        self.renderer()?;
         let part = match subresource {
             "" => Subresource::Main,
             "status" if self.kind.has_status => Subresource::Status,
@@ -379,6 +392,16 @@ impl Call {
             }
             _ => Err(StatusError::method_not_allowed()),
         }
+    }
+
+    /// The error for a subresource request that has no handler.
+    fn unhandled(&self) -> StatusError {
+        let ResourceRequest { group, resource, subresource, .. } = &self.request;
+        let wanted = (group.as_str(), resource.as_str(), subresource.as_str());
+        let exists = discovery::served()
+            .iter()
+            .any(|one| (one.group, one.resource, one.subresource) == wanted);
+        if exists { StatusError::method_not_allowed() } else { StatusError::no_resource() }
     }
 
     fn renderer(&self) -> Result<Renderer> {

@@ -635,3 +635,16 @@ async fn server_shutdown_closes_watches() {
     tokio::time::timeout(Duration::from_secs(15), master.stop_server()).await.unwrap();
     assert!(watch.next().await.is_none());
 }
+
+#[tokio::test]
+async fn component_statuses_are_served() {
+    let master = Master::start().await;
+    let http = Http::new(&master);
+    let all = "/api/v1/componentstatuses";
+    let (_, list) = http.get(&format!("{all}?fieldSelector=metadata.name%3Detcd-0")).await;
+    let (_, one) = http.get(&format!("{all}/etcd-0")).await;
+    assert_eq!(list["items"], json!([one]));
+    let (_, table) = http.get_as(all, TABLE).await;
+    assert_eq!(table["rows"][2]["cells"], json!(["scheduler", "Healthy", "ok"]));
+    assert_eq!(http.get(&format!("{all}/none")).await.0, StatusCode::NOT_FOUND);
+}

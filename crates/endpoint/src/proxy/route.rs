@@ -46,6 +46,7 @@ impl Route {
             ["api", _, rest @ ..] | ["apis", _, _, rest @ ..] => rest,
             _ => &[],
         };
+        let has_watch_prefix = matches!(resource, ["watch", _, ..]);
         let resource = match resource {
             ["namespaces", _, rest @ ..] if !rest.is_empty() => rest,
             resource => resource,
@@ -56,6 +57,7 @@ impl Route {
             ["pods", _, "portforward"] if is_core => Self::Pod(PodRoute::PortForward),
             _ if headers.contains_key(UPGRADE) && !is_websocket(headers) => Self::Opaque,
             ["pods", _, "log"] if is_core && method == Method::GET => Self::Pod(PodRoute::Log),
+            _ if method == Method::GET && has_watch_prefix => Self::Watch,
             [_, _, "proxy", ..] => Self::Opaque,
             _ if method == Method::GET && flag(uri, "watch") => Self::Watch,
             _ if is_websocket(headers) => Self::Opaque,
@@ -89,6 +91,9 @@ mod tests {
             ("GET", "/version", Route::Read),
             ("GET", "/api/v1/pods?watch=false", Route::Read),
             ("GET", "/api/v1/pods?watch", Route::Watch),
+            ("GET", "/api/v1/watch/nodes/proxy", Route::Watch),
+            ("GET", "/apis/apps/v1/watch/namespaces/a/deployments", Route::Watch),
+            ("GET", "/api/v1/namespaces/watch/pods", Route::Read),
             ("DELETE", "/api/v1/namespaces/proxy", Route::Write),
             ("PUT", "/api/v1/namespaces/a/finalize", Route::Write),
             ("POST", "/apis/apps/v1/namespaces/a/deployments", Route::Write),

@@ -21,6 +21,8 @@ pub(crate) enum ResponseFormat {
 pub(crate) struct Accept {
     pub form: ResponseFormat,
     pub yaml: bool,
+    /// Whether a table or metadata is wanted as `v1beta1`, which has the same fields as `v1`.
+    pub beta: bool,
 }
 
 /// One entry of an `Accept` header.
@@ -44,28 +46,42 @@ impl<'a> MediaType<'a> {
         self.params.iter().find(|(key, _)| *key == name).map_or("", |(_, value)| value)
     }
 
-    /// All entries of the header, in order.
+    fn quality(&self) -> f32 {
+        self.param("q").parse().unwrap_or(1.0)
+    }
+
+    fn wildcards(&self) -> usize {
+        self.essence.matches('*').count()
+    }
+
+    /// All entries of the header, preferred first: by `q`, then specific before wildcard, then as written.
     pub fn accepted(headers: &'a HeaderMap) -> Vec<Self> {
         let lines = headers.get_all(ACCEPT).iter().filter_map(|line| line.to_str().ok());
-        lines.flat_map(|line| line.split(',')).map(Self::parse).collect()
+        let mut entries: Vec<Self> =
+            lines.flat_map(|line| line.split(',')).map(Self::parse).collect();
+        entries.sort_by(|a, b| {
+            b.quality().total_cmp(&a.quality()).then(a.wildcards().cmp(&b.wildcards()))
+        });
+        entries
     }
 }
 
 impl Accept {
-    /// Selects the first supported entry of the `Accept` header.
+    /// Selects the preferred supported entry of the `Accept` header.
     ///
     /// # Errors
     /// 406 if no entry is supported.
     pub fn of(headers: &HeaderMap) -> Result<Self> {
-        Self::first(headers, |_| true)
+        Self::best(headers, |_| true)
     }
 
     /// Like [`Self::of`], for a response that has no table or metadata form.
     pub fn of_whole_object(headers: &HeaderMap) -> Result<Self> {
-        Self::first(headers, |accept| accept.form == ResponseFormat::Object)
+        Self::best(headers, |accept| accept.form == ResponseFormat::Object)
     }
 
-    fn first(headers: &HeaderMap, is_offered: fn(&Self) -> bool) -> Result<Self> {
+    /// Like [`Self::of`], among the offered formats.
+    pub fn best(headers: &HeaderMap, is_offered: fn(&Self) -> bool) -> Result<Self> {
         let accepted = MediaType::accepted(headers);
         if accepted.is_empty() {
             return Ok(Self::default());
@@ -77,6 +93,11 @@ impl Accept {
                 "only the following media types are accepted: application/json, application/yaml",
             )
         })
+    }
+
+    /// The `apiVersion` of a table or of metadata.
+    pub fn meta_version(self) -> &'static str {
+        if self.beta { "meta.k8s.io/v1beta1" } else { "meta.k8s.io/v1" }
     }
 
     pub fn content_type(self) -> &'static str {
@@ -97,13 +118,15 @@ fn choose(entry: &MediaType<'_>) -> Option<Accept> {
     };
     let form = match (entry.param("as"), entry.param("g"), entry.param("v")) {
         ("", _, _) => ResponseFormat::Object,
-        ("Table", "meta.k8s.io", "v1") => ResponseFormat::Table,
-        ("PartialObjectMetadata" | "PartialObjectMetadataList", "meta.k8s.io", "v1") => {
-            ResponseFormat::Partial
-        }
+        ("Table", "meta.k8s.io", "v1" | "v1beta1") => ResponseFormat::Table,
+        (
+            "PartialObjectMetadata" | "PartialObjectMetadataList",
+            "meta.k8s.io",
+            "v1" | "v1beta1",
+        ) => ResponseFormat::Partial,
         _ => return None,
     };
-    Some(Accept { form, yaml })
+    Some(Accept { form, yaml, beta: entry.param("v") == "v1beta1" })
 }
 
 #[cfg(test)]

@@ -105,6 +105,7 @@ impl Target {
         Ok(Some(match texts.as_slice() {
             ["api"] => Self::CoreVersions,
             ["apis"] => Self::Groups,
+            ["apis", "", ..] => return Err(StatusError::no_resource()),
             ["apis", group] => Self::Group((*group).to_owned()),
             ["api", version] => Self::Resources(String::new(), (*version).to_owned()),
             ["apis", group, version] => Self::Resources((*group).to_owned(), (*version).to_owned()),
@@ -122,6 +123,11 @@ fn resource(
     method: &Method,
     query: &Query,
 ) -> Result<Target> {
+    // `/watch/RESOURCE` is the older form of `/RESOURCE?watch=true`.
+    let (has_watch_prefix, rest) = match rest {
+        ["watch", rest @ ..] if !rest.is_empty() => (true, rest),
+        _ => (false, rest),
+    };
     let (namespace, rest) = match rest {
         // The Namespace object itself, or one of its subresources.
         ["namespaces", _] | ["namespaces", _, "status" | "finalize"] => ("", rest),
@@ -135,10 +141,14 @@ fn resource(
         [resource, name, subresource @ ..] => (*resource, *name, subresource.join("/")),
         [] => return Err(StatusError::no_resource()),
     };
+    if has_watch_prefix && !subresource.is_empty() {
+        return Err(StatusError::no_resource());
+    }
     let proxied = subresource == PROXY;
-    let watch = !proxied && query.flag("watch")?;
+    let watch = has_watch_prefix || (!proxied && query.flag("watch")?);
     let verb = match (method.as_str(), name.is_empty()) {
         ("GET" | "HEAD", _) if watch => "watch",
+        _ if has_watch_prefix => return Err(StatusError::method_not_allowed()),
         ("GET" | "HEAD", true) => "list",
         ("GET" | "HEAD", false) => "get",
         ("POST", _) => "create",
@@ -173,10 +183,11 @@ pub(crate) fn is_stream(method: &Method, uri: &Uri) -> bool {
     let is_subresource = || {
         resource_request(&Method::GET, uri).is_some_and(|request| !request.subresource.is_empty())
     };
+    let is_watch = || resource_request(method, uri).is_some_and(|request| request.verb == "watch");
     ((CONNECT_SUBRESOURCES.contains(&last) || (last == "log" && on("follow"))) && is_subresource())
         // Matches `/api/v1/namespaces/NAMESPACE/RESOURCE/NAME/proxy`.
         || (path.starts_with("/api/") && path.split('/').nth(7) == Some(PROXY))
-        || (method == Method::GET && on("watch"))
+        || (method == Method::GET && is_watch())
 }
 
 /// Whether this is an exec, attach or port-forward request. The last path segment rules out most

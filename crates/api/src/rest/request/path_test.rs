@@ -137,3 +137,32 @@ fn classifies_streaming_and_public_paths() {
     assert!(is_public("/readyz/leader") && is_public("/version"));
     assert!(!is_public("/api/v1") && !is_public("/versions") && !is_public("/openapi/v3"));
 }
+
+#[test]
+fn watch_prefix_equals_watch_parameter() {
+    for base in ["/api/v1", "/apis/example.com/v1"] {
+        for path in ["pods", "nodes/a", "namespaces/a", "namespaces/a/pods", "namespaces/a/pods/b"]
+        {
+            for prefix in ["watch", "w%61tch"] {
+                let prefixed = format!("{base}/{prefix}/{path}?watch=false");
+                let usual = format!("{base}/{path}?watch=true");
+                assert_eq!(parse(Method::GET, &prefixed), parse(Method::GET, &usual));
+                assert!(is_stream(&Method::GET, &prefixed.parse().unwrap()), "{prefixed}");
+            }
+        }
+    }
+    assert_eq!(asked(Method::GET, "/api/v1/namespaces/watch/pods/watch").verb, "get");
+}
+
+#[test]
+fn watch_prefix_only_watches() {
+    for (method, path, code) in [
+        (Method::DELETE, "pods", 405),
+        (Method::GET, "pods/b/proxy", 404),
+        (Method::POST, "pods/b/exec", 404),
+    ] {
+        let uri: Uri = format!("/api/v1/watch/namespaces/a/{path}").parse().unwrap();
+        let error = Target::parse(&method, &uri, &Query::of(&uri)).unwrap_err();
+        assert_eq!(error.code.as_u16(), code, "{path}");
+    }
+}

@@ -85,7 +85,7 @@ impl Renderer {
         quorate_serve::auth::Target::note_response(object.name());
         match self.accept.form {
             ResponseFormat::Object => Ok(self.json(object).to_vec()),
-            ResponseFormat::Partial => partial(object).map(String::into_bytes),
+            ResponseFormat::Partial => partial(object, self.accept).map(String::into_bytes),
             ResponseFormat::Table => {
                 let meta = json!({"resourceVersion": object.revision.to_string()});
                 self.table(&meta, object, true)
@@ -96,17 +96,16 @@ impl Renderer {
     /// The JSON of a list or table up to its first item. `columns` adds a table's column
     /// definitions.
     pub fn list_head(&self, meta: &Value, columns: bool) -> String {
+        let version = self.accept.meta_version();
         let (api_version, kind) = match self.accept.form {
             ResponseFormat::Table => {
                 let definitions = if columns { columns_of(self.shown()) } else { json!([]) };
                 return format!(
-                    "{{\"kind\":\"Table\",\"apiVersion\":\"meta.k8s.io/v1\",\"metadata\":{meta},\
+                    "{{\"kind\":\"Table\",\"apiVersion\":\"{version}\",\"metadata\":{meta},\
                      \"columnDefinitions\":{definitions},\"rows\":["
                 );
             }
-            ResponseFormat::Partial => {
-                ("meta.k8s.io/v1".to_owned(), "PartialObjectMetadataList".to_owned())
-            }
+            ResponseFormat::Partial => (version.to_owned(), "PartialObjectMetadataList".to_owned()),
             ResponseFormat::Object => (self.api_version(), format!("{}List", self.kind.kind)),
         };
         format!(
@@ -121,9 +120,11 @@ impl Renderer {
     pub fn list_item(&self, object: &Object) -> Result<Bytes> {
         let included = match (self.accept.form, self.include) {
             (ResponseFormat::Object, _) => return Ok(self.json(object)),
-            (ResponseFormat::Partial, _) => return partial(object).map(Bytes::from),
+            (ResponseFormat::Partial, _) => return partial(object, self.accept).map(Bytes::from),
             (ResponseFormat::Table, IncludeObject::None) => Bytes::new(),
-            (ResponseFormat::Table, IncludeObject::Metadata) => partial(object)?.into(),
+            (ResponseFormat::Table, IncludeObject::Metadata) => {
+                partial(object, self.accept)?.into()
+            }
             (ResponseFormat::Table, IncludeObject::Object) => self.json(object),
         };
         let field = if included.is_empty() { "" } else { ",\"object\":" };
@@ -160,20 +161,21 @@ impl Renderer {
         if initial {
             meta["annotations"] = json!({"k8s.io/initial-events-end": "true"});
         }
+        let version = self.accept.meta_version();
         let value = match self.accept.form {
             ResponseFormat::Object => json!({
                 "kind": self.kind.kind, "apiVersion": self.api_version(), "metadata": meta,
             }),
             ResponseFormat::Partial => json!({
-                "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": meta,
+                "kind": "PartialObjectMetadata", "apiVersion": version, "metadata": meta,
             }),
             ResponseFormat::Table => {
                 let object = json!({
-                    "kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1",
+                    "kind": "PartialObjectMetadata", "apiVersion": version,
                     "metadata": meta,
                 });
                 json!({
-                    "kind": "Table", "apiVersion": "meta.k8s.io/v1",
+                    "kind": "Table", "apiVersion": version,
                     "metadata": {"resourceVersion": revision.to_string()},
                     "columnDefinitions": [], "rows": [{"cells": [], "object": object}],
                 })
@@ -229,10 +231,11 @@ pub(in crate::rest) fn to_yaml(value: &Value) -> Result<String> {
 }
 
 /// Renders the object as `PartialObjectMetadata`.
-fn partial(object: &Object) -> Result<String> {
+fn partial(object: &Object, accept: Accept) -> Result<String> {
+    let version = accept.meta_version();
     let meta = object.metadata_json().map_err(StatusError::internal)?;
     Ok(format!(
-        "{{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"meta.k8s.io/v1\",\"metadata\":{meta}}}"
+        "{{\"kind\":\"PartialObjectMetadata\",\"apiVersion\":\"{version}\",\"metadata\":{meta}}}"
     ))
 }
 

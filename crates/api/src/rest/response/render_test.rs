@@ -18,7 +18,7 @@ fn renderer(form: ResponseFormat) -> Renderer {
     Renderer {
         kind: &kinds::CONFIG_MAP,
         version: None,
-        accept: Accept { form, yaml: false },
+        accept: Accept { form, ..Accept::default() },
         include: IncludeObject::Metadata,
         now: "2026-01-01T00:01:00Z".parse().unwrap(),
     }

@@ -32,13 +32,13 @@ impl Call {
             ("ephemeralcontainers" | "resize", "get") if self.kind == &kinds::POD => {
                 self.get().await
             }
-            _ => Err(StatusError::no_resource()),
+            _ => Err(self.unhandled()),
         }
     }
 
     pub(in crate::rest) async fn write_pod(&self, body: &Bytes) -> Result<Response> {
         if self.kind != &kinds::POD {
-            return Err(StatusError::no_resource());
+            return Err(self.unhandled());
         }
         let part = Subresource::EphemeralContainers;
         match (self.request.subresource.as_str(), self.request.verb) {
@@ -48,10 +48,7 @@ impl Call {
             ("resize", "update") => self.update(body, Subresource::Resize).await,
             ("binding", "create") => self.bind(body).await,
             ("eviction", "create") => self.evict(body).await,
-            ("binding" | "eviction" | "ephemeralcontainers" | "resize", _) => {
-                Err(StatusError::method_not_allowed())
-            }
-            _ => Err(StatusError::no_resource()),
+            _ => Err(self.unhandled()),
         }
     }
 

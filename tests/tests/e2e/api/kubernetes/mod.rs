@@ -1,11 +1,13 @@
 //! Differential test: the same writes to a master and to the real kube-apiserver must get the same
 //! verdict and the same defaults. The cases come from `manifests/differential/`, whose README lists
-//! the environment variables.
+//! the environment variables. `routes.rs` and `discovery.rs` compare what is served.
 
 mod cases;
 mod compare;
 mod data;
+mod discovery;
 mod report;
+mod routes;
 mod server;
 
 use std::time::Duration;
@@ -49,6 +51,16 @@ async fn validation_and_defaults_are_those_of_kubernetes() -> Result<()> {
         kubernetes: Server::connect(apiserver.kubeconfig()).await?,
         quorate: Server::connect(&std::fs::read_to_string(cluster.kubeconfig())?).await?,
     };
+    // Before the corpus adds its CRDs and APIServices.
+    wait_for("discovery is that of Kubernetes", CACHE_TIMEOUT, async || {
+        Box::pin(discovery::compare(&both)).await
+    })
+    .await?;
+    Box::pin(routes::compare(&both)).await?;
+    let version = both.quorate.fetch("GET", "/version", "*/*").await?.1.body;
+    let printed = cluster.quorate(&["--version"]).await?.ok()?;
+    let commit = version["gitCommit"].as_str().unwrap_or_default();
+    ensure!(!commit.is_empty() && printed.contains(commit), "{version} is not from {printed}");
     let report = Box::pin(both.run(&data, &cases)).await?;
 
     println!("{}", report.summary());

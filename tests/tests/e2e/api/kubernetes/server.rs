@@ -4,6 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
+use http_body_util::BodyExt as _;
 use kube::client::Body;
 use kube::config::{KubeConfigOptions, Kubeconfig};
 use serde_json::Value;
@@ -56,6 +57,28 @@ impl Server {
         let exists = answer.accepted() || answer.body["reason"] == "AlreadyExists";
         ensure!(exists, "failed to create {}: {answer}", object.id);
         Ok(())
+    }
+
+    /// Sends a request without a body. Returns the content type and the first JSON value, so that it
+    /// does not wait for the end of a watch.
+    pub async fn fetch(&self, method: &str, path: &str, accept: &str) -> Result<(String, Answer)> {
+        let request = http::Request::builder().method(method).uri(path).header("accept", accept);
+        let request = request.body(Body::empty())?;
+        let exchange = async {
+            let (head, mut frames) = self.client.send(request).await?.into_parts();
+            let media = head.headers.get("content-type").map_or(Ok(""), |value| value.to_str())?;
+            let (mut bytes, mut body) = (Vec::<u8>::new(), Value::Null);
+            while body.is_null()
+                && let Some(frame) = frames.frame().await
+            {
+                bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+                let first =
+                    serde_json::Deserializer::from_slice(&bytes).into_iter::<Value>().next();
+                body = first.and_then(Result::ok).unwrap_or_default();
+            }
+            anyhow::Ok((media.to_owned(), Answer { code: head.status.as_u16(), body }))
+        };
+        tokio::time::timeout(REQUEST_TIMEOUT, Box::pin(exchange)).await.context("no answer")?
     }
 
     async fn send(&self, case: &Case, query: &str) -> Result<Answer> {
