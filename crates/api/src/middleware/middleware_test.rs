@@ -206,6 +206,23 @@ async fn flow_control_objects_configure_the_limiter() {
 }
 
 #[tokio::test]
+async fn authenticated_version_requests_are_classified() {
+    let master = Fixture::new();
+    master.auth.catch_up().await;
+    let mut filter = master.layer(None).layer(tower::service_fn(succeed));
+    for (request, classified) in [
+        (by(&somebody("jane")).uri("/version"), true),
+        (by(&somebody("jane")).uri("/version/"), true),
+        (by(&somebody("jane")).uri("/readyz"), false),
+        (Request::builder().uri("/version"), false),
+    ] {
+        let response = filter.call(request.body(Body::empty()).unwrap()).await.unwrap();
+        assert_eq!(response.status(), StatusCode::OK);
+        assert_eq!(response.headers().contains_key("x-kubernetes-pf-flowschema-uid"), classified);
+    }
+}
+
+#[tokio::test]
 async fn failed_logins_and_denials_are_audited() {
     let master = Fixture::new();
     master.auth.catch_up().await;

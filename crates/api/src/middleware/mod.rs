@@ -116,6 +116,12 @@ impl RequestClass {
         Self { grpc, stream, public: !grpc && rest::is_public(path), kv }
     }
 
+    /// Whether the concurrency limits apply to an authenticated request. Health checks and the
+    /// dashboard's files bypass them.
+    fn is_limited(&self, path: &str) -> bool {
+        !self.public || path.trim_end_matches('/') == "/version"
+    }
+
     /// Adds a read timeout to the body of a unary gRPC call, because the handler and its deadline
     /// start only once the whole message has arrived.
     fn body<B>(&self, body: B) -> Body
@@ -274,8 +280,7 @@ where
             entry.refused(&mut refused, &class);
             return Box::pin(async move { Ok(observation.finish(*refused)) });
         }
-        // Public paths such as health checks bypass the concurrency limits.
-        let counted = entry.caller.as_ref().filter(|_| !class.public);
+        let counted = entry.caller.as_ref().filter(|_| class.is_limited(request.uri().path()));
         let (permit, schema) = counted.map(|it| self.shared.admit(&class, &request, it)).unzip();
         let (mut permit, schema) = (permit.transpose(), schema.flatten());
         let connection = request.extensions_mut().remove::<Arc<Connection>>();
