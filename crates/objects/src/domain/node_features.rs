@@ -46,6 +46,8 @@ pub enum Feature {
     Restarts,
     /// Understands `StreamRequest.resume_key`.
     ResumableStreams,
+    /// Finds a pod's runtime handler in its node affinity.
+    RuntimeAffinity,
     /// Runs holder pods, honours the holds of PVCs, and manages PVCs' subdirectories.
     VolumeAccess,
     /// Understands `StreamRequest.volume_backup`.
@@ -56,7 +58,7 @@ pub enum Feature {
 
 impl Feature {
     /// Every feature, sorted by name as Kubernetes requires of the list.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::AllPorts,
         Self::BackupChecks,
         Self::ChunkedAssignments,
@@ -76,6 +78,7 @@ impl Feature {
         Self::PushedImages,
         Self::Restarts,
         Self::ResumableStreams,
+        Self::RuntimeAffinity,
         Self::VolumeAccess,
         Self::VolumeBackups,
         Self::VolumeOwners,
@@ -103,6 +106,7 @@ impl Feature {
             Self::PushedImages => "QuoratePushedImages",
             Self::Restarts => "QuorateRestarts",
             Self::ResumableStreams => "QuorateResumableStreams",
+            Self::RuntimeAffinity => "QuorateRuntimeAffinity",
             Self::VolumeAccess => "QuorateVolumeAccess",
             Self::VolumeBackups => "QuorateVolumeBackups",
             Self::VolumeOwners => "QuorateVolumeOwners",

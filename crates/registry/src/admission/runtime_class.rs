@@ -3,8 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use k8s_openapi::api::core::v1::{Affinity, Node, NodeSelector, NodeSelectorTerm};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
+use quorate_objects::node_features::{Feature, supports};
 use quorate_objects::quantity::{Quantity, parsed};
 use quorate_objects::{kinds, runtime_handler};
 use serde_json::{Map, Value, json};
@@ -21,6 +23,7 @@ use crate::error::RegistryError;
 pub(crate) fn mutate(
     cache: &Cache,
     request: &AdmissionRequest<'_>,
+    has_version_4: bool,
     object: &mut Value,
 ) -> Result<(), RegistryError> {
     if *request.kind != kinds::POD || request.operation != Operation::Create {
@@ -28,8 +31,13 @@ pub(crate) fn mutate(
     }
     let class = object["spec"]["runtimeClassName"].as_str().filter(|name| !name.is_empty());
     let Some(class) = class else { return Ok(()) };
+    // Legacy: agents of 0.3 need the selector, and before version 4 any agent may be rolled back.
+    let by_affinity = has_version_4
+        && cache.list(&kinds::NODE, None).iter().all(|node| {
+            node.typed::<Node>().is_ok_and(|node| supports(&node, Feature::RuntimeAffinity))
+        });
     let merged = match cache.get(&kinds::RUNTIME_CLASS, "", class) {
-        Some(found) => merge(&mut object["spec"], &*found.typed::<RuntimeClass>()?),
+        Some(found) => merge(&mut object["spec"], &*found.typed::<RuntimeClass>()?, by_affinity),
         None => Err(format!("pod rejected: RuntimeClass \"{class}\" not found")),
     };
     merged.map_err(|problem| {
@@ -41,15 +49,22 @@ pub(crate) fn mutate(
 }
 
 /// Merges the class into a pod's `spec`, which must be a JSON object.
-fn merge(spec: &mut Value, class: &RuntimeClass) -> Result<(), String> {
+fn merge(spec: &mut Value, class: &RuntimeClass, by_affinity: bool) -> Result<(), String> {
     let fixed = class.overhead.as_ref().and_then(|overhead| overhead.pod_fixed.as_ref());
     merge_overhead(spec, fixed)?;
     let scheduling = class.scheduling.clone().unwrap_or_default();
-    if spec["nodeSelector"].is_null() {
+    let mut wanted = scheduling.node_selector.unwrap_or_default();
+    if by_affinity {
+        require_handler(spec, &class.handler);
+    } else {
+        let (key, value) = runtime_handler::label(&class.handler);
+        wanted.insert(key, value);
+    }
+    if spec["nodeSelector"].is_null() && !wanted.is_empty() {
         spec["nodeSelector"] = json!({});
     }
-    if let Some(selector) = spec["nodeSelector"].as_object_mut() {
-        merge_selector(selector, scheduling.node_selector.unwrap_or_default(), &class.handler)?;
+    if let Some(selector) = spec.get_mut("nodeSelector").and_then(Value::as_object_mut) {
+        merge_selector(selector, wanted, &class.handler)?;
     }
     for toleration in scheduling.tolerations.iter().flatten() {
         if spec["tolerations"].is_null() {
@@ -63,6 +78,29 @@ fn merge(spec: &mut Value, class: &RuntimeClass) -> Result<(), String> {
         }
     }
     Ok(())
+}
+
+/// Narrows the pod's required node affinity to the nodes that have the handler.
+fn require_handler(spec: &mut Value, handler: &str) {
+    let Ok(given) = serde_json::from_value::<Option<Affinity>>(spec["affinity"].clone()) else {
+        return;
+    };
+    let mut affinity = given.unwrap_or_default();
+    let wanted = runtime_handler::requirement(handler);
+    let only =
+        NodeSelectorTerm { match_expressions: Some(vec![wanted.clone()]), match_fields: None };
+    let node = affinity.node_affinity.get_or_insert_default();
+    let required = node
+        .required_during_scheduling_ignored_during_execution
+        .get_or_insert_with(|| NodeSelector { node_selector_terms: vec![only] });
+    for term in &mut required.node_selector_terms {
+        // An empty term matches no node, so adding to it would widen the choice.
+        let is_empty = term.match_expressions.iter().chain(&term.match_fields).all(Vec::is_empty);
+        if !is_empty && !term.match_expressions.iter().flatten().any(|one| *one == wanted) {
+            term.match_expressions.get_or_insert_default().push(wanted.clone());
+        }
+    }
+    spec["affinity"] = json!(affinity);
 }
 
 fn merge_overhead(
@@ -89,11 +127,9 @@ fn merge_overhead(
 
 fn merge_selector(
     selector: &mut Map<String, Value>,
-    mut wanted: BTreeMap<String, String>,
+    wanted: BTreeMap<String, String>,
     handler: &str,
 ) -> Result<(), String> {
-    let (key, value) = runtime_handler::label(handler);
-    wanted.insert(key, value);
     for (key, value) in wanted {
         if let Some(given) = selector.get(&key).and_then(Value::as_str)
             && given != value

@@ -1,7 +1,8 @@
 #![allow(clippy::unwrap_used)]
 
 use k8s_openapi::api::node::v1::RuntimeClass;
-use serde_json::json;
+use quorate_objects::runtime_handler::{of_pod, requirement};
+use serde_json::{Value, json};
 
 use super::merge;
 use crate::registry_test::fixture;
@@ -23,7 +24,7 @@ fn runtime_class_merge_is_idempotent() {
         "overhead": {"cpu": "1"}, "tolerations": [{"operator": "Exists"}],
     });
     for _ in 0..2 {
-        merge(&mut spec, &class()).unwrap();
+        merge(&mut spec, &class(), false).unwrap();
         assert_eq!(spec, wanted);
     }
 }
@@ -35,8 +36,36 @@ fn rejects_pod_conflicting_with_runtime_class() {
         (json!({"nodeSelector": {"pool": "b"}}), "pod.spec.nodeSelector[pool] = b"),
         (json!({"nodeSelector": {"runtime.quorate.dev/runc": "true"}}), "handler = runsc"),
     ] {
-        let error = merge(&mut spec, &class()).unwrap_err();
+        let error = merge(&mut spec, &class(), false).unwrap_err();
+        assert_eq!(merge(&mut spec, &class(), true).unwrap_err(), error);
         assert!(error.contains(wanted), "{error}");
+    }
+}
+
+#[test]
+fn handler_narrows_each_affinity_term() {
+    let affinity = |terms: Value| {
+        let required = json!({"nodeSelectorTerms": terms});
+        json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}})
+    };
+    let own = json!({"key": "runtime.quorate.dev/runc", "operator": "In", "values": ["true"]});
+    let added = requirement("runsc");
+    let term = json!({"matchExpressions": [own]});
+    let narrowed = json!({"matchExpressions": [own, added]});
+    for (given, wanted) in [
+        (Value::Null, affinity(json!([{"matchExpressions": [added]}]))),
+        (affinity(json!([term, {}, term])), affinity(json!([narrowed, {}, narrowed]))),
+    ] {
+        let mut spec = json!({"containers": [], "runtimeClassName": "gvisor", "affinity": given});
+        for _ in 0..2 {
+            merge(&mut spec, &class(), true).unwrap();
+            assert_eq!(spec["affinity"], wanted);
+            assert_eq!(spec["nodeSelector"], json!({"pool": "a"}));
+        }
+        assert_eq!(of_pod(&serde_json::from_value(spec.clone()).unwrap()), Ok(Some("runsc")));
+        // The selector of a gated pod may grow, which must not change its runtime.
+        spec["nodeSelector"]["runtime.quorate.dev/runc"] = json!("true");
+        assert!(of_pod(&serde_json::from_value(spec).unwrap()).is_err());
     }
 }
 
