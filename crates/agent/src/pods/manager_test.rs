@@ -323,7 +323,7 @@ async fn restarts_crashed_container_with_backoff() {
     fixture.manager.assign(&[Arc::new(pod("p", "Always", &["a"]))]);
     fixture.until("running", |fake, _| running(fake, "a")).await;
     let mut seen: Vec<Value> = Vec::new();
-    for restarts in [1, 2] {
+    for restarts in [1, 2, 3] {
         fixture.fake.exit("a", 2 + restarts);
         fixture
             .until("running again", |_, outbox| {
@@ -344,14 +344,14 @@ async fn restarts_crashed_container_with_backoff() {
         json!([3, null, null]),
         json!([null, null, 3]),
         json!([4, null, 3]),
-        json!([null, "CrashLoopBackOff", 4]),
         json!([null, null, 4]),
+        json!([5, null, 4]),
+        json!([null, "CrashLoopBackOff", 5]),
+        json!([null, null, 5]),
     ];
-    // The first backoff ends about when it would be reported.
-    seen.retain(|one| *one != json!([null, "CrashLoopBackOff", 3]));
     assert_eq!(seen, expected);
     let newest = fixture.fake.records().into_iter().map(|r| (r.attempt, r.failures)).max().unwrap();
-    assert_eq!(newest, (2, 2));
+    assert_eq!(newest, (3, 3));
 }
 
 #[tokio::test]

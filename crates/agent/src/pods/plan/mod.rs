@@ -20,6 +20,9 @@ use self::restart::{has_new_image, recent_failures};
 use super::backoff;
 use super::probe_results::ProbeResults;
 
+/// How long a crash stays in `state.terminated`. Kubernetes' clients commonly poll every 2 s.
+const EXIT_SHOWN: SignedDuration = SignedDuration::from_secs(3);
+
 /// A failure to create a sandbox or container, which determines when to retry.
 #[derive(Debug, Clone, PartialEq)]
 pub struct StepFailure {
@@ -113,7 +116,7 @@ impl WorkerState {
     /// that has passed. The outbox keeps only a pod's latest status, so the state has to last.
     #[must_use]
     pub fn exit_shown_until(&self, id: &str, now: Timestamp) -> Option<Timestamp> {
-        let until = after(*self.exits.get(id)?, SignedDuration::from_secs(1), now);
+        let until = after(*self.exits.get(id)?, EXIT_SHOWN, now);
         (until > now).then_some(until)
     }
 }

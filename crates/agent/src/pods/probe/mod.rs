@@ -56,6 +56,9 @@ pub struct Target {
     pub ip: IpAddr,
     /// The container's spec, for its probes, named ports and variables.
     pub container: Arc<Container>,
+    /// Whether the probe passed under the previous agent. That of 0.3 followed no redirects, so a
+    /// redirect remains a success until the probe has passed in full.
+    pub passed_before: bool,
 }
 
 /// Timing and thresholds of a probe.
@@ -164,6 +167,7 @@ pub async fn watch(
     mut verdict: impl FnMut(Result<(), String>) -> bool,
 ) {
     let timing = ProbeTiming::of(probe);
+    let mut spares_redirect = target.passed_before;
     let mut counter = Counter::new(timing);
     tokio::time::sleep(timing.delay).await;
     let mut ticks = tokio::time::interval(timing.period);
@@ -172,15 +176,23 @@ pub async fn watch(
         ticks.tick().await;
         let begun = tokio::time::Instant::now();
         let result = match once(target, probe, timing.timeout).await {
-            Ok(None) => Ok(()),
+            Ok(None) => {
+                spares_redirect = false;
+                Ok(())
+            }
             Ok(Some(warning)) => {
                 warned(&warning);
                 Ok(())
             }
             Err(_) if freezer::was_paused(&target.id, begun) => continue,
             Err(ProbeError::Container(message)) => {
-                failed(&message);
-                Err(message)
+                if spares_redirect && Box::pin(redirects(target, probe, timing.timeout)).await {
+                    warned(&format!("will fail after the container's next start: {message}"));
+                    Ok(())
+                } else {
+                    failed(&message);
+                    Err(message)
+                }
             }
             Err(ProbeError::Inconclusive(message)) => {
                 debug!(container = target.id, error = message, "failed to run probe; not counted");
@@ -191,6 +203,12 @@ pub async fn watch(
             return;
         }
     }
+}
+
+/// Whether an HTTP probe's first response is a redirect.
+async fn redirects(target: &Target, probe: &Probe, limit: Duration) -> bool {
+    let Some(action) = &probe.http_get else { return false };
+    matches!(timeout(limit, http(target, action, false)).await, Ok(Ok(Some(_))))
 }
 
 /// Runs a probe once, with `limit` as its timeout.
@@ -219,7 +237,7 @@ async fn once(target: &Target, probe: &Probe, limit: Duration) -> Outcome {
     }
     let check = async {
         if let Some(action) = &probe.http_get {
-            http(target, action).await
+            http(target, action, true).await
         } else if let Some(action) = &probe.tcp_socket {
             tcp(target, action).await.map(|()| None)
         } else if let Some(action) = &probe.grpc {
@@ -253,7 +271,7 @@ pub async fn hook(target: &Target, handler: &LifecycleHandler) -> Result<(), Str
         let run = async { ExecProcess::start(target, action).await?.end().await };
         run.await.map_err(ProbeError::message)
     } else if let Some(action) = &handler.http_get {
-        http(target, action).await.map(drop).map_err(ProbeError::message)
+        http(target, action, true).await.map(drop).map_err(ProbeError::message)
     } else if let Some(action) = &handler.tcp_socket {
         tcp(target, action).await.map_err(ProbeError::message)
     } else {
@@ -375,8 +393,8 @@ async fn tcp(target: &Target, action: &TCPSocketAction) -> Result<(), ProbeError
     connect(target, action.host.as_deref(), port).await.map(drop)
 }
 
-/// Follows redirects within the host. Any other redirect is a success with a warning.
-async fn http(target: &Target, action: &HTTPGetAction) -> Outcome {
+/// With `follows`, follows redirects within the host. Any other is a success with a warning.
+async fn http(target: &Target, action: &HTTPGetAction, follows: bool) -> Outcome {
     let host = action.host.clone().filter(|host| !host.is_empty());
     let host = host.unwrap_or_else(|| match target.ip {
         IpAddr::V4(ip) => ip.to_string(),
@@ -399,7 +417,7 @@ async fn http(target: &Target, action: &HTTPGetAction) -> Outcome {
             Box::pin(request(stream, &url, action)).await?
         };
         let Some(location) = location else { return Ok(None) };
-        match url.follow(&location) {
+        match url.follow(&location).filter(|_| follows) {
             Some(next) => url = next,
             None => return Ok(Some(format!("Probe terminated redirects, Location: {location}"))),
         }

@@ -21,6 +21,7 @@ fn target(port: u16) -> (Arc<Fake>, Target) {
         "name": "c", "ports": [{"name": "web", "containerPort": port}],
     }));
     let target = Target {
+        passed_before: false,
         runtime: fake.clone(),
         id: "id".into(),
         ip: "127.0.0.1".parse().unwrap(),
@@ -298,5 +299,22 @@ fn resolves_redirect_locations() {
         let next = base.follow(location);
         let found = next.as_ref().map(|url| (url.https, url.port, url.path.as_str()));
         assert_eq!(found, expected, "{location}");
+    }
+}
+
+#[tokio::test]
+async fn broken_redirect_spares_an_adopted_container() {
+    for (code, passed_before, passes) in
+        [(302, true, true), (302, false, false), (500, true, false)]
+    {
+        let answer = format!("HTTP/1.1 {code} X\r\nLocation: /\r\nContent-Length: 0\r\n\r\n");
+        let (port, _requests) = server(&answer).await;
+        let to = Target { passed_before, ..target(port).1 };
+        let spec = json!({"httpGet": {"port": port}, "failureThreshold": 1, "timeoutSeconds": 5});
+        let verdict = |result: Result<(), String>| {
+            assert_eq!(result.is_ok(), passes, "{result:?}");
+            true
+        };
+        watch(&to, &probe(spec), |_| {}, |_| {}, verdict).await;
     }
 }

@@ -67,6 +67,7 @@ impl Prober {
                 id: record.id.clone(),
                 ip,
                 container: Arc::new(container.clone()),
+                passed_before: before.started,
             };
             let task = Task {
                 pod: record.pod.to_string(),
@@ -78,7 +79,7 @@ impl Prober {
             };
             // Probes one container. The task ends when the container stops or its startup probe
             // fails.
-            let task = tokio::spawn(task.run(before.started));
+            let task = tokio::spawn(task.run(before.started, before.ready));
             self.tasks.insert(record.id.clone(), AbortOnDropHandle::new(task));
         }
     }
@@ -119,7 +120,7 @@ struct Task {
 }
 
 impl Task {
-    async fn run(self, started: bool) {
+    async fn run(self, started: bool, ready: bool) {
         let container = Arc::clone(&self.target.container);
         if let Some(probe) = container.startup_probe.as_ref().filter(|_| !started) {
             let mut alive = true;
@@ -159,8 +160,9 @@ impl Task {
         };
         let readiness = async {
             let Some(probe) = &container.readiness_probe else { return };
+            let target = Target { passed_before: ready, ..self.target.clone() };
             watch(
-                &self.target,
+                &target,
                 probe,
                 |m| self.unhealthy("Readiness", m),
                 |m| self.warn("Readiness", m),

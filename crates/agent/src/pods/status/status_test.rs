@@ -292,12 +292,12 @@ fn crash_shows_exit_then_backoff() {
     let records = [record("p", Role::Sandbox, "", 0), crashed(2, 0), crashed(3, 7)];
     let at = |seconds| now() + SignedDuration::from_secs(seconds);
     let mut previous = PodStatus::default();
-    // The exit is seen 2 s late, and again by a restarted agent at 5 s.
+    // The exit is seen 2 s late, and again by a restarted agent at 6 s.
     for (seen, time, state, last, wake) in [
-        (2, 2, "Error", "Completed", 3),
-        (2, 2, "Error", "Completed", 3),
-        (2, 3, CRASH_LOOP, "Error", 8),
-        (5, 5, CRASH_LOOP, "Error", 6),
+        (2, 2, "Error", "Completed", 5),
+        (2, 4, "Error", "Completed", 5),
+        (2, 5, CRASH_LOOP, "Error", 8),
+        (6, 6, CRASH_LOOP, "Error", 8),
     ] {
         let exits = [(records[2].id.clone(), at(seen))].into();
         let memory = WorkerState { exits, ..WorkerState::default() };

@@ -50,6 +50,7 @@ fn target(
         id: record.id.clone(),
         ip: sandbox_ip(records).unwrap_or(context.local_address),
         container: Arc::new(container),
+        passed_before: false,
     }
 }
 

@@ -11,6 +11,9 @@ use crate::pods::budget::BudgetError;
 use crate::pods::env::EnvError;
 use crate::pods::tokens::TokenError;
 
+/// The kubelet's words for a hostPath of the wrong type.
+pub const HOST_PATH_CHECK: &str = "hostPath type check failed";
+
 #[derive(Debug, thiserror::Error)]
 pub enum VolumeError {
     #[error(transparent)]
@@ -41,7 +44,7 @@ pub enum VolumeError {
     CreateHostPath { path: PathBuf, source: io::Error },
     #[error("hostPath type \"{kind}\" is not supported")]
     UnknownHostPathType { kind: String },
-    #[error("{path} is not a {expected}{hint}")]
+    #[error("{HOST_PATH_CHECK}: {path} is not a {expected}{hint}")]
     WrongHostPathType { path: PathBuf, expected: &'static str, hint: &'static str },
     #[error("clusterTrustBundle sources are not supported; use a ConfigMap")]
     ClusterTrustBundle,

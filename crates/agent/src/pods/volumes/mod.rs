@@ -41,7 +41,7 @@ use quorate_runtime::footprint::Footprint;
 use tracing::warn;
 
 pub use self::empty_dir::disk_volumes;
-pub use self::error::VolumeError;
+pub use self::error::{HOST_PATH_CHECK, VolumeError};
 use self::paths::{MOUNTS_DIR, VOLUMES_DIR, pod_dir, uid_of};
 use super::budget::Budget;
 use super::env::{self, NodeValues, field, resource_field};
@@ -139,7 +139,8 @@ fn one(data_dir: &Path, volume: &Volume, sources: &Sources<'_>) -> Result<PathBu
             .map_err(VolumeError::from)
     } else {
         files(volume, sources).and_then(|files| {
-            let files = files.ok_or(VolumeError::UnsupportedType)?;
+            let mut files = files.ok_or(VolumeError::UnsupportedType)?;
+            service_account::keep_access(data_dir, sources.pod, &volume.name, &mut files);
             let _reserved = sources.reserve(data_dir, volume, &files)?;
             write_volume(data_dir, sources.pod, volume, &files).map_err(VolumeError::from)
         })

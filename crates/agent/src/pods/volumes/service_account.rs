@@ -7,7 +7,8 @@
 
 use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection, Volume, VolumeMount};
@@ -17,7 +18,7 @@ use quorate_objects::service_account::{
     AGENT_VOLUME, MOUNT_PATH, PROJECTION, is_mount_path, is_token_volume,
 };
 
-use super::{disk, paths};
+use super::{Files, disk, paths};
 use crate::pods::tokens::{TokenCache, TokenError};
 
 /// Returns the pod with a token volume for the containers that mount none, unless it already has a
@@ -113,6 +114,21 @@ pub(super) fn token_access(
     (if is_private { 0o600 } else { mode }, user)
 }
 
+/// Leaves a token world-readable if 0.3 wrote it so: the pod's processes may rely on that.
+pub(super) fn keep_access(data_dir: &Path, pod: &Pod, volume: &str, files: &mut Files) {
+    for (_, token) in wanted(pod).filter(|(one, _)| one.name == volume) {
+        let mode = places(data_dir, pod, volume).find_map(|place| {
+            let file = safe_path::find(&place, Path::new(&token.path)).ok()?;
+            i32::try_from(fs::metadata(file).ok()?.permissions().mode() & 0o777).ok()
+        });
+        if let Some(mode) = mode.filter(|mode| mode & 0o004 != 0)
+            && let Some(file) = files.get_mut(&token.path)
+        {
+            (file.1, file.2) = (mode, None);
+        }
+    }
+}
+
 fn common_user(pod: &Pod) -> Option<u32> {
     let spec = pod.spec.as_ref()?;
     let of_pod = spec.security_context.as_ref().and_then(|it| it.run_as_user);
@@ -133,13 +149,17 @@ fn wanted(pod: &Pod) -> impl Iterator<Item = (&Volume, &ServiceAccountTokenProje
     })
 }
 
-/// Reads the token already in the volume: from memory, or from disk if an earlier release wrote it
-/// there.
-fn written(data_dir: &Path, pod: &Pod, volume: &str, path: &str) -> Option<String> {
+/// Where a volume's files are: in memory, or on disk if an earlier release wrote them there.
+fn places(data_dir: &Path, pod: &Pod, volume: &str) -> impl Iterator<Item = PathBuf> {
     let uid = paths::uid_of(pod);
     let memory = paths::pod_memory(data_dir, uid);
     let in_memory = memory.map(|memory| memory.join(paths::VOLUMES_DIR).join(volume));
-    let mut places = in_memory.into_iter().chain([paths::on_disk(data_dir, uid, volume)]);
+    in_memory.into_iter().chain([paths::on_disk(data_dir, uid, volume)])
+}
+
+/// Reads the token already in the volume.
+fn written(data_dir: &Path, pod: &Pod, volume: &str, path: &str) -> Option<String> {
+    let mut places = places(data_dir, pod, volume);
     // The content is handed to the pod, so a symlink in the volume must not lead to one of the
     // node's files.
     places.find_map(|place| fs::read_to_string(safe_path::find(&place, Path::new(path)).ok()?).ok())

@@ -103,3 +103,18 @@ fn token_is_private_to_common_user_or_fs_group() {
     assert_eq!(token_access(&pod, "own", 0o644, false), (0o644, None));
     assert_eq!(token_access(&pod, AGENT_VOLUME, 0o644, true), (0o644, None));
 }
+
+#[test]
+fn world_readable_token_stays_so() {
+    let sources = json!([{"serviceAccountToken": {"path": "token"}}]);
+    let pod = pod(&json!({"volumes": [{"name": "own", "projected": {"sources": sources}}]}));
+    let root = tempfile::tempdir().unwrap();
+    let place = paths::on_disk(root.path(), "u", "own");
+    for (mode, user) in [(0o644, None), (0o600, Some(7))] {
+        let token = |mode, user| Files::from([("token".to_owned(), (vec![1], mode, user))]);
+        crate::pods::volumes::write_files(&place, &token(mode, None), None, None).unwrap();
+        let mut files = token(0o600, Some(7));
+        keep_access(root.path(), &pod, "own", &mut files);
+        assert_eq!(files, token(mode, user));
+    }
+}

@@ -8,12 +8,14 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_csi::Scope;
 use quorate_net_util::Backoff;
+use quorate_objects::fencing::is_force_deleted;
 use quorate_objects::pod::{PORTS_TAKEN, is_terminal};
 use quorate_runtime::{ContainerInfo, Role, RunState, RuntimeError};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::{Desired, RESYNC_INTERVAL, RETRY_DELAY, Synced, Worker};
+use crate::pods::context::Context;
 use crate::pods::host_ports::Admission;
 use crate::pods::plan::{PORTS_TAKEN_MESSAGE, Step, Termination, deadline, is_over, plan_end};
 use crate::pods::steps::{FailedProbes, MIN_GRACE, stop_all};
@@ -24,6 +26,28 @@ const ORPHAN_GRACE_SECONDS: u32 = 10;
 /// How long a new pod waits for the workers of other pods that want its host port.
 const ADMISSION_RETRY: Duration = Duration::from_millis(100);
 const UNMOUNT_RETRY: Backoff = Backoff::new(RETRY_DELAY, RESYNC_INTERVAL);
+/// How long a deletion waits for the engine to finish starting a container.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+const START_POLL: Duration = Duration::from_millis(200);
+
+/// Waits while the engine starts a container of a gracefully deleted pod. A cancelled start can
+/// leave an error or an exit code that is not the program's.
+pub(super) async fn settle_start(context: &Context, uid: &str, step: &Step, desired: &Desired) {
+    let (Step::Start { .. }, Desired::Assigned(pod)) = (step, desired) else { return };
+    if is_force_deleted(&pod.metadata) {
+        return;
+    }
+    let settled = async {
+        loop {
+            let present = context.runtime.list(Some(uid)).await.unwrap_or_default();
+            if !present.iter().any(|one| one.state == RunState::Created && !one.ended()) {
+                return;
+            }
+            tokio::time::sleep(START_POLL).await;
+        }
+    };
+    let _ = tokio::time::timeout(START_TIMEOUT, settled).await;
+}
 
 impl Worker {
     /// Decides whether the node terminates the pod, because it is rejected at admission, evicted,

@@ -331,11 +331,13 @@ impl Worker {
     ) -> Option<T> {
         let (context, uid) = (self.context.clone(), self.pod.uid.clone());
         let mut desired = self.desired.clone();
-        let interrupted = async move {
+        let interrupted = async {
             let closed = desired.wait_for(interrupts).await.is_err();
             if closed {
                 std::future::pending::<()>().await;
             }
+            let latest = desired.borrow().clone();
+            Box::pin(end::settle_start(&context, &uid, step, &latest)).await;
         };
         let evicted = self.verdict.is_some();
         // A node shutdown does not interrupt a stop, because repeating it would run the preStop
@@ -381,7 +383,9 @@ impl Worker {
                     "failed to start container"
                 );
                 let before = self.memory.containers.get(name).map_or(0, |f| f.before + 1);
-                if reason == CONFIG_ERROR {
+                if message.contains(volumes::HOST_PATH_CHECK) {
+                    self.events.warning(None, "FailedMount", message.clone());
+                } else if reason == CONFIG_ERROR {
                     let part = Some((*role, name.as_str()));
                     self.events.warning(part, "Failed", format!("Error: {message}"));
                 } else if reason == CONTAINER_CREATING && before >= FAILED_MOUNT_THRESHOLD {

@@ -227,3 +227,37 @@ async fn taken_host_port_fails_only_a_new_pod() {
     fixture.until("refused", |fake, outbox| running(fake, "started") && refused(outbox)).await;
     assert_eq!(fixture.starts(), 1);
 }
+
+#[tokio::test]
+async fn wrong_host_path_type_is_a_failed_mount() {
+    let mut fixture = fixture(Arc::default());
+    let host = json!({"path": fixture.folder.path(), "type": "File"});
+    fixture
+        .assign(&with_spec(json!({"volumes": [{"name": "v", "hostPath": host}], "containers": [
+        {"name": "a", "image": "img:1", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}]})));
+    fixture
+        .until("reported", |_, outbox| {
+            let mut events = outbox.batch().into_iter().flat_map(|batch| batch.events);
+            events.any(|one| one.reason == "FailedMount")
+        })
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn deletion_waits_briefly_for_a_start_in_the_engine() {
+    let mut fixture = fixture(Arc::default());
+    // The hook keeps the step in flight.
+    fixture.fake.state.lock().exec_takes = Duration::from_secs(100_000);
+    let mut object = with_spec(json!({"containers": [{"name": "a", "image": "img:1",
+        "lifecycle": {"postStart": {"exec": {"command": ["x"]}}}}]}));
+    fixture.assign(&object);
+    fixture.until("starting", |fake, _| fake.state.lock().execs > 0).await;
+    fixture.fake.state.lock().records.last_mut().unwrap().state = RunState::Created;
+    object.metadata.deletion_timestamp =
+        serde_json::from_value(json!("2026-01-01T00:00:00Z")).unwrap();
+    object.metadata.deletion_grace_period_seconds = Some(1);
+    let begun = Instant::now();
+    fixture.assign(&object);
+    fixture.until("removed", |fake, _| fake.records().is_empty()).await;
+    assert!(begun.elapsed() >= Duration::from_secs(5));
+}
