@@ -202,10 +202,11 @@ impl<'a> StatusWriter<'a> {
 }
 
 /// Whether the pod stays after its deletion, or has data. Its last status then tells its successor that
-/// it has stopped, and was not force-deleted.
+/// it has stopped, and was not force-deleted. Watchers also need the outcome of a pod that runs once.
 fn needs_last_status(object: &Object) -> bool {
     object.mentions("claimName")
         || object.mentions("nfs")
+        || matches!(object.field("spec.restartPolicy"), Some("Never" | "OnFailure"))
         || object.meta.finalizers.as_ref().is_some_and(|finalizers| !finalizers.is_empty())
 }
 
