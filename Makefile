@@ -42,6 +42,7 @@ unit: ## Tests inside the crates; they need neither root nor Docker
 	$(CARGO) test --workspace --lib --bins -- --test-threads 4
 	python3 -B tests/week/model_test.py
 	python3 -B tests/failover/clients_test.py
+	python3 -B tests/conformance/pool_test.py
 
 e2e: clients ## Tests of the real binary: real processes, real Docker. TESTS="network:: grpc" selects
 	$(CARGO) build --workspace --bin quorate --bin quorate-chaos
@@ -211,7 +212,7 @@ test-cgroup2: deps ## Limits, OOM kills and eviction on cgroup v2, in a virtual 
 	$(CARGO_BUILD)
 	QUORATE_BIN=$(BIN)/quorate tests/hosts/cgroup2.sh
 
-conformance: deps ## Kubernetes' conformance suite on three machines; CONFORMANCE="regex" selects tests
+conformance: deps ## Kubernetes' conformance and further tests on three machines; CONFORMANCE="regex" selects, QUORATE_TEST_RESUME=last resumes
 	$(CARGO_BUILD)
 	QUORATE_BIN=$(BIN)/quorate tests/conformance/run.sh "$${CONFORMANCE:-}"
 

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds Kubernetes' conformance suite and its images from Debian 12's packages, and prints their directory.
+# Builds Kubernetes' end-to-end suite and its images from Debian 12's packages, and prints their directory.
 # A part is built again only when the files that describe it have changed.
 set -euo pipefail
 here=$(dirname "$(realpath "$0")")
@@ -7,7 +7,7 @@ here=$(dirname "$(realpath "$0")")
 SUITE=bookworm
 KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
 # The programs that tests run in agnhost, jessie-dnsutils and etcd.
-TOOLS=(bash bind9-dnsutils curl etcd-server iproute2 libc-bin netcat-openbsd)
+TOOLS=(bash bind9-dnsutils curl dnsmasq-base etcd-server iproute2 libc-bin netcat-openbsd wget)
 # Nothing listens here: every image is loaded beforehand.
 REGISTRY=127.0.0.1:5000/e2e
 cache=$HOME/.cache/quorate-conformance
@@ -50,15 +50,16 @@ programs() {
     python3 "$here/adjust.py" "$tree"
     cd "$tree"
     go test -c -vet off "${flags[@]}" -o "$cache/bin/e2e.test" ./test/e2e
-    go build "${flags[@]}" -o "$cache/bin/" ./test/images/{agnhost,nonewprivs} \
-        ./vendor/{github.com/onsi/ginkgo/ginkgo,k8s.io/sample-apiserver}
+    go build "${flags[@]}" -o "$cache/bin/" ./test/images/{agnhost,nonewprivs,regression-issue-74839} \
+        ./cmd/kubectl ./vendor/k8s.io/sample-apiserver
     cc -Os -static -o "$cache/bin/pause" build/pause/linux/pause.c
 
-    "$cache/bin/e2e.test" --ginkgo.dryRun --ginkgo.focus '\[Conformance\]' --provider skeleton \
+    unshare --net "$cache/bin/e2e.test" --ginkgo.dryRun --ginkgo.focus . --provider skeleton \
         --kubeconfig /dev/null --report-dir "$work" >/dev/null
-    python3 "$here/report.py" list "$work" >"$cache/tests"
+    python3 -B "$here/report.py" list "$work" >"$cache/tests"
     listed=$(grep -c '^  codename:' test/conformance/testdata/conformance.yaml)
-    [ "$(wc -l <"$cache/tests")" = "$listed" ] || die "e2e.test does not have the $listed tests of conformance.yaml"
+    [ "$(grep -cF '[Conformance]' "$cache/tests")" = "$listed" ] ||
+        die "e2e.test does not have the $listed tests of conformance.yaml"
 }
 
 # Each directory that this fills becomes a layer.
@@ -73,7 +74,7 @@ fill_layers() {
     echo 'hosts: files dns' >busybox/etc/nsswitch.conf
 
     cp -a "$downloads/tools" .
-    rm -rf tools/usr/share
+    rm -rf tools/usr/share tools/usr/lib/*/{gconv,perl*}
     mkdir -p tools/usr/local/bin
     # busybox's shell would prefer its own nc and ip to those in the PATH.
     ln -sf bash tools/bin/sh
@@ -82,10 +83,16 @@ fill_layers() {
 
     cp "$cache/bin/agnhost" "$tree"/test/images/agnhost/porter/localhost.{crt,key} agnhost/
     ln -s agnhost agnhost/agnhost-2
+    install /dev/stdin agnhost/coredns <<'SCRIPT'
+#!/bin/sh
+grep -E '^[[:space:]]*[0-9]' "$2" >/tmp/hosts
+exec dnsmasq --no-daemon --conf-file=/dev/null --no-resolv --no-hosts --local=/#/ --addn-hosts=/tmp/hosts
+SCRIPT
     cp -r "$tree/test/images/nautilus/html" nautilus
     echo 'It works!' >web/usr/local/apache2/htdocs/index.html
     install -D -m 6755 "$cache/bin/nonewprivs" nonewprivs/usr/local/bin/nnp
     install -D -t pause "$cache/bin/pause"
+    install -D -t regression "$cache/bin/regression-issue-74839"
     install -D -t sample-apiserver "$cache/bin/sample-apiserver"
 }
 

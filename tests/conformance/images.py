@@ -11,6 +11,7 @@ import json
 import subprocess
 import sys
 import tarfile
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 AGNHOST = ["busybox", "tools", "agnhost"]
@@ -18,9 +19,10 @@ AGNHOST = ["busybox", "tools", "agnhost"]
 WEB_SERVER = {"Cmd": ["sh", "-c", "trap exit TERM; httpd -f -h /usr/local/apache2/htdocs & wait"]}
 
 # The layers and the configuration of each image.
-IMAGES: dict[str, tuple[list[str], dict[str, list[str]]]] = {
+IMAGES: dict[str, tuple[list[str], Mapping[str, Sequence[str]]]] = {
     "agnhost:2.21": (AGNHOST, {"Entrypoint": ["/agnhost"], "Cmd": ["pause"]}),
     "busybox:1.29": (["busybox"], {"Cmd": ["sh"]}),
+    "debian-iptables:buster-v1.3.0": (["busybox"], {"Cmd": ["sh"]}),
     "etcd:3.4.13-0": (["busybox", "tools"], {"Cmd": ["etcd"]}),
     "httpd:2.4.38-alpine": (["busybox", "web"], WEB_SERVER),
     "httpd:2.4.39-alpine": (["busybox", "web"], WEB_SERVER),
@@ -28,7 +30,9 @@ IMAGES: dict[str, tuple[list[str], dict[str, list[str]]]] = {
     "nautilus:1.0": ([*AGNHOST, "nautilus"], {"Entrypoint": ["/agnhost"], "Cmd": ["test-webserver"]}),
     "nginx:1.14-alpine": (["busybox", "web"], WEB_SERVER),
     "nonewprivs:1.0": (["busybox", "nonewprivs"], {"Cmd": ["nnp"]}),
+    "nonroot:1.0": (["busybox"], {"Cmd": ["sh"], "User": "1234"}),
     "pause:3.2": (["pause"], {"Entrypoint": ["/pause"]}),
+    "regression-issue-74839-amd64:1.0": (["regression"], {"Entrypoint": ["/regression-issue-74839"]}),
     "sample-apiserver:1.17": (
         ["busybox", "sample-apiserver"],
         {"Entrypoint": ["/sample-apiserver", "--feature-gates=APIPriorityAndFairness=false"]},

@@ -1,17 +1,31 @@
-"""Reads the JUnit files in a directory.
+"""Reads Ginkgo's JUnit files, and judges the results of a run.
 
-    report.py list DIRECTORY     prints the names of the tests that ran
-    report.py judge DIRECTORY    prints the failures and the totals of the tests in DIRECTORY/selected
-
-`judge` writes the log of each failed test to DIRECTORY/failed, and succeeds only if all tests passed.
+    report.py list DIRECTORY     prints the names of the tests in its JUnit files
+    report.py judge DIRECTORY    prints the summary of a run, and succeeds only if all is as expected
 """
 
+import json
 import re
 import sys
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator
 from pathlib import Path
+from typing import NamedTuple
 from xml.etree import ElementTree
+
+import rules
+
+GOOD = ("passed", *rules.FAILURE_KINDS)
+COLUMNS = (*GOOD, "FAILED", "not run")
+
+
+class Result(NamedTuple):
+    name: str
+    # "passed", "failed", or "error" if the test gave no verdict.
+    outcome: str
+    message: str
+    seconds: int
+    log: str
 
 
 def cases(directory: Path) -> Iterator[ElementTree.Element]:
@@ -21,45 +35,63 @@ def cases(directory: Path) -> Iterator[ElementTree.Element]:
                 yield case
 
 
-def group(name: str) -> str:
-    """The tests without a tag are all about the node."""
-    tag = re.search(r"\[sig-([\w-]+)\]", name)
-    return tag[1] if tag else "node"
-
-
-def summary(failure: str) -> str:
+def shorten(failure: str) -> str:
     """Drops the source locations and Go's dumps of error values."""
     lines = (line for line in failure.splitlines() if not re.fullmatch(r"\S+\.go:\d+", line.strip()))
     text = re.sub(r"^    <[^\n]*[{\[]$.*?^    [}\]]$", "", "\n".join(lines), flags=re.M | re.S)
     return " ".join(text.split())[:300]
 
 
-def judge(directory: Path) -> bool:
-    selected = (directory / "selected").read_text().splitlines()
-    failures = dict.fromkeys(selected, "skipped itself, or has no result")
-    for number, case in enumerate(cases(directory)):
-        name, failure = case.attrib["name"], case.findtext("failure")
-        if failure is None:
-            failures.pop(name, None)
-            continue
-        log = directory / "failed" / f"{group(name)}-{number}.log"
-        log.parent.mkdir(exist_ok=True)
-        log.write_text(f"{name}\n\n{failure}\n\n{case.findtext('system-out', '')}")
-        failures[name] = f"{summary(failure)} ({log.relative_to(directory)})"
+def load(directory: Path) -> dict[str, Result]:
+    """The last result of each test."""
+    lines = (directory / "results.jsonl").read_text().splitlines()
+    return {result.name: result for result in (Result(**json.loads(line)) for line in lines)}
 
-    for name, reason in sorted(failures.items()):
-        print(f"FAIL  {name}: {reason}")
-    run = Counter(group(name) for name in selected)
-    passed = Counter(group(name) for name in selected if name not in failures)
-    for name in sorted(run):
-        print(f"{name:16} {passed[name]:3} of {run[name]:3} passed")
-    print(f"{'total':16} {sum(passed.values()):3} of {len(selected):3} passed")
-    return not failures
+
+def verdict(result: Result) -> str:
+    kind = rules.expected_failure(result.name)
+    if kind:
+        return kind if result.outcome == "failed" else "FAILED"
+    return "passed" if result.outcome == "passed" else "FAILED"
+
+
+def describe(result: Result) -> str:
+    line = f"{verdict(result):6} {result.seconds:4} s  {result.name}"
+    if verdict(result) in GOOD:
+        return line
+    reason = "passed; remove it from expected-failures.txt" if result.outcome == "passed" else result.message
+    return f"{line}: {reason} ({result.log})"
+
+
+def summarize(selected: list[str], results: dict[str, Result]) -> str:
+    lines = []
+    counts: dict[str, Counter[str]] = defaultdict(Counter)
+    for name in selected:
+        column = verdict(results[name]) if name in results else "not run"
+        if column == "FAILED":
+            lines.append(describe(results[name]))
+        part = "conformance" if rules.CONFORMANCE in name else "further"
+        for row in (part, f"{part}/{rules.group(name)}"):
+            counts[row].update(["tests", column])
+    header = ("tests", *COLUMNS)
+    lines.append(" " * 28 + "  ".join(header))
+    for row, count in sorted(counts.items()):
+        lines.append(f"{row:28}" + "  ".join(f"{count[column]:{len(column)}}" for column in header))
+    return "\n".join(lines) + "\n"
+
+
+def outstanding(selected: list[str], results: dict[str, Result]) -> list[str]:
+    return [name for name in selected if name not in results or verdict(results[name]) not in GOOD]
+
+
+def judge(directory: Path) -> bool:
+    selected, results = (directory / "selected").read_text().splitlines(), load(directory)
+    print(summarize(selected, results), end="")
+    return not outstanding(selected, results)
 
 
 if __name__ == "__main__":
-    command, results = sys.argv[1], Path(sys.argv[2])
-    if command == "list":
-        print("\n".join(sorted(case.attrib["name"] for case in cases(results))))
+    if sys.argv[1] == "list":
+        print("\n".join(sorted({case.attrib["name"] for case in cases(Path(sys.argv[2]))})))
     else:
-        sys.exit(0 if judge(results) else 1)
+        sys.exit(0 if judge(Path(sys.argv[2])) else 1)
