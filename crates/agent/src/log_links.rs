@@ -46,6 +46,11 @@ impl LogLinks {
         Self { directory: Some(directory), ..Self::default() }
     }
 
+    /// The node's log directory.
+    pub fn root(&self) -> Option<PathBuf> {
+        self.directory.as_ref().map(|directory| directory.root.clone())
+    }
+
     /// Makes a pod's links match its containers. Does no I/O if the containers have not changed.
     pub async fn sync(&self, pod: &PodRef, records: &[ContainerInfo]) {
         let Some(directory) = &self.directory else { return };

@@ -64,7 +64,7 @@ use crate::middleware::{AuditLog, RequestFilterLayer};
 use crate::observer::Observer;
 use crate::outbound::Outbound;
 use crate::prometheus;
-use crate::rest::{Backends, Outage, Rest};
+use crate::rest::{Backends, MAX_NODE_LOG_READS, Outage, Rest};
 use crate::restart::Restarter;
 
 /// Listen backlog. A larger burst of connections delays some of them by a second or more.
@@ -328,6 +328,7 @@ impl Server {
             outage: Outage::default(),
             sessions: Arc::new(Semaphore::new(MAX_SESSIONS)),
             links: Arc::new(Semaphore::new(MAX_LINKS)),
+            node_logs: Arc::new(Semaphore::new(MAX_NODE_LOG_READS)),
             cancel: cancel.clone(),
         }
     }

@@ -304,8 +304,9 @@ impl Agent {
         let blobs = self.context.images.as_ref().map(PushedImages::store);
         let (backups, faults) = (self.backups.clone(), self.faults.clone());
         let (stats, log_archive) = (self.stats.clone(), self.context.log_archive.clone());
-        let restart = self.context.restart;
-        let sources = streams::NodeSources { stats, blobs, backups, faults, log_archive, restart };
+        let (log_dir, restart) = (self.context.log_links.root(), self.context.restart);
+        let sources =
+            streams::NodeSources { stats, blobs, backups, faults, log_archive, log_dir, restart };
         let resumable = self.resumable.clone();
         let serve = streams::serve(runtime, node, channel, pod, request, sources, resumable);
         // Stream errors are reported to the requester.

@@ -7,6 +7,7 @@ mod chunks;
 pub mod connections;
 mod image_store;
 mod log_archive;
+mod node_logs;
 mod rejection;
 mod restart;
 pub mod resumable;

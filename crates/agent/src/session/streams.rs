@@ -2,6 +2,7 @@
 //! master requests over its session. Each stream is a separate gRPC call on the session's connection, so HTTP/2 flow
 //! control keeps a slow reader from blocking other streams.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -29,7 +30,7 @@ use tonic::transport::Channel;
 use tracing::debug;
 
 use super::resumable::{Input, ResumableStreams};
-use super::{image_store, log_archive, restart, volume_backup};
+use super::{image_store, log_archive, node_logs, restart, volume_backup};
 use crate::backups::VolumeBackups;
 use crate::faults::Faults;
 use crate::images::BlobStore;
@@ -37,7 +38,7 @@ use crate::pods::plan::{newest, previous};
 use crate::stats::{Endpoint, Stats};
 
 /// Maximum payload of one message.
-const CHUNK_BYTES: usize = 64 * 1024;
+pub(super) const CHUNK_BYTES: usize = 64 * 1024;
 /// Messages queued for sending before the writer blocks.
 const OUTGOING_QUEUE_LEN: usize = 4;
 /// Timeout for the master to accept the stream.
@@ -57,6 +58,8 @@ pub struct NodeSources {
     pub faults: Option<Arc<Faults>>,
     /// `None` if the node has no data directory.
     pub log_archive: Option<Arc<LogArchive>>,
+    /// `None` if the node has no data directory.
+    pub log_dir: Option<PathBuf>,
     pub restart: Handler,
 }
 
@@ -164,7 +167,7 @@ async fn handle(
 ) {
     let result = if let Some(Kind::NodeRead(options)) = &request.kind {
         tokio::select! {
-            result = read_node(&sources.stats, options, &sink) => result,
+            result = read_node(&sources.stats, sources.log_dir, options, &sink) => result,
             () = until_gone(&mut input) => Ok(()),
         }
     } else if let Some(Kind::LogArchive(query)) = &request.kind {
@@ -254,9 +257,13 @@ pub(super) fn unknown_kind() -> StreamError {
 
 async fn read_node(
     stats: &Stats,
+    log_dir: Option<PathBuf>,
     options: &v1::NodeReadOptions,
     sink: &Sink,
 ) -> Result<(), StreamError> {
+    if let Some(path) = options.path.strip_prefix("logs/") {
+        return node_logs::serve(log_dir, path, sink).await;
+    }
     let endpoint = Endpoint::of(options).ok_or_else(unknown_kind)?;
     // Never return "NotFound", which the master interprets as an agent too old for this request.
     let failed = |error: RuntimeError| StreamError { reason: "Failed", message: error.to_string() };

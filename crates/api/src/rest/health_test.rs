@@ -36,6 +36,7 @@ async fn rest(store: SharedStore) -> Rest {
         outage: crate::rest::Outage::default(),
         sessions: Arc::new(Semaphore::new(1)),
         links: Arc::new(Semaphore::new(1)),
+        node_logs: Arc::new(Semaphore::new(1)),
         cancel,
     }
 }

@@ -64,6 +64,8 @@ use crate::writes::Grant;
 
 /// Major and minor version of the Kubernetes API that is served.
 const KUBERNETES: (&str, &str) = ("1", "37");
+/// How many log files of nodes a master holds in memory at once.
+pub(crate) const MAX_NODE_LOG_READS: usize = 4;
 
 /// State shared by all REST requests.
 pub(crate) struct Rest {
@@ -79,6 +81,8 @@ pub(crate) struct Rest {
     pub sessions: Arc<Semaphore>,
     /// Concurrency limit for the connections (links) of resumable streams.
     pub links: Arc<Semaphore>,
+    /// Concurrency limit for reads of nodes' log files.
+    pub node_logs: Arc<Semaphore>,
     /// Connections to extension servers.
     pub outbound: Outbound,
     /// The extension servers of APIServices.

@@ -357,6 +357,13 @@ impl Stream {
         self.frames.send(frame(Frame::Failure(failure))).await.unwrap();
     }
 
+    /// Ends the output, and waits for the master to close the call.
+    pub async fn finish(self) {
+        let Self { frames, mut input, .. } = self;
+        drop(frames);
+        let _ = soon("the end", input.message()).await;
+    }
+
     pub async fn hear(&mut self) -> Option<input::Data> {
         let input = soon("input", self.input.message()).await.unwrap()?;
         input.data

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
+use crate::dashboard::{get_as_ann, grant};
 use crate::extension_server::ExtensionServer;
 use crate::master::{Master, config_map, soon};
 use crate::nodes::{Stream, with_pod};
@@ -362,4 +363,35 @@ async fn node_proxy_reports_outdated_agent() {
     assert_eq!(options.path, "metrics/cadvisor");
     assert_eq!(code, StatusCode::SERVICE_UNAVAILABLE);
     assert!(status["message"].as_str().unwrap().contains("too old"), "{status}");
+}
+
+#[tokio::test]
+async fn node_logs_need_their_own_permission() {
+    let (master, mut session) = with_pod().await;
+    let http = Http::new(&master);
+    let url = |path: &str| format!("/api/v1/nodes/n1:10250/proxy/{path}");
+    let rule = |resource: &str, name: &str| {
+        json!({
+            "apiGroups": [""], "resources": [resource], "resourceNames": [name], "verbs": ["get"],
+        })
+    };
+    grant(&master, "proxy", rule("nodes/proxy", "n1:10250")).await;
+    for path in ["logs", "logs/", "logs//a", "%6cogs/a", "logs%2Fa", "logs/../metrics"] {
+        let (code, status) = get_as_ann(&http, &url(path)).await;
+        assert_eq!(code, StatusCode::FORBIDDEN, "{path}");
+        assert!(status["message"].as_str().unwrap().contains("nodes/log"), "{status}");
+    }
+    grant(&master, "log", rule("nodes/log", "n1")).await;
+    assert_eq!(get_as_ann(&http, &url("logs/?query=")).await.0, StatusCode::BAD_REQUEST);
+    let agent = async {
+        let stream = Stream::open(&master, &mut session).await;
+        assert!(matches!(&stream.request.kind, Some(Kind::NodeRead(it)) if it.path == "logs/a b"));
+        stream.say(output::Data::Stdout(b"<html>\xff".to_vec().into())).await;
+        stream.finish().await;
+    };
+    let get = http.request(Method::GET, &url("logs/a%20b"), &[("impersonate-user", "ann")], "");
+    let ((head, body), ()) = tokio::join!(http.answer(get), agent);
+    assert_eq!(body, "<html>");
+    assert_eq!(head.headers["content-type"], "text/plain; charset=utf-8");
+    assert_eq!(head.headers["x-content-type-options"], "nosniff");
 }

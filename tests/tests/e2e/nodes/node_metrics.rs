@@ -128,7 +128,9 @@ async fn every_master_serves_the_summary_to_those_who_may_read_it(
     ensure!(get("/api/v1/nodes/n1/proxy/healthz").await?.ok()? == "ok");
     has(&get("/api/v1").await?.ok()?, &["\"nodes/proxy\""])?;
     get("/api/v1/nodes/absent/proxy/metrics").await?.fails_with(&["NotFound", "absent"])?;
-    get("/api/v1/nodes/n1/proxy/logs").await?.fails_with(&["NotFound", "stats/summary"])?;
+    has(&get("/api/v1/nodes/n1/proxy/logs/").await?.ok()?, &["pods/"])?;
+    get("/api/v1/nodes/n1/proxy/logs/absent").await?.fails_with(&["NotFound", "logs/absent"])?;
+    get("/api/v1/nodes/n1/proxy/configz").await?.fails_with(&["NotFound", "stats/summary"])?;
 
     account(&kubectl, "reader", &["nodes", "pods/proxy"]).await?;
     let reader = "--as=system:serviceaccount:default:reader";
