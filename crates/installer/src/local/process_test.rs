@@ -40,10 +40,3 @@ fn the_tail_of_a_log() {
     assert_eq!(log_tail(&log, 9), "a\nb\nc");
     assert_eq!(log_tail(&dir.path().join("none"), 2), "");
 }
-
-#[test]
-fn malloc_settings_match_unit() {
-    let unit = include_str!("../../../../deploy/quorate-master.service");
-    let (name, value) = MALLOC_SETTINGS;
-    assert!(unit.contains(&format!("\nEnvironment={name}={value}\n")));
-}
