@@ -381,6 +381,10 @@ impl Runtime for Hollow {
         nothing_runs()
     }
 
+    async fn exec_started(&self, _exec: &str) -> Result<bool, RuntimeError> {
+        nothing_runs()
+    }
+
     async fn exec_result(&self, _exec: &str) -> Result<Option<i32>, RuntimeError> {
         nothing_runs()
     }

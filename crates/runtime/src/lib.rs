@@ -524,6 +524,9 @@ pub trait Runtime: Send + Sync + 'static {
     /// Executes a command in a running container.
     async fn exec(&self, id: &str, spec: &ExecSpec) -> Result<Attached, RuntimeError>;
 
+    /// Whether the command's process has started, or has failed to. `exec` may return earlier.
+    async fn exec_started(&self, exec: &str) -> Result<bool, RuntimeError>;
+
     /// The exit code of a command started by `exec`; `None` while it is running.
     async fn exec_result(&self, exec: &str) -> Result<Option<i32>, RuntimeError>;
 

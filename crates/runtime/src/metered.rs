@@ -150,6 +150,10 @@ impl Runtime for Metered {
         self.metrics.measure("exec", self.inner.exec(id, spec)).await
     }
 
+    async fn exec_started(&self, exec: &str) -> Result<bool, RuntimeError> {
+        self.metrics.measure("exec_status", self.inner.exec_started(exec)).await
+    }
+
     async fn exec_result(&self, exec: &str) -> Result<Option<i32>, RuntimeError> {
         self.metrics.measure("exec_status", self.inner.exec_result(exec)).await
     }

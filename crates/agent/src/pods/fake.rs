@@ -29,6 +29,8 @@ pub(crate) struct State {
     pub(crate) looks: usize,
     /// Exit code of every exec.
     pub(crate) exec_code: i32,
+    /// Until when the engine is still starting an exec's process.
+    pub(crate) exec_starts_at: Option<tokio::time::Instant>,
     /// Makes execs never exit.
     pub(crate) exec_runs: bool,
     /// How long an exec's output stream stays open.
@@ -325,6 +327,11 @@ impl Runtime for Fake {
         let output = written.filter_map(|()| std::future::ready(None));
         let output = output.chain(futures::stream::iter(pieces)).boxed();
         Ok(Attached { process, input: Box::pin(tokio::io::sink()), output })
+    }
+
+    async fn exec_started(&self, _exec: &str) -> Result<bool, RuntimeError> {
+        self.check()?;
+        Ok(self.state.lock().exec_starts_at.is_none_or(|at| at <= tokio::time::Instant::now()))
     }
 
     async fn exec_result(&self, _exec: &str) -> Result<Option<i32>, RuntimeError> {

@@ -486,6 +486,12 @@ impl Runtime for Docker {
         self.adapter.exec(id, spec).await.map(|(_, attached)| attached)
     }
 
+    async fn exec_started(&self, exec: &str) -> Result<bool, RuntimeError> {
+        let state = self.adapter.exec_state(exec).await?;
+        // Docker sets `running` before it starts the process.
+        Ok(state.pid.is_some_and(|pid| pid > 0) || state.exit_code.is_some())
+    }
+
     async fn exec_result(&self, exec: &str) -> Result<Option<i32>, RuntimeError> {
         let state = self.adapter.exec_state(exec).await?;
         let code = state.exit_code.filter(|_| state.running != Some(true));

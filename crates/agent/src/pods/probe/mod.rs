@@ -45,6 +45,10 @@ const MAX_REDIRECTS: usize = 10;
 const MAX_OUTPUT_BYTES: usize = 900;
 /// Poll interval for the exit code after the output has closed.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Poll interval for the start of an exec probe's process. A faster probe causes no poll.
+const START_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// How long the engine may take to start that process.
+const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The container that a probe or hook runs against.
 #[derive(Clone)]
@@ -216,24 +220,19 @@ async fn once(target: &Target, probe: &Probe, limit: Duration) -> Outcome {
     let late = || format!("timed out after {limit:?}");
     if let Some(action) = &probe.exec {
         let action = &expanded(action, &target.container).map_err(|error| error.to_string())?;
-        // The timeout covers only the process, not the time that the engine takes to start it.
         let mut program = match ExecProcess::start(target, action).await {
-            // If the engine answers other calls, the start timeout is the container's fault.
-            Err(RuntimeError::Timeout(_)) => {
-                target.runtime.info().await?;
-                return Err(ProbeError::Container(
-                    "timed out starting the exec process in the container".into(),
-                ));
-            }
+            Err(RuntimeError::Timeout(_)) => return Err(start_timed_out(target).await),
             started => started?,
         };
-        if let Ok(ended) = timeout(limit, Box::pin(program.end())).await {
-            return ended.map(|()| None);
+        let exec = program.exec.clone();
+        tokio::select! {
+            biased;
+            ended = Box::pin(program.end()) => return ended.map(|()| None),
+            expired = Box::pin(exec_deadline(target, &exec, limit)) => expired?,
         }
-        // Blame the container only if the engine still responds; otherwise the engine may have
-        // caused the timeout.
-        target.runtime.exec_result(&program.exec).await?;
-        return Err(ProbeError::Container(late()));
+        // The engine may have delayed the result, so only a process that still runs has timed out.
+        let code = target.runtime.exec_result(&exec).await?.ok_or_else(late)?;
+        return program.exited(code).map(|()| None);
     }
     let check = async {
         if let Some(action) = &probe.http_get {
@@ -247,6 +246,32 @@ async fn once(target: &Target, probe: &Probe, limit: Duration) -> Outcome {
         }
     };
     timeout(limit, Box::pin(check)).await.unwrap_or_else(|_| Err(late().into()))
+}
+
+/// Waits until `limit` after the start of the process, which takes a busy engine seconds.
+async fn exec_deadline(target: &Target, exec: &str, limit: Duration) -> Result<(), ProbeError> {
+    let started = async {
+        loop {
+            tokio::time::sleep(START_POLL_INTERVAL).await;
+            if target.runtime.exec_started(exec).await? {
+                return Ok::<(), RuntimeError>(());
+            }
+        }
+    };
+    let Ok(started) = timeout(START_TIMEOUT, started).await else {
+        return Err(start_timed_out(target).await);
+    };
+    started?;
+    tokio::time::sleep(limit).await;
+    Ok(())
+}
+
+/// An exec that does not start is the container's fault if the engine answers other calls.
+async fn start_timed_out(target: &Target) -> ProbeError {
+    match target.runtime.info().await {
+        Ok(_) => "timed out starting the exec process in the container".to_owned().into(),
+        Err(error) => error.into(),
+    }
 }
 
 /// Expands `$(NAME)` in a probe's command. As in Kubernetes, only variables with a literal value
@@ -287,6 +312,7 @@ struct ExecProcess {
     exec: String,
     _input: Pin<Box<dyn AsyncWrite + Send>>,
     output: OutputChunks,
+    tail: Vec<u8>,
     ended: bool,
 }
 
@@ -321,32 +347,31 @@ impl ExecProcess {
                 "the container runtime started no exec process".into(),
             ));
         };
-        Ok(Self { runtime, exec, _input: input, output, ended: false })
+        Ok(Self { runtime, exec, _input: input, output, tail: Vec::new(), ended: false })
     }
 
     /// Waits for the process to exit. A non-zero exit code is an error.
     async fn end(&mut self) -> Result<(), ProbeError> {
-        let mut shown = Vec::new();
         while let Some(piece) = self.output.next().await {
             let (_, data) = piece?;
-            shown.extend_from_slice(&data);
-            shown.drain(..shown.len().saturating_sub(MAX_OUTPUT_BYTES));
+            self.tail.extend_from_slice(&data);
+            self.tail.drain(..self.tail.len().saturating_sub(MAX_OUTPUT_BYTES));
         }
         loop {
-            match self.runtime.exec_result(&self.exec).await? {
-                None => tokio::time::sleep(EXIT_POLL_INTERVAL).await,
-                Some(0) => {
-                    self.ended = true;
-                    return Ok(());
-                }
-                Some(code) => {
-                    self.ended = true;
-                    let text = String::from_utf8_lossy(&shown);
-                    let failed = format!("exit code {code}: {}", text.trim());
-                    return Err(ProbeError::Container(failed));
-                }
+            let result = self.runtime.exec_result(&self.exec).await?;
+            if let Some(code) = result {
+                return self.exited(code);
             }
+            tokio::time::sleep(EXIT_POLL_INTERVAL).await;
         }
+    }
+
+    fn exited(&mut self, code: i32) -> Result<(), ProbeError> {
+        self.ended = true;
+        if code == 0 {
+            return Ok(());
+        }
+        Err(format!("exit code {code}: {}", String::from_utf8_lossy(&self.tail).trim()).into())
     }
 }
 

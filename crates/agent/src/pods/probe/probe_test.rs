@@ -245,6 +245,29 @@ async fn engine_outage_during_exec_is_inconclusive() {
     assert_eq!(probing.await, Err(ProbeError::Inconclusive("down".into())));
 }
 
+#[tokio::test(start_paused = true)]
+async fn exec_timeout_begins_with_the_process() {
+    let (fake, to) = target(1);
+    let probe = probe(json!({"exec": {"command": ["x"]}}));
+    fake.state.lock().exec_runs = true;
+    for (start, end, message) in [(20, 25, "timed out after"), (99, 30, "timed out starting")] {
+        let begun = tokio::time::Instant::now();
+        fake.state.lock().exec_starts_at = Some(begun + Duration::from_secs(start));
+        assert!(bad(once(&to, &probe, TEST_TIMEOUT).await).contains(message));
+        assert_eq!(begun.elapsed().as_secs(), end);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn delayed_exec_result_counts() {
+    let (fake, to) = target(1);
+    let probe = probe(json!({"exec": {"command": ["x"]}}));
+    fake.state.lock().exec_takes = 2 * TEST_TIMEOUT;
+    assert_eq!(once(&to, &probe, TEST_TIMEOUT).await, Ok(None));
+    fake.state.lock().exec_code = 4;
+    assert!(bad(once(&to, &probe, TEST_TIMEOUT).await).contains("exit code 4"));
+}
+
 #[test]
 fn exec_probe_expands_variables() {
     let env = json!([{"name": "A", "value": "1"}, {"name": "B", "value": "$(A)2"}]);
