@@ -29,6 +29,8 @@ fn measured(cpu_nanos: u64) -> Snapshot {
         cpu_nanos: 4 * cpu_nanos,
         memory_capacity: 1000,
         memory_available: 400,
+        memory_used: 900,
+        memory_rss: 500,
         ..MachineUsage::default()
     });
     let pod = &mut snapshot.pods[0];
@@ -93,6 +95,8 @@ fn computes_rates_for_report_and_summary() {
     assert_eq!(pod["cpu"]["usageNanoCores"], 1_000_000_000);
     assert_eq!(pod["network"]["txBytes"], 500);
     assert_eq!(summary["node"]["memory"]["availableBytes"], 400);
+    assert_eq!(summary["node"]["memory"]["usageBytes"], 900);
+    assert_eq!(summary["node"]["memory"]["rssBytes"], 500);
     assert!(!summary.to_string().contains("null"), "{summary}");
 
     let reset = meter.report(&measured(0), start + Duration::from_secs(4)).unwrap();

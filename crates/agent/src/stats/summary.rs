@@ -28,6 +28,10 @@ impl Writer<'_> {
         let (node, usage) = (&self.snapshot.node, self.snapshot.node_usage());
         let mut memory = self.memory(usage, false);
         memory["availableBytes"] = json!(node.machine.map(|machine| machine.memory_available));
+        // The working set includes the kernel's reserve of free pages, so it can be the larger one.
+        let used = node.machine.map(|machine| machine.memory_used.max(usage.working_set_bytes));
+        memory["usageBytes"] = json!(used);
+        memory["rssBytes"] = json!(node.machine.map(|machine| machine.memory_rss));
         let all_pods = node.all_pods.map(|usage| {
             let cpu = self.cpu(usage, self.rate(self.snapshot.containers()));
             [json!({"name": "pods", "cpu": cpu, "memory": self.memory(usage, true)})]

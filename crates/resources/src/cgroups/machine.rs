@@ -18,6 +18,10 @@ pub struct MachineUsage {
     pub memory_capacity: u64,
     /// Free or reclaimable memory, in bytes.
     pub memory_available: u64,
+    /// Memory in use, including the page cache, in bytes.
+    pub memory_used: u64,
+    /// Anonymous memory, in bytes.
+    pub memory_rss: u64,
     /// Number of processes and threads.
     pub pids: u64,
     /// Maximum number of processes and threads.
@@ -69,6 +73,8 @@ impl Cgroups {
             let available = limit.saturating_sub(usage.working_set_bytes);
             machine.cpu_nanos = usage.cpu_nanos;
             machine.memory_capacity = limit;
+            machine.memory_used = usage.memory_bytes;
+            machine.memory_rss = usage.rss_bytes;
             machine.memory_available = machine.memory_available.min(available);
         }
         if let Some(limit) = self.root.pid_limit().filter(|limit| *limit < machine.max_pids) {
@@ -88,10 +94,13 @@ impl Cgroups {
         // The fourth column is "runnable/existing".
         let tasks = load.split_whitespace().nth(3).and_then(|column| column.split_once('/'));
         let limits = ["sys/kernel/pid_max", "sys/kernel/threads-max"].map(read);
+        let bytes = |key: &str| field(&memory, key) * 1024;
         MachineUsage {
             cpu_nanos: busy.saturating_mul(NANOS_PER_TICK),
-            memory_capacity: field(&memory, "MemTotal:") * 1024,
-            memory_available: field(&memory, "MemAvailable:") * 1024,
+            memory_capacity: bytes("MemTotal:"),
+            memory_available: bytes("MemAvailable:"),
+            memory_used: bytes("MemTotal:").saturating_sub(bytes("MemFree:")),
+            memory_rss: bytes("AnonPages:"),
             pids: tasks.and_then(|(_, existing)| number(existing)).unwrap_or(0),
             max_pids: limits.iter().filter_map(|text| number(text)).min().unwrap_or(0),
         }

@@ -243,7 +243,7 @@ fn cgroup_root_limits_override_machine_capacity() {
     let proc = dir.path().join("proc");
     fs::create_dir_all(proc.join("sys/kernel")).unwrap();
     for (name, text) in [
-        ("meminfo", "MemTotal: 1000 kB\nMemFree: 1 kB\nMemAvailable: 600 kB\n"),
+        ("meminfo", "MemTotal: 1000 kB\nMemFree: 1 kB\nMemAvailable: 600 kB\nAnonPages: 2 kB\n"),
         ("stat", "cpu  1 2 3 400 500 6 7 0 0 0\ncpu0 1 2 3 400 500 6 7 0 0 0\n"),
         ("loadavg", "0.1 0.2 0.3 2/150 999\n"),
         ("sys/kernel/pid_max", "32768\n"),
@@ -259,7 +259,10 @@ fn cgroup_root_limits_override_machine_capacity() {
     let root = &cgroups.cgroups.root;
     write(root, &[("memory.stat", "inactive_file 100"), ("memory.current", "1100")]);
     assert_eq!(usage(), [190_000_000, 1_024_000, 614_400, 150, 20_000]);
+    let whole = cgroups.machine_usage();
+    assert_eq!((whole.memory_used, whole.memory_rss), (999 * 1024, 2048));
     write(root, &[("memory.max", "4096"), ("pids.max", "50"), ("pids.current", "5")]);
     assert_eq!(usage(), [0, 4096, 3096, 5, 50]);
+    assert_eq!(cgroups.machine_usage().memory_used, 1100);
     assert!(Cgroups::below(Some("/a/../b")).unwrap_err().to_string().contains("absolute path"));
 }
