@@ -274,6 +274,7 @@ fn attracted(needs: &PodRequirements, node: &NodeInfo) -> i64 {
 
 /// The least-allocated and balance scores of the node with the pod on it, in percent. As in
 /// Kubernetes, pods without requests count as 100m and 200 MiB, or they would all go to one node.
+/// The balance counts only real requests: with these defaults, each pod would attract the next.
 fn resources(needs: &PodRequirements, node: &NodeInfo) -> (i64, i64) {
     const CPU_DEFAULT: i64 = 100;
     const MEMORY_DEFAULT: i64 = 200 * 1024 * 1024;
@@ -289,7 +290,13 @@ fn resources(needs: &PodRequirements, node: &NodeInfo) -> (i64, i64) {
     let cpu = share(used.cpu_millis, want.cpu_millis, CPU_DEFAULT, all.cpu_millis, used.pods);
     let memory =
         share(used.memory_bytes, want.memory_bytes, MEMORY_DEFAULT, all.memory_bytes, used.pods);
-    (100 - i64::midpoint(cpu, memory), 100 - (cpu - memory).abs())
+    let least = 100 - i64::midpoint(cpu, memory);
+    if want.cpu_millis == 0 && want.memory_bytes == 0 {
+        return (least, 100);
+    }
+    let cpu = share(used.cpu_millis, want.cpu_millis, 0, all.cpu_millis, 0);
+    let memory = share(used.memory_bytes, want.memory_bytes, 0, all.memory_bytes, 0);
+    (least, 100 - (cpu - memory).abs())
 }
 
 /// Kubernetes' image locality score: the bytes of the pod's images on the node, scaled by the

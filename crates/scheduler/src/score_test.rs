@@ -61,6 +61,23 @@ fn balance_prefers_even_cpu_and_memory() {
 }
 
 #[test]
+fn pods_without_requests_attract_no_others() {
+    let mut snapshot = ClusterSnapshot::new();
+    for (name, pods) in [("few", 10), ("many", 30)] {
+        snapshot.set_node(&as_node(&node(name, "2", "24Gi")));
+        for number in 0..pods {
+            let mut placed = pod(&format!("{name}{number}"), "0", "0");
+            placed["spec"]["nodeName"] = json!(name);
+            snapshot.set_pod(&as_pod(&placed));
+        }
+    }
+    for cpu in ["0", "100m"] {
+        let [few, many] = scored(&mut snapshot, &as_pod(&pod(cpu, cpu, "0")), ["few", "many"]);
+        assert!(few.total() > many.total(), "{few:?} {many:?}");
+    }
+}
+
+#[test]
 fn scores_soft_taints_and_node_affinity() {
     let mut tainted = node("tainted", "4", "4Gi");
     tainted["spec"]["taints"] = json!([{"key": "slow", "effect": "PreferNoSchedule"}]);
