@@ -73,10 +73,12 @@ def order(names: list[str]) -> list[str]:
 
 
 def may_start(test: rules.Schedule, running: list[rules.Schedule], workers: int) -> bool:
-    locks = {other.lock for other in running if other.lock}
+    locks = [other.lock for other in running if other.lock]
     if rules.ALONE in (test.lock, *locks):
         return not running
-    return test.lock not in locks and sum(other.workers for other in running) < workers
+    if locks.count(test.lock) >= int(test.lock.partition("/")[2] or 1):
+        return False
+    return not test.workers or sum(other.workers for other in running) < workers
 
 
 def start(name: str, suite: Path, kubectl: str, options: list[str]) -> Attempt:

@@ -75,6 +75,14 @@ class PoolTest(unittest.TestCase):
         self.assertTrue(pool.may_start(free, [free, locked], 3))
         self.assertFalse(pool.may_start(free, [free, locked], 2))
 
+    def test_counted_lock_limits_overlap(self) -> None:
+        heavy = rules.Schedule(1, 1, "heavy/2")
+        self.assertTrue(pool.may_start(heavy, [heavy], 8))
+        self.assertFalse(pool.may_start(heavy, [heavy, heavy], 8))
+
+    def test_waiting_tests_need_no_worker(self) -> None:
+        self.assertTrue(pool.may_start(rules.Schedule(1, 0, ""), [rules.Schedule(1, 1, "")], 1))
+
     def test_conformance_is_never_excluded(self) -> None:
         self.assertEqual(rules.select(["[Flaky]", "[Flaky] [Conformance]"]), ["[Flaky] [Conformance]"])
 

@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 CONFORMANCE = "[Conformance]"
-FAILURE_KINDS = ("choice", "skew", "environment")
+FAILURE_KINDS = ("choice", "absent", "skew", "environment")
 ALONE = "alone"
 
 
