@@ -1,5 +1,7 @@
 #![allow(clippy::unwrap_used)]
 
+use std::sync::Arc;
+
 use quorate_store::MemoryStore;
 use serde_json::json;
 use tokio_util::sync::CancellationToken;
@@ -10,7 +12,7 @@ use crate::{Registry, RegistryOptions, WriteOptions};
 async fn allocatable_follows_extended_capacity() {
     let registry =
         Registry::start(MemoryStore::new(), RegistryOptions::default(), CancellationToken::new());
-    let options = WriteOptions::default();
+    let options = WriteOptions { user: Some(Arc::default()), ..WriteOptions::default() };
     let mut node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
     registry.create(node.clone(), &options).await.unwrap();
     // As in Kubernetes, this makes the updates unconditional.

@@ -46,6 +46,7 @@ pub(super) fn is_plain_part(
     matches!(subresource, Subresource::Status | Subresource::Bind)
         && !kind.is_custom()
         && *kind != kinds::CERTIFICATE_SIGNING_REQUEST
+        && (*kind != kinds::NODE || options.user.is_none())
         && options.field_manager.is_none()
         && !options.status_metadata
         && new["metadata"]["managedFields"].is_null()
