@@ -323,6 +323,9 @@ impl Subscriber for Lines {
 
 #[tokio::test]
 async fn logs_mutations_including_impersonated_and_abandoned() {
+    // While only one subscriber exists, tracing asks the first thread that reaches a log statement
+    // whether it is enabled, and caches the answer. Another test's thread would answer no.
+    let _second = tracing::Dispatch::new(Lines::default());
     let lines = Lines::default();
     let _written = tracing::subscriber::set_default(lines.clone());
     let master = Fixture::new();
