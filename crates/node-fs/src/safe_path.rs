@@ -10,8 +10,8 @@ use std::path::{Component, Path, PathBuf};
 
 use nix::fcntl::OFlag;
 
-/// Mode bits that new directories inherit from the volume: permissions and setgid.
-const INHERITED_MODE_BITS: u32 = 0o2777;
+/// Mode bits that new directories inherit from the volume: permissions, setgid and sticky.
+const INHERITED_MODE_BITS: u32 = 0o3777;
 
 fn outside() -> io::Error {
     io::Error::other("the path must stay inside its volume")

@@ -28,7 +28,7 @@ fn rejects_paths_that_escape_volume() {
 fn follows_internal_symlinks_and_inherits_mode() {
     let folder = tempfile::tempdir().unwrap();
     let root = folder.path().canonicalize().unwrap();
-    fs::set_permissions(&root, Permissions::from_mode(0o777)).unwrap();
+    fs::set_permissions(&root, Permissions::from_mode(0o1777)).unwrap();
     fs::create_dir(root.join("first")).unwrap();
     symlink("first", root.join("current")).unwrap();
     let path = Path::new("current/a/b");
@@ -37,7 +37,7 @@ fn follows_internal_symlinks_and_inherits_mode() {
     let made = make(&root, path).unwrap();
     assert_eq!(made, root.join("first/a/b"));
     for made in [made.parent().unwrap(), &made] {
-        assert_eq!(fs::metadata(made).unwrap().mode() & 0o777, 0o777, "any user may write");
+        assert_eq!(fs::metadata(made).unwrap().mode() & 0o1777, 0o1777, "any user may write");
     }
     fs::write(made.join("file"), "x").unwrap();
     assert_eq!(make(&root, &path.join("file")).unwrap(), made.join("file"), "it is there");

@@ -14,6 +14,8 @@ use super::{disk, mount_points, mounts, volumes_of};
 
 /// World-writable, as in Kubernetes.
 const DEFAULT_MODE: u32 = 0o777;
+/// Kubernetes keeps the sticky bit that a new tmpfs has.
+const DEFAULT_MEMORY_MODE: u32 = 0o1777;
 
 fn in_memory(source: &EmptyDirVolumeSource) -> bool {
     source.medium.as_deref() == Some("Memory")
@@ -50,7 +52,8 @@ pub(super) fn create(
     node_memory: i64,
 ) -> io::Result<PathBuf> {
     let uid = uid_of(pod);
-    let mode = source.mode.map_or(DEFAULT_MODE, i32::unsigned_abs);
+    let default = if in_memory(source) { DEFAULT_MEMORY_MODE } else { DEFAULT_MODE };
+    let mode = source.mode.map_or(default, i32::unsigned_abs);
     if !in_memory(source) {
         return directory(pod, paths::on_disk(data_dir, uid, name), mode);
     }
