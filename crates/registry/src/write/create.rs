@@ -198,6 +198,7 @@ impl Registry {
             }
             kind.validate_except(&value, &inherited)?;
         }
+        super::status_quantities::validate(kind, &value, &Value::Null)?;
         crate::admission::node_features::validate(self.admitter().cache, kind, &value)?;
         strategy::of(kind).record_creator(&mut value, options.user.as_deref());
         let (name, subresource) = (key.name.as_str(), Subresource::Main);

@@ -19,6 +19,7 @@ mod resize;
 pub(crate) mod revocation;
 mod signing_request;
 pub(crate) mod status_metadata;
+mod status_quantities;
 mod strategy;
 pub mod succession;
 

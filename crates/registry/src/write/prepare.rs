@@ -4,7 +4,10 @@
 use quorate_objects::{FieldError, Invalid, Kind, count, kinds, semantic};
 use serde_json::Value;
 
-use super::{extended_resources, own_keys, resize, signing_request, status_metadata, strategy};
+use super::{
+    extended_resources, own_keys, resize, signing_request, status_metadata, status_quantities,
+    strategy,
+};
 use crate::error::RegistryError;
 use crate::object::{metadata_mut, now_text};
 use crate::options::{Subresource, WriteOptions};
@@ -164,7 +167,10 @@ pub(super) fn finish_update(
         }
         // Built-in kinds were checked during decoding; a custom resource needs its schema.
         Subresource::Status if kind.is_custom() => kind.validate_update(&new, old)?,
-        Subresource::Status => status_metadata::validate(kind, &new, old)?,
+        Subresource::Status => {
+            status_metadata::validate(kind, &new, old)?;
+            status_quantities::validate(kind, &new, old)?;
+        }
         Subresource::Approval | Subresource::Finalize | Subresource::Bind => {}
     }
     Ok(Some(new))
