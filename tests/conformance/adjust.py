@@ -129,6 +129,9 @@ def remove_skew(tree: Path) -> None:
         r"(?<=bytes\.Equal\()patch",
         'bytes.Replace(patch, []byte(`"creationTimestamp":null,`), nil, 1)',
     )
+    edit(e2e / "apps/job.go", r"(?<=activeDeadlineSeconds\+10)", "+v1.DefaultTerminationGracePeriodSeconds")
+    validator = tree / "test/images/agnhost/openidmetadata/openidmetadata.go"
+    edit(validator, r"(?<=ClientID: audience)", ', SupportedSigningAlgs: []string{"ES256"}')
 
     kubectl = e2e / "kubectl/kubectl.go"
     edit(kubectl, r"(?<=item\+`)version\.Info[^`]*", r"v\d+\.\d+\.\d+")
@@ -141,6 +144,8 @@ def remove_skew(tree: Path) -> None:
 
 def drop_privileges(e2e: Path) -> None:
     edit(e2e / "common/host_path.go", r"(?<=privileged := )[^\n]*", "false", 2)
+    edit(e2e / "framework/job/fixtures.go", r"(?<=privileged := )[^\n]*", "false")
+    drop_unused_imports(e2e / "framework/job/fixtures.go")
     edit(e2e / "framework/volume/fixtures.go", r"(?<=privileged := )true", "false")
     edit(e2e / "storage/drivers/in_tree.go", r"(?<=privileged := )true", "false")
     edit(e2e / "storage/testsuites/subpath.go", r"(?<=l\.resource\.VolSource, )true", "false")

@@ -32,7 +32,11 @@ IMAGES: dict[str, tuple[list[str], Mapping[str, Sequence[str]]]] = {
     "nonewprivs:1.0": (["busybox", "nonewprivs"], {"Cmd": ["nnp"]}),
     "nonroot:1.0": (["busybox"], {"Cmd": ["sh"], "User": "1234"}),
     "pause:3.2": (["pause"], {"Entrypoint": ["/pause"]}),
-    "regression-issue-74839-amd64:1.0": (["regression"], {"Entrypoint": ["/regression-issue-74839"]}),
+    # The source is of a later version than the test names, and expects its address in a variable.
+    "regression-issue-74839-amd64:1.0": (
+        ["busybox", "regression"],
+        {"Entrypoint": ["sh", "-c", "POD_IP=$(hostname -i) exec /regression-issue-74839"]},
+    ),
     "sample-apiserver:1.17": (
         ["busybox", "sample-apiserver"],
         {"Entrypoint": ["/sample-apiserver", "--feature-gates=APIPriorityAndFairness=false"]},

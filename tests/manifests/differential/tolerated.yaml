@@ -1,4 +1,4 @@
-# Known differences. `documented` is a phrase of docs/compatibility.md.
+# Known differences. `documented` is a phrase of docs/reference/compatibility.md.
 
 # Verdicts. They count as unequal.
 - documented: PUT of a CRD, Lease or PodDisruptionBudget without a `resourceVersion`

@@ -22,7 +22,7 @@ pub struct Object {
     pub value: Value,
 }
 
-/// Deliberate differences, and the phrase in `docs/compatibility.md` that describes them.
+/// Deliberate differences, and the phrase in `docs/reference/compatibility.md` that describes them.
 pub struct Tolerated {
     pub phrase: String,
     pub patterns: Vec<String>,

@@ -10,7 +10,8 @@ use super::data::matches;
 use super::server::Server;
 
 const AGGREGATED: &str = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
-/// Quorate's own groups, and what `docs/compatibility.md` lists under "Not served" and `/proxy`.
+/// Quorate's own groups, and what `docs/reference/compatibility.md` lists under "Not served" and
+/// `/proxy`.
 const TOLERATED: [&str; 5] = [
     "*quorate.dev/*",
     "metrics.k8s.io/*",

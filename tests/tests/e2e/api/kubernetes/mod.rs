@@ -82,7 +82,7 @@ async fn validation_and_defaults_are_those_of_kubernetes() -> Result<()> {
 #[test]
 fn every_tolerated_difference_is_documented() -> Result<()> {
     let words = |text: &str| text.split_whitespace().collect::<Vec<_>>().join(" ");
-    let page = words(&std::fs::read_to_string("../docs/compatibility.md")?);
+    let page = words(&std::fs::read_to_string("../docs/reference/compatibility.md")?);
     for entry in Data::load()?.tolerated {
         let phrase = words(&entry.phrase);
         ensure!(!phrase.is_empty() && page.contains(&phrase), "compatibility.md lacks {phrase:?}");
