@@ -1,5 +1,6 @@
 //! Sets `QUORATE_VERSION`, the text of `--version`: release, commit, and whether faults can be injected.
 //! `QUORATE_BUILD_COMMIT` is the commit alone. Other crates get it at run time, so no commit rebuilds them.
+//! This is also the build script of the client-only binary.
 
 use std::env;
 use std::process::Command;
@@ -16,7 +17,7 @@ fn commit() -> Option<String> {
         return Some(commit);
     }
     // Fails for sources that are merely unpacked inside another repository.
-    git(&["ls-files", "--error-unmatch", "build.rs"])?;
+    git(&["ls-files", "--error-unmatch", "Cargo.toml"])?;
     for name in ["HEAD", "logs/HEAD"] {
         let path = git(&["rev-parse", "--path-format=absolute", "--git-path", name])?;
         if std::path::Path::new(&path).exists() {

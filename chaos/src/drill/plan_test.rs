@@ -9,7 +9,7 @@ fn parse(probe: &str, step: &str) -> Result<DrillPlan> {
 
 #[test]
 fn the_manuals_plan_is_valid() {
-    let manual = include_str!("../../../docs/drills.md");
+    let manual = include_str!("../../../docs/reference/drills.md");
     let plan = manual.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
     assert!(DrillPlan::parse(plan).unwrap().steps.len() > 3);
 }

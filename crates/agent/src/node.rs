@@ -86,7 +86,8 @@ fn features(address: IpAddr, has_disk: bool) -> Vec<Feature> {
     Feature::ALL.into_iter().filter(has).collect()
 }
 
-fn architecture() -> &'static str {
+/// This machine's CPU architecture, as images name it.
+pub(crate) fn architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",

@@ -9,12 +9,15 @@ use std::time::Duration;
 
 use clap::Args;
 use futures::future::{BoxFuture, LocalBoxFuture};
-use quorate_client::{Client, ClientOptions, ClusterFile, ClusterFileError, ListOptions, Object};
+use quorate_client::{
+    Client, ClientOptions, ClusterFile, ClusterFileError, Contexts, ListOptions, Object,
+};
 use quorate_encryption::Keys;
 use quorate_objects::net::Ipv4Net;
-use quorate_objects::{Kind, Selector, duration};
+use quorate_objects::{Kind, Selector, duration, time};
 
 use crate::error::{CliError, HookError, Result};
+use crate::saved_cluster;
 
 /// The default of `--cluster`.
 pub const CLUSTER_VARIABLE: &str = "QUORATE_CLUSTER";
@@ -22,10 +25,12 @@ pub const CLUSTER_VARIABLE: &str = "QUORATE_CLUSTER";
 /// Flags of all commands.
 #[derive(Args, Clone, Debug)]
 pub struct Globals {
-    /// Cluster directory or cluster.json file [default: the cluster last set up on this machine by
-    /// `up`, `init`, or `join` as a master]
+    /// Cluster directory or cluster.json file [default: that of the current context]
     #[arg(long, global = true, env = CLUSTER_VARIABLE, value_name = "DIR|FILE")]
     pub cluster: Option<PathBuf>,
+    /// Use this saved cluster instead of the current context or QUORATE_CLUSTER
+    #[arg(long, global = true, value_name = "NAME")]
+    pub context: Option<String>,
     /// Namespace for this request
     #[arg(long, short = 'n', global = true, value_name = "NAME")]
     pub namespace: Option<String>,
@@ -225,6 +230,8 @@ pub struct Context {
 
 /// Used in place of a timeout of 0, so that nothing waits forever.
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+/// How long before its certificate expires a context warns.
+const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 3600;
 
 impl Context {
     pub fn new(mut globals: Globals, hooks: Hooks, root: clap::Command) -> Self {
@@ -241,15 +248,62 @@ impl Context {
         }
     }
 
-    /// Finds the cluster.
+    /// The value of `--cluster`, unless it is that of its variable.
+    pub fn cluster_flag(&self) -> Option<&Path> {
+        let inherited = std::env::var_os(CLUSTER_VARIABLE).map(PathBuf::from);
+        self.globals.cluster.as_deref().filter(|_| self.globals.cluster != inherited)
+    }
+
+    /// Checks `--context`, also for a command that can do without a cluster.
+    pub(crate) fn check_selection(&self) -> Result<()> {
+        if self.globals.context.is_some() && self.cluster_flag().is_some() {
+            return Err(CliError::local("--context and --cluster both select a cluster; use one"));
+        }
+        self.selected().map(drop)
+    }
+
+    /// The cluster directory or file that a flag or the variable selects.
+    pub fn selected(&self) -> Result<Option<PathBuf>> {
+        match &self.globals.context {
+            Some(name) => Ok(Some(Contexts::of_user().load(name)?.folder)),
+            None => Ok(self.globals.cluster.clone()),
+        }
+    }
+
+    /// Like [`Self::cluster`], for a command that can do without one.
+    pub fn discover(&self) -> Result<ClusterFile, ClusterFileError> {
+        match (self.file.get(), &self.globals.context) {
+            // Another shell may have switched the context since.
+            (Some(first), _) => ClusterFile::load(&first.path),
+            (None, Some(name)) => Contexts::of_user().load(name),
+            (None, None) => ClusterFile::discover(self.globals.cluster.as_deref()),
+        }
+    }
+
+    /// Finds the cluster, which is the same one throughout a command.
     pub fn cluster(&self) -> Result<ClusterFile> {
-        let selected = self.globals.cluster.as_deref();
-        let file = ClusterFile::discover(selected).map_err(|error| {
+        let selected = self.globals.cluster.as_deref().filter(|_| self.globals.context.is_none());
+        let file = self.discover().map_err(|error| {
             let variable = std::env::var_os(CLUSTER_VARIABLE).map(PathBuf::from);
             discovery_error(error, selected, variable.as_deref())
         })?;
-        self.file.get_or_init(|| file.clone());
+        if self.file.set(file.clone()).is_ok() {
+            warn_of_expiry(&file);
+        }
         Ok(file)
+    }
+
+    /// After an error that names all masters of a context, says that it may be stale.
+    pub(crate) fn explain_unreachable(&self, error: &CliError) {
+        if let (CliError::Local(message), Some(file)) = (error, self.file.get())
+            && let Some(name) = context_name(file)
+            && file.masters.iter().all(|it| message.contains(it.url.trim_start_matches("https://")))
+        {
+            let remedy = renewal(name);
+            eprintln!(
+                "This is context {name:?}. If its masters or its CA were replaced, {remedy}."
+            );
+        }
     }
 
     /// How long a request may take.
@@ -264,6 +318,10 @@ impl Context {
     pub fn client(&self) -> Result<Client> {
         let file = self.cluster()?;
         let live_tls = file.live_tls().map_err(|error| {
+            if let Some(name) = context_name(&file) {
+                let remedy = renewal(name);
+                return CliError::local(format!("context {name:?} is damaged: {error}; {remedy}"));
+            }
             CliError::local(format!(
                 "{error}; on a master run as root, elsewhere copy ca.crt, admin.crt and admin.key \
                  from its /etc/quorate/pki"
@@ -299,6 +357,28 @@ impl Context {
     /// The namespace for objects of this kind: "" for kinds without.
     pub fn namespace_for(&self, kind: &Kind) -> &str {
         if kind.namespaced { self.namespace() } else { "" }
+    }
+}
+
+/// The context that a cluster file belongs to.
+fn context_name(file: &ClusterFile) -> Option<&str> {
+    file.folder.strip_prefix(Contexts::of_user().root()).ok()?.to_str()
+}
+
+fn renewal(name: &str) -> String {
+    format!("save it again with `quorate setup` or `quorate context import {name} DIR`")
+}
+
+/// Nothing renews a context's certificate.
+fn warn_of_expiry(file: &ClusterFile) {
+    if let Some(name) = context_name(file)
+        && let Some(info) = saved_cluster::certificate(file).filter(|info| info.is_due())
+        && let Ok(end) = jiff::Timestamp::from_second(info.not_after)
+        && info.not_after - time::timestamp().as_second() < EXPIRY_NOTICE_SECONDS
+    {
+        let verb = if info.is_expired() { "expired" } else { "expires" };
+        let (end, remedy) = (time::format(end), renewal(name));
+        eprintln!("warning: the certificate of context {name:?} {verb} at {end}; {remedy}");
     }
 }
 

@@ -33,6 +33,14 @@ pub enum CliError {
 /// The error of a hook, whose type belongs to a crate that only the binary links.
 pub type HookError = Box<dyn std::error::Error + Send + Sync>;
 
+/// The error of a command or a hook that the client-only binary lacks.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "this command is not in the client-only build; run it on a Linux machine with the full \
+     quorate package, such as a master"
+)]
+pub struct ServerOnly;
+
 /// Result of a command.
 pub type Result<T, E = CliError> = std::result::Result<T, E>;
 

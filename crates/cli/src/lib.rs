@@ -17,6 +17,7 @@ mod operation;
 mod pods;
 pub mod resource;
 pub mod s3;
+pub mod saved_cluster;
 pub mod terminal;
 
 use std::ffi::OsString;
@@ -68,7 +69,11 @@ pub fn with_values(command: clap::Command) -> clap::Command {
 
 /// Runs one command to its end, and reports its failure.
 pub async fn run(context: &Context, command: Running<'_>) -> ExitCode {
-    match command.await {
+    let result = match context.check_selection() {
+        Ok(()) => command.await,
+        Err(error) => Err(error),
+    };
+    match result {
         Ok(code) => {
             Box::pin(context.refresh_cluster_file()).await;
             code
@@ -77,6 +82,7 @@ pub async fn run(context: &Context, command: Running<'_>) -> ExitCode {
         Err(CliError::Reported) => ExitCode::FAILURE,
         Err(error) => {
             eprintln!("{error}");
+            context.explain_unreachable(&error);
             ExitCode::FAILURE
         }
     }

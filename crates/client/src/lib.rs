@@ -32,6 +32,7 @@ pub use images::{ImagePush, LayerSender, PushEvent, PushEvents};
 pub use masters::cluster_file::{
     ClusterFile, ClusterFileError, EndpointEntry, FAILOVER_PORT_OFFSET, MasterEntry, NodeEntry,
 };
+pub use masters::contexts::Contexts;
 pub use masters::join_token::JoinToken;
 pub use masters::monitor::{Health, MasterState, Monitor};
 pub use node::{LogStream, PodInput, PodOutput, PodStream};

@@ -6,6 +6,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use clap::Args;
+use quorate_cli::commands::image::variants;
 use quorate_cli::context::Context;
 use quorate_cli::error::{CliError, Result};
 use quorate_compose::translate::{Build, TranslateOptions};
@@ -15,10 +16,14 @@ use tokio::time::timeout;
 
 use super::docker::{LocalImage, SOURCE_KEY, docker};
 use super::project::{ProjectArgs, Variable};
+use crate::deployed::image_of;
 use crate::error::BuildError;
+use crate::platform;
 use crate::source::{Recipe, Source};
 
 const BUILD_TIMEOUT: Duration = Duration::from_secs(2 * 3600);
+const FOREIGN_REMEDY: &str = "\n  A build for another architecture needs base images for it, and \
+    `RUN` needs emulation (QEMU). `platform` keeps a service on nodes of one architecture.";
 
 /// Arguments of `quorate compose build`.
 #[derive(Args, Debug)]
@@ -58,6 +63,7 @@ impl BuildImages {
         }
         let alone = !self.with_dependencies && !self.services.is_empty();
         let names = if alone { &self.services } else { &project.selected };
+        let nodes = platform::nodes_for_build(context).await;
         let mut seen = BTreeSet::new();
         for recipe in all.iter().filter(|one| names.contains(&one.service)) {
             if !seen.insert(&recipe.command.image) {
@@ -67,7 +73,10 @@ impl BuildImages {
             let source =
                 if self.build_arg.is_empty() { source_or_warn(recipe, &all).await } else { None };
             eprintln!("Building {} for {}", recipe.command.image, recipe.service);
-            image(recipe, source.as_ref(), &[]).await?;
+            let users = application.workloads.iter().filter(|one| recipe.builds(image_of(one)));
+            let of_nodes = platform::of_nodes(&nodes, &Vec::from_iter(users));
+            let targets = platform::targets(&recipe.platforms(), &of_nodes);
+            Box::pin(image(recipe, source.as_ref(), &targets)).await?;
         }
         if seen.is_empty() {
             eprintln!("warning: none of these services has a `build` section");
@@ -98,45 +107,147 @@ pub async fn source_or_warn(recipe: &Recipe, all: &[Recipe]) -> Option<Source> {
     })
 }
 
-/// Builds an image for one of `architectures`, after the project's outdated images that it needs.
+/// Builds an image for one of `architectures`, preferably Docker's own, and a variant for each other.
 pub async fn image(
     recipe: &Recipe,
     source: Option<&Source>,
     architectures: &[String],
 ) -> Result<()> {
-    let default = match std::env::var("DOCKER_DEFAULT_PLATFORM") {
-        Ok(platform) => platform.split('/').nth(1).map(str::to_owned),
-        Err(_) => docker(&["version", "--format", "{{.Server.Arch}}"]).await,
+    let default = platform::of_docker().await.filter(|one| architectures.contains(one));
+    let first = default.as_ref().or(architectures.first()).map(String::as_str);
+    let target = Target {
+        architecture: first,
+        is_default: default.is_some() && architectures.len() == 1,
+        is_variant: false,
     };
-    let is_suitable = default.is_some_and(|one| architectures.contains(&one));
-    let foreign = architectures.first().filter(|_| !is_suitable).map(String::as_str);
-    for (base, wanted) in source.iter().flat_map(|one| &one.bases) {
-        let is_current = LocalImage::inspect(&base.command.image).await.is_some_and(|local| {
-            let is_newer = !local.is_from_compose && local.arrived >= wanted.changed;
-            foreign.is_none_or(|one| one == local.architecture)
-                && local.source.map_or(is_newer, |digest| digest == wanted.digest)
-        });
-        if !is_current {
-            eprintln!("Building {}, which {} needs", base.command.image, recipe.command.image);
-            labelled(base, Some(wanted), foreign).await?;
-        }
+    let name = recipe.command.image.as_str();
+    Box::pin(target.with_bases(recipe, source, name)).await?;
+    if architectures.len() < 2 {
+        return Ok(());
     }
-    labelled(recipe, source, foreign).await
+    let built = LocalImage::inspect(name).await.ok_or_else(|| {
+        CliError::local(format!(
+            "{name} is not in this Docker; use a builder that loads its images"
+        ))
+    })?;
+    for architecture in architectures.iter().filter(|one| Some(one.as_str()) != first) {
+        eprintln!("Building {name} for {architecture}");
+        let tag = variants::tag(name, &built.id, architecture);
+        Box::pin(variant(recipe, source, architecture, &tag)).await?;
+    }
+    variants::prune(name, &built.id).await
 }
 
-/// `foreign` is the architecture to build for, if Docker's default does not suit the nodes.
-async fn labelled(recipe: &Recipe, source: Option<&Source>, foreign: Option<&str>) -> Result<()> {
-    let (mut build, mut service) = (recipe.command.clone(), recipe.service.clone());
-    // Also if it is empty, or the image would inherit its base's.
-    let digest = source.map_or("", |one| one.digest.as_str());
-    build.arguments.insert(1, format!("--label={SOURCE_KEY}={digest}"));
-    if let Some(architecture) = foreign.filter(|_| recipe.platform().is_none()) {
-        build.arguments.insert(1, format!("--platform=linux/{architecture}"));
-        service = format!("{service} for the nodes' architecture, {architecture}");
+/// `FROM` finds the project's base images by name, so those names are borrowed during the build.
+async fn variant(
+    recipe: &Recipe,
+    source: Option<&Source>,
+    architecture: &str,
+    tag: &str,
+) -> Result<()> {
+    let bases = source.iter().flat_map(|one| &one.bases);
+    let names: BTreeSet<&str> = bases.map(|(base, _)| base.command.image.as_str()).collect();
+    let aside = |name: &str| variants::tag(name, "aside", architecture);
+    for &name in &names {
+        variants::retag(name, &aside(name)).await?;
     }
-    let built = Box::pin(run(&build)).await;
+    let target = Target { architecture: Some(architecture), is_default: false, is_variant: true };
+    let built = Box::pin(target.with_bases(recipe, source, tag)).await;
+    for name in names {
+        variants::retag(&aside(name), name).await?;
+        docker(&["image", "rm", "--", &aside(name)]).await;
+    }
     built
-        .map_err(|problem| CliError::local(format!("failed to build service {service}: {problem}")))
+}
+
+/// What one build is for.
+#[derive(Clone, Copy)]
+struct Target<'a> {
+    /// None if the nodes' architectures are unknown.
+    architecture: Option<&'a str>,
+    /// Whether Docker needs no `--platform` for it.
+    is_default: bool,
+    /// A variant gets none of the file's further `tags`.
+    is_variant: bool,
+}
+
+impl Target<'_> {
+    /// Builds an image as `tag`, after the project's outdated images that it needs.
+    async fn with_bases(self, recipe: &Recipe, source: Option<&Source>, tag: &str) -> Result<()> {
+        for (base, wanted) in source.iter().flat_map(|one| &one.bases) {
+            let is_current = LocalImage::inspect(&base.command.image).await.is_some_and(|local| {
+                let is_newer = !local.is_from_compose && local.arrived >= wanted.changed;
+                self.architecture.is_none_or(|one| one == local.architecture)
+                    && local.source.map_or(is_newer, |digest| digest == wanted.digest)
+            });
+            if !is_current {
+                eprintln!("Building {}, which {} needs", base.command.image, recipe.command.image);
+                self.build(base, Some(wanted), &base.command.image).await?;
+            }
+        }
+        self.build(recipe, source, tag).await?;
+        // Docker's legacy builder may take a base image of another architecture.
+        if let Some((wanted, built)) = self.architecture.zip(LocalImage::inspect(tag).await)
+            && !self.is_default
+            && ![wanted, ""].contains(&built.architecture.as_str())
+        {
+            if self.is_variant {
+                docker(&["image", "rm", "--", tag]).await;
+            }
+            return Err(CliError::local(format!(
+                "Docker built service {} for {} instead of {wanted}; check its `FROM` images, or \
+                 set `platform` to keep it on nodes of one architecture",
+                recipe.service, built.architecture
+            )));
+        }
+        Ok(())
+    }
+
+    async fn build(self, recipe: &Recipe, source: Option<&Source>, tag: &str) -> Result<()> {
+        let (mut build, mut service) = (recipe.command.clone(), recipe.service.clone());
+        // Also if it is empty, or the image would inherit its base's.
+        let digest = source.map_or("", |one| one.digest.as_str());
+        build.arguments.insert(1, format!("--label={SOURCE_KEY}={digest}"));
+        if self.is_variant {
+            replace_flag(&mut build, "--tag=", tag);
+        }
+        let mut remedy = "";
+        if let Some(platform) = self.platform(&recipe.platforms()).await {
+            replace_flag(&mut build, "--platform=", &platform);
+            service = format!("{service} for {platform}");
+            if platform::of_docker().await.as_deref() != self.architecture {
+                remedy = FOREIGN_REMEDY;
+            }
+        }
+        Box::pin(run(&build)).await.map_err(|problem| {
+            CliError::local(format!("failed to build service {service}: {problem}{remedy}"))
+        })
+    }
+
+    /// The value of `--platform`, if it is not what the file states.
+    async fn platform(self, stated: &[&str]) -> Option<String> {
+        let wanted = self.architecture?;
+        if stated.iter().all(|one| platform::architecture(one).is_none()) {
+            return (!self.is_default).then(|| format!("linux/{wanted}"));
+        }
+        if stated.len() == 1 || !self.is_variant && is_main_platform(wanted).await {
+            return None;
+        }
+        let found = stated.iter().find(|one| platform::architecture(one) == Some(wanted));
+        found.map(|one| (*one).to_owned())
+    }
+}
+
+/// Whether Docker stores images of several platforms, and describes them by this architecture.
+async fn is_main_platform(architecture: &str) -> bool {
+    let store = docker(&["info", "--format", "{{.DriverStatus}}"]).await.unwrap_or_default();
+    store.contains("io.containerd.snapshotter")
+        && platform::of_docker().await.as_deref() == Some(architecture)
+}
+
+fn replace_flag(build: &mut Build, flag: &str, value: &str) {
+    build.arguments.retain(|argument| !argument.starts_with(flag));
+    build.arguments.insert(1, format!("{flag}{value}"));
 }
 
 async fn run(build: &Build) -> Result<(), BuildError> {

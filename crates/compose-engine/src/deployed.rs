@@ -13,7 +13,7 @@ use quorate_client::{
     WriteOptions,
 };
 use quorate_compose::translate::{
-    PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION, namespace_name, project_label,
+    PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION, Workload, namespace_name, project_label,
 };
 pub use quorate_objects::own::release::WORKLOAD_KINDS;
 use quorate_objects::{Kind, time};
@@ -281,6 +281,10 @@ async fn retry<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result
 
 pub fn namespace_object(name: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})
+}
+
+pub fn image_of(workload: &Workload) -> &str {
+    json::text(&workload.object, "/spec/template/spec/containers/0/image")
 }
 
 /// The value of the service label; `None` for what the services share.

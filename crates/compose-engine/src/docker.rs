@@ -5,6 +5,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use quorate_cli::commands::image::variants;
 use quorate_cli::json::{list, text};
 use serde_json::Value;
 use tokio::process::Command;
@@ -27,6 +28,8 @@ pub struct LocalImage {
     /// All of its names.
     pub tags: Vec<String>,
     pub architecture: String,
+    /// The architectures of its variants; set by [`Self::with_variants`].
+    pub variants: Vec<String>,
     /// The digest of its source, if Quorate built it.
     pub source: Option<String>,
     /// Whether Docker Compose built it.
@@ -54,12 +57,25 @@ impl LocalImage {
             volumes: paths.map(|(path, _)| path.trim_end_matches('/').to_owned()).collect(),
             tags: tags.map(str::to_owned).collect(),
             architecture: text(&image, "/Architecture").to_owned(),
+            variants: Vec::new(),
             source: label(SOURCE_KEY).map(str::to_owned),
             is_from_compose: label("com.docker.compose.project").is_some(),
             created: time("/Created"),
             arrived: time("/Created").max(time("/Metadata/LastTagTime")),
             fetched: None,
         })
+    }
+
+    /// Like [`Self::inspect`], and also looks for its builds for other architectures.
+    pub async fn with_variants(name: &str) -> Option<Self> {
+        let image = Self::inspect(name).await?;
+        let variants = Box::pin(variants::architectures(name, &image.id)).await.unwrap_or_default();
+        Some(Self { variants, ..image })
+    }
+
+    /// Its own architecture, and those of its variants.
+    pub fn architectures(&self) -> Vec<String> {
+        std::iter::once(&self.architecture).chain(&self.variants).cloned().collect()
     }
 }
 

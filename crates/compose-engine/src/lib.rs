@@ -18,6 +18,8 @@ mod history;
 mod lifecycle;
 mod logs;
 mod ls;
+mod nodes;
+mod platform;
 mod ports;
 mod project;
 mod ps;
@@ -91,7 +93,7 @@ enum Verb {
     Start(WithProject<lifecycle::Start>),
     /// Have a node pull the services' images, for the next `up` or `run`
     Pull(WithProject<pull::Pull>),
-    /// Build the services' images in the local Docker; needs no cluster
+    /// Build the services' images in the local Docker, for the nodes' architectures if there is a cluster
     Build(WithProject<build::BuildImages>),
     /// Print the manifests that `up` applies; needs no cluster
     ///

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::{env, fs};
 
 use clap::Args;
-use quorate_cli::context::{CLUSTER_VARIABLE, Context, File};
+use quorate_cli::context::{Context, File};
 use quorate_cli::error::{CliError, Result};
 use quorate_cli::output::hints::Selection;
 use quorate_compose::translate::{Application, TranslateOptions, translate};
@@ -82,11 +82,11 @@ impl ProjectArgs {
     /// Makes every command that a message suggests select this project.
     pub fn select_in_hints(&self, context: &Context) {
         let globals = &context.globals;
-        let inherited = env::var_os(CLUSTER_VARIABLE).map(PathBuf::from);
-        let cluster = globals.cluster.as_ref().filter(|_| globals.cluster != inherited);
+        let named = globals.context.as_deref().map(|name| format!("--context {}", quote(name)));
+        let path = context.cluster_flag().map(|path| quote(&path.to_string_lossy()));
+        let cluster = named.or(path.map(|path| format!("--cluster {path}")));
         let compose = self.command_line(globals.namespace.as_deref(), |name| env::var(name).ok());
-        Selection { compose, cluster: cluster.map(|path| quote(&path.to_string_lossy())) }
-            .install();
+        Selection { compose, cluster }.install();
     }
 
     /// `quorate compose` with these flags. Variables are repeated, as they may be set for one command.

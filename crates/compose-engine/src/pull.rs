@@ -13,9 +13,9 @@ use quorate_compose::translate::{TranslateOptions, Workload};
 use quorate_release::stopped::PULLED_ANNOTATION;
 use serde_json::json;
 
-use super::deployed::{Deployed, WORKLOAD_KINDS};
+use super::deployed::{Deployed, WORKLOAD_KINDS, image_of};
 use super::project::ProjectArgs;
-use super::up::{CONCURRENT_PROBES, Changes, Prober, State, WaitTimeout, image_of};
+use super::up::{CONCURRENT_PROBES, Changes, Prober, State, WaitTimeout};
 
 /// Arguments of `quorate compose pull`.
 #[derive(Args, Debug)]

@@ -97,7 +97,7 @@ fn losses(
         let Some(machines) = zones.get(zone.as_str()) else {
             let known: Vec<&str> = zones.keys().copied().take(MAX_NAMES).collect();
             let remedy = match known.as_slice() {
-                [] => "the cluster has no zones (docs/zones.md)".to_owned(),
+                [] => "the cluster has no zones (docs/reference/zones.md)".to_owned(),
                 known => format!("use one of {}", known.join(", ")),
             };
             return Err(RegistryError::BadRequest(format!(

@@ -4,8 +4,6 @@ use crate::Scrape;
 
 /// Unit of CPU times in /proc (Linux's `USER_HZ`, the same on all machines).
 const TICKS_PER_SECOND: f64 = 100.0;
-/// Linux' page size on the machines that we run on.
-const PAGE_BYTES: u64 = 4096;
 
 /// Adds the `process_*` metrics, under the names that Prometheus' own libraries use.
 pub fn write(scrape: &mut Scrape) {
@@ -27,10 +25,11 @@ fn cpu_seconds() -> Option<f64> {
     Some((ticks()? + ticks()?) / TICKS_PER_SECOND)
 }
 
-/// Resident memory, from the second number of `/proc/self/statm`, which counts pages; 0 when unknown.
+/// Resident memory; 0 when unknown. `/proc/self/statm` counts pages, whose size varies on arm64.
 #[must_use]
 pub fn resident_bytes() -> u64 {
-    let statm = std::fs::read_to_string("/proc/self/statm").unwrap_or_default();
-    let pages = statm.split_whitespace().nth(1).and_then(|pages| pages.parse::<u64>().ok());
-    pages.unwrap_or(0) * PAGE_BYTES
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let value = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let kibibytes = value.and_then(|value| value.split_whitespace().next()?.parse::<u64>().ok());
+    kibibytes.unwrap_or(0) * 1024
 }

@@ -17,9 +17,10 @@ use quorate_objects::fault::Scope;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::quantity::Quantity;
 use quorate_pki::LiveTls;
+use quorate_workstation::{logging, shutdown};
 use tokio::sync::watch;
 
-use crate::{endpoint, shutdown};
+use crate::{endpoint, systemd};
 
 /// Runs a node's agent in the foreground. Its containers keep running when it exits.
 #[derive(Args, Debug)]
@@ -134,7 +135,7 @@ pub struct AgentArgs {
     #[arg(long)]
     insecure: bool,
     #[command(flatten)]
-    pub log: crate::logging::LogArgs,
+    pub log: logging::LogArgs,
 }
 
 /// What runs the pods of a node.
@@ -228,7 +229,7 @@ fn monitor_masters(
 /// # Errors
 /// What keeps the agent from starting or going on, in words for an operator.
 pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
-    let cancel = shutdown::on_signal()?;
+    let cancel = shutdown::on_signal(systemd::stopping)?;
     if let Some(data_dir) = &args.data_dir {
         #[cfg(feature = "fault-injection")]
         crate::fault_injection::from_environment(data_dir)?;
@@ -275,10 +276,11 @@ pub async fn run(mut args: AgentArgs) -> anyhow::Result<()> {
         cluster_id: args.cluster_id,
         avoided_masters,
         tls,
-        dns_program: Some(crate::detached::PROGRAM.into()),
+        // This binary, even after an upgrade has replaced or deleted the file.
+        dns_program: Some("/proc/self/exe".into()),
         watchdog: args.watchdog.filter(|device| device != Path::new("none")),
         allowed_faults: args.allow_faults,
-        on_ready: crate::systemd::ready,
+        on_ready: systemd::ready,
         restart: crate::restart::agent,
         ..AgentOptions::new(&args.name, args.masters, data_dir, address)
     };

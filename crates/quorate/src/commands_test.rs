@@ -4,6 +4,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 use quorate_cli::context::Globals;
 use quorate_cli::{parse, with_values};
+use quorate_workstation::client_only;
 
 use super::*;
 
@@ -23,6 +24,16 @@ fn read<T: Parser>(line: &str) -> Result<T, clap::Error> {
 fn the_command_line_is_consistent() {
     Cli::command().debug_assert();
     with_values(Cli::command()).debug_assert();
+}
+
+#[test]
+fn the_client_knows_what_it_lacks() {
+    let (full, client) = (crate::Cli::command(), client_only::Cli::command());
+    let mut lacking: Vec<_> = full.get_subcommands().map(clap::Command::get_name).collect();
+    lacking.retain(|name| client.find_subcommand(name).is_none());
+    lacking.sort_unstable();
+    assert_eq!(lacking, client_only::SERVER_COMMANDS);
+    client.debug_assert();
 }
 
 #[test]

@@ -6,8 +6,7 @@ use std::process::ExitCode;
 use clap::Args;
 use quorate_agent::DnsOptions;
 use quorate_objects::net::Ipv4Net;
-
-use crate::{detached, logging};
+use quorate_workstation::{detached, logging};
 
 /// Runs a node's DNS server.
 #[derive(Args, Debug)]

@@ -3,20 +3,18 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
 use quorate_client::{Client, ClientOptions, FAILOVER_PORT_OFFSET, Monitor};
 use quorate_endpoint::FailoverProxy;
 use quorate_pki::LiveTls;
+use quorate_workstation::failover_proxy::ATTEMPT_TIMEOUT;
+use quorate_workstation::{logging, shutdown};
 use tokio::net::TcpListener;
 
 use crate::listen::{bind, check_insecure};
-use crate::shutdown;
-
-/// A master that does not answer for this long counts as down.
-pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
+use crate::systemd;
 
 /// Forwards TCP connections to a healthy master, for kubectl and other clients that take only one
 /// server address. On a second port, the failover proxy also retries requests and resumes streams.
@@ -41,7 +39,7 @@ pub struct EndpointArgs {
     #[arg(long)]
     data_dir: Option<PathBuf>,
     #[command(flatten)]
-    pub log: crate::logging::LogArgs,
+    pub log: logging::LogArgs,
 }
 
 /// Runs until a signal.
@@ -49,7 +47,7 @@ pub struct EndpointArgs {
 /// # Errors
 /// What keeps it from starting, in words for an operator.
 pub async fn run(mut args: EndpointArgs) -> anyhow::Result<()> {
-    let cancel = shutdown::on_signal()?;
+    let cancel = shutdown::on_signal(systemd::stopping)?;
     let tls = args.tls_dir.as_deref().map(|dir| LiveTls::load(dir, identity(dir))).transpose();
     let tls = tls.context("--tls-dir must be the directory that has ca.crt, such as DIR/pki")?;
     if let Some(data_dir) = &args.data_dir {

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate_agent::FaultMode;
-
-use crate::{detached, logging};
+use quorate_workstation::{detached, logging};
 
 /// Carries out one fault of a drill.
 #[derive(Args, Debug)]

@@ -5,8 +5,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use quorate_agent::FenceOptions;
-
-use crate::{detached, logging};
+use quorate_workstation::{detached, logging};
 
 /// Enforces the leases of a node's fenced pods.
 #[derive(Args, Debug)]

@@ -1,23 +1,19 @@
 //! Entry point of the `quorate` binary: parses the command line and wires the crates together.
 
 mod agent;
+mod chaos;
 mod commands;
-mod detached;
 mod dns;
 mod endpoint;
-mod failover_proxy;
 mod fault;
 #[cfg(feature = "fault-injection")]
 mod fault_injection;
 mod fence;
 mod listen;
-mod logging;
 mod master;
 mod node_shutdown;
 mod recover;
 mod restart;
-mod rlimit;
-mod shutdown;
 mod snapshot;
 mod stall;
 mod systemd;
@@ -27,6 +23,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use quorate_cli::context::{Context, Globals, Hooks, Purged};
 use quorate_operations::backup::{check_bucket, download};
+use quorate_workstation::{failover_proxy, logging, rlimit};
 
 /// glibc's malloc takes a fifth of a loaded master's time, and mimalloc keeps each thread's peak.
 /// `.cargo/config.toml` has the settings.
@@ -76,6 +73,9 @@ fn main() -> ExitCode {
     if let Err(lacking) = check_cpu() {
         eprintln!("error: {lacking}");
         return ExitCode::FAILURE;
+    }
+    if chaos::is_invoked() {
+        return chaos::run_harness();
     }
     let cli: Cli = match quorate_cli::parse(std::env::args_os()) {
         Ok(cli) => cli,
@@ -184,7 +184,6 @@ fn hooks() -> Hooks {
         restore_snapshot: Box::new(|request| {
             Box::pin(async { Ok(snapshot::restore(request).await?) })
         }),
-        version: env!("CARGO_PKG_VERSION"),
         purge: Box::new(|docker, cluster, volumes| {
             Box::pin(async move {
                 let purged = quorate_agent::purge(&docker, &cluster, volumes).await;
@@ -204,9 +203,8 @@ fn hooks() -> Hooks {
             })
         }),
         find_process: quorate_installer::find_process,
-        apply_compose: quorate_compose_engine::apply_files,
-        delete_compose: quorate_compose_engine::delete_files,
         clean_up_node: Box::new(quorate_agent::clean_up_node),
         remove_tree: Box::new(quorate_agent::remove_tree),
+        ..quorate_workstation::hooks()
     }
 }

@@ -7,11 +7,12 @@ use anyhow::Context as _;
 use clap::Args;
 use quorate_installer::{FOUNDING_PERMIT, is_installed};
 use quorate_master::{End, Installation, Listeners, MasterArgs, MasterOptions, RaftThread};
+use quorate_workstation::{logging, shutdown};
 use tokio::runtime::Handle;
 
 use crate::listen::{bind, check_insecure};
 use crate::stall::Stall;
-use crate::{shutdown, systemd};
+use crate::systemd;
 
 /// Runs a master in the foreground.
 #[derive(Args, Debug)]
@@ -19,7 +20,7 @@ pub struct MasterCommand {
     #[command(flatten)]
     pub master: MasterArgs,
     #[command(flatten)]
-    pub log: crate::logging::LogArgs,
+    pub log: logging::LogArgs,
 }
 
 /// Runs until a signal, or until an essential part of the master has failed. The process then exits,
@@ -28,7 +29,7 @@ pub struct MasterCommand {
 /// # Errors
 /// What failed, in words for an operator.
 pub async fn run(args: MasterArgs) -> anyhow::Result<()> {
-    let signal = shutdown::on_signal()?;
+    let signal = shutdown::on_signal(systemd::stopping)?;
     #[cfg(feature = "fault-injection")]
     crate::fault_injection::from_environment(&args.data_dir)?;
     let raft = RaftThread::start().context("failed to start the Raft thread")?;

@@ -3,8 +3,8 @@
 //!
 //! The version is replicated state. It only increases, through [`crate::CommandKind::Upgrade`], and
 //! only once every member supports the new one. Until then a newer binary writes and sends nothing
-//! that an older one would misread, so the operator can roll back. `docs/upgrades.md` lists the
-//! versions.
+//! that an older one would misread, so the operator can roll back. `docs/reference/upgrades.md`
+//! lists the versions.
 
 /// The version of a cluster, and with it of its peer protocol, data directories and snapshots.
 pub type ClusterVersion = u32;

@@ -235,6 +235,18 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-pki",
         ],
     ),
+    ("quorate-setup", &["quorate-cli", "quorate-client", "quorate-objects", "quorate-pki"]),
+    (
+        "quorate-workstation",
+        &[
+            "quorate-cli",
+            "quorate-client",
+            "quorate-compose-engine",
+            "quorate-endpoint",
+            "quorate-pki",
+            "quorate-setup",
+        ],
+    ),
     ("quorate-testkit", &["quorate-client", "quorate-node-fs", "quorate-objects", "quorate-proto"]),
     (
         "quorate-chaos",
@@ -296,12 +308,10 @@ const LAYERS: &[(&str, &[&str])] = &[
         "quorate",
         &[
             "quorate-agent",
-            // For the package's second binary.
             "quorate-chaos",
             "quorate-cli",
             "quorate-client",
             "quorate-clock",
-            "quorate-compose-engine",
             "quorate-encryption",
             "quorate-endpoint",
             "quorate-installer",
@@ -310,6 +320,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-operations",
             "quorate-pki",
             "quorate-raftstore",
+            "quorate-workstation",
         ],
     ),
 ];
@@ -324,7 +335,8 @@ const UTILITIES: &[&str] = &[
 ];
 
 /// What tests inside a crate may use beyond that.
-const TESTS_ONLY: &[(&str, &str)] = &[("quorate-api", "quorate-client")];
+const TESTS_ONLY: &[(&str, &str)] =
+    &[("quorate-api", "quorate-client"), ("quorate-workstation", "quorate-testkit")];
 
 /// Crates from elsewhere that only some of ours may depend on.
 const RESERVED: &[(&str, &[&str])] = &[

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::Path;
 
 /// These, and every crate of ours that they depend on.
-const WORKSTATION: &[&str] = &["quorate-cli", "quorate-client", "quorate-compose-engine"];
+const WORKSTATION: &[&str] = &["quorate-workstation"];
 
 /// Parts of the names of crates that need Linux, or give unchecked access to it.
 const LINUX_CRATES: &[&str] =
@@ -27,7 +27,15 @@ const LINUX_CODE: &[&str] = &[
 ];
 
 /// The parts of `nix` in use that every Unix has.
-const PORTABLE_NIX: &[&str] = &["errno::", "fcntl::{Flock, FlockArg}", "sys::termios::"];
+const PORTABLE_NIX: &[&str] = &[
+    "errno::",
+    "fcntl::{Flock, FlockArg}",
+    "Result<",
+    "sys::resource::",
+    "sys::termios::",
+    "unistd::close(",
+    "unistd::setsid(",
+];
 
 /// They define `boot_id`, for the daemons. It is empty without `/proc`.
 const EXEMPT: &[&str] = &["host/src/identity.rs", "host/src/lib.rs"];

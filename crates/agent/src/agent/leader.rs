@@ -11,7 +11,7 @@ use super::Agent;
 use crate::session::LOG_INTERVAL;
 
 const REMEDY: &str = "stop that master if it was started on an empty or old disk; if its state is \
-                      the one to keep, see \"Rejected masters\" in docs/nodes.md";
+                      the one to keep, see \"Rejected masters\" in docs/reference/nodes.md";
 
 impl Agent {
     /// Handles a repeated Welcome, which a master sends whenever the membership changes.

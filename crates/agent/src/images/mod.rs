@@ -28,6 +28,7 @@ use tonic::transport::Channel;
 use self::archive::Chunks;
 pub use self::blob::{StoreError, blocking};
 pub use self::store::BlobStore;
+use crate::node::architecture;
 
 /// No registry can exist under this name.
 const LOCAL_REGISTRY: &str = "quorate.invalid/";
@@ -63,9 +64,10 @@ pub struct Pushed {
 }
 
 impl Pushed {
-    /// The image of the catalog that `reference` names.
+    /// The image of the catalog that `reference` names, for this machine's architecture.
     pub fn resolve(catalog: &Catalog, reference: &str) -> Option<Self> {
-        let digest = catalog.resolve(reference)?.digest.clone();
+        let mut images = catalog.resolve_all(reference).into_iter();
+        let digest = images.find(|it| it.architecture == architecture())?.digest.clone();
         Some(Self { namespace: catalog.namespace.clone(), scope: catalog.scope.clone(), digest })
     }
 

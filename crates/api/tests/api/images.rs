@@ -70,6 +70,7 @@ async fn node_fetches_only_what_its_pods_name() {
             bytes: 1,
             architecture: "amd64".into(),
             pushed: 0,
+            variants: Default::default(),
             nodes: Default::default(),
         });
     }

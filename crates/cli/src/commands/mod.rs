@@ -3,7 +3,7 @@
 pub mod cluster;
 pub mod image;
 pub mod kubectl;
-mod release;
+pub mod release;
 pub mod volume;
 
 use clap::Subcommand;
@@ -37,6 +37,8 @@ impl HealthCommand {
 /// Commands that administer a cluster.
 #[derive(Subcommand, Debug)]
 pub enum AdminCommand {
+    /// List, select and save the clusters that this CLI remembers
+    Context(cluster::contexts::ContextCommand),
     /// Issue, list and revoke the credentials of users
     User(cluster::user::User),
     /// Show and rotate the cluster CA and the service account signing key
@@ -81,6 +83,7 @@ pub enum AdminCommand {
 impl AdminCommand {
     pub fn run(self, context: &Context) -> Running<'_> {
         match self {
+            Self::Context(command) => Box::pin(async move { command.run(context) }),
             Self::User(command) => Box::pin(command.run(context)),
             Self::Ca(command) => Box::pin(command.run(context)),
             Self::Encryption(command) => Box::pin(command.run(context)),
@@ -173,8 +176,6 @@ pub enum WorkloadCommand {
     /// Start a workstation's failover proxy and print a credential; kubectl runs it
     #[command(name = crate::local::kubeconfig::PLUGIN, hide = true)]
     FailoverCredential(cluster::failover_credential::FailoverCredential),
-    /// Inject faults: into your application (`drill`), or into a test cluster (`run`)
-    Chaos(cluster::chaos::Chaos),
     /// Print a shell completion script
     ///
     /// For example: `source <(quorate completion bash)`
@@ -215,7 +216,6 @@ impl WorkloadCommand {
             Self::Wait(command) => Box::pin(command.run(context)),
             Self::FailoverCredential(command) => Box::pin(command.run()),
             Self::Kubeconfig(command) => Box::pin(command.run(context)),
-            Self::Chaos(command) => Box::pin(async move { command.run(context) }),
             Self::Completion(command) => Box::pin(async move { command.run(context) }),
             Self::Version(command) => Box::pin(command.run(context)),
         }

@@ -24,7 +24,7 @@ use crate::error::{CliError, Result};
 /// The hidden command that runs the proxy.
 pub const COMMAND: &str = "failover-proxy";
 /// Holds the logs and process IDs, beside the cluster file.
-const DIRECTORY: &str = "proxy";
+pub(crate) const DIRECTORY: &str = "proxy";
 /// Below node ports, and below the ephemeral ports of Linux and macOS.
 const PORTS: Range<u16> = 16_000..20_000;
 const PORT_CANDIDATES: usize = 16;

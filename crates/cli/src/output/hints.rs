@@ -14,7 +14,7 @@ static WARNED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 pub struct Selection {
     /// What stands for `quorate compose`.
     pub compose: String,
-    /// The value of `--cluster`.
+    /// `--cluster` or `--context`, with its value.
     pub cluster: Option<String>,
 }
 
@@ -31,8 +31,11 @@ impl Selection {
                 Some(rest) if !rest.starts_with('-') => format!("{} {rest}", self.compose),
                 _ => part.to_owned(),
             };
-            match self.cluster.as_ref().filter(|_| part.starts_with("quorate ")) {
-                Some(cluster) => format!("{command} --cluster {cluster}"),
+            let needs_cluster = part
+                .strip_prefix("quorate ")
+                .is_some_and(|rest| !matches!(rest.split(' ').next(), Some("context" | "setup")));
+            match self.cluster.as_ref().filter(|_| needs_cluster) {
+                Some(cluster) => format!("{command} {cluster}"),
                 None => command,
             }
         };
@@ -69,8 +72,10 @@ mod tests {
 
     #[test]
     fn suggested_commands_keep_the_selection() {
-        let selection =
-            Selection { compose: "quorate compose -p s".into(), cluster: Some("c".into()) };
+        let selection = Selection {
+            compose: "quorate compose -p s".into(),
+            cluster: Some("--cluster c".into()),
+        };
         for (given, expected) in [
             ("a ` and `quorate compose down`.", "a ` and `quorate compose -p s down --cluster c`."),
             ("`quorate compose -p old down`", "`quorate compose -p old down --cluster c`"),

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use quorate_pki::{LiveTls, Tls};
 use serde::Deserialize;
 
+use super::contexts::Contexts;
+
 /// Where `quorate init` and `quorate join` describe the machine's cluster.
 const MACHINE_DIR: &str = "/etc/quorate";
 
@@ -95,9 +97,41 @@ pub enum ClusterFileError {
     #[error(
         "no cluster is configured: {} does not exist. Select one with --cluster DIR or \
          QUORATE_CLUSTER (as root: /etc/quorate on a master set up by `quorate init` or `quorate \
-         join`), or start a local one with `quorate up`", .0.display()
+         join`) or with `quorate context use`, create one with `quorate setup`, or start a local \
+         one with `quorate up`", .0.display()
     )]
     NoCurrent(PathBuf),
+    /// No context can have this name.
+    #[error(
+        "invalid context name {0:?}: use up to 63 letters, digits, `-`, `_` and `.`, starting with \
+         a letter or digit; `default` is reserved"
+    )]
+    ContextName(String),
+    /// No context has this name.
+    #[error(
+        "context {0:?} does not exist; see `quorate context ls`, and select one with `quorate \
+         context use NAME`"
+    )]
+    NoContext(String),
+    /// A context's cluster file cannot be read.
+    #[error(
+        "context {name:?} is damaged: {error}; save it again with `quorate context import {name} \
+         DIR`, or select another with `quorate context use NAME`"
+    )]
+    DamagedContext {
+        /// Which.
+        name: String,
+        /// Why.
+        error: Box<ClusterFileError>,
+    },
+    /// The file that names the current context cannot be read.
+    #[error("{}: {error}; select a cluster with `quorate context use NAME`", path.display())]
+    CurrentContext {
+        /// Which.
+        path: PathBuf,
+        /// Why.
+        error: io::Error,
+    },
     /// The file cannot be read.
     #[error("{}: {error}", path.display())]
     Io {
@@ -135,8 +169,7 @@ impl ClusterFile {
         Ok(file)
     }
 
-    /// Finds the cluster: the `--cluster` option, else QUORATE_CLUSTER, else the last `up`, else
-    /// the cluster that this machine belongs to.
+    /// Finds the cluster: the `--cluster` option, else QUORATE_CLUSTER, else the current context.
     ///
     /// # Errors
     /// When there is none, or its file cannot be read.
@@ -145,6 +178,15 @@ impl ClusterFile {
         if let Some(path) = option.map(Path::to_owned).or(env) {
             return Self::load(&path);
         }
+        let contexts = Contexts::of_user();
+        contexts.load(&contexts.current()?)
+    }
+
+    /// The cluster of the last `up`, else the one that this machine belongs to.
+    ///
+    /// # Errors
+    /// When there is none, or its file cannot be read.
+    pub fn of_machine() -> Result<Self, ClusterFileError> {
         Self::current_or(&current_link(), Path::new(MACHINE_DIR))
     }
 
@@ -184,7 +226,8 @@ impl ClusterFile {
         let text = format!("{}\n", folder.display());
         std::fs::create_dir_all(parent)
             .and_then(|()| quorate_fs_util::replace_file(&current, text.as_bytes(), 0o644))
-            .map_err(|error| ClusterFileError::Io { path: current.clone(), error })
+            .map_err(|error| ClusterFileError::Io { path: current.clone(), error })?;
+        Contexts::of_user().select(Contexts::DEFAULT)
     }
 
     /// Forgets the default cluster when it is the one in `folder`.

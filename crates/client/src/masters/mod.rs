@@ -2,6 +2,7 @@
 
 pub(crate) mod cluster_file;
 pub(crate) mod cluster_refresh;
+pub(crate) mod contexts;
 pub(crate) mod join_token;
 mod losses;
 pub(crate) mod membership;

@@ -26,9 +26,8 @@ use super::deployed::{Deployed, WORKLOAD_KINDS, service_name};
 use super::exec::{Process, refuse};
 use super::project::ProjectArgs;
 use super::releases::{self, history};
-use super::up::{
-    Choices, Data, ImageFlags, Plan, Policy, Request, WaitTimeout, enumerate, lacking,
-};
+use super::up::{Choices, Data, ImageFlags, Plan, Policy, Request, WaitTimeout};
+use crate::nodes::{enumerate, lacking};
 
 /// Arguments of `quorate compose run`.
 #[derive(Args, Debug)]

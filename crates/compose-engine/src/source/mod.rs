@@ -55,8 +55,14 @@ impl Recipe {
     }
 
     /// The `--platform` argument, if the file states one.
-    pub fn platform(&self) -> Option<&String> {
+    fn platform(&self) -> Option<&String> {
         self.command.arguments.iter().find(|argument| argument.starts_with("--platform="))
+    }
+
+    /// The platforms that the file states.
+    pub fn platforms(&self) -> Vec<&str> {
+        let stated = self.platform().map(|one| one.trim_start_matches("--platform="));
+        stated.into_iter().flat_map(|list| list.split(',')).collect()
     }
 
     /// None if this machine does not have the Dockerfile. `all` are the project's recipes.

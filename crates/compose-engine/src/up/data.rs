@@ -17,13 +17,13 @@ use tokio::time::{Instant, sleep};
 use super::earlier::{Earlier, defines, is_live};
 use super::host::Host;
 use super::locate::{Adoption, Facts, Location, locate, surprises};
-use super::nodes::{enumerate, is_single_machine};
 use super::seed::Seeder;
 use crate::claims::{self, PERSISTENT_VOLUME, node_name, node_of};
 use crate::deployed::{
     Deployed, POLL_INTERVAL, VOLUME, annotation, is_terminating, label, service_of,
 };
 use crate::error::LocateError;
+use crate::nodes::{enumerate, is_single_machine};
 use crate::volumes::kept_by_user;
 
 /// Annotation of a PVC that was a pod's ephemeral volume, and has kept that name.

@@ -9,8 +9,8 @@ use quorate_client::Object;
 use quorate_compose::translate::DataGroup;
 use serde_json::Value;
 
-use super::nodes::is_local;
 use crate::docker::docker;
+use crate::nodes::is_local;
 
 const COMPOSE_PROJECT: &str = "com.docker.compose.project";
 

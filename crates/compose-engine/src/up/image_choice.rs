@@ -21,7 +21,8 @@ pub struct Record {
     pub source: Option<String>,
     /// Its ID in the Docker that it came from.
     pub id: Option<String>,
-    pub architecture: Option<String>,
+    /// Empty if unknown.
+    pub architectures: Vec<String>,
     /// When it was chosen, by that workstation's clock.
     pub since: Timestamp,
 }
@@ -37,7 +38,7 @@ impl Record {
             "image": reference(pin),
             "source": self.source,
             "id": self.id,
-            "architecture": self.architecture,
+            "architectures": self.architectures,
             "since": self.since.to_string(),
         });
         record.to_string()
@@ -51,7 +52,8 @@ impl Record {
         (record["image"] == reference(pin)).then(|| Self {
             source: field("source"),
             id: field("id"),
-            architecture: field("architecture"),
+            architectures: serde_json::from_value(record["architectures"].clone())
+                .unwrap_or_default(),
             since,
         })
     }
@@ -92,7 +94,7 @@ pub enum Outdated {
     Missing,
     #[error("this machine's image is older than its source, or has other build settings")]
     Changed,
-    #[error("this machine's image is not for the nodes' architecture")]
+    #[error("this machine's image is not for all of the nodes' architectures")]
     Architecture,
     #[error("Docker Compose built this machine's image, possibly with other settings")]
     DockerCompose,
@@ -136,8 +138,8 @@ impl Candidates<'_> {
         }
     }
 
-    fn fits(&self, architecture: &String) -> bool {
-        self.architectures.is_empty() || self.architectures.contains(architecture)
+    fn fits(&self, built: &[String]) -> bool {
+        built.is_empty() || self.architectures.iter().all(|one| built.contains(one))
     }
 
     pub fn local_is_deployed(&self) -> bool {
@@ -154,9 +156,8 @@ impl Candidates<'_> {
         if kept.is_some_and(|one| one.is_pulled) {
             return Choice::Deployed;
         }
-        let architecture = self.record().and_then(|record| record.architecture.as_ref());
         let is_current = kept.is_some_and(|one| one.is_from(source))
-            && architecture.is_none_or(|one| self.fits(one));
+            && self.record().is_none_or(|record| self.fits(&record.architectures));
         // Builds are not reproducible, so each workstation has its own image of one source.
         let is_duplicate = |local: &LocalImage| {
             local.source.as_ref() == Some(&source.digest)
@@ -174,7 +175,7 @@ impl Candidates<'_> {
     /// Checks that this machine's image stands for the source.
     pub fn check(&self, source: &Source) -> Result<(), Outdated> {
         let local = self.local.ok_or(Outdated::Missing)?;
-        if !self.fits(&local.architecture) {
+        if !self.fits(&local.architectures()) {
             return Err(Outdated::Architecture);
         }
         let same = self.deployed.filter(|one| one.is(local));

@@ -95,3 +95,18 @@ fn a_record_holds_for_one_image() {
     assert_eq!(Record::decode(&text, &ImagePin::Id("sha256:other".to_owned())), None);
     assert_eq!(Record::decode("[]", &pin), None);
 }
+
+#[test]
+fn mixed_nodes_need_every_architecture() {
+    let source = Source { digest: "tuesday".to_owned(), ..Source::default() };
+    let architectures = &["amd64".to_owned(), "arm64".to_owned()];
+    let mut running = deployed("mine", "tuesday", DEPLOYED);
+    running.record.as_mut().unwrap().architectures = vec!["amd64".to_owned()];
+    let one = image(Some("tuesday"), NOW);
+    let both = LocalImage { variants: vec!["arm64".to_owned()], ..one.clone() };
+    for (local, choice) in [(one, Choice::Build(Outdated::Architecture)), (both, Choice::Local)] {
+        let (local, deployed, now) = (Some(&local), Some(&running), minute(NOW));
+        let candidates = Candidates { local, deployed, can_keep: true, architectures, now };
+        assert_eq!(candidates.choose(&source), choice);
+    }
+}

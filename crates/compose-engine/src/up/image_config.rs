@@ -15,11 +15,11 @@ use quorate_objects::compose_probe::DESCRIBE_IMAGE;
 use quorate_objects::node_features::Feature;
 use serde_json::{Value, json};
 
-use super::nodes::lacking;
 use super::probe::{CONCURRENT_PROBES, Prober, avoid_nodes, probe_pod};
 use super::query::Query;
 use crate::deployed::{annotation, is_workload, service_of};
 use crate::docker::docker;
+use crate::nodes::lacking;
 
 /// The inputs of the search.
 pub struct ConfigSearch<'a> {

@@ -1,7 +1,7 @@
 //! The review of each image against its source and the deployed image, before tags are resolved.
 //! It builds what `image_choice.rs` finds outdated, and records the result on the workloads.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use quorate_cli::error::{CliError, Result};
 use quorate_client::Object;
@@ -12,11 +12,10 @@ use serde_json::json;
 
 use super::image_choice::{Candidates, Choice, DeployedImage, Outdated, Record};
 use super::image_source::Policy;
-use super::nodes::admits;
-use super::probe::image_of;
 use crate::build::{self, BuildPolicy};
-use crate::deployed::{is_workload, label};
+use crate::deployed::{image_of, is_workload};
 use crate::docker::{Fetches, LocalImage, SOURCE_KEY};
+use crate::platform;
 use crate::source::{Recipe, Source};
 
 /// How an image's name is to be resolved.
@@ -116,14 +115,14 @@ impl Reviewer<'_> {
             _ => None,
         };
         let source = source.as_ref();
-        let mut local = LocalImage::inspect(name).await.map(|image| fetches.date(image));
+        let mut local = LocalImage::with_variants(name).await.map(|image| fetches.date(image));
         let deployed = self.deployed(name, users, source);
         let can_keep = match deployed.as_ref().map(|one| &one.pin) {
             Some(ImagePin::Digest(_)) => true,
             Some(ImagePin::Id(id)) => self.shares_docker && LocalImage::inspect(id).await.is_some(),
             _ => false,
         };
-        let architectures = self.architectures(users, deployed.as_ref());
+        let architectures = self.architectures(recipe, users, deployed.as_ref());
         let candidates = Candidates {
             local: local.as_ref(),
             deployed: deployed.as_ref(),
@@ -142,8 +141,8 @@ impl Reviewer<'_> {
         let stays = is_current && candidates.local_is_deployed();
         if let Some(recipe) = recipe.filter(|_| verdict == Verdict::Built) {
             if !self.dry_run {
-                build::image(recipe, source, &architectures).await?;
-                local = LocalImage::inspect(name).await;
+                Box::pin(build::image(recipe, source, &architectures)).await?;
+                local = LocalImage::with_variants(name).await;
             } else if source.is_none_or(|source| candidates.check(source).is_err()) {
                 verdict = Verdict::Pinned(ImagePin::Recorded("not built yet".to_owned()));
             }
@@ -152,10 +151,15 @@ impl Reviewer<'_> {
             }
         }
         let used = local.filter(|_| stays || matches!(verdict, Verdict::Local | Verdict::Built));
+        let mut built = used.as_ref().map(LocalImage::architectures).unwrap_or_default();
+        // A push leaves out the variants that no node needs.
+        if built.iter().any(|one| architectures.contains(one)) {
+            built.retain(|one| architectures.contains(one));
+        }
         let record = Record {
             source: source.filter(|_| is_current).map(|one| one.digest.clone()),
             id: used.as_ref().map(|one| one.id.clone()),
-            architecture: used.map(|one| one.architecture),
+            architectures: built,
             since: time::timestamp(),
         };
         Ok(Review { verdict, record, deployed })
@@ -304,16 +308,18 @@ impl Reviewer<'_> {
     }
 
     /// For a user who may not list Nodes, the deployed image tells.
-    fn architectures(&self, users: &[&Workload], deployed: Option<&DeployedImage>) -> Vec<String> {
-        let nodes = self.nodes.iter().filter(|node| users.iter().any(|one| admits(one, node)));
-        let found: BTreeSet<&str> =
-            nodes.filter_map(|node| label(&node.value, "kubernetes.io/arch")).collect();
-        if found.is_empty() {
-            return Vec::from_iter(
-                deployed.and_then(|one| one.record.as_ref()?.architecture.clone()),
-            );
+    fn architectures(
+        &self,
+        recipe: Option<&Recipe>,
+        users: &[&Workload],
+        deployed: Option<&DeployedImage>,
+    ) -> Vec<String> {
+        let stated = recipe.map(Recipe::platforms).unwrap_or_default();
+        let found = platform::targets(&stated, &platform::of_nodes(self.nodes, users));
+        match deployed.and_then(|one| one.record.as_ref()) {
+            Some(record) if found.is_empty() => record.architectures.clone(),
+            _ => found,
         }
-        found.into_iter().map(str::to_owned).collect()
     }
 }
 

@@ -11,11 +11,11 @@ use quorate_compose::translate::{
 use serde_json::Value;
 
 use super::images::Resolved;
-use super::nodes::without_image_volumes;
-use super::probe::{CONCURRENT_PROBES, Prober, image_of, reported};
+use super::probe::{CONCURRENT_PROBES, Prober, reported};
 use crate::claims::node_name;
-use crate::deployed::{annotation, is_workload, service_of};
+use crate::deployed::{annotation, image_of, is_workload, service_of};
 use crate::error::ProbeError;
+use crate::nodes::without_image_volumes;
 
 /// The inputs of the search.
 pub struct Inspector<'a> {

@@ -16,12 +16,12 @@ use tokio::sync::Mutex;
 
 use super::image_review::{Review, Verdict};
 use super::image_source::{Facts, Policy, Source, deployed_pin};
-use super::nodes::{enumerate, without_image_volumes};
-use super::probe::{CONCURRENT_PROBES, Prober, Report, image_of};
+use super::probe::{CONCURRENT_PROBES, Prober, Report};
 use crate::build::BuildPolicy;
-use crate::deployed::{is_workload, service_of};
+use crate::deployed::{image_of, is_workload, service_of};
 use crate::docker::LocalImage;
 use crate::error::ProbeError;
+use crate::nodes::{enumerate, without_image_volumes};
 
 const COPY_REMEDY: &str = "copy it to nodes on other machines with `docker save IMAGE | ssh NODE \
                            docker load`, or use a registry and a new tag";

@@ -15,11 +15,11 @@ use quorate_objects::volume_identity::{Identity, data_node};
 
 use super::earlier::Earlier;
 use super::host::{Content, Host};
-use super::nodes::{admits, enumerate, is_loopback};
 use super::probe::reported;
 use crate::claims::{is_placed, node_name, node_of, pinned_path, writers};
 use crate::deployed::{is_terminating, pods_of, service_name};
 use crate::error::LocateError;
+use crate::nodes::{admits, enumerate, is_loopback};
 
 /// Marks Docker Compose's volumes in a node's status.
 const COMPOSE_VOLUME_PREFIX: &str = "compose.docker.com/";

@@ -19,10 +19,10 @@ use super::image_review::{self, Reviewer};
 use super::image_source::Policy;
 use super::image_volumes::Inspector;
 use super::images::{ImageFlags, Resolver};
-use super::nodes;
 use super::probe::Prober;
 use crate::deployed::{Deployed, KINDS};
 use crate::docker;
+use crate::nodes;
 use crate::project::{ProjectArgs, print_warnings};
 use crate::source::Recipe;
 

@@ -14,11 +14,11 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::data::State;
-use super::nodes::without_image_volumes;
 use crate::claims::{is_lost, node_name};
 use crate::deployed::{Deployed, POLL_INTERVAL, PROBE_LABEL, has_ended, random_suffix, service_of};
 use crate::docker::digest_in;
 use crate::error::ProbeError;
+use crate::nodes::without_image_volumes;
 use crate::printable;
 
 pub const CONCURRENT_PROBES: usize = 8;
@@ -30,10 +30,6 @@ const ANNOUNCE_AFTER: Duration = Duration::from_secs(5);
 pub fn reported(pod: &Object) -> impl Iterator<Item = (&str, &str)> {
     let mounts = list(main_status(&pod.value), "/volumeMounts").iter();
     mounts.map(|mount| (text(mount, "/mountPath").trim_end_matches('/'), text(mount, "/name")))
-}
-
-pub fn image_of(workload: &Workload) -> &str {
-    text(&workload.object, "/spec/template/spec/containers/0/image")
 }
 
 /// What a node knows about an image.

@@ -20,11 +20,11 @@ use quorate_objects::volume_identity::Identity;
 use serde_json::{Value, json};
 
 use super::data::State;
-use super::nodes::{enumerate, is_local, lacking, requirements};
 use super::probe::{avoid_nodes, probe_pod};
 use super::query::Query;
 use crate::claims::{PERSISTENT_VOLUME, is_placed, is_restored, node_of, pinned_path, writers};
 use crate::deployed::{Deployed, VOLUME, annotation, service_of};
+use crate::nodes::{enumerate, is_local, lacking, requirements};
 
 /// Annotation of a pin: the project's files are not offered to its node again.
 const SEEDED_ANNOTATION: &str = "compose.quorate.dev/seeded";

@@ -1,5 +1,5 @@
 //! Operations: the runner, and the steps of each type of operation that needs only the registry and
-//! the agents. `docs/operation-objects.md` describes the behaviour.
+//! the agents. `docs/reference/operation-objects.md` describes the behaviour.
 
 mod network;
 mod releases;

@@ -264,7 +264,7 @@ fn needed_image(
     let pods = cache.pods_on(node_name);
     let pods = pods.iter().filter(|pod| pod.namespace() == namespace);
     let named = pods.filter_map(|pod| pod.typed::<Pod>().ok()).find_map(|pod| {
-        let mut images = pushed_image::references(&pod).filter_map(|name| catalog.resolve(name));
+        let mut images = pushed_image::references(&pod).flat_map(|name| catalog.resolve_all(name));
         images.find(|image| image.digest.as_str() == digest).cloned()
     });
     Ok((catalog.scope, named.ok_or_else(refused)?))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::api::core::v1::Node;
 use quorate_objects::node_features::{self, Feature};
-use quorate_objects::pushed_image::{COPIES, Catalog, Config};
+use quorate_objects::pushed_image::{COPIES, Catalog, Config, Image};
 use quorate_objects::{fnv, kinds, node};
 use quorate_registry::Cache;
 use quorate_serve::error::{bad_request, status};
@@ -27,6 +27,8 @@ pub(super) struct Nodes {
     capable: BTreeMap<String, Member>,
     /// The nodes whose agents lack the feature.
     others: BTreeSet<String>,
+    /// The nodes whose agents run the image that a pod names, whatever its architecture.
+    without_variants: BTreeSet<String>,
 }
 
 impl Nodes {
@@ -40,6 +42,9 @@ impl Nodes {
                     let architecture = info.map(|it| it.architecture.clone()).unwrap_or_default();
                     let zone = node::zone(&found).map(str::to_owned);
                     let member = Member { is_ready: node::is_ready(&found), architecture, zone };
+                    if !node_features::supports(&found, Feature::ImageVariants) {
+                        nodes.without_variants.insert(name.clone());
+                    }
                     nodes.capable.insert(name, member);
                 }
                 _ => drop(nodes.others.insert(name)),
@@ -105,15 +110,29 @@ impl Nodes {
         chosen
     }
 
-    /// Fails if no node can run the image, and returns warnings if only some can.
-    pub fn check_platform(&self, config: &Config) -> Result<Vec<String>, Status> {
+    /// Fails if no node can run the image or a variant, and returns warnings if only some can.
+    pub fn check_platform(
+        &self,
+        config: &Config,
+        variants: &[&Image],
+    ) -> Result<Vec<String>, Status> {
         if self.capable.is_empty() {
             let text = "no node can store pushed images; add a node, or upgrade the agents";
             return Err(status(Code::Unimplemented, "Unimplemented", text));
         }
         let Config { architecture, os, .. } = config;
+        let has_variant =
+            |member: &Member| variants.iter().any(|it| it.architecture == member.architecture);
+        let outdated = (self.without_variants.iter())
+            .filter(|name| self.capable.get(name.as_str()).is_some_and(has_variant));
+        if let Some(names) = some_of(outdated) {
+            let text =
+                format!("{names} would run the image for {architecture}; upgrade the agents");
+            return Err(status(Code::FailedPrecondition, "OutdatedAgent", text));
+        }
         let foreign: Vec<(&String, &Member)> = (self.capable.iter())
             .filter(|(_, member)| os != "linux" || member.architecture != *architecture)
+            .filter(|(_, member)| !has_variant(member))
             .collect();
         if let Some((_, member)) = foreign.first().filter(|_| foreign.len() == self.capable.len()) {
             return Err(bad_request(format!(
@@ -126,7 +145,7 @@ impl Nodes {
         if let Some(names) = some_of(foreign.iter().map(|(name, _)| *name)) {
             warnings.push(format!(
                 "the image cannot run on {names}; give its pods the nodeSelector \
-                 kubernetes.io/arch: {architecture}"
+                 kubernetes.io/arch: {architecture}, or push it for all architectures"
             ));
         }
         if let Some(names) = some_of(self.others.iter()) {
@@ -163,7 +182,7 @@ mod tests {
         };
         let nodes = Nodes { capable: nodes.iter().map(member).collect(), ..Nodes::default() };
         let config = json!({"architecture": architecture, "os": "linux", "rootfs": {}});
-        nodes.check_platform(&Config::parse(config.to_string().as_bytes()).unwrap())
+        nodes.check_platform(&Config::parse(config.to_string().as_bytes()).unwrap(), &[])
     }
 
     #[test]
@@ -185,6 +204,24 @@ mod tests {
                 Catalog { namespace: "a".into(), scope: scope.into(), images: Vec::new() };
             assert!(nodes.candidates(&catalog).contains(&"b0".to_owned()));
         }
+    }
+
+    #[test]
+    fn variant_needs_a_current_agent() {
+        let member = Member { is_ready: true, architecture: "arm64".into(), zone: None };
+        let capable = BTreeMap::from([("b".to_owned(), member)]);
+        let mut nodes = Nodes { capable, ..Nodes::default() };
+        let config =
+            Config::parse(br#"{"architecture":"amd64","os":"linux","rootfs":{}}"#).unwrap();
+        let variant = json!({
+            "digest": format!("sha256:{}", "a".repeat(64)), "name": "web:1", "tags": [],
+            "bytes": 1, "architecture": "arm64", "pushed": 0, "nodes": [],
+        });
+        let variant: Image = serde_json::from_value(variant).unwrap();
+        assert!(nodes.check_platform(&config, &[&variant]).unwrap().is_empty());
+        nodes.without_variants.insert("b".to_owned());
+        let refusal = nodes.check_platform(&config, &[&variant]).unwrap_err();
+        assert_eq!(refusal.code(), Code::FailedPrecondition);
     }
 
     #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use quorate_objects::pushed_image::{
-    Blob, COPIES, Catalog, Config, Digest, Image, MAX_IMAGE_BYTES,
+    Blob, COPIES, Catalog, Config, Digest, Image, MAX_IMAGE_BYTES, MAX_VARIANTS,
 };
 use quorate_objects::{image_name, time};
 use quorate_proto::v1;
@@ -46,9 +46,19 @@ pub(super) async fn run(
     let cache = registry.cache();
     let (catalog, _) = catalogs::get_or_empty(cache, &start.namespace)?;
     let nodes = Nodes::of(cache);
-    let mut warnings = nodes.check_platform(&config)?;
+    let is_variant = start.name.contains('@');
+    // An earlier master would drop the variants from the catalog.
+    if (is_variant || !image.variants.is_empty()) && !registry.has_own_kinds() {
+        let text = "an image for several architectures needs cluster version 4; finish the upgrade";
+        return Err(status(Code::FailedPrecondition, "ClusterVersion", text));
+    }
+    let mut warnings = if is_variant && config.os == "linux" {
+        Vec::new()
+    } else {
+        nodes.check_platform(&config, &catalog.variants_of(&image))?
+    };
     // A dry run, to refuse before the upload.
-    add(cache, &mut catalog.clone(), image.clone())?;
+    add(cache, &mut catalog.clone(), image.clone(), is_variant)?;
 
     let blobs = config.blobs(&image.digest);
     let transfer = Transfer { relay, scope: &catalog.scope, blobs, bytes: start.size_bytes };
@@ -70,7 +80,7 @@ pub(super) async fn run(
         if current.scope != catalog.scope {
             return Err(unavailable("the namespace was recreated during the push"));
         }
-        add(cache, current, image.clone())
+        add(cache, current, image.clone(), is_variant)
     };
     catalogs::update(registry, &start.namespace, Origin::AnyMaster, record).await?;
     let Image { name, digest, nodes: holders, .. } = image;
@@ -84,9 +94,12 @@ pub(super) async fn run(
     Ok(v1::PushImageResponse { message: Some(ToClient::Done(done)) })
 }
 
-/// The image's configuration, and its record as far as it is known before the transfer.
+/// The image's configuration, and its record as far as it is known before the transfer. The name
+/// of a variant ends with its digest.
 fn validate(start: &v1::PushImageStart) -> Result<(Config, Image), Status> {
-    let name = &start.name;
+    let digest = digest_of(&start.config);
+    let suffix = format!("@{digest}");
+    let name = start.name.strip_suffix(suffix.as_str()).unwrap_or(start.name.as_str());
     if name.len() > MAX_NAME_BYTES {
         return Err(bad_request(format!("the image name exceeds {MAX_NAME_BYTES} bytes")));
     }
@@ -97,14 +110,18 @@ fn validate(start: &v1::PushImageStart) -> Result<(Config, Image), Status> {
         return Err(too_large());
     }
     let config = Config::parse(&start.config).map_err(|error| bad_request(error.to_string()))?;
+    if config.variants.len() > MAX_VARIANTS {
+        return Err(bad_request(format!("the image has more than {MAX_VARIANTS} variants")));
+    }
     let image = Image {
-        digest: digest_of(&start.config),
+        digest,
         name: image_name::tagged(name),
         tags: BTreeSet::new(),
         bytes: 0,
         architecture: config.architecture.clone(),
         pushed: time::timestamp().as_second(),
         nodes: BTreeSet::new(),
+        variants: config.variants.clone(),
     };
     Ok((config, image))
 }
@@ -168,9 +185,18 @@ fn layer_chunks(requests: &mut Streaming<v1::PushImageRequest>) -> Chunks<'_> {
 }
 
 /// Adds the image to the catalog, within the limits.
-fn add(cache: &Cache, catalog: &mut Catalog, image: Image) -> Result<(), Status> {
+fn add(cache: &Cache, catalog: &mut Catalog, image: Image, is_variant: bool) -> Result<(), Status> {
+    if catalog.variants_of(&image).len() < image.variants.len() {
+        let text =
+            "the namespace lacks a variant of the image; push all of its architectures again";
+        return Err(status(Code::FailedPrecondition, "MissingVariant", text));
+    }
     let before = catalog.images.len();
-    catalog.insert(image);
+    if is_variant {
+        catalog.insert_untagged(image);
+    } else {
+        catalog.insert(image);
+    }
     if catalog.entries() > MAX_ENTRIES {
         // Prefer the images that nothing names to those that only a rollback would need.
         drop_untagged(catalog, &catalogs::named_anywhere(cache, &catalog.namespace));
@@ -189,10 +215,14 @@ fn add(cache: &Cache, catalog: &mut Catalog, image: Image) -> Result<(), Status>
 }
 
 /// Removes the oldest untagged images that are not `needed`, until the catalog is within its limit.
+/// Variants and the newest image stay.
 fn drop_untagged(catalog: &mut Catalog, needed: &BTreeSet<Digest>) {
+    let mut kept = catalog.variants();
+    kept.extend(needed.iter().cloned());
+    kept.extend(catalog.images.last().map(|image| image.digest.clone()));
     let mut excess = catalog.entries().saturating_sub(MAX_ENTRIES);
     catalog.images.retain(|image| {
-        let is_dropped = excess > 0 && image.tags.is_empty() && !needed.contains(&image.digest);
+        let is_dropped = excess > 0 && image.tags.is_empty() && !kept.contains(&image.digest);
         excess -= usize::from(is_dropped);
         !is_dropped
     });
@@ -210,6 +240,8 @@ mod tests {
     #[test]
     fn refuses_bad_names_and_sizes() {
         assert_eq!(validate(&start("docker.io/library/web")).unwrap().1.name, "web:latest");
+        let variant = format!("web:1@{}", digest_of(&start("").config));
+        assert_eq!(validate(&start(&variant)).unwrap().1.name, "web:1");
         let pinned = format!("web@{}", digest_of(b""));
         let large = v1::PushImageStart { size_bytes: MAX_IMAGE_BYTES + 1, ..start("web") };
         let broken = v1::PushImageStart { config: Bytes::new(), ..start("web") };

@@ -239,7 +239,8 @@ impl<'a> Repair<'a> {
             if catalog.images.iter().all(|image| !image.tags.is_empty()) {
                 continue;
             }
-            let named = catalogs::named_anywhere(cache, &catalog.namespace);
+            let mut named = catalogs::named_anywhere(cache, &catalog.namespace);
+            named.extend(catalog.variants());
             let mut expired = Vec::new();
             for image in &catalog.images {
                 if image.tags.is_empty() && !named.contains(&image.digest) {

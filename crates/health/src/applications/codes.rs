@@ -42,7 +42,7 @@ pub static RESTORE_HOOK_FAILING: Code = Code {
     section: Section::Applications,
     severity: Severity::Critical,
     meaning: "A container does not start, because the restore hook for its volume fails.",
-    remedy: "correct the hook, or restore another backup (docs/database-backups.md)",
+    remedy: "correct the hook, or restore another backup (docs/reference/database-backups.md)",
 };
 
 pub static JOB_FAILED: Code = Code {
@@ -83,7 +83,7 @@ pub static FENCING_IMPAIRED: Code = Code {
     section: Section::Applications,
     severity: Severity::Warning,
     meaning: "A fenced pod would not fail over, or its node lacks a safeguard.",
-    remedy: "see docs/fencing.md",
+    remedy: "see docs/reference/fencing.md",
 };
 
 pub static SITE_CERTIFICATE_FAILING: Code = Code {

@@ -356,7 +356,7 @@ pub static ZONE_HOLDS_QUORUM: Code = Code {
     severity: Severity::Info,
     meaning: "The cluster spans zones, but one of them has at least half of the voters.",
     remedy: "start the standbys of the other zones, which get votes once they are stable; if there \
-             are none, run masters in three zones (docs/zones.md)",
+             are none, run masters in three zones (docs/reference/zones.md)",
 };
 
 pub static ALL: &[&Code] = &[

@@ -19,8 +19,12 @@ async fn node_is_deleted_only_after_its_unmounts() {
         clean_up_node: Box::new(|_, _| Err(io::Error::other("still mounted"))),
         ..Hooks::for_tests()
     };
-    let globals =
-        Globals { cluster: None, namespace: None, request_timeout: Duration::from_secs(1) };
+    let globals = Globals {
+        cluster: None,
+        context: None,
+        namespace: None,
+        request_timeout: Duration::from_secs(1),
+    };
     let context = Context::new(globals, hooks, clap::Command::new("quorate"));
     // The machine has no certificate, so an earlier request would fail with another error.
     let error = Box::pin(delete_node(&context, &installed, &[])).await.unwrap_err();

@@ -13,6 +13,7 @@ mod up;
 
 use clap::Subcommand;
 use quorate_cli::context::{Context, Running};
+use quorate_cli::error::CliError;
 
 /// Commands for a cluster of background processes.
 #[derive(Subcommand, Debug)]
@@ -33,6 +34,7 @@ pub enum LocalCommand {
 impl LocalCommand {
     pub fn run(self, context: &Context) -> Running<'_> {
         match self {
+            _ if context.globals.context.is_some() => refuse_context(),
             Self::Up(command) => Box::pin(command.run(context)),
             Self::Down(command) => Box::pin(command.run(context)),
         }
@@ -66,11 +68,12 @@ pub enum MachineCommand {
 impl MachineCommand {
     pub fn run(self, context: &Context) -> Running<'_> {
         match self {
+            Self::Doctor(command) => Box::pin(command.run(context)),
+            _ if context.globals.context.is_some() => refuse_context(),
             Self::Init(command) => Box::pin(command.run(context)),
             Self::Join(command) => Box::pin(command.run(context)),
             Self::Leave(command) => Box::pin(command.run(context)),
             Self::SetAddress(command) => Box::pin(command.run(context)),
-            Self::Doctor(command) => Box::pin(command.run(context)),
         }
     }
 }
@@ -94,8 +97,14 @@ pub enum ManualCommand {
 impl ManualCommand {
     pub fn run(self, context: &Context) -> Running<'_> {
         match self {
+            _ if context.globals.context.is_some() => refuse_context(),
             Self::Certificates(command) => Box::pin(async move { command.run() }),
             Self::Purge(command) => Box::pin(command.run(context)),
         }
     }
+}
+
+fn refuse_context() -> Running<'static> {
+    let text = "this command acts on this machine, not on a saved cluster; remove --context";
+    Box::pin(std::future::ready(Err(CliError::local(text))))
 }

@@ -21,8 +21,12 @@ fn context(asked: &Asked) -> Context {
         }),
         ..Hooks::for_tests()
     };
-    let globals =
-        Globals { cluster: None, namespace: None, request_timeout: Duration::from_secs(1) };
+    let globals = Globals {
+        cluster: None,
+        context: None,
+        namespace: None,
+        request_timeout: Duration::from_secs(1),
+    };
     Context::new(globals, hooks, clap::Command::new("quorate"))
 }
 

@@ -1,6 +1,6 @@
 //! End-to-end network check: tests DNS, ClusterIP and cross-node connectivity from inside the pod
 //! network, and reports the result in a node condition. It contacts nothing outside the cluster.
-//! See docs/hosts.md.
+//! See docs/reference/hosts.md.
 
 mod peers;
 mod probe;

@@ -9,7 +9,7 @@ use super::peers::Verdict;
 use crate::condition::Reported;
 use crate::name_list;
 
-const FIREWALLS: &str = "see \"Firewalls\" in docs/hosts.md";
+const FIREWALLS: &str = "see \"Firewalls\" in docs/reference/hosts.md";
 
 /// The results of one round. The counts are consecutive failures.
 pub struct Findings {

@@ -1,5 +1,5 @@
 //! Node reachability without a leader. Nobody updates EndpointSlices then, so the agent probes the
-//! nodes of all endpoints, and leaves out those that do not answer. See docs/outages.md.
+//! nodes of all endpoints, and leaves out those that do not answer. See docs/reference/outages.md.
 
 pub mod endpoints;
 mod probe;

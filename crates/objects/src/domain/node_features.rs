@@ -34,6 +34,8 @@ pub enum Feature {
     Holding,
     /// Honours the pod annotation `quorate.dev/hostname`.
     HostnameTemplates,
+    /// Runs the variant of a pushed image that is for its architecture, and no other.
+    ImageVariants,
     /// Keeps the volumes of an image's `VOLUME`s when a container restarts, and reports them.
     ImageVolumes,
     /// Understands `StreamRequest.log_archive`.
@@ -58,7 +60,7 @@ pub enum Feature {
 
 impl Feature {
     /// Every feature, sorted by name as Kubernetes requires of the list.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::AllPorts,
         Self::BackupChecks,
         Self::ChunkedAssignments,
@@ -72,6 +74,7 @@ impl Feature {
         Self::HeldOutput,
         Self::Holding,
         Self::HostnameTemplates,
+        Self::ImageVariants,
         Self::ImageVolumes,
         Self::LogArchive,
         Self::NamedUsers,
@@ -100,6 +103,7 @@ impl Feature {
             Self::HeldOutput => "QuorateHeldOutput",
             Self::Holding => "QuorateHolding",
             Self::HostnameTemplates => "QuorateHostnameTemplates",
+            Self::ImageVariants => "QuorateImageVariants",
             Self::ImageVolumes => "QuorateImageVolumes",
             Self::LogArchive => "QuorateLogArchive",
             Self::NamedUsers => "QuorateNamedUsers",

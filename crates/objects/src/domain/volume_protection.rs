@@ -19,7 +19,8 @@ const MAX_MESSAGE_CHARS: usize = 500;
 pub const PINNED_PATH: &str = "compose.quorate.dev/pinned-path";
 /// The warning about a backup of files that were being written.
 pub const CHANGED: &str = "files changed during the last backup, so a database in it may be corrupt; \
-                           set QUORATE_BACKUP_PAUSE=30s in its container (docs/database-backups.md)";
+                           set QUORATE_BACKUP_PAUSE=30s in its container \
+                           (docs/reference/database-backups.md)";
 /// The last parts of the topology keys by which CSI drivers name a node.
 const NODE_KEYS: [&str; 4] = ["hostname", "node", "nodeid", "nodename"];
 

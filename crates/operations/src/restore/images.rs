@@ -62,8 +62,8 @@ fn completed(draft: &Draft<'_>, namespace: &str, names: &BTreeSet<String>) -> Op
         map = now;
     }
     let mut catalog = before.clone();
-    for name in names.iter().filter(|name| before.resolve(name).is_none()) {
-        let Some(image) = saved.resolve(name) else { continue };
+    let lost = names.iter().filter(|name| before.resolve(name).is_none());
+    for image in lost.flat_map(|name| saved.resolve_all(name)) {
         // A tag that has moved stays where it is.
         let is_free = |tag: &&String| before.resolve(tag).is_none();
         let tags: BTreeSet<String> = image.tags.iter().filter(is_free).cloned().collect();
@@ -98,6 +98,7 @@ mod tests {
             bytes: 1,
             architecture: "amd64".into(),
             pushed: 0,
+            variants: BTreeSet::new(),
             nodes: BTreeSet::new(),
         };
         let images = images.iter().map(image).collect();

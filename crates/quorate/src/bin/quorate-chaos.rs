@@ -1,32 +1,18 @@
-//! `quorate-chaos`, the program that `quorate chaos` runs. It is in this package so that
-//! `cargo install quorate` installs it too.
+//! Starts the `quorate` beside it as `quorate-chaos`. Packages have a symlink instead, which
+//! `cargo install` cannot make.
 
-use std::process::ExitCode;
-
-use clap::Parser as _;
-use quorate_chaos::cli::Cli;
+use std::env;
+use std::os::unix::process::CommandExt as _;
+use std::process::{Command, ExitCode};
 
 fn main() -> ExitCode {
-    let cli = match Cli::try_parse() {
-        Ok(cli) => cli,
-        Err(error) => {
-            // When even that cannot be printed, the exit code has to say it.
-            let _ = error.print();
-            return if error.use_stderr() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
-        }
+    let error = match env::current_exe() {
+        Ok(own) => Command::new(own.with_file_name("quorate"))
+            .arg0("quorate-chaos")
+            .args(env::args_os().skip(1))
+            .exec(),
+        Err(error) => error,
     };
-    let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            eprintln!("failed to start the async runtime: {error}");
-            return ExitCode::FAILURE;
-        }
-    };
-    match runtime.block_on(cli.run()) {
-        Ok(code) => code,
-        Err(error) => {
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
+    eprintln!("error: cannot run quorate: {error}; install it in the directory of quorate-chaos");
+    ExitCode::FAILURE
 }

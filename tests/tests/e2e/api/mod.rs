@@ -5,6 +5,7 @@ mod bad_input;
 mod basics;
 mod client_config;
 mod clients;
+mod contexts;
 mod credentials;
 mod custom_resources;
 mod dashboard;

@@ -1,6 +1,7 @@
 //! Controllers, scheduling and Compose projects.
 
 mod application;
+mod architectures;
 mod compose;
 mod compose_commands;
 mod compose_data;

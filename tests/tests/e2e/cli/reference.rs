@@ -205,7 +205,7 @@ const FORMS: [(&str, &[Form]); 7] = [
 fn the_object_reference_is_current() -> Result<()> {
     let mut page = format!(
         "# Quorate's kinds, annotations and labels\n\n{NOTICE}\n\nClients [cannot write]\
-         (../security.md#what-controllers-trust) the status of these kinds, or the annotations and \
+         (security.md#what-controllers-trust) the status of these kinds, or the annotations and \
          labels of the masters.\n\n## Kinds\n\nThey are in `quorate.dev/v1`, and need cluster version 4.\n"
     );
     for kind in own::ALL {
@@ -215,7 +215,7 @@ fn the_object_reference_is_current() -> Result<()> {
     writeln!(
         page,
         "\n## Kubernetes kinds that a restore keeps\n\n{}. The others roll back, with \
-         [exceptions](../backup.md#what-a-restore-in-place-changes).",
+         [exceptions](backup.md#what-a-restore-in-place-changes).",
         kept.map(|kind| kind.kind).collect::<Vec<_>>().join(", ")
     )?;
     for (heading, forms) in FORMS {

@@ -150,7 +150,7 @@ fn machines<'h>(
     Ok([a?, b?, c?])
 }
 
-/// As in "Remote administration" in docs/certificates.md; there is no agent on that computer.
+/// As in docs/reference/certificates.md; there is no agent on that computer.
 fn copy_for_administrator(from: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to.join("pki"))?;
     for file in ["pki/ca.crt", "pki/admin.crt", "pki/admin.key"] {

@@ -49,7 +49,7 @@ impl Upgrade {
         self.cluster.quorate(&["status", "-o", "json"]).await?.json()
     }
 
-    /// Waits as docs/upgrades.md tells an operator to, and until `done` accepts the status.
+    /// Waits as docs/reference/upgrades.md says, and until `done` accepts the status.
     async fn wait_healthy(&self, what: &str, done: impl Fn(&Value) -> bool) -> Result<Value> {
         let look = async || {
             let status = self.status().await?;

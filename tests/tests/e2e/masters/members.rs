@@ -286,7 +286,7 @@ async fn a_master_that_is_not_admitted_names_no_members(cluster: Arc<TestCluster
     Ok(())
 }
 
-/// As docs/certificates.md has it: certificates, a master, and a file that only names it.
+/// As docs/reference/certificates.md has it: certificates, a master, and a file that only names it.
 async fn a_master_on_a_machine_of_its_own(cluster: Arc<TestCluster>) -> Result<()> {
     let (place, admin) = (MasterSpec::find()?, cluster.dir().join("admin"));
     let (dir, pki) = (admin.display().to_string(), admin.join("pki").display().to_string());
@@ -340,7 +340,7 @@ async fn the_data_of_every_version_opens_and_can_be_finalized(
             Command::new("tar").args(["--zstd", "-xf", &archive]).current_dir(&dir).status();
         ensure!(
             unpacked.await?.success(),
-            "version {version} needs a fixture: see docs/upgrades.md"
+            "version {version} needs a fixture: see docs/reference/upgrades.md"
         );
         let place = MasterSpec::find()?;
         let (masters, restored) = (place.entry("m1"), dir.join("restored").display().to_string());

@@ -1,5 +1,5 @@
 //! Fencing on the node: a pod with the annotation `quorate.dev/fencing` runs only while it has a
-//! lease from the leader. See docs/fencing.md.
+//! lease from the leader. See docs/reference/fencing.md.
 //!
 //! Pod workers register their pods here, `renewal` obtains the leases, and a separate process
 //! (`crate::fence`) enforces them.

@@ -9,6 +9,7 @@ use quorate_runtime::{ContainerInfo, ImageInfo, Role, RuntimeError};
 use tracing::debug;
 
 use crate::images::{LoadError, Pushed, PushedImages};
+use crate::node::architecture;
 use crate::pods::context::{Context, StepError};
 use crate::pods::events::Recorder;
 
@@ -37,8 +38,16 @@ pub(super) async fn ensure(
         return Ok(None);
     };
     let catalog = context.objects.read().image_catalog(pod);
-    let Some(image) = catalog.and_then(|it| Pushed::resolve(&it, name)) else { return Ok(None) };
+    let Some(catalog) = catalog.filter(|it| it.resolve(name).is_some()) else { return Ok(None) };
     let part = Some((role, container.name.as_str()));
+    let Some(image) = Pushed::resolve(&catalog, name) else {
+        let message = format!(
+            "image \"{name}\" was not pushed for this node's architecture, {}; push it for that \
+             too, or give the pod a nodeSelector for kubernetes.io/arch",
+            architecture()
+        );
+        return fall_back(context, container, role, previous, events, message).await.map(Some);
+    };
     if let Some(found) = find(context, &image).await? {
         context.pulled.record_use(&found.0);
         let text = format!("Container image \"{name}\" already present on machine");
@@ -57,13 +66,26 @@ pub(super) async fn ensure(
         Err(error) => error,
     };
     let message = format!("failed to pull image \"{name}\" from the cluster: {error}");
-    // The tag has moved to an image that is out of reach, as without masters. That must not keep a
-    // container from restarting.
+    fall_back(context, container, role, previous, events, message).await.map(Some)
+}
+
+/// Reports that the image is out of reach, as without masters. A tag that has moved to such an image
+/// must not keep a container from restarting.
+async fn fall_back(
+    context: &Context,
+    container: &Container,
+    role: Role,
+    previous: Option<&ContainerInfo>,
+    events: &Recorder,
+    message: String,
+) -> Result<Local, StepError> {
+    let name = container.image.as_deref().unwrap_or_default();
+    let part = Some((role, container.name.as_str()));
     if let Some(previous) = previous.filter(|previous| previous.image == name)
         && let Ok(Some(found)) = context.runtime.image(&previous.image_id).await
     {
         events.warning(part, "Failed", format!("{message}; restarting with the previous image"));
-        return Ok(Some((found.id.clone(), found)));
+        return Ok((found.id.clone(), found));
     }
     events.warning(part, "Failed", message.clone());
     Err(StepError::Failed { reason: "ErrImagePull", message })

@@ -1,6 +1,7 @@
 //! The `restore` command: rolls the running cluster, or a part of it, back to a snapshot.
 
-use std::io::{self, IsTerminal as _};
+use std::fs::File;
+use std::io::{self, BufRead as _, BufReader, IsTerminal as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -10,7 +11,7 @@ use quorate_client::v1::{RestoreObject, RestoreResponse, RestoreSelection};
 use quorate_client::{Client, ClientOptions, Code};
 
 use crate::context::Context;
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, ServerOnly};
 use crate::output::{print, table};
 use crate::resource::{self, Target};
 use crate::terminal;
@@ -37,7 +38,7 @@ pub struct Restore {
 impl Restore {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let (selection, what) = Box::pin(self.selection(context)).await?;
-        (context.hooks.verify_snapshot)(self.file.clone(), None).await?;
+        self.check_file(context).await?;
         let (leader, client) = Box::pin(connect_to_leader(context)).await?;
         if selection.is_some() {
             eprintln!("Only {what} will be restored; the rest of the cluster stays as it is.");
@@ -80,6 +81,19 @@ impl Restore {
              the previous state is in {safety_backup} on {leader}"
         ))?;
         Ok(ExitCode::SUCCESS)
+    }
+
+    /// Fails early. The leader verifies the file too, but sees an unreadable one as empty.
+    async fn check_file(&self, context: &Context) -> Result<()> {
+        match (context.hooks.verify_snapshot)(self.file.clone(), None).await {
+            Ok(_) => Ok(()),
+            Err(error) if error.is::<ServerOnly>() => File::open(&self.file)
+                .and_then(|file| BufReader::new(file).fill_buf().map(|_| ()))
+                .map_err(|error| {
+                    CliError::local(format!("cannot read {}: {error}", self.file.display()))
+                }),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// What to restore, `None` for everything, and its description. Only the command line selects

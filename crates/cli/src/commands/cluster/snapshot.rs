@@ -8,12 +8,12 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_client::{Client, ClusterFile, ListOptions};
+use quorate_client::{Client, ListOptions};
 use quorate_encryption::{KEY_FILE, KeySource, Keys};
 use quorate_objects::kinds;
 
 use crate::context::{Context, RestoreRequest, SnapshotSummary};
-use crate::error::{CliError, Result};
+use crate::error::{CliError, Result, ServerOnly};
 use crate::output::print;
 
 /// A master that sends nothing for this long has stalled.
@@ -75,7 +75,7 @@ impl KeyFlags {
             return keys.map(Some).map_err(|error| CliError::local(error.to_string()));
         }
         // These commands need no cluster, and the hooks report what is wrong or missing.
-        let Ok(cluster) = ClusterFile::discover(context.globals.cluster.as_deref()) else {
+        let Ok(cluster) = context.discover() else {
             return Ok(None);
         };
         let source = KeySource::File(cluster.folder.join("pki").join(KEY_FILE));
@@ -95,7 +95,14 @@ impl Snapshot {
                 let text = save(&context.client()?, &file, stale).await?;
                 // A snapshot of a newer cluster version is saved although it cannot be read here.
                 let summary = (context.hooks.inspect_snapshot)(file).unwrap_or_else(|error| {
-                    eprintln!("Warning: failed to check the saved snapshot: {error}");
+                    if error.is::<ServerOnly>() {
+                        eprintln!(
+                            "To check the file, run `quorate snapshot verify` on a master. If \
+                             Secrets are encrypted, a restore also needs the cluster's {KEY_FILE}."
+                        );
+                    } else {
+                        eprintln!("Warning: failed to check the saved snapshot: {error}");
+                    }
                     SnapshotSummary::default()
                 });
                 if !summary.key_ids.is_empty() {

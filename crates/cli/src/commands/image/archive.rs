@@ -1,5 +1,6 @@
 //! Reader of `docker save` archives. The legacy format and the OCI layout of Docker 25 and later
-//! both have a `manifest.json` that names the configuration and the layers.
+//! both have a `manifest.json` that names the configuration and the layers. Further platforms of
+//! an image of the containerd store are only in the OCI index.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -11,13 +12,19 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use flate2::Compression;
 use flate2::read::GzEncoder;
-use quorate_objects::pushed_image::{Config, MAX_CONFIG_BYTES};
+use quorate_objects::pushed_image::{Config, Digest, MAX_CONFIG_BYTES};
+use ring::digest::{SHA256, digest};
 use serde::Deserialize;
+use serde_json::Value;
+
+use crate::json::{list, text};
 
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 const ZSTD_MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
 /// Nearly as small as the default of 6, and about twice as fast.
 const GZIP_LEVEL: u32 = 3;
+/// Limit on the indexes and manifests that are read of one archive.
+const MAX_DOCUMENTS: usize = 256;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -73,13 +80,14 @@ impl Section {
 /// One exported image.
 pub struct Archive {
     pub config: Bytes,
+    pub architecture: String,
     /// By the digest of their uncompressed content.
     pub layers: HashMap<String, Section>,
 }
 
 impl Archive {
-    /// Indexes an archive. Blocks on disk I/O.
-    pub fn open(mut file: File) -> io::Result<Self> {
+    /// Indexes the images of an archive, its default platform first. Blocks on disk I/O.
+    pub fn open(mut file: File) -> io::Result<Vec<Self>> {
         file.rewind()?;
         let file = Arc::new(file);
         let mut files = HashMap::new();
@@ -92,12 +100,26 @@ impl Archive {
                 files.insert(String::from_utf8_lossy(&entry.path_bytes()).into_owned(), section);
             }
         }
-        let missing = |what: &str| io::Error::other(format!("Docker's archive lacks {what}"));
-        let read =
-            |name: &str| files.get(name).ok_or_else(|| missing(name))?.head(MAX_CONFIG_BYTES + 1);
-        let manifests: Vec<Manifest> = serde_json::from_slice(&read("manifest.json")?)?;
-        let manifest = manifests.first().ok_or_else(|| missing("an image"))?;
-        let json = read(&manifest.config)?;
+        let mut manifests: Vec<Manifest> = match read(&files, "manifest.json") {
+            Ok(json) => serde_json::from_slice::<Option<_>>(&json)?.unwrap_or_default(),
+            Err(_) => Vec::new(),
+        };
+        manifests.truncate(1);
+        manifests.extend(indexed(&files));
+        // An index also lists the platforms that were never pulled.
+        let (mut all, mut problem) = (Vec::<Self>::new(), None);
+        for manifest in &manifests {
+            match Self::of(&files, manifest) {
+                Ok(image) if all.iter().any(|known| known.config == image.config) => {}
+                Ok(image) => all.push(image),
+                Err(error) => problem = problem.or(Some(error)),
+            }
+        }
+        if all.is_empty() { Err(problem.unwrap_or_else(|| missing("an image"))) } else { Ok(all) }
+    }
+
+    fn of(files: &Files, manifest: &Manifest) -> io::Result<Self> {
+        let json = read(files, &manifest.config)?;
         let config = Config::parse(&json).map_err(io::Error::other)?;
         // A layer that occurs again is a symbolic link to its first occurrence.
         let paths = config.layers().iter().zip(manifest.layers.iter().flatten());
@@ -106,9 +128,45 @@ impl Archive {
             .collect();
         match config.layers().iter().find(|id| !layers.contains_key(id.as_str())) {
             Some(id) => Err(missing(&format!("the layer {id}; pull or build the image again"))),
-            None => Ok(Self { config: json.into(), layers }),
+            None => {
+                Ok(Self { config: json.into(), architecture: config.architecture.clone(), layers })
+            }
         }
     }
+
+    /// The image's digest in the cluster.
+    pub fn digest(&self) -> Digest {
+        Digest::from_hash(digest(&SHA256, &self.config).as_ref())
+    }
+}
+
+/// The archive's files by path.
+type Files = HashMap<String, Section>;
+
+fn missing(what: &str) -> io::Error {
+    io::Error::other(format!("Docker's archive lacks {what}"))
+}
+
+fn read(files: &Files, name: &str) -> io::Result<Vec<u8>> {
+    files.get(name).ok_or_else(|| missing(name))?.head(MAX_CONFIG_BYTES + 1)
+}
+
+/// The manifests that the OCI index leads to, except those of other systems and of attestations.
+fn indexed(files: &Files) -> Vec<Manifest> {
+    let path = |entry: &Value| format!("blobs/{}", text(entry, "/digest").replace(':', "/"));
+    let (mut pending, mut found) = (vec!["index.json".to_owned()], Vec::new());
+    for _ in 0..MAX_DOCUMENTS {
+        let Some(name) = pending.pop() else { break };
+        let Ok(json) = read(files, &name) else { continue };
+        let document: Value = serde_json::from_slice(&json).unwrap_or_default();
+        let is_linux = |entry: &&Value| matches!(text(entry, "/platform/os"), "" | "linux");
+        pending.extend(list(&document, "/manifests").iter().rev().filter(is_linux).map(path));
+        if let Some(config) = document.get("config") {
+            let layers = Some(list(&document, "/layers").iter().map(path).collect());
+            found.push(Manifest { config: path(config), layers });
+        }
+    }
+    found
 }
 
 #[cfg(test)]
@@ -130,8 +188,15 @@ mod tests {
         let (config, manifest) =
             (config.to_string(), json!([{"Config": "c", "Layers": paths}]).to_string());
         let others = [("c", config.as_bytes()), ("manifest.json", manifest.as_bytes())];
+        let files = layers.iter().map(|layer| (layer.1, layer.2)).chain(others);
+        Ok(open_files(files)?.remove(0))
+    }
+
+    fn open_files<'a>(
+        files: impl Iterator<Item = (&'a str, &'a [u8])>,
+    ) -> io::Result<Vec<Archive>> {
         let mut builder = tar::Builder::new(tempfile::tempfile()?);
-        for (path, content) in layers.iter().map(|layer| (layer.1, layer.2)).chain(others) {
+        for (path, content) in files {
             let mut header = tar::Header::new_gnu();
             header.set_size(content.len() as u64);
             if content.is_empty() {
@@ -152,6 +217,25 @@ mod tests {
         let archive = open(&[('a', "1/layer.tar", b"one"), ('a', "2/layer.tar", b"")]).unwrap();
         assert_eq!(content(&archive, 'a').unwrap(), "one");
         assert!(open(&[('a', "1/layer.tar", b"")]).is_err());
+    }
+
+    #[test]
+    fn finds_complete_platforms_of_an_index() {
+        let config = |cpu: &str| json!({"architecture": cpu, "os": "linux", "rootfs": {}});
+        let entries = ["x:m1", "x:absent", "x:m2"].map(|name| json!({"digest": name}));
+        let files = [
+            ("manifest.json", json!([{"Config": "blobs/x/c2"}])),
+            ("index.json", json!({"manifests": [{"digest": "x:list"}]})),
+            ("blobs/x/list", json!({"manifests": entries})),
+            ("blobs/x/m1", json!({"config": {"digest": "x:c1"}})),
+            ("blobs/x/m2", json!({"config": {"digest": "x:c2"}})),
+            ("blobs/x/c1", config("amd64")),
+            ("blobs/x/c2", config("arm64")),
+        ];
+        let files = files.map(|(path, json)| (path, json.to_string()));
+        let all = open_files(files.iter().map(|(path, json)| (*path, json.as_bytes()))).unwrap();
+        let found: Vec<&str> = all.iter().map(|it| it.architecture.as_str()).collect();
+        assert_eq!(found, ["arm64", "amd64"]);
     }
 
     #[test]

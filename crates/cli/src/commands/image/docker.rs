@@ -14,7 +14,20 @@ const SAVE_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// Docker's ID of an image. In the classic image store, this is its digest in the cluster.
 pub async fn image_id(image: &str) -> Result<String> {
-    let arguments = ["image", "inspect", "--format", "{{.Id}}", "--", image];
+    inspect(image, "{{.Id}}").await
+}
+
+/// Runs a quick subcommand of `docker image`.
+pub async fn image(arguments: &[&str]) -> Result<String> {
+    let arguments = [&["image"], arguments].concat();
+    run(&arguments, Stdio::piped(), INSPECT_TIMEOUT).await.map_err(|problem| {
+        CliError::local(format!("`docker {}` failed: {problem}", arguments.join(" ")))
+    })
+}
+
+/// Describes an image by a Go template.
+pub async fn inspect(image: &str, format: &str) -> Result<String> {
+    let arguments = ["image", "inspect", "--format", format, "--", image];
     run(&arguments, Stdio::piped(), INSPECT_TIMEOUT).await.map_err(|problem| {
         CliError::local(format!("cannot find {image} in this machine's Docker: {problem}"))
     })

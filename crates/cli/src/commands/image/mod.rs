@@ -4,7 +4,9 @@
 mod archive;
 mod docker;
 mod list;
+mod platforms;
 mod upload;
+pub mod variants;
 
 use std::process::ExitCode;
 
@@ -33,6 +35,9 @@ enum Action {
         /// Names of local images; the default tag is `latest`
         #[arg(required = true)]
         image: Vec<String>,
+        /// A local image for another architecture, which nodes of that architecture run instead
+        #[arg(long, value_name = "IMAGE")]
+        variant: Option<String>,
     },
     /// List pushed images and the nodes that store them
     #[command(visible_alias = "list")]
@@ -57,7 +62,12 @@ impl Image {
         let (client, namespace) = (context.client()?, context.namespace());
         let mut code = ExitCode::SUCCESS;
         match self.action {
-            Action::Push { image } => {
+            Action::Push { image, variant } => {
+                match (image.as_slice(), variant) {
+                    (_, None) => {}
+                    ([name], Some(variant)) => Box::pin(variants::add(name, &variant)).await?,
+                    _ => return Err(CliError::local("--variant needs exactly one IMAGE")),
+                }
                 for name in &image {
                     match Box::pin(push(&client, namespace, name)).await? {
                         Push::Done { reference } => print::line(&reference)?,

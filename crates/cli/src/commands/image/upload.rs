@@ -1,6 +1,7 @@
 //! Image push: exports an image, sends the layers that the cluster asks for, and starts again when
 //! a master or a node fails.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +12,7 @@ use quorate_objects::image_name;
 use tokio::task::spawn_blocking;
 
 use super::archive::{Archive, Section};
-use super::docker;
+use super::{docker, platforms, variants};
 use crate::error::{CliError, Result};
 use crate::output::progress::Progress;
 use crate::output::size::bytes;
@@ -32,8 +33,8 @@ pub enum Push {
     Unsupported(String),
 }
 
-/// Pushes an image of the local Docker to a namespace. Shows progress, and ends with a summary on
-/// standard error.
+/// Pushes an image of the local Docker to a namespace, with its variants for the nodes. Shows
+/// progress, and ends with a summary on standard error.
 pub async fn push(client: &Client, namespace: &str, image: &str) -> Result<Push> {
     let checked = if image.contains('@') {
         Err("give it a tag with `docker tag`, and push that")
@@ -51,9 +52,10 @@ pub async fn push(client: &Client, namespace: &str, image: &str) -> Result<Push>
         other => other?,
     };
     let id = docker::image_id(&name).await?;
+    let others = variants::architectures(&name, &id).await?;
     let is_current = |image: &&v1::Image| {
         let is_safe = image.nodes.len() >= stored.wanted_copies as usize;
-        image.digest == id && image.tags.contains(&name) && is_safe
+        image.digest == id && image.tags.contains(&name) && is_safe && others.is_empty()
     };
     if let Some(image) = stored.images.iter().find(is_current) {
         eprintln!(
@@ -64,10 +66,41 @@ pub async fn push(client: &Client, namespace: &str, image: &str) -> Result<Push>
     }
     let mut progress = Progress::new();
     progress.waiting(&format!("Exporting {name}"));
-    let file = docker::save(&name).await?;
-    let archive = spawn_blocking(move || Archive::open(file)).await.map_err(io::Error::other)?;
-    let archive = archive.map_err(|error| unreadable(&name, &error))?;
-    Box::pin(Upload::new(client, namespace, &name, &archive).run(&mut progress)).await
+    let mut all = export(&name).await?;
+    for architecture in &others {
+        all.extend(export(&variants::tag(&name, &id, architecture)).await?);
+    }
+    let is_multiple = all.len() > 1;
+    let wanted = if is_multiple { platforms::of_nodes(client).await? } else { BTreeSet::new() };
+    let (main, linked) = platforms::link(all, wanted)?;
+    let title = |archive: &Archive| format!("{name} for {}", archive.architecture);
+    // These move no tag, so pods see all architectures change at once.
+    for variant in &linked {
+        let pinned = format!("{name}@{}", variant.digest());
+        let mut upload = Upload::new(client, namespace, &pinned, variant);
+        upload.title = title(variant);
+        match Box::pin(upload.run(&mut progress)).await {
+            Ok(Push::Done { .. }) => {}
+            // The refusal of release 0.3.
+            Err(error) if error.message().ends_with("push a tag, not a digest") => {
+                return Err(CliError::local(format!(
+                    "{name} has several architectures, which needs release 0.4; upgrade the cluster"
+                )));
+            }
+            other => return other,
+        }
+    }
+    let mut upload = Upload::new(client, namespace, &name, &main);
+    if is_multiple {
+        upload.title = title(&main);
+    }
+    Box::pin(upload.run(&mut progress)).await
+}
+
+async fn export(name: &str) -> Result<Vec<Archive>> {
+    let file = Box::pin(docker::save(name)).await?;
+    let opened = spawn_blocking(move || Archive::open(file)).await.map_err(io::Error::other)?;
+    opened.map_err(|error| unreadable(name, &error))
 }
 
 fn unreadable(name: &str, error: &io::Error) -> CliError {
@@ -83,6 +116,8 @@ struct Upload<'a> {
     client: &'a Client,
     archive: &'a Archive,
     start: v1::PushImageStart,
+    /// Names the image in messages.
+    title: String,
     /// Totals of all attempts.
     sent_bytes: AtomicU64,
     sent_layers: AtomicU64,
@@ -97,11 +132,11 @@ impl<'a> Upload<'a> {
             size_bytes: archive.layers.values().map(|layer| layer.bytes).sum(),
         };
         let (sent_bytes, sent_layers) = Default::default();
-        Self { client, archive, start, sent_bytes, sent_layers }
+        Self { client, archive, start, title: name.to_owned(), sent_bytes, sent_layers }
     }
 
     async fn run(self, progress: &mut Progress) -> Result<Push> {
-        let (name, mut attempts) = (&self.start.name, 1);
+        let (name, mut attempts) = (&self.title, 1);
         let done = loop {
             match self.attempt(progress).await {
                 Ok(done) => break done,
@@ -163,7 +198,7 @@ impl<'a> Upload<'a> {
                     } else {
                         bar(read.load(Ordering::Relaxed), total)
                     };
-                    progress.waiting(&format!("Pushing {}: {state}", self.start.name));
+                    progress.waiting(&format!("Pushing {}: {state}", self.title));
                 }
             }
         }

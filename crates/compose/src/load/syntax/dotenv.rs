@@ -133,7 +133,8 @@ fn quoted(text: &str, quote: char) -> Option<(String, &str)> {
                 ('t', '"') => '\t',
                 ('v', '"') => '\x0b',
                 (c @ ('\\' | '$'), '"') => c,
-                ('0', '"') if let Some((c, rest)) = octal(chars.as_str()) => {
+                ('0', '"') if octal(chars.as_str()).is_some() => {
+                    let (c, rest) = octal(chars.as_str())?;
                     chars = rest.chars();
                     c
                 }

@@ -99,8 +99,9 @@ impl Locations {
     ) -> Option<Finding> {
         let finding =
             |message, remedy| Finding::new(FindingKind::Image, workload.into(), message, remedy);
-        if let Some(pushed) = catalog.and_then(|catalog| catalog.resolve(image)) {
-            return pushed.nodes.is_subset(loss.machines).then(|| {
+        let pushed = catalog.map(|catalog| catalog.resolve_all(image)).unwrap_or_default();
+        if !pushed.is_empty() {
+            return pushed.iter().any(|one| one.nodes.is_subset(loss.machines)).then(|| {
                 let message = format!("the cluster stores the image {image} only there");
                 finding(message, "keep a copy elsewhere, to run `quorate image push` again")
                     .critical()
@@ -156,6 +157,7 @@ fn is_pinned(cluster: &Forecaster, object: &Pod, path: &str) -> bool {
 
 fn path_finding(workload: &str, path: &str) -> Finding {
     let message = format!("what it has written to the host's {path} is only there");
-    let remedy = "keep that data in a PVC, which can be backed up (docs/volume-backups.md)";
+    let remedy =
+        "keep that data in a PVC, which can be backed up (docs/reference/volume-backups.md)";
     Finding::new(FindingKind::Data, workload.to_owned(), message, remedy).critical()
 }

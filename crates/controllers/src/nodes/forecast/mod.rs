@@ -136,7 +136,7 @@ impl Forecaster {
         let QuorumLoss { failing, left, voters: all, .. } = self.verdict.can_lose(&lost).err()?;
         let is_zone = all >= 3 && self.zones().values().any(|zone| machines.is_subset(zone));
         let remedy = if failing.is_empty() && is_zone {
-            "spread the voters over three zones; a standby is promoted only with a quorum (docs/zones.md)".to_owned()
+            "spread the voters over three zones; a standby is promoted only with a quorum (docs/reference/zones.md)".to_owned()
         } else if failing.is_empty() {
             let needed = 2 * (all - left) + 1;
             format!(

@@ -12,7 +12,8 @@ use super::replacement::Displaced;
 use super::timetable::{Blocker, Cause};
 use crate::framework::context::{self, Context};
 
-const FENCE: &str = "add the annotation quorate.dev/fencing to its pods (docs/fencing.md)";
+const FENCE: &str =
+    "add the annotation quorate.dev/fencing to its pods (docs/reference/fencing.md)";
 
 /// `NAMESPACE/KIND/NAME` of the pod's Deployment or other controller, or else of the pod.
 pub(super) fn workload_of(context: &Context, object: &Pod) -> String {
@@ -114,7 +115,7 @@ fn shorten_outage(first: &Displaced, ready: usize, is_job: bool, seconds: u64) -
     } else if seconds <= FENCING_SECONDS {
         "run two or more replicas"
     } else {
-        "run two or more replicas; if it must run only once, fencing replaces it after 15 s (docs/fencing.md)"
+        "run two or more replicas; if it must run only once, fencing replaces it after 15 s (docs/reference/fencing.md)"
     }
 }
 

@@ -59,7 +59,7 @@ pub async fn check() -> Vec<Finding> {
                     "the nftables chain `{family} {table} {name}` drops by default, and has no \
                      rule for the pods' devices"
                 ),
-                "add the rules under \"nftables\" in docs/hosts.md",
+                "add the rules under \"nftables\" in docs/reference/hosts.md",
             ));
         }
     }

@@ -261,7 +261,8 @@ impl Doctor {
     /// A master's machine has settings and a cluster file, a node only settings, a workstation only
     /// a cluster file, and a fresh machine neither.
     fn locate(&self, context: &Context) -> Result<(Option<Installation>, Option<ClusterFile>)> {
-        let selected = context.globals.cluster.as_deref();
+        let selected = context.selected()?;
+        let selected = selected.as_deref();
         if let Some(dir) = self.config_dir.as_deref().or(selected)
             && let Some(installation) = Installation::load(dir)?
         {

@@ -106,7 +106,8 @@ pub async fn listening(address: Ipv4Addr, master: bool, agent: bool) -> Vec<Find
             Err(error) if error.kind() == io::ErrorKind::TimedOut => Finding::failure(
                 "ports",
                 format!("connections from this machine to the {service} on {socket} time out"),
-                "let the firewall accept loopback traffic; see \"Firewalls\" in docs/hosts.md",
+                "let the firewall accept loopback traffic; see \"Firewalls\" in \
+                 docs/reference/hosts.md",
             ),
             Err(error) => Finding::failure(
                 "ports",

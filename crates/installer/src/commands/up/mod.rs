@@ -13,7 +13,7 @@ use quorate_cli::error::{CliError, Result};
 use quorate_cli::local::file;
 use quorate_cli::local::kubeconfig::{self, KUBECONFIG};
 use quorate_cli::output::progress::Progress;
-use quorate_client::{Client, ClientOptions, ClusterFile};
+use quorate_client::{Client, ClientOptions, ClusterFile, Contexts};
 use quorate_objects::duration;
 use quorate_objects::net::Ipv4Net;
 
@@ -106,9 +106,15 @@ impl Up {
             return self.runs_already(&cluster).await;
         }
         self.start(&mut cluster, &idle).await?;
+        let replaced = saved_context();
         ClusterFile::make_current(&cluster.dir)?;
         drop(lock);
         next_steps(&cluster);
+        if let Some(name) = replaced {
+            eprintln!(
+                "Context {name:?} is no longer current: `quorate context use {name}` returns to it."
+            );
+        }
         Ok(ExitCode::SUCCESS)
     }
 
@@ -222,6 +228,11 @@ impl Up {
         let dir = cluster.dir.display();
         eprintln!("error: the cluster in {dir} is already running");
         status::show(&ClusterFile::load(&cluster.dir)?, process::find).await?;
+        if let Some(name) = saved_context() {
+            eprintln!(
+                "The current context is still {name:?}: `quorate context use default` leaves it."
+            );
+        }
         Err(CliError::Reported)
     }
 
@@ -321,6 +332,11 @@ fn next_steps(cluster: &LocalCluster) {
         );
     }
     eprintln!("  quorate down");
+}
+
+/// The current context, unless it is this machine's cluster.
+fn saved_context() -> Option<String> {
+    Contexts::of_user().current().ok().filter(|name| name != Contexts::DEFAULT)
 }
 
 /// A flag's range of addresses.

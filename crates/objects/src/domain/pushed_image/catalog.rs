@@ -43,6 +43,10 @@ pub struct Image {
     pub pushed: i64,
     /// The nodes that had all of its blobs when they were last asked.
     pub nodes: BTreeSet<String>,
+    /// The digests of the images that nodes of other architectures run in its place.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    #[schemars(with = "BTreeSet<String>")]
+    pub variants: BTreeSet<Digest>,
 }
 
 /// The images of one namespace.
@@ -91,30 +95,61 @@ impl Catalog {
         self.images.iter().find(|image| image.tags.contains(&tag))
     }
 
-    /// Adds an image, or replaces the one with its digest, and moves the tag `image.name` to it.
-    pub fn insert(&mut self, mut image: Image) {
+    /// The image that a container's `image` names, followed by its variants.
+    #[must_use]
+    pub fn resolve_all(&self, reference: &str) -> Vec<&Image> {
+        let Some(named) = self.resolve(reference) else { return Vec::new() };
+        std::iter::once(named).chain(self.variants_of(named)).collect()
+    }
+
+    /// The variants of `image` that the catalog has.
+    #[must_use]
+    pub fn variants_of(&self, image: &Image) -> Vec<&Image> {
+        self.images.iter().filter(|other| image.variants.contains(&other.digest)).collect()
+    }
+
+    /// The digests that are a variant of some image.
+    #[must_use]
+    pub fn variants(&self) -> BTreeSet<Digest> {
+        self.images.iter().flat_map(|image| &image.variants).cloned().collect()
+    }
+
+    /// Adds an image, or replaces the one with its digest. No tag moves.
+    pub fn insert_untagged(&mut self, mut image: Image) {
         if let Some(at) = self.images.iter().position(|known| known.digest == image.digest) {
             image.tags = self.images.remove(at).tags;
         }
-        for other in &mut self.images {
-            other.tags.remove(&image.name);
-        }
-        image.tags.insert(image.name.clone());
         self.images.push(image);
     }
 
+    /// Adds an image, or replaces the one with its digest, and moves the tag `image.name` to it.
+    pub fn insert(&mut self, image: Image) {
+        for other in &mut self.images {
+            other.tags.remove(&image.name);
+        }
+        self.insert_untagged(image);
+        if let Some(added) = self.images.last_mut() {
+            added.tags.insert(added.name.clone());
+        }
+    }
+
     /// Removes the image with the reference's digest, or else its tag and the images that had only
-    /// that tag. Returns whether anything matched.
+    /// that tag and are no variant of a remaining one. Returns whether anything matched.
     pub fn remove(&mut self, reference: &str) -> bool {
         let before = self.images.clone();
         if let Some((_, digest)) = reference.split_once('@') {
             self.images.retain(|image| image.digest.as_str() != digest);
         } else {
             let tag = image_name::tagged(reference);
-            self.images.retain_mut(|image| {
+            let mut kept: BTreeSet<Digest> = BTreeSet::new();
+            for image in &mut self.images {
                 let matches = image.tags.remove(&tag) || image.name == tag;
-                !(matches && image.tags.is_empty())
-            });
+                if !(matches && image.tags.is_empty()) {
+                    kept.insert(image.digest.clone());
+                    kept.extend(image.variants.iter().cloned());
+                }
+            }
+            self.images.retain(|image| kept.contains(&image.digest));
         }
         self.images != before
     }

@@ -129,6 +129,9 @@ impl fmt::Display for Blob {
 pub struct Config {
     pub architecture: String,
     pub os: String,
+    /// The same image for other architectures. A push adds them, so that one digest pins them all.
+    #[serde(default, rename = "dev.quorate.variants")]
+    pub variants: BTreeSet<Digest>,
     rootfs: RootFilesystem,
 }
 

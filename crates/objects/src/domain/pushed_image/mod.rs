@@ -18,6 +18,10 @@ pub const MAX_IMAGE_BYTES: u64 = 20 << 30;
 pub const MAX_CONFIG_BYTES: u64 = 1 << 20;
 /// Docker's own limit is about the same.
 pub const MAX_LAYERS: usize = 128;
+/// Limit on the further architectures of one image.
+pub const MAX_VARIANTS: usize = 7;
+/// The key of [`Config::variants`].
+pub const VARIANTS_KEY: &str = "dev.quorate.variants";
 /// The backup problems that are advice, not failures. Health rules recognize them by this text.
 pub const NO_DESTINATION: &str = "no destination is set; run `quorate volume configure`";
 /// See [`NO_DESTINATION`].

@@ -18,6 +18,7 @@ fn catalog(pushes: &[(&str, u8)]) -> Catalog {
             bytes: 1,
             architecture: "amd64".into(),
             pushed: 0,
+            variants: BTreeSet::new(),
             nodes: BTreeSet::from(["n1".to_owned()]),
         });
     }
@@ -84,4 +85,27 @@ fn config_limits_layers() {
     let config = parse(vec![digest(1); MAX_LAYERS]).unwrap();
     assert_eq!(config.blobs(&digest(2)).len(), 2);
     assert!(matches!(parse(vec![digest(1); MAX_LAYERS + 1]), Err(ContentError::Layers(_))));
+}
+
+#[test]
+fn variant_stays_with_its_image() {
+    let mut catalog = catalog(&[("web:1", 1)]);
+    let template = Image { tags: BTreeSet::new(), ..catalog.images[0].clone() };
+    catalog.insert_untagged(Image { digest: digest(2), ..template.clone() });
+    assert_eq!(resolved(&catalog, "web:1"), Some(digest(1)));
+    let both = Image { digest: digest(3), variants: BTreeSet::from([digest(2)]), ..template };
+    catalog.insert(both.clone());
+    catalog.insert(Image { name: "web:2".into(), ..both });
+    assert!(catalog.remove("web:1"));
+    let left: Vec<_> = catalog.resolve_all("web:2").iter().map(|it| it.digest.clone()).collect();
+    assert_eq!(left, [digest(3), digest(2)]);
+    assert!(catalog.remove("web:2"));
+    assert!(catalog.variants().is_empty());
+}
+
+#[test]
+fn config_names_variants() {
+    let mut config = json!({"architecture": "amd64", "os": "linux", "rootfs": {}});
+    config[VARIANTS_KEY] = json!([digest(1)]);
+    assert!(Config::parse(config.to_string().as_bytes()).unwrap().variants.contains(&digest(1)));
 }

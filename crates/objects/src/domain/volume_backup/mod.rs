@@ -1,5 +1,5 @@
 //! Volume backups: their destination, a PVC's policy and record, requests to the leader, and the
-//! tasks that the leader gives to agents. `docs/volume-backups.md` describes the behaviour.
+//! tasks that the leader gives to agents. See `docs/reference/volume-backups.md`.
 //!
 //! Whoever can edit a PVC can write its policy and requests. Nothing in them may therefore name
 //! anything outside the PVC's namespace.

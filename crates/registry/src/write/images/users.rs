@@ -13,7 +13,7 @@ use crate::cache::Cache;
 /// Names what would lose its image if the catalog `before` became `after`.
 #[must_use]
 pub fn image_users(cache: &Cache, before: &Catalog, after: &Catalog) -> Option<String> {
-    let is_lost = |image: &str| before.resolve(image).is_some() && after.resolve(image).is_none();
+    let is_lost = |image: &str| after.resolve_all(image).len() < before.resolve_all(image).len();
     match users(cache, &before.namespace, is_lost).split_first()? {
         (only, []) => Some(only.clone()),
         (first, others) => Some(format!("{first} and {} more", others.len())),
@@ -25,7 +25,7 @@ pub fn image_users(cache: &Cache, before: &Catalog, after: &Catalog) -> Option<S
 pub fn images_in_use(cache: &Cache, catalog: &Catalog) -> BTreeSet<Digest> {
     let mut used = BTreeSet::new();
     users(cache, &catalog.namespace, |name| {
-        used.extend(catalog.resolve(name).map(|image| image.digest.clone()));
+        used.extend(catalog.resolve_all(name).into_iter().map(|image| image.digest.clone()));
         false
     });
     used

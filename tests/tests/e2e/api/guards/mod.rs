@@ -1,5 +1,5 @@
 //! Property test: no object near its limits stops a master, an agent or another namespace.
-//! `make test-guards` runs it; docs/limits.md describes its variables.
+//! `make test-guards` runs it; docs/reference/limits.md describes its variables.
 
 mod growth;
 

@@ -11,10 +11,10 @@ use super::source;
 const PAGES: [&str; 6] = [
     "docs/setup.md",
     "docs/operations.md",
-    "docs/backup.md",
+    "docs/reference/backup.md",
     "docs/recovery.md",
-    "docs/certificates.md",
-    "docs/encryption.md",
+    "docs/reference/certificates.md",
+    "docs/reference/encryption.md",
 ];
 
 /// One command of the manual.

@@ -10,7 +10,7 @@ use quorate_testkit::{process, wait_for};
 
 const MACHINES: [&str; 3] = ["m1", "m2", "m3"];
 const VICTIM: &str = "m3";
-/// The time that docs/hosts.md promises.
+/// The time that docs/reference/hosts.md promises.
 const DEADLINE: Duration = Duration::from_secs(15);
 /// A port outside the cluster, which pods reach only with masquerading.
 const OUTSIDE_PORT: u16 = 9000;

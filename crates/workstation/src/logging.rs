@@ -1,7 +1,7 @@
 //! Logging of the daemons: text or JSON lines on standard error, filtered by `QUORATE_LOG`.
 
 use std::fmt;
-use std::io::IsTerminal as _;
+use std::io::{self, IsTerminal as _};
 
 use clap::{Args, ValueEnum};
 use tracing_subscriber::EnvFilter;
@@ -33,19 +33,19 @@ const DEFAULT_FILTER: &str = "info,openraft=error,h2=warn,hyper=warn,tower=warn"
 ///
 /// # Errors
 /// When `QUORATE_LOG` is not a valid filter.
-pub fn init(args: LogArgs) -> anyhow::Result<()> {
+pub fn init(args: LogArgs) -> io::Result<()> {
     let filter = match std::env::var("QUORATE_LOG") {
         Ok(text) => EnvFilter::try_new(&text).map_err(|e| {
-            anyhow::anyhow!("QUORATE_LOG={text}: {e}; an example: info,openraft=debug")
+            io::Error::other(format!("QUORATE_LOG={text}: {e}; an example: info,openraft=debug"))
         })?,
         Err(_) => EnvFilter::new(DEFAULT_FILTER),
     };
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
+    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(io::stderr);
     // Reporting a failed write to the same closed pipe or full disk would panic.
     let builder = builder.log_internal_errors(false);
     match args.log_format {
         LogFormat::Text => {
-            builder.with_ansi(std::io::stderr().is_terminal()).fmt_fields(EscapedFields).init();
+            builder.with_ansi(io::stderr().is_terminal()).fmt_fields(EscapedFields).init();
         }
         LogFormat::Json => builder.json().init(),
     }

@@ -4,13 +4,14 @@ use std::ffi::CStr;
 use std::io;
 use std::process::ExitCode;
 
-use anyhow::Context as _;
 use tokio_util::sync::CancellationToken;
 
 use crate::{logging, shutdown};
 
-/// The agent's own binary, even after an upgrade has replaced or deleted the file.
-pub const PROGRAM: &str = "/proc/self/exe";
+#[cfg(target_os = "linux")]
+const DESCRIPTORS: &str = "/proc/self/fd";
+#[cfg(not(target_os = "linux"))]
+const DESCRIPTORS: &str = "/dev/fd";
 
 /// Runs `serve` on the calling thread. Call this before the process has opened any file.
 pub fn run<F: Future<Output = io::Result<()>>>(
@@ -19,18 +20,20 @@ pub fn run<F: Future<Output = io::Result<()>>>(
     serve: impl FnOnce(CancellationToken) -> F,
 ) -> ExitCode {
     detach(name);
-    let run = || -> anyhow::Result<()> {
+    let run = || -> io::Result<()> {
         logging::init(log)?;
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let runtime = runtime.context("failed to start the async runtime")?;
+        let runtime = runtime.map_err(|error| {
+            io::Error::other(format!("failed to start the async runtime: {error}"))
+        })?;
         let _entered = runtime.enter();
-        Ok(runtime.block_on(serve(shutdown::on_signal()?))?)
+        runtime.block_on(serve(shutdown::on_signal(|| {})?))
     };
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // The agent reports this line in the node's conditions.
-            eprintln!("error: {error:#}");
+            eprintln!("error: {error}");
             ExitCode::FAILURE
         }
     }
@@ -41,11 +44,22 @@ fn detach(name: &CStr) {
     // It fails only for a process group leader, which the agent does not start.
     let _ = nix::unistd::setsid();
     // The name would otherwise be "exe".
-    let _ = nix::sys::prctl::set_name(name);
-    let entries = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
+    set_name(name);
+    let entries = std::fs::read_dir(DESCRIPTORS).into_iter().flatten().flatten();
     let open: Vec<i32> = entries.filter_map(|fd| fd.file_name().to_str()?.parse().ok()).collect();
     for fd in open.into_iter().filter(|fd| *fd > 2) {
         // One of them was the listing's own, and is closed already.
         let _ = nix::unistd::close(fd);
     }
 }
+
+/// Sets the name that `ps` shows.
+#[cfg(target_os = "linux")]
+pub fn set_name(name: &CStr) {
+    // Only the display depends on it.
+    let _ = nix::sys::prctl::set_name(name);
+}
+
+/// Only Linux lets a process change its name.
+#[cfg(not(target_os = "linux"))]
+pub fn set_name(_: &CStr) {}

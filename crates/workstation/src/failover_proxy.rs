@@ -17,10 +17,11 @@ use tokio::net::TcpListener;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use crate::endpoint::ATTEMPT_TIMEOUT;
 use crate::logging::LogArgs;
 use crate::{detached, rlimit};
 
+/// A master that does not answer for this long counts as down.
+pub const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(1);
 const IDLE_TIMEOUT: Duration = Duration::from_secs(600);
 const FILE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10);

@@ -1,0 +1,194 @@
+//! The `context` command: the clusters that the CLI remembers. It contacts none of them.
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Args, Subcommand, ValueEnum};
+use quorate_client::{ClusterFile, ClusterFileError, Contexts};
+use serde::Serialize;
+use serde_json::json;
+
+use super::ca::format_time;
+use crate::context::Context;
+use crate::error::{CliError, Result};
+use crate::output::{print, table};
+use crate::saved_cluster::{self, SavedCluster, warn_if_overridden};
+
+/// Arguments of `quorate context`.
+#[derive(Args, Debug)]
+pub struct ContextCommand {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Subcommand, Debug)]
+enum Action {
+    /// List the contexts
+    #[command(visible_alias = "list")]
+    Ls {
+        /// Output format
+        #[arg(long, short)]
+        output: Option<Format>,
+    },
+    /// Print the name of the current context
+    Show,
+    /// Make a context the current one, in all shells
+    Use {
+        /// A saved context, or `default` for the cluster of `up`, `init` or `join` on this machine
+        name: String,
+    },
+    /// Save a copy of a cluster directory as a context, or renew a context's credentials
+    Import {
+        /// Name of the context
+        name: String,
+        /// A directory with cluster.json and pki/, as `quorate user add --output-dir` writes it
+        dir: PathBuf,
+    },
+    /// Delete a context's credentials; keeps its encryption keys, and does not change the cluster
+    #[command(visible_alias = "remove")]
+    Rm {
+        /// Name of the context
+        name: String,
+        /// Remove it even if it is the current one
+        #[arg(long, short)]
+        force: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum Format {
+    Json,
+}
+
+impl ContextCommand {
+    pub fn run(self, context: &Context) -> Result<ExitCode> {
+        if context.globals.context.is_some() || context.cluster_flag().is_some() {
+            return Err(CliError::local("`quorate context` takes neither --context nor --cluster"));
+        }
+        let contexts = Contexts::of_user();
+        match self.action {
+            Action::Ls { output } => list(&contexts, output)?,
+            Action::Show => print::line(&contexts.current()?)?,
+            Action::Use { name } => {
+                contexts.select(&name)?;
+                print::line(&format!("Switched to context {name:?}."))?;
+            }
+            Action::Import { name, dir } => import(&contexts, &name, &dir)?,
+            Action::Rm { name, force } => remove(&contexts, &name, force)?,
+        }
+        warn_if_overridden();
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+fn is_current(contexts: &Contexts, name: &str) -> bool {
+    contexts.current().is_ok_and(|current| current == name)
+}
+
+fn import(contexts: &Contexts, name: &str, from: &Path) -> Result<()> {
+    let cluster = SavedCluster::read(from)?;
+    if saved_cluster::certificate(&cluster.file).is_some_and(|info| info.is_expired()) {
+        return Err(CliError::local(format!(
+            "the certificate in {} has expired; get a new one with `quorate user add --output-dir`",
+            from.display()
+        )));
+    }
+    let directory = cluster.save(contexts, name)?;
+    print::line(&format!("context {name:?} saved in {}", directory.display()))?;
+    if !is_current(contexts, name) {
+        eprintln!("Select it with `quorate context use {name}`.");
+    }
+    Ok(())
+}
+
+fn remove(contexts: &Contexts, name: &str, force: bool) -> Result<()> {
+    let is_in_use = contexts.directory(name)?.exists() && is_current(contexts, name);
+    if is_in_use && !force {
+        return Err(CliError::local(format!(
+            "context {name:?} is the current one; select another first, or add --force"
+        )));
+    }
+    let kept = saved_cluster::remove(contexts, name)?;
+    print::line(&format!("context {name:?} removed"))?;
+    if let Some(kept) = kept {
+        eprintln!(
+            "Kept its other files in {}: backups cannot be restored without their encryption key.",
+            kept.display()
+        );
+    }
+    if is_in_use {
+        eprintln!("Select a cluster with `quorate context use NAME`.");
+    }
+    Ok(())
+}
+
+#[derive(Serialize)]
+struct Entry {
+    name: String,
+    current: bool,
+    directory: Option<PathBuf>,
+    masters: Vec<String>,
+    user: Option<String>,
+    expires: Option<String>,
+    problem: Option<String>,
+}
+
+impl Entry {
+    fn of(contexts: &Contexts, name: String) -> Self {
+        let loaded = contexts.load(&name);
+        let file = loaded.as_ref().ok();
+        let certificate = file.and_then(saved_cluster::certificate);
+        let problem = match &loaded {
+            _ if certificate.as_ref().is_some_and(|info| info.is_expired()) => {
+                Some(format!("the certificate of context {name:?} has expired"))
+            }
+            Ok(file) => file.tls().err().map(|error| format!("context {name:?}: {error}")),
+            Err(error) => Some(error.to_string()),
+        };
+        Self {
+            current: is_current(contexts, &name),
+            directory: file.map(|it| it.folder.clone()),
+            masters: file.iter().flat_map(|it| &it.masters).map(|it| it.url.clone()).collect(),
+            expires: certificate.as_ref().map(|info| format_time(info.not_after)),
+            user: certificate.map(|info| info.subject.common_name),
+            problem,
+            name,
+        }
+    }
+
+    fn row(&self) -> Vec<String> {
+        let or_none = |text: &Option<String>| text.as_deref().unwrap_or("<none>").to_owned();
+        let mark = if self.current { "*" } else { "" };
+        let masters = self.masters.join(",").replace("https://", "");
+        vec![mark.into(), self.name.clone(), or_none(&self.user), or_none(&self.expires), masters]
+    }
+}
+
+fn list(contexts: &Contexts, output: Option<Format>) -> Result<()> {
+    let mut names = saved_cluster::names(contexts)?;
+    if !matches!(ClusterFile::of_machine(), Err(ClusterFileError::NoCurrent(_))) {
+        names.insert(0, Contexts::DEFAULT.to_owned());
+    }
+    match contexts.current() {
+        Ok(name) if name == Contexts::DEFAULT || names.contains(&name) => {}
+        Ok(name) => eprintln!("warning: the current {}", ClusterFileError::NoContext(name)),
+        Err(error) => eprintln!("warning: {error}"),
+    }
+    let entries: Vec<Entry> = names.into_iter().map(|name| Entry::of(contexts, name)).collect();
+    if output.is_some() {
+        let entries = serde_json::to_value(entries)?;
+        return print::data(&print::to_json(&json!({"contexts": entries}))?);
+    }
+    if entries.is_empty() {
+        eprintln!("No contexts found; `quorate setup` or `quorate context import` saves one.");
+        return Ok(());
+    }
+    let header = ["CURRENT", "NAME", "USER", "EXPIRES", "MASTERS"];
+    let mut rows = vec![header.map(str::to_owned).to_vec()];
+    rows.extend(entries.iter().map(Entry::row));
+    print::text(&table::render(&rows))?;
+    for problem in entries.into_iter().filter_map(|entry| entry.problem) {
+        eprintln!("warning: {problem}");
+    }
+    Ok(())
+}

@@ -1,0 +1,84 @@
+//! The workstation's context for the cluster: its name, a user's certificate, and the encryption keys.
+
+use std::path::PathBuf;
+
+use quorate_cli::error::{CliError, Result};
+use quorate_cli::saved_cluster::{self, SavedCluster};
+use quorate_client::{ClusterFile, Contexts};
+use quorate_pki::{Tls, issuer_in};
+use serde_json::json;
+
+use crate::ssh::Ssh;
+use crate::status::Status;
+
+const DEFAULT_NAME: &str = "main";
+
+/// The name of the context for `cluster`, or for a new cluster. `selected` says whether
+/// QUORATE_CLUSTER is set.
+pub fn context_name(given: Option<&str>, cluster: Option<&str>, selected: bool) -> Result<String> {
+    let contexts = Contexts::of_user();
+    if given.is_none()
+        && let Some(cluster) = cluster
+        && let Some(name) = saved_cluster::name_of(&contexts, cluster)?
+    {
+        return Ok(name);
+    }
+    let name = given.unwrap_or(DEFAULT_NAME);
+    let is_saved = |directory: PathBuf| directory.join(ClusterFile::FILE_NAME).exists();
+    let is_taken = is_saved(contexts.directory(name)?);
+    let mut saved = std::fs::read_dir(contexts.root()).into_iter().flatten().flatten();
+    let knows_any = selected
+        || saved.any(|entry| is_saved(entry.path()))
+        || ClusterFile::of_machine().is_ok_and(|file| file.fallback().is_some());
+    match cluster {
+        None if is_taken || (knows_any && given.is_none()) => Err(CliError::local(
+            "none of these machines belongs to a cluster, but this workstation already has one \
+             (`quorate context ls`): to add them to it, also name one of its masters; to create \
+             another cluster, pass an unused --name",
+        )),
+        Some(cluster) if is_taken && contexts.load(name)?.cluster_id != cluster => {
+            Err(CliError::local(format!(
+                "the context {name} is another cluster: pass an unused --name for this one"
+            )))
+        }
+        _ => Ok(name.to_owned()),
+    }
+}
+
+/// Saves and selects the context. Returns the copy of the encryption keys, if the master has a key file.
+pub async fn save(name: &str, master: &Ssh, status: &Status) -> Result<Option<PathBuf>> {
+    let contexts = Contexts::of_user();
+    let ca = master.query("read the CA certificate", &["pki_file", "ca.crt"]).await?;
+    let keys = master.query("read the encryption key", &["pki_file", "encryption.key"]).await?;
+    let is_current = |tls: &Tls| {
+        tls.info().is_some_and(|info| !info.is_due()) && issuer_in(&ca, &tls.cert).is_some()
+    };
+    let saved = contexts.load(name).ok().and_then(|file| file.tls().ok().flatten());
+    let tls = match saved.filter(is_current) {
+        Some(tls) => Tls { ca, ..tls },
+        None => {
+            let issued = master.query("add a user", &["add_user", &user_name()]).await?;
+            let (cert, key) = issued.split_once('\0').unwrap_or_default();
+            Tls { ca, cert: cert.to_owned(), key: key.to_owned() }
+        }
+    };
+    let masters = status.masters.iter().map(|it| json!({"name": it.name, "url": it.url}));
+    let file = json!({"cluster_id": status.cluster_id, "masters": Vec::from_iter(masters)});
+    let has_keys = !keys.is_empty();
+    let cluster = SavedCluster {
+        file: serde_json::from_value(file)?,
+        tls: Some(tls),
+        encryption_keys: has_keys.then_some(keys),
+    };
+    let directory = cluster.save(&contexts, name)?;
+    contexts.select(name)?;
+    Ok(has_keys.then(|| directory.join("pki/encryption.key")))
+}
+
+/// With a random suffix, because `user add` would make an existing user an administrator.
+fn user_name() -> String {
+    let login = std::env::var("USER").unwrap_or_default();
+    let login: String = login.chars().filter(char::is_ascii_alphanumeric).take(32).collect();
+    let suffix = hex::encode(&uuid::Uuid::new_v4().as_bytes()[..3]);
+    format!("{}-{suffix}", if login.is_empty() { "user" } else { &login })
+}

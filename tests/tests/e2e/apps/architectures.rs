@@ -1,0 +1,74 @@
+//! End-to-end test of images in a cluster of two architectures.
+
+use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::process::{has, run};
+use quorate_testkit::{Options, TestCluster};
+use serde_json::json;
+
+use super::compose::Project;
+
+/// It sorts first and so gets the tag, which leaves the variant to the real node.
+const OTHER: &str = "386";
+const DOCKERFILE: &str = "FROM scratch\nCOPY busybox /\nCMD [\"/busybox\", \"sleep\", \"600\"]";
+
+async fn docker(args: &[&str]) -> Result<String> {
+    Ok(run("docker", args, &[], None).await?.ok()?.trim().to_owned())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_runs_only_its_architecture() -> Result<()> {
+    let cluster =
+        TestCluster::start(Options { masters: 1, nodes: 1, ..Options::default() }).await?;
+    let features = ["QuorateImageVariants", "QuorateImageVolumes", "QuoratePushedImages"];
+    let node = json!({
+        "apiVersion": "v1",
+        "kind": "Node",
+        "metadata": {"name": "other", "labels": {"kubernetes.io/arch": OTHER}},
+        "spec": {"unschedulable": true},
+        "status": {"nodeInfo": {"architecture": OTHER}, "declaredFeatures": features},
+    });
+    cluster.apply(&node.to_string()).await?;
+    cluster.client()?.update_status(&node, &Default::default()).await?;
+    let is_down = async || {
+        has(
+            &cluster.quorate(&["get", "node", "other", "-o", "json"]).await?.ok()?,
+            &["NodeStatusUnknown"],
+        )
+    };
+    cluster.wait("the node without an agent is not Ready", is_down).await?;
+    let (app, name) = (Project::new(&cluster, "mixed")?, format!("mixed-{}", std::process::id()));
+    let service = json!({"image": name, "build": ".", "init": true, "stop_grace_period": "1s"});
+    app.write("compose.yaml", &json!({"services": {"web": service}}).to_string())?;
+    app.write("Dockerfile", DOCKERFILE)?;
+    std::fs::copy("/bin/busybox", app.dir.path().join("busybox"))?;
+    app.compose(&["up", "-d"]).await?.ok()?;
+
+    let images = cluster.client()?.list_images("mixed", false).await?.images;
+    ensure!(images.len() == 2 && images.iter().all(|image| image.in_use), "{images:?}");
+    let variant = images.iter().find(|image| image.tags.is_empty()).context("no variant")?;
+    ensure!(variant.architecture != OTHER, "{images:?}");
+    let pinned = format!("{name}@{}", variant.digest);
+    app.quorate(&["image", "rm", &pinned]).await?.fails_with(&["is used by"])?;
+    let before = app.pod_names().await?;
+    let id = "jsonpath={.status.containerStatuses[0].imageID}";
+    let id = app.quorate(&["get", "pod", before.trim(), "-o", id]).await?.ok()?;
+    ensure!(
+        docker(&["inspect", "--format={{.Architecture}}", id.trim()]).await?
+            == variant.architecture
+    );
+    app.compose(&["up", "-d"]).await?.ok()?;
+    ensure!(app.pod_names().await? == before, "an unchanged image replaced the pod");
+
+    let list = ["images", "--format={{.Repository}}:{{.Tag}}", name.as_str()];
+    let tags = docker(&list).await?;
+    let foreign = tags.lines().find(|tag| tag.ends_with(OTHER)).context("no foreign image")?;
+    has(&cluster.quorate(&["image", "push", foreign]).await?.stderr, &["cannot run on node"])?;
+    cluster.quorate(&["run", "foreign", "--image", foreign]).await?.ok()?;
+    let is_refused = async || {
+        let described = cluster.quorate(&["describe", "pod", "foreign"]).await?.ok()?;
+        has(&described, &["was not pushed for this node's architecture"])
+    };
+    cluster.wait("the node refuses the image", is_refused).await?;
+    app.compose(&["down"]).await?.ok()?;
+    docker(&Vec::from_iter(["rmi", "--force"].into_iter().chain(tags.lines()))).await.map(drop)
+}
