@@ -11,21 +11,42 @@ BIN := $(CARGO_TARGET_DIR)/debug
 CARGO := deploy/cargo.sh
 CARGO_BUILD := $(CARGO) build --workspace --bins
 
+# The suites that are scripts test the binary QUORATE_BIN if it is given, and then build nothing.
+TESTED := $(abspath $(or $(QUORATE_BIN),$(BIN)/quorate))
+BUILD_UNLESS_GIVEN := $(if $(QUORATE_BIN),,$(CARGO_BUILD))
+
 # cargo-nextest, configured in .config/nextest.toml.
 NEXTEST := PATH=$$PATH:$$(command -v cargo-nextest >/dev/null || tools/install/get.sh --prefix cargo-nextest)/bin \
     $(CARGO) nextest run --workspace
 # Runs the end-to-end tests that CI leaves out and whose names contain one of the words that follow.
 SLOW_TESTS := $(NEXTEST) --test e2e --run-ignored only --no-capture
 
+# See docs/reference/release-directory.md.
+DIST ?= dist
+PLATFORMS ?= linux-amd64 linux-arm64 darwin-amd64 darwin-arm64
+COMPILED := $(or $(BINARIES),$(CARGO_TARGET_DIR)/binaries)
+ARCH = $(shell dpkg --print-architecture)
+# Tests keep their packages apart from a release in $(DIST).
+TEST_DIST := $(CARGO_TARGET_DIR)/test-dist
+# $(call build_deb,ARCH) writes the package $(call deb,ARCH).
+build_deb = $(MAKE) --no-print-directory packages PLATFORMS=linux-$1 DIST=$(TEST_DIST)/$1 PACK="--fast --formats deb"
+deb = $(TEST_DIST)/$1/quorate_*.deb
+
 DENY = "$$(tools/install/get.sh cargo-deny)"
 
-.PHONY: help demo test test-binaries test-upgrade test-upgrade-apply test-operations test-failover test-failover-matrix test-slow test-guards test-outages test-hosts test-tutorial test-releases test-recovery test-week test-recipes test-standbys test-zones test-small-third test-year test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage simulate-zones reference fuzz unit e2e chaos release-check verify lint lint-sources advisories fix bench bench-control-plane bench-small bench-fleet bench-network bench-node build release dist test-dist up down clients deps
+.PHONY: help demo test test-binaries test-upgrade test-upgrade-apply test-operations test-failover test-failover-matrix test-slow test-guards test-outages test-hosts test-tutorial test-releases test-recovery test-week test-recipes test-standbys test-zones test-small-third test-year test-drills test-network-faults test-cgroup2 conformance chaos-encrypted chaos-storage simulate simulate-damage simulate-zones site reference fuzz unit e2e chaos release-check verify lint lint-sources advisories fix bench bench-control-plane bench-small bench-fleet bench-network bench-node build release packages dist dist-deps test-packaging test-dist test-arm64 test-cargo-install up down clients deps
 
 help: ## Lists the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / { printf "  make %-12s %s\n", $$1, $$2 }' Makefile
 
+# Optimizing is most of the time that our own crates take to compile, and the demo does not need it.
+# Dependencies keep their profile, so the tests reuse them.
+UNOPTIMIZED = $(foreach crate,$(shell sed -n 's/^name = "\(quorate.*\)"/\1/p' Cargo.lock), \
+    --config profile.dev.package.$(crate).opt-level=0)
+
 demo: deps ## Three masters, two nodes, a web application; kills the leader, then a node
-	$(CARGO) build --workspace --bin quorate --bin quorate-chaos --bin quorate-demo
+	@CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false \
+	    $(CARGO) build --workspace --bin quorate --bin quorate-demo $(UNOPTIMIZED)
 	$(BIN)/quorate-demo
 
 test: deps ## All tests; those of real processes last
@@ -51,12 +72,25 @@ e2e: clients ## Tests of the real binary: real processes, real Docker. TESTS="ne
 # Where test-dist unpacks the package. Not in the home directory: some tests run it as another user.
 UNPACKED := /var/tmp/quorate-test-dist
 
-test-dist: export QUORATE_BIN := $(UNPACKED)/usr/bin/quorate
-test-dist: dist clients ## Tests the Debian package: under systemd, and with the end-to-end tests
-	tests/dist/contents.sh dist $(UNPACKED)
-	tests/dist/systemd.sh dist/quorate_*.deb
+test-dist: override export QUORATE_BIN := $(UNPACKED)/usr/bin/quorate
+test-dist: dist-deps clients ## Builds a release with a throw-away key; tests its Debian package under systemd, and with the end-to-end tests
+	tests/dist/with-key.sh $(TEST_DIST)/key $(MAKE) --no-print-directory dist DIST=$(TEST_DIST)/release DIST_URL=http://127.0.0.1
+	tests/dist/contents.sh $(TEST_DIST)/release $(UNPACKED)
+	tests/dist/systemd.sh $(TEST_DIST)/release/quorate_*_$(ARCH).deb
 	$(NEXTEST) --test e2e -E 'not test(fault_injection::)'
 	rm -r $(UNPACKED)
+
+test-packaging: dist-deps ## Packs and signs stand-in programs, and installs them with install.sh, apt and rpm; lints the workflow
+	"$$(tools/install/get.sh actionlint)"
+	tests/dist/packaging.sh
+
+test-arm64: deps ## An arm64 master under qemu joins two amd64 masters, and leads; QUORATE_BIN and QUORATE_ARM64_BIN select
+	$(if $(QUORATE_BIN),,$(call build_deb,amd64))
+	$(if $(QUORATE_ARM64_BIN),,$(call build_deb,arm64))
+	tests/dist/arm64.sh $(or $(QUORATE_BIN),$(call deb,amd64)) $(or $(QUORATE_ARM64_BIN),$(call deb,arm64))
+
+test-cargo-install: deps ## Installs the last commit with 'cargo install --git', and runs a pod
+	tests/dist/cargo-install.sh
 
 # The commit of the last release.
 RELEASED := 1b057ef
@@ -65,11 +99,11 @@ test-upgrade: clients ## Upgrades a cluster of the last release under load, roll
 	old=$${QUORATE_OLD_BIN:-$$(tools/install/old-release.sh $(RELEASED))}; \
 	$(CARGO_BUILD); \
 	QUORATE_OLD_BIN=$$old $(NEXTEST) --test e2e --run-ignored all --no-capture install::upgrade:: the_manual_works; \
-	QUORATE_OLD_BIN=$$old QUORATE_BIN=$(BIN)/quorate tests/upgrade/run.sh
+	QUORATE_OLD_BIN=$$old QUORATE_BIN=$(TESTED) tests/upgrade/run.sh
 
-test-upgrade-apply: deps ## 'quorate upgrade apply' under load, with a working and a broken release; QUORATE_BIN selects
-	$(if $(QUORATE_BIN),,$(CARGO_BUILD))
-	QUORATE_BIN=$(or $(QUORATE_BIN),$(BIN)/quorate) tests/upgrade/apply.sh
+test-upgrade-apply: deps ## 'quorate upgrade apply' under load, with a working and a broken release
+	$(BUILD_UNLESS_GIVEN)
+	QUORATE_BIN=$(TESTED) tests/upgrade/apply.sh
 
 test-operations: deps ## Kills the leader after each step of each operation, repeats each step, and fails each step
 	$(CARGO_BUILD)
@@ -77,9 +111,9 @@ test-operations: deps ## Kills the leader after each step of each operation, rep
 	export PATH=$$PATH:$$wireguard/usr/bin; \
 	$(NEXTEST) --test e2e --run-ignored only --success-output final masters::operations::
 
-test-failover-matrix: deps ## Each kind of client through each fault of its master; FAULTS, ROLES, CLIENTS and QUORATE_BIN select
-	$(if $(QUORATE_BIN),,$(CARGO_BUILD))
-	QUORATE_BIN=$(or $(QUORATE_BIN),$(BIN)/quorate) QUORATE_TEST_OUT=$(CHAOS_OUT)/failover tests/failover/run.sh \
+test-failover-matrix: deps ## Each kind of client through each fault of its master; FAULTS, ROLES and CLIENTS select
+	$(BUILD_UNLESS_GIVEN)
+	QUORATE_BIN=$(TESTED) QUORATE_TEST_OUT=$(CHAOS_OUT)/failover tests/failover/run.sh \
 	    $(if $(FAULTS),--faults $(FAULTS)) $(if $(ROLES),--roles $(ROLES)) $(if $(CLIENTS),--clients $(CLIENTS))
 
 test-failover: test-failover-matrix ## That matrix, then Helm, kubectl rollout status and a 1 GiB kubectl cp while a master is killed every 3 s
@@ -96,6 +130,10 @@ test-slow: clients ## The Ansible role, the Puppet module, the chaos tests that 
 test-guards: deps ## Objects of every kind near their limits, and a flood of requests; GUARDS_SEED=... repeats a run
 	$(CARGO_BUILD)
 	$(SLOW_TESTS) api::guards:: api::flood::
+
+site: ## Builds the manual as a searchable site in target/site, and checks its links
+	rm -rf target/site
+	deploy/site/build.sh target/site
 
 reference: deps ## Regenerates docs/reference from the binary
 	$(CARGO_BUILD)
@@ -127,10 +165,10 @@ simulate-damage: ## Simulates 2,000 disk damages, then finds the write that a ma
 # Fixed seeds, so that a build is comparable with the one before, and a fresh one, which is
 # printed. About ten minutes; each run leaves its folder in $(CHAOS_OUT).
 CHAOS_OUT ?= /tmp/quorate-chaos
-CHAOS := $(BIN)/quorate chaos run --out $(CHAOS_OUT)
+CHAOS := $(TESTED) chaos run --out $(CHAOS_OUT)
 
 chaos: deps ## Breaks clusters on purpose, and judges what clients saw
-	$(CARGO_BUILD)
+	$(BUILD_UNLESS_GIVEN)
 	$(CHAOS)/kills --scenario kills --seed 1
 	$(CHAOS)/pauses --scenario pauses --seed 2
 	$(CHAOS)/unnoticed --scenario unnoticed --nodes 1 --seed 2
@@ -149,7 +187,7 @@ chaos: deps ## Breaks clusters on purpose, and judges what clients saw
 	$(CHAOS)/findings --scenario findings --nodes 2 --seed 7
 	$(CHAOS)/random --random --steps 12 --seed 8
 	$(CHAOS)/fresh --random --steps 12
-	$(BIN)/quorate chaos failover --kills 5
+	$(TESTED) chaos failover --kills 5
 
 test-outages: deps ## Outages, reboots and power cuts of three machines with real systemd, under an application
 	$(CARGO_BUILD)
@@ -157,64 +195,65 @@ test-outages: deps ## Outages, reboots and power cuts of three machines with rea
 	$(CHAOS)/outages --scenario outages --seed 1
 
 chaos-encrypted: deps ## The chaos scenario 'network', with WireGuard between the nodes
-	$(CARGO_BUILD)
+	$(BUILD_UNLESS_GIVEN)
 	wireguard=$$(tools/install/debian.sh wireguard); \
 	PATH=$$PATH:$$wireguard/usr/bin $(CHAOS)/encrypted --scenario network --nodes 2 --seed 5 --encrypt-traffic
 
-chaos-storage: deps ## PostgreSQL on the GlusterFS of docs/storage.md, while its machine fails; FAULTS=20 and SEED=... select
-	$(CARGO_BUILD)
-	QUORATE_BIN=$(BIN)/quorate QUORATE_TEST_OUT=$(CHAOS_OUT)/storage tests/storage/run.sh "$(FAULTS)" "$(SEED)"
+chaos-storage: deps ## PostgreSQL on the GlusterFS of docs/reference/glusterfs.md, while its machine fails; FAULTS=20 and SEED=... select
+	$(BUILD_UNLESS_GIVEN)
+	QUORATE_BIN=$(TESTED) QUORATE_TEST_OUT=$(CHAOS_OUT)/storage tests/storage/run.sh "$(FAULTS)" "$(SEED)"
 
 test-hosts: deps ## The guestbook on Debian 13 with Docker 26 and 28, ufw and firewalld; HOSTS=28-ufw for one combination
-	$(CARGO_BUILD)
-	QUORATE_BIN=$(BIN)/quorate tests/hosts/run.sh $(HOSTS)
+	$(BUILD_UNLESS_GIVEN)
+	QUORATE_BIN=$(TESTED) tests/hosts/run.sh $(HOSTS)
 
-test-tutorial: deps ## Follows docs/tutorial.md on a workstation and three machines, and measures what an image update transfers
-	$(CARGO_BUILD)
-	QUORATE_BIN=$(BIN)/quorate tests/tutorial/run.sh
+test-tutorial: deps dist-deps ## Follows docs/tutorial.md from bare machines, and interrupts 'quorate setup'; TUTORIAL="quickstart hold" and QUORATE_CLIENT_BIN select
+	$(BUILD_UNLESS_GIVEN)
+	QUORATE_BIN=$(TESTED) tests/tutorial/run.sh $(TUTORIAL)
 
-test-releases: deps ## Two workstations deploy, fail and roll back under a client; RELEASES="team kills", QUORATE_BIN and QUORATE_OLD_BIN select
+test-releases: deps ## Two workstations deploy, fail and roll back under a client; RELEASES="team kills" and QUORATE_OLD_BIN select
+	$(BUILD_UNLESS_GIVEN)
 	$(if $(filter adoption,$(or $(RELEASES),adoption)),old=$${QUORATE_OLD_BIN:-$$(tools/install/old-release.sh $(RELEASED))};) \
-	$(if $(QUORATE_BIN),,$(CARGO_BUILD);) \
-	QUORATE_OLD_BIN=$${old:-} QUORATE_BIN=$(or $(QUORATE_BIN),$(BIN)/quorate) QUORATE_TEST_OUT=$(CHAOS_OUT)/releases \
+	QUORATE_OLD_BIN=$${old:-} QUORATE_BIN=$(TESTED) QUORATE_TEST_OUT=$(CHAOS_OUT)/releases \
 	    tests/releases/run.sh $(RELEASES)
 
 test-recovery: deps ## Follows docs/recovery.md: destroys three machines, and rebuilds the cluster and its volumes from S3
-	$(CARGO_BUILD)
-	QUORATE_BIN=$(BIN)/quorate tests/recovery/run.sh
+	$(BUILD_UNLESS_GIVEN)
+	QUORATE_BIN=$(TESTED) tests/recovery/run.sh
 
-test-recipes: deps ## Backs up and restores each recipe of docs/database-backups.md ten times under writes; RECIPES=sqlite selects
-	$(CARGO_BUILD)
-	QUORATE_BIN=$(BIN)/quorate tests/recipes/run.sh $(RECIPES)
+test-recipes: deps ## Backs up and restores each recipe of docs/reference/database-backups.md ten times under writes; RECIPES=sqlite selects
+	$(BUILD_UNLESS_GIVEN)
+	QUORATE_BIN=$(TESTED) tests/recipes/run.sh $(RECIPES)
 
-test-week: deps ## Random steps of an operator against PostgreSQL under writes; SEEDS, STEPS, LABS and QUORATE_BIN select
-	$(if $(QUORATE_BIN),,$(CARGO_BUILD))
+test-week: deps ## Random steps of an operator against PostgreSQL under writes; SEEDS, STEPS and LABS select
+	$(BUILD_UNLESS_GIVEN)
 	tests/machines/power-cut.sh
-	QUORATE_BIN=$(or $(QUORATE_BIN),$(BIN)/quorate) QUORATE_TEST_OUT=$(CHAOS_OUT)/week tests/week/run.py \
+	QUORATE_BIN=$(TESTED) QUORATE_TEST_OUT=$(CHAOS_OUT)/week tests/week/run.py \
 	    $(if $(SEEDS),--seeds $(SEEDS)) $(if $(STEPS),--steps $(STEPS)) $(if $(LABS),--labs $(LABS))
 
-test-standbys: ## Of three voters and two standbys, the leader loses power for good three times; QUORATE_BIN selects
-test-zones: ## Three distant zones are lost in turn, under the Patroni example; QUORATE_BIN selects
-test-small-third: ## Two servers and a distant voter of low priority, and what that needs; QUORATE_BIN selects
-test-year: ## 400 days by the clock: credentials renew, backups rotate, records are collected; QUORATE_BIN selects
+test-standbys: ## Of three voters and two standbys, the leader loses power for good three times
+test-zones: ## Three distant zones are lost in turn, under the Patroni example
+test-small-third: ## Two servers and a distant voter of low priority, and what that needs
+test-year: ## 400 days by the clock: credentials renew, backups rotate, records are collected
 test-standbys test-zones test-small-third test-year: test-%: deps
-	$(if $(QUORATE_BIN),,$(CARGO_BUILD))
-	QUORATE_BIN=$(or $(QUORATE_BIN),$(BIN)/quorate) QUORATE_TEST_OUT=$(CHAOS_OUT)/$* tests/redundancy/run.sh $*
+	$(BUILD_UNLESS_GIVEN)
+	QUORATE_BIN=$(TESTED) QUORATE_TEST_OUT=$(CHAOS_OUT)/$* tests/redundancy/run.sh $*
 
-test-drills: dist ## Follows docs/drills.md with the Debian package, and kills what a fault could depend on to heal
-	QUORATE_TEST_OUT=$(CHAOS_OUT)/drills tests/drills/run.sh dist/quorate_*.deb
+test-drills: deps ## Follows docs/reference/drills.md with the Debian package, and kills what a fault could depend on to heal
+	$(if $(QUORATE_BIN),,$(call build_deb,$(ARCH)))
+	QUORATE_TEST_OUT=$(CHAOS_OUT)/drills tests/drills/run.sh $(or $(QUORATE_BIN),$(call deb,$(ARCH)))
 
 test-network-faults: deps ## Breaks a machine's network in many ways; each must be repaired or named by 'status'
 	$(CARGO_BUILD)
 	$(SLOW_TESTS) network::network_faults::
 
 test-cgroup2: deps ## Limits, OOM kills and eviction on cgroup v2, in a virtual machine
-	$(CARGO_BUILD)
-	QUORATE_BIN=$(BIN)/quorate tests/hosts/cgroup2.sh
+	$(BUILD_UNLESS_GIVEN)
+	QUORATE_BIN=$(TESTED) tests/hosts/cgroup2.sh
 
 conformance: deps ## Kubernetes' conformance and further tests on three machines; CONFORMANCE="regex" selects, QUORATE_TEST_RESUME=last resumes
-	$(CARGO_BUILD)
-	QUORATE_BIN=$(BIN)/quorate tests/conformance/run.sh "$${CONFORMANCE:-}"
+	$(BUILD_UNLESS_GIVEN)
+	QUORATE_BIN=$(TESTED) tests/conformance/run.sh "$${CONFORMANCE:-}"
 
 release-check: ## Everything that CI does not run, one line for each part; resumes. PARTS="chaos fuzz" selects
 	@tests/release-check.sh $(PARTS)
@@ -228,6 +267,7 @@ lint: lint-sources ## Format, linters and type checkers of all languages, licenc
 lint-sources: deps
 	cargo fmt --all --check
 	deploy/lint/run
+	deploy/site/manual.py check
 	"$$(tools/install/debian.sh promtool)" test rules deploy/monitoring/alerts_test.yaml
 	$(DENY) check bans licenses sources
 
@@ -293,8 +333,20 @@ release: ## Builds the binaries for servers; compiles RocksDB from source
 	    cargo build --locked --release --package quorate
 	@echo "Built $(CARGO_TARGET_DIR)/release/quorate"
 
-dist: deps release ## Writes a Debian package, a tarball and a container image to dist/
-	deploy/package/build.sh $(CARGO_TARGET_DIR)/release dist
+packages: dist-deps ## Writes unsigned packages, tarballs and a container image to dist/; PLATFORMS=linux-amd64 selects
+	$(if $(BINARIES),,deploy/package/compile.sh "$(COMPILED)" $(PLATFORMS))
+	deploy/package/pack.sh $(PACK) "$(COMPILED)" "$(DIST)" $(PLATFORMS)
+
+# The quick steps come first, so that they cannot fail after hours of compiling.
+dist: dist-deps ## Writes the signed release directory to dist/; needs DIST_URL and DIST_KEY
+	deploy/package/sign.sh --check "$${DIST_URL:-}"
+	[ ! -e "$(DIST)/docs/index.html" ] || rm -r "$(DIST)/docs"
+	deploy/site/build.sh "$(DIST)/docs"
+	$(MAKE) --no-print-directory packages
+	deploy/package/sign.sh "$(DIST)" "$$DIST_URL"
+
+dist-deps:
+	@tools/install/deps.sh --dist
 
 up: deps ## Builds, and starts a local cluster of three masters and two nodes
 	$(CARGO_BUILD)

@@ -11,8 +11,8 @@ cd "$(dirname "$0")/.."
 targets=("$@")
 [ $# -gt 0 ] || targets=(
     test-upgrade test-upgrade-apply test-failover test-slow test-guards test-outages test-network-faults test-hosts test-cgroup2
-    test-tutorial test-recovery conformance chaos chaos-encrypted chaos-storage simulate-damage simulate-zones fuzz test-dist
-    test-drills test-operations test-releases test-recipes test-week
+    test-tutorial test-recovery conformance chaos chaos-encrypted chaos-storage simulate-damage simulate-zones fuzz
+    test-packaging test-dist test-arm64 test-cargo-install test-drills test-operations test-releases test-recipes test-week
     test-standbys test-zones test-small-third test-year advisories
 )
 
@@ -31,7 +31,7 @@ for target in "${targets[@]}"; do
     start=$SECONDS
     if [ -e "$results/$target.passed" ]; then
         printf 'ok    %-20s passed earlier\n' "$target"
-    elif timeout --foreground 3h make "$target" &>"$results/$target.log" </dev/null; then
+    elif timeout --foreground 6h make "$target" &>"$results/$target.log" </dev/null; then
         touch "$results/$target.passed"
         printf 'ok    %-20s %d s\n' "$target" $((SECONDS - start))
     else

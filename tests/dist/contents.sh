@@ -7,6 +7,7 @@ set -euo pipefail
 . "$(dirname "$0")/../machines/checks.sh"
 dist=$(realpath "$1")
 root=$2
+architecture=$(dpkg --print-architecture)
 quorate=$root/usr/bin/quorate
 work=$(mktemp -d)
 container=
@@ -15,22 +16,37 @@ trap 'rm -rf "$work"; [ -z "$container" ] || docker rm -f "$container" >/dev/nul
 lacks() { ! grep -aqE "$1" "${@:2}"; }
 
 check "the checksums match" env -C "$dist" sha256sum --quiet --check SHA256SUMS
+check "the manual is there" test -s "$dist/docs/index.html"
+for file in "$dist"/{quorate_*.deb,*.rpm,*.tar.xz}; do
+    bytes=$(stat -c %s "$file")
+    check "${file##*/} is at most 35 MB: $bytes bytes" test "$bytes" -le 35000000
+done
+for file in "$dist"/quorate_*.deb; do
+    bytes=$(($(dpkg-deb --field "$file" Installed-Size) * 1024))
+    check "${file##*/} installs at most 140 MB: $bytes bytes" test $bytes -le 140000000
+    glibc=$(dpkg-deb --field "$file" Depends | grep -oP 'libc6 \(>= \K[0-9.]+')
+    check "it needs no glibc after 2.28: $glibc" dpkg --compare-versions "$glibc" le 2.28
+done
 rm -rf "${root:?}"/{usr,lib}
-dpkg-deb --extract "$dist"/quorate_*.deb "$root"
+dpkg-deb --extract "$dist"/quorate_*_"$architecture".deb "$root"
 read -r _ version commit < <("$quorate" --version)
 check "--version names the commit: $commit" grep -qxE '\(commit [0-9a-f]{7,}(-dirty)?\)' <<<"$commit"
 check "the package contains no QUORATE_DEFECT" lacks QUORATE_DEFECT "$root"/usr/bin/*
-check "quorate contains no QUORATE_CLOCK_FILE" lacks QUORATE_CLOCK_FILE "$quorate"
+# The chaos harness sets QUORATE_CLOCK_FILE, so look for the message of the code that reads it.
+check "quorate cannot skew its clock" lacks 'FAULT INJECTION: a file' "$quorate"
 dynamic=$(readelf --dynamic "$root"/usr/bin/*)
 check "RocksDB is linked statically, and there is no rpath" lacks 'rocksdb|RPATH|RUNPATH' <<<"$dynamic"
-check "the binaries have no debug information" lacks '\.debug_line' <<<"$(readelf --sections "$root"/usr/bin/*)"
+check "the binary has no symbols" lacks '\.symtab|\.debug_line' <<<"$(readelf --sections "$root"/usr/bin/*)"
 id=$(readelf --notes "$quorate" | sed -n 's/^ *Build ID: //p')
-check "quorate-dbgsym has it" prints "\.build-id/${id:0:2}/${id:2}\.debug" dpkg-deb --contents "$dist"/quorate-dbgsym_*.deb
+check "quorate-dbgsym has them" prints "\.build-id/${id:0:2}/${id:2}\.debug" dpkg-deb --contents "$dist"/quorate-dbgsym_*_"$architecture".deb
 features=$(cargo tree --locked --package quorate --edges normal --format '{p} {f}')
 check "no test feature is enabled" lacks 'test-util|fault-injection|quorate-.*[ ,]testing' <<<"$features"
 
-tar -xzf "$dist/quorate-$version-linux-$(dpkg --print-architecture).tar.gz" -C "$work" --strip-components 1
+tar -xf "$dist/quorate-$version-linux-$architecture.tar.xz" -C "$work" --strip-components 1
 check "the tarball has the same binaries" diff -r "$work/bin" "$root/usr/bin"
+check "quorate-chaos is the harness" prints '^ +drill ' "$quorate-chaos" --help
+tar -xf "$dist/quorate-client-$version-linux-$architecture.tar.gz" -C "$work"
+check "the client has the same version" prints " $version " "$work"/quorate-client-*/bin/quorate --version
 addons=$(dirname "$0")/../../deploy/addons
 check "the package has the addons" diff -r "$addons" "$root/usr/share/quorate/addons"
 check "the tarball has the addons" diff -r "$addons" "$work/share/quorate/addons"

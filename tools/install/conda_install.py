@@ -1,4 +1,4 @@
-"""Installs a conda-forge package with py-rattler: conda_install.py NAME==VERSION PREFIX."""
+"""Installs conda-forge packages with py-rattler: conda_install.py PREFIX NAME==VERSION..."""
 
 import asyncio
 import os
@@ -7,8 +7,8 @@ import sys
 from rattler import VirtualPackage, install, solve
 
 
-async def main(spec: str, prefix: str) -> None:
-    records = await solve(["conda-forge"], [spec], virtual_packages=VirtualPackage.detect())
+async def main(prefix: str, *specs: str) -> None:
+    records = await solve(["conda-forge"], specs, virtual_packages=VirtualPackage.detect())
     await install(records, prefix, show_progress=False)
 
 

@@ -3,6 +3,8 @@
 #
 #   debian.sh etcd       etcd 3.5 or later: QUORATE_ETCD, this system's if it is that recent, or Debian 13's
 #   debian.sh promtool   the program that tests the alert rules
+#   debian.sh rpm        rpm, rpmbuild, rpmkeys and rpmsign in bin
+#   debian.sh qemu-user  qemu-CPU-static in usr/bin, and arm64's C and C++ libraries in usr/aarch64-linux-gnu
 #   debian.sh mariadb    MariaDB's server and client, with the libraries that this system lacks
 #   debian.sh glusterfs  an apt repository for test machines, with GlusterFS and Python's PostgreSQL driver
 #   debian.sh patroni    Debian 13 with the packages of deploy/examples/patroni, for `docker import`. Needs root
@@ -14,6 +16,10 @@
 #   debian.sh system     Debian 13, with systemd, Docker 26, both firewalls and qemu. Needs root
 #   debian.sh docker-28  Docker 28 or later from Debian unstable, over Debian 13
 #   debian.sh kernel     Debian 13's kernel and its modules
+#
+#   debian.sh bare-12, bare-13
+#                        in system/, that Debian with systemd, OpenSSH, sudo and curl; in mirror/, an apt repository
+#                        with Docker and Quorate's dependencies. Needs root
 set -euo pipefail
 PATH=$PATH:/usr/sbin:/sbin
 
@@ -24,6 +30,8 @@ PACKAGES=(
     docker.io docker-cli docker-registry apache2-utils
     iptables nftables ufw firewalld wireguard-tools wireguard-go tcpdump iperf3 qemu-system-x86
 )
+BARE=(systemd systemd-sysv dbus procps iproute2 ca-certificates curl openssh-server sudo)
+MIRRORED=(docker.io iptables nftables rsync busybox-static)
 cache=$HOME/.cache/quorate-debian
 part=${1:-}
 apt=(-qq -o "APT::Sandbox::User=$(id -un)")
@@ -97,6 +105,21 @@ build_mariadb() {
     unpack "$work/root" "${packages[@]}"
 }
 
+build_rpm() {
+    local program
+    resolve rpm rpm-common
+    unpack "$work/root" "${packages[@]}"
+    for program in rpm{,build,keys,sign}; do
+        install -D /dev/stdin "$work/root/bin/$program" <<'WRAPPER'
+#!/bin/sh
+usr=${0%/*}/../usr
+LD_LIBRARY_PATH=$usr/lib/$(uname -m)-linux-gnu RPM_CONFIGDIR=$usr/lib/rpm exec "$usr/bin/${0##*/}" "$@"
+WRAPPER
+    done
+}
+
+build_qemu_user() { unpack "$work/root" qemu-user-static {libc6,libgcc-s1,libstdc++6}-arm64-cross; }
+
 build_puppet() {
     resolve puppet-agent
     unpack "$work/root" "${packages[@]}"
@@ -131,6 +154,22 @@ bootstrap() { # bootstrap MMDEBSTRAP_OPTION...
 
 build_system() { bootstrap --include="${PACKAGES[*]}"; }
 
+build_bare() { # build_bare MIRRORED_PACKAGE...
+    bootstrap --include="${BARE[*]}"
+    mv "$work/root" "$work/system"
+    # Test machines lose power while dpkg runs.
+    rm "$work/system/etc/dpkg/dpkg.cfg.d/99mmdebstrap"
+    mkdir -p "$work/root/mirror"
+    apt-get "${apt[@]}" -o "Dir::State::Status=$work/system/var/lib/dpkg/status" -o "Dir::Cache::Archives=$work/root/mirror" \
+        --download-only --no-install-recommends install "$@"
+    (cd "$work/root/mirror" && dpkg-scanpackages . >Packages)
+    mv "$work/system" "$work/root/"
+}
+
+build_bare_12() { SUITE=bookworm build_bare "${MIRRORED[@]}"; }
+
+build_bare_13() { build_bare "${MIRRORED[@]}" docker-cli; }
+
 # Without documentation and the JIT compiler, which every test machine would have to unpack.
 build_patroni() {
     bootstrap --include="${packages[*]}" --dpkgopt=path-exclude=/usr/{share/{doc,locale}/,'lib/*/'{libLLVM,libz3,llvmjit,bitcode}}'*'
@@ -154,7 +193,7 @@ digest() { sha256sum <<<"$*" | cut -c 1-12; }
 target=$cache/$part
 case $part in
     etcd) [ -z "${QUORATE_ETCD:-}" ] || exec printenv QUORATE_ETCD ;;
-    mariadb | promtool | puppet | wireguard) ;;
+    mariadb | promtool | puppet | qemu-user | rpm | wireguard) ;;
     glusterfs)
         resolve glusterfs-server python3-psycopg2
         target+=-$(digest "${packages[@]}")
@@ -163,6 +202,7 @@ case $part in
         read -ra packages < <(sed -n 's/.*--no-install-recommends \(.*\) \\$/\1/p' "$(dirname "$0")/../../deploy/examples/patroni/Dockerfile")
         target+=-$(digest $SUITE "${packages[@]}")
         ;;
+    bare-12 | bare-13) target+=-$(digest "${BARE[@]}" "${MIRRORED[@]}") ;;
     system | docker-28 | kernel) target+=-$(digest $SUITE "${PACKAGES[@]}") ;;
     *) die "usage: see the top of $0" ;;
 esac

@@ -6,6 +6,7 @@
 #   tools/install/deps.sh --build   only what compiling needs
 #   tools/install/deps.sh --etcd    everything, and the etcd that tests compare with
 #   tools/install/deps.sh --browser everything, and the Chromium that tests the dashboard
+#   tools/install/deps.sh --dist    everything, and what packs and signs a release
 set -euo pipefail
 
 say() { printf 'install-deps: %s\n' "$*" >&2; }
@@ -73,6 +74,13 @@ if [ "${1:-}" != --build ]; then
 fi
 if [ "${1:-}" = --etcd ]; then
     need etcd-server have etcd
+fi
+if [ "${1:-}" = --dist ]; then
+    need llvm have llvm-objcopy
+    need gnupg have gpg-agent
+    need openssh-client have ssh-keygen
+    need openssl have openssl
+    need wget have wget
 fi
 if [ "${1:-}" = --browser ]; then
     need chromium have chromium

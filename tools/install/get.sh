@@ -10,14 +10,14 @@ here=$(dirname "$0")
 
 die() { echo "get.sh: $*" >&2; exit 1; }
 
-from_conda() { # from_conda PREFIX PACKAGE
+from_conda() { # from_conda PREFIX PACKAGE...
     local client=${1%/*}/py-rattler
     if command -v micromamba >/dev/null; then
-        micromamba create -y -q -p "$1" --override-channels -c conda-forge "$2"
+        micromamba create -y -q -p "$1" --override-channels -c conda-forge "${@:2}"
     else
         [ -d "$client/rattler" ] ||
             python3 -m pip install -q --disable-pip-version-check --only-binary :all: --target "$client" py-rattler
-        PYTHONPATH=$client python3 "$here/conda_install.py" "$2" "$1"
+        PYTHONPATH=$client python3 "$here/conda_install.py" "$@"
     fi
 }
 
@@ -28,7 +28,10 @@ from_pypi() { # from_pypi PREFIX PACKAGE...
 
 install_packages() ( # install_packages SOURCE PACKAGE...: prints their directory
     cache=$HOME/.cache/quorate-$1
-    prefix=$cache/$(sed 's/==/-/g; s/ /_/g' <<<"${*:2}")
+    label=$(sed 's/==/-/g; s/ /_/g' <<<"${*:2}")
+    # conda writes the prefix into binaries, which have room for 255 bytes.
+    [ ${#label} -le 100 ] || label=${label%%_*}-$(sha256sum <<<"$label" | cut -c -12)
+    prefix=$cache/$label
     mkdir -p "$cache"
     exec 9>"$cache/lock"
     [ -e "$prefix/.complete" ] || flock 9
