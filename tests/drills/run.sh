@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Tests docs/drills.md on three installed machines and a workstation (tests/machines). Needs root.
+# Tests docs/reference/drills.md on three installed machines and a workstation (tests/machines). Needs root.
 #
 #   tests/drills/run.sh PACKAGE.deb|BINARY [PART...]     the parts are safety, verdicts and deadlines
 #
@@ -23,7 +23,7 @@ install_product() {
     if [[ $product == *.deb ]]; then
         on "$1" dpkg --install /srv/shared/quorate.deb
     else
-        on "$1" install /srv/shared/quorate /srv/shared/quorate-chaos /usr/local/bin/
+        on "$1" install /srv/shared/quorate /usr/local/bin/
     fi || return
     on "$1" sh -c 'tar -C /usr -c bin/busybox | docker import - busybox:local'
 }
@@ -47,7 +47,6 @@ prepare() {
     else
         lab libraries "$product"
         lab share "$product" quorate
-        lab share "$product-chaos" quorate-chaos
     fi
     lab share "$here/faults.sh" faults.sh
     check "three machines have the product" everywhere install_product
@@ -146,7 +145,7 @@ safety() {
     check "the cluster is healthy" eventually healthy
 }
 
-manual_plan() { awk '/^```/ { if (inside) exit; inside = /yaml/; next } inside' "$here/../../docs/drills.md"; }
+manual_plan() { awk '/^```/ { if (inside) exit; inside = /yaml/; next } inside' "$here/../../docs/reference/drills.md"; }
 
 fails_because() { # fails_because NAMESPACE REASON
     manual_plan | sed "/namespace:/d; s/max-recovery: 5s/max-recovery: 2s/" | fails "Likely cause \($2\)" drill "$1" "$1" --yes &&

@@ -11,7 +11,7 @@ from typing import Any
 import workload
 from kubernetes import client, config
 
-# As in docs/failover.md.
+# As in docs/reference/failover.md.
 KEEPALIVE = [
     (socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1),
     (socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, 2),

@@ -74,7 +74,7 @@ manual_commands() {
         /^## / { section = $0 }
         /^#/ { wanted = section == "## Firewalls" && $0 == heading }
         wanted && sub(/^    /, "") { print; found = 1 }
-        END { exit !found }' docs/hosts.md
+        END { exit !found }' docs/reference/hosts.md
 }
 
 start_firewall() { # start_firewall MACHINE
@@ -245,7 +245,7 @@ run_combination() {
     local n
     docker=${combination%-*} firewall=${combination#*-} probe_id=() probe_ip=()
     step "$combination: machines"
-    check "docs/hosts.md has commands for $firewall" manual_commands
+    check "docs/reference/hosts.md has commands for $firewall" manual_commands
     commands=$(manual_commands)
     for n in "${nodes[@]}"; do prepare "$n"; done
 

@@ -11,7 +11,7 @@
 #                                      as in TOP:BOTTOM, from tools/install/debian.sh
 #   machines.sh ID size mN SIZE        gives its next disk this size, such as 4G, instead of 16G
 #   machines.sh ID attach mN BRIDGE    from its next boot, plugs it into this bridge of the lab's network
-#   machines.sh ID boot mN             boots the machine at 192.0.2.N, and waits for Docker
+#   machines.sh ID boot mN             boots the machine at 192.0.2.N, and waits for Docker if its system has it
 #   machines.sh ID on mN COMMAND...    runs a command there, as root in /root
 #   machines.sh ID shutdown mN         powers it off in order
 #   machines.sh ID power-cut mN        stops it at once: no connection is closed, and unsynced writes are lost
@@ -328,13 +328,15 @@ firmware() {
 }
 
 boot() {
+    local unit=docker
     is_off "$1" || die "$1 is already running"
     [ -e "$lab/$1.disk" ] || make_disk "$1"
     mountpoint --quiet "$lab/$1" || mount_disk "$1"
     rm -f "$lab/$1.stopping"
     touch "$lab/$1.on"
     setsid "$self" inside firmware "$1" </dev/null &>"$lab/$1.log" &
-    if ! within 60 "$self" inside on "$1" systemctl is-active docker; then
+    [ -e "$(sed 's/.*://' "$lab/$1.layers")/lib/systemd/system/docker.service" ] || unit=multi-user.target
+    if ! within 60 "$self" inside on "$1" systemctl is-active $unit; then
         cat "$lab/$1.log" >&2
         (on "$1" journalctl --no-pager --lines 30 >&2) || true
         die "$1 did not boot"

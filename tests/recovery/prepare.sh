@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# What docs/recovery.md presupposes: machines with Quorate, an application, and an S3 server. That runs on the
+# What docs/backup.md presupposes: machines with Quorate, an application, and an S3 server. That runs on the
 # workstation, which also keeps the keys and the application's images.
 
 # shellcheck source=tests/tutorial/prepare.sh
@@ -34,7 +34,7 @@ none_missing() { [ -n "$1" ] && ! comm -23 <(echo "$1") <(objects "$2") | grep .
 boot_new_machines() {
     local n job jobs=()
     for n in "${nodes[@]}"; do
-        install_machine "$n" local &
+        install_machine "$n" &
         jobs+=($!)
     done
     for job in "${jobs[@]}"; do wait "$job" || return; done
@@ -61,9 +61,9 @@ YAML
 }
 
 prepare_recovery() { # prepare_recovery BINARY
-    share_programs "$1"
+    lab release "$1" quorate.tar
     lab share "$(tools/install/get.sh seaweedfs)" weed
-    check "the workstation boots" install_machine $workstation local
+    check "the workstation boots" install_machine $workstation
     on $workstation touch .session
     check "S3 starts" start_s3
     check "the workstation has the public images" load_public_images

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Follows docs/recovery.md on test machines (tests/machines): backs up the guestbook to SeaweedFS, rehearses a rebuild,
+# Follows docs/backup.md and docs/recovery.md on test machines: backs up the guestbook to SeaweedFS, rehearses a rebuild,
 # destroys all three machines, reads the backup with restic, and rebuilds the cluster on new ones. Needs root.
 #
 #   QUORATE_BIN=FILE tests/recovery/run.sh
@@ -121,15 +121,18 @@ continue_backups() {
 }
 
 step machines
-page=docs/recovery.md
+page=docs/backup.md
 read_tutorial
-until [ "${headings[next_block]}" = "Prepare for the loss of every machine" ]; do next_block=$((next_block + 1)); done
 start_lab
 prepare_recovery "$binary"
 deploy
 back_up
 rehearse
 destroy
+check "every block of $page has run" followed_all
+page=docs/recovery.md
+read_tutorial
+until [ "${headings[next_block]}" = "Rebuild from S3" ]; do next_block=$((next_block + 1)); done
 rebuild
 continue_backups
 step passed

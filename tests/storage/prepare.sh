@@ -1,9 +1,9 @@
 # shellcheck shell=bash
-# Sets up three machines as docs/storage.md describes, and adds the clients and the witness.
+# Sets up three machines as docs/reference/glusterfs.md describes, and adds the clients and the witness.
 
 # shellcheck source=tests/tutorial/markdown.sh
 . tests/tutorial/markdown.sh
-page=docs/storage.md
+page=docs/reference/glusterfs.md
 
 # What the manual presupposes: Quorate with its examples, an apt repository, and the image.
 install_machine() { # install_machine PACKAGES IMAGE MACHINE

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Chaos scenario: PostgreSQL on the replicated storage of docs/storage.md, whose commands it runs on three
+# Chaos scenario: PostgreSQL on the replicated storage of docs/reference/glusterfs.md, whose commands it runs on three
 # test machines (tests/machines). The database's machine is cut off, frozen and loses power under writing
 # clients, and comes back only when a replacement serves. invariants.py checks the history. Needs root.
 #

@@ -43,8 +43,8 @@ run_on_node() { run_line "m$2#" "$1"; } # run_on_node COMMAND_LINE MACHINE
 run_line() { # run_line PROMPT COMMAND_LINE
     if [ "$1" = 'all#' ]; then
         everywhere run_on_node "$2"
-    # The machines have no SSH server.
-    elif [[ $2 =~ ^scp\ -r\ root@192\.0\.2\.([0-9]):([^ ]+)\ ([^ ]+)$ ]]; then
+    # These machines have no SSH server.
+    elif [[ $1 != 'ws$' && $2 =~ ^scp\ -r\ root@192\.0\.2\.([0-9]):([^ ]+)\ ([^ ]+)$ ]]; then
         local from=${BASH_REMATCH[1]} source=${BASH_REMATCH[2]} target=${BASH_REMATCH[3]}
         on "$from" tar -c -C "$source" . | at_prompt "$1" "mkdir $target; tar -x -C $target"
     else

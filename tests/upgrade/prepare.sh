@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # A cluster of the old release with every feature in use. The workstation has S3, the CA and the CLIs of both releases.
 
-# shellcheck source=tests/recovery/prepare.sh
-. tests/recovery/prepare.sh
+# shellcheck source=tests/upgrade/https.sh
+. tests/upgrade/https.sh
 
 masters=(1 2 3)
 nodes=(1 2 3 4)
@@ -22,11 +22,15 @@ push_image() { # push_image NAME: an image whose file /name has that name
         shop image push "$1"
 }
 
-boot_node() { lab system "m$1" "$wireguard:/" && install_machine "$1" local; }
+boot_machine() { # boot_machine MACHINE
+    install_machine "$1" && printf "192.0.2.%s $host\n" "${nodes[@]}" | on "$1" sh -c 'cat >>/etc/hosts && sync /etc/hosts'
+}
+
+boot_node() { lab system "m$1" "$wireguard:/" && boot_machine "$1"; }
 
 prepare_workstation() {
     local release
-    install_machine $workstation local && on $workstation touch .session || return
+    boot_machine $workstation && on $workstation touch .session || return
     for release in old new; do
         ws "mkdir $release; tar -xf /srv/shared/${tarballs[$release]} -C $release --strip-components 1" || return
     done

@@ -133,7 +133,7 @@ def move(service: Service) -> None:
         with refusable(service):
             service.quorate(f"volume move {service.pvc} --to {target}")
         return
-    # As in docs/compose.md, which leaves a stale copy behind.
+    # As in docs/reference/compose.md, which leaves a stale copy behind.
     down(service)
     service.lab.sh(source, f"rsync -aI --delete {DIRECTORY}/pgdata /srv/shared/")
     service.lab.sh(target, f"rsync -aI --delete /srv/shared/pgdata {DIRECTORY}/; sync -f {DIRECTORY}")

@@ -1,4 +1,4 @@
-# MariaDB with InnoDB tables, paused for the last pass of each backup. See docs/database-backups.md.
+# MariaDB with InnoDB tables, paused for the last pass of each backup. See docs/reference/database-backups.md.
 name: mariadb
 
 services:

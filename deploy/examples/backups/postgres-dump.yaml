@@ -1,5 +1,5 @@
 # PostgreSQL without a pause: each backup holds a dump, from which a restore rebuilds the data
-# directory. See docs/database-backups.md.
+# directory. See docs/reference/database-backups.md.
 name: postgres-dump
 
 services:

@@ -1,4 +1,4 @@
-# PostgreSQL, paused for the last pass of each backup. See docs/database-backups.md.
+# PostgreSQL, paused for the last pass of each backup. See docs/reference/database-backups.md.
 name: postgres
 
 services:

@@ -1,5 +1,5 @@
 # An application with an SQLite database, paused for the last pass of each backup. See
-# docs/database-backups.md.
+# docs/reference/database-backups.md.
 name: sqlite
 
 services:

@@ -1,4 +1,4 @@
-# Gives each PVC a directory in the GlusterFS volume of docs/storage.md.
+# Gives each PVC a directory in the GlusterFS volume of docs/reference/glusterfs.md.
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
 metadata:

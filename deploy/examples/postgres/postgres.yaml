@@ -1,5 +1,5 @@
 # PostgreSQL that moves to another node when its own fails. It needs the StorageClass `replicated` and
-# the Secret `postgres`; see docs/storage.md.
+# the Secret `postgres`; see docs/reference/glusterfs.md.
 apiVersion: v1
 kind: Service
 metadata:
