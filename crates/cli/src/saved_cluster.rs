@@ -40,7 +40,11 @@ pub struct SavedCluster {
 impl SavedCluster {
     /// Reads a cluster directory or file.
     pub fn read(path: &Path) -> Result<Self> {
-        let file = ClusterFile::load(path)?;
+        let file = ClusterFile::load(path).map_err(|error| {
+            CliError::local(format!(
+                "{error}; name a directory that `quorate user add --output-dir` has written"
+            ))
+        })?;
         // Without TLS, a stale context would reach whichever cluster has its addresses.
         if file.masters.iter().any(|master| !master.url.starts_with("https://")) {
             return Err(CliError::local(format!(

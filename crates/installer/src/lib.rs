@@ -11,6 +11,6 @@ mod error;
 mod local;
 mod machine;
 
-pub use commands::{LocalCommand, MachineCommand, ManualCommand};
+pub use commands::{CONTEXT_REFUSED, LocalCommand, MachineCommand, ManualCommand};
 pub use local::process::find as find_process;
 pub use machine::{FOUNDING_PERMIT, has_installed_master, is_installed};

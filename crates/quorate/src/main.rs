@@ -81,6 +81,10 @@ fn main() -> ExitCode {
         Ok(cli) => cli,
         Err(code) => return code,
     };
+    if cli.globals.context.is_some() && !matches!(cli.command, Command::User(_)) {
+        eprintln!("error: {}", quorate_installer::CONTEXT_REFUSED);
+        return ExitCode::FAILURE;
+    }
     match &cli.command {
         Command::Dns(args) => return dns::run(args),
         Command::Fence(args) => return fence::run(args),

@@ -98,7 +98,7 @@ pub enum ClusterFileError {
         "no cluster is configured: {} does not exist. Select one with --cluster DIR or \
          QUORATE_CLUSTER (as root: /etc/quorate on a master set up by `quorate init` or `quorate \
          join`) or with `quorate context use`, create one with `quorate setup`, or start a local \
-         one with `quorate up`", .0.display()
+         one with the full package's `quorate up`", .0.display()
     )]
     NoCurrent(PathBuf),
     /// No context can have this name.

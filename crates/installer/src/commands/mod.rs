@@ -105,6 +105,9 @@ impl ManualCommand {
 }
 
 fn refuse_context() -> Running<'static> {
-    let text = "this command acts on this machine, not on a saved cluster; remove --context";
-    Box::pin(std::future::ready(Err(CliError::local(text))))
+    Box::pin(std::future::ready(Err(CliError::local(CONTEXT_REFUSED))))
 }
+
+/// The error for `--context` on a command that cannot honour it.
+pub const CONTEXT_REFUSED: &str =
+    "this command acts on this machine, not on a saved cluster; remove --context";

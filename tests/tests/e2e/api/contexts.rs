@@ -21,6 +21,10 @@ async fn context_selects_the_cluster() -> Result<()> {
     quorate(&[], &["context", "use", "prod"]).await?.ok()?;
     has(&quorate(&[], &["down"]).await?.stderr, &["nothing to stop"])?;
     quorate(&[], &["down", "--context", "prod"]).await?.fails_with(&["remove --context"])?;
+    let shutdown = ["shutdown", "--cancel", "--context", "prod"];
+    quorate(&[], &shutdown).await?.fails_with(&["remove --context"])?;
+    let import = ["context", "import", "other", "/nonexistent"];
+    quorate(&[], &import).await?.fails_with(&["user add --output-dir"])?;
     has(&quorate(&[], &get).await?.ok()?, &["kube-system"])?;
 
     quorate(&variable, &get).await?.fails_with(&["QUORATE_CLUSTER is /nonexistent"])?;
