@@ -1,20 +1,16 @@
 //! Tests of the simulator's binary.
 
 use std::fs::{self, File};
-use std::path::PathBuf;
+use std::path::Path;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context as _, Result, ensure};
 
-/// Not `CARGO_BIN_EXE_…`: a shell that wraps rustc drops variables with a hyphen in their names.
-fn program() -> Result<PathBuf> {
-    let test = std::env::current_exe()?;
-    Ok(test.ancestors().nth(2).context("no target directory")?.join("quorate-simulator"))
-}
+const PROGRAM: &str = env!("CARGO_BIN_EXE_quorate-simulator");
 
 /// Runs the simulator, checks its exit code, and returns what it printed.
 fn simulator(arguments: &str, code: i32) -> Result<String> {
-    let output = Command::new(program()?).args(arguments.split_whitespace()).output()?;
+    let output = Command::new(PROGRAM).args(arguments.split_whitespace()).output()?;
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&text).into_owned();
     ensure!(output.status.code() == Some(code), "{arguments}: {}\n{text}", output.status);
@@ -140,10 +136,10 @@ fn a_timeout_is_explained_and_not_shrunk() -> Result<()> {
 
 #[test]
 fn a_campaign_outlives_its_program_file() -> Result<()> {
-    let program = program()?;
+    let program = Path::new(PROGRAM);
     let directory = tempfile::tempdir_in(program.parent().context("no target directory")?)?;
     let link = directory.path().join("simulator");
-    fs::hard_link(&program, &link)?;
+    fs::hard_link(program, &link)?;
     let arguments =
         "campaign --from 1 --count 2 --jobs 1 --min-faults 200 --timeout 1 --keep-going";
     let campaign = Command::new(&link).args(arguments.split(' ')).stdout(Stdio::piped()).spawn()?;
