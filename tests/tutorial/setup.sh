@@ -157,6 +157,14 @@ processes() { for n in 1 2 3 4; do on $n pidof quorate; done; }
 
 identity() { ws 'quorate status -o json' | jq -r .clusterId; }
 
+copies_key_in_use() {
+    local settings=/etc/quorate/machine.env key
+    key=$(head -c 32 /dev/urandom | base64)
+    on 2 sh -ec "echo $key >own.key; cp $settings .; echo MASTER_OPTIONS=--encryption-key-file=/root/own.key >>$settings" &&
+        on $workstation env HOME=/root/second sh -ec "quorate setup b; grep -F $key second/$key_copy" &&
+        on 2 cp machine.env $settings
+}
+
 add_machine() {
     check "m4 boots" new_machine 4
     check "alone, it is refused" setup_fails 'also name one of its masters' d
@@ -164,14 +172,21 @@ add_machine() {
     check "two clusters are refused" setup_fails 'belong to different clusters' a d
     check "the first cluster's name is refused for it" setup_fails 'is another cluster' d --name main
     check "the first cluster's key is intact" has_key
+    check "a refused run" setup_fails 'the cluster would have 3' a --masters 5
+    check "does not switch the context" prints '^other$' ws 'quorate context show'
     check "m4 leaves" on 4 quorate leave --force
+    check "m4 begins its own init" on 4 quorate init --address 192.0.2.4 --no-agent --no-start
+    check "which setup does not replace" setup_fails 'init. has not finished' d --name third
+    check "m4 leaves again" on 4 quorate leave --force
     check "with a master, it joins as a node" prints 'm4: joined as a node' setup d b
 }
 
 upgrade() {
     local next="--release $releases/next" n
     check "the same binary is released as 99.0.0" publish_release /next --formats deb --version 99.0.0
+    ws "rm $key_copy"
     check "an upgrade of only some machines is refused" setup_fails 'also name m3, m4' a b "$next"
+    check "but renews the copy of the key" has_key
     ws 'rm -rf steps'
     check "the upgrade is killed and repeated until it ends" repeat_interrupted 'packages-a|upgrade' "$next" a b c d
     check "it was killed during the restarts" ws 'ls -d steps/during-change-admin-upgrade-*'
@@ -197,6 +212,7 @@ test_changes() {
     check "the processes and users are the same" test "$before" = "$(processes && ws 'quorate user list')"
     check "a second workstation gets credentials" on $workstation env HOME=/root/second \
         sh -ec "quorate setup b; quorate get nodes; cmp $key_copy second/$key_copy"
+    check "and the key file that the master's options name" copies_key_in_use
     for n in "${nodes[@]}"; do on "$n" systemctl stop quorate-master; done
     check "stopped masters are started" setup a b c
     before=$(identity)

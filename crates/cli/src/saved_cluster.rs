@@ -63,7 +63,16 @@ impl SavedCluster {
         let pki = directory.join(PKI);
         create_private(&pki)?;
         let _lock = DirectoryLock::beside(&directory)?;
-        if contexts.load(name).is_ok_and(|saved| !self.is_same_cluster(&saved)) {
+        let is_same = match contexts.load(name) {
+            Ok(saved) => self.is_same_cluster(&saved),
+            // A damaged context may still hold another cluster's only credentials.
+            Err(_) => read_if_present(&pki.join("ca.crt"))?.is_none_or(|ca| {
+                self.tls
+                    .as_ref()
+                    .is_some_and(|tls| quorate_pki::issuer_in(&ca, &tls.cert).is_some())
+            }),
+        };
+        if !is_same {
             return Err(CliError::local(format!(
                 "context {name:?} is another cluster; choose another name, or run `quorate context \
                  rm {name}` first"

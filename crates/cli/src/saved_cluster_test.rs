@@ -64,6 +64,16 @@ fn refused_update_changes_nothing() {
 }
 
 #[test]
+fn only_its_own_cluster_repairs_a_damaged_context() {
+    let (_home, contexts, directory) = with_prod();
+    let own = SavedCluster::read(&directory).unwrap();
+    fs::write(directory.join("cluster.json"), "{").unwrap();
+    assert!(cluster("b").save(&contexts, "prod").is_err());
+    own.save(&contexts, "prod").unwrap();
+    assert_eq!(SavedCluster::read(&directory).unwrap().tls, own.tls);
+}
+
+#[test]
 fn broken_selection_never_falls_back() {
     let (home, contexts, directory) = with_prod();
     let problem = || contexts.current().and_then(|it| contexts.load(&it)).unwrap_err().to_string();

@@ -43,6 +43,12 @@ impl Changes<'_> {
         release: &Release,
         packages: &BTreeMap<String, Vec<u8>>,
     ) -> Result<()> {
+        // Once a binary is replaced, any restart upgrades its machine. A rejoin may be the repair.
+        if self.steps.iter().any(|step| step.upgrades() && step.package.is_some())
+            && self.steps.iter().all(|step| step.action != Action::Rejoin)
+        {
+            self.wait_until_healthy().await?;
+        }
         let all = self.steps.iter().zip(self.hosts);
         let needed =
             all.filter(|(it, _)| it.package.is_some() || it.machine.docker != Docker::Ready);
@@ -69,9 +75,7 @@ impl Changes<'_> {
         if let Some(step) = steps.iter().find(|step| step.action == Action::Init) {
             self.run(step, master, "create the cluster", &["init_cluster"]).await?;
             self.progress.step(&format!("{}: created the cluster", step.machine.name));
-        }
-        // Before a join can fail, so that a later run without this master creates no second cluster.
-        if steps.iter().any(|step| matches!(step.action, Action::Init | Action::Join)) {
+            // Before a join can fail, so that a later run without this master creates no second cluster.
             let status = Status::wait(master, "a quorum", |it| it.quorum).await?;
             credentials::save(self.name, master, &status).await?;
         }
@@ -82,8 +86,8 @@ impl Changes<'_> {
             }
         }
         if steps.iter().any(Step::upgrades) {
+            self.wait_until_healthy().await?;
             self.progress.waiting("restarting masters and agents, one at a time");
-            Status::wait(master, "a healthy cluster", |it| it.health == "healthy").await?;
             let limit = steps.iter().map(|_| UPGRADE_TIMEOUT_PER_MACHINE).sum();
             let output = master.change("upgrade", &["admin", "upgrade", "apply"], limit).await?;
             self.progress.note(output.trim());
@@ -94,6 +98,11 @@ impl Changes<'_> {
             self.progress.step(&format!("Installed the addon {name}"));
         }
         Ok(())
+    }
+
+    async fn wait_until_healthy(&mut self) -> Result<()> {
+        self.progress.waiting("waiting for a healthy cluster");
+        Status::wait(self.master, "a healthy cluster", |it| it.health == "healthy").await.map(drop)
     }
 
     async fn join(&mut self, step: &Step, ssh: &Ssh) -> Result<()> {
@@ -143,6 +152,8 @@ impl Changes<'_> {
             nodes.iter().all(|node| status.is_ready(&node.name) && passed(&node.name))
         })
         .await?;
+        // Only now, so that a failed run does not redirect the user's next command.
+        Contexts::of_user().select(self.name)?;
         self.progress.step(&format!("Saved and selected the context {}", self.name));
         saved_cluster::warn_if_overridden();
         for problem in &status.problems {
@@ -165,7 +176,7 @@ impl Changes<'_> {
         ))?;
         print::line(&match keys {
             Some(path) => format!("Keep a copy of {}: every backup needs it.", path.display()),
-            None => "The master has no encryption key file, so none was copied.".to_owned(),
+            None => "The master uses no encryption key file, so none was copied.".to_owned(),
         })
     }
 }

@@ -105,6 +105,11 @@ impl Setup {
             Some(_) => self.find_master(&machines, &hosts, &mut progress).await?,
             None => (0, Status::default()),
         };
+        // Before the plan, so that a refused upgrade does not leave the copy of the keys stale.
+        if cluster.is_some() && !self.dry_run {
+            credentials::save(&name, &hosts[master], &status).await?;
+            progress.step(&format!("Saved the cluster's credentials in the context {name}"));
+        }
         let steps = plan::plan(&machines, &status, version, self.masters.map(usize::from))?;
         progress.waiting("checking the masters' ports");
         if let Some(warning) = ports::check(&steps, &hosts, &status).await? {

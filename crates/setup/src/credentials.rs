@@ -24,7 +24,11 @@ pub fn context_name(given: Option<&str>, cluster: Option<&str>, selected: bool) 
         return Ok(name);
     }
     let name = given.unwrap_or(DEFAULT_NAME);
-    let is_saved = |directory: PathBuf| directory.join(ClusterFile::FILE_NAME).exists();
+    // A partly saved context can be completed, but must not be taken for no cluster.
+    let is_saved = |directory: PathBuf| {
+        directory.join(ClusterFile::FILE_NAME).exists()
+            || (cluster.is_none() && directory.join("pki/ca.crt").exists())
+    };
     let is_taken = is_saved(contexts.directory(name)?);
     let mut saved = std::fs::read_dir(contexts.root()).into_iter().flatten().flatten();
     let knows_any = selected
@@ -45,11 +49,11 @@ pub fn context_name(given: Option<&str>, cluster: Option<&str>, selected: bool) 
     }
 }
 
-/// Saves and selects the context. Returns the copy of the encryption keys, if the master has a key file.
+/// Saves the context. Returns the copy of the encryption keys, if the master has a key file.
 pub async fn save(name: &str, master: &Ssh, status: &Status) -> Result<Option<PathBuf>> {
     let contexts = Contexts::of_user();
-    let ca = master.query("read the CA certificate", &["pki_file", "ca.crt"]).await?;
-    let keys = master.query("read the encryption key", &["pki_file", "encryption.key"]).await?;
+    let ca = master.query("read the CA certificate", &["ca_certificate"]).await?;
+    let keys = master.query("read the encryption key", &["encryption_keys"]).await?;
     let is_current = |tls: &Tls| {
         tls.info().is_some_and(|info| !info.is_due()) && issuer_in(&ca, &tls.cert).is_some()
     };
@@ -71,7 +75,6 @@ pub async fn save(name: &str, master: &Ssh, status: &Status) -> Result<Option<Pa
         encryption_keys: has_keys.then_some(keys),
     };
     let directory = cluster.save(&contexts, name)?;
-    contexts.select(name)?;
     Ok(has_keys.then(|| directory.join("pki/encryption.key")))
 }
 

@@ -7,6 +7,8 @@ export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin LC_ALL=
 # needrestart would restart all masters at once.
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 config=/etc/quorate data=/var/lib/quorate uploads=/var/cache/quorate-setup lock=/run/quorate-setup.lock
+# Exists while the unfinished `init` is that of setup, and so has no options that repeating it would lose.
+own_init=/var/cache/quorate-setup.init
 
 die() { echo "$*" >&2 && exit 1; }
 has() { command -v "$1" >/dev/null; }
@@ -34,7 +36,7 @@ change() { # change SECONDS FUNCTION ARGUMENT...
     rm "$log"
     {
         declare -f
-        declare -p config data uploads
+        declare -p config data uploads own_init
         printf '%q ' "${@:2}"
         echo '</dev/null'
     } | timeout --kill-after 10 "$1" bash -euo pipefail >&7 2>&1 9<&- || code=$?
@@ -81,7 +83,10 @@ inspect_member() {
     echo "address=$(setting ADDRESS)"
     setting AGENT_OPTIONS | sed -n 's/.*--advertise-address[= ]\([0-9.]*\).*/advertised=\1/p'
     [ ! -e $config/left-cluster ] || echo "problem=it has begun to leave its cluster: run \`quorate leave\` there again"
-    if is_founding; then echo founding=yes; fi
+    if is_founding; then
+        echo founding=yes
+        [ -e $own_init ] || echo "problem=its \`quorate init\` has not finished: start its services, or repeat that command there"
+    fi
     for unit in $(units); do
         echo "$unit=yes"
         pid=$(systemctl show --value --property MainPID "$unit")
@@ -104,7 +109,7 @@ inspect() {
     echo "architecture=$(uname -m)"
     getconf GNU_LIBC_VERSION | tr ' ' = || true
     df -Pm /usr /var/lib | awk 'NR > 1 { print "free=" $4 }'
-    ip -o -4 address show scope global | awk '$2 !~ /^(docker|br-|qr)/ { sub("/.*", "", $4); print "ip=" $4 }'
+    ip -o -4 address show scope global | sed -E '/^[0-9]+: (docker|qr|br-[0-9a-f]{12} )/d' | awk '{ sub("/.*", "", $4); print "ip=" $4 }'
     inspect_packages
     if [ -e $config/machine.env ]; then
         inspect_member
@@ -179,7 +184,12 @@ install_packages() { # install_packages [NAME]
 start_units() { units | xargs systemctl enable --now --no-block; }
 
 # The master of an earlier `init` may have bootstrapped the cluster since the inspection.
-init_cluster() { if [ -e $config/machine.env ] && ! is_founding; then start_units; else quorate init "$@"; fi; }
+init_cluster() {
+    touch $own_init
+    sync --file-system $own_init
+    if [ -e $config/machine.env ] && ! is_founding; then start_units; else quorate init "$@"; fi
+    rm $own_init
+}
 
 join_cluster() { printf '%s' "$1" | quorate join - "${@:2}"; } # join_cluster TOKEN FLAG...
 
@@ -198,4 +208,12 @@ add_user() { # add_user NAME
     cat "$directory/pki/admin.crt" && printf '\0' && cat "$directory/pki/admin.key"
 }
 
-pki_file() { [ ! -e "$config/pki/$1" ] || cat "$config/pki/$1"; }
+ca_certificate() { cat $config/pki/ca.crt; }
+
+# Only the file that the master uses: the default one may be a leftover.
+encryption_keys() {
+    local file
+    [[ -z $(setting QUORATE_ENCRYPTION_KEY_COMMAND) && $(setting MASTER_OPTIONS) != *--encryption-key-command* ]] || return 0
+    file=$(setting MASTER_OPTIONS | sed -n 's/.*--encryption-key-file[= ] *\([^ ]*\).*/\1/p')
+    if [[ $file || -e $config/pki/encryption.key ]]; then cat "${file:-$config/pki/encryption.key}"; fi
+}
