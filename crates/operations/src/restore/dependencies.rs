@@ -170,14 +170,16 @@ pub(super) fn volume_of(claim: &Value) -> Option<Bytes> {
     Some(scope::key(VOLUMES, name).into())
 }
 
-/// A deleted PV does not come back if the rules have left its PVC out.
+/// A deleted PV does not come back if the rules have left its PVC out, or on another PV.
 fn skip_unclaimed_volumes(draft: &mut Draft<'_>) {
     for key in draft.selected_of(CLAIMS) {
         let Some(saved) = object(draft.saved, &key) else { continue };
         if let Some(volume) = volume_of(&saved)
             && !is_temporary(&saved)
             && !draft.current.contains_key(&volume)
-            && !is_same(Some(&saved), draft.get(&key).as_ref())
+            && draft.get(&key).is_none_or(|wanted| {
+                !is_same(Some(&saved), Some(&wanted)) || volume_of(&wanted) != volume_of(&saved)
+            })
         {
             draft.keep(&volume);
         }

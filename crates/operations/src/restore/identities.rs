@@ -2,9 +2,9 @@
 
 use k8s_openapi::api::core::v1::PersistentVolume;
 use quorate_objects::fnv;
-use quorate_objects::volume_backup::{LINEAGE, RESTORED_FROM};
+use quorate_objects::volume_access::REPLACES;
+use quorate_objects::volume_backup::{LINEAGE, REPLACED_BY, RESTORED_FROM};
 use quorate_objects::volume_identity::{Cause, IDENTITY, Identity, Loss, data_node};
-use serde_json::Value;
 
 use super::dependencies::volume_of;
 use super::draft::{Draft, annotate};
@@ -16,18 +16,19 @@ pub(super) fn keep(draft: &mut Draft<'_>) {
         let Some(saved) = draft.get(&key) else { continue };
         let now = draft.now(&key).filter(|now| is_same(Some(&saved), Some(now)));
         let mut wanted = saved.clone();
+        let claim = claim_key(&saved["spec"]["claimRef"]);
+        let before = draft.now(claim.as_bytes()).as_ref().and_then(volume_of);
+        let after = draft.get(claim.as_bytes()).as_ref().and_then(volume_of);
         if let Some(now) = &now {
-            for name in [IDENTITY, LINEAGE, RESTORED_FROM] {
+            // These describe the PVC's binding, and `volume restore --undo` follows them.
+            let swaps = [REPLACES, REPLACED_BY].into_iter().filter(|_| before == after);
+            for name in [IDENTITY, LINEAGE, RESTORED_FROM].into_iter().chain(swaps) {
                 annotate(&mut wanted, name, now["metadata"]["annotations"][name].clone());
             }
         }
         let volume: PersistentVolume = serde_json::from_value(wanted.clone()).unwrap_or_default();
         let mut identity = Identity::of(&volume);
-        let claim = claim_key(&wanted["spec"]["claimRef"]);
-        let names_it =
-            |claim: Option<Value>| claim.as_ref().and_then(volume_of) == Some(key.clone());
-        let is_rebound =
-            names_it(draft.get(claim.as_bytes())) && !names_it(draft.now(claim.as_bytes()));
+        let is_rebound = after.as_ref() == Some(&key) && before != after;
         if let Some(node) = data_node(&volume) {
             if now.is_none() {
                 // It may have been used, and superseded, after the snapshot.
@@ -57,6 +58,24 @@ mod tests {
         let mut volume = cluster.get(PATH).await;
         annotate(&mut volume, IDENTITY, identity.encode().into());
         cluster.put(PATH, volume).await;
+    }
+
+    #[tokio::test]
+    async fn swaps_are_not_rolled_back() {
+        let cluster = Cluster::new().await;
+        cluster.put("namespaces/a", object("a")).await;
+        put_claim(&cluster, "a/db", "c", "v").await;
+        let file = cluster.save();
+        put_claim(&cluster, "a/db", "c", "new").await;
+        let mut replaced = cluster.get(PATH).await;
+        annotate(&mut replaced, REPLACED_BY, "new".into());
+        cluster.put(PATH, replaced).await;
+        cluster.restore(&file).await.unwrap();
+        assert_eq!(cluster.get(PATH).await["metadata"]["annotations"][REPLACED_BY], "new");
+
+        cluster.delete(PATH).await;
+        cluster.restore(&file).await.unwrap();
+        assert!(cluster.get(PATH).await.is_null(), "the pruned PV is back");
     }
 
     #[tokio::test]
