@@ -257,8 +257,13 @@ impl<'a> Repair<'a> {
                     count = expired.len(),
                     "removing unused images"
                 );
-                let remove =
-                    |current: &mut Catalog| current.images.retain(|it| !expired.contains(it));
+                let remove = |current: &mut Catalog| {
+                    // A push or a restore may have made one a variant during this round.
+                    let variants = current.variants();
+                    current
+                        .images
+                        .retain(|it| !expired.contains(it) || variants.contains(&it.digest));
+                };
                 self.update(catalog, remove).await;
             }
         }

@@ -63,7 +63,10 @@ fn completed(draft: &Draft<'_>, namespace: &str, names: &BTreeSet<String>) -> Op
     }
     let mut catalog = before.clone();
     let lost = names.iter().filter(|name| before.resolve(name).is_none());
-    for image in lost.flat_map(|name| saved.resolve_all(name)) {
+    let present = names.iter().filter_map(|name| before.resolve(name));
+    let variants = present.flat_map(|image| saved.variants_of(image));
+    let variants = variants.filter(|one| before.images.iter().all(|it| it.digest != one.digest));
+    for image in lost.flat_map(|name| saved.resolve_all(name)).chain(variants) {
         // A tag that has moved stays where it is.
         let is_free = |tag: &&String| before.resolve(tag).is_none();
         let tags: BTreeSet<String> = image.tags.iter().filter(is_free).cloned().collect();
@@ -129,6 +132,24 @@ mod tests {
             let wanted = catalog("a", &[(1, "db:1"), (2, "web:1")]);
             assert_eq!(read(&cluster.get(PATH).await).unwrap(), read(&wanted).unwrap());
         }
+    }
+
+    #[tokio::test]
+    async fn image_regains_its_variant() {
+        let (cluster, file) = after_deletion().await;
+        cluster.restore(&file).await.unwrap();
+        let put = async |images: &Catalog| {
+            let mut map = cluster.get(PATH).await;
+            map["data"] = images.to_config_map()["data"].take();
+            cluster.put(PATH, map).await;
+        };
+        let mut whole = read(&catalog("a", &[(1, "web:1"), (2, "web:1-arm64")])).unwrap();
+        whole.images[0].variants = [whole.images[1].digest.clone()].into();
+        put(&whole).await;
+        let file = cluster.save();
+        put(&Catalog { images: whole.images[..1].to_vec(), ..whole.clone() }).await;
+        cluster.restore(&file).await.unwrap();
+        assert_eq!(read(&cluster.get(PATH).await).unwrap(), whole);
     }
 
     #[tokio::test]

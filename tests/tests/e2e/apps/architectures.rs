@@ -48,7 +48,7 @@ async fn node_runs_only_its_architecture() -> Result<()> {
     let variant = images.iter().find(|image| image.tags.is_empty()).context("no variant")?;
     ensure!(variant.architecture != OTHER, "{images:?}");
     let pinned = format!("{name}@{}", variant.digest);
-    app.quorate(&["image", "rm", &pinned]).await?.fails_with(&["is used by"])?;
+    app.quorate(&["image", "rm", &pinned]).await?.fails_with(&["is used by image"])?;
     let before = app.pod_names().await?;
     let id = "jsonpath={.status.containerStatuses[0].imageID}";
     let id = app.quorate(&["get", "pod", before.trim(), "-o", id]).await?.ok()?;

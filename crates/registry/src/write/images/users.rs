@@ -14,7 +14,13 @@ use crate::cache::Cache;
 #[must_use]
 pub fn image_users(cache: &Cache, before: &Catalog, after: &Catalog) -> Option<String> {
     let is_lost = |image: &str| after.resolve_all(image).len() < before.resolve_all(image).len();
-    match users(cache, &before.namespace, is_lost).split_first()? {
+    let parents = after.images.iter().filter(|image| {
+        !image.variants.is_empty()
+            && after.variants_of(image).len() < before.variants_of(image).len()
+    });
+    let mut all = Vec::from_iter(parents.map(|image| format!("image {:?}", image.name)));
+    all.extend(users(cache, &before.namespace, is_lost));
+    match all.split_first()? {
         (only, []) => Some(only.clone()),
         (first, others) => Some(format!("{first} and {} more", others.len())),
     }
