@@ -30,8 +30,10 @@ pub enum ResticError {
     NotInstalled,
     #[error("restic {command} failed: {message}")]
     Failed { command: &'static str, code: Option<i32>, message: String },
-    #[error("restic {0} timed out")]
-    Timeout(&'static str),
+    #[error("restic {command} timed out; its output was {output:?}")]
+    Timeout { command: &'static str, output: String },
+    #[error("S3 refuses the key; correct it with `quorate volume configure`: {0}")]
+    KeyRefused(String),
     #[error("failed to {what}: {source}")]
     Io { what: String, source: io::Error },
     #[error("restic {0} reported success without the expected result; try again")]

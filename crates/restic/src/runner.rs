@@ -125,6 +125,7 @@ impl<'a> Restic<'a> {
         volume: Option<&File>,
         timeout: Duration,
     ) -> Result<(Vec<u8>, Errors), ResticError> {
+        let mut errors = Errors::default();
         let talk = async {
             let mut running = Running(None);
             let child = running.0.insert(self.command(command, volume)?.args(arguments).spawn()?);
@@ -136,12 +137,18 @@ impl<'a> Restic<'a> {
             else {
                 return Err(io::Error::other("no pipes"));
             };
-            let (stdout, errors) = tokio::try_join!(read_output(stdout), read_errors(stderr))?;
-            Ok((child.wait().await?, stdout, errors))
+            let (stdout, ()) = tokio::try_join!(read_output(stdout), errors.read(stderr))?;
+            Ok((child.wait().await?, stdout))
         };
-        let (status, stdout, errors) = tokio::time::timeout(timeout, Box::pin(talk))
-            .await
-            .map_err(|_| ResticError::Timeout(command))?
+        let outcome = tokio::time::timeout(timeout, Box::pin(talk)).await;
+        if let Some(line) = errors.key_refusal.take() {
+            return Err(ResticError::KeyRefused(self.redact(line)));
+        }
+        let (status, stdout) = outcome
+            .map_err(|_| ResticError::Timeout {
+                command,
+                output: self.redact(errors.text.clone()),
+            })?
             .map_err(|source| ResticError::Io { what: "run restic with setpriv".into(), source })?;
         match status.code() {
             code if errors.is_success(command, code) => Ok((stdout, errors)),
@@ -261,10 +268,27 @@ pub(crate) struct Errors {
     pub unreadable_snapshots: Vec<String>,
     /// Whether a line is about something other than these, or a retry.
     has_warnings: bool,
+    key_refusal: Option<String>,
 }
 
 impl Errors {
+    /// Fails as soon as S3 refuses the key, which restic would retry for 15 minutes.
+    async fn read(&mut self, stderr: impl AsyncRead + Unpin) -> io::Result<()> {
+        let (mut reader, mut line) = (BufReader::new(stderr), Vec::new());
+        while (&mut reader).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).await? > 0 {
+            self.add(String::from_utf8_lossy(&line).trim());
+            if self.key_refusal.is_some() {
+                return Err(io::ErrorKind::PermissionDenied.into());
+            }
+            line.clear();
+        }
+        Ok(())
+    }
+
     fn add(&mut self, line: &str) {
+        if refuses_key(line) {
+            self.key_refusal = Some(line.to_owned());
+        }
         if line.starts_with("error: ") {
             if line.ends_with("no such file or directory") {
                 self.has_vanished_files = true;
@@ -304,19 +328,36 @@ fn skipped_snapshot(line: &str) -> Option<&str> {
     rest.get(..8).filter(|id| id.chars().all(|c| c.is_ascii_hexdigit()) && !is_unreachable(line))
 }
 
-async fn read_errors(stderr: impl AsyncRead + Unpin) -> io::Result<Errors> {
-    let (mut reader, mut line) = (BufReader::new(stderr), Vec::new());
-    let mut errors = Errors::default();
-    while (&mut reader).take(MAX_LINE_BYTES).read_until(b'\n', &mut line).await? > 0 {
-        errors.add(String::from_utf8_lossy(&line).trim());
-        line.clear();
-    }
-    Ok(errors)
+/// Only the first request counts: a later refusal may be a passing fault of the server.
+fn refuses_key(line: &str) -> bool {
+    let starts = ["Stat(<config/", "Fatal: unable to open config file"];
+    let signs = ["signature we calculated does not match", "you provided does not exist"];
+    starts.iter().any(|start| line.starts_with(start))
+        && signs.iter().any(|sign| line.contains(sign))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    async fn read_errors(stderr: &[u8]) -> io::Result<Errors> {
+        let mut errors = Errors::default();
+        errors.read(stderr).await.map(|()| errors)
+    }
+
+    #[tokio::test]
+    async fn a_refused_key_ends_the_retries() {
+        let refusal =
+            "The request signature we calculated does not match the signature you provided.";
+        for (request, cause, ends) in [
+            ("Stat(<config/>)", refusal, true),
+            ("Stat(<config/>)", "dial tcp: connection refused", false),
+            ("Save(<data/5fa674ec>)", refusal, false),
+        ] {
+            let line = format!("{request} returned error, retrying after 1s: {cause}");
+            assert_eq!(read_errors(line.as_bytes()).await.is_err(), ends, "{line}");
+        }
+    }
 
     #[tokio::test]
     async fn only_vanished_files_are_tolerated() {
