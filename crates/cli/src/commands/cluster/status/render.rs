@@ -133,6 +133,8 @@ fn expiry(seconds_left: i64) -> String {
 
 fn tolerance(report: &Report) -> String {
     match (report.quorum, report.tolerance) {
+        // The masters may be well, and refuse this client's certificate.
+        (false, _) if report.masters.iter().all(|master| !master.reachable) => "unknown".into(),
         (false, _) => "none (no quorum)".into(),
         (true, 0) => "no more masters can fail".into(),
         (true, 1) => "1 more master can fail".into(),

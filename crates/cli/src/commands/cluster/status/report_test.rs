@@ -252,6 +252,7 @@ fn all_dead() {
     let r = report(vec![dead("m1"), dead("m2"), dead("m3")]);
     assert_eq!(r.health, "unavailable");
     assert!(r.problems[0].starts_with("no master is reachable"), "{:?}", r.problems);
+    assert!(!render(&r).contains("no quorum"), "that is unknown");
     assert!(r.problems[0].ends_with("`quorate up --dir /c`"), "{:?}", r.problems);
 }
 
