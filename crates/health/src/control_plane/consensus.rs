@@ -52,6 +52,9 @@ impl<'a> Consensus<'a> {
 
     /// Why the objects in the caches of the master `source` may be out of date.
     pub fn why_stale(&self, source: &str) -> Option<String> {
+        if self.masters.iter().all(|one| !one.reachable) {
+            return Some("no master is reachable".to_owned());
+        }
         if !self.quorum {
             return Some("there is no quorum".to_owned());
         }
