@@ -16,12 +16,14 @@ all_traffic() {
 }
 
 # Sets `uploaded` to what the workstation sent, and `total` to all traffic, with that of Raft and of
-# the rest of the cluster.
+# the rest of the cluster, and `elapsed` to the seconds that it took.
 measure() { # measure COMMAND_LINE
+    local start=$SECONDS
     uploaded=$(counter $workstation tx) total=$(all_traffic)
     check "$1" ws "$1"
     uploaded=$(($(counter $workstation tx) - uploaded)) total=$(($(all_traffic) - total))
-    echo "      the workstation sent $uploaded bytes, and all machines together $total"
+    elapsed=$((SECONDS - start))
+    echo "      in $elapsed s, the workstation sent $uploaded bytes, and all machines together $total"
 }
 
 # Writes a build context with a layer of random, and so incompressible, bytes below a one-line file.
@@ -42,8 +44,11 @@ in_container() { # in_container MACHINE NAMESPACE APPLET...
 }
 
 check_small_update() {
-    local n
+    local n idle_rate
     step "a one-line change to a 200 MB image"
+    # Heartbeats add up with time, so without this the result would depend on the machine's speed.
+    measure 'sleep 20'
+    idle_rate=$((total / elapsed))
     ws 'unset COMPOSE_FILE'
     write_context large $large_bytes
     ws 'cat >compose.yaml' <<<'services: {app: {build: ., deploy: {mode: global}}}'
@@ -54,7 +59,7 @@ check_small_update() {
     for n in "${nodes[@]}"; do
         check "m$n runs the new line" eventually prints '^second$' in_container "$n" large cat /line
     done
-    check "the second up has transferred under 5 MB" test "$total" -lt $update_limit_bytes
+    check "the second up has added under 5 MB to the idle traffic" test $((total - idle_rate * elapsed)) -lt $update_limit_bytes
 }
 
 holders() { ws 'quorate image ls -o json -n spare' | jq -r '.items[0].nodes | sort | join(" ")'; }
