@@ -31,6 +31,7 @@ const MAX_UNREADABLE: usize = 10_000;
 const MAX_STDOUT_BYTES: u64 = 32 << 20;
 const MAX_LINE_BYTES: u64 = 8192;
 const MAX_MESSAGE_CHARS: usize = 600;
+const MESSAGE_END_CHARS: usize = 200;
 /// Variables of the agent that restic needs too.
 const INHERITED: [&str; 9] = [
     "PATH",
@@ -200,8 +201,18 @@ impl<'a> Restic<'a> {
         let keys = variables.filter(|(name, _)| name.contains("SECRET") || name.contains("TOKEN"));
         let secrets = keys.map(|(_, value)| value).chain([&self.repository.password]);
         let message = secrets.fold(message, |text, secret| text.replace(secret, "[redacted]"));
-        message.chars().take(MAX_MESSAGE_CHARS).collect()
+        shorten(&message)
     }
+}
+
+/// Keeps the end too, where restic states why it gave up.
+fn shorten(message: &str) -> String {
+    let length = message.chars().count();
+    if length <= MAX_MESSAGE_CHARS {
+        return message.to_owned();
+    }
+    let start = message.chars().take(MAX_MESSAGE_CHARS - MESSAGE_END_CHARS - 1);
+    start.chain(['…']).chain(message.chars().skip(length - MESSAGE_END_CHARS)).collect()
 }
 
 /// Interrupts restic when dropped, and kills it only later: its lock would hold up other nodes.
@@ -260,8 +271,10 @@ async fn read_output(mut stdout: impl AsyncRead + Unpin) -> io::Result<Vec<u8>> 
 /// A summary of restic's standard error.
 #[derive(Default)]
 pub(crate) struct Errors {
-    /// The first lines that are not about vanished files.
+    /// The first lines that are not about vanished files, and the last one.
     text: String,
+    /// Where the first lines end in `text`.
+    first_lines_end: usize,
     has_vanished_files: bool,
     has_unreadable_files: bool,
     /// The short IDs of snapshots that restic skipped.
@@ -301,9 +314,13 @@ impl Errors {
             None if line.contains("retrying") || line.contains("operation successful after") => {}
             None => self.has_warnings |= !line.is_empty(),
         }
-        if !line.is_empty() && self.text.len() < MAX_MESSAGE_CHARS {
+        if !line.is_empty() {
+            self.text.truncate(self.first_lines_end);
             self.text.push_str(if self.text.is_empty() { "" } else { "; " });
             self.text.push_str(line);
+            if self.first_lines_end < MAX_MESSAGE_CHARS {
+                self.first_lines_end = self.text.len();
+            }
         }
     }
 
@@ -369,6 +386,14 @@ mod tests {
         assert!(!errors.only_vanished_files());
         assert!(errors.text.len() < 2 * MAX_MESSAGE_CHARS);
         assert!(!Errors::default().only_vanished_files());
+    }
+
+    #[tokio::test]
+    async fn a_long_error_keeps_its_last_line() {
+        let stderr = format!("first\n{}Fatal: quota exceeded\n\n", "retrying é\n".repeat(1000));
+        let message = shorten(&read_errors(stderr.as_bytes()).await.unwrap().text);
+        assert!(message.starts_with("first; ") && message.ends_with("; Fatal: quota exceeded"));
+        assert_eq!(message.chars().count(), MAX_MESSAGE_CHARS);
     }
 
     #[test]
