@@ -9,7 +9,7 @@
 # @param join_options More arguments for `quorate join`.
 # @param timeout Seconds that `init`, `join` or starting the services may take.
 class quorate (
-  Pattern[/\.(deb|tar|tar\.gz)\z/]     $package,
+  Pattern[/\.(deb|tar|tar\.[gx]z)\z/]  $package,
   Pattern[/\A\d{1,3}(\.\d{1,3}){3}\z/] $address,
   Boolean                              $bootstrap    = false,
   Optional[Sensitive[String[1]]]       $join_token   = undef,
