@@ -105,7 +105,7 @@ test-upgrade-apply: deps ## 'quorate upgrade apply' under load, with a working a
 	$(BUILD_UNLESS_GIVEN)
 	QUORATE_BIN=$(TESTED) tests/upgrade/apply.sh
 
-test-operations: deps ## Kills the leader after each step of each operation, repeats each step, and fails each step
+test-operations: deps ## Kills the leader after each step of an operation, repeats each step, and fails each step
 	$(CARGO_BUILD)
 	wireguard=$$(tools/install/debian.sh wireguard); \
 	export PATH=$$PATH:$$wireguard/usr/bin; \
@@ -127,7 +127,7 @@ test-slow: clients ## The Ansible role, the Puppet module, the chaos tests that 
 	    chaos::a_deaf_leader chaos::empty_and_older_disks chaos::fault_injection::
 	$(NEXTEST) --test simulator --run-ignored only --no-capture
 
-test-guards: deps ## Objects of every kind near their limits, and a flood of requests; GUARDS_SEED=... repeats a run
+test-guards: deps ## Objects near their limits, and a flood of requests; GUARDS_SEED=... repeats a run
 	$(CARGO_BUILD)
 	$(SLOW_TESTS) api::guards:: api::flood::
 

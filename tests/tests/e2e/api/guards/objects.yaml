@@ -311,5 +311,21 @@ kind: IPAddress
 metadata: {name: 192.0.2.1}
 spec: {parentRef: {resource: a, name: a}}
 ---
+apiVersion: quorate.dev/v1
+kind: Operation
+spec: {type: PruneBackups, claims: [x0], remove: [x0]}
+---
+apiVersion: quorate.dev/v1
+kind: Release
+spec:
+  project: NAME
+  commit: a
+  keep: [x0]
+  shared:
+    - apiVersion: networking.k8s.io/v1
+      kind: NetworkPolicy
+      metadata: {name: NAME-x0, namespace: guards, labels: {compose.quorate.dev/project: NAME}}
+      spec: {podSelector: {matchLabels: {x0: a}}}
+---
 # A custom resource; growth.rs has its CRD.
 {apiVersion: guards.example.com/v1, kind: Blob, spec: {nested: {}, list: [{x0: a}], numbers: [1024]}}
