@@ -212,8 +212,8 @@ test-tutorial: deps dist-deps ## Follows docs/tutorial.md from bare machines, an
 	QUORATE_BIN=$(TESTED) tests/tutorial/run.sh $(TUTORIAL)
 
 test-releases: deps ## Two workstations deploy, fail and roll back under a client; RELEASES="team kills" and QUORATE_OLD_BIN select
-	$(BUILD_UNLESS_GIVEN)
 	$(if $(filter adoption,$(or $(RELEASES),adoption)),old=$${QUORATE_OLD_BIN:-$$(tools/install/old-release.sh $(RELEASED))};) \
+	$(or $(BUILD_UNLESS_GIVEN),true); \
 	QUORATE_OLD_BIN=$${old:-} QUORATE_BIN=$(TESTED) QUORATE_TEST_OUT=$(CHAOS_OUT)/releases \
 	    tests/releases/run.sh $(RELEASES)
 
