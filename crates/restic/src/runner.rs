@@ -316,9 +316,10 @@ impl Errors {
         }
         if !line.is_empty() {
             self.text.truncate(self.first_lines_end);
+            let has_room = self.text.chars().count() < MAX_MESSAGE_CHARS;
             self.text.push_str(if self.text.is_empty() { "" } else { "; " });
             self.text.push_str(line);
-            if self.first_lines_end < MAX_MESSAGE_CHARS {
+            if has_room {
                 self.first_lines_end = self.text.len();
             }
         }
