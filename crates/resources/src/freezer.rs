@@ -78,10 +78,19 @@ impl Pause {
         self.cgroups.iter().try_for_each(|dir| set(dir, "FROZEN", "1"))
     }
 
-    /// Whether every process stands still. Nothing freezes them again once that has ended.
+    /// Whether every process has stopped.
+    #[must_use]
+    pub fn is_frozen(&self) -> bool {
+        self.cgroups.iter().all(|dir| is_frozen(dir))
+    }
+
+    /// Whether no cgroup was thawed or removed. Unlike [`Self::is_frozen`], it stays true while the
+    /// kernel stops a process that joins late, such as that of an exec probe.
     #[must_use]
     pub fn holds(&self) -> bool {
-        self.cgroups.iter().all(|dir| is_frozen(dir))
+        self.cgroups.iter().all(|dir| {
+            has_line(dir, V1_FILE, &["FROZEN", "FREEZING"]) || has_line(dir, V2_FILE, &["1"])
+        })
     }
 }
 
@@ -137,10 +146,11 @@ fn set(dir: &Path, v1: &str, v2: &str) -> io::Result<()> {
 }
 
 fn is_frozen(dir: &Path) -> bool {
-    let has = |name: &str, line: &str| {
-        fs::read_to_string(dir.join(name)).is_ok_and(|text| text.lines().any(|one| one == line))
-    };
-    has(V1_FILE, "FROZEN") || has("cgroup.events", "frozen 1")
+    has_line(dir, V1_FILE, &["FROZEN"]) || has_line(dir, "cgroup.events", &["frozen 1"])
+}
+
+fn has_line(dir: &Path, name: &str, any_of: &[&str]) -> bool {
+    fs::read_to_string(dir.join(name)).is_ok_and(|text| text.lines().any(|it| any_of.contains(&it)))
 }
 
 #[cfg(test)]
@@ -164,6 +174,18 @@ mod tests {
         let _input = hung._guard.stdin.take();
         hung._guard.wait().await.unwrap();
         assert!(!dead.holds() && !hung.holds());
+    }
+
+    #[tokio::test]
+    async fn a_joining_process_does_not_end_the_pause() {
+        let (dir, pause) = begin("joined", MEMORY);
+        assert!(pause.is_frozen());
+        for (name, state) in [(V1_FILE, "FREEZING"), (V2_FILE, "1")] {
+            fs::write(dir.path().join(name), state).unwrap();
+            assert!(pause.holds() && !pause.is_frozen(), "{name}");
+            thaw(dir.path());
+            assert!(!pause.holds(), "{name}");
+        }
     }
 
     #[tokio::test]

@@ -81,10 +81,10 @@ pub(super) async fn during<T>(
     let pause = begin(&paused, affected, data_dir, limit).map_err(PauseError::Freeze)?;
     let held = async {
         let stuck = |_| io::Error::other("a process does not stop; try again");
-        timeout(FREEZE_TIMEOUT, wait_until(&pause, true)).await.map_err(stuck)?;
+        timeout(FREEZE_TIMEOUT, wait_until(|| pause.is_frozen())).await.map_err(stuck)?;
         tokio::select! {
             done = work => pause.holds().then_some(done).ok_or(PauseError::Disturbed),
-            () = wait_until(&pause, false) => Err(PauseError::Disturbed),
+            () = wait_until(|| !pause.holds()) => Err(PauseError::Disturbed),
         }
     };
     let done = timeout_at(deadline, held).await;
@@ -97,8 +97,8 @@ pub(super) async fn during<T>(
     Ok(done)
 }
 
-async fn wait_until(pause: &Pause, holds: bool) {
-    while pause.holds() != holds {
+async fn wait_until(condition: impl Fn() -> bool) {
+    while !condition() {
         sleep(POLL_INTERVAL).await;
     }
 }
