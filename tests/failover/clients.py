@@ -32,6 +32,8 @@ class Client:
     exempt: tuple[str, ...] = ()
     # Otherwise, each request is a new process.
     stays_connected: bool = True
+    # It keeps a connection to each master, and backs off from one that refuses it.
+    connects_to_all: bool = False
 
 
 # It changes the object that all clients watch.
@@ -49,7 +51,7 @@ CLIENTS = [
     Client("port-forward", Route.DIRECT, ("count",), seamless=True),
     Client("lock-7000", Route.BALANCER, ("holds",)),
     # etcdctl notices a silent server only after the lock's 10 s, so it loses the lock with etcd too.
-    Client("lock-direct", Route.DIRECT, ("holds",), exempt=("power-cut", "freeze")),
+    Client("lock-direct", Route.DIRECT, ("holds",), exempt=("power-cut", "freeze"), connects_to_all=True),
     Client("lock-bystander", Route.BYSTANDER, ("holds",)),
 ]
 

@@ -36,8 +36,8 @@ def freeze(bed: Testbed, roles: Roles) -> Iterator[None]:
 
 @contextmanager
 def cut_link(bed: Testbed, roles: Roles) -> Iterator[None]:
-    with firewall(bed.network(roles.victim), ["prerouting"], f"ip saddr {address(roles.peer)} drop"):
-        with firewall(bed.network(roles.peer), ["prerouting"], f"ip saddr {address(roles.victim)} drop"):
+    with firewall(bed.network(roles.victim), "prerouting", f"ip saddr {address(roles.peer)} drop"):
+        with firewall(bed.network(roles.peer), "prerouting", f"ip saddr {address(roles.victim)} drop"):
             yield
 
 

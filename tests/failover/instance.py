@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from clients import Client, Line, Route
+from lab import address, expect
 from testbed import API_ADDRESS, MASTERS, WORKER, Roles, Testbed, url
 
 SOCKET = re.compile(r":(\d+) +(?:\[::ffff:)?([\d.]+)\]?:(?:7001|443) .*?pid=(\d+).* bytes_received:(\d+)")
@@ -75,6 +76,10 @@ class Instance:
 
     def started(self) -> bool:
         return {line.activity for line in self.lines}.issuperset(self.client.activities)
+
+    def expect_all_masters(self) -> None:
+        missing = set(map(address, MASTERS)) - {connection.server for connection in self.received()}
+        expect(not missing or not self.running(), f"no connection to {', '.join(sorted(missing))}")
 
     def close(self) -> None:
         if self.running():

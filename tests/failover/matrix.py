@@ -42,6 +42,9 @@ class Round:
             instances = self._start(stack, roles, on_victim=False)
             with self.bed.steer(roles):
                 instances += self._start(stack, roles, on_victim=True)
+            for it in instances:
+                if it.client.connects_to_all:
+                    eventually(f"{it.client.name} to reconnect", it.expect_all_masters)
             before = {it: it.received() for it in instances}
             time.sleep(SAMPLE_SECONDS)
             used = {it: self._used_connections(it, before[it], roles) for it in instances}

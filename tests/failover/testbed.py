@@ -33,10 +33,10 @@ def url(master: str) -> str:
 
 
 @contextlib.contextmanager
-def firewall(network: Path, hooks: list[str], rule: str) -> Iterator[None]:
+def firewall(network: Path, hook: str, rule: str) -> Iterator[None]:
     nft = ["nsenter", f"--net={network}", "nft"]
-    chains = "".join(f"chain on_{hook} {{ type filter hook {hook} priority 0; {rule}; }}; " for hook in hooks)
-    subprocess.run([*nft, f"table ip test {{ {chains} }}"], check=True)
+    chain = f"chain on_{hook} {{ type filter hook {hook} priority 0; {rule}; }};"
+    subprocess.run([*nft, f"table ip test {{ {chain} }}"], check=True)
     try:
         yield
     finally:
@@ -127,11 +127,14 @@ class Testbed:
 
     @contextlib.contextmanager
     def steer(self, roles: Roles) -> Iterator[None]:
-        """Refuses the clients' new connections to any master but the victim."""
-        others = f"{address(roles.peer)}, {address(roles.bystander)}"
-        rule = f"ip daddr {{ {others} }} tcp dport 7001 tcp flags == syn reject with tcp reset"
-        with firewall(self.workstation, ["output"], rule):
-            with firewall(self.network(WORKER), ["output", "forward"], rule):
+        """Refuses the clients' new connections to any master but the victim.
+
+        The masters' machines refuse them, because a reset from the worker's firewall does not reach a pod.
+        """
+        clients = f"iifname != lo ip saddr != {{ {', '.join(map(address, MASTERS))} }}"
+        rule = f"{clients} tcp dport 7001 tcp flags == syn reject with tcp reset"
+        with firewall(self.network(roles.peer), "input", rule):
+            with firewall(self.network(roles.bystander), "input", rule):
                 yield
 
     def save_journals(self, directory: Path) -> None:
