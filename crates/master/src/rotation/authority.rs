@@ -9,7 +9,7 @@ use quorate_pki::{CertificateAuthority, fingerprint, split_bundle};
 use quorate_proto::v1::{self, CaPhase};
 use tokio::time::{Instant, sleep};
 
-use super::{Masters, retry, retry_on};
+use super::{Masters, addon, retry, retry_on};
 
 /// How long the first half waits for one more node, and the second for the last ones.
 const ROTATE_NODE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -147,6 +147,7 @@ async fn await_nodes(run: Run, all: Client) -> StepResult {
     for obstacle in progress.obstacles() {
         run.note(format!("Warning: {obstacle}"));
     }
+    addon::restart(&run, &all, &progress.next).await;
     Ok(())
 }
 
@@ -175,5 +176,7 @@ async fn check_finish(run: Run, all: Client) -> StepResult {
     for obstacle in obstacles {
         run.note(format!("Warning: finishing although {obstacle}"));
     }
+    // In case the first half has failed to, or was run by release 0.3.
+    addon::restart(&run, &all, &progress.next).await;
     adopt(&run, &progress)
 }

@@ -1,6 +1,7 @@
 //! The operations that involve every master: rotating the CA and the encryption key. Their steps are
 //! the masters' own gRPC methods, which the leader calls with its certificate.
 
+mod addon;
 mod authority;
 mod encryption;
 

@@ -25,6 +25,26 @@ pub(super) fn cases() -> Vec<Case> {
     ]
 }
 
+/// Last on its cluster, because it replaces every credential.
+pub(super) async fn traefik_follows_a_ca_rotation(cluster: Arc<TestCluster>) -> Result<()> {
+    install(&cluster).await?;
+    has(&cluster.quorate(&["ca", "rotate"]).await?.ok()?, &["the Traefik addon restarts"])?;
+    rollout(&cluster, "status").await?;
+    let finished = cluster.quorate(&["ca", "finish"]).await?.ok()?;
+    ensure!(!finished.contains("Traefik"), "it restarted twice: {finished}");
+    // Traefik's connections outlast the old CA, until their master restarts.
+    for master in ["m1", "m2", "m3"] {
+        cluster.kill(master).await?;
+        cluster.start_again(master)?;
+        cluster.wait_ready().await?;
+    }
+    cluster.apply(&ingress("later", json!({"rules": [rule("later.test", &[("/", "a")])]}))).await?;
+    for node in cluster.node_addresses(443)? {
+        expect(&cluster, node, "https://later.test/", &["--insecure"], "pod=a").await?;
+    }
+    Ok(())
+}
+
 /// Serves its name at `/`, `/shop/cart` and `/shopping`.
 const SERVER: &str = "mkdir -p /srv/shop && cd /srv && for file in index.html shop/cart shopping; \
                       do echo pod=$HOSTNAME >$file; done && exec httpd -f -p 8080 -h /srv";

@@ -15,6 +15,7 @@ use quorate_testkit::Options;
 use quorate_tests::cases;
 use quorate_tests::suite::{self, own_machines};
 
+use self::ingress::traefik_follows_a_ca_rotation;
 use crate::masters::in_cluster::pods_leave_a_frozen_master;
 
 #[test]
@@ -27,7 +28,11 @@ fn ingress() -> Result<()> {
     // Installed, because Traefik reaches the API over TLS, as its ServiceAccount.
     suite::run(
         Options { masters: 3, nodes: 2, installed: true, ..Options::default() },
-        [ingress::cases(), https::cases(), cases![pods_leave_a_frozen_master]],
+        [
+            ingress::cases(),
+            https::cases(),
+            cases![pods_leave_a_frozen_master, traefik_follows_a_ca_rotation],
+        ],
     )
 }
 
