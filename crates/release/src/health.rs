@@ -14,6 +14,7 @@ use serde_json::Value;
 use crate::object::{
     annotation, condition, int, is_job, is_terminating, key, kind, label, list, name, text, uid,
 };
+use crate::plan::is_applied;
 use crate::sharing;
 
 /// Why a service is not up.
@@ -64,9 +65,13 @@ impl<'a> Health<'a> {
             pods.iter().filter(|pod| test(pod)).count() as i64 >= desired
         };
         let completed = is_job && condition(stored, "Complete");
+        // A Service that the release drops is deleted only after the rollout.
+        let stays = |object: &Value| {
+            !is_applied(service) || service.supporting.iter().any(|one| key(one) == key(object))
+        };
         let mut problems: Vec<_> = objects
             .iter()
-            .filter(|object| kind(object) == "Service")
+            .filter(|object| kind(object) == "Service" && stays(object))
             .filter_map(port_problem)
             .collect();
         let has_addresses = problems.is_empty();

@@ -112,10 +112,12 @@ fn a_port_conflict_holds_up_a_ready_service() {
     let conflict =
         json!({"type": "quorate.dev/LoadBalancerReady", "status": "False", "message": "taken"});
     let body = json!({"spec": {"type": "LoadBalancer"}, "status": {"conditions": [conflict]}});
-    let objects =
-        deployment([pod("a", "ReplicaSet/new", ready()), of_web("Service", "s", None, body)]);
+    let published = of_web("Service", "web-published", None, body);
+    let objects = deployment([pod("a", "ReplicaSet/new", ready()), published]);
     let expected = (Severity::Stuck, "cannot publish its ports: taken".to_owned());
-    assert_eq!(worst(&workload(DEPLOYMENT), &objects), expected);
+    let web = workload("services: {web: {image: a, ports: ['80:80']}}");
+    assert_eq!(worst(&web, &objects), expected);
+    assert!(Health::of(&workload(DEPLOYMENT), &objects, &[]).ready, "the port was removed");
 }
 
 #[test]
