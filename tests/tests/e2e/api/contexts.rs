@@ -25,6 +25,13 @@ async fn context_selects_the_cluster() -> Result<()> {
     quorate(&[], &shutdown).await?.fails_with(&["remove --context"])?;
     let import = ["context", "import", "other", "/nonexistent"];
     quorate(&[], &import).await?.fails_with(&["user add --output-dir"])?;
+    let alice = home.path().join("alice").display().to_string();
+    quorate(&[], &["user", "add", "alice", "--role", "view", "--output-dir", &alice])
+        .await?
+        .ok()?;
+    let import = ["context", "import", "prod", &alice];
+    quorate(&[], &import).await?.fails_with(&["choose another name for alice"])?;
+    quorate(&[], &["context", "import", "prod", dir]).await?.ok()?;
     has(&quorate(&[], &get).await?.ok()?, &["kube-system"])?;
 
     quorate(&variable, &get).await?.fails_with(&["QUORATE_CLUSTER is /nonexistent"])?;

@@ -93,6 +93,16 @@ fn import(contexts: &Contexts, name: &str, from: &Path) -> Result<()> {
             from.display()
         )));
     }
+    let user = |file: &ClusterFile| Some(saved_cluster::certificate(file)?.subject.common_name);
+    let saved = contexts.load(name).ok().filter(|it| it.cluster_id == cluster.file.cluster_id);
+    if let Some((old, new)) = saved.as_ref().and_then(user).zip(user(&cluster.file))
+        && old != new
+    {
+        return Err(CliError::local(format!(
+            "context {name:?} has the credentials of the user {old}; choose another name for {new}, \
+             or run `quorate context rm {name}` first"
+        )));
+    }
     let directory = cluster.save(contexts, name)?;
     print::line(&format!("context {name:?} saved in {}", directory.display()))?;
     if !is_current(contexts, name) {
