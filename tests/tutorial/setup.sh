@@ -112,7 +112,7 @@ test_interruptions() {
     on 2 systemd-run --quiet --unit sampler -p StandardOutput=file:/root/commands \
         sh -c 'while sleep 0.3; do pgrep -af "quorate[ -]join"; done'
     check "setup is killed and repeated until it ends" repeat_interrupted . "--addon traefik" a b c
-    for name in inspect upload change-{install_packages-{a,b,c},init_cluster-a,join_cluster-{b,c}} add_user admin-{token-create,addon-install}; do
+    for name in inspect upload change-{install_packages-{a,b,c},init_cluster-a,join_cluster-{b,c}} add_user admin-{token-create,addon-install,rollout-status}; do
         check "it was killed before and during $name" ws "ls -d steps/{before,during}-$name"
     done
     check_cluster

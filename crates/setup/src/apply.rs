@@ -23,6 +23,8 @@ use crate::status::Status;
 const PARALLEL_INSTALLS: usize = 8;
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(1800);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(300);
+/// Less than the timeout of a query.
+const ADDON_TIMEOUT: &str = "--timeout=100s";
 /// `upgrade apply` allows a master and an agent five minutes each.
 const UPGRADE_TIMEOUT_PER_MACHINE: Duration = Duration::from_secs(660);
 
@@ -34,6 +36,7 @@ pub struct Changes<'a> {
     pub master: &'a Ssh,
     /// The name of the workstation's context.
     pub name: &'a str,
+    pub addon: Option<addon::Name>,
     pub progress: Progress,
 }
 
@@ -70,7 +73,7 @@ impl Changes<'_> {
         }
     }
 
-    pub async fn form_cluster(&mut self, addon: Option<addon::Name>) -> Result<()> {
+    pub async fn form_cluster(&mut self) -> Result<()> {
         let (steps, hosts, master) = (self.steps, self.hosts, self.master);
         if let Some(step) = steps.iter().find(|step| step.action == Action::Init) {
             self.run(step, master, "create the cluster", &["init_cluster"]).await?;
@@ -93,11 +96,28 @@ impl Changes<'_> {
             self.progress.note(output.trim());
             self.progress.step("Upgraded the cluster");
         }
-        if let Some(name) = addon.map(addon::Name::as_str) {
+        if let Some(name) = self.addon.map(addon::Name::as_str) {
             master.query("install the addon", &["admin", "addon", "install", name]).await?;
             self.progress.step(&format!("Installed the addon {name}"));
         }
         Ok(())
+    }
+
+    /// A certificate that is ordered before the proxy runs fails, and backs off.
+    async fn wait_for_addon(&mut self) {
+        let Some(name) = self.addon.map(addon::Name::as_str) else { return };
+        self.progress.waiting(&format!("waiting for the addon {name}"));
+        // This name also stands for the DaemonSet.
+        let workload = format!("deployment/{name}");
+        let call = ["admin", "rollout", "status", &workload, "-n", name, ADDON_TIMEOUT];
+        match self.master.query("wait for the addon", &call).await {
+            Ok(_) => self.progress.step(&format!("The addon {name} is ready")),
+            Err(error) => eprintln!(
+                "warning: {}\nSee `quorate get pods -n {name}`. If the nodes reach no registry, \
+                 `quorate image push -n {name}` its image.",
+                error.message()
+            ),
+        }
     }
 
     async fn wait_until_healthy(&mut self) -> Result<()> {
@@ -152,6 +172,7 @@ impl Changes<'_> {
             nodes.iter().all(|node| status.is_ready(&node.name) && passed(&node.name))
         })
         .await?;
+        self.wait_for_addon().await;
         // Only now, so that a failed run does not redirect the user's next command.
         Contexts::of_user().select(self.name)?;
         self.progress.step(&format!("Saved and selected the context {}", self.name));
@@ -161,6 +182,11 @@ impl Changes<'_> {
         }
         if let Err(error) = Box::pin(try_context(context, self.name)).await {
             eprintln!("warning: this workstation cannot use the cluster: {}", error.message());
+            eprintln!(
+                "If its credentials were refused, run `quorate context rm --force {}`, and repeat \
+                 this command.",
+                self.name
+            );
         }
         if is_older(context.hooks.version, version) {
             eprintln!(

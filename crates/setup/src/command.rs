@@ -123,11 +123,17 @@ impl Setup {
             return print::line("dry run: nothing was changed");
         }
         let master = steps.iter().position(|step| step.action == Action::Init).unwrap_or(master);
-        let mut changes =
-            Changes { steps: &steps, hosts: &hosts, master: &hosts[master], name: &name, progress };
+        let mut changes = Changes {
+            steps: &steps,
+            hosts: &hosts,
+            master: &hosts[master],
+            name: &name,
+            addon: self.addon,
+            progress,
+        };
         let applied = async {
             changes.install(&release, &packages).await?;
-            Box::pin(changes.form_cluster(self.addon)).await?;
+            Box::pin(changes.form_cluster()).await?;
             Box::pin(changes.finish(context, version)).await
         };
         Box::pin(applied).await.map_err(|error| match error {
