@@ -7,7 +7,7 @@ use quorate_proto::v1::cluster_client::ClusterClient;
 use tokio::time::timeout;
 use tonic::{Code, Request};
 
-use crate::error::{Outcome, classify};
+use crate::error::{CERTIFICATE_REJECTED, Outcome, classify};
 use crate::transport::call::{RetryPolicy, call};
 use crate::{Client, ClientError};
 
@@ -35,9 +35,10 @@ impl Client {
                 Ok(Ok(response)) => Ok(response.into_inner()),
                 Ok(Err(status)) => Err(match classify(status) {
                     Outcome::Final(error) | Outcome::Unavailable(error) => error,
-                    Outcome::NotSent(text)
-                    | Outcome::Rejected(text)
-                    | Outcome::Interrupted(text) => unavailable(text),
+                    Outcome::Rejected(text) => {
+                        ClientError::new(Code::Unavailable, CERTIFICATE_REJECTED, text)
+                    }
+                    Outcome::NotSent(text) | Outcome::Interrupted(text) => unavailable(text),
                 }),
                 Err(_) => Err(unavailable("request timed out".to_owned())),
             };

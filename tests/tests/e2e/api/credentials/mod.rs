@@ -103,6 +103,10 @@ async fn revoked_expired_and_foreign_credentials_open_nothing() -> Result<()> {
         ensure!(opened.is_empty(), "{name} opens {opened:#?}");
     }
     println!("{} credentials opened none of {} endpoints", invalid.len(), all.len());
+    let jane = cluster.dir().join("jane").display().to_string();
+    let status = cluster.quorate(&["status", "--cluster", &jane]).await?;
+    ensure!(status.stdout.contains("[ClusterNotObserved]"), "{}", status.stdout);
+    ensure!(!status.stdout.contains("[NoQuorum]"), "{}", status.stdout);
     cluster.wait_exited("m3").await?;
     let node = cluster.quorate(&["get", "node", "n1"]).await?;
     node.fails_with(&["not found"]).map(drop)

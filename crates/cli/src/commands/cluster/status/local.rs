@@ -3,11 +3,14 @@
 
 use std::path::Path;
 
-use quorate_client::ClusterFile;
-use quorate_health::control_plane::codes::{BACKUPS_ONLY_ON_MASTERS, MASTER_DOWN, NO_QUORUM};
+use quorate_client::{ClientError, ClusterFile, Code};
+use quorate_health::control_plane::codes::{
+    BACKUPS_ONLY_ON_MASTERS, CLUSTER_NOT_OBSERVED, MASTER_DOWN, NO_QUORUM,
+};
 use quorate_health::nodes::codes::NODE_NOT_READY;
-use quorate_health::{Finding, Severity, Subject, Verdict};
+use quorate_health::{Finding, Health, Severity, Subject, Verdict};
 
+use super::masters::MasterResponse;
 use super::report::{Master, Node, UNREGISTERED};
 
 /// Adds the failures in this machine's `own` verdict that the masters cannot see, such as a closed
@@ -30,6 +33,35 @@ pub fn combine(mut served: Verdict, own: Verdict) -> Verdict {
     });
     served.extend(failures);
     served
+}
+
+/// A master that fails to authenticate this client is running. If no other master responds, the
+/// quorum is unknown rather than lost, and the remedy for a lost one would destroy data.
+pub fn account_for_refusals(verdict: &mut Verdict, members: &[MasterResponse]) {
+    let refusals: Vec<_> =
+        members.iter().filter_map(|one| Some((&one.entry.name, refusal(one)?))).collect();
+    let Some((name, error)) = refusals.first() else { return };
+    if members.iter().any(|master| master.answer.is_ok()) {
+        return;
+    }
+    verdict.findings.retain(|finding| {
+        let has_refused = refusals.iter().any(|(name, _)| **name == finding.subject.name);
+        !(finding.is(&NO_QUORUM) || finding.is(&MASTER_DOWN) && has_refused)
+    });
+    let why = error.message.lines().next().unwrap_or_default();
+    let cause =
+        format!("the state of the masters is unknown: authentication with {name} failed ({why})");
+    let finding = CLUSTER_NOT_OBSERVED.finding(Subject::cluster(), cause).with_remedy(
+        "run `quorate status` on a master, or ask an administrator for new credentials (`quorate \
+         user add`)",
+    );
+    verdict.extend([finding]);
+    verdict.health = Health::Unknown;
+}
+
+fn refusal(master: &MasterResponse) -> Option<&ClientError> {
+    let error = master.answer.as_ref().err()?;
+    (error.code == Code::Unauthenticated || error.is_certificate_rejected()).then_some(error)
 }
 
 /// The agents in the cluster file that have no Node.

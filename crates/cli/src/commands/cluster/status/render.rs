@@ -1,5 +1,6 @@
 //! Text rendering of the status report.
 
+use quorate_health::Health;
 use quorate_objects::time;
 
 use super::backups::{self, REPORTS_OPERATIONS};
@@ -18,6 +19,7 @@ pub fn render(report: &Report) -> String {
     let id = if report.cluster_id.is_empty() { "unknown" } else { &report.cluster_id };
     line(&format!("Cluster {id}: {}", report.verdict.health.name()));
     let leader = match report.leader.as_str() {
+        "" if report.verdict.health == Health::Unknown => "unknown".to_owned(),
         "" => "none".to_owned(),
         name if report.quorum => format!("{name} (term {})", report.term),
         name => format!("none ({name} was elected in term {}, but has no quorum)", report.term),

@@ -35,7 +35,7 @@ pub struct Report {
     pub term: u64,
     /// Does a majority of masters answer, with a leader among them that can reach a quorum?
     pub quorum: bool,
-    /// "healthy", "degraded" or "unavailable". An unknown health is "degraded".
+    /// "healthy", "degraded" or "unavailable". An unknown health is one of the last two, by `quorum`.
     pub health: &'static str,
     /// How many more masters may die. Learners do not count.
     pub tolerance: usize,
@@ -241,6 +241,7 @@ pub fn build(
     if quorum && listed.is_some() {
         verdict.extend(local::unregistered(&nodes));
     }
+    local::account_for_refusals(&mut verdict, members);
     local::adapt(&mut verdict.findings, dir, &masters, &nodes);
     let (mut problems, mut warnings) = (Vec::new(), Vec::new());
     for line in lines(&verdict.findings) {
@@ -250,7 +251,11 @@ pub fn build(
             warnings.push(line.text);
         }
     }
-    let health = if verdict.health == Health::Unknown { Health::Degraded } else { verdict.health };
+    let health = match verdict.health {
+        Health::Unknown if quorum => Health::Degraded,
+        Health::Unknown => Health::Unavailable,
+        known => known,
+    };
     let uploads = answers.iter().filter_map(|answer| answer.last_uploaded_backup);
     let api_address = seen
         .api_address

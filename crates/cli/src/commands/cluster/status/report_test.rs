@@ -257,6 +257,25 @@ fn all_dead() {
 }
 
 #[test]
+fn refused_credentials_are_no_lost_quorum() {
+    let revoked = ClientError::new(Code::Unauthenticated, "Unauthorized", "revoked\nCopy");
+    let untrusted = ClientError::new(Code::Unavailable, "CertificateRejected", "untrusted");
+    for (error, why) in [(revoked, "(revoked)"), (untrusted, "(untrusted)")] {
+        let refusing = |name| master(name, Err(error.clone()));
+        let r = report(vec![refusing("m1"), refusing("m2"), dead("m3")]);
+        assert_eq!((r.health, r.quorum, r.verdict.health), ("unavailable", false, Health::Unknown));
+        assert_eq!(r.problems.len(), 2, "{:?}", r.problems);
+        assert!(r.problems[0].starts_with("m3 is unreachable"), "{:?}", r.problems);
+        assert!(r.problems[1].contains(why), "{:?}", r.problems);
+        assert!(render(&r).starts_with("Cluster unknown: unknown\nLeader:    unknown\n"));
+
+        // The masters that accept the credentials speak for the cluster.
+        let r = report(vec![refusing("m1"), dead("m2"), alive("m3", "follower")]);
+        assert!(r.problems[0].starts_with("no quorum"), "{:?}", r.problems);
+    }
+}
+
+#[test]
 fn a_majority_without_leader_has_no_quorum() {
     let r = report(vec![alive("m1", "candidate"), alive("m2", "follower"), dead("m3")]);
     assert!(!r.quorum);
