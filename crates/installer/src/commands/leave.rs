@@ -189,8 +189,9 @@ impl Leave {
             return Ok(());
         }
         eprintln!(
-            "warning: the data of these PVCs stays on this machine, and their pods will not run. To \
-             keep them running, use `quorate leave --move-volumes-to NODE`, or on a master:"
+            "warning: the data of these PVCs stays on this machine, and their pods will not run \
+             until it joins again as {name}. To move them before it leaves, use `quorate leave \
+             --move-volumes-to NODE`, or on a master:"
         );
         for (namespace, names) in claims {
             let names = Vec::from_iter(names).join(" ");
@@ -200,6 +201,8 @@ impl Leave {
         if io::stderr().is_terminal() {
             eprintln!("Going on in {} s; press Ctrl-C to move them first.", OFFER_TIME.as_secs());
             sleep(OFFER_TIME).await;
+        } else {
+            eprintln!("Going on without moving them. To move them later, join the machine again.");
         }
         Ok(())
     }
