@@ -165,6 +165,15 @@ copies_key_in_use() {
         on 2 cp machine.env $settings
 }
 
+spares_imported_context() {
+    on 2 quorate user add ann --role view --output-dir /srv/shared/ann &&
+        ws 'quorate context import ann /srv/shared/ann && quorate context use ann' &&
+        setup b &&
+        prints '^main$' ws 'quorate context show' &&
+        setup_fails 'imported for another user' b --name ann &&
+        ws "test ! -e ${key_copy/main/ann} && quorate context rm --force ann"
+}
+
 add_machine() {
     check "m4 boots" new_machine 4
     check "alone, it is refused" setup_fails 'also name one of its masters' d
@@ -213,6 +222,7 @@ test_changes() {
     check "a second workstation gets credentials" on $workstation env HOME=/root/second \
         sh -ec "quorate setup b; quorate get nodes; cmp $key_copy second/$key_copy"
     check "and the key file that the master's options name" copies_key_in_use
+    check "a context that was imported for another user is left alone" spares_imported_context
     for n in "${nodes[@]}"; do on "$n" systemctl stop quorate-master; done
     check "stopped masters are started" setup a b c
     before=$(identity)

@@ -1,17 +1,19 @@
 //! The workstation's context for the cluster: its name, a user's certificate, and the encryption keys.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use quorate_cli::error::{CliError, Result};
-use quorate_cli::saved_cluster::{self, SavedCluster};
+use quorate_cli::saved_cluster::SavedCluster;
 use quorate_client::{ClusterFile, Contexts};
-use quorate_pki::{Tls, issuer_in};
+use quorate_pki::{MASTERS, Tls, issuer_in};
 use serde_json::json;
 
 use crate::ssh::Ssh;
 use crate::status::Status;
 
 const DEFAULT_NAME: &str = "main";
+const SUFFIX_BYTES: usize = 3;
 
 /// The name of the context for `cluster`, or for a new cluster. `selected` says whether
 /// QUORATE_CLUSTER is set.
@@ -19,7 +21,7 @@ pub fn context_name(given: Option<&str>, cluster: Option<&str>, selected: bool) 
     let contexts = Contexts::of_user();
     if given.is_none()
         && let Some(cluster) = cluster
-        && let Some(name) = saved_cluster::name_of(&contexts, cluster)?
+        && let Some(name) = own_context(&contexts, cluster)
     {
         return Ok(name);
     }
@@ -45,8 +47,31 @@ pub fn context_name(given: Option<&str>, cluster: Option<&str>, selected: bool) 
                 "the context {name} is another cluster: pass an unused --name for this one"
             )))
         }
+        Some(_) if is_taken && is_of_another_user(&contexts.load(name)?) => {
+            Err(CliError::local(format!(
+                "the context {name} was imported for another user, and must not receive the \
+                 encryption key: pass an unused --name"
+            )))
+        }
         _ => Ok(name.to_owned()),
     }
+}
+
+/// A context of `cluster` that setup may update, preferably the current one.
+fn own_context(contexts: &Contexts, cluster: &str) -> Option<String> {
+    let entries = std::fs::read_dir(contexts.root()).into_iter().flatten().flatten();
+    let names: BTreeSet<_> = entries.filter_map(|it| it.file_name().into_string().ok()).collect();
+    contexts.current().into_iter().chain(names).find(|name| {
+        contexts.load(name).is_ok_and(|it| it.cluster_id == cluster && !is_of_another_user(&it))
+    })
+}
+
+/// Whether the certificate is neither the cluster's administrator's nor of a [`user_name`].
+fn is_of_another_user(file: &ClusterFile) -> bool {
+    let Some(info) = file.tls().ok().flatten().and_then(|tls| tls.info()) else { return false };
+    let suffix = info.subject.common_name.rsplit_once('-').and_then(|(_, it)| hex::decode(it).ok());
+    !info.subject.organisations.iter().any(|group| group == MASTERS)
+        && suffix.is_none_or(|bytes| bytes.len() != SUFFIX_BYTES)
 }
 
 /// Saves the context. Returns the copy of the encryption keys, if the master has a key file.
@@ -82,6 +107,6 @@ pub async fn save(name: &str, master: &Ssh, status: &Status) -> Result<Option<Pa
 fn user_name() -> String {
     let login = std::env::var("USER").unwrap_or_default();
     let login: String = login.chars().filter(char::is_ascii_alphanumeric).take(32).collect();
-    let suffix = hex::encode(&uuid::Uuid::new_v4().as_bytes()[..3]);
+    let suffix = hex::encode(&uuid::Uuid::new_v4().as_bytes()[..SUFFIX_BYTES]);
     format!("{}-{suffix}", if login.is_empty() { "user" } else { &login })
 }
