@@ -27,6 +27,8 @@ use crate::machine::{
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long a person has to interrupt the command before PVCs are left behind.
 const OFFER_TIME: Duration = Duration::from_secs(10);
+const JOIN_AGAIN: &str =
+    "first add this machine again under its name, with `quorate setup` or `quorate join`";
 /// A file in the data directory of an agent that has mounted a CSI volume.
 const CSI_LEDGER: &str = "csi.json";
 const SYNC_TIMEOUT: Duration = Duration::from_secs(120);
@@ -60,6 +62,11 @@ impl Leave {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let Some(installed) = self.directories.installed()? else {
             print::line("this machine belongs to no cluster; nothing to do")?;
+            if self.move_volumes_to.is_some() {
+                eprintln!(
+                    "warning: nothing was moved. If PVCs have their data here, {JOIN_AGAIN}."
+                );
+            }
             return Ok(ExitCode::SUCCESS);
         };
         let machine = &installed.machine;
@@ -202,7 +209,7 @@ impl Leave {
             eprintln!("Going on in {} s; press Ctrl-C to move them first.", OFFER_TIME.as_secs());
             sleep(OFFER_TIME).await;
         } else {
-            eprintln!("Going on without moving them. To move them later, join the machine again.");
+            eprintln!("Going on without moving them. To move them later, {JOIN_AGAIN}.");
         }
         Ok(())
     }
