@@ -196,9 +196,15 @@ for platform in "${platforms[@]}"; do
     if wanted client; then pack_client; fi
     if has_server; then
         stage_server
+        # Each compressor uses one core.
+        packers=() failed=
         for format in deb dbgsym rpm tarball image; do
-            if wanted $format; then "pack_$format"; fi
+            wanted $format || continue
+            "pack_$format" &
+            packers+=($!)
         done
+        for packer in "${packers[@]}"; do wait "$packer" || failed=1; done
+        [ -z "$failed" ] || die "failed to pack $platform"
     fi
     rm -rf "$stage"
 done
