@@ -91,7 +91,7 @@ stage_server() {
 stage_package() { # stage_package ROOT UNIT_DIR
     local unit
     mkdir -p "$1/$2"
-    cp -al "$stage/usr" "$1/"
+    cp -a "$stage/usr" "$1/"
     for unit in deploy/quorate-*.service; do
         sed 's|/usr/local/bin/|/usr/bin/|' "$unit" >"$1/$2/${unit##*/}"
     done
@@ -147,7 +147,7 @@ pack_rpm() {
 
 pack_tarball() {
     local name=quorate-$version-$platform
-    cp -al "$stage/usr" "$stage/$name"
+    cp -a "$stage/usr" "$stage/$name"
     # Not where systemd looks: in /usr/local they would override a package's units.
     install -D -m 644 -t "$stage/$name/share/quorate/systemd" deploy/quorate-*.service
     archive "$name" | xz "-$xz_level" >"$out/$name.tar.xz"
