@@ -135,12 +135,6 @@ pub fn names(contexts: &Contexts) -> Result<Vec<String>> {
     Ok(names)
 }
 
-/// The first context of a cluster.
-pub fn name_of(contexts: &Contexts, cluster_id: &str) -> Result<Option<String>> {
-    let is_it = |name: &String| contexts.load(name).is_ok_and(|it| it.cluster_id == cluster_id);
-    Ok(names(contexts)?.into_iter().find(is_it))
-}
-
 /// Deletes a context's credentials, and returns where its other files are now, if it had any.
 pub fn remove(contexts: &Contexts, name: &str) -> Result<Option<PathBuf>> {
     let directory = contexts.directory(name)?;

@@ -31,7 +31,6 @@ fn saved_files_are_private() {
         assert_eq!(directory.join(file).metadata().unwrap().permissions().mode() & 0o077, 0);
     }
     assert_eq!(contexts.load("prod").unwrap().urls(), ["https://127.0.0.1:1"]);
-    assert_eq!(name_of(&contexts, "a").unwrap().as_deref(), Some("prod"));
     assert_eq!(contexts.current().unwrap(), Contexts::DEFAULT);
 }
 
