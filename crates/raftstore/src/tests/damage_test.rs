@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use quorate_store::{Consistency, RangeRequest, Store, StoreError};
 
-use crate::disk::identity::Identity;
 use crate::tests::accidents_test::{copy, write};
 use crate::tests::cluster_test::{Cluster, until};
 use crate::{FindBackup, Options, RaftStore, failpoint};
@@ -73,7 +72,8 @@ impl Cluster {
         until("all are idle", async || {
             let is_idle = |i: &usize| {
                 let (store, first) = (self.store(*i), self.store(self.alive()[0]));
-                let identity = Identity::read(&self.data_dir(*i)).unwrap().unwrap();
+                // Unlike a read of the directory, this changes only once both files are written.
+                let identity = store.identity.lock().clone();
                 let stored =
                     crate::log::StoredLog::verify(&self.data_dir(*i).join("log"), &mut drop);
                 store.state.machine.instances().unwrap().len() == identity.peers.len() + 1
