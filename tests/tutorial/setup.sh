@@ -165,13 +165,17 @@ copies_key_in_use() {
         on 2 cp machine.env $settings
 }
 
+# The user's name looks like one that setup generates.
 spares_imported_context() {
-    on 2 quorate user add ann --role view --output-dir /srv/shared/ann &&
+    local copy=${key_copy/main/ann}
+    on 2 quorate user add ann-abc123 --role view --output-dir /srv/shared/ann &&
         ws 'quorate context import ann /srv/shared/ann && quorate context use ann' &&
         setup b &&
         prints '^main$' ws 'quorate context show' &&
         setup_fails 'imported for another user' b --name ann &&
-        ws "test ! -e ${key_copy/main/ann} && quorate context rm --force ann"
+        ws "echo damaged >${copy%/*}/admin.crt" &&
+        setup_fails 'or is damaged' b --name ann &&
+        ws "test ! -e $copy && quorate context rm --force ann"
 }
 
 add_machine() {

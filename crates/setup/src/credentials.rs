@@ -13,6 +13,7 @@ use crate::ssh::Ssh;
 use crate::status::Status;
 
 const DEFAULT_NAME: &str = "main";
+const KEY_COPY: &str = "pki/encryption.key";
 const SUFFIX_BYTES: usize = 3;
 
 /// The name of the context for `cluster`, or for a new cluster. `selected` says whether
@@ -47,12 +48,10 @@ pub fn context_name(given: Option<&str>, cluster: Option<&str>, selected: bool) 
                 "the context {name} is another cluster: pass an unused --name for this one"
             )))
         }
-        Some(_) if is_taken && is_of_another_user(&contexts.load(name)?) => {
-            Err(CliError::local(format!(
-                "the context {name} was imported for another user, and must not receive the \
-                 encryption key: pass an unused --name"
-            )))
-        }
+        Some(_) if is_taken && !is_own(&contexts.load(name)?) => Err(CliError::local(format!(
+            "the context {name} was imported for another user or is damaged, and must not \
+                 receive the encryption key: pass an unused --name"
+        ))),
         _ => Ok(name.to_owned()),
     }
 }
@@ -61,17 +60,24 @@ pub fn context_name(given: Option<&str>, cluster: Option<&str>, selected: bool) 
 fn own_context(contexts: &Contexts, cluster: &str) -> Option<String> {
     let entries = std::fs::read_dir(contexts.root()).into_iter().flatten().flatten();
     let names: BTreeSet<_> = entries.filter_map(|it| it.file_name().into_string().ok()).collect();
-    contexts.current().into_iter().chain(names).find(|name| {
-        contexts.load(name).is_ok_and(|it| it.cluster_id == cluster && !is_of_another_user(&it))
-    })
+    contexts
+        .current()
+        .into_iter()
+        .chain(names)
+        .find(|name| contexts.load(name).is_ok_and(|it| it.cluster_id == cluster && is_own(&it)))
 }
 
-/// Whether the certificate is neither the cluster's administrator's nor of a [`user_name`].
-fn is_of_another_user(file: &ClusterFile) -> bool {
-    let Some(info) = file.tls().ok().flatten().and_then(|tls| tls.info()) else { return false };
-    let suffix = info.subject.common_name.rsplit_once('-').and_then(|(_, it)| hex::decode(it).ok());
-    !info.subject.organisations.iter().any(|group| group == MASTERS)
-        && suffix.is_none_or(|bytes| bytes.len() != SUFFIX_BYTES)
+/// Whether the certificate is the cluster's administrator's or of a [`user_name`]. If it cannot be
+/// read, or is of another login, the context must hold the encryption key already.
+fn is_own(file: &ClusterFile) -> bool {
+    let has_key = file.folder.join(KEY_COPY).exists();
+    let Some(info) = file.tls().ok().flatten().and_then(|tls| tls.info()) else { return has_key };
+    let is_generated = |(prefix, suffix): (&str, &str)| {
+        hex::decode(suffix).is_ok_and(|bytes| bytes.len() == SUFFIX_BYTES)
+            && (has_key || prefix == login())
+    };
+    info.subject.organisations.iter().any(|group| group == MASTERS)
+        || info.subject.common_name.rsplit_once('-').is_some_and(is_generated)
 }
 
 /// Saves the context. Returns the copy of the encryption keys, if the master has a key file.
@@ -100,13 +106,16 @@ pub async fn save(name: &str, master: &Ssh, status: &Status) -> Result<Option<Pa
         encryption_keys: has_keys.then_some(keys),
     };
     let directory = cluster.save(&contexts, name)?;
-    Ok(has_keys.then(|| directory.join("pki/encryption.key")))
+    Ok(has_keys.then(|| directory.join(KEY_COPY)))
 }
 
 /// With a random suffix, because `user add` would make an existing user an administrator.
 fn user_name() -> String {
+    format!("{}-{}", login(), hex::encode(&uuid::Uuid::new_v4().as_bytes()[..SUFFIX_BYTES]))
+}
+
+fn login() -> String {
     let login = std::env::var("USER").unwrap_or_default();
     let login: String = login.chars().filter(char::is_ascii_alphanumeric).take(32).collect();
-    let suffix = hex::encode(&uuid::Uuid::new_v4().as_bytes()[..SUFFIX_BYTES]);
-    format!("{}-{suffix}", if login.is_empty() { "user" } else { &login })
+    if login.is_empty() { "user".to_owned() } else { login }
 }
