@@ -1,4 +1,6 @@
 use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
 use std::os::unix::fs::PermissionsExt as _;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -245,4 +247,37 @@ async fn a_follower_uploads_once_it_leads() {
     tokio::time::timeout(Duration::from_secs(60), uploaded).await.unwrap();
     cancel.cancel();
     task.await.unwrap();
+}
+
+/// A bucket on a server that refuses the first request.
+fn bucket_with_wrong_key() -> Bucket {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let endpoint = format!("http://{}", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        let (mut stream, _) = listener.accept().unwrap();
+        BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+        let body = "<?xml version=\"1.0\"?>\n<Error><Code>InvalidAccessKeyId</Code>\
+                    <Message>No such key.</Message><RequestId>1</RequestId></Error>";
+        write!(stream, "HTTP/1.1 403 Forbidden\r\ncontent-length: {}\r\n\r\n{body}", body.len())
+    });
+    let variables = [
+        ("AWS_ACCESS_KEY_ID", "id"),
+        ("AWS_SECRET_ACCESS_KEY", "hunter2"),
+        ("AWS_ENDPOINT_URL", &endpoint),
+        ("AWS_ALLOW_HTTP", "true"),
+    ];
+    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    Bucket::configure("s3://bucket/prefix", variables).unwrap()
+}
+
+#[tokio::test]
+async fn a_manual_backup_tests_a_followers_key() {
+    let fixture = Fixture::new();
+    fixture.store.step_down();
+    let made = fixture.start(fixture.with_bucket()).create_and_upload().await.unwrap();
+    assert_eq!((&*made.uploaded_url, &*made.s3_error), ("", ""));
+
+    let options = BackupOptions { bucket: Some(bucket_with_wrong_key()), ..fixture.options() };
+    let error = fixture.start(options).create_and_upload().await.unwrap().s3_error;
+    assert!(error.contains("s3://bucket/prefix: No such key (InvalidAccessKeyId);"), "{error}");
 }

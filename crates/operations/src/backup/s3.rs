@@ -205,6 +205,7 @@ impl Bucket {
         for secret in &self.secrets {
             text = text.replace(secret.as_str(), "[redacted]");
         }
+        let text = summarize_xml(&text).unwrap_or(text);
         let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let reason: String = line.chars().take(MAX_ERROR_CHARS).collect();
         let remedy = "check the bucket, its permissions and the AWS_* variables";
@@ -214,6 +215,15 @@ impl Bucket {
     fn path_of(&self, name: &str) -> ObjectPath {
         self.prefix.clone().join(name)
     }
+}
+
+/// The code and the message of the S3 error document in `text`.
+fn summarize_xml(text: &str) -> Option<String> {
+    let element = |name: &str| {
+        let (_, rest) = text.split_once(&format!("<{name}>"))?;
+        Some(rest.split_once('<')?.0)
+    };
+    Some(format!("{} ({})", element("Message")?.trim_end_matches('.'), element("Code")?))
 }
 
 fn unreadable(path: &Path, error: &std::io::Error) -> String {

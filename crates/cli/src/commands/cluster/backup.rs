@@ -122,36 +122,49 @@ async fn list_on(
 async fn now(context: &Context) -> Result<()> {
     let masters = context.client()?.members().await?;
     let (options, mut problems) = (client_options(context)?, Vec::new());
+    let (mut any_has_url, mut is_uploaded) = (false, false);
     for master in masters {
         let name = &master.name;
-        let created = match create_on(&options, &master).await {
-            Ok(created) => created,
+        let (status, created) = match create_on(&options, &master).await {
+            Ok(answers) => answers,
             Err(error) => {
                 let remedy = super::members::standby_remedy(&master);
                 problems.push(format!("{name}: {error}{remedy}"));
                 continue;
             }
         };
+        any_has_url |= status.last_uploaded_backup.is_some();
         let backup = created.backup.unwrap_or_default();
         let (revision, size) = (backup.revision, bytes(backup.bytes));
         print::line(&format!("{name}: revision {revision}, {size}, in {}", backup.location))?;
         if !created.uploaded_url.is_empty() {
+            is_uploaded = true;
             print::line(&format!("{name}: uploaded to {}", created.uploaded_url))?;
         }
         if !created.s3_error.is_empty() {
-            problems.push(format!("{name} failed to upload its backup: {}", created.s3_error));
+            problems.push(format!("{name} cannot upload its backups: {}", created.s3_error));
         }
     }
-    if problems.is_empty() { Ok(()) } else { Err(CliError::local(problems.join("\n  "))) }
+    if !problems.is_empty() {
+        return Err(CliError::local(problems.join("\n  ")));
+    }
+    if any_has_url && !is_uploaded {
+        eprintln!(
+            "Warning: no backup was uploaded, because the leader has no --backup-url or has \
+             changed. See `quorate status`, then run this command again."
+        );
+    }
+    Ok(())
 }
 
 async fn create_on(
     options: &ClientOptions,
     master: &v1::Member,
-) -> Result<v1::CreateBackupResponse, RequestError> {
+) -> Result<(v1::StatusResponse, v1::CreateBackupResponse), RequestError> {
     // The long timeout is for the work, not for a master that is unreachable.
-    client_of(options, master, options.timeout)?.status().await.map_err(explain)?;
-    client_of(options, master, CREATE_TIMEOUT)?.create_backup().await.map_err(explain)
+    let status = client_of(options, master, options.timeout)?.status().await.map_err(explain)?;
+    let created = client_of(options, master, CREATE_TIMEOUT)?.create_backup().await;
+    Ok((status, created.map_err(explain)?))
 }
 
 fn client_options(context: &Context) -> Result<ClientOptions> {
