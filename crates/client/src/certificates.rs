@@ -10,8 +10,8 @@ pub(crate) const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 /// Begins the description of every handshake that failed because of a certificate.
 const REJECTED: &str = "certificate rejected: ";
 /// What to do about a client certificate that is expired, revoked or untrusted.
-pub(crate) const REMEDY: &str = "Copy the current ca.crt, admin.crt and admin.key from \
-    /etc/quorate/pki on a master, or ask an administrator for new credentials (`quorate user add`).";
+pub(crate) const REMEDY: &str = "Ask an administrator for new credentials (`quorate user add`). \
+    Administrators find the current ca.crt, admin.crt and admin.key in /etc/quorate/pki on a master.";
 
 /// The certificates of a connection pool.
 pub(crate) struct Certificates {

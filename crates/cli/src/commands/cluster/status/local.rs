@@ -59,7 +59,7 @@ pub fn account_for_refusals(verdict: &mut Verdict, members: &[MasterResponse]) {
     verdict.health = Health::Unknown;
 }
 
-fn refusal(master: &MasterResponse) -> Option<&ClientError> {
+pub fn refusal(master: &MasterResponse) -> Option<&ClientError> {
     let error = master.answer.as_ref().err()?;
     (error.code == Code::Unauthenticated || error.is_certificate_rejected()).then_some(error)
 }

@@ -99,7 +99,9 @@ fn findings(report: &Report) -> String {
 fn master_count(report: &Report) -> String {
     if report.masters.iter().all(|master| !master.reachable) {
         // Only masters know the membership; the file may predate later joins.
-        return format!("none reachable (the cluster file lists {})", report.masters.len());
+        let is_refused = report.masters.iter().any(|master| master.is_unauthenticated);
+        let state = if is_refused { "authentication failed" } else { "none reachable" };
+        return format!("{state} (the cluster file lists {})", report.masters.len());
     }
     let voters = report.masters.iter().filter(|master| !master.learner);
     let total = voters.clone().count();
@@ -146,6 +148,7 @@ fn tolerance(report: &Report) -> String {
 
 fn master(master: &Master, quorum: bool) -> Vec<String> {
     let role = match master.role.as_str() {
+        _ if master.is_unauthenticated => "unknown",
         _ if !master.reachable => "unreachable",
         "leader" if !quorum => "no-quorum",
         "learner" if master.standby => "standby",
@@ -210,5 +213,7 @@ mod tests {
         let masters = vec![master(true, false), Master { standby: true, ..master(false, true) }];
         assert_eq!(count(masters), "1 of 1 reachable, plus 1 standby (1 unreachable)");
         assert_eq!(count(vec![master(false, false)]), "none reachable (the cluster file lists 1)");
+        let refusing = Master { is_unauthenticated: true, ..master(false, false) };
+        assert_eq!(count(vec![refusing]), "authentication failed (the cluster file lists 1)");
     }
 }

@@ -118,6 +118,9 @@ pub struct Master {
     /// Whether it refuses the caller's certificate as revoked.
     #[serde(skip)]
     pub rejects_as_revoked: bool,
+    /// Whether it runs, but authentication with it has failed.
+    #[serde(skip)]
+    pub is_unauthenticated: bool,
     /// The masters that do not answer this one.
     pub unreachable_peers: Vec<String>,
     /// Its release; empty when it does not answer.
@@ -174,6 +177,7 @@ impl Master {
             serving: judged.serving,
             error: judged.error,
             rejects_as_revoked: failed.is_some_and(is_revoked),
+            is_unauthenticated: local::refusal(master).is_some(),
             unreachable_peers: judged.unreachable_peers,
             version: status.map(|s| s.version.clone()).unwrap_or_default(),
             newest_cluster_version: status.map_or(0, |s| s.newest_cluster_version.max(1)),
