@@ -123,7 +123,7 @@ pub static VOLUME_UNAVAILABLE: Code = Code {
     section: Section::Applications,
     severity: Severity::Critical,
     meaning: "The only node with a PVC's data is not ready, or was deleted.",
-    remedy: "start that node, or restore the PVC on another",
+    remedy: "start that node or join its machine again, or restore the PVC on another",
 };
 
 pub static VOLUME_ATTACHMENT_STUCK: Code = Code {
