@@ -31,6 +31,7 @@ quickstart() {
     follow "Create the cluster"
     check "the cluster is healthy" shows 'is healthy, has 3 node.*1 of its 3 master'
     check "the proxy is ready" shows 'The addon traefik is ready'
+    check "setup warns that the lab has no restic" shows 'm3: warning: restic is not installed'
     follow "Turn on HTTPS"
     check "compose.yaml is written" write_file compose.yaml
     follow "Serve a page"

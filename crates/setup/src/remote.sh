@@ -183,15 +183,21 @@ install_packages() { # install_packages [NAME]
 
 start_units() { units | xargs systemctl enable --now --no-block; }
 
+warn_without_restic() { has restic || echo 'warning: restic is not installed; volume backups and restores need it'; }
+
 # The master of an earlier `init` may have bootstrapped the cluster since the inspection.
 init_cluster() {
+    warn_without_restic
     touch $own_init
     sync --file-system $own_init
     if [ -e $config/machine.env ] && ! is_founding; then start_units; else quorate init "$@"; fi
     rm $own_init
 }
 
-join_cluster() { printf '%s' "$1" | quorate join - "${@:2}"; } # join_cluster TOKEN FLAG...
+join_cluster() { # join_cluster TOKEN FLAG...
+    warn_without_restic
+    printf '%s' "$1" | quorate join - "${@:2}"
+}
 
 # Without a quorum, `status` fails after it has printed its report.
 status() {
