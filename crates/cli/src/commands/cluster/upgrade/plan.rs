@@ -98,7 +98,11 @@ impl Plan {
         let wait = |advice: String| (Step::Wait, Vec::new(), advice);
         let target = &self.target_version;
         if !report.quorum {
-            return wait("restart nothing: the cluster has no quorum; see `quorate status`".into());
+            let why = match report.masters.iter().any(|master| master.is_unauthenticated) {
+                true => "authentication with the masters failed",
+                false => "the cluster has no quorum",
+            };
+            return wait(format!("restart nothing: {why}; see `quorate status`"));
         }
         if let Some(newer) = self.masters.iter().find(|master| is_older(target, &master.version)) {
             let Component { name, version, .. } = newer;

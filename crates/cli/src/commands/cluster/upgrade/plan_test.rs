@@ -99,3 +99,11 @@ fn a_dead_standby_has_a_remedy() {
     report.masters[3].standby = true;
     assert!(Plan::new(&report, NEW).advice.contains("members remove m4"));
 }
+
+#[test]
+fn refused_credentials_are_not_a_lost_quorum() {
+    let mut report = cluster(&["", "", ""]);
+    assert!(Plan::new(&report, NEW).advice.contains("no quorum"));
+    report.masters[1].is_unauthenticated = true;
+    assert!(Plan::new(&report, NEW).advice.contains("authentication"));
+}
