@@ -207,7 +207,7 @@ pub static BACKUP_UPLOAD_FAILING: Code = Code {
     name: "BackupUploadFailing",
     section: Section::Cluster,
     severity: Severity::Warning,
-    meaning: "The leader's last upload of a backup has failed.",
+    meaning: "The leader's last upload of a backup has failed, or a follower cannot list the bucket.",
     remedy: "check the bucket and its credentials, then run `quorate backup now`",
 };
 

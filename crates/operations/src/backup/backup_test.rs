@@ -271,13 +271,18 @@ fn bucket_with_wrong_key() -> Bucket {
 }
 
 #[tokio::test]
-async fn a_manual_backup_tests_a_followers_key() {
+async fn a_follower_reports_its_wrong_key() {
     let fixture = Fixture::new();
     fixture.store.step_down();
-    let made = fixture.start(fixture.with_bucket()).create_and_upload().await.unwrap();
+    let backups = fixture.start(fixture.with_bucket());
+    backups.s3.lock().fail("an earlier failure");
+    let made = backups.create_and_upload().await.unwrap();
     assert_eq!((&*made.uploaded_url, &*made.s3_error), ("", ""));
+    assert!(status(&backups).warnings.is_empty());
 
     let options = BackupOptions { bucket: Some(bucket_with_wrong_key()), ..fixture.options() };
-    let error = fixture.start(options).create_and_upload().await.unwrap().s3_error;
+    let backups = fixture.start(options);
+    let error = backups.create_and_upload().await.unwrap().s3_error;
     assert!(error.contains("s3://bucket/prefix: No such key (InvalidAccessKeyId);"), "{error}");
+    assert!(status(&backups).warnings[0].contains("InvalidAccessKeyId"));
 }

@@ -139,19 +139,14 @@ impl Backups {
         Ok(self.directory.path_of(&self.back_up(reason).await?.name))
     }
 
-    /// Makes a backup on an operator's request. The leader also uploads it; the others list the
-    /// bucket, so that a wrong key is found before they lead.
+    /// Makes a backup on an operator's request. The leader also uploads it.
     ///
     /// # Errors
     /// As [`Backups::create`]. A failed upload is reported in the response.
     pub async fn create_and_upload(&self) -> Result<v1::CreateBackupResponse> {
         let stored = self.back_up("manual").await?;
         let backup = Some(self.describe_local(&stored));
-        let uploaded = match (self.upload_newest().await, &self.options.bucket) {
-            (Ok(None), Some(bucket)) => bucket.list().await.map(|_| None),
-            (uploaded, _) => uploaded,
-        };
-        let (uploaded_url, s3_error) = match uploaded {
+        let (uploaded_url, s3_error) = match self.upload_newest().await {
             Ok(url) => (url.unwrap_or_default(), String::new()),
             Err(error) => (String::new(), error),
         };

@@ -30,9 +30,15 @@ impl Backups {
             let cause = format!("a backup of {master} is overdue: {since}");
             own::report(status, codes::BACKUP_OVERDUE.finding(Subject::master(master), cause));
         }
-        // A former leader no longer uploads, so what it knows says nothing about the present.
+        // A former leader no longer uploads, so its newest upload says nothing about the present.
         if self.is_leader() {
             self.report_uploads(status);
+        } else if let Some(error) = &self.s3.lock().error {
+            let cause = format!("{master} could not upload backups if it led: {error}");
+            own::report(
+                status,
+                codes::BACKUP_UPLOAD_FAILING.finding(Subject::master(master), cause),
+            );
         }
     }
 

@@ -58,14 +58,12 @@ impl Backups {
         }
         let (mut leadership, mut failures) = (self.store.leadership(), 0);
         loop {
-            if self.upload_newest().await.is_err() {
-                sleep(retry_delay(self.options.interval, failures)).await;
-                failures += 1;
-                continue;
-            }
-            failures = 0;
+            let has_failed = self.upload_newest().await.is_err();
+            let delay = retry_delay(self.options.interval, failures);
+            failures = if has_failed { failures + 1 } else { 0 };
             tokio::select! {
-                () = self.created.notified() => {}
+                () = sleep(delay), if has_failed => {}
+                () = self.created.notified(), if !has_failed => {}
                 Ok(()) = leadership.changed() => {}
             }
         }

@@ -22,12 +22,19 @@ impl Backups {
     }
 
     /// Uploads the newest local backup unless S3 has a newer one, and returns the URL of the newest
-    /// there. `None`: this master has no bucket or no backup, or is not the leader.
+    /// there. `None`: this master has no bucket or no backup, or is a follower, which only lists
+    /// the bucket.
     pub(super) async fn upload_newest(&self) -> Result<Option<String>, String> {
         let Some(bucket) = &self.options.bucket else { return Ok(None) };
         let mut verified = self.uploading.lock().await;
         let newest = self.local.lock().newest.clone();
-        let Some(name) = newest.filter(|_| self.is_leader()) else { return Ok(None) };
+        let Some(name) = newest else { return Ok(None) };
+        if !self.is_leader() {
+            // So that a wrong key is found before this master leads.
+            let listed = bucket.list().await;
+            self.s3.lock().error = listed.as_ref().err().cloned();
+            return listed.map(|_| None);
+        }
         let upload = Box::pin(self.upload(bucket, name, &mut verified));
         let late = |_| Err(format!("timed out after {UPLOAD_TIMEOUT:?}; check the network"));
         match tokio::time::timeout(UPLOAD_TIMEOUT, upload).await.unwrap_or_else(late) {

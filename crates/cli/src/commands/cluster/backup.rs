@@ -122,7 +122,7 @@ async fn list_on(
 async fn now(context: &Context) -> Result<()> {
     let masters = context.client()?.members().await?;
     let (options, mut problems) = (client_options(context)?, Vec::new());
-    let (mut any_has_url, mut is_uploaded) = (false, false);
+    let (mut any_has_url, mut leader_without_url) = (false, None);
     for master in masters {
         let name = &master.name;
         let (status, created) = match create_on(&options, &master).await {
@@ -133,28 +133,27 @@ async fn now(context: &Context) -> Result<()> {
                 continue;
             }
         };
-        any_has_url |= status.last_uploaded_backup.is_some();
+        if status.last_uploaded_backup.is_some() {
+            any_has_url = true;
+        } else if status.role == "leader" {
+            leader_without_url = Some(name.clone());
+        }
         let backup = created.backup.unwrap_or_default();
         let (revision, size) = (backup.revision, bytes(backup.bytes));
         print::line(&format!("{name}: revision {revision}, {size}, in {}", backup.location))?;
         if !created.uploaded_url.is_empty() {
-            is_uploaded = true;
             print::line(&format!("{name}: uploaded to {}", created.uploaded_url))?;
         }
         if !created.s3_error.is_empty() {
             problems.push(format!("{name} cannot upload its backups: {}", created.s3_error));
         }
     }
-    if !problems.is_empty() {
-        return Err(CliError::local(problems.join("\n  ")));
+    if let Some(name) = leader_without_url.filter(|_| any_has_url) {
+        problems.push(format!(
+            "nothing was uploaded: give the leader, {name}, the --backup-url of the other masters"
+        ));
     }
-    if any_has_url && !is_uploaded {
-        eprintln!(
-            "Warning: no backup was uploaded, because the leader has no --backup-url or has \
-             changed. See `quorate status`, then run this command again."
-        );
-    }
-    Ok(())
+    if problems.is_empty() { Ok(()) } else { Err(CliError::local(problems.join("\n  "))) }
 }
 
 async fn create_on(
