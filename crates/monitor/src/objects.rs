@@ -44,6 +44,7 @@ impl ObjectReader {
         seen.stateful_sets = list(cache, reported);
         seen.daemon_sets = list(cache, reported);
         seen.jobs = list(cache, reported);
+        seen.services = list(cache, reported);
         seen.ingresses = list(cache, reported);
         seen.claims = list(cache, reported);
         seen.volumes = list(cache, reported);

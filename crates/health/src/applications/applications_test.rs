@@ -78,6 +78,22 @@ fn certificates_are_judged_by_their_secret_or_else_their_report() {
 }
 
 #[test]
+fn a_load_balancer_without_an_address_is_reported() {
+    let after = |age: i64, status: &str, reason: &str| {
+        let ready = json!({
+            "type": "quorate.dev/LoadBalancerReady", "status": status, "reason": reason,
+            "message": "", "lastTransitionTime": ago(age),
+        });
+        let service = json!({"metadata": meta("web", DAY), "status": {"conditions": [ready]}});
+        brief(&Observations { services: listed([service]), ..cluster() })
+    };
+    assert_eq!(after(999, "False", "PoolExhausted"), "LoadBalancerNotReady web");
+    assert_eq!(after(5, "False", "PoolExhausted"), "");
+    assert_eq!(after(999, "False", "NoNodes"), "");
+    assert_eq!(after(999, "True", "FloatingAddress"), "");
+}
+
+#[test]
 fn a_claim_that_gets_no_volume_is_reported() {
     let after = |age: i64, class: &str, annotation: &str| {
         let mut claim = json!({"metadata": meta("db", age), "spec": {"storageClassName": class}});

@@ -16,7 +16,7 @@ pub static WORKLOAD_STARTING: Code = Code {
     section: Section::Applications,
     severity: Severity::Info,
     meaning: "A workload has no ready pod, but not for long enough to count as down.",
-    remedy: "wait, or see `quorate describe` for its pods",
+    remedy: "unless another finding explains it, wait, or see `quorate describe` for its pods",
 };
 
 pub static WORKLOAD_DEGRADED: Code = Code {
@@ -84,6 +84,14 @@ pub static FENCING_IMPAIRED: Code = Code {
     severity: Severity::Warning,
     meaning: "A fenced pod would not fail over, or its node lacks a safeguard.",
     remedy: "see docs/reference/fencing.md",
+};
+
+pub static LOAD_BALANCER_NOT_READY: Code = Code {
+    name: "LoadBalancerNotReady",
+    section: Section::Applications,
+    severity: Severity::Warning,
+    meaning: "A load balancer cannot get its address or ports, or the pool of addresses is invalid.",
+    remedy: "correct the Service, or the ConfigMap kube-system/load-balancer-pool",
 };
 
 pub static SITE_CERTIFICATE_FAILING: Code = Code {
@@ -189,7 +197,7 @@ pub static VOLUME_BACKUP_DAMAGED: Code = Code {
     section: Section::Applications,
     severity: Severity::Warning,
     meaning: "Backups of a PVC have disappeared, failed verification, or could not be confirmed.",
-    remedy: "check the destination of backups",
+    remedy: "check the destination of backups, then run `quorate volume list PVC --refresh`",
 };
 
 pub static VOLUME_BACKUP_INCONSISTENT: Code = Code {
@@ -291,6 +299,7 @@ pub static ALL: &[&Code] = &[
     &POD_STUCK_TERMINATING,
     &ROLLOUT_ROLLED_BACK,
     &FENCING_IMPAIRED,
+    &LOAD_BALANCER_NOT_READY,
     &SITE_CERTIFICATE_FAILING,
     &SITE_CERTIFICATE_EXPIRING,
     &SITE_CERTIFICATE_EXPIRED,

@@ -7,6 +7,7 @@ mod jobs;
 pub mod obstacle;
 mod operations;
 mod pods;
+mod services;
 mod volumes;
 mod workloads;
 
@@ -39,6 +40,7 @@ pub fn findings(observed: &Observations) -> Vec<Finding> {
     let mut found = workloads::findings(observed, &nodes, &volumes);
     found.extend(volumes);
     found.extend(jobs::findings(observed));
+    found.extend(items(&observed.services).filter_map(|one| services::finding(one, observed.now)));
     found.extend(certificates::findings(observed));
     found.extend(observed.images.known().into_iter().flat_map(images::findings));
     found.extend(items(&observed.operations).filter_map(operations::finding));
@@ -57,6 +59,7 @@ fn not_observed(observed: &Observations) -> Option<Finding> {
         missing("StatefulSets", &observed.stateful_sets),
         missing("DaemonSets", &observed.daemon_sets),
         missing("Jobs", &observed.jobs),
+        missing("Services", &observed.services),
         missing("Ingresses", &observed.ingresses),
         missing("TLS Secrets", &observed.tls_secrets),
         missing("namespaces", &observed.namespaces),

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, Deployment, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
-use k8s_openapi::api::core::v1::{Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod};
+use k8s_openapi::api::core::v1::{
+    Namespace, Node, PersistentVolume, PersistentVolumeClaim, Pod, Service,
+};
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::api::storage::v1::{StorageClass, VolumeAttachment};
 use quorate_objects::own::operation::Operation;
@@ -84,6 +86,7 @@ pub struct Observations {
     pub stateful_sets: Listed<StatefulSet>,
     pub daemon_sets: Listed<DaemonSet>,
     pub jobs: Listed<Job>,
+    pub services: Listed<Service>,
     pub ingresses: Listed<Ingress>,
     /// The Secrets that Ingresses name, as far as they exist.
     pub tls_secrets: Seen<Vec<TlsSecret>>,

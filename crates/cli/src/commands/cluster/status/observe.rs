@@ -119,6 +119,7 @@ pub async fn applications(client: &Client, seen: &mut Observations, quorum: bool
     seen.stateful_sets = decode(&stateful_sets, &mut seen.reported);
     seen.daemon_sets = decode(&daemon_sets, &mut seen.reported);
     seen.jobs = decode(&jobs, &mut seen.reported);
+    seen.services = decode(&list(client, &kinds::SERVICE).await, &mut seen.reported);
     seen.ingresses = decode(&ingresses, &mut seen.reported);
     seen.tls_secrets = tls_secrets(&seen.ingresses);
     seen.storage_classes = decode(&classes, &mut seen.reported);
