@@ -76,6 +76,18 @@ async fn a_refused_call_is_repeated_when_the_files_have_been_replaced() {
 }
 
 #[test]
+fn a_wrong_key_is_blamed_on_the_credentials() {
+    let authority = CertificateAuthority::new().unwrap();
+    let issue = || authority.issue(&Profile::admin()).unwrap();
+    for key in [issue().key, "damaged".to_owned()] {
+        let tls = Tls { key, ..issue() }.client();
+        let error = Pool::new(&["https://127.0.0.1:1".to_owned()], Some(&tls)).err().unwrap();
+        assert!(error.is_certificate_rejected() && !error.retryable(), "{error:?}");
+        assert!(error.message.contains("key or CA cannot be used"), "{error}");
+    }
+}
+
+#[test]
 fn other_transport_errors_are_not_rejections() {
     assert!(explain_rejection("invalid peer certificate: unknownissuer").is_some());
     assert_eq!(explain_rejection("received fatal alert: badrecordmac"), None);

@@ -103,7 +103,7 @@ impl ClientError {
         self.reason == "Invalid"
     }
 
-    /// The TLS handshakes failed because of either side's certificate.
+    /// The TLS handshakes failed, or could not begin, because of either side's certificate.
     #[must_use]
     pub fn is_certificate_rejected(&self) -> bool {
         self.reason == CERTIFICATE_REJECTED
@@ -217,6 +217,13 @@ pub(crate) fn classify(status: Status) -> Outcome {
             .map_or(Outcome::Interrupted(problem), Outcome::Rejected);
     }
     Outcome::Final(ClientError::from(status))
+}
+
+/// TLS cannot be set up with this client's files, which says nothing about the masters.
+pub(crate) fn unusable_certificates(error: &tonic::transport::Error) -> ClientError {
+    let why = innermost(error);
+    let message = format!("the client's certificate, key or CA cannot be used: {why}");
+    ClientError::new(Code::InvalidArgument, CERTIFICATE_REJECTED, message).followed_by(REMEDY)
 }
 
 /// The root cause, without the wrappings and the operating system's number.

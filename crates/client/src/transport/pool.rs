@@ -18,6 +18,7 @@ use super::probe;
 use super::probe::{Target, Verdict};
 use crate::ClientError;
 use crate::certificates::Certificates;
+use crate::error::unusable_certificates;
 
 /// How long a connection attempt may take.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -236,7 +237,7 @@ fn endpoint(url: &str, tls: Option<&ClientTlsConfig>) -> Result<Endpoint, Client
             let tls = tls.ok_or_else(|| {
                 bad("https requires certificates in pki/ next to cluster.json".into())
             })?;
-            endpoint = endpoint.tls_config(tls.clone()).map_err(|e| bad(e.to_string()))?;
+            endpoint = endpoint.tls_config(tls.clone()).map_err(|e| unusable_certificates(&e))?;
         }
         _ => return Err(bad("it must begin with http:// or https://".into())),
     }
