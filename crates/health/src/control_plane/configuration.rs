@@ -67,7 +67,13 @@ fn flags(answers: &[&StatusResponse]) -> Vec<Finding> {
             let values: Vec<_> =
                 values.iter().map(|(name, value)| format!("{name}: {value:?}")).collect();
             let cause = format!("{flag} differs between masters ({})", values.join(", "));
-            findings.push(codes::FLAGS_DIFFER.finding(Subject::cluster(), cause));
+            let finding = codes::FLAGS_DIFFER.finding(Subject::cluster(), cause);
+            findings.push(match flag {
+                "--backup-url" => finding.with_remedy(
+                    "give all the same URL: no backup is uploaded while a master without one leads",
+                ),
+                _ => finding,
+            });
         }
     }
     findings

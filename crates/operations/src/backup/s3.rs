@@ -208,8 +208,8 @@ impl Bucket {
         let text = summarize_xml(&text).unwrap_or(text);
         let line = text.split_whitespace().collect::<Vec<_>>().join(" ");
         let reason: String = line.chars().take(MAX_ERROR_CHARS).collect();
-        let remedy = "check the bucket, its permissions and the AWS_* variables, which a master \
-                      reads when it starts";
+        let remedy = "check the bucket, its permissions and the AWS_* variables; after a change \
+                      of secrets.env, restart the master";
         format!("cannot {verb} {}: {reason}; {remedy}", self.url())
     }
 

@@ -402,6 +402,10 @@ fn a_flag_that_only_some_masters_set_is_a_warning() {
     let r = report(vec![with("m1", "leader", "--a=1 --b=2"), with("m2", "follower", "--a=1")]);
     assert_eq!(r.warnings.len(), 1, "{:?}", r.warnings);
     assert!(r.warnings[0].contains(r#"--b differs between masters (m1: "2", m2: "default")"#));
+
+    let uploading = with("m2", "follower", "--a=1 --backup-url=s3://b");
+    let r = report(vec![with("m1", "leader", "--a=1"), uploading]);
+    assert!(r.warnings[0].contains("no backup is uploaded while"), "{:?}", r.warnings);
 }
 
 #[test]
