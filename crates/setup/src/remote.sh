@@ -183,7 +183,7 @@ install_packages() { # install_packages [NAME]
 
 start_units() { units | xargs systemctl enable --now --no-block; }
 
-warn_without_restic() { has restic || echo 'warning: restic is not installed; volume backups and restores need it'; }
+warn_without_restic() { has restic || echo 'warning: restic is not installed; install it before you back up or restore volumes'; }
 
 # The master of an earlier `init` may have bootstrapped the cluster since the inspection.
 init_cluster() {
