@@ -96,7 +96,13 @@ async fn balances_around_dead_endpoint() {
     assert!(answers.values().all(|count| *count >= 10), "{answers:?}");
     fixture.cancel.cancel();
     fixture.task.await.unwrap();
-    assert!(TcpStream::connect(address).await.is_err());
+    // A process that another test is starting holds a copy of the socket until its exec.
+    let closed = async {
+        while TcpStream::connect(address).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(10), closed).await.unwrap();
 }
 
 #[tokio::test]
