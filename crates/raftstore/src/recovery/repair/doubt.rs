@@ -25,9 +25,9 @@ pub(crate) async fn resolve(store: Arc<RaftStore>, mut surveyor: Surveyor, log: 
     while let Some(doubt) = store.guard.doubt() {
         let (survey, own) = (surveyor.survey().await, store.log.last());
         let obstacle = match survey.judge(own, doubt) {
-            Verdict::Held => "it is receiving them from the other masters".to_owned(),
-            Verdict::Undecided => survey.obstacle("see `quorate recover --help`"),
-            Verdict::Lost => survey.obstacle(&surveyor.restore_advice()),
+            Verdict::Held => survey.holder(doubt.possible),
+            Verdict::Undecided => survey.obstacle(doubt.possible, "see `quorate recover --help`"),
+            Verdict::Lost => survey.obstacle(doubt.certain, &surveyor.restore_advice()),
             Verdict::Uncommitted { last, is_torn } => {
                 let lowered = async {
                     if is_torn {

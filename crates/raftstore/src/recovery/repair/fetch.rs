@@ -24,7 +24,8 @@ const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 /// The intact members that have applied `needed`, the most current first. None if two of them differ,
 /// since a copy of the wrong one would make it the majority.
 pub(super) fn sources(survey: &Survey, needed: Option<LogId>) -> Vec<(MemberId, &MemberNode)> {
-    let mut intact: Vec<_> = survey.answers.iter().filter(|(_, reply)| !reply.corrupt).collect();
+    let members = survey.answers.iter().chain(&survey.learners);
+    let mut intact: Vec<_> = members.filter(|(_, reply)| !reply.corrupt).collect();
     intact.sort_by_key(|(_, reply)| Reverse(reply.revision));
     let mut pairs = intact.iter().zip(intact.iter().skip(1));
     if pairs.any(|((_, a), (_, b))| a.revision == b.revision && a.content != b.content) {

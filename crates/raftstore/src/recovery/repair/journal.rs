@@ -57,10 +57,12 @@ impl Journal {
             Some(bytes) => Ok(serde_json::from_value(checked_json::decode(&bytes)?.value)?),
             None => Ok(Content::default()),
         });
-        let content = read.unwrap_or_else(|error| Content {
+        let mut content: Content = read.unwrap_or_else(|error| Content {
             sign: Some(Sign::Unreadable(format!("{JOURNAL}: {error}"))),
             ..Content::default()
         });
+        // Release 0.4 also counted attempts.
+        content.repairs.retain(|event| !event.reason.starts_with("failed: "));
         Self { path, content: Mutex::new(content) }
     }
 
@@ -83,7 +85,7 @@ impl Journal {
         self.update(|content| content.sign = sign)
     }
 
-    /// Counts a repair, or an attempt that failed on this member's disk.
+    /// Counts a completed repair.
     pub(crate) fn record_repair(&self, reason: String) -> Result<(), RaftStoreError> {
         self.update(|Content { repairs, .. }| {
             repairs.retain(Event::is_recent);

@@ -35,37 +35,34 @@ pub(crate) async fn run(
              restart it with --rebuild"
         ));
     }
+    while store.journal.recent_repairs() >= max_repairs {
+        report(&format!(
+            "it is left out after {max_repairs} repairs in 24 hours, because the disk of {} keeps \
+             failing: stop it, replace the disk and run `quorate join`, or restart it with --rebuild \
+             to try again",
+            store.data_dir.display()
+        ));
+        tokio::time::sleep(MAX_RETRY_DELAY).await;
+    }
     report("trying to repair it from the other masters");
     let mut backoff = Backoff::new(SURVEY_INTERVAL, MAX_RETRY_DELAY);
-    while store.journal.recent_repairs() < max_repairs {
-        let recorded = match refill(&store.data_dir, &findings, &mut surveyor).await {
-            Ok(()) => match store.journal.record_success(findings.to_string()) {
-                Ok(()) => return store.restart.cancel(),
-                failed => failed,
-            },
+    loop {
+        let delay = match refill(&store.data_dir, &findings, &mut surveyor).await {
+            Ok(()) => break,
             Err(_) if store.peers.is_revoked() => return exit_as_revoked(&store),
             Err(RaftStoreError::NoCopy { obstacle, .. }) => {
                 report(&obstacle);
-                tokio::time::sleep(SURVEY_INTERVAL).await;
-                continue;
+                SURVEY_INTERVAL
             }
             Err(error) => {
                 report(&format!("retrying the repair: {error}"));
-                match error {
-                    RaftStoreError::Fetch(_) => Ok(()),
-                    _ => store.journal.record_repair(format!("failed: {error}")),
-                }
+                backoff.next_delay()
             }
         };
-        if let Err(error) = recorded {
-            return store.fatal.signal(error.to_string());
-        }
-        tokio::time::sleep(backoff.next_delay()).await;
+        tokio::time::sleep(delay).await;
     }
-    report(&format!(
-        "it is left out after {max_repairs} repairs in 24 hours, because the disk of {} keeps \
-         failing: stop it, replace the disk and run `quorate join`, or restart it with --rebuild to \
-         try again",
-        store.data_dir.display()
-    ));
+    match store.journal.record_success(findings.to_string()) {
+        Ok(()) => store.restart.cancel(),
+        Err(error) => store.fatal.signal(error.to_string()),
+    }
 }

@@ -89,7 +89,7 @@ pub(crate) async fn refill(
                 data_dir.display()
             );
         }
-        let obstacle = survey.obstacle(&advice);
+        let obstacle = survey.obstacle(findings.log.doubt.and_then(|it| it.certain), &advice);
         return Err(RaftStoreError::NoCopy { damage: findings.to_string(), obstacle });
     }
     let term = stage_state(data_dir, &surveyor.peers, sources, needed).await?;

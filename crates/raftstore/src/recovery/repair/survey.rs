@@ -1,4 +1,4 @@
-//! Survey of the other voters, which decides about entries that this member may have lost.
+//! Survey of the other members, which decides about entries that this member may have lost.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,19 +17,21 @@ use crate::raft::types::{LogId, MemberNode};
 pub(super) const SURVEY_INTERVAL: Duration = Duration::from_millis(200);
 pub(super) const STATE_QUERY_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Asks the other voters for their state, without relying on this member's log or state.
+/// Asks the other members for their state, without relying on this member's log or state.
 pub(crate) struct Surveyor {
     pub peers: Arc<Peers>,
     id: MemberId,
     voters: BTreeMap<MemberId, MemberNode>,
-    /// Asked too, because they may have been swapped in.
     learners: BTreeMap<MemberId, MemberNode>,
     find_backup: FindBackup,
 }
 
 #[derive(Default)]
 pub(super) struct Survey {
+    /// The voters' answers. Only they can prove that an entry was never committed.
     pub answers: Vec<(MemberNode, pb::StateReply)>,
+    /// The learners' answers. What a learner has applied is committed, and can be copied.
+    pub learners: Vec<(MemberNode, pb::StateReply)>,
     /// The names of the voters that did not answer, or have an empty directory.
     pub silent: Vec<String>,
     id: MemberId,
@@ -40,11 +42,11 @@ pub(super) struct Survey {
 /// What has become of the entries that a member lacks.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// Another voter has them, or later ones that replace them.
+    /// Another voter has them or a learner has applied them, or later ones that replace them.
     Held,
     /// A silent voter may have them.
     Undecided,
-    /// No voter has anything after `last`, and no quorum is known to have synced it. If `is_torn`, a
+    /// Nothing after `last` is held, and no quorum is known to have synced it. If `is_torn`, a
     /// quorum was writing it, as when all lose power.
     Uncommitted { last: Option<LogId>, is_torn: bool },
     /// A quorum has synced and lost them.
@@ -86,6 +88,11 @@ impl Surveyor {
                 None => survey.silent.push(node.name.clone()),
             }
         }
+        for (id, reply) in replies {
+            if let Some(node) = self.learners.get(&id).filter(|_| !promoted.contains_key(&id)) {
+                survey.learners.push((node.clone(), reply));
+            }
+        }
         survey
     }
 
@@ -116,6 +123,9 @@ impl Surveyor {
         // IDs only grow, so a higher one belongs to a member that has joined since.
         let newest = self.voters.keys().copied().fold(self.id, Ord::max);
         self.voters.extend(others.into_iter().filter(|(id, _)| *id > newest));
+        let joined =
+            members.nodes().filter(|(id, _)| **id > newest && !self.voters.contains_key(id));
+        self.learners.extend(joined.map(|(id, node)| (*id, node.clone())));
         promoted
     }
 
@@ -145,7 +155,10 @@ impl Survey {
     /// Judges `doubt` for a member that holds the entries up to `own`.
     pub(super) fn judge(&self, own: Option<LogId>, doubt: Promise) -> Verdict {
         let replies = || self.answers.iter().map(|(_, reply)| reply);
-        let last = replies().map(|reply| reply.last.map(log_id_from)).fold(own, Ord::max);
+        // A learner cannot lead, so an entry that is only in its log reaches nobody.
+        let applied = self.learners.iter().map(|(_, reply)| reply.applied);
+        let held = replies().map(|reply| reply.last).chain(applied);
+        let last = held.map(|id| id.map(log_id_from)).fold(own, Ord::max);
         if last >= doubt.possible {
             return Verdict::Held;
         }
@@ -167,16 +180,49 @@ impl Survey {
         Verdict::Uncommitted { last, is_torn: quorum_had_more(|doubt| doubt.possible) }
     }
 
-    /// Why a member without a usable copy waits, with `last_resort` if waiting does not help.
-    pub(super) fn obstacle(&self, last_resort: &str) -> String {
+    /// Who has the entries up to `end`, which are [`Verdict::Held`], and how this member gets them.
+    pub(super) fn holder(&self, end: Option<LogId>) -> String {
+        if let Some(voter) = with_entries(&self.answers, end) {
+            return format!("it is receiving them from the other masters ({voter} has them)");
+        }
+        copy_from_standby(with_entries(&self.learners, end).unwrap_or_default())
+    }
+
+    /// Why a member that lacks the entries up to `end`, or a usable copy of the state, waits. With
+    /// `last_resort` if waiting does not help.
+    pub(super) fn obstacle(&self, end: Option<LogId>, last_resort: &str) -> String {
+        let standby = end.and_then(|_| with_entries(&self.learners, end));
+        let recover = standby.map(|name| {
+            format!(
+                "stop all masters and run `quorate recover` on {name}, whose log has the entries"
+            )
+        });
+        let last_resort = recover.as_deref().unwrap_or(last_resort);
         if self.silent.is_empty() {
-            return format!("no master has an intact copy: {last_resort}");
+            let who = if recover.is_some() { "voter" } else { "master" };
+            return format!("no {who} has an intact copy: {last_resort}");
         }
         let silent = self.silent.join(", ");
         let has_leader = self.answers.iter().any(|(_, reply)| reply.leads);
         let last_resort = if has_leader { "run `quorate members remove`" } else { last_resort };
         format!("waiting for {silent}: start all masters; if that is impossible, {last_resort}")
     }
+}
+
+/// The name of a member whose log or state reaches `end`.
+fn with_entries(members: &[(MemberNode, pb::StateReply)], end: Option<LogId>) -> Option<&str> {
+    let reaches = |id: Option<pb::LogId>| id.map(log_id_from) >= end;
+    let found = members.iter().find(|(_, reply)| reaches(reply.last) || reaches(reply.applied));
+    found.map(|(node, _)| node.name.as_str())
+}
+
+/// The remedy for a voter that lacks entries which only a learner is known to have.
+pub(super) fn copy_from_standby(name: &str) -> String {
+    format!(
+        "{name} has them, but has no vote and cannot lead. Start any voter that is down; failing \
+         that, restart one voter with --rebuild, which copies them from {name}, and then drop the \
+         flag (docs/reference/repair.md)"
+    )
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 use super::*;
 use crate::log::unbounded;
 use crate::raft::codec::log_id_to;
-use crate::raft::types::log_id;
+use crate::raft::types::{MemberInfo, log_id};
 
 fn at(index: u64) -> Option<LogId> {
     Some(log_id(1, index))
@@ -61,7 +61,7 @@ fn a_swap_does_not_enlarge_the_quorum() {
             (MemberNode::default(), pb::StateReply { member, last, doubt, ..Default::default() })
         };
         let answers = (2..=4).map(answer).collect();
-        let survey = Survey { answers, silent: Vec::new(), id: 1, newest_voters: vec![1, 2, 4] };
+        let survey = Survey { answers, id: 1, newest_voters: vec![1, 2, 4], ..Survey::default() };
         survey.judge(at(5), synced())
     };
     assert_eq!(judge_with(2), Verdict::Lost);
@@ -73,4 +73,19 @@ fn a_swap_does_not_enlarge_the_quorum() {
 fn entries_synced_by_a_quorum_are_lost() {
     assert_eq!(judge(synced(), &[(0, Some(synced())), (5, None)], 0), Verdict::Lost);
     assert_eq!(judge(synced(), &[], 0), Verdict::Lost);
+}
+
+#[test]
+fn a_standby_witnesses_what_it_has_applied() {
+    let survey = |applied: u64| {
+        let voter = pb::StateReply { doubt: Some(synced().into()), ..Default::default() };
+        let (last, applied) = (at(9).map(log_id_to), at(applied).map(log_id_to));
+        let standby = MemberNode::new(MemberInfo { name: "m4".into(), ..MemberInfo::default() });
+        let learners = vec![(standby, pb::StateReply { last, applied, ..Default::default() })];
+        Survey { answers: vec![(MemberNode::default(), voter); 2], learners, ..Survey::default() }
+    };
+    assert_eq!(survey(9).judge(at(5), synced()), Verdict::Held);
+    assert!(survey(9).holder(at(9)).contains("--rebuild, which copies them from m4"));
+    assert_eq!(survey(8).judge(at(5), synced()), Verdict::Lost);
+    assert!(survey(8).obstacle(at(9), "restore").contains("`quorate recover` on m4"));
 }
