@@ -1,6 +1,7 @@
 //! Snapshot restore: verifies a snapshot file, and creates from it the data directory of a master
 //! of a new cluster.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::Path;
@@ -8,6 +9,8 @@ use std::sync::Arc;
 
 use openraft::impls::leader_id_std::LeaderId;
 use openraft::storage::RaftLogStorage as _;
+use prost::Message as _;
+use quorate_proto::peer as pb;
 use quorate_store::{
     MemberId, Restart, Revision, StateMachine, read_snapshot_file, verify_snapshot_file,
 };
@@ -19,9 +22,9 @@ use crate::error::RaftStoreError;
 use crate::fatal::Fatal;
 use crate::log::LogStore;
 use crate::options::{Options, initial_nodes, position};
-use crate::raft::codec::decode_log_id;
-use crate::raft::types::{LogId, Membership, StoredMembership, Vote, log_id};
-use crate::state::{APPLIED, RocksBackend, Sink, StateMeta};
+use crate::raft::codec::{decode_log_id, membership_from};
+use crate::raft::types::{LogId, MemberNode, Membership, StoredMembership, Vote, log_id};
+use crate::state::{APPLIED, MEMBERSHIP, RocksBackend, Sink, StateMeta};
 use crate::store::storage::blocking;
 
 /// A small block cache suffices: these databases are written once and read once.
@@ -49,7 +52,7 @@ pub async fn restore(
     tls: bool,
 ) -> Result<SnapshotInfo, RaftStoreError> {
     options.validate_with(tls)?;
-    let restored = verify(image)?;
+    let (restored, earlier) = inspect(image)?;
     let applied = log_id(restored.term, restored.index);
     let data_dir = &options.data_dir;
     let create = |error| RaftStoreError::io("cannot create", data_dir, error);
@@ -63,11 +66,7 @@ pub async fn restore(
     }
     forget_previous_owner(data_dir)?;
     let id = position(&options.initial_members, &options.name);
-    let membership = Membership::new(
-        vec![initial_nodes(&options.initial_members).into_keys().collect()],
-        initial_nodes(&options.initial_members),
-    )
-    .map_err(|error| RaftStoreError::Options(error.to_string()))?;
+    let membership = with_earlier_roles(initial_nodes(&options.initial_members), &earlier)?;
     // Restore under a temporary name, so that a failure does not block the next attempt.
     let new = data_dir.join("state.new");
     remove(&new)?;
@@ -85,20 +84,52 @@ pub async fn restore(
     Ok(restored)
 }
 
+/// Makes all `nodes` voters, except those that were standbys or plain learners under the same name in
+/// the snapshot's cluster. These vote only as far as the new cluster would otherwise have fewer voters.
+fn with_earlier_roles(
+    mut nodes: BTreeMap<MemberId, MemberNode>,
+    earlier: &Membership,
+) -> Result<Membership, RaftStoreError> {
+    let earlier_voters = earlier.get_joint_config().last().cloned().unwrap_or_default();
+    let (mut voters, mut learners) = (BTreeSet::new(), Vec::new());
+    for (id, node) in &mut nodes {
+        match earlier.nodes().find(|(_, old)| old.name == node.name) {
+            Some((old_id, old)) if !earlier_voters.contains(old_id) && !old.promote => {
+                Arc::make_mut(node).standby = old.standby;
+                learners.push((!old.standby, *id));
+            }
+            _ => drop(voters.insert(*id)),
+        }
+    }
+    learners.sort_unstable();
+    let missing = earlier_voters.len().saturating_sub(voters.len());
+    voters.extend(learners.into_iter().take(missing).map(|(_, id)| id));
+    Membership::new(vec![voters], nodes).map_err(|error| RaftStoreError::Options(error.to_string()))
+}
+
 /// Verifies a snapshot file by reading all of it. Writes nothing.
 ///
 /// # Errors
 /// If the file is unreadable, corrupt or from a newer release.
 pub fn verify(image: &Path) -> Result<SnapshotInfo, RaftStoreError> {
-    let (path, mut applied) = (image.to_owned(), None);
+    inspect(image).map(|(info, _)| info)
+}
+
+/// Like [`verify`], and also returns the members of the snapshot's cluster.
+fn inspect(image: &Path) -> Result<(SnapshotInfo, Membership), RaftStoreError> {
+    let (path, mut applied, mut members) = (image.to_owned(), None, None);
     let revision = verify_snapshot_file(open(image)?, |key, value| {
         if key == APPLIED {
             applied = decode_log_id(&value).ok();
+        } else if key == MEMBERSHIP {
+            let stored = pb::StoredMembership::decode(value).ok();
+            members = stored.and_then(|it| membership_from(it.membership?).ok());
         }
     });
     match (revision, applied) {
         (Ok(revision), Some(id)) => {
-            Ok(SnapshotInfo { revision, index: id.index, term: id.leader_id.term })
+            let info = SnapshotInfo { revision, index: id.index, term: id.leader_id.term };
+            Ok((info, members.unwrap_or_default()))
         }
         (Ok(_), None) => {
             Err(RaftStoreError::Snapshot { path, reason: "it was not created by a master".into() })

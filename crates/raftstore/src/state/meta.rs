@@ -13,7 +13,7 @@ use crate::raft::codec;
 use crate::raft::types::{LogId, SnapshotMeta, StoredMembership};
 
 pub(crate) const APPLIED: &[u8] = b"raft/applied";
-const MEMBERSHIP: &[u8] = b"raft/membership";
+pub(crate) const MEMBERSHIP: &[u8] = b"raft/membership";
 
 /// One backend write, in the form that `StateMachine::apply` takes.
 type Change = (Keyspace, Bytes, Option<Bytes>);

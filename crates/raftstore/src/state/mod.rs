@@ -32,7 +32,7 @@ use crate::raft::types::{LogId, Membership, Payload, SnapshotMeta, StoredMembers
 use applier::Applier;
 use apply_batch::{ApplyBatch, payload_bytes};
 pub(crate) use backend::{RocksBackend, Sink};
-pub(crate) use meta::{APPLIED, StateMeta};
+pub(crate) use meta::{APPLIED, MEMBERSHIP, StateMeta};
 pub(crate) use snapshot::{Digest, ReceivedFile, SnapshotData, Snapshots, snapshot_meta};
 pub(crate) use verify::{Depth, verify_snapshots, verify_state};
 
