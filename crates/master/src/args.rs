@@ -28,6 +28,7 @@ use crate::members::InitialMaster;
 /// timeout that leaves the outcome open.
 const STORE_TIMEOUT: Duration = Duration::from_secs(3);
 const REGISTRY_TIMEOUT: Duration = Duration::from_secs(4);
+const DEFAULT_SWAP_AFTER: Duration = Duration::from_secs(30);
 
 /// The flags of a master.
 #[derive(Args, Debug)]
@@ -64,7 +65,7 @@ pub struct MasterArgs {
     /// Failure domain of this master. Standbys are swapped in so that the voters spread over zones
     #[arg(long, value_parser = parse_zone)]
     pub(crate) zone: Option<String>,
-    /// Let the leader swap this learner in for a voter that is lost
+    /// Vote only in place of a voter that is lost, or to spread the votes over zones
     #[arg(long, requires = "join")]
     pub(crate) standby: bool,
     /// From 0 to 100; the healthy voter with the highest priority leads
@@ -128,12 +129,12 @@ pub struct MasterArgs {
     /// masters
     #[arg(long)]
     pub(crate) deny_service_external_ips: bool,
-    /// Remove a master that has been unreachable for this long, such as 30m, once a replacement is a
-    /// voter; 0 never removes one
+    /// Remove a master that no other has been in contact with for this long, such as 30m, once the
+    /// cluster can do without it; 0 never removes one
     #[arg(long, value_name = "DURATION", default_value = "0", value_parser = parse_autopilot)]
     pub(crate) autopilot_remove_after: Duration,
-    /// Swap a standby in for a voter that has been unreachable or unfit for this long; 0 turns all swaps
-    /// off; the same on all masters
+    /// Lend a standby the vote of a voter that has been lost or unfit for this long, until that one has
+    /// been healthy as long; 0 turns all swaps off; the same on all masters
     #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_autopilot)]
     pub(crate) standby_swap_after: Duration,
     #[command(flatten)]
@@ -182,7 +183,6 @@ pub(crate) fn store_options(args: &MasterArgs, founding: &Founding, tls: Option<
         zone: args.zone.clone().unwrap_or_default(),
         standby: args.standby,
         leader_priority: args.leader_priority,
-        swap_after: args.standby_swap_after,
         may_found: founding.may_found,
         size_budget: args.size_budget_mb << 20,
         auto_compaction: match args.history_minutes {
@@ -267,7 +267,7 @@ pub(crate) fn common_options(args: &MasterArgs) -> Vec<String> {
         options
             .push(format!("--autopilot-remove-after={}s", args.autopilot_remove_after.as_secs()));
     }
-    if args.standby_swap_after != Options::DEFAULT_SWAP_AFTER {
+    if args.standby_swap_after != DEFAULT_SWAP_AFTER {
         options.push(format!("--standby-swap-after={}s", args.standby_swap_after.as_secs()));
     }
     options.extend(args.api_address.map(api_address::option));

@@ -1,11 +1,12 @@
-//! Deliberate defects of the store and of operations, and access to the store's options. Compiled only with the cargo feature
+//! Deliberate defects of the store, the planner and operations, and access to the store's options. Compiled only with the cargo feature
 //! `fault-injection`.
 
 use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use quorate_controllers::operations::{OperationOptions, StepError};
+use quorate_planner::{Cluster, Presence, Role};
 use quorate_raftstore::{Defect, Options};
 
 use crate::MasterOptions;
@@ -19,24 +20,57 @@ impl MasterOptions {
 
 /// A name that [`inject_defect`] does not know.
 #[derive(Debug, thiserror::Error)]
-#[error("expected skip-sync, early-acknowledgement, ignore-fence or trust-log")]
+#[error(
+    "expected skip-sync, early-acknowledgement, ignore-fence, trust-log, keep-vote, own-links or remove-unheard"
+)]
 pub struct UnknownDefect;
 
-/// Breaks the store of every master in this process.
+/// Breaks the store or the planner of every master in this process.
 ///
 /// # Errors
 /// When no defect has that name.
 pub fn inject_defect(name: &str) -> Result<(), UnknownDefect> {
-    let defect = match name {
-        "skip-sync" => Defect::SkipSync,
-        "early-acknowledgement" => Defect::EarlyAcknowledgement,
-        "ignore-fence" => Defect::IgnoreFence,
-        "trust-log" => Defect::TrustLog,
+    match name {
+        "skip-sync" => Defect::SkipSync.inject(),
+        "early-acknowledgement" => Defect::EarlyAcknowledgement.inject(),
+        "ignore-fence" => Defect::IgnoreFence.inject(),
+        "trust-log" => Defect::TrustLog.inject(),
+        "keep-vote" => _ = PLANNER_DEFECT.set(keep_vote),
+        "own-links" => _ = PLANNER_DEFECT.set(own_links),
+        "remove-unheard" => _ = PLANNER_DEFECT.set(remove_unheard),
         _ => return Err(UnknownDefect),
-    };
-    tracing::error!(?defect, "FAULT INJECTION: the store is broken on purpose");
-    defect.inject();
+    }
+    tracing::error!(defect = name, "FAULT INJECTION: the master is broken on purpose");
     Ok(())
+}
+
+/// Falsifies the planner's input.
+static PLANNER_DEFECT: OnceLock<fn(&mut Cluster)> = OnceLock::new();
+
+pub(crate) fn mislead_planner(cluster: &mut Cluster) {
+    if let Some(falsify) = PLANNER_DEFECT.get() {
+        falsify(cluster);
+    }
+}
+
+/// Roles follow history, so a borrowed vote never returns.
+fn keep_vote(cluster: &mut Cluster) {
+    cluster.masters.iter_mut().for_each(|it| it.declared_standby = Some(it.role == Role::Standby));
+}
+
+/// Only the leader's links are known.
+fn own_links(cluster: &mut Cluster) {
+    let leader = cluster.leader;
+    cluster.masters.iter_mut().filter(|it| it.id != leader).for_each(|it| it.unreachable.clear());
+}
+
+/// A master that does not serve the leader is taken for dead.
+fn remove_unheard(cluster: &mut Cluster) {
+    cluster
+        .masters
+        .iter_mut()
+        .filter(|it| !it.is_serving)
+        .for_each(|it| it.presence = Presence::Stopped);
 }
 
 /// Names a directory that all masters share. Its file `fault` has the words `kill`, `kill-undo` or

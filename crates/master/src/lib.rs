@@ -14,6 +14,7 @@ mod fault_injection;
 mod founding;
 mod lifecycle;
 mod members;
+mod membership;
 mod operations;
 mod options;
 mod raft_thread;

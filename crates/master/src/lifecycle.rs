@@ -14,7 +14,7 @@ use quorate_objects::net::Ipv4Net;
 use quorate_objects::own::operation::Type;
 use quorate_operations::restore::finish_rebuild;
 use quorate_pki::Gate;
-use quorate_raftstore::{PeerListen, RaftStore};
+use quorate_raftstore::{PeerListen, RaftStore, Starting};
 use quorate_registry::Registry;
 use quorate_scheduler::Explainer;
 use quorate_store::SharedStore;
@@ -27,7 +27,7 @@ use crate::explain::explain;
 use crate::founding::Founding;
 use crate::options::{MasterOptions, Prepared};
 use crate::whatif::what_if;
-use crate::{SHUTDOWN_TIMEOUT, operations};
+use crate::{SHUTDOWN_TIMEOUT, membership, operations};
 
 type TaskResult = Result<(), Box<dyn Error + Send + Sync>>;
 type Task = JoinHandle<TaskResult>;
@@ -77,11 +77,17 @@ async fn start_and_serve(
     // In-flight calls need the store and the caches, so these stop after the API server.
     let base = CancellationToken::new();
     if args.rebuild {
-        Box::pin(quorate_raftstore::rebuild(&store_options)).await.map_err(MasterError::Rebuild)?;
+        let rebuild = Box::pin(quorate_raftstore::rebuild(&store_options));
+        Starting::OpeningData
+            .during(&store_options, rebuild)
+            .await
+            .map_err(MasterError::Rebuild)?;
         tracing::info!("rebuilt local state from a peer");
     }
+    let announcement = Starting::OpeningData.announce(&store_options);
     let mut start = raft.handle.spawn(RaftStore::start(store_options, base.clone()));
     let store = tokio::select! {
+        never = announcement => match never {},
         started = &mut start => {
             started.map_err(MasterError::StoreStartPanicked)?.map_err(MasterError::StoreStart)?
         }
@@ -139,13 +145,7 @@ async fn serve(
         explain: Some(explain(explainer)),
         what_if: Some(what_if(registry.clone(), shared.clone(), options.forecast())),
         etcd_admin: args.etcd_admin,
-        operations: operations::start(
-            args,
-            (&shared, &registry),
-            (secrets, backup),
-            pause,
-            &serving,
-        ),
+        operations: operations::start((&shared, &registry), (secrets, backup), pause, &serving),
         master_options: common_options(args),
         join_options: join_options(args),
         collectors: options.collectors(),
@@ -160,6 +160,8 @@ async fn serve(
     let task =
         notify::run(server.monitor(), shared.clone(), server.sender(), args.data_dir.clone());
     tokio::spawn(serving.clone().run_until_cancelled_owned(Box::pin(task)));
+    let task = membership::run(args, Arc::clone(store), registry.clone(), server.monitor());
+    tokio::spawn(serving.clone().run_until_cancelled_owned(task));
     tracing::info!(name = args.name, listen = %args.listen, "master started");
     on_ready();
 
@@ -217,14 +219,11 @@ async fn settle(store: SharedStore, registry: Registry, founding: Founding, pod_
     }
 }
 
-/// The first step of a planned end, which costs clients nothing: they are still served.
+/// The first step of a graceful shutdown, while clients are still served. The master keeps its vote.
 async fn hand_over(store: &RaftStore) {
     store.announce_shutdown();
     if let Err(error) = store.transfer_if_leader().await {
         tracing::warn!(%error, "failed to transfer leadership before shutdown");
-    }
-    if let Err(error) = store.swap_out().await {
-        tracing::warn!(%error, "failed to swap a standby in before shutdown");
     }
 }
 

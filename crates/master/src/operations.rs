@@ -1,12 +1,12 @@
-//! Starts a master's operational tasks: credentials, encryption, backups, restore, autopilot and the
-//! peer survey.
+//! Starts a master's operational tasks: credentials, encryption, backups, restore and the peer
+//! survey.
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use quorate_controllers::Pause;
 use quorate_encryption::Keys;
+use quorate_operations::Operations;
 use quorate_operations::backup::{BackupOptions, Backups};
 use quorate_operations::credentials::{
     CredentialOptions, Credentials, renew_local, stored_revocations,
@@ -14,7 +14,6 @@ use quorate_operations::credentials::{
 use quorate_operations::encryption::Encryption;
 use quorate_operations::restore::{PauseControllers, Restorer};
 use quorate_operations::survey::Survey;
-use quorate_operations::{Operations, autopilot, leader_priority};
 use quorate_pki::{Gate, LiveTls};
 use quorate_registry::Registry;
 use quorate_store::SharedStore;
@@ -31,7 +30,8 @@ pub(crate) struct Secrets {
 
 impl Secrets {
     /// Renews the certificates first, so that a master that was off past their expiry can return.
-    pub async fn load(args: &MasterArgs) -> Result<Self, MasterError> {
+    /// The caller loads the keys.
+    pub fn load_certificates(args: &MasterArgs) -> Result<Self, MasterError> {
         let mut tls = None;
         if let Some(dir) = &args.tls_dir {
             let service = args.service_cidr.nth(1).map(IpAddr::from);
@@ -44,8 +44,7 @@ impl Secrets {
             gate.set_revocations(stored_revocations(&args.data_dir));
             tls = Some((gate, options));
         }
-        let keys = args.encryption.load(args.tls_dir.as_deref(), &args.data_dir).await?;
-        Ok(Self { tls, keys })
+        Ok(Self { tls, keys: Keys::default() })
     }
 
     /// `None` without TLS.
@@ -56,7 +55,6 @@ impl Secrets {
 
 /// Spawns the tasks, which end with `cancel`. `pause` must be the controller manager's.
 pub(crate) fn start(
-    args: &MasterArgs,
     (store, registry): (&SharedStore, &Registry),
     (Secrets { tls, keys }, backup): (Secrets, BackupOptions),
     pause: Pause,
@@ -77,10 +75,6 @@ pub(crate) fn start(
     tokio::spawn(Arc::clone(&encryption).run(cancel.clone()));
     tokio::spawn(Arc::clone(&backups).run(cancel.clone()));
     tokio::spawn(Arc::clone(&restorer).run(cancel.clone()));
-    tokio::spawn(autopilot::run(store.clone(), args.autopilot_remove_after, cancel.clone()));
-    let node_grace = Duration::from_secs(args.node_grace_seconds);
-    let transfers = leader_priority::run(store.clone(), registry.clone(), node_grace);
-    tokio::spawn(cancel.clone().run_until_cancelled_owned(transfers));
     let survey = Survey::new(store.clone(), registry.clone());
     tokio::spawn(Arc::clone(&survey).run(cancel.clone()));
     tokio::spawn(registry.clone().expire_request_ids(cancel.clone()));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use quorate_api::AuditLog;
 use quorate_objects::restart::{Handler, unsupported};
 use quorate_operations::backup::BackupOptions;
-use quorate_raftstore::{FindBackup, Options};
+use quorate_raftstore::{FindBackup, Options, Starting};
 
 use crate::args::{MasterArgs, check_api_address, store_options};
 use crate::error::MasterError;
@@ -47,10 +47,12 @@ impl MasterOptions {
     ) -> Result<Self, MasterError> {
         check_initial_masters(&args.initial_masters, &args.name)?;
         check_api_address(&args)?;
-        let secrets = Secrets::load(&args).await?;
+        let mut secrets = Secrets::load_certificates(&args)?;
         let founding =
             Founding::examine(installation, args.tls_dir.as_deref(), &args.cluster_id, args.join);
         let mut store_options = store_options(&args, &founding, secrets.gate());
+        let keys = Box::pin(args.encryption.load(args.tls_dir.as_deref(), &args.data_dir));
+        secrets.keys = Starting::LoadingKeys.during(&store_options, keys).await?;
         let backup = args.backup.options(&store_options, secrets.keys.clone())?;
         let backups = backup.clone();
         store_options.find_backup = FindBackup(Arc::new(move |cluster| backups.newest(cluster)));
@@ -88,7 +90,8 @@ impl MasterOptions {
     /// # Errors
     /// When the data directory cannot be read.
     pub async fn wait_for_disk_space(&self) -> Result<(), MasterError> {
-        let waited = quorate_raftstore::wait_for_disk_space(&self.store_options).await;
+        let waited = quorate_raftstore::wait_for_disk_space(&self.store_options);
+        let waited = Starting::WaitingForDiskSpace.during(&self.store_options, waited).await;
         waited.map_err(MasterError::StoreStart)
     }
 }

@@ -2,12 +2,10 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
-pub mod autopilot;
 pub mod backup;
 pub mod credentials;
 pub mod encryption;
 mod error;
-pub mod leader_priority;
 pub mod restore;
 mod store_report;
 pub mod survey;

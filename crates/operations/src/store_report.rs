@@ -1,20 +1,23 @@
 //! The findings about a master's own store.
 
-use quorate_health::Subject;
 use quorate_health::control_plane::{codes, own};
+use quorate_health::{Code, Subject};
 use quorate_proto::v1::StatusResponse;
 use quorate_store::{StoreStatus, StoreWarning};
 
-/// Adds the store's recent repairs, and its use of the quota, to a master's status.
+/// Adds the store's warnings, and its use of the quota, to a master's status.
 pub fn report_store(store: &StoreStatus, status: &mut StatusResponse) {
     let name = &store.name;
     for (warning, text) in &store.warnings {
-        let code = match warning {
-            StoreWarning::Repaired => &codes::MASTER_REPAIRED,
-            StoreWarning::PossibleLoss => &codes::POSSIBLE_DATA_LOSS,
-            StoreWarning::ScrubFailed => &codes::SCRUB_FAILING,
+        let finding = |code: &Code| code.finding(Subject::master(name), format!("{name}: {text}"));
+        let finding = match warning {
+            StoreWarning::Repaired => finding(&codes::MASTER_REPAIRED),
+            StoreWarning::PossibleLoss => finding(&codes::POSSIBLE_DATA_LOSS),
+            StoreWarning::ScrubFailed => finding(&codes::SCRUB_FAILING),
+            // The text ends with the remedy.
+            StoreWarning::VoteWithheld => finding(&codes::VOTE_WITHHELD).with_remedy(""),
         };
-        own::report(status, code.finding(Subject::master(name), format!("{name}: {text}")));
+        own::report(status, finding);
     }
     if let Some(finding) = own::store_usage(name, store.state_bytes, store.budget_bytes) {
         own::report(status, finding);

@@ -122,8 +122,6 @@ pub struct Options {
     /// Whether this master, while it is a learner, may replace a voter.
     pub standby: bool,
     pub leader_priority: u32,
-    /// How long a voter must be unreachable or unfit before a standby replaces it. Zero turns swaps off.
-    pub swap_after: Duration,
     /// Whether this start may bootstrap the cluster if no initial member has data. False for a
     /// master that is known to have run before.
     pub may_found: bool,
@@ -135,8 +133,6 @@ pub struct Options {
 }
 
 impl Options {
-    pub const DEFAULT_SWAP_AFTER: Duration = Duration::from_secs(30);
-
     /// Creates options with defaults for all other fields.
     pub fn new(
         data_dir: impl Into<PathBuf>,
@@ -172,7 +168,6 @@ impl Options {
             zone: String::new(),
             standby: false,
             leader_priority: DEFAULT_LEADER_PRIORITY,
-            swap_after: Self::DEFAULT_SWAP_AFTER,
             may_found: true,
             founding_version: NEWEST_VERSION,
             tls: None,

@@ -10,6 +10,7 @@ mod lessor;
 pub mod machine;
 mod memory;
 pub mod metrics;
+mod roster;
 mod snapshot_file;
 mod staging;
 mod stall_history;
@@ -30,6 +31,7 @@ pub use machine::{
     single_operations, verify_snapshot_file,
 };
 pub use memory::{MemoryBackend, MemoryStore, MemoryView};
+pub use roster::Roster;
 pub use snapshot_file::read_snapshot_file;
 pub use staging::{RestoreRequest, STAGING_PREFIX, StagedChange, StagedChanges};
 pub use stall_history::StallHistory;

@@ -312,6 +312,8 @@ impl Store for MemoryStore {
             alarms: self.alarms().borrow().clone(),
             cluster_version: self.machine.cluster().version,
             disk_stalled: false,
+            disk_low: false,
+            declared_standby: false,
             damage: None,
             warnings: Vec::new(),
         }

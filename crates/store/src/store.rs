@@ -45,6 +45,10 @@ pub struct Member {
     pub zone: String,
     /// Whether it is a learner that the leader may swap in for a voter.
     pub standby: bool,
+    /// Whether it is a learner that was added to become a voter.
+    pub joining: bool,
+    /// Whether it last lost its vote for being lost or unfit.
+    pub was_unfit: bool,
     /// The voter with the highest priority leads.
     pub leader_priority: u32,
     /// During joint consensus: a voter of the new set only.
@@ -66,6 +70,8 @@ impl Default for Member {
             learner: false,
             zone: String::new(),
             standby: false,
+            joining: false,
+            was_unfit: false,
             leader_priority: DEFAULT_LEADER_PRIORITY,
             incoming: false,
             outgoing: false,
@@ -150,9 +156,13 @@ pub struct StoreStatus {
     /// A write to this member's log has been blocked for seconds, so it cannot contribute to a
     /// quorum.
     pub disk_stalled: bool,
+    /// Its disk is nearly full. It runs only while the quorum needs it.
+    pub disk_low: bool,
+    /// Whether this master was started as a standby, whatever its present role.
+    pub declared_standby: bool,
     /// What is wrong with this member's data, or with the leader's comparison of all members' data.
     pub damage: Option<String>,
-    /// What has recently happened to this member's files, one sentence each.
+    /// What has recently happened to this member's files, and why it does not vote; one sentence each.
     pub warnings: Vec<(StoreWarning, String)>,
 }
 
@@ -162,6 +172,7 @@ pub enum StoreWarning {
     Repaired,
     PossibleLoss,
     ScrubFailed,
+    VoteWithheld,
 }
 
 impl StoreStatus {
@@ -339,13 +350,13 @@ pub trait Store: Send + Sync + 'static {
     async fn compact(&self, revision: Revision, physical: bool) -> Result<Revision, StoreError>;
 
     /// Adds a member as a learner, so that one that never starts cannot cost quorum. Unless
-    /// `member.learner` is set, it is promoted to voter once it has caught up.
+    /// `member.learner` is set, it is [`Member::joining`].
     ///
     /// # Errors
     /// [`StoreError::MemberExists`]; [`StoreError::Membership`] if another change is in progress.
     async fn member_add(&self, member: NewMember) -> Result<Member, StoreError>;
 
-    /// Promotes a learner that has caught up to voter.
+    /// Promotes a learner that has caught up to voter. For a standby, that raises [`crate::Roster::voters`].
     ///
     /// # Errors
     /// [`StoreError::MemberNotFound`]; [`StoreError::Membership`] if the learner lags.
@@ -434,6 +445,12 @@ pub trait Store: Send + Sync + 'static {
 
     /// The other members that do not respond within `timeout`.
     async fn unreachable_members(&self, _timeout: Duration) -> Vec<Member> {
+        Vec::new()
+    }
+
+    /// The names of the members that have called this one in the last seconds, each with what it is
+    /// doing if its ports are not open yet.
+    fn recent_callers(&self) -> Vec<(String, String)> {
         Vec::new()
     }
 

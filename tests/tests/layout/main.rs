@@ -47,6 +47,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("quorate-health", &["quorate-objects", "quorate-proto"]),
+    ("quorate-planner", &["quorate-health"]),
     (
         "quorate-monitor",
         &[
@@ -143,10 +144,12 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-client",
             "quorate-controllers",
             "quorate-encryption",
+            "quorate-health",
             "quorate-monitor",
             "quorate-objects",
             "quorate-operations",
             "quorate-pki",
+            "quorate-planner",
             "quorate-proto",
             "quorate-raftstore",
             "quorate-registry",

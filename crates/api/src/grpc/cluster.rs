@@ -17,8 +17,8 @@ use quorate_serve::error::{bad_request, status, store_status, unavailable};
 use quorate_serve::limits::{Effect, within};
 use quorate_serve::messages::{alarm_name, is_ready};
 use quorate_store::{
-    Alarm, AlarmKind, Member, MemberId, MemberStatus, NEWEST_VERSION, NewMember, Role, SharedStore,
-    StoreError, StoreStatus,
+    Alarm, AlarmKind, Member, MemberId, MemberStatus, NEWEST_VERSION, NewMember, Role, Roster,
+    SharedStore, StoreError, StoreStatus,
 };
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
@@ -103,8 +103,17 @@ impl Cluster for ClusterService {
     ) -> Result<Response<v1::RemoveMemberResponse>, Status> {
         let (metadata, _, r) = request.into_parts();
         let remove = async {
-            self.remove(self.member_id(&r.name)?).await?;
-            Ok(v1::RemoveMemberResponse {})
+            let members = self.known_members()?.members;
+            let member = members.iter().map(|it| &it.member).find(|it| it.name == r.name);
+            // Accepts a removal by autopilot.
+            let accept = |roster: &mut Roster| roster.removed.retain(|name| *name != r.name);
+            let roster = Roster::update(&*self.store, accept).await.map_err(store_status)?;
+            match member {
+                Some(member) => self.remove(member.id).await?,
+                None if roster.removed.contains(&r.name) => {}
+                None => return Err(not_found(&r.name)),
+            }
+            Ok(v1::RemoveMemberResponse { standby: member.is_some_and(|it| roster.is_standby(it)) })
         };
         within(&metadata, Effect::Write, remove).await.map(Response::new)
     }
@@ -157,7 +166,9 @@ impl Cluster for ClusterService {
             }
         };
         let unreachable = unreachable.into_iter().map(|member| member.name).collect();
-        Ok(Response::new(v1::ProbeResponse { read_error, unreachable }))
+        let callers = self.store.recent_callers().into_iter();
+        let callers = callers.map(|(name, starting)| v1::Caller { name, starting }).collect();
+        Ok(Response::new(v1::ProbeResponse { read_error, unreachable, callers }))
     }
 
     async fn finalize_upgrade(
@@ -311,10 +322,15 @@ impl ClusterService {
             options: self.master_options.clone(),
             ignored_options: self.registry.ignored_options(),
             supports_failover: true,
+            declared_standby: Some(s.declared_standby),
             damage: s.damage.clone().unwrap_or_default(),
             ..v1::StatusResponse::default()
         };
         response.alarms.extend(s.disk_stalled.then(|| "DISK_STALLED".to_owned()));
+        // NOSPACE already says so.
+        if s.disk_low && s.own_alarms().all(|kind| kind != AlarmKind::NoSpace) {
+            response.alarms.push("DISK_LOW".to_owned());
+        }
         quorate_operations::report_store(s, &mut response);
         self.operations.report(&mut response);
         response
@@ -323,9 +339,7 @@ impl ClusterService {
     fn member_id(&self, name: &str) -> Result<u64, Status> {
         let members = self.known_members()?.members;
         let named = members.iter().find(|m| m.member.name == name);
-        named
-            .map(|m| m.member.id)
-            .ok_or_else(|| status(Code::NotFound, "NotFound", format!("master {name:?} not found")))
+        named.map(|m| m.member.id).ok_or_else(|| not_found(name))
     }
 
     /// The store's status. Returns `Unavailable` if this master has no member list yet, so that the
@@ -363,6 +377,10 @@ impl ClusterService {
         let leader = now.leader.as_ref().map(|m| m.name.clone()).unwrap_or_default();
         Ok(v1::TransferLeaderResponse { leader, term: now.term })
     }
+}
+
+fn not_found(name: &str) -> Status {
+    status(Code::NotFound, "NotFound", format!("master {name:?} not found"))
 }
 
 pub(crate) fn members(s: &StoreStatus) -> Vec<v1::Member> {

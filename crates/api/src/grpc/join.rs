@@ -18,7 +18,7 @@ use quorate_serve::auth::{Attributes, GROUP, User};
 use quorate_serve::error::store_status;
 use quorate_serve::error::{bad_request, operations_status, registry_status, status, unavailable};
 use quorate_serve::messages::is_ready;
-use quorate_store::Member;
+use quorate_store::{Member, Roster};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
@@ -80,12 +80,13 @@ impl ClusterService {
             Machine::Node(new) => response.certificate = self.join_node(credentials, &new).await?,
             Machine::Master(mut new) => {
                 response.master = Some(self.master_setup(credentials)?);
+                let roster = Roster::read(&*self.store, Consistency::Serializable);
+                let roster = roster.await.map_err(store_status)?;
                 for old in self.members_to_replace(&new.name, &new.peer_url).await? {
                     self.remove(old.id).await?;
                     tracing::info!(old = old.name, new = new.name, "removed a replaced master");
                     response.masters.retain(|member| member.id != old.id);
-                    response.standby |= old.standby
-                        || Box::pin(self.has_promoted_standby(&response.masters)).await?;
+                    response.standby |= roster.is_standby(&old);
                 }
                 new.learner |= response.standby;
                 let added = self.add(new).await?;
@@ -95,17 +96,6 @@ impl ClusterService {
         }
         response.ca_bundle = credentials.bundle();
         Ok(response)
-    }
-
-    /// Whether one of the standbys among the `earlier` members is a voter now.
-    async fn has_promoted_standby(&self, earlier: &[v1::Member]) -> Result<bool, Status> {
-        if !earlier.iter().any(|member| member.standby) {
-            return Ok(false);
-        }
-        self.store.read_revision().await.map_err(store_status)?;
-        let now = self.known_members()?.members;
-        let votes = |id: u64| now.iter().any(|it| it.member.id == id && !it.member.learner);
-        Ok(earlier.iter().any(|member| member.standby && votes(member.id)))
     }
 
     fn is_led_by_release_0_1(&self) -> bool {

@@ -110,18 +110,18 @@ impl Client {
         done.await.map(drop)
     }
 
-    /// Removes a member of the store for good.
+    /// Removes a member of the store for good. Returns whether it had been declared a standby.
     ///
     /// # Errors
     /// What every call can meet.
-    pub async fn remove_member(&self, name: &str) -> Result<(), ClientError> {
+    pub async fn remove_member(&self, name: &str) -> Result<bool, ClientError> {
         let request = v1::RemoveMemberRequest { name: name.to_owned() };
         let what = "remove a master";
         let done =
             call(&self.pool, &self.options, what, RetryPolicy::Unsafe, request, |c, r| async {
                 ClusterClient::new(c).remove_member(r).await
             });
-        done.await.map(drop)
+        Ok(done.await?.standby)
     }
 
     /// Changes a member's URLs; an empty one stays as it is.

@@ -89,7 +89,10 @@ fn failure(
 ) -> Option<Finding> {
     let is_explained = match master.status.known() {
         None if is_behind_broken_link(verdict, consensus) => true,
-        None => return Some(down(verdict, consensus.quorum).on_machine(machine(seen, master))),
+        None => {
+            let finding = down(verdict, consensus.quorum).on_machine(machine(seen, master));
+            return Some(with_witness(finding, seen));
+        }
         Some(status) => disabling_alarm(status).is_some(),
     };
     (consensus.quorum && !verdict.serving && !is_explained).then(|| {
@@ -122,6 +125,20 @@ fn down(master: &MasterVerdict, quorum: bool) -> Finding {
         // Without a quorum no member can be removed.
         finding
     }
+}
+
+/// Replaces the advice for a dead master, if another one is in contact with it in both directions.
+fn with_witness(down: Finding, seen: &Observations) -> Finding {
+    let name = &down.subject.name;
+    let witness = seen.masters.iter().find(|other| {
+        other.probe.known().is_some_and(|probe| {
+            probe.callers.iter().any(|it| it.name == *name) && !probe.unreachable.contains(name)
+        })
+    });
+    let Some(MasterObservation { name: witness, .. }) = witness else { return down };
+    let cause = format!("{}, but it runs, and {witness} reaches it", down.cause);
+    Finding { cause, ..down }
+        .with_remedy("check the network and firewalls between the masters, and its log")
 }
 
 fn broken_links(master: &MasterVerdict, consensus: &Consensus<'_>) -> Vec<Finding> {
@@ -167,6 +184,7 @@ fn alarm(status: &StatusResponse, alarm: &str) -> Finding {
             &codes::DISK_STALLED,
             "cannot write to its disk (DISK_STALLED), so it is no part of the quorum",
         ),
+        "DISK_LOW" => finding(&codes::DISK_NEARLY_FULL, "has a nearly full disk (DISK_LOW)"),
         "CLOCK_SKEW" => finding(
             &codes::CLOCK_SKEW,
             "has a wrong clock (CLOCK_SKEW), and uses the other masters' time meanwhile",

@@ -94,6 +94,24 @@ pub static DISK_STALLED: Code = Code {
     remedy: "check the disk and `dmesg` on its machine; it recovers by itself once writes return",
 };
 
+pub static DISK_NEARLY_FULL: Code = Code {
+    name: "DiskNearlyFull",
+    section: Section::Cluster,
+    severity: Severity::Critical,
+    meaning: "A master's disk is nearly full (alarm DISK_LOW). It gets no vote, and goes offline \
+              once the quorum can do without it.",
+    remedy: "free disk space on its machine",
+};
+
+pub static VOTE_WITHHELD: Code = Code {
+    name: "VoteWithheld",
+    section: Section::Cluster,
+    severity: Severity::Critical,
+    meaning: "A master refuses its vote, because an election could lose writes that another \
+              master has.",
+    remedy: "the finding names that master, and the command that ends this state",
+};
+
 pub static CLOCK_SKEW: Code = Code {
     name: "ClockSkew",
     section: Section::Cluster,
@@ -336,10 +354,26 @@ pub static STANDBY_DOWN: Code = Code {
     name: "StandbyDown",
     section: Section::Cluster,
     severity: Severity::Warning,
-    meaning: "A standby does not respond, so it cannot replace a voter. A lost voter becomes a \
-              standby when it is replaced.",
+    meaning: "A standby does not respond, so it cannot replace a voter. A lost voter is a standby \
+              while another has its vote.",
     remedy: "on its machine, check its log and that it is running; if the machine is gone, run \
-             `quorate members remove NAME`, and add another with `quorate join --standby`",
+             `quorate members remove NAME`, and join another with the flags that it had",
+};
+
+pub static MASTER_REMOVED: Code = Code {
+    name: "MasterRemoved",
+    section: Section::Cluster,
+    severity: Severity::Warning,
+    meaning: "Autopilot has removed a lost master, and no other has joined in its place.",
+    remedy: "join another master, or accept the smaller cluster with `quorate members remove NAME`",
+};
+
+pub static MEMBERSHIP_CHANGE: Code = Code {
+    name: "MembershipChange",
+    section: Section::Cluster,
+    severity: Severity::Info,
+    meaning: "The leader is changing who votes, leads or is a member, or waits before it does.",
+    remedy: "none, unless the finding names an obstacle (docs/reference/zones.md)",
 };
 
 pub static ZONE_DOWN: Code = Code {
@@ -355,8 +389,8 @@ pub static ZONE_HOLDS_QUORUM: Code = Code {
     section: Section::Cluster,
     severity: Severity::Info,
     meaning: "The cluster spans zones, but one of them has at least half of the voters.",
-    remedy: "start the standbys of the other zones, which get votes once they are stable; if there \
-             are none, run masters in three zones (docs/reference/zones.md)",
+    remedy: "run masters in three zones; a standby gets a vote once it is stable, if that spreads the \
+             votes (docs/reference/zones.md)",
 };
 
 pub static ALL: &[&Code] = &[
@@ -371,12 +405,15 @@ pub static ALL: &[&Code] = &[
     &DATA_NOT_CONFIRMED,
     &STORE_FULL,
     &DISK_STALLED,
+    &DISK_NEARLY_FULL,
+    &VOTE_WITHHELD,
     &CLOCK_SKEW,
     &MASTER_ALARM,
     &API_ADDRESS_DOWN,
     &ZONE_DOWN,
     &CLUSTER_NOT_OBSERVED,
     &STANDBY_DOWN,
+    &MASTER_REMOVED,
     &MASTER_REPAIRED,
     &POSSIBLE_DATA_LOSS,
     &SCRUB_FAILING,
@@ -398,6 +435,7 @@ pub static ALL: &[&Code] = &[
     &OBJECT_UNREADABLE,
     &NO_TOLERANCE,
     &ZONE_HOLDS_QUORUM,
+    &MEMBERSHIP_CHANGE,
     &BACKUPS_ONLY_ON_MASTERS,
     &MASTER_WITHOUT_AGENT,
     &CA_ROTATION_UNFINISHED,

@@ -39,6 +39,7 @@ impl<'a> Consensus<'a> {
         let members = leader.or_else(newest).map(|one| one.members.as_slice()).unwrap_or_default();
         let mut masters: Vec<_> = seen.masters.iter().map(|one| judge(one, leader, name)).collect();
         add_attributes(&mut masters, seen, members);
+        add_signs_of_life(&mut masters, seen, members);
         let is_led = voters(&masters)
             .any(|one| Some(one.name.as_str()) == name && (one.serving || leader.is_none()));
         let quorum = is_led && votes(&masters, |one| one.reachable).spare().is_some();
@@ -107,11 +108,13 @@ fn judge(
         }
         (None, _) => None,
     });
-    let probe = master.probe.known();
+    let (status, probe) = (master.status.known(), master.probe.known());
     MasterVerdict {
         name: master.name.clone(),
         learner: master.learner,
-        reachable: master.status.known().is_some(),
+        reachable: status.is_some(),
+        alarms: status.map(|status| status.alarms.clone()).unwrap_or_default(),
+        declared_standby: status.and_then(|status| status.declared_standby),
         serving: error.is_none() && leader_name.is_some(),
         error: error.unwrap_or_default(),
         unreachable_peers: probe.map(|probe| probe.unreachable.clone()).unwrap_or_default(),
@@ -133,6 +136,23 @@ fn add_attributes(masters: &mut [MasterVerdict], seen: &Observations, members: &
         if has_swaps {
             (master.learner, master.standby) = (member.learner, member.standby);
             (master.incoming, master.outgoing) = (member.incoming, member.outgoing);
+        }
+    }
+}
+
+/// Finds the masters that do not answer the observer, but are in contact with some other master.
+fn add_signs_of_life(masters: &mut [MasterVerdict], seen: &Observations, members: &[Member]) {
+    let probes = || seen.masters.iter().filter_map(|one| one.probe.known());
+    for master in masters {
+        let name = &master.name;
+        let calls = || probes().flat_map(|probe| &probe.callers).filter(|it| it.name == *name);
+        master.running = master.reachable
+            || calls().next().is_some()
+            || members.iter().any(|it| it.name == *name && is_recent(it.last_contact_ms))
+            // A master that cannot read may not know all members.
+            || probes().any(|it| it.read_error.is_empty() && !it.unreachable.contains(name));
+        if let Some(call) = calls().find(|it| !master.reachable && !it.starting.is_empty()) {
+            master.error = format!("its process runs, and is {}", call.starting);
         }
     }
 }

@@ -2,6 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_objects::node::ZONE;
+use quorate_proto::v1::Caller;
 
 use super::own::{self, Holder};
 use super::testing::{cluster, kill, node, probe, silence, status, summary};
@@ -37,6 +38,21 @@ fn masters_die_one_by_one() {
     assert!(text(&seen).starts_with("no quorum: 1 of 3") && !text(&seen).contains("remove"));
     kill(&mut seen, 1);
     assert!(text(&seen).starts_with("no master is reachable"));
+}
+
+#[test]
+fn a_master_that_another_hears_is_running() {
+    let mut seen = cluster(3);
+    kill(&mut seen, 3);
+    status(&mut seen, 1).members[2].last_contact_ms = None;
+    assert!(!evaluate(&seen).masters[2].running);
+    let starting = "waiting for free disk space".to_owned();
+    probe(&mut seen, 2).callers = vec![Caller { name: "m3".into(), starting }];
+    assert!(evaluate(&seen).masters[2].running);
+    assert!(text(&seen).contains("its process runs, and is waiting for free disk space"));
+    probe(&mut seen, 2).callers[0].starting.clear();
+    probe(&mut seen, 2).unreachable.clear();
+    assert!(text(&seen).contains("m2 reaches it") && !text(&seen).contains("remove"));
 }
 
 #[test]

@@ -12,7 +12,7 @@ pub(crate) mod zones;
 pub(crate) use consensus::Consensus;
 pub use machine::hosts;
 pub use quorate_proto::v1::MasterVerdict;
-pub use tolerance::QuorumLoss;
+pub use tolerance::{QuorumLoss, largest_group};
 
 use crate::model::{Finding, Observations};
 

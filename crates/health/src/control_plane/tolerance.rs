@@ -90,14 +90,19 @@ pub(crate) fn check(
     })
 }
 
-/// The largest group in which all reach each other. The search branches only at a broken link.
 fn connected<'a>(masters: &[&'a MasterVerdict]) -> Vec<&'a MasterVerdict> {
-    let Some((&first, rest)) = masters.split_first() else { return Vec::new() };
     let reaches = |a: &MasterVerdict, b: &MasterVerdict| !a.unreachable_peers.contains(&b.name);
+    largest_group(masters, &|a, b| reaches(a, b) && reaches(b, a))
+}
+
+/// The largest group of `masters` in which all are linked. The search branches only at a broken link.
+pub fn largest_group<T: Copy>(masters: &[T], are_linked: &impl Fn(T, T) -> bool) -> Vec<T> {
+    let Some((&first, rest)) = masters.split_first() else { return Vec::new() };
     let mut peers = rest.to_vec();
-    peers.retain(|peer| reaches(first, peer) && reaches(peer, first));
-    let mut with = connected(&peers);
+    peers.retain(|peer| are_linked(first, *peer));
+    let mut with = largest_group(&peers, are_linked);
     with.push(first);
-    let without = if peers.len() < rest.len() { connected(rest) } else { Vec::new() };
+    let without =
+        if peers.len() < rest.len() { largest_group(rest, are_linked) } else { Vec::new() };
     if without.len() > with.len() { without } else { with }
 }

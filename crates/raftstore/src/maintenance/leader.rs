@@ -1,4 +1,4 @@
-//! Periodic maintenance on the leader: promotes learners that have caught up, clears stale alarms,
+//! Periodic maintenance on the leader: completes interrupted membership changes, clears stale alarms,
 //! and compacts history.
 
 use std::collections::VecDeque;
@@ -17,6 +17,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(100);
 const COMPACTIONS_PER_RETENTION: u32 = 10;
 /// A member that has not responded to the leader for this long is considered down.
 const MEMBER_DOWN_TIMEOUT: Duration = Duration::from_secs(2);
+const TRANSFER_RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// The leader's periodic maintenance task.
 pub(crate) struct LeaderMaintenance {
@@ -40,12 +41,22 @@ impl LeaderMaintenance {
                 continue;
             };
             self.store.members.finish_change().await;
-            self.store.members.promote_ready().await;
+            self.step_down_as_standby().await;
             self.clear_stale_alarms(leads_since.elapsed()).await;
             let due = compactor.due(state.machine.revision(), state.machine.compact_revision());
             if let Some(revision) = due {
                 self.compact(revision, term).await;
             }
+        }
+    }
+
+    /// A voter that was elected while it was being swapped out goes on leading as a learner.
+    async fn step_down_as_standby(&self) {
+        let leads_as_standby =
+            self.store.leadership.borrow().leader.as_ref().is_some_and(|it| it.standby);
+        if leads_as_standby && let Err(error) = Box::pin(self.store.transfer_if_leader()).await {
+            tracing::warn!(%error, "failed to transfer leadership from a standby");
+            tokio::time::sleep(TRANSFER_RETRY_DELAY).await;
         }
     }
 

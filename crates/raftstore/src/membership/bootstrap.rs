@@ -26,8 +26,8 @@ use crate::error::RaftStoreError;
 use crate::membership::cluster_version::newest_version;
 use crate::membership::epoch::{self, NO_MEMBER};
 use crate::membership::probe::query_states;
-use crate::membership::swap::is_standby;
 use crate::membership::update::publish_urls;
+use crate::membership::voters::is_standby;
 use crate::options::InitialMember;
 use crate::peer::Peers;
 use crate::raft::codec::membership_from;
@@ -45,6 +45,9 @@ pub(crate) const BOOTSTRAP_WAIT: Duration = Duration::from_secs(3);
 const JOIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often a member checks whether it was removed.
 const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(3);
+const EMPTY_DIRECTORY: &str = "it does not vote, because its data directory is empty and too few \
+    masters have answered to tell whether it has lost data that they have. Start all of \
+    --initial-masters; if its disk is only unmounted, mount it and restart it";
 
 /// What the peers' states imply for a master with an empty directory.
 #[derive(Debug, PartialEq, Eq)]
@@ -193,8 +196,7 @@ pub(crate) async fn admit(
             }
             JoinDecision::New => {
                 tracing::info!("joining the cluster as a new member");
-                store.admitted.send_replace(true);
-                return;
+                return take_part(&store);
             }
             JoinDecision::DataLost => {
                 return store.fatal.signal(RaftStoreError::LostData { name }.to_string());
@@ -204,6 +206,7 @@ pub(crate) async fn admit(
             }
             JoinDecision::Undecided if late && !told => {
                 told = true;
+                *store.vote_withheld.lock() = Some(EMPTY_DIRECTORY.to_owned());
                 tracing::warn!(
                     answers = answers.len(),
                     "data directory is empty; waiting for the other masters (bootstrapping a \
@@ -226,8 +229,13 @@ fn majority_votes(answers: &[PeerState], members: usize) -> bool {
     (answers.iter().filter(|answer| answer.admitted).count() + 1) * 2 > members
 }
 
-async fn form(store: &RaftStore, nodes: Option<BTreeMap<MemberId, MemberNode>>) {
+fn take_part(store: &RaftStore) {
+    *store.vote_withheld.lock() = None;
     store.admitted.send_replace(true);
+}
+
+async fn form(store: &RaftStore, nodes: Option<BTreeMap<MemberId, MemberNode>>) {
+    take_part(store);
     let Some(nodes) = nodes else { return };
     match store.raft.initialize(nodes).await {
         Ok(()) => tracing::info!("bootstrapped the cluster"),

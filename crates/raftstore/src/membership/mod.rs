@@ -6,13 +6,12 @@ pub(crate) mod bootstrap;
 pub(crate) mod cluster_version;
 pub(crate) mod epoch;
 mod probe;
-pub(crate) mod swap;
-mod swap_policy;
 mod transfer;
 pub(crate) mod update;
+pub(crate) mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
@@ -31,6 +30,7 @@ use crate::raft::leadership::member;
 use crate::raft::types::{MemberInfo, MemberNode, TypeConfig};
 use crate::write::forward::LocalProposer;
 use probe::query_states;
+use voters::ChooseSuccessor;
 
 /// Initial members have IDs below this, and added members above it. An added member's ID includes
 /// the index of a fresh log entry, so it is never reused.
@@ -178,8 +178,7 @@ pub(crate) struct Members {
     /// Serializes membership changes, so that a change's preconditions hold until it completes, and
     /// a change in progress is not mistaken for an abandoned one.
     pub changing: Arc<Mutex<()>>,
-    /// Zero turns standby swaps off.
-    pub swap_after: Duration,
+    pub choose_successor: Arc<OnceLock<ChooseSuccessor>>,
 }
 
 impl Members {
@@ -211,7 +210,7 @@ impl Members {
             Change::Remove(id) => self.remove(id).await.map(|()| None),
             Change::Update(new) => self.update(new).await.map(Some),
             Change::Attributes(new) => self.set_attributes(new).await.map(|()| None),
-            Change::SwapOut(id) => Box::pin(self.swap_out(id)).await.map(|_| None),
+            Change::SwapOut(_) => Ok(None),
             Change::TransferLeader(to) => {
                 self.transfer((to != 0).then_some(to)).await.map(|()| None)
             }
@@ -294,10 +293,14 @@ impl Members {
         self.check_uniform()?;
         let metrics = self.metrics();
         let membership = metrics.membership_config.membership();
-        let name = display_name(id, membership.get_node(&id).ok_or(AdminError::NotFound(id))?);
+        let info = membership.get_node(&id).ok_or(AdminError::NotFound(id))?;
+        let name = display_name(id, info);
         let voters: BTreeSet<_> = membership.voter_ids().collect();
         // Removing one of an odd number of voters would lower the tolerance, so a standby replaces it.
-        if !voters.contains(&id) || (voters.len() % 2 == 1 && Box::pin(self.swap_out(id)).await?) {
+        let needs_successor = voters.len() % 2 == 1 && id != self.id;
+        if !voters.contains(&id)
+            || (needs_successor && Box::pin(self.pass_vote_on(id, voters.clone())).await?)
+        {
             self.raft.change_membership(ChangeMembers::RemoveNodes([id].into()), false).await?;
             tracing::info!(id, name, "removed a learner");
             return Ok(());
@@ -316,7 +319,13 @@ impl Members {
             self.transfer(None).await?;
             return Err(AdminError::NotLeader);
         }
-        self.raft.change_membership(ChangeMembers::RemoveVoters([id].into()), false).await?;
+        // Without the flag, a leader that completes this change does not keep it as a standby.
+        let leaving = MemberNode::new(MemberInfo { standby: false, ..MemberInfo::clone(info) });
+        let change = ChangeMembers::Batch(vec![
+            ChangeMembers::SetNodes([(id, leaving)].into()),
+            ChangeMembers::RemoveVoters([id].into()),
+        ]);
+        self.raft.change_membership(change, false).await?;
         tracing::info!(id, name, "removed a member");
         Ok(())
     }
@@ -363,28 +372,10 @@ impl Members {
             return;
         }
         let rest = ChangeMembers::AddVoterIds(BTreeSet::new());
-        match self.raft.change_membership(rest, swap::is_swapping(stored.membership())).await {
+        match self.raft.change_membership(rest, voters::keeps_outgoing(stored.membership())).await {
             Ok(_) => tracing::info!("completed an interrupted membership change"),
             Err(error) => {
                 tracing::debug!(%error, "failed to complete an interrupted membership change")
-            }
-        }
-    }
-
-    /// Promotes, one at a time, the learners marked for promotion that have caught up.
-    pub(crate) async fn promote_ready(&self) {
-        let _changing = self.changing.lock().await;
-        let metrics = self.metrics();
-        let membership = metrics.membership_config.membership();
-        let voters: BTreeSet<_> = membership.voter_ids().collect();
-        let waiting = membership.nodes().filter(|(id, info)| info.promote && !voters.contains(id));
-        for (id, _) in waiting {
-            let caught_up = lag(&metrics, *id).is_some_and(|lag| lag <= MAX_PROMOTION_LAG);
-            if caught_up
-                && self.reachable(&metrics, *id)
-                && let Err(error) = self.promote(*id).await
-            {
-                tracing::warn!(id, ?error, "failed to promote a learner to voter");
             }
         }
     }

@@ -13,6 +13,7 @@ mod forward_stream;
 pub(crate) mod heartbeat;
 mod listener;
 pub(crate) mod network;
+pub(crate) mod presence;
 pub(crate) mod query;
 pub(crate) mod server;
 mod snapshot;
@@ -46,6 +47,7 @@ use credentials::Credentials;
 pub(crate) use credentials::MEMBER_HEADER;
 pub(crate) use forward_stream::ForwardError;
 use forward_stream::ForwardStream;
+use presence::Callers;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
 /// Idle time after which a connection is pinged.
@@ -121,6 +123,7 @@ impl Peer {
 pub(crate) struct Peers {
     pub(crate) credentials: Credentials,
     pub(crate) timers: Timers,
+    pub(crate) callers: Callers,
     /// Number of outgoing snapshot transfers in progress.
     pub(crate) transfers: AtomicU64,
     /// Set once a peer has refused this master's certificate as revoked.
@@ -169,6 +172,7 @@ impl Peers {
         Ok(Arc::new(Self {
             credentials: Credentials::new(cluster_id)?,
             timers,
+            callers: Callers::default(),
             transfers: AtomicU64::new(0),
             revoked: AtomicBool::new(false),
             heartbeats_paused: AtomicBool::new(false),

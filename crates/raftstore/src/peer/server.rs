@@ -91,7 +91,9 @@ impl PeerServer {
                 if let Some(gate) = &peers.tls {
                     listener::check_master(gate, &request)?;
                 }
-                peers.credentials.check(&request).map(|()| request)
+                peers.credentials.check(&request)?;
+                peers.callers.record(&request);
+                Ok(request)
             }))
             .serve_with_incoming_shutdown(incoming, cancel.cancelled_owned())
             .await

@@ -30,6 +30,8 @@ pub(crate) fn member(id: MemberId, info: &MemberInfo, membership: &Membership) -
         learner,
         zone: info.zone.clone(),
         standby: learner && info.standby,
+        joining: learner && info.promote,
+        was_unfit: info.was_unfit,
         leader_priority: info.leader_priority.unwrap_or(DEFAULT_LEADER_PRIORITY),
         incoming: in_new && !in_old,
         outgoing: in_old && !in_new,

@@ -47,6 +47,7 @@ async fn recovered_survivor_keeps_log_and_accepts_members() {
     let new = cluster.one_more("http");
     cluster.on(survivor, |store| async move { store.member_add(new).await }).await.unwrap();
     cluster.restart(3).await;
+    cluster.promote(3).await;
     until("two voters", async || (cluster.store(3).raft.voter_ids().count() == 2).then_some(()))
         .await;
     cluster.put(3, "next", "v").await.unwrap();

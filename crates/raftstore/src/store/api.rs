@@ -14,8 +14,8 @@ use quorate_store::metrics::Scrape;
 use quorate_store::{
     Alarm, ClusterVersion, Command, CommandKind, CommandResult, CompactRequest, Consistency,
     Feature, HashKv, Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId, MemberStatus,
-    NewMember, PeerQueryHandler, RangeRequest, RangeResponse, Revision, Role, Snapshot, Store,
-    StoreError, StoreStatus, StoreWarning, TxnRequest, TxnResponse, WatchRequest, Watcher,
+    NewMember, PeerQueryHandler, RangeRequest, RangeResponse, Revision, Role, Roster, Snapshot,
+    Store, StoreError, StoreStatus, StoreWarning, TxnRequest, TxnResponse, WatchRequest, Watcher,
     check_command, grant_lease, reads_only, single_operations,
 };
 use tokio::sync::watch;
@@ -102,6 +102,8 @@ impl Store for RaftStore {
         let mut warnings = self.journal.warnings();
         let scrub_failure = self.scrub_failure.lock().clone();
         warnings.extend(scrub_failure.map(|text| (StoreWarning::ScrubFailed, text)));
+        let vote_withheld = self.vote_withheld.lock().clone();
+        warnings.extend(vote_withheld.map(|text| (StoreWarning::VoteWithheld, text)));
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -152,6 +154,8 @@ impl Store for RaftStore {
             warnings,
             cluster_version: self.cluster().version,
             disk_stalled: self.disk_stalled.load(Relaxed),
+            disk_low: self.space.is_disk_low(),
+            declared_standby: self.declared_standby,
         }
     }
 
@@ -208,7 +212,14 @@ impl Store for RaftStore {
     }
 
     async fn member_promote(&self, id: MemberId) -> Result<(), StoreError> {
-        self.admin(Change::Promote(id)).await.map(drop)
+        let members = self.status().members;
+        self.admin(Change::Promote(id)).await?;
+        if members.iter().any(|it| it.member.id == id && it.member.standby) {
+            // Otherwise the leader would take the vote back.
+            let voters = members.iter().map(|it| u32::from(!it.member.learner)).sum::<u32>() + 1;
+            Roster::update(self, |roster| roster.voters = roster.voters.max(voters)).await?;
+        }
+        Ok(())
     }
 
     async fn member_remove(&self, id: MemberId) -> Result<(), StoreError> {
@@ -315,6 +326,13 @@ impl Store for RaftStore {
         let states = self.peers.states(others.iter().map(|(id, info)| (*id, info)), timeout).await;
         let members = self.status().members.into_iter().map(|status| status.member);
         members.filter(|m| m.id != self.id && states.iter().all(|(id, _)| *id != m.id)).collect()
+    }
+
+    fn recent_callers(&self) -> Vec<(String, String)> {
+        let called = |(id, info): (MemberId, MemberNode)| {
+            Some((info.name.clone(), self.peers.callers.recent(id)?))
+        };
+        self.others().into_iter().filter_map(called).collect()
     }
 
     async fn finalize_upgrade(&self, dry_run: bool) -> Result<ClusterVersion, StoreError> {

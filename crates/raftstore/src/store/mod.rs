@@ -85,6 +85,9 @@ pub struct RaftStore {
     pub(crate) unconfirmed: Mutex<Option<String>>,
     /// Why the last scrub reached no result.
     pub(crate) scrub_failure: Mutex<Option<String>>,
+    /// Why this member refuses its vote although its own data is intact.
+    pub(crate) vote_withheld: Mutex<Option<String>>,
+    pub(crate) declared_standby: bool,
     /// Whether this member may participate in Raft; see [`crate::membership::bootstrap`].
     pub(crate) admitted: watch::Sender<bool>,
     /// Whether this member is shutting down.

@@ -25,7 +25,7 @@ use crate::maintenance::quota::QuotaMonitor;
 use crate::maintenance::{disk_stall, idle_flush, mvcc_gc};
 use crate::membership::Members;
 use crate::membership::bootstrap::{admit, notice_removal, register};
-use crate::membership::{attributes, cluster_version, swap};
+use crate::membership::{attributes, cluster_version};
 use crate::options::{Options, PeerListen, initial_nodes};
 use crate::peer::failure_detector::FailureDetector;
 use crate::peer::heartbeat::{HeartbeatTask, QuorumCheck};
@@ -96,7 +96,6 @@ impl RaftStore {
         store.spawn_while_running(cluster_version::record(this()));
         store.spawn_tasks(&options);
         store.spawn_while_running(attributes::publish(this(), attributes::configured(&options)));
-        store.spawn_while_running(swap::run(this()));
         if pristine {
             let nodes = nodes_around(store.id, &options);
             store.spawn_while_running(admit(this(), nodes, options.founding_version));
@@ -130,7 +129,7 @@ impl RaftStore {
             alarms: state.machine.alarms(),
             ends: ends.subscribe(),
             changing: Arc::default(),
-            swap_after: options.swap_after,
+            choose_successor: Arc::default(),
         };
         let leadership = Leadership { term: opened.term, leader: None, ready: None };
         Self {
@@ -160,6 +159,8 @@ impl RaftStore {
             damage: Mutex::default(),
             unconfirmed: Mutex::default(),
             scrub_failure: Mutex::default(),
+            vote_withheld: Mutex::default(),
+            declared_standby: options.standby,
             founding_version: OnceLock::new(),
             space: Arc::default(),
             suspicion: Arc::new(SuspicionTimeout::new(

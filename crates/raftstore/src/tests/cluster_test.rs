@@ -110,6 +110,14 @@ impl Cluster {
         NewMember { name, peer_url, client_url, learner: false }
     }
 
+    /// Promotes a running member as soon as it has caught up.
+    pub async fn promote(&self, i: usize) {
+        until("it is promoted", async || {
+            self.on(i, |store| async move { store.member_promote(store.id()).await }).await.ok()
+        })
+        .await;
+    }
+
     pub fn data_dir(&self, i: usize) -> PathBuf {
         self.dir.path().join(format!("m{}", i + 1))
     }

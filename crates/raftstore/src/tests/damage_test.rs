@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use quorate_store::{Consistency, RangeRequest, Store, StoreError};
+use quorate_store::{Consistency, RangeRequest, Store, StoreError, StoreWarning};
 
 use crate::tests::accidents_test::{copy, write};
 use crate::tests::cluster_test::{Cluster, until};
+use crate::tests::standby_test;
 use crate::{FindBackup, Options, RaftStore, failpoint};
 
 const ELECTION: Duration = Duration::from_secs(1);
@@ -68,7 +69,7 @@ impl Cluster {
     }
 
     /// Waits until all members have registered and synced the same log, so that no file changes.
-    async fn settled(&self) {
+    pub async fn settled(&self) {
         until("all are idle", async || {
             let is_idle = |i: &usize| {
                 let (store, first) = (self.store(*i), self.store(self.alive()[0]));
@@ -372,5 +373,76 @@ async fn leader_reports_member_that_it_cannot_compare() {
     cluster.reports(leader, "cannot compare").await;
     write(&cluster, leader, "k").await;
     cluster.repaired(leader, 0).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failed_attempts_do_not_end_a_repair() {
+    let mut cluster = Cluster::start(|options| options.max_repairs = 1).await;
+    cluster.settled().await;
+    cluster.close(1).await;
+    fs::remove_dir_all(cluster.data_dir(1).join("log")).unwrap();
+    // Nothing can be set aside while a file has the directory's name.
+    let obstacle = cluster.data_dir(1).join("damaged");
+    fs::write(&obstacle, "").unwrap();
+    cluster.restart(1).await;
+    cluster.reports(1, "retrying the repair").await;
+    assert_eq!(cluster.store(1).journal.recent_repairs(), 0);
+    fs::remove_file(obstacle).unwrap();
+    cluster.repaired(1, 1).await;
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn voters_without_logs_copy_from_a_standby() {
+    let mut cluster = standby_test::start(1).await;
+    write(&cluster, 0, "acked").await;
+    cluster.settled().await;
+    for i in 0..3 {
+        cluster.crash(i).await;
+    }
+    for i in [1, 2] {
+        fs::remove_dir_all(cluster.data_dir(i).join("log")).unwrap();
+        cluster.restart(i).await;
+    }
+    cluster.repaired(1, 1).await;
+    assert_eq!(cluster.get(2, "acked").await.as_deref(), Some("v"));
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn rolled_back_voters_name_the_standby_and_rebuild_from_it() {
+    let mut cluster = standby_test::start(1).await;
+    cluster.settled().await;
+    let older = |cluster: &Cluster, i: usize| cluster.dir.path().join(format!("older{i}"));
+    for i in 0..3 {
+        cluster.crash(i).await;
+        copy(&cluster.data_dir(i), &older(&cluster, i));
+    }
+    for i in 0..3 {
+        cluster.restart(i).await;
+    }
+    write(&cluster, 0, "acked").await;
+    cluster.settled().await;
+    for i in 0..3 {
+        cluster.close(i).await;
+        fs::remove_dir_all(cluster.data_dir(i)).unwrap();
+        fs::rename(older(&cluster, i), cluster.data_dir(i)).unwrap();
+    }
+    for i in 0..3 {
+        cluster.restart(i).await;
+    }
+    let withheld = |cluster: &Cluster, i: usize| {
+        let mut warnings = cluster.store(i).status().warnings.into_iter();
+        warnings.find(|(kind, _)| *kind == StoreWarning::VoteWithheld).map(|(_, text)| text)
+    };
+    let text = until("the refusal is reported", async || withheld(&cluster, 1)).await;
+    assert!(text.contains("--rebuild, which copies them from m4"), "{text}");
+    cluster.close(1).await;
+    crate::rebuild(&cluster.options(1)).await.unwrap();
+    cluster.restart(1).await;
+    cluster.repaired(1, 0).await;
+    assert_eq!(cluster.get(0, "acked").await.as_deref(), Some("v"));
+    until("it is over", async || withheld(&cluster, 0).is_none().then_some(())).await;
     cluster.stop().await;
 }

@@ -135,6 +135,7 @@ async fn unnamed_member_publishes_its_name() {
     let added = cluster.on(leader, |store| async move { store.member_add(request).await }).await;
     let id = added.unwrap().id;
     cluster.restart(3).await;
+    cluster.promote(3).await;
     until("all know its name, and it has a vote", async || {
         let knows = |i| {
             let members = cluster.store(i).status().members;
@@ -164,11 +165,7 @@ async fn new_member_replaces_removed_leader() {
     cluster.put(asked, "k", "w").await.unwrap();
     cluster.restart(3).await;
     assert_eq!(cluster.store(3).id(), added.id);
-    until("it has a vote", async || {
-        let members = cluster.store(leader).status().members;
-        members.iter().any(|m| m.member.id == added.id && !m.member.learner).then_some(())
-    })
-    .await;
+    cluster.promote(3).await;
     assert_eq!(cluster.get(3, "k").await.as_deref(), Some("w"));
     // Remove the leader, which transfers leadership first.
     let gone = cluster.store(leader).id();

@@ -1,22 +1,22 @@
-//! Cluster tests of standby swaps.
+//! Cluster tests of changes of the voters.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use openraft::ChangeMembers;
-use quorate_store::{Member, NewMember, Store as _};
+use quorate_store::{Consistency, Member, NewMember, Roster, Store as _, StoreError};
 
 use crate::raft::types::{MemberInfo, MemberNode, Membership, Payload};
 use crate::tests::cluster_test::{Cluster, until};
-
-const NEVER: Duration = Duration::from_secs(3600);
+use crate::{Starting, VoterChange};
 
 /// Starts three voters, and up to two standbys.
-async fn start(standbys: usize, swap_after: Duration) -> Cluster {
+pub(super) async fn start(standbys: usize) -> Cluster {
     let mut cluster = Cluster::start(move |options| {
         options.standby = matches!(options.name.as_str(), "m4" | "m5");
         options.join = options.standby;
-        options.swap_after = swap_after;
+        options.election_timeout = std::time::Duration::from_secs(1);
     })
     .await;
     for i in 3..3 + standbys {
@@ -45,16 +45,30 @@ async fn wait_standby(cluster: &Cluster, standby: usize) {
     .await;
 }
 
+/// Has the leader swap member `incoming` in for `outgoing`.
+async fn swap(cluster: &Cluster, outgoing: usize, incoming: usize) -> Result<(), StoreError> {
+    let (leader, term) = cluster.leader().await;
+    let all = members(cluster, leader);
+    let change = VoterChange {
+        before: all.iter().filter(|it| !it.learner).map(|it| it.id).collect(),
+        incoming: vec![all[incoming].id],
+        outgoing: Some(all[outgoing].id),
+        is_unfit: true,
+    };
+    cluster.on(leader, move |store| async move { store.change_voters(term, change).await }).await
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_of_five_serve_after_three_leaders_die() {
-    let mut cluster = start(2, Duration::from_secs(3)).await;
+    let mut cluster = start(2).await;
     let mut dead = Vec::new();
-    for key in ["a", "b", "c"] {
+    for (key, standby) in [("a", Some(3)), ("b", Some(4)), ("c", None)] {
         let (leader, _) = cluster.leader().await;
         cluster.put(leader, key, "v").await.unwrap();
         cluster.kill(leader);
         dead.push(leader);
-        if dead.len() < 3 {
+        if let Some(standby) = standby {
+            until("the swap", async || swap(&cluster, leader, standby).await.ok()).await;
             wait_standby(&cluster, leader).await;
         }
     }
@@ -63,56 +77,112 @@ async fn two_of_five_serve_after_three_leaders_die() {
     for key in ["a", "b", "c", "d"] {
         assert!(cluster.get(cluster.other_than(leader), key).await.is_some());
     }
-    // The first one returns as a standby, and replaces the third.
+    // The first one gets no vote until it has returned.
+    swap(&cluster, dead[2], dead[0]).await.unwrap_err();
     cluster.restart(dead[0]).await;
+    until("the swap", async || swap(&cluster, dead[2], dead[0]).await.ok()).await;
     wait_standby(&cluster, dead[2]).await;
     cluster.equal_hashes().await;
     cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn leaving_voter_is_swapped_at_once() {
-    let cluster = start(1, NEVER).await;
+async fn removed_voter_passes_its_vote_on() {
+    let cluster = start(1).await;
     let (leader, _) = cluster.leader().await;
-    let leaving = cluster.other_than(leader);
-    cluster.on(leaving, |store| async move { store.swap_out().await }).await.unwrap();
-    wait_standby(&cluster, leaving).await;
-    let id = cluster.store(3).id();
-    cluster.on(leader, |store| async move { store.member_remove(id).await }).await.unwrap();
+    let (id, standby) = (cluster.store(leader).id(), cluster.store(3).id());
+    for i in 0..4 {
+        cluster.store(i).choose_successors_with(Arc::new(move |_| Some(standby)));
+    }
+    cluster.on(3, move |store| async move { store.member_remove(id).await }).await.unwrap();
     until("three voters remain", async || {
-        let all = members(&cluster, leader);
+        let all = members(&cluster, 3);
         (all.len() == 3 && all.iter().all(|member| !member.learner)).then_some(())
     })
     .await;
     cluster.stop().await;
 }
 
-/// The state after a leader has died in joint consensus, and the outgoing voter was elected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn outgoing_leader_completes_swap_and_steps_down() {
-    let cluster = start(1, NEVER).await;
-    let (leader, _) = cluster.leader().await;
-    let standby = cluster.store(3).id();
-    let abandoned = cluster.on(leader, |store| async move {
+async fn promoting_a_standby_adds_a_seat() {
+    let cluster = start(1).await;
+    cluster.promote(3).await;
+    let read = cluster
+        .on(0, |store| async move { Roster::read(&*store, Consistency::Linearizable).await });
+    assert_eq!(read.await.unwrap().voters, 4);
+    cluster.stop().await;
+}
+
+/// Leaves the state after a leader has died in joint consensus, and the outgoing voter was elected.
+async fn abandon_change(cluster: &Cluster, leader: usize, incoming: Option<u64>) {
+    let abandoned = cluster.on(leader, move |store| async move {
         let _changing = store.members.changing.lock().await;
         let stored = store.raft_metrics().membership_config;
-        let mut nodes = std::collections::BTreeMap::new();
+        let mut nodes = BTreeMap::new();
         for (id, info) in stored.membership().nodes() {
             let info = MemberInfo { standby: true, ..MemberInfo::clone(info) };
             nodes.insert(*id, MemberNode::new(info));
         }
         store.raft.change_membership(ChangeMembers::SetNodes(nodes.clone()), true).await.unwrap();
         let old = stored.membership().get_joint_config()[0].clone();
-        let mut new = old.clone();
-        new.remove(&store.id());
-        new.insert(standby);
+        let new = old.iter().copied().filter(|id| *id != store.id()).chain(incoming).collect();
         let joint = Membership::new(vec![old, new], nodes).unwrap();
         store.raft.append_membership(joint, Payload::Blank, []).await.unwrap();
     });
     Box::pin(abandoned).await;
-    wait_standby(&cluster, leader).await;
-    until("a voter leads", async || (cluster.leader().await.0 != leader).then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn outgoing_leader_completes_change_and_steps_down() {
+    for is_demotion in [false, true] {
+        let cluster = start(1).await;
+        if is_demotion {
+            cluster.promote(3).await;
+        }
+        let (leader, _) = cluster.leader().await;
+        abandon_change(&cluster, leader, (!is_demotion).then(|| cluster.store(3).id())).await;
+        wait_standby(&cluster, leader).await;
+        until("a voter leads", async || (cluster.leader().await.0 != leader).then_some(())).await;
+        cluster.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn waiting_member_calls_the_others() {
+    let mut cluster = start(0).await;
+    cluster.settled().await;
+    cluster.kill(2);
+    let is_heard = until("it is known to wait", async || {
+        let expected = ("m3".to_owned(), "waiting for free disk space".to_owned());
+        cluster.store(0).recent_callers().contains(&expected).then_some(())
+    });
+    Starting::WaitingForDiskSpace.during(&cluster.options(2), is_heard).await;
     cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_keeps_standbys() {
+    let cluster = start(1).await;
+    let image = cluster.on(0, |store| async move {
+        store.read_revision().await.unwrap();
+        let (mut snapshot, mut image) = (store.snapshot().await.unwrap(), Vec::new());
+        while let Some(chunk) = snapshot.chunks.recv().await {
+            image.extend_from_slice(&chunk.unwrap());
+        }
+        image
+    });
+    let mut new = Cluster::empty("http", |options| options.cluster_id = "restored".into());
+    new.one_more("http");
+    let file = new.dir.path().join("snapshot");
+    std::fs::write(&file, image.await).unwrap();
+    for i in 0..4 {
+        crate::restore(&file, &new.options(i), false).await.unwrap();
+        new.restart(i).await;
+    }
+    new.put(3, "k", "v").await.unwrap();
+    wait_standby(&new, 3).await;
+    cluster.stop().await;
+    new.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

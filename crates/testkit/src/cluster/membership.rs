@@ -73,7 +73,7 @@ impl TestCluster {
             match self.admin()?.remove_member(name).await {
                 // An earlier attempt whose answer was lost.
                 Err(error) if error.is_not_found() => Ok(()),
-                removed => Ok(removed?),
+                removed => Ok(removed.map(drop)?),
             }
         })
         .await

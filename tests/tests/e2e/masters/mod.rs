@@ -11,6 +11,7 @@ mod operations;
 mod priority;
 mod restore;
 mod sick_masters;
+mod standbys;
 mod streams;
 mod unnoticed;
 
@@ -41,6 +42,11 @@ fn notifications() -> Result<()> {
 #[test]
 fn priority() -> Result<()> {
     suite::run(Options { nodes: 0, ..Options::default() }, [priority::cases()])
+}
+
+#[test]
+fn standbys() -> Result<()> {
+    suite::run(Options { nodes: 0, spare_slot: true, ..Options::default() }, [standbys::cases()])
 }
 
 #[test]

@@ -2,7 +2,6 @@
 //! `cluster.json`.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::{ArgGroup, Args, Subcommand};
 use quorate_client::{Client, ClusterFile, v1};
@@ -13,8 +12,6 @@ use crate::error::{CliError, Result};
 use crate::local::file;
 use crate::local::kubeconfig::{self, KUBECONFIG};
 use crate::output::{print, table};
-
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Arguments of `quorate members`.
 #[derive(Args, Debug)]
@@ -33,7 +30,7 @@ enum Action {
     },
     /// Add a master; start it afterwards with `quorate master --join`
     Add(Add),
-    /// Promote a learner that has caught up to voter
+    /// Promote a learner that has caught up to voter; for a standby, this adds a voter for good
     Promote {
         /// Name of the learner
         name: String,
@@ -52,7 +49,7 @@ enum Action {
         #[arg(long, value_name = "URL", group = "urls")]
         client_url: Option<String>,
     },
-    /// Remove a master permanently
+    /// Remove a master permanently, or accept that autopilot has removed it
     Remove {
         /// Name of the master
         name: String,
@@ -107,7 +104,7 @@ impl Members {
                 let v1::Member { name, client_url, peer_url, .. } = member;
                 print::line(&format!("{name} updated: clients {client_url}, peers {peer_url}"))?;
             }
-            Action::Remove { name } => remove(context, &client, &name).await?,
+            Action::Remove { name } => drop(remove(context, &client, &name).await?),
             Action::Replace { old, new } => Box::pin(replace(context, &client, &old, new)).await?,
             Action::TransferLeader { name } => {
                 let now = client.transfer_leader(name.as_deref()).await?;
@@ -122,40 +119,15 @@ async fn replace(context: &Context, client: &Client, old: &str, mut new: Add) ->
     if old == new.name {
         return Err(CliError::local("the new master must have a different name from the old one"));
     }
-    let before = client.members().await?;
     // First: with a dead member and a new one that has not started, one more failure would cost the
     // majority.
-    remove(context, client, old).await?;
-    let is_standby = !new.learner
-        && standbys(&before) > 0
-        && standbys(&members_without(context, client, old).await?) < standbys(&before);
+    let is_standby = remove(context, client, old).await? && !new.learner;
     new.learner |= is_standby;
     add(context, client, new).await?;
     if is_standby {
         print::line("it takes the place of a standby: start it with `--join --standby`")?;
     }
     Ok(())
-}
-
-/// The number of standbys once a swap in progress has completed.
-fn standbys(members: &[v1::Member]) -> usize {
-    let is_swapping = members.iter().any(|it| it.incoming);
-    members.iter().filter(|it| it.standby || (is_swapping && it.outgoing)).count()
-}
-
-/// The members according to a master that knows of the removal of `old`, and so of a swap before it.
-async fn members_without(context: &Context, client: &Client, old: &str) -> Result<Vec<v1::Member>> {
-    let poll = async {
-        loop {
-            match client.members().await {
-                Ok(members) if members.iter().all(|it| it.name != old) => return members,
-                _ => tokio::time::sleep(POLL_INTERVAL).await,
-            }
-        }
-    };
-    tokio::time::timeout(context.timeout(), Box::pin(poll)).await.map_err(|_| {
-        CliError::local("timed out listing the members; add the new one with `quorate members add`")
-    })
 }
 
 /// What to append to the error of a request that `master` has failed.
@@ -166,8 +138,10 @@ pub(super) fn standby_remedy(master: &v1::Member) -> String {
     format!("\n  if this standby is gone for good, run `quorate members remove {}`", master.name)
 }
 
-async fn remove(context: &Context, client: &Client, name: &str) -> Result<()> {
-    client.remove_member(name).await?;
+/// Returns whether the master had been declared a standby.
+async fn remove(context: &Context, client: &Client, name: &str) -> Result<bool> {
+    let is_member = client.members().await?.iter().any(|it| it.name == name);
+    let was_standby = client.remove_member(name).await?;
     record(context, |file| file::remove_master(file, name));
     if context.cluster().is_ok_and(|file| file.urls().iter().any(|url| url.starts_with("https:"))) {
         eprintln!(
@@ -176,7 +150,8 @@ async fn remove(context: &Context, client: &Client, name: &str) -> Result<()> {
              and `quorate encryption rotate`"
         );
     }
-    print::line(&format!("{name} removed"))
+    let accepted = if is_member { "" } else { " earlier; the smaller cluster is accepted" };
+    print::line(&format!("{name} removed{accepted}")).map(|()| was_standby)
 }
 
 async fn add(context: &Context, client: &Client, new: Add) -> Result<()> {
@@ -233,21 +208,4 @@ async fn list(client: &Client, json: bool) -> Result<()> {
     let extra: Vec<_> = members.iter().map(|it| (it.zone.as_str(), Some(it.priority()))).collect();
     super::member_columns::append(&mut rows, &extra);
     print::text(&table::render(&rows))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_swap_keeps_the_number_of_standbys() {
-        let member = |role: char| v1::Member {
-            standby: role == 's',
-            incoming: role == 'i',
-            outgoing: role == 'o',
-            ..Default::default()
-        };
-        let count = |roles: &str| standbys(&roles.chars().map(member).collect::<Vec<_>>());
-        assert_eq!(["vvvss", "vvois", "vvos", "vvvi"].map(count), [2, 2, 1, 0]);
-    }
 }

@@ -49,16 +49,13 @@ impl Joiner<'_> {
             }
         }
         if rejoins {
-            // Swaps change roles, so the membership knows better than the flags.
-            let old = cluster.masters.iter().find(|old| old.name == machine.name);
-            let flagged = machine.is_standby() || has_standby_flag(&installed);
-            let standby = flagged && old.is_none_or(|old| old.learner);
+            let standby = machine.is_standby() || has_standby_flag(&installed);
             let joined = self.add_master(installed.has(Unit::Agent), standby).await?;
             settings.set_masters(&joined.masters);
             // The zone and the priority are there already, perhaps spelled without `=`.
             let mut options = machine.master_options();
             options.retain(|option| !machine.member_options.contains(option));
-            options.extend((joined.standby || flagged).then(|| STANDBY_FLAG.to_owned()));
+            options.extend((joined.standby || standby).then(|| STANDBY_FLAG.to_owned()));
             settings.add_master_options(&options);
             set_key_command(&mut settings, &joined.master.unwrap_or_default());
             changed.push(if standby || joined.standby {
@@ -132,16 +129,16 @@ impl Joiner<'_> {
         Err(CliError::local(format!("this machine already belongs to a cluster{problem}")))
     }
 
-    /// A master that stays as it is cannot become a standby.
+    /// A master that stays as it is cannot take its role from the command line.
     fn check_standby(&self, installed: &Installed, member: Option<&v1::Member>) -> Result<()> {
         let is_standby = has_standby_flag(installed) || member.is_some_and(|it| it.standby);
         if is_standby || !self.machine.is_standby() {
             return Ok(());
         }
-        Err(CliError::local(format!(
-            "--standby: this machine's master has joined without it; omit it, or run `{}` first",
-            self.machine.local_command("leave")
-        )))
+        Err(CliError::local(
+            "--standby: this machine's master has joined without it; add it to MASTER_OPTIONS in \
+             machine.env and restart the master",
+        ))
     }
 
     /// The member whose data is on this machine, if there is one.

@@ -185,6 +185,6 @@ async fn probe(master: &mut MasterResponse, tls: Option<&Tls>) {
     master.probe = match probed.await {
         Ok(probe) => Some(probe),
         Err(error) if error.code == Code::Unimplemented => None,
-        Err(error) => Some(ProbeResponse { read_error: error.message, unreachable: Vec::new() }),
+        Err(error) => Some(ProbeResponse { read_error: error.message, ..ProbeResponse::default() }),
     };
 }

@@ -151,7 +151,8 @@ fn master(master: &Master, quorum: bool) -> Vec<String> {
         _ if master.is_unauthenticated => "unknown",
         _ if !master.reachable => "unreachable",
         "leader" if !quorum => "no-quorum",
-        "learner" if master.standby => "standby",
+        // A master that is cut off has not learned of a swap.
+        "learner" | "follower" | "candidate" if master.standby => "standby",
         role => role,
     };
     let number = |value: u64| if master.reachable { value.to_string() } else { "-".into() };

@@ -165,7 +165,11 @@ fn damage_is_a_problem_with_or_without_alarm() {
 fn probed(asked: MasterResponse, read_error: &str, unreachable: &[&str]) -> MasterResponse {
     let unreachable = unreachable.iter().map(|name| (*name).to_owned()).collect();
     MasterResponse {
-        probe: Some(ProbeResponse { read_error: read_error.into(), unreachable }),
+        probe: Some(ProbeResponse {
+            read_error: read_error.into(),
+            unreachable,
+            callers: Vec::new(),
+        }),
         ..asked
     }
 }
