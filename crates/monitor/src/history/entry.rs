@@ -31,7 +31,7 @@ pub(crate) enum Stage {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Entry {
     pub category: Category,
-    /// As it was first seen. Causes contain ages and counts, so following them would cost writes.
+    /// As it was seen when it began or last returned. Causes contain ages and counts, so following them would cost writes.
     pub finding: Finding,
     pub began: i64,
     pub ended: Option<i64>,

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use quorate_health::applications::codes::{CONTAINER_CRASHING, WORKLOAD_DOWN, WORKLOAD_STARTING};
-use quorate_health::control_plane::codes::{MASTER_DOWN, OBJECT_UNREADABLE, STANDBY_DOWN};
+use quorate_health::control_plane::codes::{
+    MASTER_DOWN, MASTER_REMOVED, OBJECT_UNREADABLE, STANDBY_DOWN,
+};
 use quorate_health::nodes::codes::NODE_NOT_READY;
 use quorate_health::{Code, Finding, Section, Severity, Subject};
 use quorate_objects::fnv;
@@ -18,7 +20,7 @@ use super::entry::{Category, Entry, REOPEN_SECONDS, Stage};
 /// Open findings beyond these limits share one entry, whose subject has the name [`MORE`].
 const MAX_OPEN_PER_SECTION: usize = 500;
 const MAX_OPEN_PER_CODE_AND_NAMESPACE: usize = 20;
-const MORE: &str = "*";
+pub(crate) const MORE: &str = "*";
 const LEADER_ELECTED: &str = "LeaderElected";
 /// How many ended entries are kept.
 const MAX_ENDED: [(Category, Section, usize); 5] = [
@@ -115,6 +117,7 @@ impl Ledger {
             let Some(entry) = self.entries.get_mut(&id) else { continue };
             if let Some(ended) = entry.ended.take() {
                 entry.returns = entry.returns.saturating_add(1);
+                entry.finding.cause.clone_from(&finding.cause);
                 entry.absent += (now - ended).max(0);
             }
             // The clock was set back.
@@ -133,6 +136,18 @@ impl Ledger {
             }
         }
         present
+    }
+
+    /// Says so in the entries that have ended `now` only because their subject was removed.
+    pub fn record_removals(&mut self, is_removed: impl Fn(&Subject) -> bool, now: i64) {
+        const REMOVED: &str = "; it has not recovered, but was removed from the cluster";
+        for Entry { category, finding, ended, .. } in self.entries.values_mut() {
+            let is_failure = *category == Category::Finding && !finding.is(&MASTER_REMOVED);
+            let has_just_ended = *ended == Some(now) && !finding.cause.ends_with(REMOVED);
+            if is_failure && has_just_ended && is_removed(&finding.subject) {
+                finding.cause.push_str(REMOVED);
+            }
+        }
     }
 
     /// The findings to record, each with the entry that it continues.

@@ -160,7 +160,8 @@ fn a_survivor_dates_the_failures_of_masters_unless_it_was_cut_off() {
     let mut outages = Outages::default();
     for now in [100, 140] {
         outages.extend("m2", NO_QUORUM.finding(Subject::cluster(), "no quorum"), now);
-        outages.ongoing.as_mut().unwrap().note_missing(&[master_down("m1"), master_down("m3")]);
+        let findings = vec![master_down("m1"), master_down("m3")];
+        outages.ongoing.as_mut().unwrap().note_missing(&Verdict { findings, ..Verdict::default() });
     }
     let mut outage = outages.ongoing.unwrap();
     outage.stages.insert("chat".into(), Stage::Fired);
@@ -195,4 +196,46 @@ fn a_swap_is_recorded_once() {
     }
     let causes: Vec<_> = ledger.entries.values().map(|it| it.finding.cause.as_str()).collect();
     assert_eq!(causes, ["the standby m4 replaced m1 as a voter"]);
+}
+
+#[test]
+fn a_cut_off_standby_is_no_outage() {
+    let master = |name: &str, is_own: bool| MasterVerdict {
+        name: name.into(),
+        learner: is_own,
+        reachable: is_own,
+        ..MasterVerdict::default()
+    };
+    let masters = vec![master("m1", false), master("m4", true)];
+    let verdict = Verdict { masters, findings: vec![master_down("m1")], ..Verdict::default() };
+    let mut outages = Outages::default();
+    for now in [100, 140] {
+        outages.extend("m4", NO_QUORUM.finding(Subject::cluster(), "no quorum"), now);
+        outages.ongoing.as_mut().unwrap().note_missing(&verdict);
+    }
+    let mut outage = outages.ongoing.unwrap();
+    assert!(outage.announcement().is(&STANDBY_DOWN));
+    outage.stages.insert("chat".into(), Stage::Fired);
+    let mut ledger = Ledger::default();
+    ledger.record_findings(&[STANDBY_DOWN.finding(Subject::master("m4"), "down")], true, 101);
+    outage.record(&mut ledger);
+    assert_eq!(ledger.entries.len(), 1, "{ledger:?}");
+    // No leader has missed it, so the voters were down.
+    let mut ledger = Ledger::default();
+    outage.record(&mut ledger);
+    assert_eq!(periods(&ledger, &NO_QUORUM), [(100, Some(140))]);
+}
+
+#[test]
+fn a_removal_is_no_recovery() {
+    let mut ledger = Ledger::default();
+    ledger.record_findings(&[master_down("m2"), master_down("m3")], true, 10);
+    for _ in 0..2 {
+        ledger.record_findings(&[], true, 20);
+        ledger.record_removals(|subject| subject.name == "m3", 20);
+    }
+    for Entry { finding, .. } in ledger.entries.values() {
+        let expected = usize::from(finding.subject.name == "m3");
+        assert_eq!(finding.cause.matches("was removed").count(), expected, "{finding:?}");
+    }
 }

@@ -4,8 +4,10 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use quorate_health::control_plane::codes::{MASTER_DOWN, MASTER_NOT_SERVING, NO_QUORUM};
-use quorate_health::{Finding, Subject};
+use quorate_health::control_plane::codes::{
+    MASTER_DOWN, MASTER_LINK_DOWN, MASTER_NOT_SERVING, NO_QUORUM, STANDBY_DOWN,
+};
+use quorate_health::{Finding, Subject, Verdict};
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
@@ -35,6 +37,9 @@ pub(crate) struct Outage {
     /// When the observer missed other masters, by their names.
     #[serde(default)]
     missing: BTreeMap<String, Entry>,
+    /// Whether the observer has no vote and reaches no voter, so that it knows nothing of the quorum.
+    #[serde(default)]
+    is_lone_standby: bool,
 }
 
 impl Outage {
@@ -50,9 +55,24 @@ impl Outage {
         Finding { cause, ..seen.clone() }
     }
 
+    /// What receivers are told while it lasts.
+    pub fn announcement(&self) -> Finding {
+        let name = &self.observer;
+        if !self.is_lone_standby {
+            return self.finding();
+        }
+        let cause =
+            format!("the standby {name} reaches no voter: it is cut off, or all of them are down");
+        let finding = STANDBY_DOWN.finding(Subject::master(name), cause);
+        finding.with_remedy("run `quorate status`, and check the network of the standby's machine")
+    }
+
     /// Notes the masters that are down at the time `until`.
-    pub fn note_missing(&mut self, findings: &[Finding]) {
-        for finding in findings.iter().filter(|finding| finding.is(&MASTER_DOWN)) {
+    pub fn note_missing(&mut self, verdict: &Verdict) {
+        let masters = || verdict.masters.iter();
+        self.is_lone_standby = masters().any(|it| it.learner && it.name == self.observer)
+            && masters().all(|it| it.learner || !it.reachable);
+        for finding in verdict.findings.iter().filter(|finding| finding.is(&MASTER_DOWN)) {
             let cause = format!("{SEEN_BY} {}: {}", self.observer, finding.cause);
             let seen = Finding { cause, ..finding.clone() };
             let first = Entry::new(Category::Finding, seen, self.until, None);
@@ -85,7 +105,7 @@ impl Outage {
         let is_announced = self.stages.values().any(|stage| *stage == Stage::Fired);
         if !self.was_alone(ledger) {
             self.record_missing(ledger);
-        } else if !is_announced {
+        } else if !is_announced || self.is_lone_standby {
             return;
         }
         let overlapping = ledger.entries.values_mut().find(|entry| {
@@ -117,7 +137,8 @@ impl Outage {
     fn was_alone(&self, ledger: &Ledger) -> bool {
         let (middle, observer) = (self.began.midpoint(self.until), Subject::master(&self.observer));
         ledger.entries.values().any(|Entry { finding, began, ended, .. }| {
-            (finding.is(&MASTER_DOWN) || finding.is(&MASTER_NOT_SERVING))
+            let absences = [&MASTER_DOWN, &STANDBY_DOWN, &MASTER_NOT_SERVING, &MASTER_LINK_DOWN];
+            absences.into_iter().any(|code| finding.is(code))
                 && finding.subject == observer
                 && (self.seen.is_none() || !finding.cause.starts_with(SEEN_BY))
                 && (*began..=ended.unwrap_or(i64::MAX)).contains(&middle)
@@ -147,6 +168,7 @@ impl Outages {
                 until: now,
                 stages,
                 missing: BTreeMap::new(),
+                is_lone_standby: false,
             });
             self.finish();
         }
@@ -164,9 +186,9 @@ impl Outages {
             Some(earlier) => (earlier.began.min(now), earlier.stages, earlier.missing),
             None => (now, BTreeMap::new(), BTreeMap::new()),
         };
-        let observer = observer.to_owned();
+        let (observer, seen, is_lone_standby) = (observer.to_owned(), Some(finding), false);
         self.ongoing =
-            Some(Outage { observer, seen: Some(finding), began, until: now, stages, missing });
+            Some(Outage { observer, seen, began, until: now, stages, missing, is_lone_standby });
     }
 
     pub fn finish(&mut self) {

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use quorate_health::Subject;
 use quorate_health::receivers::{Format, Receivers};
+use quorate_objects::kinds;
 use quorate_objects::own::operation::{self, Operation};
 use quorate_objects::own::release::{self, Release};
 use quorate_registry::Registry;
@@ -15,7 +17,7 @@ use super::delivery::Sender;
 use super::message::{Message, State};
 use super::plan::Plan;
 use crate::history::joins::Joins;
-use crate::history::ledger::{Ledger, Present};
+use crate::history::ledger::{Ledger, MORE, Present};
 use crate::history::storage;
 use crate::rounds::Report;
 
@@ -67,6 +69,12 @@ impl Leader {
         let findings = self.joins.excuse(&report.verdict, now);
         self.present = self.ledger.record_findings(&findings, is_current, now);
         if is_current {
+            let is_removed = |Subject { kind, name, .. }: &Subject| match kind.as_str() {
+                "Master" => report.verdict.masters.iter().all(|it| it.name != *name),
+                "Node" => name != MORE && registry.cache().get(&kinds::NODE, "", name).is_none(),
+                _ => false,
+            };
+            self.ledger.record_removals(is_removed, now);
             self.ledger.record_swaps(&report.verdict.masters, now);
             let objects = registry.cache().list(&operation::KIND, None);
             let operations = objects.iter().filter_map(|object| object.typed::<Operation>().ok());

@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_health::control_plane::codes::{NO_QUORUM, NOTIFICATION_FAILING};
+use quorate_health::control_plane::codes::{NO_QUORUM, NOTIFICATION_FAILING, VOTE_WITHHELD};
 use quorate_health::receivers::{Receivers, SECRET};
 use quorate_health::{Finding, Health, Subject};
 use quorate_objects::time;
@@ -82,9 +82,14 @@ impl Notifier {
             let finding = found.unwrap_or_else(|| {
                 NO_QUORUM.finding(Subject::cluster(), "there is no leader with a quorum")
             });
+            // Starting more masters may not help then.
+            let finding = match report.verdict.findings.iter().find(|it| it.is(&VOTE_WITHHELD)) {
+                Some(withheld) => finding.with_remedy(&withheld.cause),
+                None => finding,
+            };
             self.outages.extend(&status.name, finding, now);
             if let Some(outage) = &mut self.outages.ongoing {
-                outage.note_missing(&report.verdict.findings);
+                outage.note_missing(&report.verdict);
                 survivor::announce(outage, &report.verdict, &self.sender, &mut self.channels).await;
             }
             return;

@@ -76,5 +76,5 @@ pub(super) async fn announce(
 }
 
 pub(super) fn message(outage: &Outage) -> Message {
-    Message::new(State::Firing, format!("outage/{}", outage.began), vec![outage.finding()])
+    Message::new(State::Firing, format!("outage/{}", outage.began), vec![outage.announcement()])
 }
