@@ -149,8 +149,15 @@ simulate: ## Simulates clusters under faults on all cores, for a minute; SIMULAT
 
 ZONE_FAULTS ?= 20000
 
-simulate-zones: ## Simulates 20,000 faults on clusters with zones, standbys and leader priorities
+# $(call finds_defect,NAME,TEXT) succeeds if a campaign with that defect fails with that text.
+finds_defect = { $(BIN)/quorate-simulator campaign --zones --defect $1 --from 1 --seconds 1800 --timeout 1200 --shrink-runs 0 || true; } | \
+    grep '$2'
+
+simulate-zones: ## Simulates 20,000 faults on clusters with zones, standbys and leader priorities, then finds three defects of the planner
 	$(MAKE) --no-print-directory simulate SIMULATE="--zones --faults $(ZONE_FAULTS) --seconds 14400 --timeout 1200 $(SIMULATE)"
+	$(call finds_defect,keep-vote,a standby has kept a vote)
+	$(call finds_defect,own-links,the tolerance of masters and zones fell)
+	$(call finds_defect,remove-unheard,is no longer a member)
 
 DAMAGES ?= 2000
 DAMAGE_CAMPAIGN := $(BIN)/quorate-simulator campaign --damage-only --seconds 7200

@@ -323,6 +323,8 @@ pub enum CheckKind {
     Admission,
     /// A leader lists all members, and as many voters as before any swap.
     Members,
+    /// A change of the voters leaves the cluster as safe as it was.
+    SafeSwaps,
     /// A healed cluster keeps its voters and its leader.
     StableRoles,
 }

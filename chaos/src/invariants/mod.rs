@@ -187,6 +187,7 @@ const INVARIANTS: &[Invariant] = &[
     cluster::operators::BACKUP,
     cluster::operators::ADMISSION,
     cluster::operators::MEMBERS,
+    cluster::operators::SAFE_SWAPS,
     cluster::operators::STABLE_ROLES,
     cluster::one_leader::INVARIANT,
     cluster::elections::INVARIANT,

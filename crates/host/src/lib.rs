@@ -48,6 +48,8 @@ pub trait Simulator: Send + Sync {
     /// If the disk fails.
     fn sync(&self, directory: &Path) -> io::Result<()>;
 
+    fn free_bytes(&self) -> u64;
+
     fn boot_id(&self) -> String;
 }
 
@@ -67,4 +69,10 @@ fn simulator() -> Option<&'static dyn Simulator> {
 /// If a simulated disk fails.
 pub fn synced(directory: &Path) -> io::Result<()> {
     simulator().map_or(Ok(()), |simulator| simulator.sync(directory))
+}
+
+/// The free space of a simulated disk; `None` outside the simulator.
+#[must_use]
+pub fn simulated_free_bytes() -> Option<u64> {
+    simulator().map(Simulator::free_bytes)
 }

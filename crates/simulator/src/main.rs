@@ -39,7 +39,8 @@ enum Command {
 /// The options that a campaign passes on to its runs.
 #[derive(Args, Clone, Debug)]
 struct Common {
-    /// Break the masters on purpose: skip-sync, early-acknowledgement, ignore-fence or trust-log
+    /// Break the masters on purpose: skip-sync, early-acknowledgement, ignore-fence or trust-log; with
+    /// --zones also keep-vote, own-links or remove-unheard
     #[arg(long)]
     defect: Option<String>,
     /// Inject many disk damages, and no other faults

@@ -43,9 +43,16 @@ pub(in crate::invariants) const MEMBERS: Invariant = Invariant {
     check: |evidence| check(evidence, CheckKind::Members),
 };
 
+pub(in crate::invariants) const SAFE_SWAPS: Invariant = Invariant {
+    name: "no swap lowers the tolerance",
+    description: "by the real links and disks, no swap leaves the cluster able to lose fewer masters \
+                  or zones, or gives a vote to a master with a full disk or a wrong clock",
+    check: |evidence| check(evidence, CheckKind::SafeSwaps),
+};
+
 pub(in crate::invariants) const STABLE_ROLES: Invariant = Invariant {
     name: "roles come to rest",
-    description: "once the voters are spread and the highest priority leads, no swap or election \
+    description: "once the votes are home or spread, and the highest priority leads, no swap or election \
                   follows without a fault",
     check: |evidence| check(evidence, CheckKind::StableRoles),
 };

@@ -11,6 +11,7 @@ fn each_invariant_reports_its_own_failed_checks() {
         (BACKUP, CheckKind::Backup),
         (ADMISSION, CheckKind::Admission),
         (MEMBERS, CheckKind::Members),
+        (SAFE_SWAPS, CheckKind::SafeSwaps),
         (STABLE_ROLES, CheckKind::StableRoles),
     ];
     let both = |(_, kind): &(Invariant, CheckKind)| {

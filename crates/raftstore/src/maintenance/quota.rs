@@ -142,6 +142,9 @@ fn stores_events(command: &Command) -> bool {
 
 /// Bytes available to this process on the file system, or `u64::MAX` if the query fails.
 pub(crate) fn free_bytes(path: &Path) -> u64 {
+    if let Some(free) = quorate_host::simulated_free_bytes() {
+        return free;
+    }
     match nix::sys::statvfs::statvfs(path) {
         Ok(stat) => stat.blocks_available() * stat.fragment_size(),
         Err(error) => {

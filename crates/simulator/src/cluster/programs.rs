@@ -71,6 +71,7 @@ pub(super) fn master(
         flags.push(format!("--standby-swap-after={}s", SWAP_AFTER_MS / 1000));
         flags.extend((*role == Role::Standby).then(|| "--standby".to_owned()));
     }
+    flags.extend(store.autopilot_seconds.map(|it| format!("--autopilot-remove-after={it}s")));
     match bootstrap {
         Bootstrap::List => {}
         Bootstrap::Joiner => flags.push("--join".to_owned()),
@@ -107,6 +108,10 @@ async fn run_master(
     }
     unusual.scrub_every = SCRUB_INTERVAL;
     unusual.max_repairs = usize::MAX;
+    match launch.terminate.run_until_cancelled(options.wait_for_disk_space()).await {
+        Some(waited) => waited?,
+        None => return Ok(()),
+    }
     let listeners = Listeners { api: listen(api).await?, peer: listen(peer).await? };
     quorate_master::run(options, listeners, launch.terminate).await?;
     Ok(())

@@ -123,6 +123,8 @@ pub struct StoreSettings {
     pub snapshot_every: Option<u64>,
     /// The cluster version at the start, if not the newest.
     pub older_version: Option<u32>,
+    /// `--autopilot-remove-after`.
+    pub autopilot_seconds: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
@@ -158,6 +160,7 @@ impl Plan {
             store: StoreSettings {
                 snapshot_every: pick(random, [None, None, Some(60), Some(300)]),
                 older_version: pick(random, [None, None, Some(1), Some(2)]),
+                autopilot_seconds: None,
             },
             clients: pick(random, [3, 3, 6]),
             pause_ms: pick(random, [30, 100, 100]),

@@ -14,10 +14,15 @@ pub const ZONES: [char; 3] = ['a', 'b', 'c'];
 /// The shortest `--standby-swap-after`.
 pub const SWAP_AFTER_MS: u64 = 5_000;
 const STEPS: usize = 3;
-/// When a step's short faults begin and end. A swap needs a stable leader, so none comes earlier.
-const STORM_START_MS: u64 = SWAP_AFTER_MS + 2_500;
-const STORM_END_MS: u64 = STORM_START_MS + 9_000;
+/// When a step's short faults begin and end. A swap needs a stable leader and a few verdicts, so none
+/// comes earlier.
+const STORM_START_MS: u64 = SWAP_AFTER_MS + 6_500;
+const STORM_END_MS: u64 = STORM_START_MS + 7_000;
 const STEP_MS: u64 = STORM_END_MS + 2_000;
+/// Longer than any master is stopped or cut off from all others, so autopilot must remove none.
+const AUTOPILOT_SECONDS: u64 = 15;
+/// Outlasts autopilot's delay, and a swap followed by the wait for the vote's return.
+const LONG_FAULT_MS: u64 = 24_000;
 
 /// What a master joins as.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +48,10 @@ impl Plan {
         let mut placements = placements(seed, random);
         // The recovery check after a damage takes a learner for a master that has lost its vote.
         placements.retain(|it| !has_damages || it.role != Role::Learner);
-        let mut steps: Vec<Step> = (0..STEPS).map(|_| step(random)).collect();
+        let loses_zone = seed % 2 == 1;
+        let mut steps = Vec::from_iter((!loses_zone).then(|| long_step(random)));
+        steps.extend((0..STEPS).map(|_| step(random)));
+        let autopilot_seconds = (!loses_zone).then_some(AUTOPILOT_SECONDS);
         for (number, fault) in steps.iter_mut().flat_map(|step| &mut step.faults).enumerate() {
             fault.number = number;
         }
@@ -51,8 +59,8 @@ impl Plan {
             masters: placements.len(),
             nodes: ZONES.len(),
             placements,
-            loses_zone: seed % 2 == 1,
-            store: StoreSettings { older_version: None, ..base.store },
+            loses_zone,
+            store: StoreSettings { older_version: None, autopilot_seconds, ..base.store },
             clients: 3,
             pause_ms: 200,
             physics: Physics { tick_ms: 4, zone_ms: pick(random, [0, 10, 20]), ..base.physics },
@@ -94,6 +102,29 @@ fn placements(seed: u64, random: &mut StdRng) -> Vec<Placement> {
     placements
 }
 
+/// A fault that leaves its master running, and lasts long enough to mislead the planner. In most, a
+/// master is also stopped in an orderly way for a part of that time.
+fn long_step(random: &mut StdRng) -> Step {
+    let one_link = Kind::Link(LinkFault::Cut, Direction::Both, Peers::OneMaster);
+    let long = [
+        (one_link, Victim::Leader),
+        (one_link, Victim::Follower),
+        (one_link, Victim::Follower),
+        (Kind::Disk(DiskFault::Full), Victim::Follower),
+        (Kind::Clock { seconds: 600 }, Victim::Follower),
+    ];
+    let what = pick(random, long);
+    let long = fault(random, what, 0, LONG_FAULT_MS);
+    let stop = fault(random, (Kind::Stop(Stop::Terminate), Victim::Follower), 0, 10_000);
+    let faults = match what {
+        (_, Victim::Leader) => vec![long],
+        // It returns without one of its links.
+        (Kind::Link(..), _) => vec![long, Fault { choice: long.choice, ..stop }],
+        _ => vec![long, stop],
+    };
+    Step { faults, length_ms: LONG_FAULT_MS + 1_000 }
+}
+
 /// An outage that calls for a swap, a fault in the middle of that swap, and a storm of short faults.
 /// They are not numbered yet.
 fn step(random: &mut StdRng) -> Step {
@@ -105,22 +136,23 @@ fn step(random: &mut StdRng) -> Step {
     let outages = [
         (stop, master),
         (pick(random, silences), master),
-        (Kind::Disk(DiskFault::Hung), master),
+        (Kind::Disk(pick(random, [DiskFault::Hung, DiskFault::Full])), master),
+        (pick(random, [cut(Peers::OneMaster), Kind::Clock { seconds: -600 }]), master),
         of_zones[0],
         of_zones[1],
     ];
-    let (outage, hold_ms) = (pick(random, outages), random.random_range(6_000..12_000));
+    let (outage, hold_ms) = (pick(random, outages), random.random_range(8_000..14_000));
     let mut faults = vec![fault(random, outage, 0, hold_ms)];
     if random.random_bool(0.6) {
         let what = (pick(random, silences), Victim::SwappingLeader);
-        let delay_ms = if outage.0 == Kind::Stop(Stop::Terminate) { 0 } else { SWAP_AFTER_MS };
         let hold_ms = random.random_range(100..2_000);
-        faults.push(fault(random, what, delay_ms, hold_ms));
+        faults.push(fault(random, what, SWAP_AFTER_MS, hold_ms));
     }
     let mut kinds = kinds(random);
+    kinds.push(Kind::Disk(DiskFault::Full));
     kinds.retain(|kind| !matches!(kind, Kind::Operator(_)) && random.random_bool(0.5));
     kinds.extend([Kind::Stop(Stop::Terminate), Kind::Operator(Action::TransferLeadership)]);
-    for _ in 0..pick(random, [30, 90, 120]) {
+    for _ in 0..pick(random, [60, 120, 150]) {
         let kind = kinds[random.random_range(0..kinds.len())];
         let what = match random.random_bool(0.05) {
             true => pick(random, of_zones),

@@ -21,8 +21,8 @@ use crate::world::{Condition, Machine, trace};
 /// How long after its end a master may still answer from the empty disk.
 const DISK_SWAP_MARGIN_NANOS: u64 = 1_000_000_000;
 /// How long a fault waits for a swap, and how often it asks. A swap takes two commits.
-const SWAP_WAIT: Duration = Duration::from_secs(4);
-const SWAP_POLL_INTERVAL: Duration = Duration::from_millis(4);
+const SWAP_WAIT: Duration = Duration::from_secs(7);
+const SWAP_POLL_INTERVAL: Duration = Duration::from_millis(8);
 
 struct Injector<'a> {
     cluster: &'a Rc<Cluster>,

@@ -8,6 +8,7 @@ mod lasting;
 mod liveness;
 mod logs;
 mod observer;
+mod tolerance;
 mod workloads;
 mod zones;
 

@@ -17,13 +17,14 @@ use quorate_client::v1::StatusResponse;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::tolerance::Reality;
 use super::{workloads, zones};
 use crate::cluster::Cluster;
 use crate::world::{Machine, trace};
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(250);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
-/// How often a machine is checked for a new process, which is probed at once.
+/// How often a machine is checked for its faults, and for a new process, which is probed at once.
 const START_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How old a status may be to count as current.
 const FRESH_NANOS: Nanos = 600_000_000;
@@ -39,10 +40,11 @@ struct Seen {
     leader_status: Option<StatusResponse>,
     voters: BTreeSet<String>,
     swaps: usize,
+    reality: Reality,
 }
 
 impl Seen {
-    fn follow_members(&mut self, cluster: &Cluster, status: &StatusResponse) {
+    fn follow_members(&mut self, cluster: &Cluster, status: &StatusResponse, now: Nanos) {
         self.leader_status = Some(status.clone());
         if !(leads(status) && status.has_quorum) {
             return;
@@ -52,11 +54,19 @@ impl Seen {
             error.map(|error| format!("{} in term {}: {error}", status.name, status.term));
         self.evidence.checks.push(Check { kind: CheckKind::Members, failure });
         let voters = zones::voters(&status.members);
-        if voters != self.voters && !zones::is_swapping(status) {
+        if zones::is_swapping(status) {
+            return;
+        }
+        if voters != self.voters {
             trace::event(&status.name, &format!("has the voters {voters:?}"));
-            self.swaps += usize::from(!self.voters.is_empty());
+            if !self.voters.is_empty() {
+                self.swaps += 1;
+                let failure = self.reality.harm(cluster, &self.voters, &voters);
+                self.evidence.checks.push(Check { kind: CheckKind::SafeSwaps, failure });
+            }
             self.voters = voters;
         }
+        self.reality.forget(now);
     }
 }
 
@@ -78,13 +88,22 @@ struct Subject {
 
 impl Observer {
     pub(super) fn start(cluster: &Rc<Cluster>, clock: Clock) -> Result<Self> {
-        let (seen, mut tasks) = (Rc::default(), JoinSet::new());
+        let (seen, mut tasks) = (Rc::<RefCell<Seen>>::default(), JoinSet::new());
         for machine in &cluster.master_machines {
             let (machine, client) = (Arc::clone(machine), cluster.client_of(machine)?);
             let (cluster, seen) = (Rc::clone(cluster), Rc::clone(&seen));
             let subject = Subject { cluster, machine, client, clock, seen };
             tasks.spawn_local(subject.clone().follow_status());
             tasks.spawn_local(subject.probe());
+        }
+        if cluster.has_zones() {
+            let (cluster, seen) = (Rc::clone(cluster), Rc::clone(&seen));
+            tasks.spawn_local(async move {
+                loop {
+                    seen.borrow_mut().reality.sample(&cluster, clock.now());
+                    sleep(START_POLL_INTERVAL).await;
+                }
+            });
         }
         Ok(Self { clock, seen, _tasks: tasks })
     }
@@ -147,7 +166,7 @@ impl Subject {
             seen.leader = (term, master.clone());
         }
         if self.cluster.has_zones() && master == seen.leader.1 {
-            seen.follow_members(&self.cluster, &status);
+            seen.follow_members(&self.cluster, &status, at);
         }
         seen.views.insert(master.clone(), (at, term, status.leader));
         seen.evidence.masters.push(MasterObservation { at, master, pid, term, leads, revision });

@@ -90,13 +90,18 @@ async fn settle(
     evidence: &mut Evidence,
 ) -> Option<StatusResponse> {
     let mut settled = None;
-    goal(evidence, "the roles follow zones and priorities", SETTLE_TIMEOUT, async || {
-        observer.unanimous_term(cluster).context("the masters do not name one leader")?;
-        let status = leader_status(observer)?;
-        check_roles(cluster, &status)?;
-        settled = Some(status);
-        Ok(())
-    })
+    goal(
+        evidence,
+        "the roles follow declarations, zones and priorities",
+        SETTLE_TIMEOUT,
+        async || {
+            observer.unanimous_term(cluster).context("the masters do not name one leader")?;
+            let status = leader_status(observer)?;
+            check_roles(cluster, &status)?;
+            settled = Some(status);
+            Ok(())
+        },
+    )
     .await;
     settled
 }
@@ -123,9 +128,22 @@ fn check_roles(cluster: &Cluster, leader: &StatusResponse) -> Result<()> {
         ensure!(member.learner || planned.priority <= highest, "{name} outranks {}", leader.name);
     }
     let voters = voters(&leader.members);
-    for zone in ZONES {
-        let count = voters.iter().filter(|name| cluster.placements[*name].zone == zone).count();
-        ensure!(count * 2 < voters.len(), "{count} of {voters:?} are in zone {zone}");
-    }
+    let eligible: Vec<_> =
+        cluster.placements.iter().filter(|(_, it)| it.role != Role::Learner).collect();
+    // Less is better: first the spread over the zones, then the number of voting standbys.
+    let cost = |set: u32| {
+        let chosen = || eligible.iter().enumerate().filter(move |(at, _)| set & (1 << at) != 0);
+        let votes = |zone| chosen().filter(|(_, (_, it))| it.zone == zone).count();
+        let spread: usize = ZONES.into_iter().map(|zone| votes(zone).pow(2)).sum();
+        (spread, chosen().filter(|(_, (_, it))| it.role == Role::Standby).count())
+    };
+    let voting = eligible.iter().enumerate().filter(|(_, (name, _))| voters.contains(*name));
+    let actual: u32 = voting.map(|(at, _)| 1 << at).sum();
+    let possible =
+        (0..1 << eligible.len()).filter(|set: &u32| set.count_ones() == actual.count_ones());
+    ensure!(
+        possible.map(cost).min() == Some(cost(actual)),
+        "the voters {voters:?} are not spread best, or a standby has kept a vote"
+    );
     Ok(())
 }

@@ -26,6 +26,8 @@ pub enum DiskFault {
     },
     Hung,
     Failing,
+    /// It has less free space than a master reserves. Writes still succeed.
+    Full,
 }
 
 pub(super) struct Disk {

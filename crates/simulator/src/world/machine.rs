@@ -77,7 +77,10 @@ struct State {
 impl State {
     fn has_reason_to_exit(&self) -> bool {
         let is_fatal = |it: &Condition| {
-            matches!(it, Condition::EmptyDisk | Condition::Disk(DiskFault::Failing))
+            matches!(
+                it,
+                Condition::EmptyDisk | Condition::Disk(DiskFault::Failing | DiskFault::Full)
+            )
         };
         self.conditions.values().any(is_fatal)
     }
@@ -177,6 +180,11 @@ impl Machine {
         state.conditions.insert(id, condition);
         state.may_exit |= state.has_reason_to_exit();
         Imposed { machine: Arc::clone(self), id }
+    }
+
+    /// All that is wrong with it now.
+    pub fn conditions(&self) -> Vec<Condition> {
+        self.state.lock().conditions.values().cloned().collect()
     }
 
     /// The ID of the running process. No two processes have the same.

@@ -15,8 +15,8 @@ use rand::{Rng as _, SeedableRng as _};
 use tokio::runtime::Handle;
 use turmoil_net::shim::tokio::net::TcpStream;
 
-use super::machine::Machine;
-use super::{Physics, disk, thread};
+use super::machine::{Condition, Machine};
+use super::{DiskFault, Physics, disk, thread};
 
 /// What a correct wall clock shows when the world begins: 1 January 2030.
 const START_MS: u64 = 1_893_456_000_000;
@@ -102,6 +102,10 @@ impl Simulator for System {
     fn sync(&self, directory: &Path) -> io::Result<()> {
         let latency = self.random.lock().random_range(0..=self.physics.sync_ms);
         disk::sync(&Self::running().0, directory, Duration::from_millis(latency))
+    }
+
+    fn free_bytes(&self) -> u64 {
+        if Self::running().0.has(&Condition::Disk(DiskFault::Full)) { 64 << 20 } else { 64 << 30 }
     }
 
     fn boot_id(&self) -> String {
