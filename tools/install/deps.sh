@@ -87,6 +87,20 @@ if [ "${1:-}" = --browser ]; then
     need fonts-dejavu-core test -e /usr/share/fonts/truetype/dejavu/DejaVuSansMono.ttf
 fi
 
+# Waits for another apt, such as the unattended upgrades of a machine that has just booted.
+# DPkg::Lock::Timeout would not cover the locks of the package lists and the archives.
+apt_get() {
+    local output deadline=$((SECONDS + 900)) told=
+    until output=$("${sudo[@]}" env DEBIAN_FRONTEND=noninteractive LC_ALL=C apt-get "$@" </dev/null 2>&1); do
+        [[ $output = *"Could not get lock"* ]] || die "apt-get $1 failed: $output"
+        [ $SECONDS -lt $deadline ] || die "another apt has not finished in 15 minutes: $output"
+        [ -n "$told" ] || say "waiting for another apt to finish"
+        told=1
+        sleep 2
+    done
+    [ -z "$output" ] || printf '%s\n' "$output" >&2
+}
+
 install_missing() {
     [ ${#missing[@]} -gt 0 ] || return 0
     have apt-get || die "missing: ${missing[*]}; this script installs with apt-get only: install them by hand"
@@ -96,13 +110,12 @@ install_missing() {
         sudo=(sudo)
     fi
     say "installing ${missing[*]}"
-    "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive apt-get update -qq
+    apt_get update -qq
     # Since Debian 13 the command is a package of its own, which docker.io only recommends.
     if [[ " ${missing[*]} " = *" docker.io "* ]] && apt-cache show docker-cli >/dev/null 2>&1; then
         missing+=(docker-cli)
     fi
-    "${sudo[@]}" env DEBIAN_FRONTEND=noninteractive \
-        apt-get install -y -qq --no-install-recommends "${missing[@]}" </dev/null >&2
+    apt_get install -y -qq --no-install-recommends "${missing[@]}"
     # Debian starts what it installs; tests and the benchmark start etcd themselves.
     case " ${missing[*]} " in
         *" etcd-server "*) "${sudo[@]}" systemctl disable --now etcd >/dev/null 2>&1 || true ;;
