@@ -4,18 +4,18 @@
 #
 #   tools/install/cross.sh build --package quorate-workstation --target aarch64-apple-darwin
 set -euo pipefail
-here=$(dirname "$0")
+here=$(realpath "$(dirname "$0")")
 
 [ "$(uname -sm)" = "Linux x86_64" ] || { echo "cross.sh: the toolchain runs on amd64 Linux only" >&2; exit 1; }
 prefix=$("$here/get.sh" --prefix cross-toolchain)
 zig=$("$here/get.sh" --prefix zig)
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-$HOME/.cache/quorate-target}/cross")
 # Cargo sees only the compilers' paths, so these change with whatever is behind them.
-generated=$CARGO_TARGET_DIR/toolchain-$(cat "$0" - <<<"$prefix $zig" | sha256sum | cut -c -12)
+generated=$CARGO_TARGET_DIR/toolchain-$(cat "$0" "$here/combine-rocksdb.sh" - <<<"$prefix $zig" | sha256sum | cut -c -12)
 
 wrapper() { # wrapper FILE CLANG FLAG...
     local line
-    printf -v line '%q ' "$prefix/bin/$2" --no-default-config -Qunused-arguments -fuse-ld=lld "${@:3}"
+    printf -v line '%q ' "$generated/combine-rocksdb.sh" "$prefix/bin/$2" --no-default-config -Qunused-arguments -fuse-ld=lld "${@:3}"
     printf '#!/bin/bash\nexec %s"$@"\n' "$line" >"$1.$$"
     chmod +x "$1.$$"
     mv "$1.$$" "$1"
@@ -69,6 +69,7 @@ macos_sdk() { # macos_sdk DIRECTORY
         >"$1$framework/CoreFoundation.tbd"
 }
 
+install -D -C -t "$generated" "$here/combine-rocksdb.sh"
 export SDKROOT=$generated/MacOSX.sdk MACOSX_DEPLOYMENT_TARGET=11.0
 macos_sdk "$SDKROOT"
 # Always all targets: the linker of amd64 Linux also links the build scripts, which they share.
