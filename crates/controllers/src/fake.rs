@@ -45,6 +45,7 @@ pub fn options() -> LeaderOptions {
     LeaderOptions {
         resync_interval: Duration::from_secs(2),
         job_back_off: Duration::from_millis(50),
+        missing_node_grace: Duration::from_secs(1),
         ..LeaderOptions::default()
     }
 }

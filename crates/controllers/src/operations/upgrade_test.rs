@@ -87,7 +87,7 @@ async fn a_missing_package_restarts_nothing() {
     assert!(restarted.lock().is_empty());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_crash_loop_stops_at_the_first_follower() {
     let (cluster, restarted) = requested().await;
     let _leader = World { loops: true, ..World::default() }.lead(&cluster, &restarted);
@@ -96,7 +96,7 @@ async fn a_crash_loop_stops_at_the_first_follower() {
     assert_eq!(*restarted.lock(), ["m2"]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_leader_waits_for_the_same_master() {
     let (cluster, restarted) = requested().await;
     let leader = World { standby: "m4", ..World::default() }.lead(&cluster, &restarted);

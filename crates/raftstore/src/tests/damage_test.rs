@@ -154,7 +154,7 @@ async fn short_log_waits_for_the_other_copy() {
             edit(&dir.join("log.extent"), Vec::clear);
         },
     ];
-    for damage in damages {
+    let check = async |damage: fn(&Path)| {
         let mut cluster = with_lagging_member().await;
         damage(&cluster.data_dir(1));
         cluster.restart(1).await;
@@ -165,7 +165,9 @@ async fn short_log_waits_for_the_other_copy() {
         cluster.repaired(1, 0).await;
         assert_eq!(cluster.get(2, "acked").await.as_deref(), Some("v"));
         cluster.stop().await;
-    }
+    };
+    // Each spends most of its time waiting for election timeouts.
+    futures::future::join_all(damages.map(|damage| Box::pin(check(damage)))).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -189,7 +189,7 @@ async fn compare(seed: u64) -> Vec<Finding> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn forecasts_come_true_on_random_clusters() {
-    let runs = futures::stream::iter(0..CLUSTERS).map(compare).buffer_unordered(5);
+    let runs = futures::stream::iter(0..CLUSTERS).map(compare).buffer_unordered(10);
     let findings: Vec<Finding> = runs.concat().await;
     let count = |test: fn(&Finding) -> bool| findings.iter().filter(|it| test(it)).count();
     let outcomes = [
