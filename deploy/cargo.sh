@@ -2,9 +2,9 @@
 # cargo for development, the demo and CI: links conda-forge's build of RocksDB instead of compiling it,
 # which takes longer than all the Rust. Binaries built this way run on this machine only.
 # With ROCKSDB_COMPILE=1, or where the library cannot be had, RocksDB is compiled from source.
-# `--workspace` enables the feature fault-injection, unless QUORATE_FAULT_INJECTION=0.
+# `--workspace` and `-p` enable the feature fault-injection, unless QUORATE_FAULT_INJECTION=0.
 #
-#   deploy/cargo.sh test --workspace --lib
+#   deploy/cargo.sh test -p quorate-controllers --lib
 set -euo pipefail
 here=$(dirname "$0")
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$HOME/.cache/quorate-target}
@@ -25,13 +25,21 @@ if [ "${ROCKSDB_COMPILE:-}" != 1 ] && [ ! -e "$from_source" ]; then
         touch "$from_source"
     fi
 fi
+if [ "${1:-}" = nextest ] && ! command -v cargo-nextest >/dev/null; then
+    PATH+=:$("$here/../tools/install/get.sh" --prefix cargo-nextest)/bin
+fi
 export RUSTC_WRAPPER=${RUSTC_WRAPPER:-$(realpath "$here")/rustc-wrapper.sh}
+# Cargo takes the features of shared dependencies from the selected packages. These three have no library, and depend on all
+# features that the workspace uses, so with them `-p CRATE --lib` reuses the workspace's build. tests/tests/layout checks that.
+WHOLE_WORKSPACE=(-p quorate -p quorate-simulator -p quorate-tests)
+features=()
+[ "${QUORATE_FAULT_INJECTION:-1}" != 1 ] || features=(--features quorate/fault-injection)
 arguments=()
 for argument in "$@"; do
+    case $argument in
+        --workspace) arguments+=("${features[@]}") ;;
+        -p | --package) arguments+=("${WHOLE_WORKSPACE[@]}" "${features[@]}") ;;
+    esac
     arguments+=("$argument")
-    if [ "$argument" = --workspace ] && [ "${QUORATE_FAULT_INJECTION:-1}" = 1 ]; then
-        # Tests enable `testing`; without it here, all that depends on serve would be built twice.
-        arguments+=(--features quorate/fault-injection --features quorate-serve/testing)
-    fi
 done
 exec cargo "${arguments[@]}"

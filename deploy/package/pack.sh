@@ -16,6 +16,8 @@ FORMATS="deb dbgsym rpm tarball image client sbom"
 declare -A CPUS=([amd64]=x86_64 [arm64]=aarch64)
 declare -A ELF_MACHINES=([amd64]=X86-64 [arm64]=AArch64)
 
+# GNU's handles only programs for this machine.
+objcopy=$(command -v llvm-objcopy || echo objcopy)
 formats=$FORMATS xz_level=9 gzip_level=9 deb_compression=(-Zxz -z9)
 version=$(sed -n 's/^version = "\(.*\)"$/\1/p' "$repository/Cargo.toml")
 while [[ $# -gt 1 && $1 == -* ]]; do
@@ -74,7 +76,7 @@ stage_licences() { # stage_licences PREFIX
 stage_server() {
     local share=$stage/usr/share
     mkdir -p "$stage/usr/bin"
-    llvm-objcopy --strip-all "$binaries/$platform/quorate" "$server"
+    "$objcopy" --strip-all "$binaries/$platform/quorate" "$server"
     chmod 755 "$server"
     ln -s quorate "$server-chaos"
     install -D -m 644 deploy/package/completions/bash "$share/bash-completion/completions/quorate"
@@ -127,7 +129,7 @@ pack_dbgsym() {
     id=$(build_id)
     file=$stage/dbgsym/usr/lib/debug/.build-id/${id:0:2}/${id:2}.debug
     mkdir -p "${file%/*}"
-    llvm-objcopy --only-keep-debug --compress-debug-sections "$binaries/$platform/quorate" "$file"
+    "$objcopy" --only-keep-debug --compress-debug-sections "$binaries/$platform/quorate" "$file"
     chmod 644 "$file"
     build_deb "$stage/dbgsym" quorate-dbgsym control-dbgsym
 }
@@ -177,7 +179,7 @@ pack_client() {
     local name=quorate-client-$version-$platform
     install -D "$binaries/$platform/quorate-client" "$stage/$name/bin/quorate"
     # The linker has stripped and signed a macOS program.
-    [[ $platform == darwin-* ]] || llvm-objcopy --strip-all "$stage/$name/bin/quorate"
+    [[ $platform == darwin-* ]] || "$objcopy" --strip-all "$stage/$name/bin/quorate"
     stage_licences "$stage/$name"
     archive "$name" | gzip "-$gzip_level" >"$out/$name.tar.gz"
 }

@@ -1,17 +1,15 @@
 #!/usr/bin/env bash
 # Runs Kubernetes' end-to-end tests against three machines (tests/machines) that have no route out.
-# Needs root. README.md lists what is adjusted.
+# README.md lists what is adjusted.
 #
-#   QUORATE_BIN=FILE tests/conformance/run.sh [REGEX]
+#   make suite NAME=conformance [ARGS=REGEX]
 #
 # REGEX, an extended regular expression, selects tests by name.
 #
 #   QUORATE_TEST_WORKERS=N    the size of the pool (see schedule.txt); the default is 8
 #   QUORATE_TEST_RESUME=RUN   adds to the results of RUN, such as "last": runs what has failed or not run
-#   QUORATE_TEST_HOLD=1       after a failure, keeps the machines until this script is interrupted
-#   QUORATE_TEST_LAB=ID       uses the machines that another run keeps, and restarts them with this binary
+#   QUORATE_TEST_LAB=ID       uses the machines that another run keeps, and restarts them with this package
 set -euo pipefail
-binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
 cd "$(dirname "$0")/../.."
 # shellcheck source=tests/machines/lab.sh
 . tests/machines/lab.sh
@@ -27,7 +25,7 @@ if [ -n "${QUORATE_TEST_RESUME:-}" ]; then
 else
     tests=$(python3 -B tests/conformance/rules.py "$suite/tests")
 fi
-selected=$(grep -E -- "${1:-}" <<<"$tests") || { echo "no selected test matches '$1'" >&2 && exit 2; }
+selected=$(grep -E -- "$*" <<<"$tests") || fail "no selected test matches '$*'"
 if [ -z "${QUORATE_TEST_RESUME:-}" ]; then
     mkdir -p "$suite/results"
     results=$(mktemp -d "$suite/results/$(date -u +%Y%m%d-%H%M%S).XXX")
@@ -38,30 +36,20 @@ ln -sfn "$results" "$suite/results/last"
 echo "Results and logs: $results"
 
 in_lab() { nsenter --target "$lab_id" --pid --mount --net "$@"; }
-load_images() { on "$1" docker load <"$suite/images.tar"; } # load_images MACHINE
-
-prepare() { # prepare MACHINE
-    check "m$1 boots" lab boot "m$1"
-    check "m$1 loads the images" load_images "$1"
-    on "$1" ln -s /srv/shared/quorate /usr/local/bin/
-}
+prepare() { install_on "$1" && on "$1" docker load <"$suite/images.tar"; } # prepare MACHINE
 
 new_cluster() {
     start_lab
-    # For `kubectl proxy` and `kubectl port-forward`.
-    in_lab ip link set lo up
-    lab share "$binary" quorate
-    lab libraries "$binary"
-    everywhere prepare
+    check "the machines have the package and the images" everywhere prepare
     create_cluster
 }
 
 restart_cluster() {
     local n
     lab_id=$QUORATE_TEST_LAB
-    lab share "$binary" quorate
+    lab package "$QUORATE_PACKAGE" quorate
     for n in "${nodes[@]}"; do
-        check "m$n loads the images" load_images "$n"
+        check "m$n has the package and the images" prepare "$n"
         check "m$n restarts" on "$n" systemctl restart quorate-master quorate-agent
     done
     check "the cluster is healthy" eventually healthy

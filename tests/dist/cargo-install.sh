@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs `cargo install --git` on this repository's last commit, and a pod with the result on a test machine. Needs root.
+# Runs `cargo install --git` on this repository's last commit, and a pod with the result on a test machine.
 set -euo pipefail
 repository=$(realpath "$(dirname "$0")/../..")
 # shellcheck source=tests/machines/lab.sh

@@ -1,10 +1,8 @@
 #!/usr/bin/env bash
-# Installs the Debian package on three machines with real systemd and Docker (tests/machines), and
-# follows the manual: init, join, a workload, a package upgrade, restarts, a reboot. Needs root.
+# Follows the manual with the Debian package: init, join, a workload, a package upgrade, restarts, a reboot.
 #
-#   tests/dist/systemd.sh PACKAGE.deb
+#   make suite NAME=systemd
 set -euo pipefail
-package=$(realpath "$1")
 # shellcheck source=tests/machines/lab.sh
 . "$(dirname "$0")/../machines/lab.sh"
 
@@ -13,13 +11,9 @@ inactive() { ! on "$1" systemctl is-active --quiet quorate-master quorate-agent;
 page() { on "$1" timeout 5 busybox wget -qO- "http://192.0.2.$1:30080/" | grep -x served >/dev/null; }
 
 start_lab
-lab share "$package" quorate.deb
-for n in "${nodes[@]}"; do
-    check "m$n boots, with Docker" lab boot "m$n"
-    on "$n" dpkg --install /srv/shared/quorate.deb >/dev/null
-    check "installing the package on m$n starts nothing" inactive "$n"
-    on "$n" sh -c 'tar -C /usr -c bin/busybox | docker import - busybox:local' >/dev/null
-done
+check "three machines have the package" everywhere install_on
+check "installing it starts nothing" everywhere inactive
+on 1 docker info --format '      {{.OperatingSystem}}, Docker {{.ServerVersion}} with {{.Driver}}'
 
 create_cluster
 check "the package's binary and units are the ones in use" \
@@ -45,7 +39,7 @@ check "a snapshot can be saved under the master's restrictions" quorate snapshot
 running=$(containers)
 for n in "${nodes[@]}"; do
     before=$(services "$n")
-    on "$n" dpkg --install /srv/shared/quorate.deb >/dev/null
+    install_on "$n"
     check "upgrading the package on m$n restarts nothing" test "$before" = "$(services "$n")"
     on "$n" systemctl restart quorate-master
     on "$n" systemctl restart quorate-agent

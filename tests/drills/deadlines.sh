@@ -1,4 +1,4 @@
-# shellcheck shell=bash disable=SC2154 # run.sh sets `here` and `out`.
+# shellcheck shell=bash disable=SC2154 # run.sh and lab.sh set `here` and `out`.
 # The part of run.sh that kills the command, the agent, the leader or the fault's process during each kind of
 # fault. Pod faults run at the same time on m2, and machine faults one by one on m3.
 

@@ -1,36 +1,18 @@
 #!/usr/bin/env bash
-# Tests docs/reference/drills.md on three installed machines and a workstation (tests/machines). Needs root.
+# Tests docs/reference/drills.md on three machines and a workstation.
 #
-#   tests/drills/run.sh PACKAGE.deb|BINARY [PART...]     the parts are safety, verdicts and deadlines
+#   make suite NAME=drills [ARGS="safety verdicts deadlines"]
 #
-#   QUORATE_TEST_OUT=DIRECTORY    keeps the drills' reports and output
-#   QUORATE_TEST_KILL=WORDS       what the part `deadlines` kills: command, agent, leader, process
+#   QUORATE_TEST_KILL=WORDS    what the part `deadlines` kills: command, agent, leader, process
 set -euo pipefail
-product=$(realpath "$1")
 here=$(realpath "$(dirname "$0")")
-out=${QUORATE_TEST_OUT:-$(mktemp -d -t quorate-drills.XXXXXX)}
-mkdir -p "$out"
 # shellcheck source=tests/machines/lab.sh
 . "$here/../machines/lab.sh"
 # shellcheck source=tests/drills/deadlines.sh
 . "$here/deadlines.sh"
 
 # The workstation is m9. `user` selects the credentials.
-ws() { on 9 env "QUORATE_CLUSTER=${user:-admin}" "$@"; }
-
-install_product() {
-    lab boot "m$1" || return
-    if [[ $product == *.deb ]]; then
-        on "$1" dpkg --install /srv/shared/quorate.deb
-    else
-        on "$1" install /srv/shared/quorate /usr/local/bin/
-    fi || return
-    on "$1" sh -c 'tar -C /usr -c bin/busybox | docker import - busybox:local'
-}
-
-add_user() { # add_user NAME OPTION...
-    quorate user add "$@" --output-dir "$1" >/dev/null && on 1 tar -c "$1" | on 9 tar -x
-}
+ws() { on 9 env "QUORATE_CLUSTER=/srv/shared/${user:-admin}" "$@"; }
 
 deploy() { # deploy NAMESPACE [SED_SCRIPT]
     ws quorate create namespace "$1" && sed "${2:-}" "$here/web.yaml" | ws quorate apply -n "$1" -f - || return
@@ -42,15 +24,9 @@ deploy() { # deploy NAMESPACE [SED_SCRIPT]
 prepare() {
     step "machines"
     start_lab
-    if [[ $product == *.deb ]]; then
-        lab share "$product" quorate.deb
-    else
-        lab libraries "$product"
-        lab share "$product" quorate
-    fi
     lab share "$here/faults.sh" faults.sh
-    check "three machines have the product" everywhere install_product
-    check "so has the workstation" install_product 9
+    check "three machines have the package" everywhere install_on
+    check "so has the workstation" install_on 9
     create_cluster
     check "the workstation has an administrator" add_user admin --role cluster-admin
     check "the application starts" deploy shop
@@ -68,12 +44,6 @@ drill() { # drill NAME NAMESPACE [OPTION...]: with the plan on standard input
 }
 
 plan() { echo "{rest: 1s, probes: [{name: home, http: {service: web}, ${2:-max-recovery: 5s}}], steps: [$1]}"; } # plan STEPS [LIMITS]
-
-fails() { # fails PATTERN COMMAND...
-    local output
-    ! output=$("${@:2}" 2>&1) || { echo "it succeeded: $output" && return 1; }
-    prints "$1" echo "$output"
-}
 
 refuses() { plan "$2" | fails "$1" drill refused "${3:-shop}" --yes; } # refuses PATTERN STEPS [NAMESPACE]
 report() { jq -e "$2" "$out/$1/report.json"; }                         # report NAME JQ_FILTER

@@ -51,7 +51,7 @@ port_forward() {
 }
 
 lock() {
-    local pki=/run/lab/shared/admin/pki
+    local pki=/run/lab/shared/cluster/pki
     ETCDCTL_API=3 etcdctl --cacert $pki/ca.crt --cert $pki/admin.crt --key $pki/admin.key --dial-timeout 30s \
         --endpoints "$1" lock "$name-$ROUND" | sed -u 's/^/holds /'
 }

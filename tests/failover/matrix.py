@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import argparse
-import os
 import shutil
 import sys
-import tempfile
 import time
 from collections import Counter
 from contextlib import ExitStack, closing
@@ -16,7 +14,7 @@ from pathlib import Path
 from clients import CLIENTS, CONTROL, MAX_PAUSE_SECONDS, Client, Result, Route, check, is_idle
 from faults import FAULTS
 from instance import Connection, Instance
-from lab import Lab, address, eventually, expect
+from lab import Lab, address, eventually, expect, output_directory
 from testbed import API_ADDRESS, Roles, Testbed
 
 START_SECONDS = 40
@@ -125,11 +123,9 @@ def main() -> int:
         parser.add_argument(f"--{flag}", nargs="+", choices=names, default=names)
     options = parser.parse_args()
     clients = [CONTROL, *(client for client in CLIENTS if client.name in options.clients)]
-    out = Path(os.environ.get("QUORATE_TEST_OUT") or tempfile.mkdtemp(prefix="quorate-failover."))
-    out.mkdir(parents=True, exist_ok=True)
-    print(f"Logs: {out}", flush=True)
+    out = output_directory()
     columns: dict[str, dict[Client, Result]] = {}
-    with closing(Lab(out / "commands.log")) as lab:
+    with closing(Lab(out)) as lab:
         bed = Testbed(lab)
         try:
             bed.create()
@@ -147,7 +143,6 @@ def main() -> int:
         finally:
             print(table(clients, columns), end="")
             (out / "table.md").write_text(table(clients, columns))
-            bed.save_journals(out)
     return 0 if all(result.ok for column in columns.values() for result in column.values()) else 1
 
 

@@ -4,14 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import json
-import os
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from lab import Lab, address, each, eventually, expect
-from model import Failure
+from cluster import ADMIN, Cluster
+from lab import Lab, address, eventually, expect
 
 MASTERS = ["m1", "m2", "m3"]
 WORKER = "m4"
@@ -54,27 +53,13 @@ class Testbed:
         return self.root / "run/netns" / machine
 
     def quorate(self, arguments: str) -> str:
-        return self.lab.sh(WORKER, f"quorate --cluster /srv/shared/admin {arguments}")
+        return self.lab.sh(WORKER, f"quorate --cluster {ADMIN} {arguments}")
 
     def create(self) -> None:
-        binary = Path(os.environ["WORK"], "bin/quorate")
-        self.lab.run("share", binary, "quorate")
-        self.lab.run("libraries", binary)
-        subprocess.run(["nsenter", f"--net={self.workstation}", "ip", "link", "set", "lo", "up"], check=True)
-        each(self._boot, [*MASTERS, WORKER])
-        self.lab.sh("m1", f"quorate init --address {address('m1')} --api-address {API_ADDRESS}")
-        for machine in [*MASTERS[1:], WORKER]:
-            role = "master" if machine in MASTERS else "node"
-            self.lab.sh("m1", f"quorate token create --role {role} >/srv/shared/token")
-            self.lab.sh(machine, f"quorate join - --address {address(machine)} </srv/shared/token")
-        self.lab.sh(MASTERS[-1], "cp -r /etc/quorate /srv/shared/admin")
+        Cluster(self.lab, [*MASTERS, f"{WORKER} node"]).install(f"--api-address {API_ADDRESS}")
         eventually("a healthy cluster", self._leader)
         self.lab.sh("m1", "quorate user add ann --role admin --output-dir /srv/shared/user >/dev/null")
         self._create_objects()
-
-    def _boot(self, machine: str) -> None:
-        self.lab.run("boot", machine)
-        self.lab.sh(machine, "ln -s /srv/shared/quorate /usr/local/bin/; sync /usr/local/bin")
 
     def _create_objects(self) -> None:
         self.lab.run("share", Path(__file__).with_name("objects.yaml"), "objects.yaml")
@@ -136,9 +121,3 @@ class Testbed:
         with firewall(self.network(roles.peer), "input", rule):
             with firewall(self.network(roles.bystander), "input", rule):
                 yield
-
-    def save_journals(self, directory: Path) -> None:
-        for machine in [*MASTERS, WORKER]:
-            with contextlib.suppress(Failure):
-                journal = self.lab.sh(machine, "journalctl --no-pager --output short-precise", quiet=True)
-                (directory / f"{machine}.journal").write_text(journal)

@@ -2,7 +2,7 @@
 # Boots Debian 13 with its own kernel under qemu, and runs cgroup2-guest.sh there: limits, OOM kills and
 # eviction on cgroup v2 with all controllers. The virtual machine has no network device. Needs root and x86-64.
 #
-#   QUORATE_BIN=FILE tests/hosts/cgroup2.sh
+#   make suite NAME=cgroup2
 #   tests/hosts/cgroup2.sh --docker-only    checks the virtual machine and its Docker, without Quorate
 #
 #   QUORATE_TEST_ACCEL=kvm|tcg    qemu's accelerator; by default KVM where it works, and otherwise emulation

@@ -1,29 +1,18 @@
 #!/usr/bin/env bash
-# Follows the manual on Debian 13 machines (tests/machines) with a host firewall, on a network with an MTU
-# of 1450, and runs the guestbook from a registry with a password. Needs root.
+# Follows the manual on machines with a host firewall, on a network with an MTU of 1450, and runs the guestbook from a
+# registry with a password. With firewalld, it also turns on encryption.
 #
-#   QUORATE_BIN=FILE tests/hosts/run.sh [COMBINATION...]
-#
-# The combinations are 26-ufw, 26-firewalld, 28-ufw and 28-firewalld; the default is all four. The number is
-# Docker's version, and 28 uses the containerd image store. 28-firewalld also turns on encryption.
-#
-#   QUORATE_TEST_ENCRYPT=REGEX    the combinations that turn on encryption
-#   QUORATE_TEST_TIMEOUT=SECONDS  the timeout of each wait
-#   QUORATE_TEST_HOLD=1           after a failure, keeps the machines until this script is interrupted
+#   make suite NAME=hosts [ARGS="ufw firewalld"]
 set -euo pipefail
-binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
 cd "$(dirname "$0")/../.."
 # shellcheck source=tests/machines/lab.sh
 . tests/machines/lab.sh
 
-combinations=("$@")
-[ $# -gt 0 ] || combinations=({26,28}-{ufw,firewalld})
-for combination in "${combinations[@]}"; do
-    [[ $combination =~ ^(26|28)-(ufw|firewalld)$ ]] || { echo "usage: see the top of $0" >&2 && exit 2; }
-done
+[ $# -gt 0 ] || set -- ufw firewalld
+for firewall; do [[ $firewall =~ ^(ufw|firewalld)$ ]] || fail "unknown firewall $firewall; choose ufw or firewalld"; done
 
 # This machine has the registry, and is the client outside the cluster.
-outside=9
+outside=$workstation
 registry=192.0.2.$outside:5000
 # At any offset, three tildes have a different encoding in each of base64's two alphabets.
 password='pass~~~word'
@@ -32,14 +21,12 @@ closed_port=9999
 # What probe.yaml serves.
 marker=plaintext-marker large_bytes=16777216
 
-system=$(tools/install/debian.sh system)
-docker_28=$(tools/install/debian.sh docker-28)
 images=$(tools/install/compose-images.sh)
 image() { sed -n "s/^$1_IMAGE=//p" <<<"$images"; }
 
-configure_docker() { # configure_docker MACHINE CONTAINERD_STORE
-    on "$1" sh -c 'cat >/etc/docker/daemon.json && systemctl restart docker' \
-        <<<"{\"insecure-registries\": [\"$registry\"], \"features\": {\"containerd-snapshotter\": $2}}"
+trust_registry() { # trust_registry MACHINE
+    on "$1" sh -ec "cd /etc/docker; cat daemon.json - | jq -s add >new; mv new daemon.json; systemctl restart docker" \
+        <<<"{\"insecure-registries\": [\"$registry\"]}"
 }
 
 start_registry() {
@@ -93,17 +80,11 @@ reload_firewall() { # reload_firewall MACHINE
 
 # As at a real boot, Docker starts after the firewall.
 prepare() { # prepare MACHINE
-    local layers=$system containerd_store=false driver=overlay2
-    [ "$docker" = 26 ] || layers=$docker_28:$system containerd_store=true driver=overlayfs
-    lab system "m$1" "$layers"
-    check "m$1 boots" lab boot "m$1"
+    check "m$1 has the package" install_on "$1"
     check "m$1 starts $firewall" start_firewall "$1"
-    check "m$1 restarts Docker" configure_docker "$1" $containerd_store
-    check "m$1 has Docker $docker with $driver" \
-        prints "^$docker\..* $driver$" on "$1" docker info --format '{{.ServerVersion}} {{.Driver}}'
+    check "m$1 restarts Docker" trust_registry "$1"
     check "m$1 runs the manual's commands for $firewall" on "$1" env NODES=192.0.2.0/24 sh -ec "$commands"
     on "$1" systemd-run --quiet busybox httpd -f -p $closed_port -h /etc
-    on "$1" ln -s /srv/shared/quorate /usr/local/bin/
 }
 
 # Sets the container ID and the IP of each node's probe pod.
@@ -213,7 +194,7 @@ throughput() {
 
 check_encryption() {
     local n before vxlan wireguard implementation=kernel
-    step "$combination: encryption"
+    step "$firewall: encryption"
     check "a capture shows the pods' payload" prints $marker capture
     vxlan=$(throughput)
     before=$(containers)
@@ -225,13 +206,13 @@ check_encryption() {
     if on 1 pgrep wireguard >/dev/null; then implementation='wireguard-go'; fi
     echo "      pod to pod, one TCP stream: VXLAN $vxlan Mbit/s, WireGuard ($implementation) $wireguard Mbit/s"
 
-    step "$combination: encryption, after a reload of $firewall"
+    step "$firewall: encryption, after a reload of $firewall"
     for n in "${nodes[@]}"; do check "m$n reloads $firewall" reload_firewall "$n"; done
     check_pod_traffic
     check "no container has restarted" diff <(echo "$before") <(containers)
 
     # Only by pod IP: the masters take the pods of a node without an agent out of their Services.
-    step "$combination: encryption, with an agent stopped"
+    step "$firewall: encryption, with an agent stopped"
     on 2 systemctl stop quorate-agent
     check "m1's pod downloads from m2's" downloads 1 "${probe_ip[2]}:8000"
     check "m2's pod downloads from m1's" downloads 2 "${probe_ip[1]}:8000"
@@ -241,15 +222,15 @@ check_encryption() {
     check "m1's pod still downloads from m2's" eventually downloads 1 "${probe_ip[2]}:8000"
 }
 
-run_combination() {
+test_firewall() {
     local n
-    docker=${combination%-*} firewall=${combination#*-} probe_id=() probe_ip=()
-    step "$combination: machines"
+    probe_id=() probe_ip=()
+    step "$firewall: machines"
     check "docs/reference/hosts.md has commands for $firewall" manual_commands
     commands=$(manual_commands)
     for n in "${nodes[@]}"; do prepare "$n"; done
 
-    step "$combination: installation"
+    step "$firewall: installation"
     create_cluster
     check "the registry refuses a pull without the password" \
         prints 'auth' on 1 sh -c "! docker pull $registry/busybox:1 2>&1"
@@ -259,31 +240,28 @@ run_combination() {
     find_probes
     check "the guestbook comes up from the registry" start_guestbook
 
-    step "$combination: traffic"
+    step "$firewall: traffic"
     check_cluster
 
-    step "$combination: traffic after a reload of $firewall"
+    step "$firewall: traffic after a reload of $firewall"
     for n in "${nodes[@]}"; do check "m$n reloads $firewall" reload_firewall "$n"; done
     check_cluster
 
-    if [[ $combination =~ ${QUORATE_TEST_ENCRYPT:-28-firewalld} ]]; then check_encryption; fi
+    if [ "$firewall" = firewalld ]; then check_encryption; fi
     for n in "${nodes[@]}"; do lab erase "m$n"; done
 }
 
 step "registry"
 start_lab
 lab mtu 1450
-lab share "$binary" quorate
-lab libraries "$binary"
-lab system m$outside "$system"
 check "m$outside boots" lab boot m$outside
 check "its MTU is 1450" prints '^1450$' on $outside cat /sys/class/net/eth0/mtu
-check "it restarts Docker" configure_docker $outside false
+check "it restarts Docker" trust_registry $outside
 check "it serves a large file" on $outside sh -c \
     "mkdir www && head -c $large_bytes /dev/zero >www/large && systemd-run busybox httpd -f -h /root/www"
 check "it starts the registry" start_registry
 check "the registry answers" eventually fetch --user "tester:$password" "http://$registry/v2/"
 check "the images are built and pushed" push_images
 
-for combination in "${combinations[@]}"; do run_combination; done
-step "passed: ${combinations[*]}"
+for firewall; do test_firewall; done
+step "passed: $*"

@@ -6,15 +6,12 @@ timeout=${QUORATE_TEST_TIMEOUT:-180}
 poll_interval=1
 
 step() { printf '\n== %s\n' "$*"; }
+fail() { printf 'FAIL  %s\n' "$1" && exit 1; }
 
 check() { # check DESCRIPTION COMMAND...: shows the command's output only if it fails
     local output
-    if output=$("${@:2}" 2>&1); then
-        echo "ok    $1"
-    else
-        printf 'FAIL  %s\n%s\n' "$1" "$output"
-        exit 1
-    fi
+    output=$("${@:2}" 2>&1) || fail "$1"$'\n'"$output"
+    echo "ok    $1"
 }
 
 eventually() { # eventually COMMAND...: after a timeout, prints the last attempt's output
@@ -34,3 +31,11 @@ prints() { # prints PATTERN COMMAND...: the command succeeds, and a line of its 
     printf 'expected %s, got: %s\n' "$1" "$output"
     return 1
 }
+
+fails() { # fails PATTERN COMMAND...: the command fails, and a line of its output or its errors matches
+    local output
+    ! output=$("${@:2}" 2>&1) || { echo "it succeeded: $output" && return 1; }
+    prints "$1" echo "$output"
+}
+
+on_one_line() { "$@" 2>&1 | tr '\n' ' '; }

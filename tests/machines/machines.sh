@@ -1,13 +1,11 @@
 #!/usr/bin/env bash
 # Test machines with real systemd and Docker, on which the manual's commands run unchanged. Needs root.
 #
-#   machines.sh serve                  creates a lab, prints its ID, and removes it when stdin closes
+#   machines.sh serve [PACKAGE]        creates a lab, prints its ID, and removes it when stdin closes. With a Debian
+#                                      package, or a binary to pack, its machines run QUORATE_SYSTEM instead of this system
 #   machines.sh ID share FILE NAME     copies a file to /srv/shared/NAME, which all machines see
-#   machines.sh ID libraries PROGRAM   gives machines that boot later the libraries that PROGRAM needs
-#   machines.sh ID release BINARY NAME [COPY]
-#                                      shares a release tarball of BINARY as NAME, and its libraries
 #   machines.sh ID mtu BYTES           sets the network's MTU, before any machine boots
-#   machines.sh ID system mN LAYERS    makes its next disk from these directories instead of this system;
+#   machines.sh ID system mN LAYERS    makes its next disk from these directories instead of the lab's system;
 #                                      as in TOP:BOTTOM, from tools/install/debian.sh
 #   machines.sh ID size mN SIZE        gives its next disk this size, such as 4G, instead of 16G
 #   machines.sh ID attach mN BRIDGE    from its next boot, plugs it into this bridge of the lab's network
@@ -21,14 +19,13 @@
 #   machines.sh ID freeze mN           stops all its processes and drops its packets, as pausing a virtual
 #                                      machine does. Its clocks keep running. Needs a cgroup2 mount
 #   machines.sh ID thaw mN             connects it, and lets its processes continue
-#   machines.sh ID cluster mN...       makes running machines that have quorate the masters and nodes of a new cluster
-#   machines.sh ID logs                prints the last log lines of Quorate on each running machine
 #
+# software.sh has the commands that install Quorate, and names the systems.
 # After `reboot` or `systemctl reboot`, a machine comes back by itself, with its disk and a new boot ID.
 #
 # A lab is a PID, mount and network namespace with a bridge that leads nowhere. Its ID is the PID of its
 # first process, and a client in its network namespace has the address 192.0.2.254. A machine is a set of
-# namespaces inside it, with overlays of this system's /usr and /etc. Its disk is ext4 in a sparse file in
+# namespaces inside it, with overlays of its system's /usr and /etc. Its disk is ext4 in a sparse file in
 # the lab's tmpfs, on a loop device that goes with its mount. So the kernel removes everything with the lab's
 # first process. Only empty cgroups can outlast a SIGKILL, and the next lab removes them.
 set -euo pipefail
@@ -37,6 +34,8 @@ self=$(realpath "$0")
 lab=/run/lab
 # How long a rebooting machine is off. As with real firmware, it exceeds the default node grace period.
 firmware_seconds=3
+# shellcheck source=tests/machines/software.sh
+. "${self%/*}/software.sh"
 
 die() { echo "machines.sh: $*" >&2; exit 1; }
 
@@ -68,16 +67,22 @@ sweep() {
 
 serve() {
     [ "$(id -u)" = 0 ] || die "test machines need root"
-    [ -x /lib/systemd/systemd ] || die "test machines need systemd (Debian package systemd)"
-    [ -e /lib/systemd/system/docker.service ] || die "test machines need docker.service (Debian package docker.io)"
+    [ $# -gt 0 ] || [ -x /lib/systemd/systemd ] || die "test machines need systemd (Debian package systemd)"
+    [ $# -gt 0 ] || [ -e /lib/systemd/system/docker.service ] || die "test machines need docker.service (Debian package docker.io)"
     [ -e /dev/loop-control ] || die "test machines need loop devices (modprobe loop)"
     sweep
-    trap sweep EXIT
-    unshare --pid --fork --kill-child --mount --net "$self" hold $$
+    packed=$(mktemp -d -t quorate-lab.XXXXXX)
+    trap 'sweep; rm -r "$packed"' EXIT
+    # Here, because the lab reaches no package mirror.
+    if [ $# -gt 0 ]; then
+        choose_system
+        deb=$("${self%/*}/package.sh" "$1" "$packed")
+    fi
+    unshare --pid --fork --kill-child --mount --net "$self" hold $$ "${layers:-/}" "${docker_settings:-}" "${deb:-}"
 }
 
 # The lab's first process.
-hold() {
+hold() { # hold OWNER LAYERS DOCKER_SETTINGS PACKAGE
     local id
     read -r id _ </proc/self/stat
     mount -t proc proc /proc
@@ -85,6 +90,10 @@ hold() {
     mkdir -p $lab/shared/lib
     echo "quorate-lab-$1" >$lab/cgroup
     echo 1500 >$lab/mtu
+    echo "$2" >$lab/system
+    [ -z "$3" ] || echo "$3" >$lab/daemon.json
+    [ -z "$4" ] || package "$4" quorate
+    ip link set lo up
     ip link add bridge up address 02:00:00:00:00:fe type bridge
     ip address add 192.0.2.254/24 dev bridge
     echo "$id"
@@ -92,27 +101,6 @@ hold() {
 }
 
 share() { install "$1" "$lab/shared/$2"; }
-
-# A development build finds RocksDB in the home directory, which the machines do not have.
-libraries() {
-    local library
-    for library in $(ldd "$1" 2>/dev/null | awk '$3 ~ /^\// && $3 !~ /^\/(usr\/)?lib/ { print $3 }'); do
-        [ -e "$lab/shared/lib/${library##*/}" ] || install "$library" $lab/shared/lib/
-    done
-}
-
-release() {
-    local work
-    work=$(mktemp -d -p $lab)
-    umask 022
-    mkdir -p "$work/quorate/bin"
-    strip -o "$work/quorate/bin/quorate" "$1"
-    install -D -m 644 -t "$work/quorate/share/quorate/systemd" "${self%/*}"/../../deploy/quorate-*.service
-    tar -C "$work" -cf "$lab/shared/$2" quorate
-    rm -r "$work"
-    [ -z "${3:-}" ] || cp "$lab/shared/$2" "$3"
-    libraries "$1"
-}
 
 mtu() {
     ip link set bridge mtu "$1"
@@ -152,9 +140,8 @@ mount_disk() {
 
 make_disk() {
     local disk=$lab/$1 root=$lab/$1/root layers units program
-    [ -e "$disk.system" ] || system "$1" /
     [ -e "$disk.size" ] || size "$1" 16G
-    cp "$disk.system" "$disk.layers"
+    cp "$disk.system" "$disk.layers" 2>/dev/null || cp $lab/system "$disk.layers"
     IFS=: read -ra layers <"$disk.layers"
     truncate --size "$(cat "$disk.size")" "$disk.disk"
     mkfs.ext4 -q -m 0 -J size=32 -E lazy_itable_init,lazy_journal_init "$disk.disk"
@@ -181,6 +168,7 @@ SCRIPT
     echo "$1" >"$root/etc/hostname"
     echo "127.0.0.1 localhost $1" >"$root/etc/hosts"
     touch "$root/etc/resolv.conf"
+    [ -e "$disk.system" ] || [ ! -e $lab/daemon.json ] || cp $lab/daemon.json "$root/etc/docker/"
     echo 'disabled_plugins = ["cri"]' >"$root/etc/containerd/config.toml"
     echo /srv/shared/lib >"$root/etc/ld.so.conf.d/0-shared.conf"
     sync --file-system "$disk"
@@ -380,32 +368,13 @@ erase() {
     rm "$lab/$1.disk"
 }
 
-cluster() {
-    local machine token
-    (on "$1" quorate init --address "192.0.2.${1#m}") || die "init failed on $1"
-    token=$(on "$1" quorate token create --role master)
-    for machine in "${@:2}"; do
-        (on "$machine" quorate join "$token" --address "192.0.2.${machine#m}") || die "$machine failed to join"
-    done
-}
-
-logs() {
-    local machine unit
-    for machine in m{1..99}; do
-        ! is_off "$machine" || continue
-        for unit in quorate-{master,agent}; do
-            printf '\n== %s: %s\n' "$machine" "$unit"
-            (on "$machine" journalctl --no-pager --output cat --lines 20 --unit "$unit") || true
-        done
-    done
-}
-
 inside() {
     [ -e $lab/cgroup ] || die "not a lab"
-    [[ $1 =~ share|libraries|release|mtu|logs || ${2:-} =~ ^m[1-9][0-9]?$ ]] || die "a machine's name is m1 to m99"
+    [[ $1 =~ ^(share|libraries|package|release|mtu|logs)$ || ${2:-} =~ ^m[1-9][0-9]?( |$) ]] || die "a machine's name is m1 to m99"
     case $1 in
-        share | libraries | mtu | system | boot | firmware | on | erase | disconnect | connect | freeze | thaw) "$@" ;;
-        size | attach | release | cluster | logs) "$@" ;;
+        share | mtu | system | size | attach | boot | firmware | on | erase | disconnect | connect | freeze | thaw) "$@" ;;
+        libraries | package | release | cluster | join | s3 | logs) "$@" ;;
+        install) install_package "${@:2}" ;;
         power-cut) power_cut "$2" ;;
         shutdown) stop "$2" RTMIN+4 ;;
         *) die "unknown command $1" ;;
@@ -413,8 +382,8 @@ inside() {
 }
 
 case ${1:-} in
-    serve) serve ;;
-    hold) [ $$ = 1 ] && hold "$2" ;;
+    serve) serve "${@:2}" ;;
+    hold) [ $$ = 1 ] && hold "${@:2}" ;;
     start-systemd) [ $$ = 1 ] && start_systemd "$2" ;;
     inside) inside "${@:2}" ;;
     [0-9]*) exec nsenter --target "$1" --pid --mount --net --wd="$PWD" "$self" inside "${@:2}" ;;

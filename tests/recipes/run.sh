@@ -1,36 +1,25 @@
 #!/usr/bin/env bash
-# Runs the Compose files of deploy/examples/backups on a local cluster. Each round backs a database up under
-# constant writes, restores it, and checks it. Needs root.
+# Runs the Compose files of deploy/examples/backups on one machine. Each round backs a database up under
+# constant writes, restores it, and checks it.
 #
-#   QUORATE_BIN=FILE tests/recipes/run.sh [RECIPE...]
-#
-#   ROUNDS=N       rounds for each recipe; default: 10
-#   PORT_BASE=N    the cluster's first port
+#   make suite NAME=recipes [ARGS="RECIPE..."] [ROUNDS=10]
 set -euo pipefail
-binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
 cd "$(dirname "$0")/../.."
+# shellcheck source=tests/machines/lab.sh
+. tests/machines/lab.sh
 # shellcheck source=tests/recipes/ledger.sh
 . tests/recipes/ledger.sh
 
 recipes=("$@")
 [ $# -gt 0 ] || mapfile -t recipes < <(basename -s .yaml deploy/examples/backups/*.yaml)
 rounds=${ROUNDS:-10}
-images=$(tools/install/compose-images.sh postgres mariadb python)
-mapfile -t variables <<<"$images"
-work=$(mktemp -d)
-export "${variables[@]}" QUORATE_CLUSTER=$work/cluster XDG_STATE_HOME=$work/state DB_PASSWORD=recipe-$RANDOM
+nodes=(1) poll_interval=0.5
+DB_PASSWORD=recipe-$RANDOM
+examples=/usr/share/doc/quorate/deploy/examples/backups
+declare -A images=([postgres]=postgres:18 [mariadb]=mariadb:10.11 [sqlite]=python:3.13-slim)
 
-quorate() { timeout 300 "$binary" "$@"; }
-fail() { echo "$*"; exit 1; }
+quorate() { on 1 env DB_PASSWORD=$DB_PASSWORD quorate "$@"; }
 stop_jobs() { jobs -pr | xargs -r kill 2>/dev/null || true; }
-
-eventually() {
-    local end=$((SECONDS + 180))
-    until "$@"; do
-        [ $SECONDS -lt $end ] || fail "timed out: $*"
-        sleep 0.5
-    done
-}
 
 has_written_past() { [ "$(acknowledged "$writes")" -gt "$1" ]; }
 is_restored() { [ "$(sql 'SELECT count(*) FROM after_backup;')" = 0 ]; }
@@ -46,9 +35,9 @@ back_up_under_writes() {
 }
 
 test_recipe() {
-    local compose=(compose -f "deploy/examples/backups/$recipe.yaml") writes=$work/$recipe.writes round
+    local compose=(compose -f "$examples/$recipe.yaml") writes=$out/$recipe.writes round
     trap stop_jobs EXIT
-    in_db=("$binary" "${compose[@]}" exec -T db)
+    in_db=("$machines_dir/machines.sh" "$lab_id" on m1 env "DB_PASSWORD=$DB_PASSWORD" quorate "${compose[@]}" exec -T db)
     use_engine "$recipe"
     quorate "${compose[@]}" up --pull never
     create_ledger
@@ -61,25 +50,21 @@ test_recipe() {
         quorate rollout status -n "$recipe" deploy/db
         echo "ok    $recipe: round $round, $before transfers, $SECONDS s" >&3
     done
-    ! grep -i 'files changed' "$work/$recipe.log" >&3 || fail "a backup was reported as inconsistent"
+    ! grep -i 'files changed' "$out/$recipe.log" >&3 || fail "a backup was reported as inconsistent"
     sql 'INSERT INTO after_backup VALUES (1);'
     quorate "${compose[@]}" restart --wait
     [ "$(sql 'SELECT count(*) FROM after_backup;')" = 1 ] || fail "a new pod lost what was written after the restore"
 }
 
-clean_up() {
-    stop_jobs
-    quorate down --dir "$QUORATE_CLUSTER" >/dev/null && rm -rf "$work"
-}
-
-trap clean_up EXIT
-quorate up --dir "$QUORATE_CLUSTER" --port-base "${PORT_BASE:-14700}" --masters 1 --nodes 1 >/dev/null
-mkdir "$work/backups"
-quorate volume configure "$work/backups" >/dev/null
+start_lab
+check "the machine has the package" install_on 1
+create_cluster
+check "backups go to a directory" on 1 sh -ec 'mkdir /var/backups; quorate volume configure /var/backups'
+for recipe in "${recipes[@]}"; do check "it has the image of $recipe" load_image "${images[${recipe%%-*}]}" 1; done
 
 declare -A job
 for recipe in "${recipes[@]}"; do
-    test_recipe 3>&1 &>"$work/$recipe.log" &
+    test_recipe 3>&1 &>"$out/$recipe.log" &
     job[$recipe]=$!
 done
 failed=0
@@ -87,8 +72,6 @@ for recipe in "${recipes[@]}"; do
     wait "${job[$recipe]}" && continue
     failed=1
     echo "FAIL  $recipe"
-    tail -n 15 "$work/$recipe".*
-    quorate events -n "$recipe" | tail -n 15 || true
-    quorate logs -n "$recipe" deploy/db --tail 15 || true
+    tail -n 15 "$out/$recipe".*
 done
 [ $failed = 0 ]

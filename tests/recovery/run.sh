@@ -1,14 +1,11 @@
 #!/usr/bin/env bash
 # Follows docs/backup.md and docs/recovery.md on test machines: backs up the guestbook to SeaweedFS, rehearses a rebuild,
-# destroys all three machines, reads the backup with restic, and rebuilds the cluster on new ones. Needs root.
+# destroys all three machines, reads the backup with restic, and rebuilds the cluster on new ones.
 #
-#   QUORATE_BIN=FILE tests/recovery/run.sh
+#   make suite NAME=recovery
 #
-#   QUORATE_TEST_VERBOSE=1          prints the output of the manual's commands
-#   QUORATE_TEST_TIMEOUT=SECONDS    the timeout of each wait
-#   QUORATE_TEST_HOLD=1             after a failure, keeps the machines until this script is interrupted
+#   QUORATE_TEST_VERBOSE=1    prints the output of the manual's commands
 set -euo pipefail
-binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
 cd "$(dirname "$0")/../.."
 # shellcheck source=tests/recovery/prepare.sh
 . tests/recovery/prepare.sh
@@ -74,7 +71,7 @@ rehearse() {
     check "the images are restored" eventually has_images
     check "the copy has the entries" eventually has_entries 7 "${entries[@]}"
     check "the copy backs itself up" quorate backup now
-    check "the copy refuses a volume backup" prints 'read-only' sh_on_first '! quorate volume backup guestbook-db-data -n guestbook 2>&1'
+    check "the copy refuses a volume backup" fails read-only quorate volume backup guestbook-db-data -n guestbook
     check "the cluster backups in S3 are of one cluster" prints '^1$' clusters_in_s3
     check "the volume and image backups in S3 are unchanged" diff <(echo "$before") <(objects volumes)
     follow "Rehearse a rebuild"
@@ -124,7 +121,9 @@ step machines
 page=docs/backup.md
 read_tutorial
 start_lab
-prepare_recovery "$binary"
+check "the workstation has S3" prepare_workstation
+check "and the public images" load_public_images
+check "m1 to m3 boot" boot_new_machines
 deploy
 back_up
 rehearse

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs one test on the binary QUORATE_BIN: run.sh standbys|zones|small-third|year. Needs root. See README.md.
+# Runs one of the suites standbys, zones, small-third and year. See README.md.
 set -euo pipefail
 name=${1:?name the test}
 here=$(realpath "$(dirname "$0")")
@@ -8,7 +8,6 @@ install=$here/../../tools/install
 # The machines get these files in /srv/shared.
 SHARED=$(mktemp -d)
 trap 'rm -rf "$SHARED"' EXIT
-strip -o "$SHARED/quorate" "${QUORATE_BIN:?set it to the binary to test}"
 if [ "$name" = zones ]; then
     debian=$("$install/debian.sh" patroni)
     # It has the example's packages already, and the lab has no mirror.
@@ -23,5 +22,4 @@ else
 fi
 
 export SHARED QUORATE_TEST_TIMEOUT=${QUORATE_TEST_TIMEOUT:-300}
-# tests/week has the handles to a lab and its cluster.
-PATH=$PATH:/usr/sbin PYTHONPATH=$here/../week python3 -Bu "$here/${name//-/_}.py"
+python3 -u "$here/${name//-/_}.py"

@@ -5,21 +5,18 @@ from __future__ import annotations
 import re
 import time
 
-from fleet import Fleet, Machine, installed
+from cluster import Cluster
+from fleet import installed
 from lab import eventually, expect
 from traffic import Traffic, kubectl
 
 THIRD = "m3"
-MACHINES = {
-    "m1": Machine(zone="a"),
-    "m2": Machine(zone="b"),
-    THIRD: Machine(zone="c", flags="--no-agent --leader-priority 0"),
-}
+MEMBERS = ["m1 --zone a", "m2 --zone b", f"{THIRD} --zone c --no-agent --leader-priority 0"]
 SAMPLE_SECONDS = 20
 PROCESS = "/proc/$(systemctl show --property MainPID --value quorate-master)"
 
 
-def measure(fleet: Fleet, load: str, writes: Traffic | None = None) -> None:
+def measure(fleet: Cluster, load: str, writes: Traffic | None = None) -> None:
     def counters() -> list[float]:
         output = fleet.lab.sh(
             THIRD,
@@ -42,7 +39,7 @@ def measure(fleet: Fleet, load: str, writes: Traffic | None = None) -> None:
     )
 
 
-def wait_for_leader(fleet: Fleet, servers: set[str]) -> str:
+def wait_for_leader(fleet: Cluster, servers: set[str]) -> str:
     def check() -> str:
         leader = fleet.leader()
         expect(leader in servers, f"{leader} leads")
@@ -52,8 +49,8 @@ def wait_for_leader(fleet: Fleet, servers: set[str]) -> str:
 
 
 def main() -> None:
-    servers = set(MACHINES) - {THIRD}
-    with installed(MACHINES) as fleet:
+    servers = {"m1", "m2"}
+    with installed(MEMBERS) as fleet:
         measure(fleet, "idle")
         with kubectl(fleet) as writes:
             measure(fleet, "under writes", writes)

@@ -5,15 +5,16 @@ from __future__ import annotations
 import time
 from functools import partial
 
-from fleet import Fleet, Machine, installed
+from cluster import Cluster
+from fleet import installed
 from lab import eventually, expect
 from traffic import kubectl
 
-MACHINES = {f"m{n}": Machine(flags="--standby" if n > 3 else "") for n in range(1, 6)}
+MEMBERS = ["m1", "m2", "m3", "m4 --standby", "m5 --standby"]
 INTERVAL_SECONDS = 60
 
 
-def expect_voters(fleet: Fleet, dead: set[str], alive: int) -> None:
+def expect_voters(fleet: Cluster, dead: set[str], alive: int) -> None:
     status = fleet.status()
     voters = {it["name"] for it in status["masters"] if not it["learner"]}
     expect(len(voters) == 3 and len(voters - dead) == alive, f"the voters are {sorted(voters)}")
@@ -23,7 +24,7 @@ def expect_voters(fleet: Fleet, dead: set[str], alive: int) -> None:
 
 def main() -> None:
     dead: set[str] = set()
-    with installed(MACHINES) as fleet, kubectl(fleet) as writes:
+    with installed(MEMBERS) as fleet, kubectl(fleet) as writes:
         expect_voters(fleet, dead, 3)
         for standbys in (2, 1, 0):
             leader = eventually("a leader", fleet.leader)
@@ -38,7 +39,7 @@ def main() -> None:
                 print(f"ok    status shows a standby in place of {leader} after {took:.0f} s")
                 time.sleep(INTERVAL_SECONDS - took)
             print(f"      {leader} lost; {writes.summary(start)}")
-        survivors = set(MACHINES) - dead
+        survivors = set(fleet.nodes) - dead
 
         def expect_ready_nodes() -> None:
             expect(fleet.status()["nodesReady"] == len(survivors), f"expected {sorted(survivors)}")

@@ -10,9 +10,9 @@ import time
 from collections.abc import Callable, Iterator
 from typing import NamedTuple
 
-from fleet import Fleet
-from lab import eventually, expect
-from model import Failure, require
+from cluster import Cluster
+from lab import Failure, eventually, expect
+from model import require
 
 KUBECTL = "/srv/shared/kubectl --kubeconfig /root/kubeconfig"
 
@@ -77,7 +77,7 @@ class Traffic(threading.Thread):
 
 
 @contextlib.contextmanager
-def kubectl(fleet: Fleet) -> Iterator[Traffic]:
+def kubectl(fleet: Cluster) -> Iterator[Traffic]:
     """Writes and watches through the workstation's proxy. In the end, fails on any error or lost write."""
 
     def write(number: int) -> None:

@@ -11,13 +11,13 @@ from http.client import HTTPException
 from typing import Any
 from urllib.request import ProxyHandler, build_opener
 
-from cluster import ADMIN, WORKSTATION
-from fleet import Fleet, Machine, installed
+from cluster import ADMIN, WORKSTATION, Cluster
+from fleet import installed
 from lab import CommandFailed, address, each, eventually, expect
 from traffic import Traffic
 
 WORKER, NEWCOMER = "m4", "m5"
-MACHINES = {"m1": Machine(), "m2": Machine(), "m3": Machine(), WORKER: Machine(role="node")}
+MEMBERS = ["m1", "m2", "m3", f"{WORKER} node"]
 HOUR, DAY = 3600, 24 * 3600
 STEP_DAYS, LAST_DAY = 25, 400
 # The one step that falls into the last 30 days of a certificate that lasts a year.
@@ -57,14 +57,14 @@ spec:
 """
 
 
-class PreloadedFleet(Fleet):
+class PreloadedCluster(Cluster):
     def boot_new(self, machine: str) -> None:
         super().boot_new(machine)
         self.lab.sh(machine, "echo /srv/shared/clock.so >/etc/ld.so.preload; mkdir /var/volume-backups")
 
 
 def fetch_page(number: int) -> None:
-    url = f"http://{address(list(MACHINES)[number % len(MACHINES)])}:8080/page"
+    url = f"http://{address(MEMBERS[number % len(MEMBERS)].split()[0])}:8080/page"
     try:
         with build_opener(ProxyHandler({})).open(url, timeout=10) as response:
             expect(response.read() == b"shop\n", f"{url} has the wrong content")
@@ -73,7 +73,7 @@ def fetch_page(number: int) -> None:
 
 
 class Year:
-    def __init__(self, fleet: Fleet) -> None:
+    def __init__(self, fleet: Cluster) -> None:
         self.fleet, self.sh = fleet, partial(fleet.lab.sh, quiet=True)
         with open(f"/proc/{fleet.lab.id}/root/run/lab/shared/offsets", "r+b") as file:
             self.offsets = memoryview(mmap.mmap(file.fileno(), 0)).cast("q")
@@ -254,8 +254,7 @@ class Year:
             fleet.lab.sh(machine, f"systemctl restart {master} quorate-agent")
             fleet.wait_healthy()
         fleet.boot_new(NEWCOMER)
-        fleet.nodes.append(NEWCOMER)
-        fleet.machines = {**MACHINES, NEWCOMER: Machine(role="node")}
+        fleet.members[NEWCOMER] = f"{NEWCOMER} node"
         fleet.join(NEWCOMER)
         fleet.wait_healthy()
         eventually("no warning", self.expect_warnings)
@@ -280,7 +279,7 @@ class Year:
 
 
 def main() -> None:
-    with installed(MACHINES, PreloadedFleet) as fleet:
+    with installed(MEMBERS, PreloadedCluster) as fleet:
         year = Year(fleet)
         year.deploy()
         in_use = year.files("images")

@@ -11,22 +11,22 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any
 
 import wan
-from fleet import Fleet, Machine, installed
+from cluster import Cluster
+from fleet import installed
 from lab import ROOT, NotYet, address, each, eventually, expect
 from model import require
 from traffic import Traffic
 
 # A master and a worker.
 ZONES = {"a": ["m1", "m4"], "b": ["m2", "m5"], "c": ["m3", "m6"]}
-MACHINES = {
-    ZONES[zone][n]: Machine(role, zone) for n, role in enumerate(["master", "node"]) for zone in ZONES
-}
+ZONE_OF = {machine: zone for zone in ZONES for machine in ZONES[zone]}
+MEMBERS = [f"{ZONES[zone][n]}{role} --zone {zone}" for n, role in enumerate(["", " node"]) for zone in ZONES]
 REPLICAS = {"deployment/web": 6, "statefulset/patroni": 3}
 NODE_PORT = 30080
 
 
 class Application:
-    def __init__(self, fleet: Fleet) -> None:
+    def __init__(self, fleet: Cluster) -> None:
         self.fleet = fleet
         # The machine through which the clients enter.
         self.entry = "m4"
@@ -72,7 +72,7 @@ class Application:
         return str(name)
 
     def primary_zone(self) -> str:
-        return MACHINES[self.fleet.json(f"get pod {self.primary()}")["spec"]["nodeName"]].zone
+        return ZONE_OF[self.fleet.json(f"get pod {self.primary()}")["spec"]["nodeName"]]
 
     def sql(self, statement: str) -> str:
         return self.fleet.quorate(f'exec {self.primary()} -- psql -Atc "{statement}"')
@@ -80,7 +80,7 @@ class Application:
     def ready_zones(self, workload: str) -> list[str]:
         """The zone of each ready pod."""
         return [
-            MACHINES[pod["spec"]["nodeName"]].zone
+            ZONE_OF[pod["spec"]["nodeName"]]
             for pod in self.fleet.json(f"get pods -l app={workload.split('/')[1]}")["items"]
             if "deletionTimestamp" not in pod["metadata"]
             for condition in pod["status"].get("conditions", [])
@@ -104,7 +104,7 @@ class Application:
         self.fleet.wait_healthy()
 
 
-def check_latency(fleet: Fleet) -> None:
+def check_latency(fleet: Cluster) -> None:
     for (one, other), ms in wan.ROUND_TRIP_MS.items():
         output = fleet.lab.sh(ZONES[one][0], f"busybox ping -qc 5 -i 0.1 {address(ZONES[other][1])}")
         fastest = float(output.split(" = ")[-1].split("/")[0])
@@ -112,7 +112,7 @@ def check_latency(fleet: Fleet) -> None:
         print(f"ok    a round trip between {one} and {other} takes {fastest:.0f} ms")
 
 
-def forecast(fleet: Fleet, zone: str) -> dict[str, int]:
+def forecast(fleet: Cluster, zone: str) -> dict[str, int]:
     """Requires that `whatif` expects no outage, and returns the ready replicas that it expects."""
     # It exits with 1, because the database's volumes have no backup off the cluster.
     (loss,) = json.loads(fleet.quorate(f"whatif --zone {zone} -o json || true"))["losses"]
@@ -156,7 +156,7 @@ def lose(app: Application, zone: str, pings: Traffic, inserts: Traffic) -> None:
 
 
 def main() -> None:
-    with installed(MACHINES) as fleet:
+    with installed(MEMBERS) as fleet:
         check_latency(fleet)
         app = Application(fleet)
         app.deploy()

@@ -6,20 +6,13 @@
 
 part_adoption() { play upgrade adoption; }
 
-restart() { on "$1" systemctl restart "quorate-$2" && eventually healthy; } # restart MACHINE master|agent
-install_units() { on "$1" sh -ec 'cp /usr/local/share/quorate/systemd/* /etc/systemd/system/; systemctl daemon-reload'; }
 volumes() { shop get pvc -o json | jq -c '.items[] | [.metadata.name, .metadata.uid, .spec.volumeName]'; }
 
-# As in docs/operations.md.
 upgrade() {
     local n before
     before=$(container_ids .)
-    check "all machines install the new release" on_all_machines install_release new
-    check "and its units" everywhere install_units
-    for n in $(quorate upgrade plan -o json | jq -r '.masters[].name[1:]'); do
-        check "m$n restarts its master" restart "$n" master
-    done
-    for n in "${nodes[@]}"; do check "m$n restarts its agent" restart "$n" agent; done
+    for n in "${workstations[@]}"; do check "m$n installs the package" install_on "$n"; done
+    upgrade_to quorate "${nodes[@]}"
     expect_idle_up alice
     expect "and is not recorded before finalizing" said alice 'not recorded.*finalize'
     check "the upgrade is finalized" quorate upgrade finalize

@@ -13,7 +13,7 @@ part_data() { play database_stays database_goes_back; }
 expect_early_failure() { # expect_early_failure PATTERN
     local before
     before=$(container_ids .)
-    expect "up fails, and says why" fails "$1" up bob
+    expect "up fails, and says why" exits_with_1 "$1" up bob
     expect "no container has changed" same "$before" container_ids .
     expect_unchanged
 }
@@ -21,7 +21,7 @@ expect_early_failure() { # expect_early_failure PATTERN
 expect_undone() { # expect_undone PATTERN
     local before
     before=$(container_ids '^(db|web)$')
-    expect "up fails, and says why" fails "$1" up bob
+    expect "up fails, and says why" exits_with_1 "$1" up bob
     expect_newest Failed bob
     expect "the history says why" prints "$1" releases 'last.Error'
     expect_unchanged
@@ -97,7 +97,7 @@ database_stays() {
     local number
     number=$(current)
     change bob bad-schema SCHEMA=held MIGRATION=false
-    expect "up fails, and names the command that goes back" fails "quorate compose .*rollback $number\b" up bob
+    expect "up fails, and names the command that goes back" exits_with_1 "quorate compose .*rollback $number\b" up bob
     expect_newest Failed bob
     expect "db stays on the data that it may have migrated" eventually same held page db
     expect "the history says so" prints 'db keeps its new version' releases 'last.Error'
@@ -109,7 +109,7 @@ database_stays() {
 
 database_goes_back() {
     change bob bad-schema-undone SCHEMA=undone MIGRATION=false DB_FAILURE_ACTION=rollback
-    expect "up fails" fails 'error.*migrate' up bob
+    expect "up fails" exits_with_1 'error.*migrate' up bob
     expect_newest Failed bob
     expect_database_back undone
 }

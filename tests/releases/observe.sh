@@ -16,7 +16,7 @@ expect() { (check "$@") || failures+=("$scenario: $1"); }
 same() { diff <(echo "$1") <("${@:2}") && [ -n "$1" ]; } # same TEXT COMMAND...
 said() { prints "$2" cat "$out/$1.out"; }                # said USER PATTERN
 
-fails() { # fails PATTERN COMMAND...: with status 1, and a line that matches
+exits_with_1() { # exits_with_1 PATTERN COMMAND...: and prints a line that matches
     local code=0 output
     output=$("${@:2}") || code=$?
     echo "expected status 1 and $1, got: $output"

@@ -6,7 +6,6 @@
 
 timeout=${QUORATE_TEST_TIMEOUT:-60}
 poll_interval=0.5
-out=${QUORATE_TEST_OUT:=$(mktemp -d -t quorate-releases.XXXXXX)}
 declare -A workstations=([alice]=8 [bob]=9)
 faults=/srv/shared/faults
 
@@ -41,13 +40,12 @@ on_all_machines() {
     everywhere "$@"
 }
 
-install_release() { on "$2" tar -xf "/srv/shared/$1.tar" -C /usr/local --strip-components 1; } # install_release old|new MACHINE
-
-boot() { # boot old|new MACHINE
-    lab boot "m$2" && install_release "$@" && on "$2" sh -e <<SCRIPT
+boot() { # boot PACKAGE_NAME MACHINE
+    install_on "$@" && on "$2" sh -e <<SCRIPT
 install -d -m 777 $faults
 mkdir /etc/systemd/system/quorate-master.service.d
 printf '%s\n' [Service] Environment=QUORATE_STEP_FAULTS=$faults ReadWritePaths=$faults >/etc/systemd/system/quorate-master.service.d/faults.conf
+systemctl daemon-reload
 SCRIPT
 }
 
@@ -59,7 +57,7 @@ create_repository() {
 
 # The base images differ, so the two never build the same image.
 prepare_workstation() { # prepare_workstation USER OPTION...
-    on 1 quorate user add "$@" --output-dir "/srv/shared/$1" >/dev/null && on "${workstations[$1]}" sh -e <<SCRIPT
+    add_user "$@" && on "${workstations[$1]}" sh -e <<SCRIPT
 git clone --config user.name=$1 --config user.email=$1@example.com /srv/shared/shop.git
 mkdir -p base/bin base/www
 echo $1 >base/owner
@@ -69,7 +67,7 @@ tar -c -C base . | docker import - base:1
 SCRIPT
 }
 
-prepare_team() { # prepare_team old|new
+prepare_team() { # prepare_team PACKAGE_NAME
     check "five machines boot" on_all_machines boot "$1"
     check "init and join" lab cluster "${nodes[@]/#/m}"
     check "the project has a repository" create_repository
@@ -90,10 +88,7 @@ start_client() {
 
 client_log() { at bob cat /root/client.log; }
 
-save_logs() {
-    local n
-    for n in "${nodes[@]}"; do on "$n" journalctl --no-pager --output short-precise >"$out/m$n.journal"; done
+save_history() {
     client_log >"$out/client.log"
     quorate compose history &>"$out/history.txt"
-    echo "The logs are in $out"
 }

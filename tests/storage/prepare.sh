@@ -5,30 +5,18 @@
 . tests/tutorial/markdown.sh
 page=docs/reference/glusterfs.md
 
-# What the manual presupposes: Quorate with its examples, an apt repository, and the image.
-install_machine() { # install_machine PACKAGES IMAGE MACHINE
-    lab boot "m$3" || return
-    tar -c -C "$1" . | on "$3" sh -ec '
+# What the manual presupposes: Quorate, an apt repository, and the image.
+install_machine() { # install_machine MACHINE
+    local packages
+    install_on "$1" && load_image postgres:18 "$1" || return
+    packages=$(tools/install/debian.sh "glusterfs-$(on "$1" cut -d . -f 1 /etc/debian_version)") || return
+    tar -c -C "$packages" . | on "$1" sh -ec '
         mkdir -p /srv/packages /var/lib/apt/lists/partial /var/cache/apt/archives/partial
         tar -x -C /srv/packages
         rm -rf /etc/apt/sources.list.d/* /etc/apt/apt.conf.d/*
         echo "deb [trusted=yes] file:/srv/packages ./" >/etc/apt/sources.list
         apt-get update
-        apt-get install -y python3-psycopg2
-        tar -xf /srv/shared/quorate.tar -C /usr/local --strip-components 1' || return
-    tar -c deploy/examples/{glusterfs,postgres} |
-        on "$3" sh -ec 'mkdir -p /usr/share/doc/quorate; tar -x -C /usr/share/doc/quorate' || return
-    docker save "$2" | on "$3" sh -ec "docker load; docker tag $2 postgres:18"
-}
-
-prepare_machines() { # prepare_machines BINARY
-    local packages image
-    packages=$(tools/install/debian.sh glusterfs)
-    image=$(tools/install/compose-images.sh | sed -n 's/^POSTGRES_IMAGE=//p')
-    lab release "$1" quorate.tar
-    lab share tests/storage/client.py client.py
-    check "the machines boot" everywhere install_machine "$packages" "$image"
-    create_cluster
+        apt-get install -y python3-psycopg2'
 }
 
 follow_recipe() {

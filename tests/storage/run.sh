@@ -1,18 +1,12 @@
 #!/usr/bin/env bash
 # Chaos scenario: PostgreSQL on the replicated storage of docs/reference/glusterfs.md, whose commands it runs on three
-# test machines (tests/machines). The database's machine is cut off, frozen and loses power under writing
-# clients, and comes back only when a replacement serves. invariants.py checks the history. Needs root.
+# machines. The database's machine is cut off, frozen and loses power under writing
+# clients, and comes back only when a replacement serves. invariants.py checks the history.
 #
-#   QUORATE_BIN=FILE tests/storage/run.sh [FAULTS [SEED]]      20 faults and a random seed by default
-#
-#   QUORATE_TEST_OUT=DIRECTORY       where the history goes; default: a new temporary directory
-#   QUORATE_TEST_TIMEOUT=SECONDS     the timeout of each wait
-#   QUORATE_TEST_HOLD=1              after a failure, keeps the machines until this script is interrupted
+#   make suite NAME=storage [ARGS="FAULTS SEED"]      20 faults and a random seed by default
 set -euo pipefail
-binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
 count=${1:-20} seed=${2:-$RANDOM}
 [[ $count =~ ^[1-9][0-9]*$ && $seed =~ ^[0-9]+$ ]] || { echo "usage: see the top of $0" >&2; exit 2; }
-out=$(realpath -m "${QUORATE_TEST_OUT:-$(mktemp -d -t quorate-chaos-storage.XXXXXX)}")
 cd "$(dirname "$0")/../.."
 # shellcheck source=tests/storage/prepare.sh
 . tests/storage/prepare.sh
@@ -138,13 +132,13 @@ collect() {
 }
 
 echo "$count faults with seed $seed; the history goes to $out"
-mkdir -p "$out"
 : >"$out/faults.jsonl"
 mapfile -t faults < <(plan)
-check "the checkers find violations" python3 -B tests/storage/invariants_test.py
 step machines
 start_lab
-prepare_machines "$binary"
+lab share tests/storage/client.py client.py
+check "the machines boot" everywhere install_machine
+create_cluster
 step "the recipe"
 follow_recipe
 start_workload

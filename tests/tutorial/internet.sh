@@ -1,8 +1,8 @@
 # shellcheck shell=bash
 # A machine that stands in for the Internet: the release directory, Debian's mirror, Docker Hub and an ACME CA.
 
-# shellcheck source=tests/tutorial/prepare.sh
-. tests/tutorial/prepare.sh
+# shellcheck source=tests/tutorial/markdown.sh
+. tests/tutorial/markdown.sh
 
 internet=8
 ca=192.0.2.$internet
@@ -52,19 +52,9 @@ publish_images() {
     publish "$work/hub" v2/library
 }
 
-# Pebble, Let's Encrypt's test server, validates challenges for real, on port 80 of the name's addresses.
 start_servers() {
-    lab share "$(command -v pebble)" pebble && lab share tests/tutorial/web.py web.py && write_hosts $internet || return
-    on $internet sh -e <<SCRIPT
-openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=lab-ca -keyout ca.key -out /srv/shared/ca.crt
-openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=server -keyout server.key -out server.crt \
-    -CA /srv/shared/ca.crt -CAkey ca.key -addext subjectAltName=IP:$ca$(printf ,DNS:%s "${sites[@]}") -addext basicConstraints=CA:FALSE
-echo '{"pebble": {"listenAddress": "$ca:14000", "managementListenAddress": "$ca:15000", "httpPort": 80, "tlsPort": 443,
-    "certificate": "server.crt", "privateKey": "server.key"}}' >config.json
-systemd-run --unit pebble --same-dir --setenv PEBBLE_VA_NOSLEEP=1 /srv/shared/pebble -config config.json
-mkdir /srv/www
-systemd-run --unit web --working-directory /srv/www /usr/bin/python3 /srv/shared/web.py
-SCRIPT
+    write_hosts $internet && start_ca $internet "${sites[@]}" && lab share tests/tutorial/web.py web.py &&
+        on $internet sh -ec 'mkdir /srv/www; systemd-run --unit web --working-directory /srv/www python3 /srv/shared/web.py'
 }
 
 remove_work() { local code=$? && rm -rf "$work" && return "$code"; }
@@ -77,7 +67,6 @@ start_internet() { # start_internet BINARY CLIENT
     mkdir -p "$work/bin/$platform"
     ln -s "$1" "$work/bin/$platform/quorate"
     ln -s "$2" "$work/bin/$platform/quorate-client"
-    lab libraries "$1"
     lab boot m$internet
     check "the web server and the CA start" start_servers
     check "the release is signed and served" publish_release "" --formats "deb client"
@@ -85,8 +74,6 @@ start_internet() { # start_internet BINARY CLIENT
     for debian in 12 13; do
         check "Debian $debian's packages are served" publish_mirror $debian
     done
-    check "the CA has a root" eventually on $internet \
-        curl --fail --cacert /srv/shared/ca.crt --output /srv/shared/pebble.crt https://$ca:15000/roots/0
 }
 
 publish_mirror() { local bare && bare=$(tools/install/debian.sh "bare-$1") && publish "$bare/mirror" "debian-$1"; }

@@ -7,7 +7,6 @@
 
 # Another test may set this before it calls read_tutorial.
 page=docs/tutorial.md
-workstation=9
 # What the commands of the last block printed.
 printed=
 # Text that is replaced in commands, and its replacement.
@@ -76,4 +75,4 @@ write_file() { # write_file NAME: from the fenced block whose first line is a co
 
 followed_all() { [ "$next_block" = ${#blocks[@]} ]; }
 
-fail() { printf 'FAIL  %s\n' "$1" && exit 1; }
+load_public_images() { load_image python:3.13-slim $workstation && load_image postgres:18 $workstation && load_image redis:8 $workstation; }

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Tests docs/tutorial.md and `quorate setup` on test machines (tests/machines) that have only an SSH server. Needs root.
+# Tests docs/tutorial.md and `quorate setup` on machines that have only an SSH server, whatever the lab's system is.
 #
-#   QUORATE_BIN=FILE [QUORATE_CLIENT_BIN=FILE] tests/tutorial/run.sh [PART...]
+#   make suite NAME=tutorial [ARGS="PART..."]
 #
 #   refusals        what setup refuses before it changes anything
 #   interruptions   kills setup before and during each of its steps
@@ -12,13 +12,9 @@
 #   transfer        quickstart, then what image updates transfer
 #   hold            only if named: keeps the machines, bare if there is no other part, until it is interrupted
 #
-#   QUORATE_CLIENT_BIN=FILE        the client; by default quorate-client beside QUORATE_BIN
+#   QUORATE_CLIENT_BIN=FILE        the client; by default a development build
 #   QUORATE_TEST_VERBOSE=1         prints the output of the tutorial's commands
-#   QUORATE_TEST_TIMEOUT=SECONDS   the timeout of each wait
-#   QUORATE_TEST_HOLD=1            after a failure, keeps the machines until this script is interrupted
 set -euo pipefail
-binary=$(realpath -e "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
-client=$(realpath -e "${QUORATE_CLIENT_BIN:-${binary%/*}/quorate-client}")
 cd "$(dirname "$0")/../.."
 # shellcheck source=tests/tutorial/page.sh
 . tests/tutorial/page.sh
@@ -36,7 +32,7 @@ wanted() { [[ " $parts " =~ \ ($1)\  ]]; }
 step "the release and the lab"
 read_tutorial
 start_lab
-start_internet "$binary" "$client"
+start_internet "$QUORATE_BIN" "$QUORATE_CLIENT_BIN"
 for part in refusals interruptions power changes; do
     if wanted $part; then "test_$part"; fi
 done

@@ -43,11 +43,7 @@ new_lab() {
 
 setup() { ws "quorate setup $*" 2>&1; }
 
-setup_fails() { # setup_fails PATTERN ARGUMENT...
-    local output
-    ! output=$(setup "${@:2}") || { echo "it succeeded: $output" && return 1; }
-    prints "$1" echo "${output//$'\n'/ }"
-}
+setup_fails() { fails "$1" on_one_line setup "${@:2}"; } # setup_fails PATTERN ARGUMENT...
 
 refuses_while() { # refuses_while MACHINE BREAK REPAIR PATTERN
     on "$1" sh -ec "$2" && setup_fails "$4" a b c && on "$1" sh -ec "$3"

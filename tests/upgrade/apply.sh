@@ -1,32 +1,23 @@
 #!/usr/bin/env bash
-# Tests `quorate upgrade apply` under load, on test machines (tests/machines). Needs root.
-# A new copy of the binary stands for the next release, and scripts for broken ones.
+# Tests `quorate upgrade apply` under load. The same package, installed again, stands for the next release, and scripts for broken ones.
 #
-#   QUORATE_BIN=FILE tests/upgrade/apply.sh
+#   make suite NAME=upgrade-apply
 #
 # m1 and m2 are masters and nodes, m3 is a master and m4 a standby, both without an agent. m9 is the workstation.
 set -euo pipefail
-binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
 cd "$(dirname "$0")/../.."
 # shellcheck source=tests/machines/lab.sh
 . tests/machines/lab.sh
 exec </dev/null
 nodes=(1 2 3 4)
 
-ws() { on 9 env QUORATE_CLUSTER=/root/admin "$@"; }
+ws() { on 9 env QUORATE_CLUSTER=/srv/shared/admin "$@"; }
 quorate() { ws quorate "$@"; }
-install_release() { on "$1" tar -xf /srv/shared/quorate.tar -C /usr/local --strip-components 1; }
 
 install_script() { # install_script TEXT MACHINE
-    printf '#!/bin/sh\n%s\n' "$1" | on "$2" sh -ec 'cd /usr/local/bin; cat >next; chmod 755 next; mv next quorate'
+    printf '#!/bin/sh\n%s\n' "$1" | on "$2" sh -ec 'cd /usr/bin; cat >next; chmod 755 next; mv next quorate'
 }
 
-boot() {
-    lab boot "m$1" && install_release "$1" && on "$1" sh -c 'tar -C /usr -c bin/busybox | docker import - busybox:local'
-}
-
-join_master() { on "$1" quorate join "$(on 1 quorate token create --role master)" --address "192.0.2.$1" "${@:2}"; }
-add_user() { on 1 quorate user add admin --role cluster-admin --output-dir admin && on 1 tar -c admin | on 9 tar -x; }
 deploy() { quorate apply -f - <tests/drills/web.yaml && quorate rollout status deployment/web --timeout 2m; }
 web_containers() { local nodes=(1 2) && containers; }
 
@@ -39,17 +30,13 @@ processes() {
 
 restarted() { echo "[$(comm -13 <(sort <<<"$before") <(processes | sort) | cut -d ' ' -f 1 | xargs)]"; }
 
-apply_fails() { # apply_fails PATTERN
-    local output
-    ! output=$(quorate upgrade apply --timeout 15s 2>&1) || { echo "it succeeded: $output" && return 1; }
-    prints "$1" echo "${output//$'\n'/ }"
-}
+apply_fails() { fails "$1" on_one_line quorate upgrade apply --timeout 15s; } # apply_fails PATTERN
 
 load() { # load NAME COMMAND...: repeats it until /root/stop exists
     # shellcheck disable=SC2016 # The machine's shell expands it.
     printf 'until [ -e stop ]; do n=$((n + 1)); if out=$(%s 2>&1); then echo ok; else echo "FAILED $(date +%%T) $out"; fi; sleep 0.1; done
         echo stopped\n' "${*:2}" | ws tee "$1.sh" >/dev/null
-    ws systemd-run --quiet --same-dir --setenv QUORATE_CLUSTER=/root/admin --setenv HOME=/root \
+    ws systemd-run --quiet --same-dir --setenv QUORATE_CLUSTER=/srv/shared/admin --setenv HOME=/root \
         -p "StandardOutput=file:/root/$1.log" bash "$1.sh"
 }
 
@@ -57,13 +44,10 @@ no_failures() { eventually ws grep -qx stopped "$1.log" && ws grep -qx ok "$1.lo
 
 step "machines"
 start_lab
-lab release "$binary" quorate.tar
-check "four machines boot" everywhere boot
-check "so does the workstation" boot 9
-check "m1 and m2 are masters and nodes" lab cluster m1 m2
-check "m3 is a master without an agent" join_master 3 --no-agent
-check "m4 is a standby" join_master 4 --no-agent --standby
-check "the workstation has an administrator" add_user
+check "four machines have the package" everywhere install_on
+check "so has the workstation" install_on $workstation
+check "they form a cluster" lab cluster m1 m2 "m3 --no-agent" "m4 --no-agent --standby"
+check "the workstation has an administrator" add_user admin --role cluster-admin
 check "the application starts" deploy
 check "the cluster is healthy" eventually healthy
 port=$(quorate get service web -o json | jq -er '.spec.ports[0].nodePort')
@@ -88,12 +72,12 @@ step "a release that does not start, at $SECONDS s"
 check "it is installed" everywhere install_script "$broken"
 check "the upgrade stops, and says how to go back" apply_fails 'has stopped.*master m4.*To go back'
 check "only the standby was restarted" prints '^\[m4-master\]$' restarted
-check "the working release is installed" everywhere install_release
+check "the working release is installed" everywhere install_on
 check "the standby restarts" on 4 systemctl restart quorate-master
 check "the cluster is healthy" eventually healthy
 
 step "an upgrade, at $SECONDS s"
-check "the standby's binary is replaced too" install_release 4
+check "the standby's binary is replaced too" install_on 4
 before=$(processes)
 quorate upgrade apply --timeout 1m
 check "the cluster is healthy at once" healthy

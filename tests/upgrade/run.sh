@@ -1,15 +1,9 @@
 #!/usr/bin/env bash
-# Upgrades a cluster with volume backups, pushed images, ACME, WireGuard, a floating address and a Compose project, on test
-# machines (tests/machines). Checks them all after the upgrade, a rollback, finalizing, and a restore of the old release's
-# snapshot. The agent of m4 is never upgraded. Needs root.
+# Upgrades a cluster with volume backups, pushed images, ACME, WireGuard, a floating address and a Compose project. Checks them
+# all after the upgrade, a rollback, finalizing, and a restore of the old release's snapshot. The agent of m4 is never upgraded.
 #
-#   QUORATE_OLD_BIN=FILE QUORATE_BIN=FILE tests/upgrade/run.sh
-#
-#   QUORATE_TEST_TIMEOUT=SECONDS    the timeout of each wait
-#   QUORATE_TEST_HOLD=1             after a failure, keeps the machines until this script is interrupted
+#   make suite NAME=upgrade [OLD=FILE]
 set -euo pipefail
-old_binary=$(realpath "${QUORATE_OLD_BIN:?set QUORATE_OLD_BIN to the binary of the last release}")
-new_binary=$(realpath "${QUORATE_BIN:?set QUORATE_BIN to the binary to test}")
 cd "$(dirname "$0")/../.."
 # shellcheck source=tests/upgrade/features.sh
 . tests/upgrade/features.sh
@@ -17,7 +11,7 @@ exec </dev/null
 
 # What only a finalized cluster has.
 check_new_kinds() {
-    if [ "$old_binary" = "$new_binary" ]; then
+    if [ "$QUORATE_OLD_PACKAGE" = "$QUORATE_PACKAGE" ]; then
         echo "skip  the new cluster version and its kinds: both releases are the same file"
         return
     fi
@@ -31,24 +25,14 @@ check_new_kinds() {
 
 now() { date --utc +%FT%TZ; }
 
-restart() { on "$1" systemctl restart "quorate-$2" && eventually healthy; } # restart MACHINE master|agent
-
-# As in docs/operations.md.
 switch_to() { # switch_to old|new
-    local n order
     step "m1 to m3 switch to the $1 release, at $SECONDS s"
-    for n in "${masters[@]}"; do
-        check "m$n installs it" on "$n" sh -ec "tar -xf /srv/shared/${tarballs[$1]} -C /usr/local --strip-components 1
-            cp /usr/local/share/quorate/systemd/* /etc/systemd/system/; systemctl daemon-reload"
-    done
-    order=$(quorate upgrade plan -o json | jq -er '.masters[].name[1:]')
-    for n in $order; do check "m$n restarts its master" restart "$n" master; done
-    for n in "${masters[@]}"; do check "m$n restarts its agent" restart "$n" agent; done
+    upgrade_to "${1/new/quorate}" 1 2 3
     cli=$1
 }
 
 start_lab
-install_old_release "$old_binary" "$new_binary"
+install_old_release
 enable_features 5
 record_baseline
 check "the old release saves a snapshot" quorate snapshot save /root/old.snapshot

@@ -6,9 +6,7 @@ import threading
 from collections.abc import Collection
 from dataclasses import dataclass
 
-
-class Failure(Exception):
-    """A step failed, or the service neither serves nor names a remedy."""
+from lab import Failure
 
 
 class LostRows(Failure):

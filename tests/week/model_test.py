@@ -4,7 +4,8 @@ import unittest
 
 import plan
 import remedy
-from model import Backup, Failure, LostRows, Model, require
+from lab import Failure
+from model import Backup, LostRows, Model, require
 from steps import STEPS
 
 

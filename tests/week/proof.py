@@ -6,10 +6,10 @@ import re
 import time
 from typing import Any
 
-from cluster import IMAGE, WORKSTATION
-from lab import eventually, expect
-from model import Failure, require
-from service import PROJECT, Service
+from cluster import WORKSTATION
+from lab import Failure, eventually, expect
+from model import require
+from service import IMAGE, PROJECT, Service
 
 COPY = "/srv/shared/proof"
 

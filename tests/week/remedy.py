@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from model import Failure
+from lab import Failure
 
 
 def restore_command(message: str) -> str | None:

@@ -1,5 +1,4 @@
-#!/usr/bin/env -S python3 -B
-"""An operator's week: random steps against a PostgreSQL under writes, on the binary QUORATE_BIN. Needs root.
+"""An operator's week: random steps against a PostgreSQL under writes.
 
 Exits with 3 if rows were lost, and with 1 after any other failure. See README.md.
 """
@@ -20,23 +19,38 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from cluster import ADMIN, WORKSTATION, Cluster
-from lab import ROOT, SCRIPT, Lab
+from lab import ROOT, SCRIPT, Lab, output_directory
 from model import LostRows
 from plan import DEFAULT_SEEDS, DEFAULT_STEPS, Plan, generate
 from proof import Prover
-from service import Service
+from service import BACKUP_URL, IMAGE, Service
 from steps import STEPS, back_up, ensure_serving
 
 EXIT_CODES = {"ok": 0, "FAILED": 1, "LOST ROWS": 3}
 
 
-def run_week(plan: Plan, files: dict[str, Path], out: Path) -> tuple[str, str]:
+def install(cluster: Cluster, image: Path, weed: str) -> None:
+    lab = cluster.lab
+    for machine in ("m1", "m2", "m3", "m4", "m5", "m6"):
+        lab.run("size", machine, "6G")
+    cluster.boot_new(WORKSTATION)
+    lab.run("share", image, "image.tar")
+    command = 'CMD ["/usr/local/bin/entrypoint"]'
+    lab.sh(WORKSTATION, f"docker import --change '{command}' /srv/shared/image.tar {IMAGE}")
+    lab.run("s3", WORKSTATION, weed)
+    cluster.install(f"--backup-url {BACKUP_URL}")
+    cluster.wait_healthy()
+    cluster.workstation("set -a; . /srv/shared/s3.env; quorate volume configure s3://backups/volumes")
+
+
+def run_week(plan: Plan, image: Path, weed: str, out: Path) -> tuple[str, str]:
     """Returns the verdict and a summary."""
     directory = out / f"seed-{plan.seed}"
     shutil.rmtree(directory, ignore_errors=True)
     directory.mkdir(parents=True)
-    lab = Lab(directory / "commands.log")
-    service = Service(Cluster(lab, plan.masters), plan.bind_mount)
+    lab = Lab(directory)
+    members = ["m1", "m2 node"] if plan.masters == 1 else ["m1", "m2", "m3"]
+    service = Service(Cluster(lab, members), plan.bind_mount)
     prover = Prover(service)
 
     def report(text: str) -> None:
@@ -45,7 +59,7 @@ def run_week(plan: Plan, files: dict[str, Path], out: Path) -> tuple[str, str]:
             file.write(text + "\n")
 
     def set_up(service: Service) -> None:
-        service.cluster.create(files)
+        install(service.cluster, image, weed)
         service.create()
         back_up(service)
 
@@ -66,8 +80,8 @@ def run_week(plan: Plan, files: dict[str, Path], out: Path) -> tuple[str, str]:
         verdict = "LOST ROWS" if isinstance(error, LostRows) else "FAILED"
         lab.log(traceback.format_exc())
         report(f"{verdict} in step {number}, {name}: {error}")
-        report(f"repeat with: make test-week SEEDS={plan.seed} STEPS={','.join(plan.steps[:number]) or 0}")
-        service.cluster.diagnose(directory)
+        done = ",".join(plan.steps[:number]) or 0
+        report(f'repeat with: make suite NAME=week ARGS="--seeds {plan.seed} --steps {done}"')
         if os.environ.get("QUORATE_TEST_HOLD"):
             report(f"holding the lab: {SCRIPT} {lab.id} on {WORKSTATION} quorate --cluster {ADMIN} status")
             threading.Event().wait()
@@ -77,22 +91,12 @@ def run_week(plan: Plan, files: dict[str, Path], out: Path) -> tuple[str, str]:
         lab.close()
 
 
-def prepare(binary: str, scratch: Path) -> dict[str, Path]:
-    """The files that every lab shares."""
-    subprocess.run(["strip", "-o", scratch / "quorate", binary], check=True)
-    with (scratch / "image.tar").open("wb") as image:
-        subprocess.run([ROOT / "tests/week/image.sh"], stdout=image, check=True)
-    weed = subprocess.check_output([ROOT / "tools/install/get.sh", "seaweedfs"], text=True).strip()
-    return {"quorate": scratch / "quorate", "image.tar": scratch / "image.tar", "weed": Path(weed)}
-
-
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seeds", type=int, nargs="+", default=DEFAULT_SEEDS)
     parser.add_argument("--steps", default=str(DEFAULT_STEPS), help="a number, or names with commas")
     parser.add_argument("--labs", type=int, default=3, help="how many seeds run at once")
     options = parser.parse_args()
-    binary = os.environ.get("QUORATE_BIN") or parser.error("set QUORATE_BIN to the binary to test")
     seeds, names = dict.fromkeys(options.seeds), options.steps.split(",")
     if options.steps.isdigit():
         plans = [generate(seed, int(options.steps)) for seed in seeds]
@@ -100,8 +104,8 @@ def main() -> int:
         plans = [Plan(seed, names) for seed in seeds]
     else:
         parser.error(f"the steps are {', '.join(STEPS)}")
-    out = Path(os.environ.get("QUORATE_TEST_OUT") or tempfile.mkdtemp(prefix="quorate-week."))
-    print(f"Reports and logs: {out}", flush=True)
+    out = output_directory()
+    weed = subprocess.check_output([ROOT / "tools/install/get.sh", "seaweedfs"], text=True).strip()
     with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor(options.labs) as pool:
 
         def interrupt(number: int, _frame: object) -> None:
@@ -111,8 +115,10 @@ def main() -> int:
 
         signal.signal(signal.SIGINT, interrupt)
         signal.signal(signal.SIGTERM, interrupt)
-        files = prepare(binary, Path(scratch))
-        results = list(pool.map(lambda plan: run_week(plan, files, out), plans))
+        image = Path(scratch, "image.tar")
+        with image.open("wb") as file:
+            subprocess.run([ROOT / "tests/week/image.sh"], stdout=file, check=True)
+        results = list(pool.map(lambda plan: run_week(plan, image, weed, out), plans))
     for plan, (verdict, summary) in zip(plans, results):
         print(f"{verdict:9} {plan}: {summary}")
     return max(EXIT_CODES[verdict] for verdict, _ in results)

@@ -8,12 +8,14 @@ import shlex
 from typing import Any
 
 import remedy
-from cluster import IMAGE, WORKSTATION, Cluster
+from cluster import WORKSTATION, Cluster
 from database import PORT, Writer, query, read_rows
-from lab import TIMEOUT, CommandFailed, address, eventually, expect
-from model import Backup, Failure, Model, require
+from lab import TIMEOUT, CommandFailed, Failure, address, eventually, expect
+from model import Backup, Model, require
 
 PROJECT = "shop"
+IMAGE = "week-postgres:1"
+BACKUP_URL = "s3://backups/cluster"
 DIRECTORY = f"/srv/{PROJECT}"
 SNAPSHOT = "state.snapshot"
 MAX_REMEDIES = 3

@@ -6,10 +6,10 @@ import contextlib
 import time
 from collections.abc import Callable, Iterator
 
-from cluster import ADMIN, BACKUP_URL
+from cluster import ADMIN
 from database import read_rows
 from lab import CommandFailed, each, eventually, expect
-from service import DIRECTORY, PROJECT, SNAPSHOT, Service
+from service import BACKUP_URL, DIRECTORY, PROJECT, SNAPSHOT, Service
 
 # How long the database takes to stop where a successor could overtake it.
 SLOW_STOP_SECONDS = 6
@@ -262,7 +262,7 @@ def rebuild_on(service: Service, machines: list[str]) -> None:
     cluster, lost = service.cluster, service.cluster.nodes
     each(lambda machine: service.lab.run("erase", machine), lost)
     service.model.restored()
-    cluster.nodes = machines
+    cluster.members = {new: cluster.members[old].replace(old, new) for old, new in zip(lost, machines)}
     key = f"{ADMIN}/pki/encryption.key"
     cluster.install(f"--from-snapshot {BACKUP_URL} --encryption-key-file {key} --restore-volumes")
     if machines != lost:

@@ -6,14 +6,16 @@
 #   debian.sh rpm        rpm, rpmbuild, rpmkeys and rpmsign in bin
 #   debian.sh qemu-user  qemu-CPU-static in usr/bin, and arm64's C and C++ libraries in usr/aarch64-linux-gnu
 #   debian.sh mariadb    MariaDB's server and client, with the libraries that this system lacks
-#   debian.sh glusterfs  an apt repository for test machines, with GlusterFS and Python's PostgreSQL driver
+#   debian.sh wireguard  wg, wireguard-go and tcpdump in usr/bin
+#   debian.sh glusterfs-12, glusterfs-13
+#                        an apt repository for that Debian's test machines, with GlusterFS and Python's PostgreSQL driver
 #   debian.sh patroni    Debian 13 with the packages of deploy/examples/patroni, for `docker import`. Needs root
 #
 # Layers for `machines.sh ID system`:
 #
 #   debian.sh puppet     Puppet, over this system
-#   debian.sh wireguard  wg, wireguard-go and tcpdump in usr/bin, over this system
 #   debian.sh system     Debian 13, with systemd, Docker 26, both firewalls and qemu. Needs root
+#   debian.sh system-12  Debian 12, with systemd, Docker 20.10 and both firewalls. Needs root
 #   debian.sh docker-28  Docker 28 or later from Debian unstable, over Debian 13
 #   debian.sh kernel     Debian 13's kernel and its modules
 #
@@ -26,10 +28,11 @@ PATH=$PATH:/usr/sbin:/sbin
 SUITE=trixie
 KEYRING=/usr/share/keyrings/debian-archive-keyring.gpg
 PACKAGES=(
-    systemd systemd-sysv dbus kmod procps iproute2 ca-certificates curl jq busybox-static
-    docker.io docker-cli docker-registry apache2-utils
-    iptables nftables ufw firewalld wireguard-tools wireguard-go tcpdump iperf3 qemu-system-x86
+    systemd systemd-sysv dbus kmod procps iproute2 ca-certificates curl jq busybox-static git python3
+    docker.io docker-registry apache2-utils restic rsync
+    iptables nftables ufw firewalld wireguard-tools wireguard-go tcpdump iperf3
 )
+ONLY_13=(docker-cli docker-buildx qemu-system-x86)
 BARE=(systemd systemd-sysv dbus procps iproute2 ca-certificates curl openssh-server sudo)
 MIRRORED=(docker.io iptables nftables rsync busybox-static)
 cache=$HOME/.cache/quorate-debian
@@ -94,11 +97,19 @@ build_promtool() {
     mv "$work/package/usr/bin/promtool" "$work/root"
 }
 
-build_glusterfs() {
-    mkdir "$work/root"
-    download "$work/root" "${packages[@]}"
-    (cd "$work/root" && dpkg-scanpackages . >Packages)
+# Writes an apt repository with these packages, and those of their dependencies that SYSTEM lacks.
+write_repository() { # write_repository DIRECTORY SYSTEM PACKAGE...
+    mkdir -p "$1"
+    apt-get "${apt[@]}" -o "Dir::State::Status=$2/var/lib/dpkg/status" -o "Dir::Cache::Archives=$1" \
+        --download-only --no-install-recommends install "${@:3}"
+    (cd "$1" && dpkg-scanpackages . >Packages)
 }
+
+build_glusterfs() { use_suite "$1" && write_repository "$work/root" "$("$0" "$2")" glusterfs-server python3-psycopg2; }
+
+build_glusterfs_12() { build_glusterfs bookworm system-12; }
+
+build_glusterfs_13() { build_glusterfs $SUITE system; }
 
 build_mariadb() {
     resolve mariadb-server-core mariadb-client-core
@@ -142,27 +153,30 @@ build_wireguard() {
 
 bootstrap() { # bootstrap MMDEBSTRAP_OPTION...
     [ "$(id -u)" = 0 ] || die "building a Debian system needs root"
-    use_suite $SUITE
+    use_suite "$SUITE"
     unpack "$work/tools" mmdebstrap
     # mmdebstrap ignores the machine's apt configuration, which may name a proxy.
     apt-config dump Acquire::http Acquire::https >"$work/apt.conf"
     # In its own mount namespace, so that an interrupted run leaves no mounts in the cache.
     PATH=$work/tools/usr/bin:$PATH unshare --mount mmdebstrap --mode=root --variant=apt "$@" \
-        --aptopt="$work/apt.conf" --dpkgopt=force-unsafe-io $SUITE "$work/root" "$work/sources.list"
+        --aptopt="$work/apt.conf" --dpkgopt=force-unsafe-io "$SUITE" "$work/root" "$work/sources.list"
     rm -f "$work/root/etc/apt/apt.conf.d/99mmdebstrap"
 }
 
-build_system() { bootstrap --include="${PACKAGES[*]}"; }
+build_system() { bootstrap --include="${PACKAGES[*]} ${ONLY_13[*]}"; }
+
+build_system_12() {
+    SUITE=bookworm bootstrap --include="${PACKAGES[*]}"
+    # Its package calls the program `wireguard`.
+    [ -e "$work/root/usr/bin/wireguard-go" ] || ln -s wireguard "$work/root/usr/bin/wireguard-go"
+}
 
 build_bare() { # build_bare MIRRORED_PACKAGE...
     bootstrap --include="${BARE[*]}"
     mv "$work/root" "$work/system"
     # Test machines lose power while dpkg runs.
     rm "$work/system/etc/dpkg/dpkg.cfg.d/99mmdebstrap"
-    mkdir -p "$work/root/mirror"
-    apt-get "${apt[@]}" -o "Dir::State::Status=$work/system/var/lib/dpkg/status" -o "Dir::Cache::Archives=$work/root/mirror" \
-        --download-only --no-install-recommends install "$@"
-    (cd "$work/root/mirror" && dpkg-scanpackages . >Packages)
+    write_repository "$work/root/mirror" "$work/system" "$@"
     mv "$work/system" "$work/root/"
 }
 
@@ -194,16 +208,12 @@ target=$cache/$part
 case $part in
     etcd) [ -z "${QUORATE_ETCD:-}" ] || exec printenv QUORATE_ETCD ;;
     mariadb | promtool | puppet | qemu-user | rpm | wireguard) ;;
-    glusterfs)
-        resolve glusterfs-server python3-psycopg2
-        target+=-$(digest "${packages[@]}")
-        ;;
     patroni)
         read -ra packages < <(sed -n 's/.*--no-install-recommends \(.*\) \\$/\1/p' "$(dirname "$0")/../../deploy/examples/patroni/Dockerfile")
         target+=-$(digest $SUITE "${packages[@]}")
         ;;
     bare-12 | bare-13) target+=-$(digest "${BARE[@]}" "${MIRRORED[@]}") ;;
-    system | docker-28 | kernel) target+=-$(digest $SUITE "${PACKAGES[@]}") ;;
+    system | system-12 | docker-28 | kernel | glusterfs-1[23]) target+=-$(digest $SUITE "${PACKAGES[@]}" "${ONLY_13[@]}") ;;
     *) die "usage: see the top of $0" ;;
 esac
 mkdir -p "$cache"

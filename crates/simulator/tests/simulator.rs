@@ -178,7 +178,7 @@ fn fault_ranges_are_checked() -> Result<()> {
 /// One job, so that the reported failure is that of the first failing seed, not of the fastest.
 /// In some seeds a defect stops the cluster, and the run ends before its history is checked.
 #[test]
-#[ignore = "searches seeds: run `make test-slow`"]
+#[ignore = "searches seeds: run `make suite NAME=slow`"]
 fn lost_writes_are_found() -> Result<()> {
     for defect in ["skip-sync", "early-acknowledgement"] {
         let campaign =
@@ -194,7 +194,7 @@ fn lost_writes_are_found() -> Result<()> {
 }
 
 #[test]
-#[ignore = "searches seeds: run `make test-slow`"]
+#[ignore = "searches seeds: run `make suite NAME=slow`"]
 fn a_failure_is_shrunk_to_a_command_that_repeats_it() -> Result<()> {
     let violation = "VIOLATED  deposed leaders decide nothing";
     let campaign = "campaign --from 1 --seconds 600 --shrink-runs 5 --defect ignore-fence";

@@ -88,7 +88,7 @@ async fn keeps(args: &[&str], faults: usize, promises: &[&str]) -> Result<Value>
 
 /// Masters on disks that lose what was not synced, and masters that are replaced.
 #[tokio::test]
-#[ignore = "takes minutes: run `make test-slow`"]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 async fn power_cuts_and_new_members_keep_every_promise() -> Result<()> {
     for (scenario, faults) in [("power", 3), ("members", 7)] {
         let (output, report) = chaos(&["--scenario", scenario, "--seed", "1"], None).await?;
@@ -124,7 +124,7 @@ fn answers_before_each_fault(report: &Value) -> Result<Vec<u64>> {
 
 /// Nodes on hosts of their own, whose Docker daemons die and hang.
 #[tokio::test]
-#[ignore = "takes minutes: run `make test-slow`"]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 async fn daemons_that_die_and_hang_keep_every_promise() -> Result<()> {
     let promises = [
         "no pod on two nodes",
@@ -137,14 +137,14 @@ async fn daemons_that_die_and_hang_keep_every_promise() -> Result<()> {
 
 /// TCP, UDP and DNS traffic from a pod continues while agents and masters are restarted and killed.
 #[tokio::test]
-#[ignore = "takes minutes: run `make test-slow`"]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 async fn service_flows_survive_agent_and_master_restarts() -> Result<()> {
     let args = ["--scenario", "network", "--nodes", "2", "--clients", "3", "--seed", "1"];
     keeps(&args, 11, &["service flows survive restarts"]).await.map(drop)
 }
 
 #[tokio::test]
-#[ignore = "needs an idle machine: run `make test-failover`"]
+#[ignore = "needs an idle machine: run `make suite NAME=unnoticed`"]
 async fn ordinary_clients_notice_no_master_failure() -> Result<()> {
     let invariants = [
         "no client notices",
@@ -159,7 +159,7 @@ async fn ordinary_clients_notice_no_master_failure() -> Result<()> {
 /// A leader that no node reaches, though the other masters hear them: it judges nobody, and gives
 /// way to one that hears them.
 #[tokio::test]
-#[ignore = "takes minutes: run `make test-slow`"]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 async fn a_deaf_leader_keeps_every_promise() -> Result<()> {
     let promises = [
         "no container notices a master's death",
@@ -175,7 +175,7 @@ async fn a_deaf_leader_keeps_every_promise() -> Result<()> {
 
 /// A cluster made by `init` and `join` whose founder comes back empty, and a follower outdated.
 #[tokio::test]
-#[ignore = "may take minutes: run `make test-slow`"]
+#[ignore = "may take minutes: run `make suite NAME=slow`"]
 async fn empty_and_older_disks_split_no_installed_cluster() -> Result<()> {
     let promises = ["one cluster per id", "status is truthful", "no lost acknowledged write"];
     keeps(&["--scenario", "founder", "--seed", "1"], 3, &promises).await.map(drop)
@@ -240,13 +240,13 @@ fn processes_with(variable: &str) -> Result<usize> {
     Ok(environments.filter(has).count())
 }
 
-/// These need a binary with that feature, so `make test-dist` skips them.
+/// These need a binary with that feature, so `make suite NAME=dist` skips them.
 mod fault_injection {
     use super::*;
 
     /// Clocks that jump by hours and a day.
     #[tokio::test]
-    #[ignore = "may take minutes: run `make test-slow`"]
+    #[ignore = "may take minutes: run `make suite NAME=slow`"]
     async fn clocks_that_jump_keep_every_promise() -> Result<()> {
         let promises = ["no burst of cron runs", "leases live their time", "one leader per term"];
         keeps(&["--scenario", "clocks", "--hollow", "3", "--seed", "1"], 10, &promises)
@@ -271,7 +271,7 @@ mod fault_injection {
     }
 
     #[tokio::test]
-    #[ignore = "may take minutes: run `make test-slow`"]
+    #[ignore = "may take minutes: run `make suite NAME=slow`"]
     async fn an_early_acknowledgement_is_caught() -> Result<()> {
         // Whenever the power fails, something has been acknowledged that is not on a disk yet.
         let plan = ["--scenario", "power"];
@@ -279,19 +279,19 @@ mod fault_injection {
     }
 
     #[tokio::test]
-    #[ignore = "may take minutes: run `make test-slow`"]
+    #[ignore = "may take minutes: run `make suite NAME=slow`"]
     async fn a_log_that_is_not_synced_is_caught() -> Result<()> {
         is_caught("skip-sync", &["--scenario", "power"], "no lost acknowledged write").await
     }
 
     #[tokio::test]
-    #[ignore = "may take minutes: run `make test-slow`"]
+    #[ignore = "may take minutes: run `make suite NAME=slow`"]
     async fn a_damaged_log_that_is_trusted_is_caught() -> Result<()> {
         is_caught("trust-log", &["--scenario", "damage"], "no lost acknowledged write").await
     }
 
     #[tokio::test]
-    #[ignore = "may take minutes: run `make test-slow`"]
+    #[ignore = "may take minutes: run `make suite NAME=slow`"]
     async fn an_ignored_fence_is_caught() -> Result<()> {
         let plan = ["--scenario", "transfers", "--nodes", "1"];
         is_caught("ignore-fence", &plan, "deposed leaders decide nothing").await

@@ -11,3 +11,4 @@ mod install;
 mod masters;
 mod network;
 mod nodes;
+mod suite;

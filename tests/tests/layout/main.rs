@@ -1,6 +1,7 @@
 //! The workspace's layout: which crate may depend on which.
 
 mod cycles;
+mod features;
 mod keys;
 mod portable;
 mod seams;

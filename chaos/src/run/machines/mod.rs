@@ -5,7 +5,7 @@ mod clients;
 mod guestbook;
 mod steps;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -63,11 +63,11 @@ pub async fn run(config: Config) -> Result<Report> {
     let interrupted = interrupt::token()?;
     let mut progress = Progress::new(config.plan.steps.len(), None);
     progress.line("preparing the images");
-    let lab = Lab::start(&repository)?;
+    let lab = Lab::with_package(&repository, &binary)?;
     Box::pin(guestbook::share(&lab, &repository)).await?;
     // The clients' sockets must be in the lab's network, so they get a runtime whose threads are.
     let in_lab = || {
-        let run = Box::pin(run_in_lab(&config, &lab, &binary, &mut progress, &interrupted));
+        let run = Box::pin(run_in_lab(&config, &lab, &mut progress, &interrupted));
         Ok(Runtime::new()?.block_on(run))
     };
     let report = tokio::task::block_in_place(|| lab.in_network(None, in_lab));
@@ -78,14 +78,13 @@ pub async fn run(config: Config) -> Result<Report> {
 async fn run_in_lab(
     config: &Config,
     lab: &Lab,
-    binary: &Path,
     progress: &mut Progress,
     interrupted: &CancellationToken,
 ) -> Result<Report> {
     let names = MACHINES.map(str::to_owned).to_vec();
     let mut report = Report::new(config.plan.clone(), names.clone(), names);
     let mut evidence = Evidence::default();
-    let set_up = interrupted.run_until_cancelled(Box::pin(set_up(lab, binary, progress))).await;
+    let set_up = interrupted.run_until_cancelled(Box::pin(set_up(lab, progress))).await;
     let ended = match set_up.context("interrupted before the first step").flatten() {
         Err(error) => Err(error),
         Ok(client) => {
@@ -120,9 +119,9 @@ async fn run_in_lab(
     Ok(report)
 }
 
-async fn set_up(lab: &Lab, binary: &Path, progress: &mut Progress) -> Result<Client> {
+async fn set_up(lab: &Lab, progress: &mut Progress) -> Result<Client> {
     progress.line("installing the cluster");
-    lab.install(binary, &MACHINES).await.context("failed to install the cluster")?;
+    lab.install(&MACHINES).await.context("failed to install the cluster")?;
     progress.line("starting the guestbooks");
     guestbook::deploy(lab).await.context("failed to start the guestbooks")?;
     let options = ClientOptions { attempt_timeout: ATTEMPT_TIMEOUT, ..ClientOptions::default() };

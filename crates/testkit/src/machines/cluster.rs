@@ -1,7 +1,5 @@
 //! A cluster on test machines: installation with `init` and `join`, health, and API access.
 
-use std::path::Path;
-
 use anyhow::{Result, ensure};
 use quorate_client::ClusterFile;
 use serde_json::json;
@@ -11,13 +9,8 @@ use crate::wait_for;
 
 impl Lab {
     /// Boots machines, and makes each a master and a node with all defaults.
-    pub async fn install(&self, binary: &Path, machines: &[&str]) -> Result<()> {
-        self.share(binary, "quorate").await?;
-        self.share_libraries(binary).await?;
-        self.boot(machines).await?;
-        for machine in machines {
-            self.sh(machine, "install /srv/shared/quorate /usr/local/bin/; sync -f /").await?;
-        }
+    pub async fn install(&self, machines: &[&str]) -> Result<()> {
+        self.each("install", machines).await?;
         let timeout = TIMEOUT * u32::try_from(machines.len())?;
         self.script_within(timeout, &[&["cluster"], machines].concat()).await?.ok()?;
         self.healthy(machines).await

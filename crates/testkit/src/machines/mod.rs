@@ -52,12 +52,24 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// Creates a lab without machines. Needs root.
+    /// Creates a lab whose machines will run this system. Needs root.
     pub fn start(repository: &Path) -> Result<Self> {
+        Self::serve(repository, None)
+    }
+
+    /// Creates a lab whose machines will run `QUORATE_SYSTEM`, for [`Lab::install`]. Its package is
+    /// `QUORATE_PACKAGE`, or else one of `binary`.
+    pub fn with_package(repository: &Path, binary: &Path) -> Result<Self> {
+        let package = std::env::var_os("QUORATE_PACKAGE").map(PathBuf::from);
+        Self::serve(repository, Some(package.as_deref().unwrap_or(binary)))
+    }
+
+    fn serve(repository: &Path, package: Option<&Path>) -> Result<Self> {
         let (scratch, script) = (tempfile::tempdir()?, repository.join(SCRIPT));
         let mut command = Command::new(&script);
         // In its own process group, the lab outlasts a Ctrl-C until its owner has read the logs.
-        command.arg("serve").process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
+        command.arg("serve").args(package);
+        command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped());
         let server =
             command.spawn().with_context(|| format!("failed to run {}", script.display()))?;
         let mut lab = Self { server, script, id: String::new(), scratch };
@@ -79,11 +91,6 @@ impl Lab {
     /// Makes a file `/srv/shared/NAME` on all machines.
     pub async fn share(&self, file: &Path, name: &str) -> Result<()> {
         self.script(&["share", &file.to_string_lossy(), name]).await?.ok().map(drop)
-    }
-
-    /// Gives machines that boot later the shared libraries that `program` needs.
-    pub async fn share_libraries(&self, program: &Path) -> Result<()> {
-        self.script(&["libraries", &program.to_string_lossy()]).await?.ok().map(drop)
     }
 
     /// Packs `binary` as a release at [`TARBALL`], for machines that boot later.

@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{self, Output, has};
 use quorate_testkit::{Kubectl, TestCluster, etcdctl, wait_for};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::json;
 
 pub(super) fn cases() -> Vec<Case> {

@@ -5,13 +5,13 @@ use std::net::{Ipv4Addr, TcpListener};
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use quorate_client::WriteOptions;
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::writer::config_map;
 use quorate_testkit::{TestCluster, process};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![

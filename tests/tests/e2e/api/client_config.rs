@@ -5,6 +5,8 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use bytes::Bytes;
 use http_body_util::BodyExt as _;
@@ -12,8 +14,6 @@ use quorate_client::{Client, ClientOptions, Code, Config, Event, ListOptions, Wa
 use quorate_objects::kinds;
 use quorate_testkit::TestCluster;
 use quorate_testkit::process::{self, has};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
 pub(super) fn cases() -> Vec<Case> {

@@ -6,6 +6,8 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use futures::{AsyncBufReadExt as _, StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
@@ -17,8 +19,6 @@ use kube::{Api, Client, ResourceExt as _};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
 use quorate_testkit::process::has;
 use quorate_testkit::{Helm, Kubectl, TestCluster, wait_for};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
 pub(super) fn cases() -> Vec<Case> {

@@ -4,6 +4,8 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -15,8 +17,6 @@ use kube::{Api, Client, ResourceExt as _};
 use quorate_testkit::pinned;
 use quorate_testkit::process::{binary, has};
 use quorate_testkit::{Kubectl, TestCluster, wait_for};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::time::timeout;

@@ -5,12 +5,12 @@ use std::path::absolute;
 use std::process::Stdio;
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
 use quorate_testkit::pinned;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use tokio::process::Command;
 
 /// The exit code of pytest when it has selected no test.

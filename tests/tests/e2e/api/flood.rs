@@ -1,5 +1,5 @@
 //! End-to-end test of fairness: one user floods the leader over 2,000 connections while another's
-//! latency is measured. It needs an idle machine; `make test-guards` runs it.
+//! latency is measured. It needs an idle machine; `make suite NAME=guards` runs it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
@@ -34,7 +34,7 @@ struct Flood {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "measures latency under load; `make test-guards` runs it"]
+#[ignore = "measures latency under load; `make suite NAME=guards` runs it"]
 async fn a_flood_starves_nobody() -> Result<()> {
     let (_, files) = getrlimit(Resource::RLIMIT_NOFILE)?;
     setrlimit(Resource::RLIMIT_NOFILE, files, files)?;

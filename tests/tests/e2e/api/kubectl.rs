@@ -8,13 +8,13 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
 use quorate_testkit::pinned;
 use quorate_testkit::process::has;
 use quorate_testkit::{Kubectl, TestCluster, wait_for};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 
 pub(super) fn cases() -> Vec<Case> {

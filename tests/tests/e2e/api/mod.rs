@@ -18,9 +18,9 @@ mod kubernetes;
 mod webhooks;
 mod workstation;
 
+use crate::suite;
 use anyhow::Result;
 use quorate_testkit::Options;
-use quorate_tests::suite;
 
 #[test]
 fn auth() -> Result<()> {

@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
 use k8s_openapi::ByteString;
 use nix::sched::{CloneFlags, setns};
@@ -12,8 +14,6 @@ use quorate_client::WriteOptions;
 use quorate_testkit::TestCluster;
 use quorate_testkit::docker::docker;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};

@@ -8,13 +8,13 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::TestCluster;
 use quorate_testkit::docker::docker;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{Output, has, run, run_within};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::process::Command;

@@ -3,14 +3,14 @@
 use std::process::Stdio;
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{self, has};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use tokio::io::AsyncReadExt as _;
 use tokio::process::Command;
 

@@ -3,12 +3,12 @@
 use std::fs;
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Result, ensure};
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{self, Output, has};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use tempfile::TempDir;
 
 pub(super) fn cases() -> Vec<Case> {

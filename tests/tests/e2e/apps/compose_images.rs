@@ -6,12 +6,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{has, run};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::TestCluster;
 use quorate_testkit::cluster::{is_serving, name, node_of};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![

@@ -10,9 +10,9 @@ mod controllers;
 mod scheduling;
 mod workloads;
 
+use crate::suite;
 use anyhow::Result;
 use quorate_testkit::Options;
-use quorate_tests::suite;
 
 #[test]
 fn application() -> Result<()> {

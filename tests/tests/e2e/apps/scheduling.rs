@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
 use quorate_client::{ListOptions, PatchOptions, PatchType};
 use quorate_objects::kinds;
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
 pub(super) fn cases() -> Vec<Case> {

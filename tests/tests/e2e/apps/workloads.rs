@@ -3,13 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Service;
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
 use quorate_testkit::load::Load;
 use quorate_testkit::{TestCluster, http, wait_for};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![

@@ -1,5 +1,5 @@
 //! A cluster that the previous release installed is upgraded, rolled back, upgraded again and
-//! finalized, with running pods and under write load. `make test-upgrade` runs it.
+//! finalized, with running pods and under write load. `make suite NAME=upgrade` runs it.
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -156,7 +156,7 @@ fn deployment(name: &str, replicas: usize) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs the previous release's binary: run `make test-upgrade`"]
+#[ignore = "needs the previous release's binary: run `make suite NAME=upgrade`"]
 async fn upgrade_rollback_and_finalize_fail_no_write_and_restart_no_container() -> Result<()> {
     let old = std::env::var_os(OLD_BINARY)
         .with_context(|| format!("set {OLD_BINARY} to the binary of the previous release"))?;

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::ConfigMap;
 use quorate_client::WriteOptions;
 use quorate_testkit::TestCluster;
 use quorate_testkit::process::has;
 use quorate_testkit::writer::config_map;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

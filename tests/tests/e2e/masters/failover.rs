@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, bail, ensure};
 use k8s_openapi::api::core::v1::ConfigMap;
 use nix::sys::signal::Signal;
@@ -13,8 +15,6 @@ use quorate_testkit::docker::Container;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::writer::{self, Journal, Writers, config_map};
 use quorate_testkit::{TestCluster, wait_for};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 
 use super::in_cluster::pods_leave_a_frozen_master;
 

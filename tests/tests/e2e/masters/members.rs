@@ -6,14 +6,14 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use quorate_client::{Client, ClientOptions};
 use quorate_testkit::etcdctl::etcdctl;
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::process::Output;
 use quorate_testkit::{TestCluster, wait_for};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use tokio::process::{Child, Command};
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);

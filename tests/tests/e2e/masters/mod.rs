@@ -15,9 +15,9 @@ mod standbys;
 mod streams;
 mod unnoticed;
 
+use crate::suite;
 use anyhow::Result;
 use quorate_testkit::Options;
-use quorate_tests::suite;
 
 #[test]
 fn failover() -> Result<()> {

@@ -1,5 +1,5 @@
 //! Operations under faults, on installed hosts: the leader dies after each step and each undo, each is
-//! repeated, and each step fails. `make test-operations` runs this. The test learns the steps from the
+//! repeated, and each step fails. `make suite NAME=operations` runs this. The test learns the steps from the
 //! masters (`master/src/fault_injection.rs`), so it covers new ones.
 
 use std::collections::BTreeSet;
@@ -207,7 +207,7 @@ impl Rig {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make test-operations"]
+#[ignore = "slow: make suite NAME=operations"]
 async fn volumes() -> Result<()> {
     let rig = Rig::start().await?;
     rig.cluster.build_web_image(WEB_IMAGE).await?;
@@ -230,7 +230,7 @@ async fn volumes() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make test-operations"]
+#[ignore = "slow: make suite NAME=operations"]
 async fn keys_and_network() -> Result<()> {
     let rig = Rig::start().await?;
     let keys = [Type::RotateEncryptionKey, Type::RotateCA, Type::FinishCARotation];
@@ -241,7 +241,7 @@ async fn keys_and_network() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "slow: make test-operations"]
+#[ignore = "slow: make suite NAME=operations"]
 async fn deploys() -> Result<()> {
     let rig = Rig::start().await?;
     rig.cluster.build_web_image(WEB_IMAGE).await?;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Result, ensure};
 use quorate_testkit::TestCluster;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 
 /// The first in the cluster file, so clients start with it.
 const SMALL: &str = "m1";

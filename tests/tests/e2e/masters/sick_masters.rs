@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
 use quorate_client::WriteOptions;
@@ -10,8 +12,6 @@ use quorate_objects::time;
 use quorate_testkit::TestCluster;
 use quorate_testkit::process::has;
 use quorate_testkit::writer::config_map;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 const YEAR: i64 = 365 * 86_400;

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::TestCluster;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::Value;
 
 const VOTERS: [&str; 3] = ["m1", "m2", "m3"];

@@ -1,5 +1,5 @@
 //! Helm and kubectl succeed through the failover proxy while a master is killed every 3 s.
-//! `make test-failover` runs it.
+//! `make suite NAME=unnoticed` runs it.
 //!
 //! A gate keeps each command from finishing until every master has been killed, whatever the speed
 //! of the machine: a cordon for rollouts, and a throttled `tar` for copies.
@@ -33,7 +33,7 @@ esac
 "#;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "copies gigabytes: run `make test-failover`"]
+#[ignore = "copies gigabytes: run `make suite NAME=unnoticed`"]
 async fn helm_and_kubectl_succeed_while_masters_are_killed() -> Result<()> {
     let cluster = Box::pin(TestCluster::start(Options { nodes: 1, ..Options::default() })).await?;
     cluster.build_web_image(WEB_IMAGE).await?;

@@ -3,13 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::{TestCluster, process};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::json;
 
 pub(super) fn cases() -> Vec<Case> {

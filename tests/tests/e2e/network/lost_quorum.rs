@@ -4,6 +4,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Node;
 use nix::sys::signal::Signal;
@@ -11,8 +13,6 @@ use quorate_objects::node::is_ready;
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::links::Rule;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::json;
 
 pub(super) fn cases() -> Vec<Case> {

@@ -10,10 +10,10 @@ mod network_policy;
 mod overlay;
 mod services;
 
+use crate::cases;
+use crate::suite::{self, own_machines};
 use anyhow::Result;
 use quorate_testkit::Options;
-use quorate_tests::cases;
-use quorate_tests::suite::{self, own_machines};
 
 use self::ingress::traefik_follows_a_ca_rotation;
 use crate::masters::in_cluster::pods_leave_a_frozen_master;

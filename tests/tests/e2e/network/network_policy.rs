@@ -6,6 +6,8 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{Pod, Service};
@@ -16,8 +18,6 @@ use quorate_objects::net::Ipv4Net;
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::net::in_namespace;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use rand::rngs::StdRng;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};

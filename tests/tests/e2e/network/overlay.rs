@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use quorate_objects::pod;
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![pods_and_services_reach_each_other_across_machines]

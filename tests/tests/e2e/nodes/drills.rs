@@ -1,15 +1,15 @@
-//! End-to-end tests of `quorate chaos drill` on a local cluster. `make test-drills` covers installed machines.
+//! End-to-end tests of `quorate chaos drill` on a local cluster. `make suite NAME=drills` covers installed machines.
 
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use quorate_client::v1;
 use quorate_testkit::TestCluster;
 use quorate_testkit::cluster::name;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::Output;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::Value;
 
 pub(super) fn cases() -> Vec<Case> {

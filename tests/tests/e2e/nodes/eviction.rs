@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_client::ListOptions;
 use quorate_objects::{node, pod};
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
 pub(super) fn cases() -> Vec<Case> {

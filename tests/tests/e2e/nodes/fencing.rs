@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
 use quorate_testkit::cluster::{is_serving, node_of};
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::{TestCluster, process};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use tempfile::TempDir;
 
 pub(super) fn cases() -> Vec<Case> {

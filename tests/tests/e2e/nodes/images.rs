@@ -3,13 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use quorate_objects::pod;
 use quorate_testkit::TestCluster;
 use quorate_testkit::docker::Daemon;
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::json;
 
 pub(super) fn cases() -> Vec<Case> {

@@ -15,10 +15,10 @@ mod volume_access;
 mod volume_backups;
 mod volumes;
 
+use crate::suite::{self, own_machines};
 use anyhow::Result;
 use quorate_testkit::Options;
 use quorate_testkit::host::HostLimits;
-use quorate_tests::suite::{self, own_machines};
 
 #[test]
 fn csi() -> Result<()> {

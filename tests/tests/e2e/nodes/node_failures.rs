@@ -3,14 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use nix::sys::signal::Signal;
 use quorate_testkit::cluster::{is_serving, name, node_of};
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::{TestCluster, docker, process};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use tokio::net::TcpStream;
 
 pub(super) fn cases() -> Vec<Case> {

@@ -8,14 +8,14 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::pinned;
 use quorate_testkit::process::has;
 use quorate_testkit::{Kubectl, TestCluster, http};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 

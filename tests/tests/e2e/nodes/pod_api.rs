@@ -3,12 +3,12 @@
 
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::run;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
 pub(super) fn cases() -> Vec<Case> {

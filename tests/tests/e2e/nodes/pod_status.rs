@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::pod;
 use quorate_testkit::TestCluster;
 use quorate_testkit::docker::docker;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![a_pruned_pod_reruns_nothing_and_ends_unready]

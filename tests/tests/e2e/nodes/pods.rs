@@ -4,6 +4,8 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use k8s_openapi::api::core::v1::{ContainerStatus, Node, Pod};
 use quorate_client::ListOptions;
@@ -11,8 +13,6 @@ use quorate_objects::node;
 use quorate_testkit::cluster::WAIT_TIMEOUT;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::{TestCluster, http};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 pub(super) fn cases() -> Vec<Case> {

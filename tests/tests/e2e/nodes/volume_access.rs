@@ -5,14 +5,14 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Result, ensure};
 use quorate_testkit::TestCluster;
 use quorate_testkit::cluster::node_of;
 use quorate_testkit::docker::docker;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{has, run};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 
 use super::volumes::{claim, field, gone, of_claim, pod};
 

@@ -4,12 +4,12 @@
 use std::ffi::OsStr;
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Result, ensure};
 use quorate_testkit::cluster::node_of;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::{TestCluster, process};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
 const CLAIM: &str = "data-ledger-0";

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use quorate_testkit::TestCluster;
 use quorate_testkit::cluster::{name, node_of};
 use quorate_testkit::docker::docker;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 
 pub(super) fn cases() -> Vec<Case> {
     cases![

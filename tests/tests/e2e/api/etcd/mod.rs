@@ -9,13 +9,13 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context, Result, bail, ensure};
 use differential::answers_are_those_of_etcd;
 use nix::sys::signal::Signal;
 use quorate_testkit::process::{self, Output};
 use quorate_testkit::{KubeApiserver, TestCluster, etcdctl, wait_for};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use rust_client::{a_rust_client_has_leases_and_locks, a_rust_client_writes_and_watches};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader, Lines};

@@ -9,14 +9,14 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use quorate_client::{Client, ClientOptions, ClusterFile, Code, Config, WriteOptions, v1};
 use quorate_objects::kinds;
 use quorate_testkit::TestCluster;
 use quorate_testkit::pinned;
 use quorate_testkit::process::has;
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};

@@ -1,5 +1,5 @@
 //! Property test: no object near its limits stops a master, an agent or another namespace.
-//! `make test-guards` runs it; docs/reference/limits.md describes its variables.
+//! `make suite NAME=guards` runs it; docs/reference/limits.md describes its variables.
 
 mod growth;
 
@@ -26,7 +26,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const FIRST_CANARY_PORT: u16 = 30_700;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes minutes: run `make test-guards`"]
+#[ignore = "takes minutes: run `make suite NAME=guards`"]
 async fn objects_near_their_limits_stop_nothing() -> Result<()> {
     let seed = std::env::var("GUARDS_SEED").map_or_else(|_| Ok(rand::random()), |v| v.parse())?;
     let rounds: u16 = std::env::var("GUARDS_ROUNDS").map_or(Ok(4), |text| text.parse())?;
@@ -50,7 +50,7 @@ async fn objects_near_their_limits_stop_nothing() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "stores 150 MB: run `make test-guards`"]
+#[ignore = "stores 150 MB: run `make suite NAME=guards`"]
 async fn a_pod_with_too_many_config_maps_fails_alone() -> Result<()> {
     let test = Box::pin(Test::start(0)).await?;
     let namespace = json!({"metadata": {"name": "greedy"}}).to_string();
@@ -79,7 +79,7 @@ async fn a_pod_with_too_many_config_maps_fails_alone() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "writes 1.2 GB: run `make test-guards`"]
+#[ignore = "writes 1.2 GB: run `make suite NAME=guards`"]
 async fn updates_of_a_large_object_do_not_add_up() -> Result<()> {
     let test = Box::pin(Test::start(0)).await?;
     let maps = "/api/v1/namespaces/default/configmaps";

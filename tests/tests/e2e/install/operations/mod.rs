@@ -44,7 +44,7 @@ async fn the_manual_works_as_written() -> Result<()> {
 }
 
 #[tokio::test]
-#[ignore = "takes minutes: run `make test-slow`"]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 async fn the_ansible_role_builds_a_cluster_changes_nothing_and_reboots() -> Result<()> {
     let lab = Box::pin(start_lab()).await?;
     lab.boot(&MACHINES).await?;

@@ -17,7 +17,7 @@ const BOOTSTRAP: &str = "bootstrap => true";
 const JOIN: &str = "join_token => Sensitive(file('/srv/shared/token'))";
 
 #[tokio::test]
-#[ignore = "takes minutes: run `make test-slow`"]
+#[ignore = "takes minutes: run `make suite NAME=slow`"]
 async fn the_puppet_module_builds_a_cluster_and_changes_nothing() -> Result<()> {
     let lab = Box::pin(start_lab()).await?;
     Box::pin(boot_with_puppet(&lab)).await?;

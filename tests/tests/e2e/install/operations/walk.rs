@@ -303,7 +303,7 @@ impl Walk<'_> {
         has(&self.lab.sh("m2", "quorate upgrade finalize --dry-run").await?, &["already"])?;
         // If both releases have the same cluster version, finalizing succeeds with old masters too.
         self.lab.until("m2", "quorate upgrade plan | grep 'nothing to do'").await?;
-        // It finds nothing left to do. `make test-upgrade-apply` has it restart everything.
+        // It finds nothing left to do. `make suite NAME=upgrade-apply` has it restart everything.
         self.follow("Upgrade", 2).await?;
         self.follow("Upgrade", 4).await?;
         has(&self.lab.sh("m2", "quorate encryption status").await?, &["enabled with key"])?;

@@ -1,5 +1,5 @@
 //! Orderly shutdowns under real systemd: reboots, and restarts of Docker and of the agent, fail no
-//! request to a Deployment of three. `make test-outages` runs it.
+//! request to a Deployment of three. `make suite NAME=outages` runs it.
 
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -33,9 +33,10 @@ enum Event {
 }
 
 #[tokio::test]
-#[ignore = "takes minutes; run `make test-outages`"]
+#[ignore = "takes minutes; run `make suite NAME=outages`"]
 async fn reboots_and_restarts_fail_no_request() -> Result<()> {
-    let lab = Lab::start(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))?;
+    let lab =
+        Lab::with_package(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &process::binary()?)?;
     let result = Box::pin(run(&lab)).await;
     if result.is_err() {
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("reboot");
@@ -50,7 +51,7 @@ async fn reboots_and_restarts_fail_no_request() -> Result<()> {
 }
 
 async fn run(lab: &Lab) -> Result<()> {
-    lab.install(&process::binary()?, &MACHINES).await?;
+    lab.install(&MACHINES).await?;
     let web = Web::deploy(lab).await?;
     let mut failures = Vec::new();
     for machine in MACHINES {

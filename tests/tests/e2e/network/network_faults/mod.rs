@@ -1,5 +1,5 @@
 //! Breaks the network of one of three installed machines in many ways. Each fault must be repaired,
-//! or named by `quorate status`, in time. `make test-network-faults` runs it.
+//! or named by `quorate status`, in time. `make suite NAME=network-faults` runs it.
 
 use std::path::Path;
 use std::time::Duration;
@@ -42,9 +42,10 @@ const NAMED: [(&str, &str, &str); 6] = [
 ];
 
 #[tokio::test]
-#[ignore = "takes minutes; run `make test-network-faults`"]
+#[ignore = "takes minutes; run `make suite NAME=network-faults`"]
 async fn faults_are_repaired_or_named() -> Result<()> {
-    let lab = Lab::start(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."))?;
+    let lab =
+        Lab::with_package(&Path::new(env!("CARGO_MANIFEST_DIR")).join(".."), &process::binary()?)?;
     let result = Box::pin(run(&lab)).await;
     if result.is_err() {
         lab.print_logs().await;
@@ -108,7 +109,7 @@ struct Test<'a> {
 
 impl<'a> Test<'a> {
     async fn deploy(lab: &'a Lab) -> Result<Self> {
-        lab.install(&process::binary()?, &MACHINES).await?;
+        lab.install(&MACHINES).await?;
         for machine in MACHINES {
             lab.sh(machine, "tar -C /usr -c bin/busybox | docker import - busybox:local").await?;
         }

@@ -10,6 +10,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use crate::cases;
+use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::{Event, PersistentVolumeClaim, Pod};
 use nix::errno::Errno;
@@ -21,8 +23,6 @@ use quorate_testkit::docker::Container;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::has;
 use quorate_testkit::{Kubectl, TestCluster};
-use quorate_tests::cases;
-use quorate_tests::suite::Case;
 use serde_json::{Value, json};
 
 use driver::{Driver, kubelet_dir};

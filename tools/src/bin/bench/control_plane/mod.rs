@@ -1,4 +1,4 @@
-//! Control-plane benchmark (`make bench-control-plane`): compares three Quorate masters with three
+//! Control-plane benchmark (`make bench NAME=control-plane`): compares three Quorate masters with three
 //! Kubernetes control-plane machines and three Nomad servers. They run in turn on loopback, with
 //! mTLS and the same HTTP client. It measures pod throughput, CPU time, memory and failover time.
 

@@ -1,4 +1,4 @@
-//! Fleet benchmark (`make bench-fleet`): what nodes cost the masters when each has its own TLS
+//! Fleet benchmark (`make bench NAME=fleet`): what nodes cost the masters when each has its own TLS
 //! connections and heartbeats, and receives Services, routes and NetworkPolicies.
 
 mod node;

@@ -1,4 +1,4 @@
-//! Network benchmark (`make bench-network`): the cost of a ClusterIP, the effect of thousands of
+//! Network benchmark (`make bench NAME=network`): the cost of a ClusterIP, the effect of thousands of
 //! Services, and the failover of a floating address, on an installed cluster of simulated hosts.
 //! Prints a Markdown table, and optionally writes JSON. Needs root.
 

@@ -1,4 +1,4 @@
-//! Node benchmark (`make bench-node`): how long a pod takes to start compared with `docker run -d`,
+//! Node benchmark (`make bench NAME=node`): how long a pod takes to start compared with `docker run -d`,
 //! and what an idle agent uses. Runs one master and one node on this machine's Docker. Prints a
 //! Markdown table, and optionally writes JSON.
 

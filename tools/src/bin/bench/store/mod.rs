@@ -1,4 +1,4 @@
-//! Storage benchmark (`make bench`): compares three members of etcd 3.5 with three Quorate masters,
+//! Storage benchmark (`make bench NAME=store`): compares three members of etcd 3.5 with three Quorate masters,
 //! and optionally with those of another build. They run in turn on the same disk, with the same
 //! client, over the etcd v3 API with mTLS. Prints the medians of all rounds and their ratios, and
 //! writes them as JSON and as a chart.

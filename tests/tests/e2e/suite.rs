@@ -1,4 +1,4 @@
-//! Runs cases in order on one cluster, and reports each as libtest would.
+//! Runs cases in order on one cluster, and reports each as libtest would, with its time.
 //!
 //! nextest gives each test a process of its own, so tests cannot share a cluster. Cases that do share
 //! one form a single test. `QUORATE_CASE=TEXT` selects the cases whose names contain `TEXT`.
@@ -6,7 +6,7 @@
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use libtest_mimic::{Arguments, Trial};
@@ -62,8 +62,10 @@ pub fn run(options: Options, files: impl IntoIterator<Item = Vec<Case>>) -> Resu
     let trials = files.into_iter().flatten().map(|case| {
         let suite = Arc::clone(&suite);
         Trial::test(case.name, move || {
+            let start = Instant::now();
             // Local: the cases' futures borrow conditions that need not be `Send`.
             let result = LocalSet::new().block_on(&suite.runtime, suite.run(&case));
+            print!("{:5.1} s ", start.elapsed().as_secs_f32());
             result.map_err(|error| format!("{error:#}").into())
         })
     });

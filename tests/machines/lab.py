@@ -1,17 +1,16 @@
-"""A handle to a lab of tests/machines/machines.sh, which logs every command."""
+"""A handle to a lab of machines.sh, which logs every command."""
 
 from __future__ import annotations
 
 import ctypes
 import os
 import subprocess
+import tempfile
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import TypeVar
-
-from model import Failure
 
 ROOT = Path(__file__).resolve().parents[2]
 SCRIPT = ROOT / "tests/machines/machines.sh"
@@ -21,6 +20,10 @@ TIMED_OUT = 124
 MAX_LOGGED_CHARS = 4000
 
 T = TypeVar("T")
+
+
+class Failure(Exception):
+    """The test has failed."""
 
 
 class CommandFailed(Failure):
@@ -57,13 +60,20 @@ def address(machine: str) -> str:
     return f"192.0.2.{machine[1:]}"
 
 
+def output_directory() -> Path:
+    out = Path(os.environ.get("QUORATE_TEST_OUT") or tempfile.mkdtemp(prefix="quorate-test.")).resolve()
+    out.mkdir(parents=True, exist_ok=True)
+    print(f"Logs: {out}", flush=True)
+    return out
+
+
 class Lab:
     """Moves the calling thread, and those that it starts later, into the lab's network."""
 
-    def __init__(self, log: Path) -> None:
-        self._log = log.open("w", buffering=1)
-        pipe = subprocess.PIPE
-        self._server = subprocess.Popen([SCRIPT, "serve"], stdin=pipe, stdout=pipe, start_new_session=True)
+    def __init__(self, out: Path) -> None:
+        self._out, self._log = out, (out / "commands.log").open("w", buffering=1)
+        serve, pipe = [str(SCRIPT), "serve", os.environ["QUORATE_PACKAGE"]], subprocess.PIPE
+        self._server = subprocess.Popen(serve, stdin=pipe, stdout=pipe, start_new_session=True)
         assert self._server.stdout
         self.id = self._server.stdout.readline().decode().strip()
         if not self.id:
@@ -73,8 +83,11 @@ class Lab:
                 raise OSError(ctypes.get_errno(), "failed to enter the lab's network")
 
     def close(self) -> None:
-        self._server.communicate()
-        self._log.close()
+        try:
+            self.run("logs", self._out, quiet=True)
+        finally:
+            self._server.communicate()
+            self._log.close()
 
     def log(self, text: str) -> None:
         self._log.write(f"{time.strftime('%T')} {text.rstrip()}\n")
