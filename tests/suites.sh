@@ -10,7 +10,13 @@
 #   OLD=FILE       the same for the last release; by default it is built from git
 set -euo pipefail
 self=$(realpath "$0")
-for name in PACKAGE OLD; do [ -z "${!name:-}" ] || export "$name=$(realpath -e "${!name}")"; done
+die() { echo "suites.sh: $*" >&2 && exit 2; }
+for name in PACKAGE OLD; do
+    [ -n "${!name:-}" ] || continue
+    [ -f "${!name}" ] || die "$name: '${!name}' is not a file; name a Debian package or a binary"
+    export "$name=$(realpath "${!name}")"
+done
+[[ ${SYSTEM:-debian-13} =~ ^debian-(12|13|13-docker-26)$ ]] || die "SYSTEM must be debian-13, debian-13-docker-26 or debian-12"
 cd "${self%/*}/.."
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$HOME/.cache/quorate-target} PATH=$PATH:/usr/sbin
 export QUORATE_SYSTEM=${SYSTEM:-debian-13} PYTHONPATH=$PWD/tests/machines:$PWD/tests/week PYTHONDONTWRITEBYTECODE=1
@@ -32,7 +38,6 @@ RELEASE_PARTS=(
     cargo-install advisories
 )
 
-die() { echo "suites.sh: $*" >&2 && exit 2; }
 build() { deploy/cargo.sh build --workspace "$@"; }
 
 # Sets QUORATE_PACKAGE, and QUORATE_BIN to its binary.
