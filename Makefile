@@ -10,7 +10,7 @@ CARGO := deploy/cargo.sh
 CARGO_BUILD := $(CARGO) build --workspace --bins
 NEXTEST := $(CARGO) nextest run --workspace
 
-# Only from the command line: some systems set NAME in the environment. The shell splits them into words, and expands nothing.
+# Only from the command line: some systems set NAME in the environment. The shell splits ARGS into words, and expands nothing.
 NAME :=
 ARGS :=
 export NAME ARGS
@@ -61,7 +61,7 @@ simulate: ## Simulates clusters under faults on all cores, for a minute; SIMULAT
 	$(BIN)/quorate-simulator campaign $(SIMULATE)
 
 suite: ## One of the suites that CI does not run: NAME=week ARGS="--seeds 1". PACKAGE and SYSTEM choose what it tests
-	@$(WITH_WORDS) tests/suites.sh run $$NAME $$ARGS
+	@$(WITH_WORDS) tests/suites.sh run "$$NAME" $$ARGS
 
 test-package: ## Builds the optimized package, and runs one scenario of each scripted suite on it; resumes. PARTS selects
 	@tests/suites.sh package $(PARTS)
@@ -70,7 +70,7 @@ release-check: ## All suites, on the optimized package; resumes. PARTS="chaos fu
 	@tests/suites.sh release-check $(PARTS)
 
 bench: ## One benchmark: NAME=store, control-plane, small, fleet, network or node; ARGS for its options
-	@$(WITH_WORDS) tools/bench.sh $$NAME $$ARGS
+	@$(WITH_WORDS) tools/bench.sh "$$NAME" $$ARGS
 
 site: ## Builds the manual as a searchable site in target/site, and checks its links
 	rm -rf target/site

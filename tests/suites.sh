@@ -166,12 +166,14 @@ suite_arm64() { # suite_arm64 [ARM64_FILE]
 
 run() {
     declare -F "suite_${1:-}" >/dev/null || die "NAME must be one of: $(compgen -A function suite_ | cut -c 7- | xargs)"
+    [[ $# = 1 || $(declare -f "suite_$1") =~ \$[@#] ]] || die "the suite $1 takes no ARGS"
     # Not in the home directory: some tests run the binary as another user.
     work=$(mktemp -d -p /var/tmp quorate-suite.XXXXXX)
-    trap 'rm -r "$work"' EXIT
+    trap 'trap "" INT TERM; rm -r "$work"' EXIT
     chmod 755 "$work"
     export QUORATE_TEST_OUT=${QUORATE_TEST_OUT:-/tmp/quorate-tests/$1}
     "suite_$1" "${@:2}"
+    echo "$1 has passed in $SECONDS s"
 }
 
 # Builds the optimized package and client, unless PACKAGE is given.
@@ -197,7 +199,7 @@ run_parts() { # run_parts package|release-check [NAME...]
     local all=("${RELEASE_PARTS[@]}")
     [ "$1" != package ] || all=("${PACKAGE_PARTS[@]}")
     local name part parts=() results log start variables words failed=0
-    for name in "${@:2}"; do [[ " ${all[*]} " = *" $name "* ]] || die "no part is a suite named $name"; done
+    for name in "${@:2}"; do [[ " ${all[*]} " = *" $name "* ]] || die "PARTS: $name is not among: $(printf '%s, ' "${all[@]}")"; done
     for part in "${all[@]}"; do
         [[ $part =~ ^([A-Z]+=[^ ]*\ )*([^ ]+) ]]
         [[ $# -gt 1 && " ${*:2} " != *" ${BASH_REMATCH[2]} "* ]] || parts+=("$part")

@@ -90,7 +90,7 @@ safety() {
     check "a drill asks first" fails 'pass --yes' drill asks shop < <(plan '{fault: kill-pod}')
     check "node faults are off by default" refuses 'node faults are not enabled' '{fault: drain-node}'
     check "so are master faults" refuses 'master faults are not enabled' '{fault: kill-master}'
-    check "the harness points to drills" fails 'use .quorate chaos drill' ws quorate chaos run --cluster admin --allow pods
+    check "the harness points to drills" fails 'use .quorate chaos drill' ws quorate chaos run --cluster /srv/shared/admin --allow pods
     check "the operator enables faults" everywhere allow_faults
     check "the cluster is healthy" eventually healthy
     user=alice check "a namespace's user runs a drill there" drill alice shop --yes < <(plan '{fault: pause-pod, duration: 2s}')
@@ -139,11 +139,11 @@ verdicts() {
     check "both are removed" ws quorate delete namespace single unready
 }
 
-parts=("${@:2}")
-[ ${#parts[@]} -gt 0 ] || parts=(safety verdicts deadlines)
+[ $# -gt 0 ] || set -- safety verdicts deadlines
+for part; do [[ $part =~ ^(safety|verdicts|deadlines)$ ]] || fail "unknown part $part; choose safety, verdicts or deadlines"; done
 prepare
-for part in "${parts[@]}"; do
+for part; do
     [ "$part" != deadlines ] || on 1 grep -q QUORATE_ALLOW_FAULTS /etc/quorate/machine.env || everywhere allow_faults
     "$part"
 done
-printf '\nPASSED in %s s. The reports are in %s\n' $SECONDS "$out"
+echo "The reports are in $out"

@@ -264,4 +264,3 @@ check "the registry answers" eventually fetch --user "tester:$password" "http://
 check "the images are built and pushed" push_images
 
 for firewall; do test_firewall; done
-step "passed: $*"

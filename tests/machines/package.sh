@@ -3,7 +3,8 @@
 #
 #   package.sh FILE DIRECTORY
 set -euo pipefail
-[ -f "$1" ] || { echo "package.sh: '$1' is not a file; name a Debian package or a binary" >&2 && exit 2; }
+if [[ $1 = *.deb ]]; then dpkg-deb --fsys-tarfile "$1"; else readelf --file-header "$1"; fi &>/dev/null ||
+    { echo "package.sh: '$1' is neither a whole Debian package nor a binary" >&2 && exit 2; }
 [[ $1 != *.deb ]] || exec realpath "$1"
 platform=linux-$(dpkg --print-architecture)
 mkdir -p "$2/$platform"

@@ -134,4 +134,3 @@ read_tutorial
 until [ "${headings[next_block]}" = "Rebuild from S3" ]; do next_block=$((next_block + 1)); done
 rebuild
 continue_backups
-step passed

@@ -6,7 +6,7 @@
 #   make suite NAME=storage [ARGS="FAULTS SEED"]      20 faults and a random seed by default
 set -euo pipefail
 count=${1:-20} seed=${2:-$RANDOM}
-[[ $count =~ ^[1-9][0-9]*$ && $seed =~ ^[0-9]+$ ]] || { echo "usage: see the top of $0" >&2; exit 2; }
+[[ $count =~ ^[1-9][0-9]*$ && $seed =~ ^[0-9]+$ ]] || { echo "the arguments are two numbers: FAULTS and SEED" >&2; exit 2; }
 cd "$(dirname "$0")/../.."
 # shellcheck source=tests/storage/prepare.sh
 . tests/storage/prepare.sh
@@ -147,4 +147,3 @@ break_mount
 for i in "${!faults[@]}"; do fail_over $((i + 1)) "${faults[i]% *}" "${faults[i]#* }"; done
 collect
 python3 -B tests/storage/invariants.py "$out"
-step passed

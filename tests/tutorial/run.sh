@@ -52,4 +52,3 @@ if wanted hold; then
     echo "The lab's CA:    quorate acme enable --directory https://$ca:14000/dir --ca-file /srv/shared/ca.crt --accept-terms"
     sleep infinity
 fi
-step "passed in $SECONDS s"

@@ -90,4 +90,3 @@ for name in web api; do
     echo "      $(ws grep -cx ok $name.log) rounds"
 done
 check "every write is stored" test "$(ws grep -cx ok api.log)" = "$(quorate get configmaps -o name | grep -c /load-)"
-step "passed in $SECONDS s"

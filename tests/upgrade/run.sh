@@ -58,4 +58,3 @@ check "that object is gone" has 'all(.items[]; .metadata.name != "later")' shop 
 check "the volume that was restored since keeps its data" prints "^round-$round\$" quorate compose exec -T store-m2 cat /data/file
 check_features new store-m4 new "$(now)"
 check_new_kinds
-step "passed in $SECONDS s"
