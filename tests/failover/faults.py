@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 
 from lab import address, expect
-from testbed import Roles, Testbed, firewall
+from testbed import Roles, Testbed
 
 SIGNAL = "systemctl kill quorate-master --signal"
 
@@ -36,8 +36,8 @@ def freeze(bed: Testbed, roles: Roles) -> Iterator[None]:
 
 @contextmanager
 def cut_link(bed: Testbed, roles: Roles) -> Iterator[None]:
-    with firewall(bed.network(roles.victim), "prerouting", f"ip saddr {address(roles.peer)} drop"):
-        with firewall(bed.network(roles.peer), "prerouting", f"ip saddr {address(roles.victim)} drop"):
+    with bed.firewall(roles.victim, "prerouting", f"ip saddr {address(roles.peer)} drop"):
+        with bed.firewall(roles.peer, "prerouting", f"ip saddr {address(roles.victim)} drop"):
             yield
 
 

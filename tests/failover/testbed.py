@@ -31,17 +31,6 @@ def url(master: str) -> str:
     return f"https://{address(master)}:7001"
 
 
-@contextlib.contextmanager
-def firewall(network: Path, hook: str, rule: str) -> Iterator[None]:
-    nft = ["nsenter", f"--net={network}", "nft"]
-    chain = f"chain on_{hook} {{ type filter hook {hook} priority 0; {rule}; }};"
-    subprocess.run([*nft, f"table ip test {{ {chain} }}"], check=True)
-    try:
-        yield
-    finally:
-        subprocess.run([*nft, "delete table ip test"], check=True)
-
-
 class Testbed:
     def __init__(self, lab: Lab) -> None:
         self.lab = lab
@@ -51,6 +40,16 @@ class Testbed:
 
     def network(self, machine: str) -> Path:
         return self.root / "run/netns" / machine
+
+    @contextlib.contextmanager
+    def firewall(self, machine: str, hook: str, rule: str) -> Iterator[None]:
+        """With the machine's own nft: an older one crashes on the rules of a newer one."""
+        chain = f"chain on_{hook} {{ type filter hook {hook} priority 0; {rule}; }};"
+        self.lab.run("on", machine, "nft", f"table ip test {{ {chain} }}")
+        try:
+            yield
+        finally:
+            self.lab.run("on", machine, "nft", "delete table ip test")
 
     def quorate(self, arguments: str) -> str:
         return self.lab.sh(WORKER, f"quorate --cluster {ADMIN} {arguments}")
@@ -118,6 +117,6 @@ class Testbed:
         """
         clients = f"iifname != lo ip saddr != {{ {', '.join(map(address, MASTERS))} }}"
         rule = f"{clients} tcp dport 7001 tcp flags == syn reject with tcp reset"
-        with firewall(self.network(roles.peer), "input", rule):
-            with firewall(self.network(roles.bystander), "input", rule):
+        with self.firewall(roles.peer, "input", rule):
+            with self.firewall(roles.bystander, "input", rule):
                 yield
