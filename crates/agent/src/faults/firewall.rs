@@ -105,8 +105,10 @@ impl Firewall {
                 text,
                 "add chain {table} {hook} {{ type filter hook {hook} priority -320; }}"
             );
+            // A rule of its own: nft 1.1 refuses this match before one on a protocol's header.
+            let _ = writeln!(text, "add rule {table} {hook} meta nfproto != @active accept");
             for rule in rules {
-                let _ = writeln!(text, "add rule {table} {hook} meta nfproto @active {rule}");
+                let _ = writeln!(text, "add rule {table} {hook} {rule}");
             }
         }
         text
@@ -164,11 +166,11 @@ mod tests {
         for firewall in all {
             let text = firewall.rules(Duration::from_secs(5));
             assert!(text.contains("{ ipv4 timeout 5000ms, ipv6 timeout 5000ms }"), "{text}");
-            let mut dropping = text.lines().filter(|line| line.ends_with("drop")).peekable();
-            assert!(
-                dropping.peek().is_some() && dropping.all(|line| line.contains("@active")),
-                "{text}"
-            );
+            assert!(text.lines().any(|line| line.ends_with("drop")), "{text}");
+            for chain in text.split("add chain").skip(1) {
+                let first_rule = chain.lines().nth(1).unwrap();
+                assert!(first_rule.ends_with("meta nfproto != @active accept"), "{text}");
+            }
         }
     }
 }
