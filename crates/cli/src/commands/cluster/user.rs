@@ -111,7 +111,9 @@ impl Add {
         let config = kubeconfig::for_user(&file, server.as_deref().or(first), &identity)?;
         let config = print::to_yaml(&config)?;
         if let Some(dir) = &self.output_dir {
-            write_directory(dir, &file, &tls, &config)?;
+            // The user exists by now, so a failure here must not lose the key.
+            let members = context.client()?.members().await.unwrap_or_default();
+            write_directory(dir, &describe_cluster(&file, &members), &tls, &config)?;
         }
         print::data(&config)?;
 
@@ -172,14 +174,22 @@ fn create_pki(dir: &Path) -> Result<PathBuf> {
     Ok(pki)
 }
 
-fn write_directory(dir: &Path, file: &ClusterFile, tls: &Tls, config: &str) -> Result<()> {
+/// A user's `cluster.json`. It includes the masters that have joined since `file` was last updated.
+fn describe_cluster(file: &ClusterFile, members: &[v1::Member]) -> Value {
+    let listed = file.masters.iter().map(|it| (&it.name, &it.url));
+    let joined = members.iter().map(|it| (&it.name, &it.client_url)).filter(|(name, url)| {
+        !name.is_empty() && !url.is_empty() && file.masters.iter().all(|it| it.name != **name)
+    });
+    let masters: Vec<Value> =
+        listed.chain(joined).map(|(name, url)| json!({"name": name, "url": url})).collect();
+    json!({"cluster_id": file.cluster_id, "masters": masters})
+}
+
+fn write_directory(dir: &Path, cluster: &Value, tls: &Tls, config: &str) -> Result<()> {
     let pki = create_pki(dir)?;
     tls.save(&pki, ADMIN)?;
     quorate_pki::save_bundle(&pki, &tls.ca)?;
-    let masters: Vec<Value> =
-        file.masters.iter().map(|it| json!({"name": it.name, "url": it.url})).collect();
-    let cluster = json!({"cluster_id": file.cluster_id, "masters": masters});
-    let cluster = serde_json::to_string_pretty(&cluster)? + "\n";
+    let cluster = serde_json::to_string_pretty(cluster)? + "\n";
     write_atomically(&dir.join(ClusterFile::FILE_NAME), cluster.as_bytes(), 0o644)?;
     write_atomically(&dir.join(KUBECONFIG), config.as_bytes(), 0o600)
 }
