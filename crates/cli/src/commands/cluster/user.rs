@@ -112,7 +112,14 @@ impl Add {
         let config = print::to_yaml(&config)?;
         if let Some(dir) = &self.output_dir {
             // The user exists by now, so a failure here must not lose the key.
-            let members = context.client()?.members().await.unwrap_or_default();
+            let members = context.client()?.members().await.unwrap_or_else(|error| {
+                eprintln!("warning: failed to list the masters: {error}");
+                eprintln!(
+                    "  compare cluster.json in {} with `quorate members list`",
+                    dir.display()
+                );
+                Vec::new()
+            });
             write_directory(dir, &describe_cluster(&file, &members), &tls, &config)?;
         }
         print::data(&config)?;
