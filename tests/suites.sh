@@ -24,6 +24,9 @@ export QUORATE_SYSTEM=${SYSTEM:-debian-13} PYTHONPATH=$PWD/tests/machines:$PWD/t
 # The commit of the last release.
 RELEASED=1b057ef
 
+OWN_BUILD="advisories cargo-install dist fuzz packaging simulate-damage simulate-zones"
+OWN_MACHINES="$OWN_BUILD arm64 cgroup2 chaos chaos-encrypted guards operations slow tutorial unnoticed"
+
 # A part is a suite with its arguments, after any variables. `PACKAGE=` marks those that need fault injection.
 PACKAGE_PARTS=(
     systemd "SYSTEM=debian-12 systemd" "hosts ufw" "tutorial quickstart" recovery upgrade-apply "releases team"
@@ -167,6 +170,8 @@ suite_arm64() { # suite_arm64 [ARM64_FILE]
 run() {
     declare -F "suite_${1:-}" >/dev/null || die "NAME must be one of: $(compgen -A function suite_ | cut -c 7- | xargs)"
     [[ $# = 1 || $(declare -f "suite_$1") =~ \$[@#] ]] || die "the suite $1 takes no ARGS"
+    [[ -z ${SYSTEM:-} || " $OWN_MACHINES " != *" $1 "* ]] || echo "warning: SYSTEM has no effect on the suite $1" >&2
+    [[ -z ${PACKAGE:-} || " $OWN_BUILD " != *" $1 "* ]] || echo "warning: PACKAGE has no effect on the suite $1" >&2
     # Not in the home directory: some tests run the binary as another user.
     work=$(mktemp -d -p /var/tmp quorate-suite.XXXXXX)
     trap 'trap "" INT TERM; rm -r "$work"' EXIT
