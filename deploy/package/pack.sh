@@ -85,7 +85,7 @@ stage_server() {
     install -D -m 644 deploy/package/completions/fish "$share/fish/vendor_completions.d/quorate.fish"
     install -D -m 644 -t "$share/quorate/addons" deploy/addons/*
     stage_licences "$stage/usr"
-    cp -r --parents ./*.md LICENSE docs chaos/*.md crates/*/OVERVIEW.md deploy/{ansible,compose,monitoring,puppet} \
+    cp -r --parents ./*.md LICENSE docs chaos/*.md crates/{*,*/*}/OVERVIEW.md deploy/{ansible,compose,monitoring,puppet} \
         deploy/examples/guestbook/{README.md,compose.yaml,db-password.txt,web} deploy/examples/{backups,glusterfs,patroni,postgres} \
         "$share/doc/quorate/"
     chmod -R a+rX "$share"

@@ -5,10 +5,10 @@
 
 mod dns;
 // Private modules that depend on nothing else in their crates.
-#[path = "../../crates/serve/src/connections/h2_authority.rs"]
+#[path = "../../crates/control-plane/serve/src/connections/h2_authority.rs"]
 mod h2_authority;
 #[allow(dead_code)]
-#[path = "../../crates/pod-streams/src/spdy.rs"]
+#[path = "../../crates/shared/pod-streams/src/spdy.rs"]
 mod spdy;
 
 use std::alloc::System;

@@ -8,6 +8,7 @@ use axum::http::Request;
 use futures::TryFutureExt as _;
 use futures::future::Either;
 use k8s_openapi::api::core::v1::ConfigMap;
+use quorate_admin::Admin;
 use quorate_dashboard::Dashboard;
 use quorate_dispatcher::{ImagesService, NodesService, Shared};
 use quorate_etcd_api as etcd;
@@ -18,7 +19,6 @@ use quorate_monitor::Monitor;
 use quorate_monitor::notify::Sender;
 use quorate_objects::own::cluster_config::{self, ClusterConfig};
 use quorate_objects::{acme, kinds};
-use quorate_operations::Operations;
 use quorate_pki::Gate;
 use quorate_proto::FILE_DESCRIPTOR_SET;
 use quorate_proto::v1::backups_server::BackupsServer;
@@ -130,7 +130,7 @@ pub struct ApiOptions {
     /// Treats every etcd API client as a cluster admin. Has no effect with TLS.
     pub etcd_admin: bool,
     /// Credentials, encryption, backups and restore.
-    pub operations: Operations,
+    pub admin: Admin,
     /// Options of `quorate master` that should be the same on all masters, as `--name=value`.
     pub master_options: Vec<String>,
     /// The subset of `master_options` that a joining master receives.
@@ -154,7 +154,7 @@ impl ApiOptions {
             what_if: None,
             heartbeat_interval: Duration::from_millis(500),
             etcd_admin: false,
-            operations: Operations::default(),
+            admin: Admin::default(),
             master_options: Vec::new(),
             join_options: Vec::new(),
             collectors: Vec::new(),
@@ -254,7 +254,7 @@ impl Server {
         let sources = prometheus::Sources {
             store: Arc::clone(&self.store),
             requests: self.metrics(),
-            operations: self.options.operations.clone(),
+            admin: self.options.admin.clone(),
             others,
         };
         let routes = self.findings(&auth).routes(routes);
@@ -345,7 +345,7 @@ impl Server {
             auth: Arc::clone(auth),
             cluster_id: self.options.cluster_id.clone(),
             version: self.options.version.clone(),
-            operations: self.options.operations.clone(),
+            admin: self.options.admin.clone(),
             master_options: self.options.master_options.clone(),
             join_options: self.options.join_options.clone(),
         }
@@ -382,7 +382,7 @@ impl Server {
         Dashboard::new(
             self.registry.clone(),
             Arc::clone(&self.store),
-            self.options.operations.clone(),
+            self.options.admin.clone(),
             self.options.version.clone(),
             self.scheduler(),
         )
@@ -411,8 +411,7 @@ impl Server {
         };
         let cluster = self.cluster(auth);
         let scheduler = SchedulerServer::new(self.scheduler());
-        let Operations { credentials, encryption, backups, restorer, .. } =
-            self.options.operations.clone();
+        let Admin { credentials, encryption, backups, restorer, .. } = self.options.admin.clone();
         let credentials = CredentialsService { credentials, cancel: cancel.clone() };
         let images = ImagesServer::new(ImagesService::start(nodes.shared()));
         let faults = FaultsService { shared: nodes.shared(), monitor: Arc::clone(&self.monitor) };

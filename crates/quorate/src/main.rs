@@ -21,8 +21,8 @@ mod systemd;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
+use quorate_admin::backup::{check_bucket, download};
 use quorate_cli::context::{Context, Globals, Hooks, Purged};
-use quorate_operations::backup::{check_bucket, download};
 use quorate_workstation::{failover_proxy, logging, rlimit};
 
 /// glibc's malloc takes a fifth of a loaded master's time, and mimalloc keeps each thread's peak.

@@ -5,11 +5,11 @@ use std::io::{self, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
+use quorate_admin::AdminError;
+use quorate_admin::restore::SnapshotContents;
 use quorate_cli::context::{RestoreRequest, SnapshotSummary};
 use quorate_encryption::{EncryptionError, Keys};
 use quorate_master::{InitialMaster, MasterError, check_initial_masters};
-use quorate_operations::OperationsError;
-use quorate_operations::restore::SnapshotContents;
 use quorate_raftstore::{InitialMember, Options, RaftStoreError, SnapshotInfo};
 
 /// Why a snapshot file cannot be verified or restored.
@@ -18,7 +18,7 @@ pub enum SnapshotError {
     #[error("cannot open {0}: {1}")]
     Open(PathBuf, #[source] io::Error),
     #[error("{0}: {1}")]
-    Read(PathBuf, #[source] Box<OperationsError>),
+    Read(PathBuf, #[source] Box<AdminError>),
     #[error(transparent)]
     Store(#[from] RaftStoreError),
     #[error(transparent)]
@@ -97,7 +97,7 @@ async fn check(
 
 fn read(path: &Path, keys: Option<&Keys>) -> Result<SnapshotContents, SnapshotError> {
     let file = File::open(path).map_err(|error| SnapshotError::Open(path.to_owned(), error))?;
-    quorate_operations::restore::inspect(BufReader::with_capacity(1 << 20, file), keys)
+    quorate_admin::restore::inspect(BufReader::with_capacity(1 << 20, file), keys)
         .map_err(|error| SnapshotError::Read(path.to_owned(), Box::new(error)))
 }
 

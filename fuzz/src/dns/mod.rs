@@ -1,16 +1,16 @@
 //! Fuzz target for the agent's DNS query handling. This module stands in for its parent.
 
-#[path = "../../../crates/network/src/dns/query.rs"]
+#[path = "../../../crates/node/network/src/dns/query.rs"]
 mod query;
 #[allow(dead_code)]
-#[path = "../../../crates/network/src/dns/records.rs"]
+#[path = "../../../crates/node/network/src/dns/records.rs"]
 mod records;
 #[allow(dead_code)]
-#[path = "../../../crates/network/src/dns/swarm.rs"]
+#[path = "../../../crates/node/network/src/dns/swarm.rs"]
 mod swarm;
 mod upstream;
 #[allow(dead_code)]
-#[path = "../../../crates/network/src/dns/zone.rs"]
+#[path = "../../../crates/node/network/src/dns/zone.rs"]
 mod zone;
 
 /// Only building records needs this, and the target's zone is given.

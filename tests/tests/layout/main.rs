@@ -35,7 +35,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("quorate-raftstore", &["quorate-clock", "quorate-store", "quorate-pki", "quorate-proto"]),
     ("quorate-registry", &["quorate-encryption", "quorate-store", "quorate-objects"]),
     (
-        "quorate-operations",
+        "quorate-admin",
         &[
             "quorate-health",
             "quorate-clock",
@@ -77,7 +77,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "quorate-serve",
         &[
             "quorate-objects",
-            "quorate-operations",
+            "quorate-admin",
             "quorate-pki",
             "quorate-pod-streams",
             "quorate-proto",
@@ -111,7 +111,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         "quorate-dashboard",
         &[
             "quorate-objects",
-            "quorate-operations",
+            "quorate-admin",
             "quorate-proto",
             "quorate-registry",
             "quorate-serve",
@@ -127,7 +127,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-health",
             "quorate-monitor",
             "quorate-objects",
-            "quorate-operations",
+            "quorate-admin",
             "quorate-pki",
             "quorate-pod-streams",
             "quorate-proto",
@@ -148,7 +148,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-health",
             "quorate-monitor",
             "quorate-objects",
-            "quorate-operations",
+            "quorate-admin",
             "quorate-pki",
             "quorate-planner",
             "quorate-proto",
@@ -321,7 +321,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "quorate-installer",
             "quorate-master",
             "quorate-objects",
-            "quorate-operations",
+            "quorate-admin",
             "quorate-pki",
             "quorate-raftstore",
             "quorate-workstation",

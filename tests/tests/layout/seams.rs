@@ -21,7 +21,7 @@ const SIMULATED: &[&str] = &[
     "master/src",
     "monitor/src",
     "net-util/src",
-    "operations/src",
+    "admin/src",
     "pki/src",
     "raftstore/src",
     "registry/src",
@@ -49,8 +49,8 @@ const EXEMPT: &[&str] = &[
     "api/src/middleware/audit/sink.rs",
     "client/src/testing.rs",
     "master/src/raft_thread.rs",
-    "operations/src/backup/download.rs",
-    "operations/src/backup/s3.rs",
+    "admin/src/backup/download.rs",
+    "admin/src/backup/s3.rs",
     "raftstore/src/recovery/quorum_loss.rs",
 ];
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use quorate_operations::backup::Backups;
+use quorate_admin::backup::Backups;
 use quorate_proto::v1;
 use quorate_proto::v1::backups_server;
 use quorate_serve::error::{operations_status, status};

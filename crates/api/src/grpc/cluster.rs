@@ -5,8 +5,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use quorate_admin::Admin;
 use quorate_objects::kinds;
-use quorate_operations::Operations;
 use quorate_proto::v1;
 use quorate_proto::v1::cluster_client::ClusterClient;
 use quorate_proto::v1::cluster_server::Cluster;
@@ -42,7 +42,7 @@ pub(crate) struct ClusterService {
     pub auth: Arc<Auth>,
     pub cluster_id: String,
     pub version: String,
-    pub operations: Operations,
+    pub admin: Admin,
     /// See [`crate::ApiOptions::master_options`].
     pub master_options: Vec<String>,
     /// See [`crate::ApiOptions::join_options`].
@@ -208,7 +208,7 @@ impl Cluster for ClusterService {
         _: Request<v1::MembersRequest>,
     ) -> Result<Response<v1::MembersResponse>, Status> {
         let status = self.known_members()?;
-        let (members, survey) = (members(&status), self.operations.survey.as_ref());
+        let (members, survey) = (members(&status), self.admin.survey.as_ref());
         let idempotency_keys =
             survey.is_some_and(|survey| survey.all_honour_keys(&status.name, &members));
         Ok(Response::new(v1::MembersResponse { members, idempotency_keys }))
@@ -262,7 +262,7 @@ impl ClusterService {
     /// skips it.
     pub(crate) async fn remove(&self, id: MemberId) -> Result<(), Status> {
         self.store.member_remove(id).await.map_err(store_status)?;
-        if let Some(credentials) = &self.operations.credentials
+        if let Some(credentials) = &self.admin.credentials
             && id != self.store.status().id
             && let Err(error) = Box::pin(credentials.revoke_removed_masters()).await
         {
@@ -331,8 +331,8 @@ impl ClusterService {
         if s.disk_low && s.own_alarms().all(|kind| kind != AlarmKind::NoSpace) {
             response.alarms.push("DISK_LOW".to_owned());
         }
-        quorate_operations::report_store(s, &mut response);
-        self.operations.report(&mut response);
+        quorate_admin::report_store(s, &mut response);
+        self.admin.report(&mut response);
         response
     }
 

@@ -1,12 +1,12 @@
 //! gRPC service `quorate.v1.Credentials`. The handlers delegate to
-//! [`quorate_operations::credentials`].
+//! [`quorate_admin::credentials`].
 
 use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
-use quorate_operations::OperationsError;
-use quorate_operations::credentials::Credentials;
+use quorate_admin::AdminError;
+use quorate_admin::credentials::Credentials;
 use quorate_pki::Presented;
 use quorate_proto::v1;
 use quorate_serve::error::{bad_request, operations_status, status};
@@ -42,7 +42,7 @@ fn certificate<T>(request: &Request<T>) -> Result<Arc<Presented>, Status> {
 async fn respond<Q, R>(
     request: &Request<Q>,
     effect: Effect,
-    work: impl Future<Output = Result<R, OperationsError>>,
+    work: impl Future<Output = Result<R, AdminError>>,
 ) -> Result<Response<R>, Status> {
     let work = async { work.await.map_err(operations_status) };
     within(request.metadata(), effect, work).await.map(Response::new)

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use quorate_operations::OperationsError;
-use quorate_operations::encryption::Encryption;
+use quorate_admin::AdminError;
+use quorate_admin::encryption::Encryption;
 use quorate_proto::v1;
 use quorate_proto::v1::encryption_server;
 use quorate_serve::error::{operations_status, status};
@@ -29,7 +29,7 @@ impl EncryptionService {
 async fn step<T>(
     metadata: &MetadataMap,
     effect: Effect,
-    work: impl Future<Output = Result<T, OperationsError>>,
+    work: impl Future<Output = Result<T, AdminError>>,
 ) -> Result<T, Status> {
     let work = Box::pin(async { work.await.map_err(operations_status) });
     within_limit(metadata, STEP_TIMEOUT, effect, work).await

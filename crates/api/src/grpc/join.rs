@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Node;
+use quorate_admin::backup::Backups;
+use quorate_admin::credentials::Credentials;
 use quorate_dispatcher::claim::NodeClaim;
 use quorate_objects::kinds;
 use quorate_objects::names::dns1123_subdomain;
-use quorate_operations::backup::Backups;
-use quorate_operations::credentials::Credentials;
 use quorate_proto::v1;
 use quorate_proto::v1::join_request::Machine;
 use quorate_registry::{Consistency, Object, WriteOptions};
@@ -58,7 +58,7 @@ impl ClusterService {
             dns1123_subdomain(name)
                 .map_err(|rule| bad_request(format!("name: Invalid value: {name:?}: {rule}")))?;
         }
-        let credentials = self.operations.credentials.as_deref().ok_or_else(|| {
+        let credentials = self.admin.credentials.as_deref().ok_or_else(|| {
             unavailable("this master cannot issue certificates: it has no --tls-dir with a ca.key")
         })?;
         // A linearizable read, so that the member list below is current.
@@ -130,8 +130,8 @@ impl ClusterService {
 
     fn master_setup(&self, credentials: &Credentials) -> Result<v1::MasterSetup, Status> {
         let setup = credentials.master_setup().map_err(operations_status)?;
-        let encryption = self.operations.encryption.as_deref();
-        let backups = self.operations.backups.as_deref();
+        let encryption = self.admin.encryption.as_deref();
+        let backups = self.admin.backups.as_deref();
         Ok(v1::MasterSetup {
             authority_key: setup.authority_key,
             service_address: setup.service.map(|ip| ip.to_string()).unwrap_or_default(),

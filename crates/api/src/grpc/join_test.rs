@@ -1,7 +1,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
+use quorate_admin::Admin;
 use quorate_objects::bootstrap_token;
-use quorate_operations::Operations;
 use quorate_pki::Subject;
 use quorate_registry::{Registry, RegistryOptions};
 use quorate_serve::auth::Auth;
@@ -39,7 +39,7 @@ async fn without_roles() -> (ClusterService, Guard) {
         store,
         cluster_id: "blue".into(),
         version: String::new(),
-        operations: Operations { credentials: Some(credentials), ..Operations::default() },
+        admin: Admin { credentials: Some(credentials), ..Admin::default() },
         master_options: Vec::new(),
         join_options: Vec::new(),
     };
@@ -119,7 +119,7 @@ async fn node_token_cannot_join_master() {
 #[tokio::test]
 async fn join_without_ca_key_is_unavailable() {
     let (mut service, _stop) = service().await;
-    service.operations.credentials = None;
+    service.admin.credentials = None;
     let refused =
         service.handle_join(bearer(bootstrap_token::NODES), node("n1")).await.unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");

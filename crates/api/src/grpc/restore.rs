@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::{Stream, StreamExt as _};
-use quorate_operations::OperationsError;
-use quorate_operations::restore::{Restorer, Selection};
+use quorate_admin::AdminError;
+use quorate_admin::restore::{Restorer, Selection};
 use quorate_proto::v1;
 use quorate_proto::v1::restore_client::RestoreClient;
 use quorate_proto::v1::restore_server::Restore;
@@ -80,13 +80,10 @@ impl RestoreService {
         let dry_run = first.dry_run;
         let data = move |chunk: Result<v1::RestoreChunk, Status>| match chunk {
             Ok(chunk) if chunk.dry_run == dry_run => Ok(chunk.data),
-            Ok(_) => {
-                Err(OperationsError::Invalid("dry_run must be the same in every chunk".into()))
+            Ok(_) => Err(AdminError::Invalid("dry_run must be the same in every chunk".into())),
+            Err(error) => {
+                Err(AdminError::Invalid(format!("the snapshot upload failed: {}", error.message())))
             }
-            Err(error) => Err(OperationsError::Invalid(format!(
-                "the snapshot upload failed: {}",
-                error.message()
-            ))),
         };
         let upload = tokio_stream::once(Ok(first)).chain(rest).map(data).boxed();
         let restored = restorer.restore(upload, selection, dry_run).await;

@@ -10,8 +10,8 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::IntoResponse;
 use axum::routing::get;
 use axum::{Extension, Router};
+use quorate_admin::Admin;
 use quorate_metrics::{CONTENT_TYPE as FORMAT, Collect, Scrape};
-use quorate_operations::Operations;
 use quorate_registry::{Registry, has_leader};
 use quorate_serve::auth::User;
 use quorate_serve::concurrency::Metrics;
@@ -23,7 +23,7 @@ use crate::findings::FindingsService;
 pub(crate) struct Sources {
     pub store: SharedStore,
     pub requests: Arc<Metrics>,
-    pub operations: Operations,
+    pub admin: Admin,
     pub others: Vec<Arc<dyn Collect>>,
 }
 
@@ -51,7 +51,7 @@ async fn render(sources: &Sources) -> String {
     store(&mut scrape, &sources.store.status());
     sources.store.write_metrics(&mut scrape);
     requests(&mut scrape, &sources.requests);
-    sources.operations.write_metrics(&mut scrape);
+    sources.admin.write_metrics(&mut scrape);
     for other in &sources.others {
         other.write_metrics(&mut scrape);
     }

@@ -21,7 +21,7 @@ fn sources(store: SharedStore) -> Sources {
     Sources {
         store,
         requests: Arc::default(),
-        operations: Operations::default(),
+        admin: Admin::default(),
         others: vec![Arc::new(RequestMetrics::default()), Arc::new(Other)],
     }
 }
