@@ -163,6 +163,8 @@ async fn waiting_member_calls_the_others() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_keeps_standbys() {
     let cluster = start(1).await;
+    // Members show a membership before it is committed, and a snapshot holds only what is.
+    cluster.put(0, "k", "v").await.unwrap();
     let image = cluster.on(0, |store| async move {
         store.read_revision().await.unwrap();
         let (mut snapshot, mut image) = (store.snapshot().await.unwrap(), Vec::new());
