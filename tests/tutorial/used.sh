@@ -11,7 +11,7 @@ used=
 there() { on "$used" sh -ec "$1"; }
 
 remote() { # remote CALL [INPUT]
-    { cat crates/clients/setup/src/remote.sh && echo "{ PATH=/root/utilities:\$PATH; $1; exit; }" && cat "${2:-/dev/null}"; } | on "$used" bash -s
+    { cat crates/clients/workstation/src/setup/remote.sh && echo "{ PATH=/root/utilities:\$PATH; $1; exit; }" && cat "${2:-/dev/null}"; } | on "$used" bash -s
 }
 
 has_status() { prints "^$1\$" on "$used" dpkg-query --show --showformat '${db:Status-Status}' "$2"; } # has_status STATUS PACKAGE

@@ -7,7 +7,8 @@ use quorate_cli::commands::{AdminCommand, HealthCommand, WorkloadCommand};
 use quorate_cli::context::{Context, Hooks, Running};
 use quorate_cli::error::ServerOnly;
 use quorate_compose_engine::Compose;
-use quorate_setup::Setup;
+
+use crate::setup::Setup;
 
 /// Commands that run on any workstation.
 #[derive(Subcommand, Debug)]

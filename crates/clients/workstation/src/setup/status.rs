@@ -6,7 +6,7 @@ use quorate_cli::error::{CliError, Result};
 use serde::Deserialize;
 use tokio::time::{Instant, sleep};
 
-use crate::ssh::Ssh;
+use super::ssh::Ssh;
 
 const WAIT_TIMEOUT: Duration = Duration::from_secs(90);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

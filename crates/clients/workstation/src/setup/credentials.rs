@@ -9,8 +9,8 @@ use quorate_client::{ClusterFile, Contexts};
 use quorate_pki::{MASTERS, Tls, issuer_in};
 use serde_json::json;
 
-use crate::ssh::Ssh;
-use crate::status::Status;
+use super::ssh::Ssh;
+use super::status::Status;
 
 const DEFAULT_NAME: &str = "main";
 const KEY_COPY: &str = "pki/encryption.key";

@@ -1,6 +1,6 @@
 use super::*;
-use crate::machine::tests::machine;
-use crate::status::Master;
+use crate::setup::machine::tests::machine;
+use crate::setup::status::Master;
 
 const MASTER: &str = "cluster=a quorate-master=yes version=1.0.0 package=installed";
 

@@ -6,8 +6,8 @@ use quorate_cli::commands::release::is_older;
 use quorate_cli::error::{CliError, Result};
 use quorate_cli::output::table;
 
-use crate::machine::{Docker, Machine};
-use crate::status::Status;
+use super::machine::{Docker, Machine};
+use super::status::Status;
 
 const DEFAULT_MASTERS: usize = 3;
 /// The cluster version that has `upgrade apply`.

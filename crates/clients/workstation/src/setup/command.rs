@@ -15,13 +15,13 @@ use quorate_cli::output::progress::Progress;
 use quorate_client::Contexts;
 use quorate_objects::time;
 
-use crate::apply::Changes;
-use crate::machine::{Machine, Target};
-use crate::plan::{self, Action, Step, gather};
-use crate::release::{self, Release};
-use crate::ssh::{LOCK_TIMEOUT, Ssh};
-use crate::status::Status;
-use crate::{credentials, ports};
+use super::apply::Changes;
+use super::machine::{Machine, Target};
+use super::plan::{self, Action, Step, gather};
+use super::release::{self, Release};
+use super::ssh::{LOCK_TIMEOUT, Ssh};
+use super::status::Status;
+use super::{credentials, ports};
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -9,9 +9,9 @@ use quorate_cli::error::{CliError, Result};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use crate::plan::{Step, gather};
-use crate::ssh::Ssh;
-use crate::status::Status;
+use super::plan::{Step, gather};
+use super::ssh::Ssh;
+use super::status::Status;
 
 const CLIENT_PORT: u16 = 7001;
 const PEER_PORT: u16 = 7101;

@@ -13,12 +13,12 @@ use quorate_cli::output::progress::Progress;
 use quorate_cli::saved_cluster;
 use quorate_client::{Client, ClientOptions, Contexts, JoinToken};
 
-use crate::credentials;
-use crate::machine::Docker;
-use crate::plan::{Action, Step, gather};
-use crate::release::{Release, TRANSFER_TIMEOUT};
-use crate::ssh::Ssh;
-use crate::status::Status;
+use super::credentials;
+use super::machine::Docker;
+use super::plan::{Action, Step, gather};
+use super::release::{Release, TRANSFER_TIMEOUT};
+use super::ssh::Ssh;
+use super::status::Status;
 
 const PARALLEL_INSTALLS: usize = 8;
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(1800);
