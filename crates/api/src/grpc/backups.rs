@@ -5,8 +5,10 @@ use std::sync::Arc;
 use quorate_admin::backup::Backups;
 use quorate_proto::v1;
 use quorate_proto::v1::backups_server;
-use quorate_serve::error::{operations_status, status};
+use quorate_serve::error::status;
 use tonic::{Code, Request, Response, Status};
+
+use super::admin::admin_status;
 
 /// Both calls are limited by the timeouts of [`Backups`], which exceed those of ordinary requests.
 pub(crate) struct BackupsService {
@@ -28,7 +30,7 @@ impl backups_server::Backups for BackupsService {
     ) -> Result<Response<v1::ListBackupsResponse>, Status> {
         let backups = self.backups()?;
         let listed = backups.list(request.into_inner().include_uploaded).await;
-        listed.map(Response::new).map_err(operations_status)
+        listed.map(Response::new).map_err(admin_status)
     }
 
     async fn create(
@@ -36,6 +38,6 @@ impl backups_server::Backups for BackupsService {
         _: Request<v1::CreateBackupRequest>,
     ) -> Result<Response<v1::CreateBackupResponse>, Status> {
         let backups = self.backups()?;
-        backups.create_and_upload().await.map(Response::new).map_err(operations_status)
+        backups.create_and_upload().await.map(Response::new).map_err(admin_status)
     }
 }

@@ -9,10 +9,12 @@ use quorate_admin::AdminError;
 use quorate_admin::credentials::Credentials;
 use quorate_pki::Presented;
 use quorate_proto::v1;
-use quorate_serve::error::{bad_request, operations_status, status};
+use quorate_serve::error::{bad_request, status};
 use quorate_serve::limits::{Effect, within};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status};
+
+use super::admin::admin_status;
 
 pub(crate) struct CredentialsService {
     /// `None` if the cluster runs without TLS.
@@ -44,7 +46,7 @@ async fn respond<Q, R>(
     effect: Effect,
     work: impl Future<Output = Result<R, AdminError>>,
 ) -> Result<Response<R>, Status> {
-    let work = async { work.await.map_err(operations_status) };
+    let work = async { work.await.map_err(admin_status) };
     within(request.metadata(), effect, work).await.map(Response::new)
 }
 

@@ -7,10 +7,12 @@ use quorate_admin::AdminError;
 use quorate_admin::encryption::Encryption;
 use quorate_proto::v1;
 use quorate_proto::v1::encryption_server;
-use quorate_serve::error::{operations_status, status};
+use quorate_serve::error::status;
 use quorate_serve::limits::{Effect, within_limit};
 use tonic::metadata::MetadataMap;
 use tonic::{Code, Request, Response, Status};
+
+use super::admin::admin_status;
 
 /// Time limit of a step, which may rewrite every Secret or all of a master's files.
 const STEP_TIMEOUT: Duration = Duration::from_secs(1_800);
@@ -31,7 +33,7 @@ async fn step<T>(
     effect: Effect,
     work: impl Future<Output = Result<T, AdminError>>,
 ) -> Result<T, Status> {
-    let work = Box::pin(async { work.await.map_err(operations_status) });
+    let work = Box::pin(async { work.await.map_err(admin_status) });
     within_limit(metadata, STEP_TIMEOUT, effect, work).await
 }
 

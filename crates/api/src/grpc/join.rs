@@ -16,12 +16,13 @@ use quorate_registry::{Consistency, Object, WriteOptions};
 use quorate_serve::auth::call::require;
 use quorate_serve::auth::{Attributes, GROUP, User};
 use quorate_serve::error::store_status;
-use quorate_serve::error::{bad_request, operations_status, registry_status, status, unavailable};
+use quorate_serve::error::{bad_request, registry_status, status, unavailable};
 use quorate_serve::messages::is_ready;
 use quorate_store::{Member, Roster};
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
+use super::admin::admin_status;
 use super::cluster::{ClusterService, members};
 
 /// The default ClusterRoleBindings that authorize join tokens.
@@ -129,7 +130,7 @@ impl ClusterService {
     }
 
     fn master_setup(&self, credentials: &Credentials) -> Result<v1::MasterSetup, Status> {
-        let setup = credentials.master_setup().map_err(operations_status)?;
+        let setup = credentials.master_setup().map_err(admin_status)?;
         let encryption = self.admin.encryption.as_deref();
         let backups = self.admin.backups.as_deref();
         Ok(v1::MasterSetup {
@@ -180,7 +181,7 @@ impl ClusterService {
         let (name, request) = (new.name.as_str(), new.signing_request.as_str());
         if !new.previous_certificate.is_empty() {
             let reissue = credentials.reissue_node(name, &new.previous_certificate, request);
-            return Box::pin(reissue).await.map_err(operations_status);
+            return Box::pin(reissue).await.map_err(admin_status);
         }
         let node = match self.registry.get(&kinds::NODE, "", name, Consistency::Linearizable).await
         {
@@ -216,7 +217,7 @@ impl ClusterService {
             None => {}
         }
         let issue = Box::pin(credentials.issue_node(name, request, new.renews));
-        let certificate = issue.await.map_err(operations_status)?;
+        let certificate = issue.await.map_err(admin_status)?;
         if node.is_some() {
             let options = WriteOptions::default();
             let release = |node: &mut Node| NodeClaim::release(&mut node.metadata);
@@ -234,7 +235,7 @@ impl ClusterService {
         if NodeClaim::recorded(&node.meta, &self.cluster_id).is_some() {
             return Ok(false);
         }
-        credentials.is_unclaimed(node.name()).await.map_err(operations_status)
+        credentials.is_unclaimed(node.name()).await.map_err(admin_status)
     }
 }
 

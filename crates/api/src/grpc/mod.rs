@@ -1,6 +1,7 @@
 //! Quorate's own gRPC services (`quorate.v1`), and the authorization helpers they share. The
 //! `Nodes` service is in [`quorate_dispatcher`], because the REST API uses its sessions too.
 
+mod admin;
 pub(crate) mod apply;
 pub(crate) mod backups;
 pub(crate) mod cluster;

@@ -9,10 +9,11 @@ use quorate_admin::restore::{Restorer, Selection};
 use quorate_proto::v1;
 use quorate_proto::v1::restore_client::RestoreClient;
 use quorate_proto::v1::restore_server::Restore;
-use quorate_serve::error::{bad_request, operations_status, status};
+use quorate_serve::error::{bad_request, status};
 use quorate_serve::limits::{Effect, REQUEST_TIMEOUT, within_limit};
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use super::admin::admin_status;
 use super::leader::Leader;
 
 /// Time limit of a forwarded restore: the upload, a backup and the restore itself.
@@ -56,7 +57,7 @@ impl Restore for RestoreService {
             return restored.await.map(Response::new);
         }
         let selection = Selection::try_from(first.selection.unwrap_or_default());
-        let selection = selection.map_err(operations_status)?;
+        let selection = selection.map_err(admin_status)?;
         let rest = chunks.map(|message| match message? {
             v1::RestoreSelectedChunk { selection: None, chunk: Some(chunk) } => Ok(chunk),
             _ => Err(bad_request("every later message must have a chunk and no selection")),
@@ -87,7 +88,7 @@ impl RestoreService {
         };
         let upload = tokio_stream::once(Ok(first)).chain(rest).map(data).boxed();
         let restored = restorer.restore(upload, selection, dry_run).await;
-        restored.map(Response::new).map_err(operations_status)
+        restored.map(Response::new).map_err(admin_status)
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::HashMap;
 
-use quorate_admin::AdminError;
 use quorate_registry::{Code as RegistryCode, RegistryError};
 use quorate_store::StoreError;
 use tonic::{Code, Status};
@@ -36,21 +35,6 @@ pub fn registry_status(error: RegistryError) -> Status {
         tracing::error!(%error, "internal error");
     }
     Status::with_error_details(code, error.to_string(), details)
-}
-
-/// Converts a cluster operation error to a gRPC status.
-pub fn operations_status(error: AdminError) -> Status {
-    match error {
-        AdminError::Invalid(text) => bad_request(text),
-        AdminError::Precondition(text) => status(Code::FailedPrecondition, "Conflict", text),
-        AdminError::NotFound(text) => status(Code::NotFound, "NotFound", text),
-        AdminError::AlreadyExists(text) => status(Code::AlreadyExists, "AlreadyExists", text),
-        AdminError::Forbidden(text) => status(Code::PermissionDenied, "Forbidden", text),
-        AdminError::Unavailable(text) => unavailable(text),
-        AdminError::Failed(text) => internal(text),
-        AdminError::Store(error) => store_status(error),
-        AdminError::Registry(error) => registry_status(error),
-    }
 }
 
 /// Converts a store error to a gRPC status.

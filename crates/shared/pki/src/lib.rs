@@ -19,6 +19,7 @@ mod revocations;
 mod signing_request;
 mod site;
 mod tls;
+mod token_key;
 
 pub use bundle::{fingerprint, is_bundle, issuer_in, save_bundle, split_bundle};
 pub use ca::{
@@ -34,3 +35,4 @@ pub use revocations::Revocations;
 pub use signing_request::{KeyUsages, SigningRequest, is_certificate_chain};
 pub use site::{SiteCertificate, site_key, site_request};
 pub use tls::{MASTERS, Subject, Tls, is_key_pair};
+pub use token_key::token_key;

@@ -35,7 +35,6 @@ pub use self::files::renew_local;
 use self::files::{CA_KEY, Inventory, MASTER};
 use self::records::Records;
 pub use self::run::stored_revocations;
-pub use self::signing_key::new_signing_key_secret;
 use self::trust::TrustRecord;
 use crate::{AdminError, Result};
 

@@ -1,46 +1,19 @@
 //! The key that signs service account tokens. It is replaced along with the CA.
 
-use std::collections::BTreeMap;
-
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::kinds;
 use quorate_objects::service_account::{
-    KEY_FIELD, KEY_ID, KEY_NAMESPACE, KEY_SECRET, PREVIOUS_KEY_FIELD, key_id,
+    KEY_FIELD, KEY_ID, KEY_NAMESPACE, KEY_SECRET, PREVIOUS_KEY_FIELD, key_id, key_secret,
 };
+use quorate_pki::token_key;
 use quorate_registry::{Consistency, RegistryError, WriteOptions};
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 
 use super::{Credentials, failed};
 use crate::Result;
 
 /// What nodes are told of a key that has no ID.
 const FIRST_KEY_ID: &str = "initial";
-
-/// The Secret of a cluster's first signing key.
-///
-/// # Errors
-/// When the system has no randomness.
-pub fn new_signing_key_secret() -> Result<Secret> {
-    Ok(Secret {
-        metadata: ObjectMeta {
-            namespace: Some(KEY_NAMESPACE.to_owned()),
-            name: Some(KEY_SECRET.to_owned()),
-            ..ObjectMeta::default()
-        },
-        type_: Some("quorate.dev/service-account-key".to_owned()),
-        data: Some(BTreeMap::from([(KEY_FIELD.to_owned(), generate()?)])),
-        ..Secret::default()
-    })
-}
-
-fn generate() -> Result<ByteString> {
-    let key = EcdsaKeyPair::generate_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, &SystemRandom::new());
-    let key = key.map_err(|_| failed("failed to generate a signing key"))?;
-    Ok(ByteString(key.as_ref().to_vec()))
-}
 
 impl Credentials {
     pub(super) fn signing_key_id(&self) -> String {
@@ -51,7 +24,7 @@ impl Credentials {
     /// Signs with a new key of this ID from now on, unless that is the current key's. The replaced
     /// key still verifies tokens.
     pub(super) async fn rotate_signing_key(&self, id: &str) -> Result<()> {
-        let key = generate()?;
+        let key = ByteString(token_key().map_err(failed)?);
         self.change_signing_key(|secret| {
             if key_id(&secret.metadata) == Some(id) {
                 return false;
@@ -85,7 +58,7 @@ impl Credentials {
         let (registry, kind) = (&self.registry, &kinds::SECRET);
         registry.sync_cache(Consistency::Linearizable).await?;
         if registry.cache().get(kind, KEY_NAMESPACE, KEY_SECRET).is_none() {
-            let first = new_signing_key_secret()?;
+            let first = key_secret(token_key().map_err(failed)?);
             match Box::pin(registry.create_typed(&first, &options)).await {
                 Ok(_) | Err(RegistryError::AlreadyExists { .. }) => {}
                 Err(error) => return Err(error.into()),

@@ -9,12 +9,12 @@ use jsonwebtoken::{Algorithm, EncodingKey, Header, Validation};
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use k8s_openapi::jiff::Timestamp;
 use parking_lot::Mutex;
-use quorate_admin::credentials::new_signing_key_secret;
 use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::kinds;
 use quorate_objects::service_account::{
-    KEY_FIELD, KEY_NAMESPACE, KEY_SECRET, PREVIOUS_KEY_FIELD, TOKEN_TTL_SECONDS,
+    KEY_FIELD, KEY_NAMESPACE, KEY_SECRET, PREVIOUS_KEY_FIELD, TOKEN_TTL_SECONDS, key_secret,
 };
+use quorate_pki::token_key;
 use quorate_registry::{DEFAULT_SERVICE_ACCOUNT, Object, Registry, RegistryError, WriteOptions};
 use ring::rand::{SecureRandom as _, SystemRandom};
 use serde::{Deserialize, Serialize};
@@ -481,8 +481,7 @@ impl Tokens {
         if let Some(keys) = self.stored_keys()? {
             return Ok(keys);
         }
-        let secret =
-            new_signing_key_secret().map_err(|error| TokenError::Key(error.to_string()))?;
+        let secret = key_secret(token_key().map_err(|error| TokenError::Key(error.into()))?);
         // The signing key is never sent to a webhook.
         let options = WriteOptions { skip_plugins: true, ..WriteOptions::default() };
         match self.registry.create_typed(&secret, &options).await {

@@ -94,7 +94,7 @@ async fn automatic_token_is_extended_until_pod_deletion() {
 #[tokio::test]
 async fn previous_key_verifies_tokens_until_removed() {
     let registry = Box::pin(registry_with_account()).await;
-    let [first, second] = [(); 2].map(|()| new_signing_key_secret().unwrap());
+    let [first, second] = [(); 2].map(|()| key_secret(token_key().unwrap()));
     registry.create_typed(&first, &WriteOptions::default()).await.unwrap();
     let [first, second] = [first, second].map(|secret| secret.data.unwrap()[KEY_FIELD].clone());
     let tokens = Tokens::new(registry.clone());

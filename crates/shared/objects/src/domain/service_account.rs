@@ -2,9 +2,10 @@
 
 use std::sync::LazyLock;
 
+use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::{
     ConfigMapProjection, DownwardAPIProjection, DownwardAPIVolumeFile, KeyToPath,
-    ObjectFieldSelector, ProjectedVolumeSource, ServiceAccountTokenProjection, Volume,
+    ObjectFieldSelector, ProjectedVolumeSource, Secret, ServiceAccountTokenProjection, Volume,
     VolumeProjection,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -83,6 +84,21 @@ pub fn is_token_volume(volume: &Volume) -> bool {
 #[must_use]
 pub fn is_mount_path(path: &str) -> bool {
     path.trim_end_matches('/') == MOUNT_PATH
+}
+
+/// [`KEY_SECRET`] with a cluster's first signing key.
+#[must_use]
+pub fn key_secret(key: Vec<u8>) -> Secret {
+    Secret {
+        metadata: ObjectMeta {
+            namespace: Some(KEY_NAMESPACE.to_owned()),
+            name: Some(KEY_SECRET.to_owned()),
+            ..ObjectMeta::default()
+        },
+        type_: Some("quorate.dev/service-account-key".to_owned()),
+        data: Some([(KEY_FIELD.to_owned(), ByteString(key))].into()),
+        ..Secret::default()
+    }
 }
 
 /// The value of [`KEY_ID`].
