@@ -13,7 +13,7 @@ mod custom_resources;
 mod disruption;
 mod endpoints;
 mod flow_schemas;
-mod framework;
+pub mod framework;
 mod garbage_collector;
 mod https_redirects;
 mod load_balancer;
@@ -31,13 +31,13 @@ pub use endpoints::SERVICE_NAME;
 pub use framework::error::LeaderError;
 pub use framework::metrics::ControllerMetrics;
 pub use load_balancer::api_address::ApiAddressHealth;
-pub use manager::{ControllerManager, LeaderOptions, Pause, PauseGuard, lead};
+pub use manager::{CompatHooks, ControllerManager, LeaderOptions, Pause, PauseGuard, lead};
 pub use nodes::forecast::{Finding, FindingKind, Forecast, ForecastOptions, Forecaster, Voter};
 pub use rebalance::RebalanceOptions;
 
-#[cfg(test)]
+#[cfg(any(test, feature = "testing"))]
 #[allow(clippy::unwrap_used)]
-mod fake;
+pub mod fake;
 #[cfg(test)]
 #[allow(clippy::unwrap_used)]
 mod interleave_test;

@@ -227,6 +227,7 @@ pub(crate) fn leader_options(
         scheduler,
         rebalance,
         api,
+        compat: Some(quorate_compat::HOOKS),
         ..LeaderOptions::default()
     }
 }

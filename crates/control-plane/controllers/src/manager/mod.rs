@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument as _;
 
-pub use self::options::LeaderOptions;
+pub use self::options::{CompatHooks, LeaderOptions};
 pub use self::pause::{Pause, PauseGuard};
 use crate::acme::{AcmeAccount, AcmeCertificates};
 use crate::api_access::{ApiService, RootCa};
@@ -39,7 +39,7 @@ use crate::endpoints::Endpoints;
 use crate::flow_schemas::FlowSchemas;
 use crate::framework::context::Context;
 use crate::framework::controller::{self, Controller};
-use crate::framework::error::LeaderError;
+use crate::framework::error::{ControllerError, LeaderError};
 use crate::framework::queue::WorkQueue;
 use crate::garbage_collector::GarbageCollector;
 use crate::https_redirects::HttpsRedirects;
@@ -60,6 +60,8 @@ use crate::workloads::job::Jobs;
 use crate::workloads::replica_set::Replicas;
 use crate::workloads::stateful_set::StatefulSets;
 
+/// The source of the Events of migrations and adapters.
+const COMPAT_COMPONENT: &str = "compat-controller";
 /// Delay before retrying a failed startup or an interrupted watch.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Interval at which an error is logged while the controllers have not yet stopped.
@@ -139,7 +141,7 @@ impl ControllerManager {
         let inner = cancel.clone();
         // The supervisor task. `ControllerManager::ended` returns its result.
         let supervisor = tokio::spawn(async move {
-            if !prepare(&registry, term, is_restart, &inner).await {
+            if !prepare(&registry, term, is_restart, options.compat, &inner).await {
                 return Ok(());
             }
             let mut tasks = Tasks::default();
@@ -206,14 +208,16 @@ impl Drop for ControllerManager {
     }
 }
 
-/// Waits until the cache reflects all writes of earlier managers, and creates the system objects and
-/// roles. Returns false if cancelled or fenced.
+/// Waits until the cache reflects all writes of earlier managers, creates the system objects and
+/// roles, and migrates stored objects. Returns false if cancelled or fenced.
 async fn prepare(
     registry: &Registry,
     term: Term,
     is_restart: bool,
+    compat: Option<CompatHooks>,
     cancel: &CancellationToken,
 ) -> bool {
+    let context = Context::new(registry.clone(), term, COMPAT_COMPONENT);
     loop {
         let attempt = async {
             if is_restart {
@@ -223,15 +227,19 @@ async fn prepare(
             let kind = &quorate_objects::kinds::NAMESPACE;
             registry.list(kind, None, &everything, Consistency::Linearizable).await?;
             registry.ensure_system_objects(Some(term)).await?;
-            registry.ensure_system_roles(Some(term)).await
+            registry.ensure_system_roles(Some(term)).await?;
+            if let Some(compat) = compat {
+                (compat.migrate)(&context).await?;
+            }
+            context.caught_up().await
         };
-        let result: Result<(), RegistryError> = tokio::select! {
+        let result: Result<(), ControllerError> = tokio::select! {
             () = cancel.cancelled() => return false,
             result = attempt => result,
         };
         match result {
             Ok(()) => return true,
-            Err(error @ RegistryError::Fenced(_)) => {
+            Err(error @ ControllerError::Fenced(_)) => {
                 tracing::info!(term, %error, "leadership lost before controllers started");
                 return false;
             }
@@ -310,6 +318,10 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("namespace-controller", &|c| Arc::new(Namespaces::new(c)));
     add("custom-resource-controller", &|c| Arc::new(CustomResources::new(c)));
     add("garbage-collector", &|c| Arc::new(GarbageCollector::new(c)));
+    if let Some(compat) = options.compat {
+        let context = context(COMPAT_COMPONENT);
+        all.extend((compat.adapters)(&context).into_iter().map(|one| (one, Arc::clone(&context))));
+    }
     all
 }
 

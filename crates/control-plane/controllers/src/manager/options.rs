@@ -3,17 +3,32 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use quorate_metrics::Collect;
 use quorate_objects::net::Ipv4Net;
 use quorate_scheduler::SchedulerOptions;
 
 use super::pause::Pause;
 use crate::api_access::ApiAccess;
+use crate::framework::context::Context;
+use crate::framework::controller::Controller;
+use crate::framework::error::ControllerError;
 use crate::framework::metrics::ControllerMetrics;
 use crate::load_balancer::api_address::ApiAddressHealth;
 use crate::nodes::forecast::ForecastOptions;
 use crate::operations::OperationOptions;
 use crate::rebalance::RebalanceOptions;
+
+/// The entry points of the crate `compat`, which builds on this one.
+#[derive(Clone, Copy, Debug)]
+pub struct CompatHooks {
+    /// Converts stored objects. Runs before every start of the controllers, until it succeeds.
+    pub migrate: fn(&Context) -> BoxFuture<'_, Result<(), ControllerError>>,
+    /// Builds controllers that run among the others.
+    pub adapters: fn(&Arc<Context>) -> Controllers,
+}
+
+type Controllers = Vec<Arc<dyn Controller>>;
 
 /// Options of the controller manager and the scheduler; the same on all masters.
 #[derive(Clone, Debug)]
@@ -46,6 +61,7 @@ pub struct LeaderOptions {
     /// Lets a restore stop the controllers and the scheduler that [`crate::lead`] runs.
     pub pause: Pause,
     pub operations: OperationOptions,
+    pub compat: Option<CompatHooks>,
     /// The work queue metrics.
     pub metrics: ControllerMetrics,
 }
@@ -86,6 +102,7 @@ impl Default for LeaderOptions {
             api_address: None,
             scheduler: SchedulerOptions::default(),
             operations: OperationOptions::default(),
+            compat: None,
             pause: Pause::default(),
             metrics: ControllerMetrics::default(),
         }

@@ -1,0 +1,20 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
+#![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
+
+mod cluster;
+mod volumes;
+
+use quorate_controllers::CompatHooks;
+
+/// What the controller manager runs for the sake of earlier releases.
+pub const HOOKS: CompatHooks = CompatHooks {
+    migrate: |context| {
+        Box::pin(async move {
+            cluster::migrate(context).await?;
+            context.caught_up().await?;
+            volumes::migrate(context).await
+        })
+    },
+    adapters: |context| [cluster::adapters(context), volumes::adapters(context)].concat(),
+};
