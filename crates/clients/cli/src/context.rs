@@ -293,11 +293,11 @@ impl Context {
         Ok(file)
     }
 
-    /// After an error that names all masters of a context, says that it may be stale.
+    /// If no master of a context has answered, says that the context may be stale.
     pub(crate) fn explain_unreachable(&self, error: &CliError) {
-        if let (CliError::Local(message), Some(file)) = (error, self.file.get())
+        if let (CliError::Unanswered(error), Some(file)) = (error, self.file.get())
             && let Some(name) = context_name(file)
-            && file.masters.iter().all(|it| message.contains(it.url.trim_start_matches("https://")))
+            && !error.tried.is_empty()
         {
             let remedy = renewal(name);
             eprintln!(

@@ -8,24 +8,26 @@ use quorate_pki::Refusal;
 /// Why a command failed. Its text is what goes to standard error.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
-    /// Found out on this side.
+    /// A failure that no caller tells apart from others.
     #[error("error: {0}")]
     Local(String),
+    /// No master completed a call, or the outcome of a write is unknown. It may succeed later.
+    #[error("error: {0}")]
+    Unanswered(Box<ClientError>),
     /// A master's refusal.
     #[error("Error from server ({reason}): {message}")]
     Server {
         /// `NotFound`, `AlreadyExists`, …
         reason: String,
-        /// The master's words.
         message: String,
     },
-    /// A complete message.
+    /// A message that needs no prefix.
     #[error("{0}")]
     Plain(String),
-    /// Everything has been said already.
+    /// The command has printed its failure already.
     #[error("")]
     Reported,
-    /// Whoever read standard output has gone; not an error.
+    /// The reader of standard output has exited. The exit code is 0.
     #[error("")]
     BrokenPipe,
 }
@@ -45,7 +47,7 @@ pub struct ServerOnly;
 pub type Result<T, E = CliError> = std::result::Result<T, E>;
 
 impl CliError {
-    /// A mistake that needs no master to be found.
+    /// A [`Self::Local`] error.
     pub fn local(message: impl Into<String>) -> Self {
         Self::Local(message.into())
     }
@@ -55,6 +57,7 @@ impl CliError {
     pub fn message(&self) -> String {
         match self {
             Self::Local(message) | Self::Server { message, .. } => message.clone(),
+            Self::Unanswered(error) => error.message.clone(),
             other => other.to_string(),
         }
     }
@@ -102,9 +105,8 @@ impl From<serde_json::Error> for CliError {
 
 impl From<ClientError> for CliError {
     fn from(error: ClientError) -> Self {
-        // Nobody answered, or nobody knows: the client's message tells the whole story.
         if !error.tried.is_empty() || error.outcome_unknown() {
-            return Self::Local(error.message);
+            return Self::Unanswered(Box::new(error));
         }
         if error.is_invalid() && error.message.contains(" is invalid: ") {
             return Self::Plain(format!("The {}", error.message));

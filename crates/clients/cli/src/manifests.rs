@@ -268,9 +268,9 @@ impl Item {
             CliError::Server { reason, message } => {
                 eprintln!("Error from server ({reason}): {origin}: {message}");
             }
-            CliError::Local(message) => eprintln!("error: {origin}: {message}"),
             CliError::Plain(message) => eprintln!("{origin}: {message}"),
             CliError::Reported => {}
+            other => eprintln!("error: {origin}: {}", other.message()),
         }
         Ok(())
     }

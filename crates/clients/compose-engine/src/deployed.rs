@@ -272,7 +272,7 @@ impl Deployed {
 async fn retry<T, F: Future<Output = Result<T>>>(call: impl Fn() -> F) -> Result<T> {
     for _ in 1..MAX_ATTEMPTS {
         match Box::pin(call()).await {
-            Err(CliError::Local(_)) => sleep(POLL_INTERVAL).await,
+            Err(CliError::Unanswered(_)) => sleep(POLL_INTERVAL).await,
             result => return result,
         }
     }

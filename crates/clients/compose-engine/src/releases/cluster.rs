@@ -23,7 +23,8 @@ const TEMPORARY_REASONS: [&str; 5] =
 
 fn classify(error: impl Into<CliError>) -> Error {
     let error: CliError = error.into();
-    if matches!(error, CliError::Local(_)) || TEMPORARY_REASONS.iter().any(|one| error.is(one)) {
+    if matches!(error, CliError::Unanswered(_)) || TEMPORARY_REASONS.iter().any(|one| error.is(one))
+    {
         Error::Temporary(error.message())
     } else {
         Error::Refused(error.message())

@@ -137,8 +137,9 @@ impl Setup {
             Box::pin(changes.finish(context, version)).await
         };
         Box::pin(applied).await.map_err(|error| match error {
-            CliError::Local(why) => CliError::Local(format!(
-                "{why}\nRemove the cause, and run the same command to continue."
+            CliError::Local(_) | CliError::Unanswered(_) => CliError::local(format!(
+                "{}\nRemove the cause, and run the same command to continue.",
+                error.message()
             )),
             other => other,
         })

@@ -81,7 +81,7 @@ impl Claim<'_> {
                 Ok(claim) if is_done(&claim) => return Ok(claim),
                 Ok(claim) => progress.waiting(activity(&record(&claim)?)),
                 // The work goes on while the masters are unreachable.
-                Err(CliError::Local(why)) => progress.waiting(&why),
+                Err(CliError::Unanswered(why)) => progress.waiting(&why.message),
                 Err(error) => return Err(error),
             }
             if start.elapsed() >= timeout {
