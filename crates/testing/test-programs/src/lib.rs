@@ -1,0 +1,3 @@
+// Included for rustdoc only, so that editing it triggers no rebuild.
+#![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
+#![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
