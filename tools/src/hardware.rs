@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use quorate_chaos::disk::{Disk, DiskFault, NameDurability};
+use quorate_test_programs::pinned;
 use quorate_testkit::Certificates;
 use quorate_testkit::etcd::EtcdCluster;
 use quorate_testkit::links::{Links, Rule};
@@ -64,7 +65,9 @@ impl Hardware {
     /// When etcd is not installed, or a disk cannot be mounted.
     pub fn start_etcd(&mut self, certificates: Certificates) -> Result<EtcdCluster> {
         let links = self.is_simulated();
-        let etcd = EtcdCluster::recent_with_tls(certificates, links, |dir| self.add_disk(dir))?;
+        let etcd = EtcdCluster::with_tls(pinned::recent_etcd()?, certificates, links, |dir| {
+            self.add_disk(dir)
+        })?;
         delay(etcd.links(), &etcd.names());
         Ok(etcd)
     }

@@ -9,7 +9,6 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use quorate_client::{Client, ClientOptions, PatchOptions, PatchType, WriteOptions};
 use quorate_objects::Typed;
 use quorate_testkit::wait_for;
-use quorate_testkit::writer::config_map;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -57,7 +56,8 @@ impl ClientProbe {
 
     async fn spawn(&mut self, client: Client, clock: Clock) -> Result<Acknowledged> {
         let name = format!("failover-{}", self.tasks.len());
-        let map = config_map(&name, "failover", "");
+        let metadata = json!({"name": name, "namespace": "default"});
+        let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"value": ""}});
         wait_for("a writer's ConfigMap", WAIT_TIMEOUT, async || {
             let error = client.create(&map, &WriteOptions::default()).await.err();
             ensure!(error.as_ref().is_none_or(|error| error.is_already_exists()), "{error:?}");

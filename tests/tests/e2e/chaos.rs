@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use quorate_testkit::etcdctl::etcdctl;
+use quorate_test_programs::etcdctl::etcdctl;
 use quorate_testkit::process::{self, Output};
 use quorate_testkit::{Options, TestCluster};
 use serde_json::Value;

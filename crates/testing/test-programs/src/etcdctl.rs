@@ -3,8 +3,7 @@
 use std::ffi::OsStr;
 
 use anyhow::{Context, Result};
-
-use crate::process::{Output, run};
+use quorate_testkit::process::{Output, run};
 
 /// Replaces etcdctl's default timeouts, which a busy machine exceeds. Its 2 s dial timeout also
 /// covers logging in, and password checks are slow on purpose.

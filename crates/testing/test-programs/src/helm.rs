@@ -4,10 +4,10 @@ use std::ffi::OsStr;
 use std::path::PathBuf;
 
 use anyhow::Result;
+use quorate_testkit::TestCluster;
+use quorate_testkit::process::{Output, run};
 
-use crate::cluster::TestCluster;
-use crate::external::pinned;
-use crate::process::{Output, run};
+use crate::pinned;
 
 /// Helm, talking to one cluster.
 #[derive(Clone, Debug)]

@@ -7,12 +7,12 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use quorate_testkit::TestCluster;
+use quorate_testkit::wait_for;
 use tokio::process::{Child, Command};
 
-use crate::cluster::TestCluster;
-use crate::external::kubectl::Kubectl;
-use crate::external::pinned;
-use crate::wait::wait_for;
+use crate::kubectl::Kubectl;
+use crate::pinned;
 
 /// Where it keeps its state: `/registry` is the cluster's own.
 const PREFIX: &str = "/kubernetes";

@@ -5,12 +5,12 @@ use std::process::Stdio;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use quorate_testkit::TestCluster;
+use quorate_testkit::process::Output;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, Command};
 
-use crate::cluster::TestCluster;
-use crate::external::pinned;
-use crate::process::Output;
+use crate::pinned;
 
 /// Timeout of one command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);

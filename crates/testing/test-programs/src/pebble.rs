@@ -7,13 +7,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use quorate_testkit::Certificates;
+use quorate_testkit::host::Host;
+use quorate_testkit::process::run;
+use quorate_testkit::wait_for;
 use serde_json::json;
 
-use super::certificates::Certificates;
-use super::daemon::Daemon;
-use crate::host::Host;
-use crate::process::run;
-use crate::wait::wait_for;
+use crate::daemon::Daemon;
 
 const ACME_PORT: u16 = 14000;
 const MANAGEMENT_PORT: u16 = 15000;

@@ -4,7 +4,7 @@ use std::path::{PathBuf, absolute};
 
 use anyhow::{Context as _, Result, bail, ensure};
 
-const VERSIONS: &str = include_str!("../../../../../tools/install/versions");
+const VERSIONS: &str = include_str!("../../../../tools/install/versions");
 
 /// The fields that follow `name` in the list.
 fn row(name: &str) -> Vec<&'static str> {
@@ -31,8 +31,13 @@ pub fn program(name: &str) -> Result<PathBuf> {
     cached("get.sh", name, &format!("quorate-{source}/{prefix}/{program}"))
 }
 
+/// The etcd 3.5 or later that `tools/install/debian.sh etcd` has installed, or that QUORATE_ETCD names.
+pub fn recent_etcd() -> Result<PathBuf> {
+    cached("debian.sh", "etcd", "quorate-debian/etcd")
+}
+
 /// What `script name` has installed at `path` below `~/.cache`, or the program in `QUORATE_NAME`.
-pub(super) fn cached(script: &str, name: &str, path: &str) -> Result<PathBuf> {
+fn cached(script: &str, name: &str, path: &str) -> Result<PathBuf> {
     let variable = format!("QUORATE_{}", name.to_uppercase().replace('-', "_"));
     let program = match std::env::var_os(variable) {
         Some(path) => absolute(path)?,

@@ -4,12 +4,12 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_testkit::docker::Daemon;
+use quorate_testkit::process::run;
 
-use crate::docker::Daemon;
-use crate::external::pinned;
-use crate::process::run;
+use crate::pinned;
 
-const MANIFEST: &str = include_str!("../../../../../deploy/addons/traefik.yaml");
+const MANIFEST: &str = include_str!("../../../../deploy/addons/traefik.yaml");
 /// How the manifest names the official image, up to its version.
 const OFFICIAL_IMAGE: &str = "image: traefik:v";
 const TEST_REPOSITORY: &str = "quorate-test-traefik";

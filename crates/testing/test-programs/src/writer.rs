@@ -108,7 +108,7 @@ impl Writers {
             None => bail!("refused: {:?}", self.journal().refused.last_key_value()),
         };
         let (delay, _) =
-            crate::wait_for("acknowledged write", Duration::from_secs(60), look).await?;
+            quorate_testkit::wait_for("acknowledged write", Duration::from_secs(60), look).await?;
         Ok(delay)
     }
 

@@ -16,22 +16,13 @@ use quorate_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
 use tonic::transport::{Channel, Endpoint};
 
+use crate::certificates::Certificates;
 use crate::cluster::WAIT_TIMEOUT;
-use crate::external::certificates::Certificates;
-use crate::external::pinned;
 use crate::net::links::{Destination, Links};
 use crate::net::ports::{PROXY_PORT_OFFSET, PortBase};
 use crate::wait::wait_for;
 
 type Processes = Arc<Mutex<BTreeMap<String, Child>>>;
-
-/// The etcd 3.5 or later that `tools/install/debian.sh etcd` has installed, or that QUORATE_ETCD names.
-///
-/// # Errors
-/// When there is none.
-pub fn recent_program() -> Result<PathBuf> {
-    pinned::cached("debian.sh", "etcd", "quorate-debian/etcd")
-}
 
 /// A cluster of etcd with its own settings, but for the size of its store. Dropping it kills it and
 /// removes its data.
@@ -63,17 +54,18 @@ impl EtcdCluster {
         Self::of("etcd".into(), 1, false, None, |_| Ok(()))
     }
 
-    /// Starts three members of [`recent_program`], with mTLS on the client and peer ports. `prepare` is
+    /// Starts three members of `program`, with mTLS on the client and peer ports. `prepare` is
     /// first called with the data directory of each.
     ///
     /// # Errors
     /// As [`Self::start`].
-    pub fn recent_with_tls(
+    pub fn with_tls(
+        program: PathBuf,
         certificates: Certificates,
         links: bool,
         prepare: impl FnMut(&Path) -> Result<()>,
     ) -> Result<Self> {
-        Self::of(recent_program()?, 3, links, Some(certificates), prepare)
+        Self::of(program, 3, links, Some(certificates), prepare)
     }
 
     fn of(

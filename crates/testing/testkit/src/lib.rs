@@ -2,9 +2,10 @@
 #![cfg_attr(doc, doc = include_str!("../OVERVIEW.md"))]
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
+mod certificates;
 pub mod cluster;
 pub mod docker;
-mod external;
+pub mod etcd;
 pub mod host;
 pub mod image;
 pub mod load;
@@ -12,15 +13,8 @@ pub mod machines;
 pub mod net;
 pub mod process;
 pub mod wait;
-pub mod writer;
 
+pub use certificates::Certificates;
 pub use cluster::{Options, TestCluster, installed, membership};
-pub use external::certificates::Certificates;
-pub use external::daemon::Daemon;
-pub use external::helm::Helm;
-pub use external::kube_apiserver::KubeApiserver;
-pub use external::kubectl::Kubectl;
-pub use external::pebble::Pebble;
-pub use external::{etcd, etcdctl, helm, kube_apiserver, kubectl, pinned, traefik};
 pub use net::{http, links, ports};
 pub use wait::wait_for;

@@ -8,9 +8,10 @@ use std::time::Duration;
 use crate::cases;
 use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
+use quorate_test_programs::{Kubectl, etcdctl};
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::{self, Output, has};
-use quorate_testkit::{Kubectl, TestCluster, etcdctl, wait_for};
+use quorate_testkit::{TestCluster, wait_for};
 use serde_json::json;
 
 pub(super) fn cases() -> Vec<Case> {

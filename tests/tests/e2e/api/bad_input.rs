@@ -9,8 +9,8 @@ use crate::cases;
 use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use quorate_client::WriteOptions;
+use quorate_test_programs::writer::config_map;
 use quorate_testkit::ports::PortBase;
-use quorate_testkit::writer::config_map;
 use quorate_testkit::{TestCluster, process};
 
 pub(super) fn cases() -> Vec<Case> {

@@ -16,9 +16,10 @@ use kube::config::{KubeConfigOptions, Kubeconfig};
 use kube::runtime::controller::{Action, Config as ControllerConfig};
 use kube::runtime::{Controller, WatchStreamExt as _, reflector, watcher};
 use kube::{Api, Client, ResourceExt as _};
+use quorate_test_programs::{Helm, Kubectl};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
 use quorate_testkit::process::has;
-use quorate_testkit::{Helm, Kubectl, TestCluster, wait_for};
+use quorate_testkit::{TestCluster, wait_for};
 use serde_json::{Value, json};
 
 pub(super) fn cases() -> Vec<Case> {

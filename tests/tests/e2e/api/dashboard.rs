@@ -8,9 +8,9 @@ use std::sync::Arc;
 use crate::cases;
 use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
+use quorate_test_programs::pinned;
 use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
-use quorate_testkit::pinned;
 use tokio::process::Command;
 
 /// The exit code of pytest when it has selected no test.

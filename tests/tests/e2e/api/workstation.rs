@@ -9,8 +9,9 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use quorate_client::{Client, ClientOptions, ClusterFile, Config};
 use quorate_objects::kinds;
+use quorate_test_programs::Kubectl;
 use quorate_testkit::process::has;
-use quorate_testkit::{Kubectl, Options, TestCluster};
+use quorate_testkit::{Options, TestCluster};
 use serde_json::Value;
 
 #[tokio::test(flavor = "multi_thread")]

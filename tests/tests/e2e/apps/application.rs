@@ -7,8 +7,9 @@ use std::time::Duration;
 use crate::cases;
 use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
+use quorate_test_programs::Kubectl;
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2, build_web_image};
-use quorate_testkit::{Kubectl, TestCluster, wait_for};
+use quorate_testkit::{TestCluster, wait_for};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 pub(super) fn cases() -> Vec<Case> {

@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
+use quorate_test_programs::writer::{self, Writers};
 use quorate_testkit::docker::Container;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::has;
-use quorate_testkit::writer::{self, Writers};
 use quorate_testkit::{Options, TestCluster};
 use serde_json::Value;
 

@@ -9,7 +9,7 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_testkit::pinned;
+use quorate_test_programs::pinned;
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::process::{self, has};
 use quorate_testkit::{Options, TestCluster, http};

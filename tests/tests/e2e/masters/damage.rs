@@ -8,9 +8,9 @@ use crate::suite::Case;
 use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::ConfigMap;
 use quorate_client::WriteOptions;
+use quorate_test_programs::writer::config_map;
 use quorate_testkit::TestCluster;
 use quorate_testkit::process::has;
-use quorate_testkit::writer::config_map;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

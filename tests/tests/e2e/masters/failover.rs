@@ -11,9 +11,9 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use nix::sys::signal::Signal;
 use quorate_client::{Client, ClientOptions, Event, WatchOptions, WriteOptions};
 use quorate_objects::Typed;
+use quorate_test_programs::writer::{self, Journal, Writers, config_map};
 use quorate_testkit::docker::Container;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
-use quorate_testkit::writer::{self, Journal, Writers, config_map};
 use quorate_testkit::{TestCluster, wait_for};
 
 use super::in_cluster::pods_leave_a_frozen_master;

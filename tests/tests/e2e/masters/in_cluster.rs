@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
+use quorate_test_programs::Kubectl;
+use quorate_testkit::TestCluster;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::has;
-use quorate_testkit::{Kubectl, TestCluster};
 use serde_json::json;
 
 /// Names, and whether the pod uses the host's network.

@@ -10,7 +10,7 @@ use crate::cases;
 use crate::suite::Case;
 use anyhow::{Context, Result, ensure};
 use quorate_client::{Client, ClientOptions};
-use quorate_testkit::etcdctl::etcdctl;
+use quorate_test_programs::etcdctl::etcdctl;
 use quorate_testkit::ports::PortBase;
 use quorate_testkit::process::Output;
 use quorate_testkit::{TestCluster, wait_for};

@@ -5,9 +5,10 @@ use std::sync::Arc;
 use crate::cases;
 use crate::suite::Case;
 use anyhow::{Result, ensure};
+use quorate_test_programs::Kubectl;
+use quorate_testkit::TestCluster;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::process::has;
-use quorate_testkit::{Kubectl, TestCluster};
 
 pub(super) fn cases() -> Vec<Case> {
     cases![a_running_cluster_is_rolled_back]

@@ -9,9 +9,9 @@ use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::Signal;
 use quorate_client::WriteOptions;
 use quorate_objects::time;
+use quorate_test_programs::writer::config_map;
 use quorate_testkit::TestCluster;
 use quorate_testkit::process::has;
-use quorate_testkit::writer::config_map;
 
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];
 const YEAR: i64 = 365 * 86_400;

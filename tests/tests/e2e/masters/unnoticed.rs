@@ -8,9 +8,10 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use quorate_test_programs::{Helm, Kubectl};
 use quorate_testkit::image::{WEB_IMAGE, WEB_IMAGE_2};
 use quorate_testkit::process::{self, has};
-use quorate_testkit::{Helm, Kubectl, Options, TestCluster};
+use quorate_testkit::{Options, TestCluster};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep, timeout};
 
 const MASTERS: [&str; 3] = ["m1", "m2", "m3"];

@@ -8,8 +8,9 @@ use std::time::Duration;
 use crate::cases;
 use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
+use quorate_test_programs::{Pebble, traefik};
+use quorate_testkit::TestCluster;
 use quorate_testkit::process::has;
-use quorate_testkit::{Pebble, TestCluster, traefik};
 use serde_json::{Value, json};
 
 use super::ingress::{expect, install, rollout, rule};

@@ -9,10 +9,11 @@ use std::time::Duration;
 use crate::cases;
 use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
+use quorate_test_programs::{Kubectl, traefik};
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::load::Load;
 use quorate_testkit::process::{has, run};
-use quorate_testkit::{Kubectl, TestCluster, http, traefik};
+use quorate_testkit::{TestCluster, http};
 use serde_json::{Value, json};
 
 pub(super) fn cases() -> Vec<Case> {

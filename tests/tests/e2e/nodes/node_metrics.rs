@@ -12,10 +12,11 @@ use crate::cases;
 use crate::suite::Case;
 use anyhow::{Context as _, Result, ensure};
 use k8s_openapi::api::core::v1::Pod;
+use quorate_test_programs::Kubectl;
+use quorate_test_programs::pinned;
 use quorate_testkit::image::WEB_IMAGE;
-use quorate_testkit::pinned;
 use quorate_testkit::process::has;
-use quorate_testkit::{Kubectl, TestCluster, http};
+use quorate_testkit::{TestCluster, http};
 use serde_json::{Value, json};
 use tokio::process::{Child, Command};
 

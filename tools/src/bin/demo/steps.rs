@@ -5,12 +5,12 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use quorate_test_programs::writer::{self, Writers};
 use quorate_testkit::cluster::{self, is_serving, node_of};
 use quorate_testkit::docker::Container;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image};
 use quorate_testkit::load::Load;
 use quorate_testkit::ports::PortBase;
-use quorate_testkit::writer::{self, Writers};
 use quorate_testkit::{Options, TestCluster, http, process, wait_for};
 
 use crate::report::Report;

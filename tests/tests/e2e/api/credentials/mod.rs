@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_testkit::writer::{self, Writers};
+use quorate_test_programs::writer::{self, Writers};
 use quorate_testkit::{Options, TestCluster};
 
 use endpoints::{Endpoint, Outcome};

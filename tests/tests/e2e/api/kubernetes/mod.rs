@@ -14,8 +14,9 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use quorate_test_programs::KubeApiserver;
 use quorate_testkit::etcd::EtcdCluster;
-use quorate_testkit::{KubeApiserver, Options, TestCluster, wait_for};
+use quorate_testkit::{Options, TestCluster, wait_for};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;

@@ -9,8 +9,8 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, ensure};
+use quorate_test_programs::pinned;
 use quorate_testkit::machines::{Lab, TIMEOUT};
-use quorate_testkit::pinned;
 use quorate_testkit::process;
 
 const MACHINES: [&str; 3] = ["m1", "m2", "m3"];

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Instant;
 
 use anyhow::{Context as _, Result, ensure};
+use quorate_test_programs::pinned;
 use quorate_testkit::machines::{Lab, TARBALL};
-use quorate_testkit::pinned;
 use quorate_testkit::process::has;
 use serde_json::Value;
 

@@ -18,11 +18,12 @@ use nix::errno::Errno;
 use nix::mount::{MsFlags, mount, umount};
 use quorate_client::{DeleteOptions, ListOptions};
 use quorate_objects::Typed as _;
+use quorate_test_programs::Kubectl;
+use quorate_testkit::TestCluster;
 use quorate_testkit::cluster::{is_serving, node_of};
 use quorate_testkit::docker::Container;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::process::has;
-use quorate_testkit::{Kubectl, TestCluster};
 use serde_json::{Value, json};
 
 use driver::{Driver, kubelet_dir};

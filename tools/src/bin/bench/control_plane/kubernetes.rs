@@ -4,9 +4,10 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail};
-use quorate_testkit::etcd::{self, EtcdCluster};
+use quorate_test_programs::{Daemon, kube_apiserver, pinned};
+use quorate_testkit::etcd::EtcdCluster;
 use quorate_testkit::ports::PortBase;
-use quorate_testkit::{Certificates, Daemon, kube_apiserver, wait_for};
+use quorate_testkit::{Certificates, wait_for};
 use quorate_tools::hardware::Hardware;
 use quorate_tools::processes::version;
 use serde_json::{Value, json};
@@ -36,7 +37,7 @@ pub struct Kubernetes {
 
 pub async fn versions() -> Result<String> {
     let kubernetes = version(&kube_apiserver::program()?).await?;
-    Ok(format!("{kubernetes}, {}", version(&etcd::recent_program()?).await?))
+    Ok(format!("{kubernetes}, {}", version(&pinned::recent_etcd()?).await?))
 }
 
 impl Kubernetes {

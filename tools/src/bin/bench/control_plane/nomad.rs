@@ -5,9 +5,10 @@ use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, Result, ensure};
-use quorate_testkit::pinned;
+use quorate_test_programs::Daemon;
+use quorate_test_programs::pinned;
 use quorate_testkit::ports::PortBase;
-use quorate_testkit::{Certificates, Daemon, wait_for};
+use quorate_testkit::{Certificates, wait_for};
 use quorate_tools::tls::Connector;
 use serde_json::{Value, json};
 use tempfile::TempDir;

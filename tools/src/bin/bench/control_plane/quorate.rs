@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
-use quorate_testkit::{Daemon, TestCluster};
+use quorate_test_programs::Daemon;
+use quorate_testkit::TestCluster;
 use quorate_tools::hardware::Hardware;
 use quorate_tools::masters;
 

@@ -20,7 +20,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use quorate_testkit::{etcd, process};
+use quorate_test_programs::pinned;
+use quorate_testkit::process;
 use quorate_tools::driver::{self, VersusOption};
 use quorate_tools::hardware::{Hardware, HardwareOption};
 use quorate_tools::processes::version;
@@ -86,7 +87,7 @@ pub struct Args {
 pub async fn run(args: &Args) -> Result<()> {
     let mut programs = BTreeMap::new();
     if args.only != Some(System::Quorate) {
-        programs.insert(System::Etcd, etcd::recent_program()?);
+        programs.insert(System::Etcd, pinned::recent_etcd()?);
     }
     if args.only != Some(System::Etcd) {
         programs.insert(System::Quorate, process::binary()?);
