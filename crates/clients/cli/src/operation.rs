@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use quorate_client::{Client, ListOptions, PatchOptions, PatchType, WriteOptions};
 use quorate_objects::Typed as _;
-use quorate_objects::own::operation::{KIND, Operation, Phase, Spec, Status, Type};
+use quorate_objects::own::operation::{KIND, Operation, Phase, Status, Work};
 use serde_json::json;
 use tokio::time::{Instant, sleep};
 
@@ -20,14 +20,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// [`attempt`], for which an operation that was undone is an error.
-pub(crate) async fn run(client: &Client, namespace: &str, spec: Spec) -> Result<()> {
-    let status = Box::pin(attempt(client, namespace, spec)).await?;
+pub(crate) async fn run(client: &Client, namespace: &str, work: Work) -> Result<()> {
+    let status = Box::pin(attempt(client, namespace, work)).await?;
     status.error.map_or(Ok(()), |why| Err(CliError::local(why)))
 }
 
 /// Follows the unfinished operation with this spec, or else a new one. Ctrl-C cancels it.
-pub(crate) async fn attempt(client: &Client, namespace: &str, spec: Spec) -> Result<Status> {
-    let operation = match Box::pin(start(client, namespace, spec)).await {
+pub(crate) async fn attempt(client: &Client, namespace: &str, work: Work) -> Result<Status> {
+    let operation = match Box::pin(start(client, namespace, work)).await {
         Ok(operation) => operation,
         Err(_)
             if Box::pin(client.status())
@@ -53,8 +53,8 @@ pub(crate) async fn attempt(client: &Client, namespace: &str, spec: Spec) -> Res
 fn left_running(operation: &Operation, why: &str) -> CliError {
     let (namespace, name) = (operation.namespace(), operation.name());
     let command = format!("quorate get -n {namespace} operation/{name}");
-    let next = match operation.spec.type_ {
-        Some(Type::Upgrade) => "What was restarted stays upgraded, and the same command continues",
+    let next = match operation.spec.work {
+        Work::Upgrade { .. } => "What was restarted stays upgraded, and the same command continues",
         _ => "The leader finishes or undoes it",
     };
     CliError::local(format!("{why}\n{next}; see `{command}`."))
@@ -74,13 +74,13 @@ pub(crate) async fn cancel(client: &Client, operation: &Operation) -> Result<()>
     Ok(())
 }
 
-async fn start(client: &Client, namespace: &str, spec: Spec) -> Result<Operation> {
+async fn start(client: &Client, namespace: &str, work: Work) -> Result<Operation> {
     let mut others = unfinished(client, namespace).await?.into_iter();
-    if let Some(same) = others.find(|one| one.spec == spec && one.status.error.is_none()) {
+    if let Some(same) = others.find(|one| one.spec.work == work && one.status.error.is_none()) {
         eprintln!("following operation/{}, which is in progress", same.name());
         return Ok(same);
     }
-    let new = Operation::new(namespace, spec).to_value()?;
+    let new = Operation::new(namespace, work).to_value()?;
     Ok(client.create(&new, &WriteOptions::default()).await?.typed()?)
 }
 
@@ -106,7 +106,7 @@ async fn follow(client: &Client, operation: &Operation) -> Result<Status> {
                     progress.clear();
                     match line.result {
                         true => print::line(&line.text)?,
-                        false if spec.claims.is_some() => progress.step(&line.text),
+                        false if !spec.work.claims().is_empty() => progress.step(&line.text),
                         false => progress.note(&line.text),
                     }
                 }

@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::ConfigMap;
 use quorate_objects::kinds;
 use quorate_objects::own::cluster_config::{self, ClusterConfig, NAME};
-use quorate_objects::own::operation::{self, CLUSTER_NAMESPACE, Operation, Spec, Type};
+use quorate_objects::own::operation::{self, CLUSTER_NAMESPACE, Operation, Type, Work};
 use quorate_objects::pod_network::{Encryption, SETTINGS_NAME, SETTINGS_NAMESPACE};
 use quorate_registry::ObjectEvent;
 
@@ -55,8 +55,12 @@ impl ClusterConfigs {
         let settled = (actual != Encryption::Preparing).then_some(actual == Encryption::WireGuard);
         match *wanted {
             Some(encrypt) if *wanted != status.requested && *wanted != settled => {
-                let type_ = if encrypt { Type::EncryptNetwork } else { Type::DecryptNetwork };
-                let mut operation = Operation::new(CLUSTER_NAMESPACE, Spec::of(type_));
+                let work = if encrypt {
+                    Work::EncryptNetwork { timeout_seconds: None }
+                } else {
+                    Work::DecryptNetwork { timeout_seconds: None }
+                };
+                let mut operation = Operation::new(CLUSTER_NAMESPACE, work);
                 // The name makes it one per generation, whichever leader creates it.
                 let uid = config.metadata.uid.as_deref().unwrap_or_default();
                 let name = format!("config-{uid:.8}-{}", config.metadata.generation.unwrap_or(0));

@@ -154,7 +154,7 @@ fn check_tunnels(nodes: &[Arc<Node>]) -> StepResult {
 
 /// Polls the nodes until all have reached `goal`. The error names those that have not.
 async fn wait(run: &Run, goal: Goal) -> StepResult {
-    let seconds = run.spec().timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS);
+    let seconds = run.work().timeout_seconds().unwrap_or(DEFAULT_TIMEOUT_SECONDS);
     let (start, timeout) = (Instant::now(), Duration::from_secs(seconds.into()));
     let problem = loop {
         let nodes = run.context().list::<Node>(None);

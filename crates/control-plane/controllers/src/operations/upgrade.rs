@@ -150,7 +150,7 @@ impl Upgrade {
             return Ok(());
         }
         self.run.set(|status| status.next.clone_from(&turn));
-        let seconds = self.run.spec().timeout_seconds.unwrap_or(DEFAULT_TIMEOUT_SECONDS);
+        let seconds = self.run.work().timeout_seconds().unwrap_or(DEFAULT_TIMEOUT_SECONDS);
         let deadline = Instant::now() + Duration::from_secs(seconds.into());
         while self.stored_turn() != turn {
             self.pause(deadline, format!("recording the turn of {target}")).await?;

@@ -3,7 +3,7 @@
 use futures::FutureExt as _;
 use parking_lot::Mutex;
 use quorate_objects::Typed as _;
-use quorate_objects::own::operation::{CLUSTER_NAMESPACE, KIND, Phase, Spec, Status, Type};
+use quorate_objects::own::operation::{CLUSTER_NAMESPACE, KIND, Phase, Status, Type, Work};
 
 use super::*;
 use crate::fake::{Cluster, options};
@@ -64,8 +64,8 @@ impl World {
 
 async fn requested() -> (Cluster, Restarted) {
     let cluster = Cluster::new(0).await;
-    let spec = Spec { timeout_seconds: Some(7), ..Spec::of(Type::Upgrade) };
-    cluster.create(Operation::new(CLUSTER_NAMESPACE, spec).to_value().unwrap()).await;
+    let work = Work::Upgrade { timeout_seconds: Some(7) };
+    cluster.create(Operation::new(CLUSTER_NAMESPACE, work).to_value().unwrap()).await;
     (cluster, Restarted::default())
 }
 

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use quorate_client::{CaProgress, Client};
 use quorate_controllers::operations::{Run, Step, StepError, StepResult};
+use quorate_objects::own::operation::Work;
 use quorate_pki::{CertificateAuthority, fingerprint, split_bundle};
 use quorate_proto::v1::{self, CaPhase};
 use tokio::time::{Instant, sleep};
@@ -166,7 +167,7 @@ async fn check_finish(run: Run, all: Client) -> StepResult {
         CaPhase::Issuing => wait_for_nodes(&run, &all, FINISH_NODE_TIMEOUT).await?.obstacles(),
         CaPhase::Serving | CaPhase::Retiring => Vec::new(),
     };
-    if run.spec().force != Some(true) && !obstacles.is_empty() {
+    if *run.work() != (Work::FinishCARotation { force: Some(true) }) && !obstacles.is_empty() {
         return Err(StepError::Failed(format!(
             "{}\n  Fix that and try again, or pass --force. A node without a new certificate then has \
              to be deleted and join again.",

@@ -128,7 +128,7 @@ fn plan(masters: &[(&str, &EncryptionStatusResponse)], type_: Type) -> StepResul
 async fn install(run: Run, all: Client) -> StepResult {
     let masters = survey(&all, true).await?;
     let statuses: Vec<_> = masters.iter().map(|m| (m.member.name.as_str(), &m.status)).collect();
-    let type_ = run.spec().type_.unwrap_or(Type::EnableEncryption);
+    let type_ = run.work().type_().unwrap_or(Type::EnableEncryption);
     let previous = leader(&masters)?.status.active_key.clone();
     let next = match plan(&statuses, type_)? {
         Plan::Done => {

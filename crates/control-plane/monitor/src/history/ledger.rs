@@ -305,7 +305,7 @@ fn describe(release: &Release, namespace: &str) -> String {
 }
 
 fn of_operation(operation: &Operation, release: Option<&Release>) -> Option<Entry> {
-    let (spec, status) = (&operation.spec, &operation.status);
+    let (work, status) = (&operation.spec.work, &operation.status);
     let outcome = match status.phase {
         Phase::Pending => return None,
         Phase::Running | Phase::Undoing => "started".to_owned(),
@@ -313,7 +313,7 @@ fn of_operation(operation: &Operation, release: Option<&Release>) -> Option<Entr
         Phase::Cancelled => "was cancelled".to_owned(),
         Phase::Failed => format!("failed: {}", status.error.as_deref().unwrap_or("unknown error")),
     };
-    let target = match (&spec.project, spec.claims()) {
+    let target = match (work.project(), work.claims()) {
         (Some(project), _) => format!(" of the project {project}"),
         (None, []) => String::new(),
         (None, claims) => format!(" of the PVC {}", claims.join(", ")),
@@ -324,8 +324,8 @@ fn of_operation(operation: &Operation, release: Option<&Release>) -> Option<Entr
         None => format!("operation {namespace}/{name}{target} {outcome}"),
     };
     let subject = Subject::new("Operation", namespace, name);
-    let mut finding = event(format!("{:?}", spec.type_?), subject, cause);
-    if spec.type_.is_some_and(Type::is_namespaced) {
+    let mut finding = event(format!("{:?}", work.type_()?), subject, cause);
+    if work.type_().is_some_and(Type::is_namespaced) {
         finding.section = Section::Applications;
     }
     if status.phase == Phase::Failed {

@@ -1,7 +1,7 @@
 use quorate_health::Verdict;
 use quorate_health::applications::codes::APPLICATIONS_NOT_OBSERVED;
 use quorate_health::control_plane::codes::{BACKUP_FAILING, NO_QUORUM};
-use quorate_objects::own::operation::Spec;
+use quorate_objects::own::operation::{BackUp, Work};
 use quorate_objects::time;
 use quorate_store::{Alarm, AlarmKind, MemoryStore, SharedStore};
 
@@ -60,7 +60,7 @@ fn a_noisy_namespace_evicts_only_its_own_history() {
 #[test]
 fn an_evicted_operation_is_not_recorded_again() {
     let finished = |index: usize| {
-        let mut operation = Operation::new("shop", Spec::of(Type::BackUpVolume));
+        let mut operation = Operation::new("shop", Work::BackUpVolume(BackUp::default()));
         operation.metadata.uid = Some(index.to_string());
         operation.status.start_time = Some(time::now());
         operation.status.phase = Phase::Succeeded;
@@ -141,7 +141,7 @@ fn a_join_is_recorded_only_if_it_is_stuck() {
 
 #[test]
 fn a_rollback_keeps_its_number_and_user_when_its_release_is_deleted() {
-    let mut operation = Operation::new("prod", Spec::of(Type::Deploy));
+    let mut operation = Operation::new("prod", Work::Deploy { project: "shop".into() });
     (operation.status.start_time, operation.status.phase) = (Some(time::now()), Phase::Succeeded);
     let mut release = Release::default();
     (release.spec.project, release.spec.rollback_to) = ("shop".into(), Some(3));

@@ -52,7 +52,8 @@ impl Registry {
         }
         let all = self.cache().list(&operation::KIND, new["metadata"]["namespace"].as_str());
         let all = all.iter().filter_map(|object| object.typed::<Operation>().ok());
-        let alike = all.filter(|one| one.spec.type_ == type_ && !one.status.phase.is_finished());
+        let alike =
+            all.filter(|one| one.spec.work.type_() == type_ && !one.status.phase.is_finished());
         if alike.count() < MAX_UNFINISHED {
             return Ok(());
         }

@@ -3,12 +3,14 @@
 
 use quorate_objects::Typed as _;
 use quorate_objects::own::GROUP;
-use quorate_objects::own::operation::{Operation, Type};
+use quorate_objects::own::operation::{Operation, Work};
 use quorate_objects::pod_network::SETTINGS_NAME;
 use quorate_registry::RegistryError;
 use serde_json::Value;
 
 use super::{Attributes, Auth, User, refusal};
+
+const CLAIMS: &str = "persistentvolumeclaims";
 
 pub(super) fn check(auth: &Auth, user: &User, new: &Value) -> Result<(), RegistryError> {
     let operation =
@@ -20,21 +22,25 @@ pub(super) fn check(auth: &Auth, user: &User, new: &Value) -> Result<(), Registr
         name: name.into(),
         ..Attributes::default()
     };
-    let claims = operation.spec.claims().iter();
-    let mut needed: Vec<_> =
-        claims.map(|name| core("update", "persistentvolumeclaims", name)).collect();
-    match operation.spec.type_ {
-        Some(Type::BackUpVolume | Type::RestoreVolume | Type::UndoRestore | Type::CheckBackups) => {
-        }
-        Some(Type::PruneBackups) => {
-            let volumes =
-                operation.spec.remove.iter().flatten().filter_map(|name| name.strip_prefix("pv/"));
+    // Either verb lets a user make the same request with an annotation of the PVC.
+    let may_patch = |name: &str| auth.authorize(user, &core("patch", CLAIMS, name)).allowed;
+    let claims = operation.spec.work.claims().iter();
+    let is_request = matches!(operation.spec.work, Work::BackUpVolume(_) | Work::RestoreVolume(_));
+    let claims = claims.filter(|name| !(is_request && may_patch(name)));
+    let mut needed: Vec<_> = claims.map(|name| core("update", CLAIMS, name)).collect();
+    match &operation.spec.work {
+        Work::BackUpVolume(_)
+        | Work::RestoreVolume(_)
+        | Work::UndoRestore { .. }
+        | Work::CheckBackups { .. } => {}
+        Work::PruneBackups { remove, .. } => {
+            let volumes = remove.iter().flatten().filter_map(|name| name.strip_prefix("pv/"));
             needed.extend(volumes.map(|name| Attributes {
                 namespace: String::new(),
                 ..core("delete", "persistentvolumes", name)
             }));
         }
-        Some(Type::MoveVolumes) => {
+        Work::MoveVolumes(_) => {
             needed.extend(["create", "delete"].map(|verb| core(verb, "pods", "")));
             // Its plan looks at the whole cluster.
             needed.push(Attributes {
@@ -42,7 +48,7 @@ pub(super) fn check(auth: &Auth, user: &User, new: &Value) -> Result<(), Registr
                 ..core("list", "persistentvolumes", "")
             });
         }
-        Some(Type::EncryptNetwork | Type::DecryptNetwork) => {
+        Work::EncryptNetwork { .. } | Work::DecryptNetwork { .. } => {
             needed.push(core("patch", "configmaps", SETTINGS_NAME))
         }
         _ => needed.push(Attributes {

@@ -23,9 +23,9 @@ pub(super) fn incomplete_deploys(observed: &Observations) -> Vec<Finding> {
     let all = || items(&observed.operations);
     let finding = |failed: &Operation| {
         let (project, ended) =
-            (failed.spec.project.as_ref()?, failed.status.completion_time.as_ref()?);
+            (failed.spec.work.project()?, failed.status.completion_time.as_ref()?);
         let is_repaired = all().any(|one| {
-            (one.namespace(), &one.spec.project) == (failed.namespace(), &failed.spec.project)
+            (one.namespace(), &one.spec.work) == (failed.namespace(), &failed.spec.work)
                 && one.status.phase == Phase::Succeeded
                 && one.status.start_time.as_ref().is_some_and(|start| start.0 >= ended.0)
         });

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use quorate_client::{Client, Code};
-use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Spec, Type};
+use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Work};
 use quorate_proto::v1::{self, EncryptionStatusResponse};
 
 use crate::context::Context;
@@ -44,11 +44,11 @@ struct Master {
 impl Encryption {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let client = context.client()?;
-        let change = |type_| operation::run(&client, CLUSTER_NAMESPACE, Spec::of(type_));
+        let change = |work| operation::run(&client, CLUSTER_NAMESPACE, work);
         match self.action {
             Action::Status => Box::pin(status(&client)).await?,
-            Action::Enable => change(Type::EnableEncryption).await?,
-            Action::Rotate => change(Type::RotateEncryptionKey).await?,
+            Action::Enable => change(Work::EnableEncryption).await?,
+            Action::Rotate => change(Work::RotateEncryptionKey).await?,
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -8,7 +8,7 @@ mod retention;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use quorate_objects::own::operation::{self, Operation, Phase, Spec, Type};
+use quorate_objects::own::operation::{self, Operation, Phase, Work};
 use quorate_objects::own::release::{KIND, Release};
 use quorate_objects::pod;
 use quorate_registry::ObjectEvent;
@@ -76,9 +76,8 @@ impl Controller for Releases {
             }
             Some(_) => {}
             None => {
-                let spec =
-                    Spec { project: Some(release.spec.project.clone()), ..Spec::of(Type::Deploy) };
-                let mut operation = Operation::new(&key.namespace, spec);
+                let work = Work::Deploy { project: release.spec.project.clone() };
+                let mut operation = Operation::new(&key.namespace, work);
                 operation.metadata.name = Some(name.clone());
                 operation.metadata.owner_references =
                     Some(vec![pod::controller_reference(&*release)]);

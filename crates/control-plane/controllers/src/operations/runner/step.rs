@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use quorate_objects::own::operation::{Line, Operation, Spec, Status};
+use quorate_objects::own::operation::{Line, Operation, Status, Work};
 use quorate_registry::RegistryError;
 use tokio::time::{Instant, sleep};
 
@@ -138,8 +138,8 @@ impl Run {
     }
 
     #[must_use]
-    pub fn spec(&self) -> &Spec {
-        &self.operation.spec
+    pub fn work(&self) -> &Work {
+        &self.operation.spec.work
     }
 
     #[must_use]

@@ -1,7 +1,8 @@
-//! Quorate's own kinds, in `quorate.dev/v1`. They can be stored from cluster version 4. A spec is a
-//! user's input; only the masters can write a status.
+//! Quorate's own kinds, in `quorate.dev/v1`. A spec is a user's input;
+//! only the masters can write a status.
 
 mod define;
+mod operation_spec;
 
 pub mod certificate;
 pub mod cluster_config;

@@ -1,6 +1,6 @@
 use serde_json::{Value, json};
 
-use super::KIND;
+use super::{KIND, Operation};
 use crate::kinds_test::{object_of, wrong, wrong_update};
 
 fn operation(spec: Value) -> Value {
@@ -20,6 +20,25 @@ fn errors_name_the_field() {
     ] {
         let errors = wrong(operation(spec));
         assert!(errors.len() == 1 && errors[0].starts_with(&format!("{path}: ")), "{errors:?}");
+    }
+}
+
+#[test]
+fn a_spec_is_stored_as_it_was_written() {
+    for (spec, is_valid) in [
+        (json!({"type": "BackUpVolume", "claims": ["a"], "verify": false, "cancel": false}), true),
+        (json!({"type": "RestoreVolume", "claims": ["a"], "lostNode": "n", "request": ""}), true),
+        (
+            json!({"type": "MoveVolumes", "claims": ["a", "b"], "node": "n", "timeoutSeconds": 9}),
+            true,
+        ),
+        (json!({"type": "PruneBackups", "claims": ["a"], "remove": []}), true),
+        (json!({"type": "Deploy", "project": "shop"}), true),
+        (json!({"type": "CheckBackups", "claims": ["a", "b"]}), false),
+        (json!({"type": "RotateCA", "force": true, "cancel": true}), false),
+    ] {
+        let typed: Operation = serde_json::from_value(operation(spec.clone())).unwrap();
+        assert_eq!((&json!(typed)["spec"], typed.spec.work.type_().is_some()), (&spec, is_valid));
     }
 }
 

@@ -4,7 +4,7 @@
 use anyhow::{Context as _, Result, ensure};
 use quorate_client::WriteOptions;
 use quorate_objects::Typed as _;
-use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Operation, Phase, Spec, Type};
+use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Operation, Phase, Work};
 use quorate_pki::{CertificateAuthority, Tls};
 
 use super::repeat;
@@ -12,9 +12,9 @@ use crate::cluster::{Cluster, KEY_FILE, programs};
 use crate::world::trace;
 
 /// Runs an operation, and another one whenever a fault has undone it.
-async fn run(cluster: &Cluster, type_: Type) -> Result<()> {
-    let (client, what) = (cluster.client(0)?, format!("{type_:?} succeeds"));
-    let mut operation = Operation::new(CLUSTER_NAMESPACE, Spec::of(type_));
+async fn run(cluster: &Cluster, work: Work) -> Result<()> {
+    let (client, what) = (cluster.client(0)?, format!("{work:?} succeeds"));
+    let mut operation = Operation::new(CLUSTER_NAMESPACE, work);
     let succeeded = async || {
         let name = operation.metadata.name.get_or_insert_with(|| rand::random::<u64>().to_string());
         let status = match client.get_as::<Operation>(CLUSTER_NAMESPACE, name).await {
@@ -35,8 +35,8 @@ async fn run(cluster: &Cluster, type_: Type) -> Result<()> {
 
 pub(super) async fn rotate_key(cluster: &Cluster) -> Result<()> {
     // An upgraded cluster starts without encryption.
-    run(cluster, Type::EnableEncryption).await?;
-    run(cluster, Type::RotateEncryptionKey).await?;
+    run(cluster, Work::EnableEncryption).await?;
+    run(cluster, Work::RotateEncryptionKey).await?;
     let pki = cluster.masters().first().context("no master")?.directory().join(programs::PKI);
     cluster.keys.replace(std::fs::read_to_string(pki.join(KEY_FILE))?);
     Ok(())
@@ -44,7 +44,7 @@ pub(super) async fn rotate_key(cluster: &Cluster) -> Result<()> {
 
 pub(super) async fn rotate_ca(cluster: &Cluster) -> Result<()> {
     let client = cluster.client(0)?;
-    run(cluster, Type::RotateCA).await?;
+    run(cluster, Work::RotateCA).await?;
     let next =
         repeat("the next CA is exported", async || Ok(client.export_next_ca().await?)).await?;
     let (key, request) = quorate_pki::request()?;
@@ -52,7 +52,7 @@ pub(super) async fn rotate_ca(cluster: &Cluster) -> Result<()> {
         repeat("admin.crt is reissued", async || Ok(client.reissue(request.clone()).await?))
             .await?;
     cluster.set_admin(&Tls { ca: issued.bundle, cert: issued.certificate, key })?;
-    run(cluster, Type::FinishCARotation).await?;
+    run(cluster, Work::FinishCARotation { force: None }).await?;
     let status = repeat("a master reports its CAs", async || Ok(client.ca_status().await?)).await?;
     let ca = status.trust.unwrap_or_default().bundle;
     ensure!(ca.trim() == next.certificate.trim(), "the old CA is still trusted");

@@ -9,7 +9,7 @@ use clap::{Args, Subcommand};
 use jiff::Timestamp;
 use quorate_client::v1::CaPhase;
 use quorate_client::{CaProgress, ClientError, Code};
-use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Spec, Type};
+use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Work};
 use quorate_objects::time;
 use quorate_pki::{CertificateInfo, fingerprint, split_bundle};
 
@@ -122,7 +122,7 @@ async fn status(masters: &Masters) -> Result<()> {
 }
 
 async fn rotate(masters: &Masters) -> Result<()> {
-    operation::run(&masters.any()?, CLUSTER_NAMESPACE, Spec::of(Type::RotateCA)).await?;
+    operation::run(&masters.any()?, CLUSTER_NAMESPACE, Work::RotateCA).await?;
     masters.follow().await?;
     print::line(NEXT_STEPS)?;
     let users = masters.users_to_reissue().await?;
@@ -135,8 +135,8 @@ async fn rotate(masters: &Masters) -> Result<()> {
 async fn finish(masters: &Masters, force: bool) -> Result<()> {
     // The masters are about to refuse the old certificate.
     masters.follow().await?;
-    let spec = Spec { force: Some(force), ..Spec::of(Type::FinishCARotation) };
-    operation::run(&masters.any()?, CLUSTER_NAMESPACE, spec).await?;
+    let work = Work::FinishCARotation { force: Some(force) };
+    operation::run(&masters.any()?, CLUSTER_NAMESPACE, work).await?;
     masters.follow().await?;
     let users = masters.users_to_reissue().await?;
     if !users.is_empty() {

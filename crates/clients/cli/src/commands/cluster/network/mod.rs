@@ -10,7 +10,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::{Client, ListOptions};
 use quorate_objects::duration;
 use quorate_objects::k8s_openapi::api::core::v1::Node;
-use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Spec, Type};
+use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Work};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -53,9 +53,14 @@ enum Format {
 }
 
 impl Wait {
-    async fn switch(self, client: &Client, type_: Type) -> Result<()> {
-        let spec = Spec { timeout_seconds: operation::seconds(self.timeout), ..Spec::of(type_) };
-        let status = operation::attempt(client, CLUSTER_NAMESPACE, spec).await?;
+    async fn switch(self, client: &Client, encrypt: bool) -> Result<()> {
+        let timeout_seconds = operation::seconds(self.timeout);
+        let work = if encrypt {
+            Work::EncryptNetwork { timeout_seconds }
+        } else {
+            Work::DecryptNetwork { timeout_seconds }
+        };
+        let status = operation::attempt(client, CLUSTER_NAMESPACE, work).await?;
         let state = match status.previous.as_deref() {
             None => String::new(),
             Some("wireguard") => "\nEncryption stays on.".to_owned(),
@@ -72,8 +77,8 @@ impl Network {
         let client = context.client()?;
         match self.action {
             Action::Status { output } => Box::pin(status::show(&client, output.is_some())).await?,
-            Action::Encrypt(wait) => Box::pin(wait.switch(&client, Type::EncryptNetwork)).await?,
-            Action::Decrypt(wait) => Box::pin(wait.switch(&client, Type::DecryptNetwork)).await?,
+            Action::Encrypt(wait) => Box::pin(wait.switch(&client, true)).await?,
+            Action::Decrypt(wait) => Box::pin(wait.switch(&client, false)).await?,
         }
         Ok(ExitCode::SUCCESS)
     }

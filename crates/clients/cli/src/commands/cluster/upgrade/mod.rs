@@ -9,7 +9,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::Code;
 use quorate_objects::duration;
-use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Spec, Type};
+use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Work};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -82,8 +82,8 @@ async fn apply(context: &Context, timeout: Duration) -> Result<ExitCode> {
              as `quorate upgrade plan` says",
         ));
     }
-    let spec = Spec { timeout_seconds: operation::seconds(timeout), ..Spec::of(Type::Upgrade) };
-    operation::run(&client, CLUSTER_NAMESPACE, spec).await?;
+    let work = Work::Upgrade { timeout_seconds: operation::seconds(timeout) };
+    operation::run(&client, CLUSTER_NAMESPACE, work).await?;
     eprintln!("Run `quorate upgrade finalize` once you no longer need to roll back.");
     Ok(ExitCode::SUCCESS)
 }
