@@ -1,6 +1,7 @@
 //! Kind descriptor: [`Kind`] holds a resource type's names and operations, and [`Typed`] is the
 //! trait that built-in types implement.
 
+mod builtin;
 mod ops;
 
 use std::any::Any;
@@ -15,6 +16,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+pub(crate) use self::builtin::{Builtin, kind};
 pub(crate) use self::ops::{Complete, Ops};
 use crate::custom::Custom;
 use crate::error::{Errors, FieldError, Invalid, MAX_ERRORS};
@@ -105,7 +107,8 @@ impl ScalePaths {
 
 /// A built-in type, with its kind's rules.
 pub trait Typed:
-    Resource
+    Builtin
+    + Resource
     + Metadata<Ty = ObjectMeta>
     + JsonSchema
     + DeserializeOwned
@@ -121,7 +124,9 @@ pub trait Typed:
     const SCALE: Option<ScalePaths> = None;
 
     /// The kind.
-    fn kind() -> &'static Kind;
+    fn kind() -> &'static Kind {
+        Self::descriptor()
+    }
 
     /// Fills in what was left out, as Kubernetes does.
     fn set_defaults(&mut self) {}
@@ -136,8 +141,15 @@ pub trait Typed:
     /// Checks what may not change from `old` to `self`.
     fn validate_update(&self, _old: &Self, _errors: &mut Errors) {}
 
-    /// One cell per column of the kind.
-    fn cells(&self, now: Timestamp) -> Vec<String>;
+    /// One cell per column of the kind, except for NAME, AGE and CREATED AT.
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The cell of the column NAME.
+    fn name_cell(&self) -> String {
+        self.metadata().name.clone().unwrap_or_default()
+    }
 
     /// From JSON text.
     ///

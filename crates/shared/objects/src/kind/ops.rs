@@ -12,6 +12,7 @@ use super::{Decoded, ScalePaths, Typed};
 use crate::custom::Custom;
 use crate::error::{Errors, FieldError};
 use crate::validation::meta;
+use crate::values::time;
 
 /// What a kind does with its objects.
 pub(crate) enum Ops {
@@ -116,7 +117,7 @@ fn validate_update_json<T: Typed>(new: &Value, old: &Value) -> Vec<FieldError> {
 
 fn row_json<T: Typed>(value: &Value, now: Timestamp) -> Vec<String> {
     match typed::<T>(value) {
-        Ok(object) => object.cells(now),
+        Ok(object) => row(&object, now),
         Err(_) => vec!["<unknown>".into(); T::kind().columns.len()],
     }
 }
@@ -126,5 +127,21 @@ fn parse_json<T: Typed>(json: &[u8]) -> Result<Decoded, serde_json::Error> {
 }
 
 fn cells_of<T: Typed>(object: &(dyn Any + Send + Sync), now: Timestamp) -> Option<Vec<String>> {
-    object.downcast_ref::<T>().map(|object| object.cells(now))
+    object.downcast_ref::<T>().map(|object| row(object, now))
+}
+
+/// The type's own cells, merged with those that come from the metadata.
+fn row<T: Typed>(object: &T, now: Timestamp) -> Vec<String> {
+    let created = object.metadata().creation_timestamp.as_ref();
+    let mut cells = object.cells(now);
+    for (index, column) in T::kind().columns.iter().enumerate() {
+        let cell = match column.name {
+            "NAME" => object.name_cell(),
+            "AGE" => time::age_of(created, now),
+            "CREATED AT" => created.map(|at| time::format(at.0)).unwrap_or_default(),
+            _ => continue,
+        };
+        cells.insert(index.min(cells.len()), cell);
+    }
+    cells
 }

@@ -4,39 +4,20 @@ use jiff::Timestamp;
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{APIService, APIServiceSpec};
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::names;
-use crate::values::time;
 
 const DEFAULT_PORT: i32 = 443;
 
-/// APIService.
-pub static KIND: Kind = Kind {
-    group: "apiregistration.k8s.io",
-    version: "v1",
-    kind: "APIService",
-    plural: "apiservices",
+kind!(APIService {
     singular: "apiservice",
-    short_names: &[],
     categories: &["api-extensions"],
-    namespaced: false,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("SERVICE"),
-        Column::new("AVAILABLE"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<APIService>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "SERVICE", "AVAILABLE", "AGE"],
+});
 
 impl Typed for APIService {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
         if let Some(service) = self.spec.as_mut().and_then(|spec| spec.service.as_mut()) {
@@ -73,7 +54,7 @@ impl Typed for APIService {
         validate_backend(&spec, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let service = self.spec.as_ref().and_then(|spec| spec.service.clone());
         let service = service.map_or_else(
             || "Local".to_owned(),
@@ -90,12 +71,7 @@ impl Typed for APIService {
                 _ => condition.status.clone(),
             },
         };
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            service,
-            available,
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+        vec![service, available]
     }
 }
 

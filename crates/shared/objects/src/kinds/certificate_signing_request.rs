@@ -8,7 +8,7 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 
 use crate::domain::signing_request::{APPROVED, DENIED, FAILED, certificate, conditions, has};
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::names::{self, Check};
 use crate::values::time;
 
@@ -40,36 +40,17 @@ const USAGES: [&str; 23] = [
     "timestamping",
 ];
 
-/// CertificateSigningRequest.
-pub static KIND: Kind = Kind {
-    group: "certificates.k8s.io",
-    version: "v1",
-    kind: "CertificateSigningRequest",
-    plural: "certificatesigningrequests",
+kind!(CertificateSigningRequest {
     singular: "certificatesigningrequest",
     short_names: &["csr"],
-    categories: &[],
-    namespaced: false,
     has_status: true,
     // An approved request that came back would be signed again, even for a revoked user.
-    on_restore: OnRestore::Keep,
+    on_restore: Keep,
     selectable: &["spec.signerName"],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("AGE"),
-        Column::new("SIGNERNAME"),
-        Column::new("REQUESTOR"),
-        Column::new("REQUESTEDDURATION"),
-        Column::new("CONDITION"),
-    ],
-    ops: Ops::of::<CertificateSigningRequest>(),
-};
+    columns: ["NAME", "AGE", "SIGNERNAME", "REQUESTOR", "REQUESTEDDURATION", "CONDITION"],
+});
 
 impl Typed for CertificateSigningRequest {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
     }
@@ -114,7 +95,7 @@ impl Typed for CertificateSigningRequest {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = &self.spec;
         let decision = [DENIED, APPROVED].into_iter().find(|condition| has(self, condition));
         let mut state = vec![decision.unwrap_or("Pending")];
@@ -122,8 +103,6 @@ impl Typed for CertificateSigningRequest {
         state.extend((!certificate(self).is_empty()).then_some("Issued"));
         let duration = spec.expiration_seconds.map(|seconds| time::duration(seconds.into()));
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             spec.signer_name.clone(),
             spec.username.clone().unwrap_or_default(),
             duration.unwrap_or_else(|| "<none>".to_owned()),

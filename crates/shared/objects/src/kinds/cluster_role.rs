@@ -1,37 +1,18 @@
 //! ClusterRole kind: validation and table columns.
 
-use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::ClusterRole;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::rbac;
 
-/// ClusterRole.
-pub static KIND: Kind = Kind {
-    group: rbac::GROUP,
-    version: "v1",
-    kind: "ClusterRole",
-    plural: "clusterroles",
+kind!(ClusterRole {
     singular: "clusterrole",
-    short_names: &[],
-    categories: &[],
-    namespaced: false,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("CREATED AT"),
-    ],
-    ops: Ops::of::<ClusterRole>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "CREATED AT"],
+});
 
 impl Typed for ClusterRole {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn validate(&self, errors: &mut Errors) {
         rbac::validate_rules(self.rules.as_deref(), KIND.namespaced, errors);
         let Some(aggregation) = &self.aggregation_rule else { return };
@@ -44,9 +25,5 @@ impl Typed for ClusterRole {
         for (index, selector) in selectors.iter().enumerate() {
             crate::selector::validate(selector, &format!("{path}[{index}]"), errors);
         }
-    }
-
-    fn cells(&self, _now: Timestamp) -> Vec<String> {
-        rbac::created_cells(&self.metadata)
     }
 }

@@ -4,32 +4,17 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, ratchet};
-use crate::values::time;
 
-/// ConfigMap.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "ConfigMap",
-    plural: "configmaps",
+kind!(ConfigMap {
     singular: "configmap",
     short_names: &["cm"],
-    categories: &[],
-    namespaced: true,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[Column::new("NAME"), Column::new("DATA"), Column::new("AGE")],
-    ops: Ops::of::<ConfigMap>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "DATA", "AGE"],
+});
 
 impl Typed for ConfigMap {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn validate(&self, errors: &mut Errors) {
         let data = self.data.iter().flat_map(|data| data.keys()).map(|key| ("data", key));
         let other = self.binary_data.iter().flat_map(|data| data.keys());
@@ -56,14 +41,10 @@ impl Typed for ConfigMap {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let size = self.data.as_ref().map_or(0, |data| data.len())
             + self.binary_data.as_ref().map_or(0, |data| data.len());
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            size.to_string(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+        vec![size.to_string()]
     }
 }
 

@@ -3,49 +3,29 @@
 use jiff::Timestamp;
 use k8s_openapi::api::batch::v1::CronJob;
 
+use super::cells;
 use crate::Selector;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
-use crate::validation::{pod_spec, ratchet};
+use crate::kind::{Typed, kind};
+use crate::validation::pod_spec::{self, Owner};
+use crate::validation::{ratchet, replicas};
 use crate::values::schedule::Schedule;
 use crate::values::time;
 
 /// Jobs are named after it with a suffix of 11 characters, and their names become labels.
 const NAME_MAX: usize = 52;
 
-/// CronJob.
-pub static KIND: Kind = Kind {
-    group: "batch",
-    version: "v1",
-    kind: "CronJob",
-    plural: "cronjobs",
+kind!(CronJob {
     singular: "cronjob",
     short_names: &["cj"],
     categories: &["all"],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("SCHEDULE"),
-        Column::new("TIMEZONE"),
-        Column::new("SUSPEND"),
-        Column::new("ACTIVE"),
-        Column::new("LAST SCHEDULE"),
-        Column::new("AGE"),
-        Column::wide("CONTAINERS"),
-        Column::wide("IMAGES"),
-        Column::wide("SELECTOR"),
-    ],
-    ops: Ops::of::<CronJob>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "SCHEDULE", "TIMEZONE", "SUSPEND", "ACTIVE", "LAST SCHEDULE", "AGE"],
+    wide: ["CONTAINERS", "IMAGES", "SELECTOR"],
+});
 
 impl Typed for CronJob {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
         let spec = &mut self.spec;
@@ -102,22 +82,16 @@ impl Typed for CronJob {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, validate_ratcheted, errors);
-        pod_spec::validate_template_rules(
+        Owner::CronJob.validate_template(
             self,
             old,
-            pod_spec::Owner::CronJob,
             |o| Some(&o.spec.job_template.spec.as_ref()?.template),
             errors,
         );
         let count = |object: &Self| {
             object.spec.job_template.spec.as_ref().map(crate::domain::job::concurrent_pods)
         };
-        crate::validation::replicas::validate(
-            "spec.jobTemplate.spec.parallelism",
-            count(self),
-            old.and_then(count),
-            errors,
-        );
+        replicas::validate(self, old, "spec.jobTemplate.spec.parallelism", count, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
@@ -125,18 +99,16 @@ impl Typed for CronJob {
         let status = self.status.clone().unwrap_or_default();
         let none = || "<none>".to_owned();
         let job = spec.job_template.spec.clone().unwrap_or_default();
-        let (containers, images) = pod_spec::shown_containers(job.template.spec.as_ref());
+        let (containers, images) = cells::containers(job.template.spec.as_ref());
         let last = status.last_schedule_time.as_ref();
         let selector = job.selector.as_ref();
         let selector = selector.and_then(|one| Selector::from_label_selector(one).ok());
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             spec.schedule.clone(),
             spec.time_zone.clone().unwrap_or_else(none),
             if spec.suspend == Some(true) { "True".into() } else { "False".into() },
             status.active.map_or(0, |active| active.len()).to_string(),
             last.map_or_else(none, |last| time::age(last.0, now)),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             containers,
             images,
             selector.map_or_else(none, |selector| selector.to_string()),

@@ -6,44 +6,28 @@ use jiff::Timestamp;
 use k8s_openapi::api::storage::v1::CSIDriver;
 
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::names;
-use crate::values::time;
 
 const MAX_NAME_BYTES: usize = 63;
 const DEFAULT_FS_GROUP_POLICY: &str = "ReadWriteOnceWithFSType";
 
-/// CSIDriver.
-pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
-    version: "v1",
-    kind: "CSIDriver",
-    plural: "csidrivers",
+kind!(CSIDriver {
     singular: "csidriver",
-    short_names: &[],
-    categories: &[],
-    namespaced: false,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("ATTACHREQUIRED"),
-        Column::new("PODINFOONMOUNT"),
-        Column::new("STORAGECAPACITY"),
-        Column::new("TOKENREQUESTS"),
-        Column::new("REQUIRESREPUBLISH"),
-        Column::new("MODES"),
-        Column::new("AGE"),
+    on_restore: RollBack,
+    columns: [
+        "NAME",
+        "ATTACHREQUIRED",
+        "PODINFOONMOUNT",
+        "STORAGECAPACITY",
+        "TOKENREQUESTS",
+        "REQUIRESREPUBLISH",
+        "MODES",
+        "AGE"
     ],
-    ops: Ops::of::<CSIDriver>(),
-};
+});
 
 impl Typed for CSIDriver {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         let spec = &mut self.spec;
         spec.attach_required.get_or_insert(true);
@@ -101,19 +85,17 @@ impl Typed for CSIDriver {
         );
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = &self.spec;
         let requests = spec.token_requests.iter().flatten();
         let audiences: Vec<&str> = requests.map(|request| request.audience.as_str()).collect();
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             spec.attach_required.unwrap_or(true).to_string(),
             spec.pod_info_on_mount.unwrap_or(false).to_string(),
             spec.storage_capacity.unwrap_or(false).to_string(),
             if audiences.is_empty() { "<unset>".to_owned() } else { audiences.join(",") },
             spec.requires_republish.unwrap_or(false).to_string(),
             spec.volume_lifecycle_modes.as_deref().unwrap_or_default().join(","),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
         ]
     }
 }

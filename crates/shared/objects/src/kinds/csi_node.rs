@@ -7,35 +7,19 @@ use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver};
 
 use super::csi_driver::validate_driver_name;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::names;
-use crate::values::time;
 
 const MAX_NODE_ID_BYTES: usize = 256;
 
-/// CSINode.
-pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
-    version: "v1",
-    kind: "CSINode",
-    plural: "csinodes",
+kind!(CSINode {
     singular: "csinode",
-    short_names: &[],
-    categories: &[],
-    namespaced: false,
-    has_status: false,
     // It says what CSI drivers have done.
-    on_restore: OnRestore::Keep,
-    selectable: &[],
-    columns: &[Column::new("NAME"), Column::new("DRIVERS"), Column::new("AGE")],
-    ops: Ops::of::<CSINode>(),
-};
+    on_restore: Keep,
+    columns: ["NAME", "DRIVERS", "AGE"],
+});
 
 impl Typed for CSINode {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn validate(&self, errors: &mut Errors) {
         let mut seen = BTreeSet::new();
         for (index, driver) in self.spec.drivers.iter().enumerate() {
@@ -61,12 +45,8 @@ impl Typed for CSINode {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            self.spec.drivers.len().to_string(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
+        vec![self.spec.drivers.len().to_string()]
     }
 }
 

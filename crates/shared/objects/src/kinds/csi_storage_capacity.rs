@@ -4,34 +4,19 @@ use jiff::Timestamp;
 use k8s_openapi::api::storage::v1::CSIStorageCapacity;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::selector;
 use crate::validation::names;
 use crate::values::quantity::{self, Quantity};
 
-/// CSIStorageCapacity.
-pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
-    version: "v1",
-    kind: "CSIStorageCapacity",
-    plural: "csistoragecapacities",
+kind!(CSIStorageCapacity {
     singular: "csistoragecapacity",
-    short_names: &[],
-    categories: &[],
-    namespaced: true,
-    has_status: false,
     // It says what CSI drivers have found.
-    on_restore: OnRestore::Keep,
-    selectable: &[],
-    columns: &[Column::new("NAME"), Column::new("STORAGECLASSNAME"), Column::new("CAPACITY")],
-    ops: Ops::of::<CSIStorageCapacity>(),
-};
+    on_restore: Keep,
+    columns: ["NAME", "STORAGECLASSNAME", "CAPACITY"],
+});
 
 impl Typed for CSIStorageCapacity {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.capacity
             .iter_mut()
@@ -67,7 +52,6 @@ impl Typed for CSIStorageCapacity {
 
     fn cells(&self, _now: Timestamp) -> Vec<String> {
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             self.storage_class_name.clone(),
             self.capacity.as_ref().map_or_else(|| "<unset>".to_owned(), |size| size.0.clone()),
         ]

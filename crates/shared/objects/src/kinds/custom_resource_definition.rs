@@ -3,17 +3,16 @@
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
 use k8s_openapi::api::admissionregistration::v1 as admission;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceConversion, CustomResourceDefinition, CustomResourceDefinitionNames,
     CustomResourceDefinitionVersion, JSONSchemaProps, JSONSchemaPropsOrBool, WebhookClientConfig,
 };
 
-use crate::error::{Errors, FieldError, FieldErrorKind};
+use crate::error::{Errors, FieldError};
 use crate::jsonpath::JsonPath;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
-use crate::validation::{names, ratchet, rbac, webhook};
+use crate::kind::{Typed, kind};
+use crate::validation::{names, ratchet, webhook};
 
 /// Keeps a definition until its objects are gone.
 pub const CLEANUP_FINALIZER: &str = "customresourcecleanup.apiextensions.k8s.io";
@@ -26,28 +25,16 @@ const MAX_VERSIONS: usize = 32;
 /// Of one version.
 const MAX_SELECTABLE_FIELDS: usize = 8;
 
-/// CustomResourceDefinition.
-pub static KIND: Kind = Kind {
-    group: "apiextensions.k8s.io",
-    version: "v1",
-    kind: "CustomResourceDefinition",
-    plural: "customresourcedefinitions",
+kind!(CustomResourceDefinition {
     singular: "customresourcedefinition",
     short_names: &["crd", "crds"],
     categories: &["api-extensions"],
-    namespaced: false,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[Column::new("NAME"), Column::new("CREATED AT")],
-    ops: Ops::of::<CustomResourceDefinition>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "CREATED AT"],
+});
 
 impl Typed for CustomResourceDefinition {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         let names = &mut self.spec.names;
         let lower = names.kind.to_lowercase();
@@ -136,10 +123,6 @@ impl Typed for CustomResourceDefinition {
                 errors.invalid(path, version, "must appear in spec.versions");
             }
         }
-    }
-
-    fn cells(&self, _now: Timestamp) -> Vec<String> {
-        rbac::created_cells(&self.metadata)
     }
 }
 
@@ -291,8 +274,7 @@ fn validate_names(given: &CustomResourceDefinitionNames, errors: &mut Errors) {
 
 fn validate_versions(versions: &[CustomResourceDefinitionVersion], errors: &mut Errors) {
     if versions.len() > MAX_VERSIONS {
-        let text = format!("must have at most {MAX_VERSIONS} items");
-        errors.push(FieldError::new(FieldErrorKind::TooLong, "spec.versions", None, text));
+        errors.at_most("spec.versions", versions.len(), MAX_VERSIONS);
         return;
     }
     let mut seen = BTreeSet::new();

@@ -4,46 +4,32 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{DaemonSet, DaemonSetUpdateStrategy};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::Selector;
+use super::cells;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
-use crate::validation::{pod_spec, ratchet};
-use crate::values::time;
+use crate::kind::{Typed, kind};
+use crate::validation::pod_spec::{self, Owner};
+use crate::validation::ratchet;
 
-/// DaemonSet.
-pub static KIND: Kind = Kind {
-    group: "apps",
-    version: "v1",
-    kind: "DaemonSet",
-    plural: "daemonsets",
+kind!(DaemonSet {
     singular: "daemonset",
     short_names: &["ds"],
     categories: &["all"],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("DESIRED"),
-        Column::new("CURRENT"),
-        Column::new("READY"),
-        Column::new("UP-TO-DATE"),
-        Column::new("AVAILABLE"),
-        Column::new("NODE SELECTOR"),
-        Column::new("AGE"),
-        Column::wide("CONTAINERS"),
-        Column::wide("IMAGES"),
-        Column::wide("SELECTOR"),
+    on_restore: RollBack,
+    columns: [
+        "NAME",
+        "DESIRED",
+        "CURRENT",
+        "READY",
+        "UP-TO-DATE",
+        "AVAILABLE",
+        "NODE SELECTOR",
+        "AGE"
     ],
-    ops: Ops::of::<DaemonSet>(),
-};
+    wide: ["CONTAINERS", "IMAGES", "SELECTOR"],
+});
 
 impl Typed for DaemonSet {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         // Typed clients read the required counters without checking for a status.
         self.status.get_or_insert_default();
@@ -74,34 +60,25 @@ impl Typed for DaemonSet {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, validate_percentages, errors);
-        pod_spec::validate_template_rules(
-            self,
-            old,
-            pod_spec::Owner::LongRunning,
-            |o| Some(&o.spec.template),
-            errors,
-        );
+        Owner::LongRunning.validate_template(self, old, |o| Some(&o.spec.template), errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let status = self.status.clone().unwrap_or_default();
         let pod = self.spec.template.spec.as_ref();
-        let (containers, images) = pod_spec::shown_containers(pod);
+        let (containers, images) = cells::containers(pod);
         let nodes = pod.and_then(|pod| pod.node_selector.as_ref()).into_iter().flatten();
         let nodes: Vec<String> = nodes.map(|(key, value)| format!("{key}={value}")).collect();
-        let selector = Selector::from_label_selector(&self.spec.selector).ok();
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             status.desired_number_scheduled.to_string(),
             status.current_number_scheduled.to_string(),
             status.number_ready.to_string(),
             status.updated_number_scheduled.unwrap_or(0).to_string(),
             status.number_available.unwrap_or(0).to_string(),
             if nodes.is_empty() { "<none>".into() } else { nodes.join(",") },
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             containers,
             images,
-            selector.map(|selector| selector.to_string()).unwrap_or_default(),
+            cells::selector(&self.spec.selector),
         ]
     }
 }

@@ -4,44 +4,24 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStrategy};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::Selector;
+use super::cells;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, ScalePaths, Typed};
-use crate::validation::{pod_spec, ratchet};
-use crate::values::time;
+use crate::kind::{ScalePaths, Typed, kind};
+use crate::validation::pod_spec::{self, Owner};
+use crate::validation::{ratchet, replicas};
 
-/// Deployment.
-pub static KIND: Kind = Kind {
-    group: "apps",
-    version: "v1",
-    kind: "Deployment",
-    plural: "deployments",
+kind!(Deployment {
     singular: "deployment",
     short_names: &["deploy"],
     categories: &["all"],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("READY"),
-        Column::new("UP-TO-DATE"),
-        Column::new("AVAILABLE"),
-        Column::new("AGE"),
-        Column::wide("CONTAINERS"),
-        Column::wide("IMAGES"),
-        Column::wide("SELECTOR"),
-    ],
-    ops: Ops::of::<Deployment>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "READY", "UP-TO-DATE", "AVAILABLE", "AGE"],
+    wide: ["CONTAINERS", "IMAGES", "SELECTOR"],
+});
 
 impl Typed for Deployment {
     const SCALE: Option<ScalePaths> = Some(ScalePaths::APPS);
-
-    fn kind() -> &'static Kind {
-        &KIND
-    }
 
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
@@ -82,36 +62,21 @@ impl Typed for Deployment {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, validate_percentages, errors);
-        pod_spec::validate_template_rules(
-            self,
-            old,
-            pod_spec::Owner::LongRunning,
-            |o| Some(&o.spec.template),
-            errors,
-        );
-        let count = |object: &Self| object.spec.replicas;
-        crate::validation::replicas::validate(
-            "spec.replicas",
-            count(self),
-            old.and_then(count),
-            errors,
-        );
+        Owner::LongRunning.validate_template(self, old, |o| Some(&o.spec.template), errors);
+        replicas::validate(self, old, "spec.replicas", |o| o.spec.replicas, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let status = self.status.clone().unwrap_or_default();
         let desired = self.spec.replicas.unwrap_or(1);
-        let (containers, images) = pod_spec::shown_containers(self.spec.template.spec.as_ref());
-        let selector = Selector::from_label_selector(&self.spec.selector).ok();
+        let (containers, images) = cells::containers(self.spec.template.spec.as_ref());
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             format!("{}/{desired}", status.ready_replicas.unwrap_or(0)),
             status.updated_replicas.unwrap_or(0).to_string(),
             status.available_replicas.unwrap_or(0).to_string(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             containers,
             images,
-            selector.map(|selector| selector.to_string()).unwrap_or_default(),
+            cells::selector(&self.spec.selector),
         ]
     }
 }

@@ -6,12 +6,12 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use jiff::Timestamp;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 
+use super::cells;
 use super::endpoints::validate_port_identity;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::names::{self, Check};
 use crate::validation::ratchet;
-use crate::values::time;
 
 const MAX_ENDPOINTS: usize = 1000;
 const MAX_PORTS: usize = 20_000;
@@ -19,34 +19,13 @@ const MAX_PORTS: usize = 20_000;
 const MAX_ADDRESSES: usize = 100;
 const MAX_HINTS: usize = 8;
 
-/// EndpointSlice.
-pub static KIND: Kind = Kind {
-    group: "discovery.k8s.io",
-    version: "v1",
-    kind: "EndpointSlice",
-    plural: "endpointslices",
+kind!(EndpointSlice {
     singular: "endpointslice",
-    short_names: &[],
-    categories: &[],
-    namespaced: true,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("ADDRESSTYPE"),
-        Column::new("PORTS"),
-        Column::new("ENDPOINTS"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<EndpointSlice>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "ADDRESSTYPE", "PORTS", "ENDPOINTS", "AGE"],
+});
 
 impl Typed for EndpointSlice {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         for endpoint in self.endpoints.iter_mut().flatten() {
             endpoint.conditions.get_or_insert_default();
@@ -82,29 +61,15 @@ impl Typed for EndpointSlice {
         ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let ports = self.ports.iter().flatten();
         let ports = ports.map(|port| port.port.map_or_else(|| "*".into(), |p| p.to_string()));
         let addresses = self.endpoints.iter().flatten().flat_map(|one| one.addresses.iter());
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             self.address_type.clone(),
-            shortened(ports.collect()),
-            shortened(addresses.cloned().collect()),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
+            cells::shortened(&ports.collect::<Vec<_>>(), 3, ",", "<unset>"),
+            cells::shortened(&addresses.cloned().collect::<Vec<_>>(), 3, ",", "<unset>"),
         ]
-    }
-}
-
-/// At most three, and how many more.
-fn shortened(list: Vec<String>) -> String {
-    const MAX_SHOWN: usize = 3;
-    match list.len() {
-        0 => "<unset>".into(),
-        count if count > MAX_SHOWN => {
-            format!("{} + {} more...", list[..MAX_SHOWN].join(","), count - MAX_SHOWN)
-        }
-        _ => list.join(","),
     }
 }
 

@@ -5,33 +5,19 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{EndpointSubset, Endpoints};
 
+use super::cells;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, pod_spec, ratchet};
-use crate::values::time;
 
-/// Endpoints.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "Endpoints",
-    plural: "endpoints",
+kind!(Endpoints {
     singular: "endpoints",
     short_names: &["ep"],
-    categories: &[],
-    namespaced: true,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[Column::new("NAME"), Column::new("ENDPOINTS"), Column::new("AGE")],
-    ops: Ops::of::<Endpoints>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "ENDPOINTS", "AGE"],
+});
 
 impl Typed for Endpoints {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         let ports = self.subsets.iter_mut().flatten().flat_map(|subset| subset.ports.iter_mut());
         for port in ports.flatten() {
@@ -49,8 +35,7 @@ impl Typed for Endpoints {
         ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
-        const MAX_SHOWN: usize = 3;
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let mut shown = Vec::new();
         for subset in self.subsets.iter().flatten() {
             let addresses = subset.addresses.as_deref().unwrap_or_default();
@@ -62,18 +47,7 @@ impl Typed for Endpoints {
                 shown.extend(ports.iter().map(|port| format!("{}:{}", address.ip, port.port)));
             }
         }
-        let text = match shown.len() {
-            0 => "<none>".to_owned(),
-            count if count > MAX_SHOWN => {
-                format!("{} + {} more...", shown[..MAX_SHOWN].join(","), count - MAX_SHOWN)
-            }
-            _ => shown.join(","),
-        };
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            text,
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+        vec![cells::shortened(&shown, 3, ",", "<none>")]
     }
 }
 

@@ -4,23 +4,15 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Event;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, ratchet};
 use crate::values::time;
 
-/// Event.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "Event",
-    plural: "events",
+kind!(Event {
     singular: "event",
     short_names: &["ev"],
-    categories: &[],
-    namespaced: true,
-    has_status: false,
     // Events are history.
-    on_restore: OnRestore::Keep,
+    on_restore: Keep,
     selectable: &[
         "involvedObject.kind",
         "involvedObject.namespace",
@@ -33,26 +25,13 @@ pub static KIND: Kind = Kind {
         "source",
         "reportingComponent",
     ],
-    columns: &[
-        Column::new("LAST SEEN"),
-        Column::new("TYPE"),
-        Column::new("REASON"),
-        Column::new("OBJECT"),
-        Column::wide("SUBOBJECT"),
-        Column::wide("SOURCE"),
-        Column::new("MESSAGE"),
-        Column::wide("FIRST SEEN"),
-        Column::wide("COUNT"),
-        Column::wide("NAME"),
-    ],
-    ops: Ops::of::<Event>(),
-};
+    columns: ["LAST SEEN", "TYPE", "REASON", "OBJECT"],
+    wide: ["SUBOBJECT", "SOURCE"],
+    columns: ["MESSAGE"],
+    wide: ["FIRST SEEN", "COUNT", "NAME"],
+});
 
 impl Typed for Event {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, validate_ratcheted, errors);
     }
@@ -79,7 +58,6 @@ impl Typed for Event {
             text(&self.message).trim().to_owned(),
             time::age_of(first, now),
             self.count.unwrap_or(1).to_string(),
-            text(&self.metadata.name),
         ]
     }
 }

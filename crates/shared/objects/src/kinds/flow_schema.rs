@@ -9,44 +9,29 @@ use k8s_openapi::api::flowcontrol::v1::{
 
 use crate::domain::flow_control::{CATCH_ALL, EXEMPT};
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::names::{self, Check};
-use crate::values::time;
 
 const DEFAULT_PRECEDENCE: i32 = 1000;
 const MAX_PRECEDENCE: i32 = 10_000;
 const VERBS: [&str; 9] =
     ["create", "delete", "deletecollection", "get", "list", "patch", "proxy", "update", "watch"];
 
-/// FlowSchema.
-pub static KIND: Kind = Kind {
-    group: "flowcontrol.apiserver.k8s.io",
-    version: "v1",
-    kind: "FlowSchema",
-    plural: "flowschemas",
+kind!(FlowSchema {
     singular: "flowschema",
-    short_names: &[],
-    categories: &[],
-    namespaced: false,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("PRIORITYLEVEL"),
-        Column::new("MATCHINGPRECEDENCE"),
-        Column::new("DISTINGUISHERMETHOD"),
-        Column::new("AGE"),
-        Column::new("MISSINGPL"),
+    on_restore: RollBack,
+    columns: [
+        "NAME",
+        "PRIORITYLEVEL",
+        "MATCHINGPRECEDENCE",
+        "DISTINGUISHERMETHOD",
+        "AGE",
+        "MISSINGPL"
     ],
-    ops: Ops::of::<FlowSchema>(),
-};
+});
 
 impl Typed for FlowSchema {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
         if self.spec.matching_precedence.unwrap_or(0) == 0 {
@@ -76,17 +61,15 @@ impl Typed for FlowSchema {
         validate_conditions(conditions.map(|condition| condition.type_.as_str()), errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = &self.spec;
         let method = spec.distinguisher_method.as_ref();
         let mut conditions = self.status.iter().flat_map(|all| all.conditions.iter().flatten());
         let dangling = conditions.find(|condition| condition.type_ == "Dangling");
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             spec.priority_level_configuration.name.clone(),
             spec.matching_precedence.unwrap_or(DEFAULT_PRECEDENCE).to_string(),
             method.map_or_else(|| "<none>".to_owned(), |method| method.type_.clone()),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             dangling.and_then(|one| one.status.clone()).unwrap_or_else(|| "?".to_owned()),
         ]
     }

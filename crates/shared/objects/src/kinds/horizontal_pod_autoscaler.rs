@@ -7,45 +7,25 @@ use k8s_openapi::api::autoscaling::v2::{
     ResourceMetricSource,
 };
 
+use super::cells;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
-use crate::validation::{names, pod_spec, ratchet};
+use crate::kind::{Typed, kind};
+use crate::validation::{names, pod_spec, ratchet, replicas};
 use crate::values::quantity::{Quantity, canonicalize};
-use crate::values::time;
 
 /// What is aimed at when nothing is said: percent of the requested processor.
 const CPU_TARGET: i32 = 80;
 
-/// HorizontalPodAutoscaler.
-pub static KIND: Kind = Kind {
-    group: "autoscaling",
-    version: "v2",
-    kind: "HorizontalPodAutoscaler",
-    plural: "horizontalpodautoscalers",
+kind!(HorizontalPodAutoscaler {
     singular: "horizontalpodautoscaler",
     short_names: &["hpa"],
     categories: &["all"],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("REFERENCE"),
-        Column::new("TARGETS"),
-        Column::new("MINPODS"),
-        Column::new("MAXPODS"),
-        Column::new("REPLICAS"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<HorizontalPodAutoscaler>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "REFERENCE", "TARGETS", "MINPODS", "MAXPODS", "REPLICAS", "AGE"],
+});
 
 impl Typed for HorizontalPodAutoscaler {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
         let spec = &mut self.spec;
@@ -106,27 +86,19 @@ impl Typed for HorizontalPodAutoscaler {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, validate_ratcheted, errors);
-        let count = |object: &Self| object.spec.min_replicas;
-        crate::validation::replicas::validate(
-            "spec.minReplicas",
-            count(self),
-            old.and_then(count),
-            errors,
-        );
+        replicas::validate(self, old, "spec.minReplicas", |o| o.spec.min_replicas, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone();
         let status = self.status.clone().unwrap_or_default();
         let target = &spec.scale_target_ref;
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             format!("{}/{}", target.kind, target.name),
             shown_targets(self),
             spec.min_replicas.map_or_else(|| "<unset>".into(), |min| min.to_string()),
             spec.max_replicas.to_string(),
             status.current_replicas.unwrap_or(0).to_string(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
         ]
     }
 }
@@ -325,7 +297,6 @@ fn validate_rules(rules: &HPAScalingRules, path: &str, errors: &mut Errors) {
 
 /// `cpu: 12%/80%, memory: <unknown>/200Mi`
 fn shown_targets(this: &HorizontalPodAutoscaler) -> String {
-    const MAX_SHOWN: usize = 2;
     let metrics = this.spec.metrics.as_ref();
     let current = this.status.as_ref().and_then(|status| status.current_metrics.clone());
     let current = current.unwrap_or_default();
@@ -345,13 +316,7 @@ fn shown_targets(this: &HorizontalPodAutoscaler) -> String {
         format!("{name}: {}", shown_target(target, value))
     };
     let shown: Vec<String> = metrics.into_iter().flatten().enumerate().map(one).collect();
-    match shown.len() {
-        0 => "<none>".into(),
-        count if count > MAX_SHOWN => {
-            format!("{} + {} more...", shown[..MAX_SHOWN].join(", "), count - MAX_SHOWN)
-        }
-        _ => shown.join(", "),
-    }
+    cells::shortened(&shown, 2, ", ", "<none>")
 }
 
 /// `3/5` for a Pods, Object or External metric, with ` (avg)` where a total is divided among pods.

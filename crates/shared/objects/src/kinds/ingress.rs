@@ -6,41 +6,21 @@ use std::net::IpAddr;
 use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend};
 
+use super::cells;
 use crate::domain::ingress::CLASS_ANNOTATION;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, pod_spec, ratchet};
-use crate::values::time;
 
-/// Ingress.
-pub static KIND: Kind = Kind {
-    group: "networking.k8s.io",
-    version: "v1",
-    kind: "Ingress",
-    plural: "ingresses",
+kind!(Ingress {
     singular: "ingress",
     short_names: &["ing"],
-    categories: &[],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("CLASS"),
-        Column::new("HOSTS"),
-        Column::new("ADDRESS"),
-        Column::new("PORTS"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<Ingress>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "CLASS", "HOSTS", "ADDRESS", "PORTS", "AGE"],
+});
 
 impl Typed for Ingress {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default().load_balancer.get_or_insert_default();
     }
@@ -95,7 +75,7 @@ impl Typed for Ingress {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let rules = spec.rules.unwrap_or_default();
         let hosts = rules.into_iter().filter_map(|rule| rule.host).filter(|host| !host.is_empty());
@@ -106,12 +86,10 @@ impl Typed for Ingress {
             .collect();
         let tls = spec.tls.is_some_and(|tls| !tls.is_empty());
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             spec.ingress_class_name.unwrap_or_else(|| "<none>".into()),
-            shown_hosts(hosts.collect()),
+            cells::shortened(&hosts.collect::<Vec<_>>(), 3, ",", "*"),
             addresses.join(","),
             if tls { "80, 443".into() } else { "80".into() },
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
         ]
     }
 }
@@ -173,15 +151,6 @@ pub(super) fn validate_reference(
         } else if let Err(message) = names::path_segment(value) {
             errors.invalid(format!("{path}.{field}"), value, message);
         }
-    }
-}
-
-/// As kubectl: at most three, and how many more.
-fn shown_hosts(hosts: Vec<String>) -> String {
-    match hosts.len() {
-        0 => "*".into(),
-        1..=3 => hosts.join(","),
-        n => format!("{} + {} more...", hosts[..3].join(","), n - 3),
     }
 }
 

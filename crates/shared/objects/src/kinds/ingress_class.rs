@@ -5,37 +5,16 @@ use k8s_openapi::api::networking::v1::IngressClass;
 
 use super::ingress::validate_reference;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, ratchet};
-use crate::values::time;
 
-/// IngressClass.
-pub static KIND: Kind = Kind {
-    group: "networking.k8s.io",
-    version: "v1",
-    kind: "IngressClass",
-    plural: "ingressclasses",
+kind!(IngressClass {
     singular: "ingressclass",
-    short_names: &[],
-    categories: &[],
-    namespaced: false,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("CONTROLLER"),
-        Column::new("PARAMETERS"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<IngressClass>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "CONTROLLER", "PARAMETERS", "AGE"],
+});
 
 impl Typed for IngressClass {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         if let Some(parameters) = self.spec.as_mut().and_then(|spec| spec.parameters.as_mut()) {
             parameters.scope.get_or_insert_with(|| "Cluster".into());
@@ -66,7 +45,7 @@ impl Typed for IngressClass {
         errors.immutable("spec.controller", &controller(self), &controller(old));
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let shown = spec.parameters.map_or_else(
             || "<none>".into(),
@@ -75,12 +54,7 @@ impl Typed for IngressClass {
                 None => format!("{}/{}", p.kind, p.name),
             },
         );
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            spec.controller.unwrap_or_default(),
-            shown,
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+        vec![spec.controller.unwrap_or_default(), shown]
     }
 }
 

@@ -4,32 +4,18 @@ use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::IPAddress;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::names;
 
-/// IPAddress.
-pub static KIND: Kind = Kind {
-    group: "networking.k8s.io",
-    version: "v1",
-    kind: "IPAddress",
-    plural: "ipaddresses",
+kind!(IPAddress {
     singular: "ipaddress",
     short_names: &["ip"],
-    categories: &[],
-    namespaced: false,
-    has_status: false,
     // The leader derives it from a Service.
-    on_restore: OnRestore::Keep,
-    selectable: &[],
-    columns: &[Column::new("NAME"), Column::new("PARENTREF")],
-    ops: Ops::of::<IPAddress>(),
-};
+    on_restore: Keep,
+    columns: ["NAME", "PARENTREF"],
+});
 
 impl Typed for IPAddress {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn validate(&self, errors: &mut Errors) {
         let parent = &self.spec.parent_ref;
         let at = |field: &str| format!("spec.parentRef.{field}");
@@ -53,10 +39,7 @@ impl Typed for IPAddress {
         let group = names::non_empty(&parent.group).map(|group| format!(".{group}"));
         let namespace = names::non_empty(&parent.namespace).map(|name| format!("/{name}"));
         let (group, namespace) = (group.unwrap_or_default(), namespace.unwrap_or_default());
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            format!("{}{group}{namespace}/{}", parent.resource, parent.name),
-        ]
+        vec![format!("{}{group}{namespace}/{}", parent.resource, parent.name)]
     }
 }
 

@@ -9,47 +9,29 @@ use k8s_openapi::api::batch::v1::{Job, JobSpec, PodFailurePolicy, SuccessPolicy}
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
+use super::cells;
 use crate::Selector;
 use crate::domain::job;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
-use crate::validation::{pod_spec, ratchet};
+use crate::kind::{Typed, kind};
+use crate::validation::pod_spec::{self, Owner};
+use crate::validation::{ratchet, replicas};
 use crate::values::time;
 
 /// Indexes are written down one by one in the status, so there is a limit (Kubernetes').
 const INDEXED_MAX: i32 = 100_000;
 
-/// Job.
-pub static KIND: Kind = Kind {
-    group: "batch",
-    version: "v1",
-    kind: "Job",
-    plural: "jobs",
+kind!(Job {
     singular: "job",
-    short_names: &[],
     categories: &["all"],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
+    on_restore: RollBack,
     selectable: &["status.successful"],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("STATUS"),
-        Column::new("COMPLETIONS"),
-        Column::new("DURATION"),
-        Column::new("AGE"),
-        Column::wide("CONTAINERS"),
-        Column::wide("IMAGES"),
-        Column::wide("SELECTOR"),
-    ],
-    ops: Ops::of::<Job>(),
-};
+    columns: ["NAME", "STATUS", "COMPLETIONS", "DURATION", "AGE"],
+    wide: ["CONTAINERS", "IMAGES", "SELECTOR"],
+});
 
 impl Typed for Job {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
         let spec = self.spec.get_or_insert_default();
@@ -121,26 +103,15 @@ impl Typed for Job {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, rules::check, errors);
-        pod_spec::validate_template_rules(
-            self,
-            old,
-            pod_spec::Owner::Job,
-            |o| Some(&o.spec.as_ref()?.template),
-            errors,
-        );
+        Owner::Job.validate_template(self, old, |o| Some(&o.spec.as_ref()?.template), errors);
         let count = |object: &Self| object.spec.as_ref().map(job::concurrent_pods);
-        crate::validation::replicas::validate(
-            "spec.parallelism",
-            count(self),
-            old.and_then(count),
-            errors,
-        );
+        replicas::validate(self, old, "spec.parallelism", count, errors);
     }
 
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let status = self.status.clone().unwrap_or_default();
-        let (containers, images) = pod_spec::shown_containers(spec.template.spec.as_ref());
+        let (containers, images) = cells::containers(spec.template.spec.as_ref());
         let succeeded = status.succeeded.unwrap_or(0);
         let completions = match (spec.completions, spec.parallelism) {
             (Some(completions), _) => format!("{succeeded}/{completions}"),
@@ -152,17 +123,13 @@ impl Typed for Job {
         let started = status.start_time.as_ref();
         let end = status.completion_time.as_ref().map_or(now, |time| time.0);
         let duration = started.map(|start| time::duration(end.as_second() - start.0.as_second()));
-        let selector = spec.selector.as_ref();
-        let selector = selector.and_then(|one| Selector::from_label_selector(one).ok());
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             shown_status(self).to_owned(),
             completions,
             duration.unwrap_or_default(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             containers,
             images,
-            selector.map(|selector| selector.to_string()).unwrap_or_default(),
+            spec.selector.as_ref().map(cells::selector).unwrap_or_default(),
         ]
     }
 }

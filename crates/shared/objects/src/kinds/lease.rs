@@ -5,36 +5,12 @@ use jiff::Timestamp;
 use k8s_openapi::api::coordination::v1::Lease;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::names;
-use crate::values::time;
 
-/// Lease.
-pub static KIND: Kind = Kind {
-    group: "coordination.k8s.io",
-    version: "v1",
-    kind: "Lease",
-    plural: "leases",
-    singular: "lease",
-    short_names: &[],
-    categories: &[],
-    namespaced: true,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("HOLDER"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<Lease>(),
-};
+kind!(Lease { singular: "lease", on_restore: RollBack, columns: ["NAME", "HOLDER", "AGE"] });
 
 impl Typed for Lease {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn validate(&self, errors: &mut Errors) {
         let Some(spec) = &self.spec else { return };
         if let Some(seconds) = spec.lease_duration_seconds.filter(|seconds| *seconds <= 0) {
@@ -54,12 +30,8 @@ impl Typed for Lease {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let holder = self.spec.as_ref().and_then(|spec| spec.holder_identity.clone());
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            holder.unwrap_or_default(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+        vec![holder.unwrap_or_default()]
     }
 }

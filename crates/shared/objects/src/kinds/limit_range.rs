@@ -2,38 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, ratchet, resource_names};
 use crate::values::quantity::{Quantity, canonicalize_list, parsed};
-use crate::values::time;
 
-/// LimitRange.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "LimitRange",
-    plural: "limitranges",
+kind!(LimitRange {
     singular: "limitrange",
     short_names: &["limits"],
-    categories: &[],
-    namespaced: true,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[Column::new("NAME"), Column::new("CREATED AT")],
-    ops: Ops::of::<LimitRange>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "CREATED AT"],
+});
 
 impl Typed for LimitRange {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     /// Of containers: what is not said about defaults follows from the bounds.
     fn set_defaults(&mut self) {
         for item in self.spec.iter_mut().flat_map(|spec| &mut spec.limits) {
@@ -67,14 +51,6 @@ impl Typed for LimitRange {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, validate_ratcheted, errors);
-    }
-
-    fn cells(&self, _now: Timestamp) -> Vec<String> {
-        let created = self.metadata.creation_timestamp.as_ref();
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            created.map(|created| time::format(created.0)).unwrap_or_default(),
-        ]
     }
 }
 

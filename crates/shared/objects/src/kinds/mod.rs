@@ -1,5 +1,6 @@
 //! Table of built-in kinds. To add a kind, add a file to this directory and a line below.
 
+mod cells;
 pub mod own;
 
 use crate::kind::Kind;

@@ -4,31 +4,17 @@ use jiff::Timestamp;
 use k8s_openapi::api::admissionregistration::v1::MutatingWebhookConfiguration;
 
 use crate::error::Errors;
-use crate::kind::{Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::webhook;
 
-/// MutatingWebhookConfiguration.
-pub static KIND: Kind = Kind {
-    group: "admissionregistration.k8s.io",
-    version: "v1",
-    kind: "MutatingWebhookConfiguration",
-    plural: "mutatingwebhookconfigurations",
+kind!(MutatingWebhookConfiguration {
     singular: "mutatingwebhookconfiguration",
-    short_names: &[],
     categories: &["api-extensions"],
-    namespaced: false,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: webhook::COLUMNS,
-    ops: Ops::of::<MutatingWebhookConfiguration>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "WEBHOOKS", "AGE"],
+});
 
 impl Typed for MutatingWebhookConfiguration {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         for hook in self.webhooks.iter_mut().flatten() {
             webhook::set_defaults!(hook);
@@ -40,7 +26,7 @@ impl Typed for MutatingWebhookConfiguration {
         webhook::validate(self.webhooks.as_deref().unwrap_or_default(), errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
-        webhook::cells(&self.metadata, self.webhooks.as_ref().map_or(0, Vec::len), now)
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
+        vec![self.webhooks.as_ref().map_or(0, Vec::len).to_string()]
     }
 }

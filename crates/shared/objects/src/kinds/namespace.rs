@@ -4,32 +4,19 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Namespace;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{meta, names, ratchet};
-use crate::values::time;
 
-/// Namespace.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "Namespace",
-    plural: "namespaces",
+kind!(Namespace {
     singular: "namespace",
     short_names: &["ns"],
-    categories: &[],
-    namespaced: false,
     has_status: true,
-    on_restore: OnRestore::RollBack,
+    on_restore: RollBack,
     selectable: &["status.phase"],
-    columns: &[Column::new("NAME"), Column::new("STATUS"), Column::new("AGE")],
-    ops: Ops::of::<Namespace>(),
-};
+    columns: ["NAME", "STATUS", "AGE"],
+});
 
 impl Typed for Namespace {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         let spec = self.spec.get_or_insert_default();
         // Removed when everything in the namespace is gone.
@@ -52,13 +39,9 @@ impl Typed for Namespace {
         ratchet::validate(self, old, validate_finalizers, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let phase = self.status.as_ref().and_then(|status| status.phase.clone());
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            phase.unwrap_or_default(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+        vec![phase.unwrap_or_default()]
     }
 }
 

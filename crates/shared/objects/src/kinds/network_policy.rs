@@ -6,33 +6,18 @@ use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, Network
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, pod_spec, ratchet};
-use crate::values::time;
 use crate::{Selector, network_policy};
 
-/// NetworkPolicy.
-pub static KIND: Kind = Kind {
-    group: "networking.k8s.io",
-    version: "v1",
-    kind: "NetworkPolicy",
-    plural: "networkpolicies",
+kind!(NetworkPolicy {
     singular: "networkpolicy",
     short_names: &["netpol"],
-    categories: &[],
-    namespaced: true,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[Column::new("NAME"), Column::new("POD-SELECTOR"), Column::new("AGE")],
-    ops: Ops::of::<NetworkPolicy>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "POD-SELECTOR", "AGE"],
+});
 
 impl Typed for NetworkPolicy {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         let spec = self.spec.get_or_insert_default();
         spec.pod_selector.get_or_insert_default();
@@ -77,15 +62,11 @@ impl Typed for NetworkPolicy {
         ratchet::validate(self, old, validate_size, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let selector = self.spec.as_ref().and_then(|spec| spec.pod_selector.as_ref());
         let selector = selector.and_then(|selector| Selector::from_label_selector(selector).ok());
         let shown = selector.filter(|selector| !selector.is_everything());
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            shown.map_or_else(|| "<none>".into(), |selector| selector.to_string()),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+        vec![shown.map_or_else(|| "<none>".into(), |selector| selector.to_string())]
     }
 }
 

@@ -7,44 +7,21 @@ use k8s_openapi::api::core::v1::Node;
 
 use crate::domain::node;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, ratchet};
-use crate::values::time;
 
-/// Node.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "Node",
-    plural: "nodes",
+kind!(Node {
     singular: "node",
     short_names: &["no"],
-    categories: &[],
-    namespaced: false,
     has_status: true,
     // Nodes describe the machines.
-    on_restore: OnRestore::Keep,
+    on_restore: Keep,
     selectable: &["spec.unschedulable"],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("STATUS"),
-        Column::new("ROLES"),
-        Column::new("AGE"),
-        Column::new("VERSION"),
-        Column::wide("INTERNAL-IP"),
-        Column::wide("EXTERNAL-IP"),
-        Column::wide("OS-IMAGE"),
-        Column::wide("KERNEL-VERSION"),
-        Column::wide("CONTAINER-RUNTIME"),
-    ],
-    ops: Ops::of::<Node>(),
-};
+    columns: ["NAME", "STATUS", "ROLES", "AGE", "VERSION"],
+    wide: ["INTERNAL-IP", "EXTERNAL-IP", "OS-IMAGE", "KERNEL-VERSION", "CONTAINER-RUNTIME"],
+});
 
 impl Typed for Node {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     /// `podCIDR` is the first of `podCIDRs`, and wins when they disagree.
     fn set_defaults(&mut self) {
         let spec = self.spec.get_or_insert_default();
@@ -98,16 +75,14 @@ impl Typed for Node {
         ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let info = self.status.as_ref().and_then(|status| status.node_info.clone());
         let info = info.unwrap_or_default();
         let address = |kind| node::address(self, kind).unwrap_or("<none>").to_owned();
         let unknown = |text: String| if text.is_empty() { "<unknown>".into() } else { text };
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             shown_status(self),
             roles(self),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             info.kubelet_version,
             address("InternalIP"),
             address("ExternalIP"),

@@ -8,46 +8,33 @@ use serde_json::{Map, Value};
 
 use super::persistent_volume_claim::{shown_modes, validate_modes, validate_size};
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::semantic;
 use crate::validation::names::{self, Check};
 use crate::validation::{pod_fields, pod_spec, ratchet};
-use crate::values::{quantity, time};
+use crate::values::quantity;
 
-/// PersistentVolume.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "PersistentVolume",
-    plural: "persistentvolumes",
+kind!(PersistentVolume {
     singular: "persistentvolume",
     short_names: &["pv"],
-    categories: &[],
-    namespaced: false,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("CAPACITY"),
-        Column::new("ACCESS MODES"),
-        Column::new("RECLAIM POLICY"),
-        Column::new("STATUS"),
-        Column::new("CLAIM"),
-        Column::new("STORAGECLASS"),
-        Column::new("VOLUMEATTRIBUTESCLASS"),
-        Column::new("REASON"),
-        Column::new("AGE"),
-        Column::wide("VOLUMEMODE"),
+    on_restore: RollBack,
+    columns: [
+        "NAME",
+        "CAPACITY",
+        "ACCESS MODES",
+        "RECLAIM POLICY",
+        "STATUS",
+        "CLAIM",
+        "STORAGECLASS",
+        "VOLUMEATTRIBUTESCLASS",
+        "REASON",
+        "AGE"
     ],
-    ops: Ops::of::<PersistentVolume>(),
-};
+    wide: ["VOLUMEMODE"],
+});
 
 impl Typed for PersistentVolume {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         let spec = self.spec.get_or_insert_default();
         spec.volume_mode.get_or_insert_with(|| "Filesystem".into());
@@ -103,7 +90,7 @@ impl Typed for PersistentVolume {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let status = self.status.clone().unwrap_or_default();
         let claim = spec.claim_ref.map(|claim| {
@@ -113,7 +100,6 @@ impl Typed for PersistentVolume {
         let deleting = self.metadata.deletion_timestamp.is_some();
         let phase = status.phase.unwrap_or_default();
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             spec.capacity.unwrap_or_default().remove("storage").map(|c| c.0).unwrap_or_default(),
             shown_modes(&spec.access_modes.unwrap_or_default()),
             spec.persistent_volume_reclaim_policy.unwrap_or_default(),
@@ -122,7 +108,6 @@ impl Typed for PersistentVolume {
             spec.storage_class_name.unwrap_or_default(),
             spec.volume_attributes_class_name.unwrap_or_else(|| "<unset>".into()),
             status.reason.unwrap_or_default(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             spec.volume_mode.unwrap_or_default(),
         ]
     }

@@ -8,44 +8,30 @@ use k8s_openapi::api::core::v1::{
 
 use crate::domain::{storage, volume_access};
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::semantic;
 use crate::validation::{names, pod_spec, ratchet};
 use crate::values::quantity::{Quantity, canonicalize_list};
-use crate::values::time;
 
-/// PersistentVolumeClaim.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "PersistentVolumeClaim",
-    plural: "persistentvolumeclaims",
+kind!(PersistentVolumeClaim {
     singular: "persistentvolumeclaim",
     short_names: &["pvc"],
-    categories: &[],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("STATUS"),
-        Column::new("VOLUME"),
-        Column::new("CAPACITY"),
-        Column::new("ACCESS MODES"),
-        Column::new("STORAGECLASS"),
-        Column::new("VOLUMEATTRIBUTESCLASS"),
-        Column::new("AGE"),
-        Column::wide("VOLUMEMODE"),
+    on_restore: RollBack,
+    columns: [
+        "NAME",
+        "STATUS",
+        "VOLUME",
+        "CAPACITY",
+        "ACCESS MODES",
+        "STORAGECLASS",
+        "VOLUMEATTRIBUTESCLASS",
+        "AGE"
     ],
-    ops: Ops::of::<PersistentVolumeClaim>(),
-};
+    wide: ["VOLUMEMODE"],
+});
 
 impl Typed for PersistentVolumeClaim {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         let spec = self.spec.get_or_insert_default();
         spec.volume_mode.get_or_insert_with(|| "Filesystem".into());
@@ -102,7 +88,7 @@ impl Typed for PersistentVolumeClaim {
         ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let status = self.status.clone().unwrap_or_default();
         let bound = spec.volume_name.as_deref().is_some_and(|name| !name.is_empty());
@@ -111,14 +97,12 @@ impl Typed for PersistentVolumeClaim {
         let phase = status.phase.unwrap_or_default();
         let deleting = self.metadata.deletion_timestamp.is_some();
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             if deleting { "Terminating".into() } else { phase },
             spec.volume_name.unwrap_or_default(),
             capacity.map(|capacity| capacity.0).unwrap_or_default(),
             shown_modes(&modes),
             spec.storage_class_name.unwrap_or_default(),
             spec.volume_attributes_class_name.unwrap_or_else(|| "<unset>".into()),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             spec.volume_mode.unwrap_or_default(),
         ]
     }

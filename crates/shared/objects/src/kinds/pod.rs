@@ -14,28 +14,21 @@ use serde_json::json;
 use self::summary::{Summary, readiness_gates};
 use crate::domain::pod;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::semantic;
 use crate::validation::pod_spec;
-use crate::values::time;
 
 /// The reason of the PodScheduled condition of a pod that is created with scheduling gates.
 const GATED: &str = "SchedulingGated";
 /// How many of the fields that a refused update changes its error names.
 const MAX_PATHS_SHOWN: usize = 5;
 
-/// Pod.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "Pod",
-    plural: "pods",
+kind!(Pod {
     singular: "pod",
     short_names: &["po"],
     categories: &["all"],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
+    on_restore: RollBack,
     selectable: &[
         "spec.nodeName",
         "status.phase",
@@ -47,25 +40,11 @@ pub static KIND: Kind = Kind {
         "status.podIPs",
         "status.nominatedNodeName",
     ],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("READY"),
-        Column::new("STATUS"),
-        Column::new("RESTARTS"),
-        Column::new("AGE"),
-        Column::wide("IP"),
-        Column::wide("NODE"),
-        Column::wide("NOMINATED NODE"),
-        Column::wide("READINESS GATES"),
-    ],
-    ops: Ops::of::<Pod>(),
-};
+    columns: ["NAME", "READY", "STATUS", "RESTARTS", "AGE"],
+    wide: ["IP", "NODE", "NOMINATED NODE", "READINESS GATES"],
+});
 
 impl Typed for Pod {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn from_json(text: &[u8]) -> Result<Self, serde_json::Error> {
         let mut pod: Self = serde_json::from_slice(text)?;
         pod::shrink_lists(&mut pod);
@@ -142,11 +121,9 @@ impl Typed for Pod {
         let status = self.status.as_ref();
         let nominated = status.and_then(|s| s.nominated_node_name.clone());
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             summary.ready,
             summary.status,
             summary.restarts,
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             pod::pod_ip(self).map_or_else(none, str::to_owned),
             pod::node_name(self).map_or_else(none, str::to_owned),
             nominated.filter(|name| !name.is_empty()).unwrap_or_else(none),

@@ -4,43 +4,22 @@ use jiff::Timestamp;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::ratchet;
-use crate::values::time;
 
 /// Higher priorities are reserved for the system classes.
 const MAX_USER_PRIORITY: i32 = 1_000_000_000;
 const SYSTEM: [(&str, i32); 2] =
     [("system-cluster-critical", 2_000_000_000), ("system-node-critical", 2_000_001_000)];
 
-/// PriorityClass.
-pub static KIND: Kind = Kind {
-    group: "scheduling.k8s.io",
-    version: "v1",
-    kind: "PriorityClass",
-    plural: "priorityclasses",
+kind!(PriorityClass {
     singular: "priorityclass",
     short_names: &["pc"],
-    categories: &[],
-    namespaced: false,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("VALUE"),
-        Column::new("GLOBAL-DEFAULT"),
-        Column::new("AGE"),
-        Column::new("PREEMPTIONPOLICY"),
-    ],
-    ops: Ops::of::<PriorityClass>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "VALUE", "GLOBAL-DEFAULT", "AGE", "PREEMPTIONPOLICY"],
+});
 
 impl Typed for PriorityClass {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.value.get_or_insert(0);
         self.preemption_policy.get_or_insert_with(|| "PreemptLowerPriority".into());
@@ -78,12 +57,10 @@ impl Typed for PriorityClass {
         ratchet::validate(self, old, validate_system_class, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             self.value.unwrap_or(0).to_string(),
             self.global_default.unwrap_or(false).to_string(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             self.preemption_policy.clone().unwrap_or_default(),
         ]
     }

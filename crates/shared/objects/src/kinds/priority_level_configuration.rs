@@ -8,8 +8,7 @@ use k8s_openapi::api::flowcontrol::v1::{
 use super::flow_schema::validate_conditions;
 use crate::domain::flow_control::EXEMPT;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
-use crate::values::time;
+use crate::kind::{Typed, kind};
 
 const DEFAULT_SHARES: i32 = 30;
 const DEFAULT_QUEUES: i32 = 64;
@@ -19,36 +18,22 @@ const MAX_QUEUES: i32 = 10_000_000;
 /// Kubernetes deals a hand of queues from a hash of this many bits.
 const MAX_HAND_BITS: f64 = 60.0;
 
-/// PriorityLevelConfiguration.
-pub static KIND: Kind = Kind {
-    group: "flowcontrol.apiserver.k8s.io",
-    version: "v1",
-    kind: "PriorityLevelConfiguration",
-    plural: "prioritylevelconfigurations",
+kind!(PriorityLevelConfiguration {
     singular: "prioritylevelconfiguration",
-    short_names: &[],
-    categories: &[],
-    namespaced: false,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("TYPE"),
-        Column::new("NOMINALCONCURRENCYSHARES"),
-        Column::new("QUEUES"),
-        Column::new("HANDSIZE"),
-        Column::new("QUEUELENGTHLIMIT"),
-        Column::new("AGE"),
+    on_restore: RollBack,
+    columns: [
+        "NAME",
+        "TYPE",
+        "NOMINALCONCURRENCYSHARES",
+        "QUEUES",
+        "HANDSIZE",
+        "QUEUELENGTHLIMIT",
+        "AGE"
     ],
-    ops: Ops::of::<PriorityLevelConfiguration>(),
-};
+});
 
 impl Typed for PriorityLevelConfiguration {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
         if let Some(exempt) = &mut self.spec.exempt {
@@ -89,25 +74,25 @@ impl Typed for PriorityLevelConfiguration {
                 let shares = exempt.nominal_concurrency_shares;
                 validate_shares("spec.exempt", shares, exempt.lendable_percent, errors);
             }
-            Some(_) => errors.push(FieldError::forbidden("spec.exempt", "requires the type Exempt")),
+            Some(_) => {
+                errors.push(FieldError::forbidden("spec.exempt", "requires the type Exempt"))
+            }
             None => {}
         }
         let conditions = self.status.iter().flat_map(|status| status.conditions.iter().flatten());
         validate_conditions(conditions.map(|condition| condition.type_.as_str()), errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let limited = self.spec.limited.as_ref();
         let queuing = limited.and_then(|limited| limited.limit_response.queuing.as_ref());
         let cell = |value: Option<i32>| value.map_or_else(|| "<none>".into(), |n| n.to_string());
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             self.spec.type_.clone(),
             cell(limited.and_then(|limited| limited.nominal_concurrency_shares)),
             cell(queuing.and_then(|queuing| queuing.queues)),
             cell(queuing.and_then(|queuing| queuing.hand_size)),
             cell(queuing.and_then(|queuing| queuing.queue_length_limit)),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
         ]
     }
 }

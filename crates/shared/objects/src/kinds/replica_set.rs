@@ -3,44 +3,25 @@
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::ReplicaSet;
 
-use crate::Selector;
+use super::cells;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, ScalePaths, Typed};
-use crate::validation::pod_spec;
-use crate::values::time;
+use crate::kind::{ScalePaths, Typed, kind};
+use crate::validation::pod_spec::{self, Owner};
+use crate::validation::replicas;
 
-/// ReplicaSet.
-pub static KIND: Kind = Kind {
-    group: "apps",
-    version: "v1",
-    kind: "ReplicaSet",
-    plural: "replicasets",
+kind!(ReplicaSet {
     singular: "replicaset",
     short_names: &["rs"],
     categories: &["all"],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
+    on_restore: RollBack,
     selectable: &["status.replicas"],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("DESIRED"),
-        Column::new("CURRENT"),
-        Column::new("READY"),
-        Column::new("AGE"),
-        Column::wide("CONTAINERS"),
-        Column::wide("IMAGES"),
-        Column::wide("SELECTOR"),
-    ],
-    ops: Ops::of::<ReplicaSet>(),
-};
+    columns: ["NAME", "DESIRED", "CURRENT", "READY", "AGE"],
+    wide: ["CONTAINERS", "IMAGES", "SELECTOR"],
+});
 
 impl Typed for ReplicaSet {
     const SCALE: Option<ScalePaths> = Some(ScalePaths::APPS);
-
-    fn kind() -> &'static Kind {
-        &KIND
-    }
 
     fn set_defaults(&mut self) {
         // Typed clients read the required counters without checking for a status.
@@ -67,38 +48,23 @@ impl Typed for ReplicaSet {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        pod_spec::validate_template_rules(
-            self,
-            old,
-            pod_spec::Owner::LongRunning,
-            |o| o.spec.template.as_ref(),
-            errors,
-        );
-        let count = |object: &Self| object.spec.replicas;
-        crate::validation::replicas::validate(
-            "spec.replicas",
-            count(self),
-            old.and_then(count),
-            errors,
-        );
+        Owner::LongRunning.validate_template(self, old, |o| o.spec.template.as_ref(), errors);
+        replicas::validate(self, old, "spec.replicas", |o| o.spec.replicas, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let status = self.status.clone().unwrap_or_default();
         let desired = self.spec.replicas.unwrap_or(1);
         let template = self.spec.template.as_ref();
         let pod = template.and_then(|template| template.spec.as_ref());
-        let (containers, images) = pod_spec::shown_containers(pod);
-        let selector = Selector::from_label_selector(&self.spec.selector).ok();
+        let (containers, images) = cells::containers(pod);
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             desired.to_string(),
             status.replicas.to_string(),
             status.ready_replicas.unwrap_or(0).to_string(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             containers,
             images,
-            selector.map(|selector| selector.to_string()).unwrap_or_default(),
+            cells::selector(&self.spec.selector),
         ]
     }
 }

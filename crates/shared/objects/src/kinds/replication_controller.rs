@@ -4,44 +4,26 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ReplicationController;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
+use super::cells;
 use crate::Selector;
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, ScalePaths, Typed};
-use crate::validation::pod_spec;
-use crate::values::time;
+use crate::kind::{ScalePaths, Typed, kind};
+use crate::validation::pod_spec::{self, Owner};
+use crate::validation::replicas;
 
-/// ReplicationController.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "ReplicationController",
-    plural: "replicationcontrollers",
+kind!(ReplicationController {
     singular: "replicationcontroller",
     short_names: &["rc"],
     categories: &["all"],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
+    on_restore: RollBack,
     selectable: &["status.replicas"],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("DESIRED"),
-        Column::new("CURRENT"),
-        Column::new("READY"),
-        Column::new("AGE"),
-        Column::wide("CONTAINERS"),
-        Column::wide("IMAGES"),
-        Column::wide("SELECTOR"),
-    ],
-    ops: Ops::of::<ReplicationController>(),
-};
+    columns: ["NAME", "DESIRED", "CURRENT", "READY", "AGE"],
+    wide: ["CONTAINERS", "IMAGES", "SELECTOR"],
+});
 
 impl Typed for ReplicationController {
     const SCALE: Option<ScalePaths> = Some(ScalePaths::APPS);
-
-    fn kind() -> &'static Kind {
-        &KIND
-    }
 
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
@@ -70,37 +52,26 @@ impl Typed for ReplicationController {
     }
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
-        pod_spec::validate_template_rules(
+        Owner::LongRunning.validate_template(
             self,
             old,
-            pod_spec::Owner::LongRunning,
             |o| o.spec.as_ref()?.template.as_ref(),
             errors,
         );
-        let count = |object: &Self| object.spec.as_ref()?.replicas;
-        crate::validation::replicas::validate(
-            "spec.replicas",
-            count(self),
-            old.and_then(count),
-            errors,
-        );
+        replicas::validate(self, old, "spec.replicas", |o| o.spec.as_ref()?.replicas, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let status = self.status.clone().unwrap_or_default();
-        let pod = spec.template.and_then(|template| template.spec).unwrap_or_default();
-        let names: Vec<&str> = pod.containers.iter().map(|one| one.name.as_str()).collect();
-        let images: Vec<&str> =
-            pod.containers.iter().filter_map(|one| one.image.as_deref()).collect();
+        let pod = spec.template.and_then(|template| template.spec);
+        let (containers, images) = cells::containers(pod.as_ref());
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             spec.replicas.unwrap_or(1).to_string(),
             status.replicas.to_string(),
             status.ready_replicas.unwrap_or(0).to_string(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-            names.join(","),
-            images.join(","),
+            containers,
+            images,
             Selector::from_map(&spec.selector.unwrap_or_default()).to_string(),
         ]
     }

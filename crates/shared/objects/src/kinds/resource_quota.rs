@@ -6,38 +6,19 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ResourceQuota, ResourceQuotaSpec};
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, ratchet, resource_names};
 use crate::values::quantity::{Quantity, canonicalize_list, parsed};
-use crate::values::time;
 
-/// ResourceQuota.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "ResourceQuota",
-    plural: "resourcequotas",
+kind!(ResourceQuota {
     singular: "resourcequota",
     short_names: &["quota"],
-    categories: &[],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("REQUEST"),
-        Column::new("LIMIT"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<ResourceQuota>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "REQUEST", "LIMIT", "AGE"],
+});
 
 impl Typed for ResourceQuota {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         canonicalize_list(&mut self.spec.get_or_insert_default().hard);
         self.status.get_or_insert_default();
@@ -86,7 +67,7 @@ impl Typed for ResourceQuota {
         ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let hard = self.spec.as_ref().and_then(|spec| spec.hard.clone()).unwrap_or_default();
         let used = self.status.as_ref().and_then(|status| status.used.clone()).unwrap_or_default();
         let (mut requests, mut limits) = (Vec::new(), Vec::new());
@@ -99,12 +80,7 @@ impl Typed for ResourceQuota {
                 requests.push(text);
             }
         }
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            requests.join(", "),
-            limits.join(", "),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+        vec![requests.join(", "), limits.join(", ")]
     }
 }
 

@@ -7,33 +7,17 @@ use k8s_openapi::api::core::v1::{PodSpec, Toleration};
 use k8s_openapi::api::node::v1::RuntimeClass;
 
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{meta, names, pod_fields};
 use crate::values::quantity::{Quantity, canonicalize_list};
-use crate::values::time;
 
-/// RuntimeClass.
-pub static KIND: Kind = Kind {
-    group: "node.k8s.io",
-    version: "v1",
-    kind: "RuntimeClass",
-    plural: "runtimeclasses",
+kind!(RuntimeClass {
     singular: "runtimeclass",
-    short_names: &[],
-    categories: &[],
-    namespaced: false,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[Column::new("NAME"), Column::new("HANDLER"), Column::new("AGE")],
-    ops: Ops::of::<RuntimeClass>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "HANDLER", "AGE"],
+});
 
 impl Typed for RuntimeClass {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         if let Some(overhead) = &mut self.overhead {
             canonicalize_list(&mut overhead.pod_fixed);
@@ -76,12 +60,8 @@ impl Typed for RuntimeClass {
         errors.immutable("handler", &self.handler, &old.handler);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            self.handler.clone(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
+        vec![self.handler.clone()]
     }
 }
 

@@ -5,32 +5,17 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, ratchet};
-use crate::values::time;
 
-/// Secret.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "Secret",
-    plural: "secrets",
+kind!(Secret {
     singular: "secret",
-    short_names: &[],
-    categories: &[],
-    namespaced: true,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
+    on_restore: RollBack,
     selectable: &["type"],
-    columns: &[Column::new("NAME"), Column::new("TYPE"), Column::new("DATA"), Column::new("AGE")],
-    ops: Ops::of::<Secret>(),
-};
+    columns: ["NAME", "TYPE", "DATA", "AGE"],
+});
 
 impl Typed for Secret {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         crate::validation::pod_spec::default_text(&mut self.type_, "Opaque");
         // Kubernetes' convenience for writing: it is never stored.
@@ -68,14 +53,9 @@ impl Typed for Secret {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let size = self.data.as_ref().map_or(0, |data| data.len());
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            self.type_.clone().unwrap_or_default(),
-            size.to_string(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+        vec![self.type_.clone().unwrap_or_default(), size.to_string()]
     }
 }
 

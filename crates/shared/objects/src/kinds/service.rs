@@ -8,10 +8,9 @@ use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::load_balancer::SOURCE_RANGES;
 use crate::validation::{fields, names, pod_spec, ratchet};
-use crate::values::time;
 
 /// Default and maximum of `sessionAffinityConfig.clientIP.timeoutSeconds`.
 const DEFAULT_AFFINITY_SECONDS: i32 = 10_800;
@@ -19,36 +18,18 @@ const MAX_AFFINITY_SECONDS: i32 = 86_400;
 /// Limit on ports times addresses: every node has an nftables chain for each pair.
 const MAX_FRONTENDS: usize = 4096;
 
-/// Service.
-pub static KIND: Kind = Kind {
-    group: "",
-    version: "v1",
-    kind: "Service",
-    plural: "services",
+kind!(Service {
     singular: "service",
     short_names: &["svc"],
     categories: &["all"],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
+    on_restore: RollBack,
     selectable: &["spec.clusterIP", "spec.type"],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("TYPE"),
-        Column::new("CLUSTER-IP"),
-        Column::new("EXTERNAL-IP"),
-        Column::new("PORT(S)"),
-        Column::new("AGE"),
-        Column::wide("SELECTOR"),
-    ],
-    ops: Ops::of::<Service>(),
-};
+    columns: ["NAME", "TYPE", "CLUSTER-IP", "EXTERNAL-IP", "PORT(S)", "AGE"],
+    wide: ["SELECTOR"],
+});
 
 impl Typed for Service {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default().load_balancer.get_or_insert_default();
         let spec = self.spec.get_or_insert_default();
@@ -162,7 +143,7 @@ impl Typed for Service {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let none = || "<none>".to_owned();
         let filled = |text: Option<String>| text.filter(|text| !text.is_empty());
@@ -171,12 +152,10 @@ impl Typed for Service {
             spec.selector.iter().flatten().map(|(key, value)| format!("{key}={value}")).collect();
         let or_none = |list: Vec<String>| if list.is_empty() { none() } else { list.join(",") };
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             spec.type_.clone().unwrap_or_default(),
             filled(spec.cluster_ip.clone()).unwrap_or_else(none),
             external_address(self),
             or_none(ports),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             or_none(selector),
         ]
     }

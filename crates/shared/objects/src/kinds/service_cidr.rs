@@ -5,32 +5,17 @@ use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::names::Check;
-use crate::values::time;
 
-/// ServiceCIDR.
-pub static KIND: Kind = Kind {
-    group: "networking.k8s.io",
-    version: "v1",
-    kind: "ServiceCIDR",
-    plural: "servicecidrs",
+kind!(ServiceCIDR {
     singular: "servicecidr",
-    short_names: &[],
-    categories: &[],
-    namespaced: false,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[Column::new("NAME"), Column::new("CIDRS"), Column::new("AGE")],
-    ops: Ops::of::<ServiceCIDR>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "CIDRS", "AGE"],
+});
 
 impl Typed for ServiceCIDR {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
     }
@@ -55,12 +40,8 @@ impl Typed for ServiceCIDR {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            cidrs(self).join(","),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
+        vec![cidrs(self).join(",")]
     }
 }
 

@@ -3,41 +3,25 @@
 use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetUpdateStrategy};
 
+use super::cells;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, ScalePaths, Typed};
+use crate::kind::{ScalePaths, Typed, kind};
 use crate::semantic;
-use crate::validation::{pod_spec, ratchet};
-use crate::values::time;
+use crate::validation::pod_spec::{self, Owner};
+use crate::validation::{ratchet, replicas};
 
-/// StatefulSet.
-pub static KIND: Kind = Kind {
-    group: "apps",
-    version: "v1",
-    kind: "StatefulSet",
-    plural: "statefulsets",
+kind!(StatefulSet {
     singular: "statefulset",
     short_names: &["sts"],
     categories: &["all"],
-    namespaced: true,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("READY"),
-        Column::new("AGE"),
-        Column::wide("CONTAINERS"),
-        Column::wide("IMAGES"),
-    ],
-    ops: Ops::of::<StatefulSet>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "READY", "AGE"],
+    wide: ["CONTAINERS", "IMAGES"],
+});
 
 impl Typed for StatefulSet {
     const SCALE: Option<ScalePaths> = Some(ScalePaths::APPS);
-
-    fn kind() -> &'static Kind {
-        &KIND
-    }
 
     fn set_defaults(&mut self) {
         // Typed clients read the required counters without checking for a status.
@@ -126,32 +110,14 @@ impl Typed for StatefulSet {
 
     fn validate_limits(&self, old: Option<&Self>, errors: &mut Errors) {
         ratchet::validate(self, old, validate_host_names, errors);
-        pod_spec::validate_template_rules(
-            self,
-            old,
-            pod_spec::Owner::StatefulSet,
-            |o| Some(&o.spec.template),
-            errors,
-        );
-        let count = |object: &Self| object.spec.replicas;
-        crate::validation::replicas::validate(
-            "spec.replicas",
-            count(self),
-            old.and_then(count),
-            errors,
-        );
+        Owner::StatefulSet.validate_template(self, old, |o| Some(&o.spec.template), errors);
+        replicas::validate(self, old, "spec.replicas", |o| o.spec.replicas, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let ready = self.status.as_ref().and_then(|status| status.ready_replicas).unwrap_or(0);
-        let (containers, images) = pod_spec::shown_containers(self.spec.template.spec.as_ref());
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            format!("{ready}/{}", self.spec.replicas.unwrap_or(1)),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-            containers,
-            images,
-        ]
+        let (containers, images) = cells::containers(self.spec.template.spec.as_ref());
+        vec![format!("{ready}/{}", self.spec.replicas.unwrap_or(1)), containers, images]
     }
 }
 

@@ -7,42 +7,27 @@ use k8s_openapi::api::storage::v1::StorageClass;
 
 use crate::domain::storage;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, pod_spec, ratchet};
-use crate::values::time;
 
 const MAX_PARAMETERS: usize = 512;
 const MAX_PARAMETER_BYTES: usize = 256 * 1024;
 
-/// StorageClass.
-pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
-    version: "v1",
-    kind: "StorageClass",
-    plural: "storageclasses",
+kind!(StorageClass {
     singular: "storageclass",
     short_names: &["sc"],
-    categories: &[],
-    namespaced: false,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("PROVISIONER"),
-        Column::new("RECLAIMPOLICY"),
-        Column::new("VOLUMEBINDINGMODE"),
-        Column::new("ALLOWVOLUMEEXPANSION"),
-        Column::new("AGE"),
+    on_restore: RollBack,
+    columns: [
+        "NAME",
+        "PROVISIONER",
+        "RECLAIMPOLICY",
+        "VOLUMEBINDINGMODE",
+        "ALLOWVOLUMEEXPANSION",
+        "AGE"
     ],
-    ops: Ops::of::<StorageClass>(),
-};
+});
 
 impl Typed for StorageClass {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         pod_spec::default_text(&mut self.reclaim_policy, "Delete");
         self.volume_binding_mode.get_or_insert_with(|| "Immediate".into());
@@ -78,16 +63,17 @@ impl Typed for StorageClass {
         ratchet::validate(self, old, validate_ratcheted, errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn name_cell(&self) -> String {
         let name = self.metadata.name.clone().unwrap_or_default();
-        let default = storage::is_default(self);
+        if storage::is_default(self) { format!("{name} (default)") } else { name }
+    }
+
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         vec![
-            if default { format!("{name} (default)") } else { name },
             self.provisioner.clone(),
             self.reclaim_policy.clone().unwrap_or_default(),
             self.volume_binding_mode.clone().unwrap_or_default(),
             self.allow_volume_expansion.unwrap_or(false).to_string(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
         ]
     }
 }

@@ -9,42 +9,23 @@ use k8s_openapi::api::admissionregistration::v1::{
 };
 
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::{names, webhook};
-use crate::values::time;
 use crate::{cel, selector};
 
-/// ValidatingAdmissionPolicy.
-pub static KIND: Kind = Kind {
-    group: "admissionregistration.k8s.io",
-    version: "v1",
-    kind: "ValidatingAdmissionPolicy",
-    plural: "validatingadmissionpolicies",
+kind!(ValidatingAdmissionPolicy {
     singular: "validatingadmissionpolicy",
-    short_names: &[],
     categories: &["api-extensions"],
-    namespaced: false,
     has_status: true,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("VALIDATIONS"),
-        Column::new("PARAMKIND"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<ValidatingAdmissionPolicy>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "VALIDATIONS", "PARAMKIND", "AGE"],
+});
 
 const MAX_MATCH_CONDITIONS: usize = 64;
 /// Variables, validations and audit annotations of one policy together.
 const MAX_EXPRESSIONS: usize = 512;
 
 impl Typed for ValidatingAdmissionPolicy {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
         let spec = self.spec.get_or_insert_default();
@@ -93,18 +74,13 @@ impl Typed for ValidatingAdmissionPolicy {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = self.spec.clone().unwrap_or_default();
         let param = spec.param_kind.map_or_else(
             || "<unset>".into(),
             |p| format!("{}/{}", p.api_version.unwrap_or_default(), p.kind.unwrap_or_default()),
         );
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            count(&spec.validations).to_string(),
-            param,
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+        vec![count(&spec.validations).to_string(), param]
     }
 }
 

@@ -5,38 +5,18 @@ use k8s_openapi::api::admissionregistration::v1::{ParamRef, ValidatingAdmissionP
 
 use super::validating_admission_policy::{default_match, validate_match};
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::selector;
 use crate::validation::names;
-use crate::values::time;
 
-/// ValidatingAdmissionPolicyBinding.
-pub static KIND: Kind = Kind {
-    group: "admissionregistration.k8s.io",
-    version: "v1",
-    kind: "ValidatingAdmissionPolicyBinding",
-    plural: "validatingadmissionpolicybindings",
+kind!(ValidatingAdmissionPolicyBinding {
     singular: "validatingadmissionpolicybinding",
-    short_names: &[],
     categories: &["api-extensions"],
-    namespaced: false,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("POLICYNAME"),
-        Column::new("PARAMREF"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<ValidatingAdmissionPolicyBinding>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "POLICYNAME", "PARAMREF", "AGE"],
+});
 
 impl Typed for ValidatingAdmissionPolicyBinding {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.spec.match_resources.iter_mut().for_each(default_match);
     }
@@ -71,7 +51,7 @@ impl Typed for ValidatingAdmissionPolicyBinding {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let reference = match &self.spec.param_ref {
             None => "<unset>".to_owned(),
             Some(reference) => {
@@ -79,12 +59,7 @@ impl Typed for ValidatingAdmissionPolicyBinding {
                 format!("{}/{name}", reference.namespace.as_deref().unwrap_or("*"))
             }
         };
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            self.spec.policy_name.clone(),
-            reference,
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+        vec![self.spec.policy_name.clone(), reference]
     }
 }
 

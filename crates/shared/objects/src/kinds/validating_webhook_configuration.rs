@@ -6,31 +6,17 @@ use k8s_openapi::api::admissionregistration::v1::{
 };
 
 use crate::error::Errors;
-use crate::kind::{Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::webhook;
 
-/// ValidatingWebhookConfiguration.
-pub static KIND: Kind = Kind {
-    group: "admissionregistration.k8s.io",
-    version: "v1",
-    kind: "ValidatingWebhookConfiguration",
-    plural: "validatingwebhookconfigurations",
+kind!(ValidatingWebhookConfiguration {
     singular: "validatingwebhookconfiguration",
-    short_names: &[],
     categories: &["api-extensions"],
-    namespaced: false,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: webhook::COLUMNS,
-    ops: Ops::of::<ValidatingWebhookConfiguration>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "WEBHOOKS", "AGE"],
+});
 
 impl Typed for ValidatingWebhookConfiguration {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         for hook in self.webhooks.iter_mut().flatten() {
             webhook::set_defaults!(hook);
@@ -55,7 +41,7 @@ impl Typed for ValidatingWebhookConfiguration {
         webhook::validate(&hooks.collect::<Vec<_>>(), errors);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
-        webhook::cells(&self.metadata, self.webhooks.as_ref().map_or(0, Vec::len), now)
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
+        vec![self.webhooks.as_ref().map_or(0, Vec::len).to_string()]
     }
 }

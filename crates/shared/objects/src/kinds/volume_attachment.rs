@@ -7,40 +7,18 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 use super::csi_driver::validate_driver_name;
 use super::persistent_volume_claim::validate_modes;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::names;
-use crate::values::time;
 
-/// VolumeAttachment.
-pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
-    version: "v1",
-    kind: "VolumeAttachment",
-    plural: "volumeattachments",
+kind!(VolumeAttachment {
     singular: "volumeattachment",
-    short_names: &[],
-    categories: &[],
-    namespaced: false,
     has_status: true,
     // An attachment that vanished would never be detached.
-    on_restore: OnRestore::Keep,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("ATTACHER"),
-        Column::new("PV"),
-        Column::new("NODE"),
-        Column::new("ATTACHED"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<VolumeAttachment>(),
-};
+    on_restore: Keep,
+    columns: ["NAME", "ATTACHER", "PV", "NODE", "ATTACHED", "AGE"],
+});
 
 impl Typed for VolumeAttachment {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn set_defaults(&mut self) {
         self.status.get_or_insert_default();
     }
@@ -64,15 +42,13 @@ impl Typed for VolumeAttachment {
         errors.immutable("spec", &self.spec, &old.spec);
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let spec = &self.spec;
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             spec.attacher.clone(),
             spec.source.persistent_volume_name.clone().unwrap_or_default(),
             spec.node_name.clone(),
             self.status.as_ref().is_some_and(|status| status.attached).to_string(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
         ]
     }
 }

@@ -5,32 +5,17 @@ use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 
 use super::storage_class::validate_parameters;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::validation::names;
-use crate::values::time;
 
-/// VolumeAttributesClass.
-pub static KIND: Kind = Kind {
-    group: "storage.k8s.io",
-    version: "v1",
-    kind: "VolumeAttributesClass",
-    plural: "volumeattributesclasses",
+kind!(VolumeAttributesClass {
     singular: "volumeattributesclass",
     short_names: &["vac"],
-    categories: &[],
-    namespaced: false,
-    has_status: false,
-    on_restore: OnRestore::RollBack,
-    selectable: &[],
-    columns: &[Column::new("NAME"), Column::new("DRIVERNAME"), Column::new("AGE")],
-    ops: Ops::of::<VolumeAttributesClass>(),
-};
+    on_restore: RollBack,
+    columns: ["NAME", "DRIVERNAME", "AGE"],
+});
 
 impl Typed for VolumeAttributesClass {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn validate(&self, errors: &mut Errors) {
         if self.driver_name.is_empty() {
             errors.required("driverName", "");
@@ -54,11 +39,7 @@ impl Typed for VolumeAttributesClass {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
-        vec![
-            self.metadata.name.clone().unwrap_or_default(),
-            self.driver_name.clone(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
-        ]
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
+        vec![self.driver_name.clone()]
     }
 }

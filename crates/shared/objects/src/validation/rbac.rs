@@ -1,12 +1,9 @@
 //! RBAC defaulting, validation and table cells, shared by Roles, ClusterRoles and their bindings.
 
-use jiff::Timestamp;
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule, RoleRef, Subject};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use crate::error::{Errors, FieldError};
 use crate::validation::pod_spec::default_text;
-use crate::values::time;
 
 /// The group of roles and of the names of users and groups.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
@@ -127,19 +124,8 @@ pub(crate) fn validate_role_ref(new: &RoleRef, old: &RoleRef, errors: &mut Error
     }
 }
 
-/// The cells of a role: NAME, CREATED AT.
-pub(crate) fn created_cells(meta: &ObjectMeta) -> Vec<String> {
-    let created = meta.creation_timestamp.as_ref().map(|at| time::format(at.0));
-    vec![meta.name.clone().unwrap_or_default(), created.unwrap_or_default()]
-}
-
-/// The cells of a binding: NAME, ROLE, AGE, USERS, GROUPS, SERVICEACCOUNTS.
-pub(crate) fn binding_cells(
-    meta: &ObjectMeta,
-    role: &RoleRef,
-    subjects: Option<&[Subject]>,
-    now: Timestamp,
-) -> Vec<String> {
+/// The cells of a binding: ROLE, USERS, GROUPS, SERVICEACCOUNTS.
+pub(crate) fn binding_cells(role: &RoleRef, subjects: Option<&[Subject]>) -> Vec<String> {
     let named = |kind: &str| {
         let of_kind = subjects.into_iter().flatten().filter(|subject| subject.kind == kind);
         let names = of_kind.map(|subject| match &subject.namespace {
@@ -149,9 +135,7 @@ pub(crate) fn binding_cells(
         names.collect::<Vec<_>>().join(", ")
     };
     vec![
-        meta.name.clone().unwrap_or_default(),
         format!("{}/{}", role.kind, role.name),
-        time::age_of(meta.creation_timestamp.as_ref(), now),
         named("User"),
         named("Group"),
         named("ServiceAccount"),

@@ -2,32 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use jiff::Timestamp;
 use k8s_openapi::api::admissionregistration::v1::{
     MatchCondition, MutatingWebhook, RuleWithOperations, WebhookClientConfig,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
 use super::names;
 use crate::error::{Errors, FieldError};
-use crate::kind::Column;
-use crate::values::time;
 use crate::{cel, selector};
 
 const MAX_CONDITIONS: usize = 64;
 const CONDITION_VARIABLES: &[&str] = &["object", "oldObject", "request"];
 const OPERATIONS: &[&str] = &["*", "CONNECT", "CREATE", "DELETE", "UPDATE"];
-
-pub(crate) const COLUMNS: &[Column] =
-    &[Column::new("NAME"), Column::new("WEBHOOKS"), Column::new("AGE")];
-
-pub(crate) fn cells(metadata: &ObjectMeta, webhooks: usize, now: Timestamp) -> Vec<String> {
-    vec![
-        metadata.name.clone().unwrap_or_default(),
-        webhooks.to_string(),
-        time::age_of(metadata.creation_timestamp.as_ref(), now),
-    ]
-}
 
 /// Defaults the fields that the two webhook types have in common.
 macro_rules! set_defaults {

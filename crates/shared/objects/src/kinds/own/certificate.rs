@@ -6,31 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use super::define::define;
 use crate::domain::acme::State;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 
-/// Certificate.
-pub static KIND: Kind = Kind {
-    group: super::GROUP,
-    version: "v1",
-    kind: "Certificate",
-    plural: "certificates",
+kind!(Certificate {
     singular: "certificate",
-    short_names: &[],
-    categories: &[],
-    namespaced: true,
     has_status: true,
     // The leader derives it from an Ingress and a Secret.
-    on_restore: OnRestore::Keep,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("HOSTS"),
-        Column::new("STATE"),
-        Column::new("EXPIRES"),
-        Column::new("MESSAGE"),
-    ],
-    ops: Ops::of::<Certificate>(),
-};
+    on_restore: Keep,
+    columns: ["NAME", "HOSTS", "STATE", "EXPIRES", "MESSAGE"],
+});
 
 define! {
     /// The ACME certificate in the Secret with the same name. It exists while an Ingress requests it.
@@ -56,13 +40,8 @@ pub struct Status {
 }
 
 impl Typed for Certificate {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn cells(&self, _: Timestamp) -> Vec<String> {
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             self.status.hosts.join(","),
             format!("{:?}", self.status.state),
             self.status.not_after.clone().unwrap_or_else(|| "<none>".into()),

@@ -7,33 +7,18 @@ use serde::{Deserialize, Serialize};
 use super::define::define;
 use crate::domain::acme::{self, Registration};
 use crate::error::Errors;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 
 /// The name of the only one.
 pub const NAME: &str = "cluster";
 
-/// ClusterConfig.
-pub static KIND: Kind = Kind {
-    group: super::GROUP,
-    version: "v1",
-    kind: "ClusterConfig",
-    plural: "clusterconfigs",
+kind!(ClusterConfig {
     singular: "clusterconfig",
-    short_names: &[],
-    categories: &[],
-    namespaced: false,
     has_status: true,
     // Security settings never roll back.
-    on_restore: OnRestore::Keep,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("ENCRYPTION"),
-        Column::new("ACME"),
-        Column::new("ERROR"),
-    ],
-    ops: Ops::of::<ClusterConfig>(),
-};
+    on_restore: Keep,
+    columns: ["NAME", "ENCRYPTION", "ACME", "ERROR"],
+});
 
 define! {
     /// The cluster's settings. The leader creates it, named `cluster`; deleting it changes no setting.
@@ -88,10 +73,6 @@ pub struct NetworkStatus {
 }
 
 impl Typed for ClusterConfig {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn validate(&self, errors: &mut Errors) {
         errors.one_of("metadata.name", self.metadata.name.as_deref(), &[NAME]);
         let Some(acme) = &self.spec.acme else { return };
@@ -108,7 +89,6 @@ impl Typed for ClusterConfig {
         let account = acme.account.iter().map(|account| &account.error);
         let errors = acme.error.iter().chain(account).chain(&pod_network.error);
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             pod_network.encryption.clone(),
             self.spec.acme.as_ref().map_or("<none>", |acme| &acme.directory).to_owned(),
             errors.flat_map(|text| text.lines()).take(1).collect(),

@@ -5,33 +5,15 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::define::define;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
-use crate::values::time;
+use crate::kind::{Typed, kind};
 
-/// Fault.
-pub static KIND: Kind = Kind {
-    group: super::GROUP,
-    version: "v1",
-    kind: "Fault",
-    plural: "faults",
+kind!(Fault {
     singular: "fault",
-    short_names: &[],
-    categories: &[],
-    namespaced: true,
     has_status: true,
     // It says what a machine is doing.
-    on_restore: OnRestore::Keep,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("TYPE"),
-        Column::new("TARGET"),
-        Column::new("USER"),
-        Column::new("AGE"),
-        Column::new("STATE"),
-    ],
-    ops: Ops::of::<Fault>(),
-};
+    on_restore: Keep,
+    columns: ["NAME", "TYPE", "TARGET", "USER", "AGE", "STATE"],
+});
 
 define! {
     /// A fault of a drill, in its pod's namespace or else in kube-system. Deleting it ends the fault.
@@ -86,10 +68,6 @@ pub struct Status {
 }
 
 impl Typed for Fault {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let status = &self.status;
         let state = match status.failure.as_str() {
@@ -98,8 +76,6 @@ impl Typed for Fault {
             "" => "Active",
             _ => "Failed",
         };
-        let name = self.metadata.name.clone().unwrap_or_default();
-        let age = time::age_of(self.metadata.creation_timestamp.as_ref(), now);
-        [&*name, &status.type_, &status.target, &status.user, &age, state].map(str::to_owned).into()
+        [status.type_.as_str(), &status.target, &status.user, state].map(str::to_owned).into()
     }
 }

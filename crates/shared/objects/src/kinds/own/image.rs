@@ -6,32 +6,15 @@ use serde::{Deserialize, Serialize};
 
 use super::define::define;
 use crate::domain::pushed_image;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
-use crate::values::time;
+use crate::kind::{Typed, kind};
 
-/// Image.
-pub static KIND: Kind = Kind {
-    group: super::GROUP,
-    version: "v1",
-    kind: "Image",
-    plural: "images",
+kind!(Image {
     singular: "image",
-    short_names: &[],
-    categories: &[],
-    namespaced: true,
     has_status: true,
     // It says what is on the nodes' disks.
-    on_restore: OnRestore::Keep,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("TAGS"),
-        Column::new("SIZE"),
-        Column::new("NODES"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<Image>(),
-};
+    on_restore: Keep,
+    columns: ["NAME", "TAGS", "SIZE", "NODES", "AGE"],
+});
 
 define! {
     /// An image of `quorate image push`, named by its digest. Deleting it removes the image and its tags.
@@ -51,19 +34,13 @@ pub struct Status {
 }
 
 impl Typed for Image {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let image = self.status.image.as_ref();
         let list = |all: Vec<String>| if all.is_empty() { "<none>".into() } else { all.join(",") };
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             list(image.iter().flat_map(|image| image.tags.clone()).collect()),
             format!("{}Mi", image.map_or(0, |image| image.bytes.div_ceil(1 << 20))),
             list(image.iter().flat_map(|image| image.nodes.clone()).collect()),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
         ]
     }
 }

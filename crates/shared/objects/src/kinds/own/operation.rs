@@ -8,37 +8,19 @@ use serde::{Deserialize, Serialize};
 use super::define::define;
 pub use super::operation_spec::{BackUp, Move, Restore, Spec, StoredSpec, Type, Work};
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
-use crate::values::time;
+use crate::kind::{Typed, kind};
 
 /// The namespace of the operations that concern the whole cluster.
 pub const CLUSTER_NAMESPACE: &str = "kube-system";
 
-/// Operation.
-pub static KIND: Kind = Kind {
-    group: super::GROUP,
-    version: "v1",
-    kind: "Operation",
-    plural: "operations",
+kind!(Operation {
     singular: "operation",
-    short_names: &[],
-    categories: &[],
-    namespaced: true,
     has_status: true,
     // One that came back would run again.
-    on_restore: OnRestore::Keep,
+    on_restore: Keep,
     selectable: &["spec.type", "status.phase"],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("TYPE"),
-        Column::new("PVCS"),
-        Column::new("PHASE"),
-        Column::new("STEP"),
-        Column::new("AGE"),
-        Column::new("MESSAGE"),
-    ],
-    ops: Ops::of::<Operation>(),
-};
+    columns: ["NAME", "TYPE", "PVCS", "PHASE", "STEP", "AGE", "MESSAGE"],
+});
 
 define! {
     /// A change in several steps, which the leader either finishes or undoes. Deleting it cancels it.
@@ -170,10 +152,6 @@ impl Operation {
 }
 
 impl Typed for Operation {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn validate(&self, errors: &mut Errors) {
         StoredSpec::from(self.spec.clone()).validate(self.namespace(), errors);
     }
@@ -194,18 +172,16 @@ impl Typed for Operation {
         errors.push(FieldError::forbidden("spec.cancel", refusal));
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         let status = &self.status;
         let or_none = |text: String| if text.is_empty() { "<none>".to_owned() } else { text };
         let texts = [&status.step_error, &status.error, &status.message];
         let message = texts.into_iter().find_map(Option::as_deref).unwrap_or_default();
         vec![
-            self.name().to_owned(),
             self.type_name(),
             or_none(self.spec.work.claims().join(",")),
             format!("{:?}", status.phase),
             or_none(status.step.clone().unwrap_or_default()),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
             message.split_whitespace().collect::<Vec<_>>().join(" "),
         ]
     }

@@ -11,8 +11,7 @@ use serde_json::Value;
 use super::define::define;
 use super::operation::Phase;
 use crate::error::{Errors, FieldError};
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
-use crate::values::time;
+use crate::kind::{Typed, kind};
 
 /// The kinds that run a service.
 pub const WORKLOAD_KINDS: [&str; 3] = ["Deployment", "DaemonSet", "Job"];
@@ -24,30 +23,14 @@ pub const PROJECT_LABEL: &str = "compose.quorate.dev/project";
 const MAX_SERVICES: usize = 500;
 const MAX_TIMEOUT_SECONDS: u32 = 24 * 3600;
 
-/// Release.
-pub static KIND: Kind = Kind {
-    group: super::GROUP,
-    version: "v1",
-    kind: "Release",
-    plural: "releases",
+kind!(Release {
     singular: "release",
-    short_names: &[],
-    categories: &[],
-    namespaced: true,
     has_status: true,
     // An unfinished one that came back would run again.
-    on_restore: OnRestore::Keep,
+    on_restore: Keep,
     selectable: &["spec.project", "status.phase"],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("PROJECT"),
-        Column::new("NUMBER"),
-        Column::new("PHASE"),
-        Column::new("USER"),
-        Column::new("AGE"),
-    ],
-    ops: Ops::of::<Release>(),
-};
+    columns: ["NAME", "PROJECT", "NUMBER", "PHASE", "USER", "AGE"],
+});
 
 define! {
     /// One deploy of a Compose project.
@@ -259,10 +242,6 @@ impl Release {
 }
 
 impl Typed for Release {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn validate(&self, errors: &mut Errors) {
         let spec = &self.spec;
         if spec.project.is_empty() {
@@ -296,14 +275,12 @@ impl Typed for Release {
         }
     }
 
-    fn cells(&self, now: Timestamp) -> Vec<String> {
+    fn cells(&self, _now: Timestamp) -> Vec<String> {
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             self.spec.project.clone(),
             self.status.number.to_string(),
             format!("{:?}", self.status.phase),
             self.status.user.clone(),
-            time::age_of(self.metadata.creation_timestamp.as_ref(), now),
         ]
     }
 }

@@ -4,32 +4,16 @@ use jiff::Timestamp;
 
 use super::define::define;
 use crate::domain::volume_backup::Record;
-use crate::kind::{Column, Kind, OnRestore, Ops, Typed};
+use crate::kind::{Typed, kind};
 use crate::values::time;
 
-/// VolumeBackup.
-pub static KIND: Kind = Kind {
-    group: super::GROUP,
-    version: "v1",
-    kind: "VolumeBackup",
-    plural: "volumebackups",
+kind!(VolumeBackup {
     singular: "volumebackup",
-    short_names: &[],
-    categories: &[],
-    namespaced: true,
     has_status: true,
     // It describes a repository, which no restore changes.
-    on_restore: OnRestore::Keep,
-    selectable: &[],
-    columns: &[
-        Column::new("NAME"),
-        Column::new("BACKUPS"),
-        Column::new("LAST"),
-        Column::new("VERIFIED"),
-        Column::new("ERROR"),
-    ],
-    ops: Ops::of::<VolumeBackup>(),
-};
+    on_restore: Keep,
+    columns: ["NAME", "BACKUPS", "LAST", "VERIFIED", "ERROR"],
+});
 
 define! {
     /// The backups of the PVC with the same name. The leader creates it, and it outlives a PVC that has backups.
@@ -37,10 +21,6 @@ define! {
 }
 
 impl Typed for VolumeBackup {
-    fn kind() -> &'static Kind {
-        &KIND
-    }
-
     fn cells(&self, now: Timestamp) -> Vec<String> {
         let record = &self.status;
         let age =
@@ -48,7 +28,6 @@ impl Typed for VolumeBackup {
         let error =
             record.error.as_ref().or(record.verify_error.as_ref()).or(record.check_error.as_ref());
         vec![
-            self.metadata.name.clone().unwrap_or_default(),
             record.backups.len().to_string(),
             age(record.backups.first().map(|backup| backup.time.0)),
             age(record.last_verified.as_ref().map(|time| time.0)),

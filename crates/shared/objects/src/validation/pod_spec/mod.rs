@@ -22,11 +22,11 @@ mod template;
 mod volumes;
 
 pub(crate) use defaults::{default_pod, default_spec, default_template, default_text};
-pub(crate) use rules::{Owner, validate_pod_rules, validate_template_rules};
+pub(crate) use rules::{Owner, validate_pod_rules};
 pub(crate) use structure::{label_name, validate_port, validate_spec};
 pub(crate) use template::{
-    shown_containers, validate_amount, validate_percent, validate_pod_template, validate_selector,
-    validate_template, validate_template_with,
+    validate_amount, validate_percent, validate_pod_template, validate_selector, validate_template,
+    validate_template_with,
 };
 pub(crate) use volumes::HOST_PATH_TYPES;
 

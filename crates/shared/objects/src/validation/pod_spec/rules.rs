@@ -50,20 +50,22 @@ pub(crate) fn validate_pod_rules(new: &Pod, old: Option<&Pod>, errors: &mut Erro
     }
 }
 
-/// Checks the pod template that `template_of` selects.
-pub(crate) fn validate_template_rules<T>(
-    new: &T,
-    old: Option<&T>,
-    owner: Owner,
-    template_of: fn(&T) -> Option<&PodTemplateSpec>,
-    errors: &mut Errors,
-) {
-    let check = |object: &T, errors: &mut Errors| {
-        if let Some(template) = template_of(object) {
-            check_template(template, owner, errors);
-        }
-    };
-    ratchet::validate(new, old, check, errors);
+impl Owner {
+    /// Checks the pod template that `template_of` selects.
+    pub(crate) fn validate_template<T>(
+        self,
+        new: &T,
+        old: Option<&T>,
+        template_of: fn(&T) -> Option<&PodTemplateSpec>,
+        errors: &mut Errors,
+    ) {
+        let check = |object: &T, errors: &mut Errors| {
+            if let Some(template) = template_of(object) {
+                check_template(template, self, errors);
+            }
+        };
+        ratchet::validate(new, old, check, errors);
+    }
 }
 
 fn check_template(template: &PodTemplateSpec, owner: Owner, errors: &mut Errors) {

@@ -1,8 +1,8 @@
-//! Validation and columns that workloads share: selector, pod template and rollout amounts.
+//! Validation that workloads share: selector, pod template and rollout amounts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use k8s_openapi::api::core::v1::{PodSpec, PodTemplateSpec};
+use k8s_openapi::api::core::v1::PodTemplateSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
@@ -109,12 +109,4 @@ pub(crate) fn validate_percent(value: Option<&IntOrString>, path: &str, errors: 
     {
         errors.invalid(path, text, "must not be greater than 100%");
     }
-}
-
-/// The columns CONTAINERS and IMAGES.
-pub(crate) fn shown_containers(pod: Option<&PodSpec>) -> (String, String) {
-    let containers = pod.map(|pod| pod.containers.as_slice()).unwrap_or_default();
-    let names: Vec<&str> = containers.iter().map(|one| one.name.as_str()).collect();
-    let images: Vec<&str> = containers.iter().filter_map(|one| one.image.as_deref()).collect();
-    (names.join(","), images.join(","))
 }
