@@ -27,7 +27,8 @@ pub use domain::{
     withheld,
 };
 pub use domain::{
-    compose_probe, csi, image_name, pod_extensions, pushed_image, restart, rollback, volume_access,
+    compose, compose_probe, csi, image_name, pod_extensions, pushed_image, restart, rollback,
+    volume_access,
 };
 pub use domain::{docker_snap, fault, own_keys, volume_backup, volume_identity, volume_protection};
 pub use domain::{

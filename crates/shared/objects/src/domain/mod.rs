@@ -5,6 +5,7 @@ pub mod acme;
 pub mod affinity;
 pub mod api_address;
 pub mod bootstrap_token;
+pub mod compose;
 pub mod compose_probe;
 pub mod csi;
 pub mod docker_snap;

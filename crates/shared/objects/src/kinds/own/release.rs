@@ -10,6 +10,7 @@ use serde_json::Value;
 
 use super::define::define;
 use super::operation::Phase;
+use crate::compose::PROJECT_LABEL;
 use crate::error::{Errors, FieldError};
 use crate::kind::{Typed, kind};
 
@@ -18,8 +19,6 @@ pub const WORKLOAD_KINDS: [&str; 3] = ["Deployment", "DaemonSet", "Job"];
 /// The other kinds that a release can contain.
 pub const SUPPORTING_KINDS: [&str; 4] =
     ["Service", "Ingress", "NetworkPolicy", "PersistentVolumeClaim"];
-/// The label that all objects of a project have.
-pub const PROJECT_LABEL: &str = "compose.quorate.dev/project";
 const MAX_SERVICES: usize = 500;
 const MAX_TIMEOUT_SECONDS: u32 = 24 * 3600;
 
