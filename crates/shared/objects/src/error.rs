@@ -223,6 +223,25 @@ impl Errors {
         }
     }
 
+    /// The field may not be set or changed.
+    pub fn forbidden(&mut self, path: impl Into<String>, message: impl Into<String>) {
+        self.push(FieldError::forbidden(path, message));
+    }
+
+    /// The value occurs twice.
+    pub fn duplicate(&mut self, path: impl Into<String>, value: impl serde::Serialize) {
+        self.push(FieldError::duplicate(path, value));
+    }
+
+    /// The value must not be empty, and must satisfy `rule`.
+    pub fn required_name(&mut self, path: impl Into<String>, value: &str, rule: fn(&str) -> Check) {
+        if value.is_empty() {
+            self.required(path, "");
+        } else {
+            self.check(path, Some(value), rule);
+        }
+    }
+
     /// The value, when given, must be one of `supported`.
     pub fn one_of(&mut self, path: impl Into<String>, value: Option<&str>, supported: &[&str]) {
         if let Some(value) = value.filter(|value| !supported.contains(value)) {

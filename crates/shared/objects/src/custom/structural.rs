@@ -58,10 +58,7 @@ pub(crate) fn check(root: &Value, place: &str, budget: &mut SchemaBudget, errors
         errors.invalid(format!("{place}.type"), &root["type"], "must be object at the root");
     }
     if root["nullable"] == true {
-        errors.push(FieldError::forbidden(
-            format!("{place}.nullable"),
-            "nullable cannot be true at the root",
-        ));
+        errors.forbidden(format!("{place}.nullable"), "nullable cannot be true at the root");
     }
     if let Err((path, message)) = check_patterns(root, place, budget, 0) {
         errors.invalid(path, "", message);
@@ -92,17 +89,17 @@ impl SchemaChecker<'_> {
             return;
         }
         for field in FORBIDDEN.iter().filter(|field| is_set(&schema[**field])) {
-            self.errors.push(FieldError::forbidden(format!("{place}.{field}"), "is not supported"));
+            self.errors.forbidden(format!("{place}.{field}"), "is not supported");
         }
         if schema["uniqueItems"] == true {
             let text = "uniqueItems cannot be set to true since the runtime complexity becomes \
                         quadratic";
-            self.errors.push(FieldError::forbidden(format!("{place}.uniqueItems"), text));
+            self.errors.forbidden(format!("{place}.uniqueItems"), text);
         }
         if in_junctor {
             for field in NOT_IN_JUNCTORS.iter().filter(|field| is_set(&schema[**field])) {
                 let text = "must not be set within allOf, anyOf, oneOf and not";
-                self.errors.push(FieldError::forbidden(format!("{place}.{field}"), text));
+                self.errors.forbidden(format!("{place}.{field}"), text);
             }
         } else {
             self.check_type(schema, place);
@@ -139,7 +136,7 @@ impl SchemaChecker<'_> {
         if is_set(&schema["properties"]) && schema["additionalProperties"].is_object() {
             let text = "additionalProperties and properties are mutual exclusive";
             let path = format!("{place}.additionalProperties");
-            self.errors.push(FieldError::forbidden(path, text));
+            self.errors.forbidden(path, text);
         }
     }
 
@@ -165,7 +162,7 @@ impl SchemaChecker<'_> {
             }
             Some(_) if !is_map => {
                 let text = "must be empty if x-kubernetes-list-type is not map";
-                self.errors.push(FieldError::forbidden(path, text));
+                self.errors.forbidden(path, text);
             }
             _ => {}
         }
@@ -206,7 +203,7 @@ impl SchemaChecker<'_> {
                 self.visit(&schema[field], &format!("{place}.{field}"), in_junctor, depth + 1);
             } else if schema[field].is_array() {
                 let text = "must be a single schema, not a list";
-                self.errors.push(FieldError::forbidden(format!("{place}.{field}"), text));
+                self.errors.forbidden(format!("{place}.{field}"), text);
             }
         }
         // An int-or-string says of itself that it is one of two types.

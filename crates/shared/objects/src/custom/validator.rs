@@ -340,7 +340,7 @@ fn check_list(items: &[Value], schema: &Value, path: &str, errors: &mut Errors) 
         let text = id.to_string();
         bytes += text.len();
         if !seen.insert(text) {
-            errors.push(FieldError::duplicate(format!("{path}[{index}]"), id));
+            errors.duplicate(format!("{path}[{index}]"), id);
         }
     }
     bytes

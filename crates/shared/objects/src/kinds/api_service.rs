@@ -35,14 +35,8 @@ impl Typed for APIService {
             let text = format!("must be `spec.version+\".\"+spec.group`: {expected:?}");
             errors.invalid("metadata.name", name, text);
         }
-        if group.is_empty() {
-            errors.required("spec.group", "");
-        } else if let Err(message) = names::dns1123_subdomain(group) {
-            errors.invalid("spec.group", group, message);
-        }
-        if let Err(message) = names::dns1035_label(version) {
-            errors.invalid("spec.version", version, message);
-        }
+        errors.required_name("spec.group", group, names::dns1123_subdomain);
+        errors.check("spec.version", Some(version), names::dns1035_label);
         for (path, value, max) in [
             ("spec.groupPriorityMinimum", spec.group_priority_minimum, 20_000),
             ("spec.versionPriority", spec.version_priority, 1000),

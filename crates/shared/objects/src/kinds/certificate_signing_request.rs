@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 
 use crate::domain::signing_request::{APPROVED, DENIED, FAILED, certificate, conditions, has};
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::names::{self, Check};
 use crate::values::time;
@@ -70,7 +70,7 @@ impl Typed for CertificateSigningRequest {
             let path = format!("spec.usages[{index}]");
             errors.one_of(path.as_str(), Some(usage.as_str()), &USAGES);
             if !seen.insert(usage) {
-                errors.push(FieldError::duplicate(path, usage));
+                errors.duplicate(path, usage);
             }
         }
         if seen.is_empty() {
@@ -81,17 +81,17 @@ impl Typed for CertificateSigningRequest {
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         if self.spec != old.spec {
-            errors.push(FieldError::forbidden("spec", "is immutable; create a new request"));
+            errors.forbidden("spec", "is immutable; create a new request");
         }
         for condition in [APPROVED, DENIED, FAILED] {
             if has(old, condition) && !has(self, condition) {
                 let text = format!("updates may not remove a condition of type {condition:?}");
-                errors.push(FieldError::forbidden("status.conditions", text));
+                errors.forbidden("status.conditions", text);
             }
         }
         if !certificate(old).is_empty() && certificate(self) != certificate(old) {
             let text = "updates may not modify existing certificate content";
-            errors.push(FieldError::forbidden("status.certificate", text));
+            errors.forbidden("status.certificate", text);
         }
     }
 
@@ -132,7 +132,7 @@ fn validate_conditions(request: &CertificateSigningRequest, errors: &mut Errors)
         if name.is_empty() {
             errors.required(at("type"), "");
         } else if !seen.insert(name) {
-            errors.push(FieldError::duplicate(at("type"), name));
+            errors.duplicate(at("type"), name);
         }
         let is_final = [APPROVED, DENIED, FAILED].contains(&name);
         let allowed: &[&str] = if is_final { &["True"] } else { &["False", "True", "Unknown"] };

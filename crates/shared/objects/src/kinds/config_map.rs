@@ -19,9 +19,7 @@ impl Typed for ConfigMap {
         let data = self.data.iter().flat_map(|data| data.keys()).map(|key| ("data", key));
         let other = self.binary_data.iter().flat_map(|data| data.keys());
         for (field, key) in data.chain(other.map(|key| ("binaryData", key))) {
-            if let Err(message) = names::config_key(key) {
-                errors.invalid(format!("{field}[{key}]"), key, message);
-            }
+            errors.check(format!("{field}[{key}]"), Some(key), names::config_key);
         }
     }
 
@@ -37,7 +35,7 @@ impl Typed for ConfigMap {
             && self.binary_data.iter().flatten().eq(old.binary_data.iter().flatten());
         if self.immutable != Some(true) || !unchanged {
             let text = "field is immutable when `immutable` is set";
-            errors.push(crate::FieldError::forbidden("data", text));
+            errors.forbidden("data", text);
         }
     }
 

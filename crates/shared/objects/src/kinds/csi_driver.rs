@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use jiff::Timestamp;
 use k8s_openapi::api::storage::v1::CSIDriver;
 
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::names;
 
@@ -63,7 +63,7 @@ impl Typed for CSIDriver {
         for (index, request) in spec.token_requests.iter().flatten().enumerate() {
             let at = |field: &str| format!("spec.tokenRequests[{index}].{field}");
             if !audiences.insert(&request.audience) {
-                errors.push(FieldError::duplicate(at("audience"), &request.audience));
+                errors.duplicate(at("audience"), &request.audience);
             }
             if let Some(seconds) = request.expiration_seconds
                 && !(600..=(1_i64 << 32)).contains(&seconds)

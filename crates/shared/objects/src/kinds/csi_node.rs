@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::storage::v1::{CSINode, CSINodeDriver};
 
 use super::csi_driver::validate_driver_name;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::names;
 
@@ -26,11 +26,11 @@ impl Typed for CSINode {
             let path = format!("spec.drivers[{index}]");
             validate_driver(driver, &path, errors);
             if !seen.insert(&driver.name) {
-                errors.push(FieldError::duplicate(format!("{path}.name"), &driver.name));
+                errors.duplicate(format!("{path}.name"), &driver.name);
             }
         }
         if self.status.as_ref().is_some_and(|status| status.storage_health.is_some()) {
-            errors.push(FieldError::forbidden("status.storageHealth", "is not supported"));
+            errors.forbidden("status.storageHealth", "is not supported");
         }
     }
 
@@ -63,7 +63,7 @@ fn validate_driver(driver: &CSINodeDriver, path: &str, errors: &mut Errors) {
     for key in driver.topology_keys.iter().flatten() {
         errors.check(at("topologyKeys"), Some(key.as_str()), names::label_key);
         if !seen.insert(key) {
-            errors.push(FieldError::duplicate(at("topologyKeys"), key));
+            errors.duplicate(at("topologyKeys"), key);
         }
     }
 }

@@ -9,7 +9,7 @@ use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::{
     CustomResourceDefinitionVersion, JSONSchemaProps, JSONSchemaPropsOrBool, WebhookClientConfig,
 };
 
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::jsonpath::JsonPath;
 use crate::kind::{Typed, kind};
 use crate::validation::{names, ratchet, webhook};
@@ -141,7 +141,7 @@ fn validate_conversion(definition: &CustomResourceDefinition, errors: &mut Error
             hook.client_config.is_some() || !hook.conversion_review_versions.is_empty()
         }) {
             let text = "should not be set when strategy is not set to Webhook";
-            errors.push(FieldError::forbidden(path, text));
+            errors.forbidden(path, text);
         }
         return;
     }
@@ -221,7 +221,7 @@ fn validate_selectable(version: &CustomResourceDefinitionVersion, path: &str, er
             let text = "must point to a string, boolean or integer of the schema, outside metadata";
             errors.invalid(path, &field.json_path, text);
         } else if fields[..index].contains(field) {
-            errors.push(FieldError::duplicate(path, &field.json_path));
+            errors.duplicate(path, &field.json_path);
         }
     }
 }
@@ -266,9 +266,7 @@ fn validate_names(given: &CustomResourceDefinitionNames, errors: &mut Errors) {
         errors.invalid("spec.names.plural", &given.plural, "must be lower case");
     }
     for (index, short) in given.short_names.iter().flatten().enumerate() {
-        if let Err(message) = names::dns1035_label(short) {
-            errors.invalid(format!("spec.names.shortNames[{index}]"), short, message);
-        }
+        errors.check(format!("spec.names.shortNames[{index}]"), Some(short), names::dns1035_label);
     }
 }
 
@@ -283,7 +281,7 @@ fn validate_versions(versions: &[CustomResourceDefinitionVersion], errors: &mut 
         if let Err(message) = names::dns1035_label(&version.name) {
             errors.invalid(format!("{path}.name"), &version.name, message);
         } else if !seen.insert(&version.name) {
-            errors.push(FieldError::duplicate(format!("{path}.name"), &version.name));
+            errors.duplicate(format!("{path}.name"), &version.name);
         }
         validate_columns(version, &path, errors);
         validate_subresources(version, &path, errors);

@@ -5,7 +5,7 @@ use k8s_openapi::api::apps::v1::{Deployment, DeploymentStrategy};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
 use super::cells;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{ScalePaths, Typed, kind};
 use crate::validation::pod_spec::{self, Owner};
 use crate::validation::{ratchet, replicas};
@@ -87,10 +87,10 @@ fn validate_strategy(strategy: Option<&DeploymentStrategy>, errors: &mut Errors)
     errors.one_of("spec.strategy.type", kind, &["Recreate", "RollingUpdate"]);
     let Some(rolling) = &strategy.rolling_update else { return };
     if kind == Some("Recreate") {
-        errors.push(FieldError::forbidden(
+        errors.forbidden(
             "spec.strategy.rollingUpdate",
             "may not be specified when strategy `type` is 'Recreate'",
-        ));
+        );
     }
     let path = "spec.strategy.rollingUpdate";
     let surge_path = format!("{path}.maxSurge");

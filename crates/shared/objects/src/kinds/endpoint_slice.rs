@@ -8,7 +8,7 @@ use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 
 use super::cells;
 use super::endpoints::validate_port_identity;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::names::{self, Check};
 use crate::validation::ratchet;
@@ -83,7 +83,7 @@ fn validate_ratcheted(slice: &EndpointSlice, errors: &mut Errors) {
         errors.check(format!("{path}.appProtocol"), port.app_protocol.as_deref(), names::label_key);
         let name = port.name.as_deref().unwrap_or_default();
         if !seen.insert(name) {
-            errors.push(FieldError::duplicate(format!("{path}.name"), name));
+            errors.duplicate(format!("{path}.name"), name);
         }
     }
     let address_rule: fn(&str) -> Check = match slice.address_type.as_str() {
@@ -123,7 +123,7 @@ fn validate_hints(hints: &[&str], rule: fn(&str) -> Check, path: &str, errors: &
         let path = format!("{path}[{index}].name");
         errors.check(&path, Some(name), rule);
         if hints[..index].contains(&name) {
-            errors.push(FieldError::duplicate(path, name));
+            errors.duplicate(path, name);
         }
     }
 }

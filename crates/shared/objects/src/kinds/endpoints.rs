@@ -111,11 +111,11 @@ pub(super) fn validate_port_identity(
     path: &str,
     errors: &mut Errors,
 ) {
-    if let Some(name) = name.filter(|name| !name.is_empty())
-        && let Err(message) = names::dns1123_label(name)
-    {
-        errors.invalid(format!("{path}.name"), name, message);
-    }
+    errors.check(
+        format!("{path}.name"),
+        name.filter(|name| !name.is_empty()),
+        names::dns1123_label,
+    );
     errors.one_of(format!("{path}.protocol"), protocol, &["SCTP", "TCP", "UDP"]);
 }
 

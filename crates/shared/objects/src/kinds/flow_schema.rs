@@ -8,7 +8,7 @@ use k8s_openapi::api::flowcontrol::v1::{
 };
 
 use crate::domain::flow_control::{CATCH_ALL, EXEMPT};
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::names::{self, Check};
 
@@ -83,7 +83,7 @@ pub(super) fn validate_conditions<'a>(types: impl Iterator<Item = &'a str>, erro
         if name.is_empty() {
             errors.required(path, "must not be empty");
         } else if !seen.insert(name) {
-            errors.push(FieldError::duplicate(path, name));
+            errors.duplicate(path, name);
         }
     }
 }
@@ -129,7 +129,7 @@ fn validate_subject(subject: &Subject, path: &str, errors: &mut Errors) {
         if subject.kind == kind && !is_set {
             errors.required(path, &format!("must be set when kind is {kind}"));
         } else if subject.kind != kind && is_set {
-            errors.push(FieldError::forbidden(path, format!("requires the kind {kind}")));
+            errors.forbidden(path, format!("requires the kind {kind}"));
         }
     }
     if let Some(user) = &subject.user {

@@ -120,9 +120,7 @@ fn validate_ratcheted(object: &HorizontalPodAutoscaler, errors: &mut Errors) {
     let target = &object.spec.scale_target_ref;
     validate_api_version(target, "spec.scaleTargetRef", errors);
     for (field, value) in [("kind", &target.kind), ("name", &target.name)] {
-        if let Err(message) = names::path_segment(value) {
-            errors.invalid(format!("spec.scaleTargetRef.{field}"), value, message);
-        }
+        errors.check(format!("spec.scaleTargetRef.{field}"), Some(value), names::path_segment);
     }
     for (index, metric) in object.spec.metrics.iter().flatten().enumerate() {
         let path = format!("spec.metrics[{index}]");
@@ -135,7 +133,7 @@ fn validate_ratcheted(object: &HorizontalPodAutoscaler, errors: &mut Errors) {
         ] {
             if set && !field.eq_ignore_ascii_case(&metric.type_) {
                 let text = "must populate the given metric source only";
-                errors.push(FieldError::forbidden(format!("{path}.{field}"), text));
+                errors.forbidden(format!("{path}.{field}"), text);
             }
         }
         if let Some(source) = &metric.object {

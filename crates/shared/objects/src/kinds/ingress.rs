@@ -8,7 +8,7 @@ use k8s_openapi::api::networking::v1::{HTTPIngressPath, Ingress, IngressBackend}
 
 use super::cells;
 use crate::domain::ingress::CLASS_ANNOTATION;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::{names, pod_spec, ratchet};
 
@@ -32,11 +32,11 @@ impl Typed for Ingress {
             let text = "either `defaultBackend` or `rules` must be specified";
             errors.invalid("spec", serde_json::json!({}), text);
         }
-        if let Some(class) = spec.ingress_class_name.as_deref()
-            && let Err(message) = names::dns1123_subdomain(class)
-        {
-            errors.invalid("spec.ingressClassName", class, message);
-        }
+        errors.check(
+            "spec.ingressClassName",
+            spec.ingress_class_name.as_deref(),
+            names::dns1123_subdomain,
+        );
         if let Some(backend) = &spec.default_backend {
             validate_backend(backend, "spec.defaultBackend", errors);
         }
@@ -98,11 +98,11 @@ impl Typed for Ingress {
 fn validate_ratcheted(ingress: &Ingress, errors: &mut Errors) {
     let Some(spec) = &ingress.spec else { return };
     for (index, tls) in spec.tls.iter().flatten().enumerate() {
-        if let Some(name) = tls.secret_name.as_deref().filter(|name| !name.is_empty())
-            && let Err(message) = names::dns1123_subdomain(name)
-        {
-            errors.invalid(format!("spec.tls[{index}].secretName"), name, message);
-        }
+        errors.check(
+            format!("spec.tls[{index}].secretName"),
+            names::non_empty(&tls.secret_name),
+            names::dns1123_subdomain,
+        );
     }
     if let Some(backend) = &spec.default_backend {
         validate_resource(backend, "spec.defaultBackend", errors);
@@ -140,17 +140,9 @@ pub(super) fn validate_reference(
     path: &str,
     errors: &mut Errors,
 ) {
-    if let Some(group) = api_group
-        && let Err(message) = names::dns1123_subdomain(group)
-    {
-        errors.invalid(format!("{path}.apiGroup"), group, message);
-    }
+    errors.check(format!("{path}.apiGroup"), api_group, names::dns1123_subdomain);
     for (field, value) in [("kind", kind), ("name", name)] {
-        if value.is_empty() {
-            errors.required(format!("{path}.{field}"), "");
-        } else if let Err(message) = names::path_segment(value) {
-            errors.invalid(format!("{path}.{field}"), value, message);
-        }
+        errors.required_name(format!("{path}.{field}"), value, names::path_segment);
     }
 }
 
@@ -203,11 +195,7 @@ fn validate_backend(backend: &IngressBackend, path: &str, errors: &mut Errors) {
         (None, Some(_)) => return,
         (Some(service), None) => service,
     };
-    if service.name.is_empty() {
-        errors.required(format!("{path}.service.name"), "");
-    } else if let Err(message) = names::dns1035_label(&service.name) {
-        errors.invalid(format!("{path}.service.name"), &service.name, message);
-    }
+    errors.required_name(format!("{path}.service.name"), &service.name, names::dns1035_label);
     let port = service.port.clone().unwrap_or_default();
     let name = port.name.as_deref().unwrap_or_default();
     match (name, port.number.unwrap_or(0)) {
@@ -218,15 +206,13 @@ fn validate_backend(backend: &IngressBackend, path: &str, errors: &mut Errors) {
             pod_spec::validate_port(number, format!("{path}.service.port.number"), errors);
         }
         (name, 0) => {
-            if let Err(message) = names::port_name(name) {
-                errors.invalid(format!("{path}.service.port.name"), name, message);
-            }
+            errors.check(format!("{path}.service.port.name"), Some(name), names::port_name)
         }
-        _ => errors.push(FieldError::invalid(
+        _ => errors.invalid(
             format!("{path}.service.port"),
             "",
             "cannot set both port name & port number",
-        )),
+        ),
     }
 }
 

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::IngressClass;
 
 use super::ingress::validate_reference;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::{names, ratchet};
 
@@ -81,12 +81,10 @@ fn validate_ratcheted(class: &IngressClass, errors: &mut Errors) {
             errors.required(path, "`parameters.scope` is set to 'Namespace'");
         }
         (Some("Namespace"), Some(namespace)) => {
-            if let Err(message) = names::dns1123_label(namespace) {
-                errors.invalid(path, namespace, message);
-            }
+            errors.check(path, Some(namespace), names::dns1123_label)
         }
         (Some("Cluster"), Some(_)) => {
-            errors.push(FieldError::forbidden(path, "`parameters.scope` is set to 'Cluster'"));
+            errors.forbidden(path, "`parameters.scope` is set to 'Cluster'");
         }
         _ => {}
     }

@@ -26,7 +26,7 @@ impl Typed for Lease {
             }
         } else if spec.preferred_holder.as_deref().is_some_and(|holder| !holder.is_empty()) {
             let text = "must be empty when strategy is not set";
-            errors.push(crate::FieldError::forbidden("spec.preferredHolder", text));
+            errors.forbidden("spec.preferredHolder", text);
         }
     }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use k8s_openapi::api::core::v1::{LimitRange, LimitRangeItem};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
 
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::{names, ratchet, resource_names};
 use crate::values::quantity::{Quantity, canonicalize_list, parsed};
@@ -79,7 +79,7 @@ fn validate_item(item: &LimitRangeItem, path: &str, errors: &mut Errors) {
         ] {
             if set {
                 let text = "may not be specified when `type` is 'Pod'";
-                errors.push(FieldError::forbidden(format!("{path}.{field}"), text));
+                errors.forbidden(format!("{path}.{field}"), text);
             }
         }
     }
@@ -124,7 +124,7 @@ fn validate_ratcheted(range: &LimitRange, errors: &mut Errors) {
     for (index, item) in range.spec.iter().flat_map(|spec| &spec.limits).enumerate() {
         let path = format!("spec.limits[{index}]");
         if !types.insert(&item.type_) {
-            errors.push(FieldError::duplicate(format!("{path}.type"), &item.type_));
+            errors.duplicate(format!("{path}.type"), &item.type_);
         }
         let bounded = item.min.iter().chain(&item.max).any(|map| map.contains_key("storage"));
         if item.type_ == "PersistentVolumeClaim" && !bounded {

@@ -5,7 +5,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::networking::v1::{NetworkPolicy, NetworkPolicyPeer, NetworkPolicyPort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::{names, pod_spec, ratchet};
 use crate::{Selector, network_policy};
@@ -99,9 +99,7 @@ fn validate_port(port: &NetworkPolicyPort, path: &str, errors: &mut Errors) {
             }
         }
         (Some(IntOrString::String(name)), None) => {
-            if let Err(message) = names::port_name(name) {
-                errors.invalid(format!("{path}.port"), name, message);
-            }
+            errors.check(format!("{path}.port"), Some(name), names::port_name)
         }
         (Some(IntOrString::String(_)), Some(end)) => {
             let text = "may not be specified when `port` is non-numeric";
@@ -128,8 +126,7 @@ fn validate_peer(peer: &NetworkPolicyPeer, path: &str, errors: &mut Errors) {
     match &peer.ip_block {
         None if !some => errors.required(path, "must specify a peer"),
         None => {}
-        Some(_) if some => errors
-            .push(FieldError::forbidden(path, "may not specify both ipBlock and another peer")),
+        Some(_) if some => errors.forbidden(path, "may not specify both ipBlock and another peer"),
         Some(block) => {
             let path = format!("{path}.ipBlock");
             let excepted = block.except.iter().flatten().enumerate();
@@ -149,7 +146,7 @@ fn validate_peer(peer: &NetworkPolicyPeer, path: &str, errors: &mut Errors) {
 
 fn validate_size(policy: &NetworkPolicy, errors: &mut Errors) {
     if let Some(excess) = policy.spec.as_ref().and_then(network_policy::excess) {
-        errors.push(FieldError::forbidden("spec", excess));
+        errors.forbidden("spec", excess);
     }
 }
 

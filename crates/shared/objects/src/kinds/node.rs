@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Node;
 
 use crate::domain::node;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::{names, ratchet};
 
@@ -37,9 +37,7 @@ impl Typed for Node {
         let taints = self.spec.iter().flat_map(|spec| spec.taints.iter().flatten());
         for (index, taint) in taints.enumerate() {
             let path = format!("spec.taints[{index}]");
-            if let Err(message) = names::label_key(&taint.key) {
-                errors.invalid(format!("{path}.key"), &taint.key, message);
-            }
+            errors.check(format!("{path}.key"), Some(&taint.key), names::label_key);
             errors.one_of(
                 format!("{path}.effect"),
                 Some(&taint.effect),
@@ -101,7 +99,7 @@ fn validate_ratcheted(node: &Node, errors: &mut Errors) {
         let path = format!("spec.taints[{index}]");
         errors.check(format!("{path}.value"), taint.value.as_deref(), names::label_value);
         if !seen.insert((&taint.key, &taint.effect)) {
-            errors.push(FieldError::duplicate(path, format!("{}:{}", taint.key, taint.effect)));
+            errors.duplicate(path, format!("{}:{}", taint.key, taint.effect));
         }
     }
     let cidrs = spec.pod_cidrs.as_deref().unwrap_or(spec.pod_cidr.as_slice());

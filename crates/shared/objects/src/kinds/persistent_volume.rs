@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeSpec};
 use serde_json::{Map, Value};
 
 use super::persistent_volume_claim::{shown_modes, validate_modes, validate_size};
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::semantic;
 use crate::validation::names::{self, Check};
@@ -77,13 +77,13 @@ impl Typed for PersistentVolume {
         // A stored volume without exactly one source may be repaired.
         if old_sources.len() == 1 && !semantic::same(&sources(new), &old_sources) {
             let text = "spec.persistentvolumesource is immutable after creation";
-            errors.push(FieldError::forbidden("spec.persistentvolumesource", text));
+            errors.forbidden("spec.persistentvolumesource", text);
         }
         errors.immutable("spec.volumeMode", &new.volume_mode, &old.volume_mode);
         if old.volume_attributes_class_name.is_some() && new.volume_attributes_class_name.is_none()
         {
             let text = "may not be removed once set";
-            errors.push(FieldError::forbidden("spec.volumeAttributesClassName", text));
+            errors.forbidden("spec.volumeAttributesClassName", text);
         }
         if old.node_affinity.is_some() {
             errors.immutable("spec.nodeAffinity", &new.node_affinity, &old.node_affinity);
@@ -163,7 +163,7 @@ fn validate_source(volume: &PersistentVolume, errors: &mut Errors) {
     }
     for name in sources.keys().skip(1) {
         let text = "may not specify more than 1 volume type";
-        errors.push(FieldError::forbidden(format!("spec.{name}"), text));
+        errors.forbidden(format!("spec.{name}"), text);
     }
     for (source, field) in REQUIRED_FIELDS {
         let value = sources.get(source).map(|set| &set[field]);
@@ -211,7 +211,7 @@ fn validate_ratcheted(volume: &PersistentVolume, errors: &mut Errors) {
         let recycled = spec.persistent_volume_reclaim_policy.as_deref() == Some("Recycle");
         if recycled && Path::new(&host.path) == Path::new("/") {
             let text = "may not be 'Recycle' for a hostPath of '/'";
-            errors.push(FieldError::forbidden("spec.persistentVolumeReclaimPolicy", text));
+            errors.forbidden("spec.persistentVolumeReclaimPolicy", text);
         }
     }
     let local = spec.local.as_ref().map(|local| local.path.as_str());

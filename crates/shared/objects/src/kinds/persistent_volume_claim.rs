@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{
 };
 
 use crate::domain::{storage, volume_access};
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::semantic;
 use crate::validation::{names, pod_spec, ratchet};
@@ -76,11 +76,11 @@ impl Typed for PersistentVolumeClaim {
             validate_resize(self, old, errors);
         }
         if !semantic::same(&new, &allowed) {
-            errors.push(FieldError::forbidden(
+            errors.forbidden(
                 "spec",
                 "spec is immutable after creation except resources.requests and \
                  volumeAttributesClassName for bound claims",
-            ));
+            );
         }
     }
 
@@ -166,7 +166,7 @@ fn validate_resize(new: &PersistentVolumeClaim, old: &PersistentVolumeClaim, err
     let capacity = capacity.and_then(|size| Quantity::parse(&size.0).ok());
     if requested(new) < requested(old) && requested(new) <= capacity {
         let text = "field can not be less than status.capacity";
-        errors.push(FieldError::forbidden("spec.resources.requests.storage", text));
+        errors.forbidden("spec.resources.requests.storage", text);
     }
 }
 
@@ -212,7 +212,7 @@ pub(super) fn validate_modes(modes: &[String], path: &str, errors: &mut Errors) 
     }
     if modes.len() > 1 && modes.iter().any(|mode| mode == "ReadWriteOncePod") {
         let text = "may not use ReadWriteOncePod with other access modes";
-        errors.push(FieldError::forbidden(path, text));
+        errors.forbidden(path, text);
     }
 }
 

@@ -3,7 +3,7 @@
 use jiff::Timestamp;
 use k8s_openapi::api::scheduling::v1::PriorityClass;
 
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::ratchet;
 
@@ -31,12 +31,12 @@ impl Typed for PriorityClass {
             if !SYSTEM.iter().any(|(known, _)| *known == name) {
                 let text = "priority class names with 'system-' prefix are reserved for system \
                             use only. error: unknown system priority class";
-                errors.push(FieldError::forbidden("metadata.name", text));
+                errors.forbidden("metadata.name", text);
             }
         } else if self.value.unwrap_or(0) > MAX_USER_PRIORITY {
             let text =
                 format!("maximum allowed value of a user defined priority is {MAX_USER_PRIORITY}");
-            errors.push(FieldError::forbidden("value", text));
+            errors.forbidden("value", text);
         }
         errors.one_of(
             "preemptionPolicy",
@@ -48,7 +48,7 @@ impl Typed for PriorityClass {
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         if self.value.unwrap_or(0) != old.value.unwrap_or(0) {
             let text = "may not be changed in an update";
-            errors.push(FieldError::forbidden("value", text));
+            errors.forbidden("value", text);
         }
         errors.immutable("preemptionPolicy", &self.preemption_policy, &old.preemption_policy);
     }
@@ -72,7 +72,7 @@ fn validate_system_class(class: &PriorityClass, errors: &mut Errors) {
         && (class.value != Some(value) || class.global_default == Some(true))
     {
         let text = format!("this system class must have the value {value} and not be the default");
-        errors.push(FieldError::forbidden("metadata.name", text));
+        errors.forbidden("metadata.name", text);
     }
 }
 

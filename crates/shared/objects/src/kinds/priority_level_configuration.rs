@@ -7,7 +7,7 @@ use k8s_openapi::api::flowcontrol::v1::{
 
 use super::flow_schema::validate_conditions;
 use crate::domain::flow_control::EXEMPT;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 
 const DEFAULT_SHARES: i32 = 30;
@@ -63,7 +63,7 @@ impl Typed for PriorityLevelConfiguration {
         }
         match &spec.limited {
             Some(_) if is_exempt => {
-                errors.push(FieldError::forbidden("spec.limited", "requires the type Limited"));
+                errors.forbidden("spec.limited", "requires the type Limited");
             }
             Some(limited) => validate_limited(limited, errors),
             None if is_exempt => {}
@@ -74,9 +74,7 @@ impl Typed for PriorityLevelConfiguration {
                 let shares = exempt.nominal_concurrency_shares;
                 validate_shares("spec.exempt", shares, exempt.lendable_percent, errors);
             }
-            Some(_) => {
-                errors.push(FieldError::forbidden("spec.exempt", "requires the type Exempt"))
-            }
+            Some(_) => errors.forbidden("spec.exempt", "requires the type Exempt"),
             None => {}
         }
         let conditions = self.status.iter().flat_map(|status| status.conditions.iter().flatten());
@@ -115,7 +113,7 @@ fn validate_limited(limited: &LimitedPriorityLevelConfiguration, errors: &mut Er
     match (response, &limited.limit_response.queuing) {
         ("Queue", Some(queuing)) => validate_queuing(queuing, QUEUING, errors),
         ("Queue", None) => errors.required(QUEUING, "must be set when type is Queue"),
-        (_, Some(_)) => errors.push(FieldError::forbidden(QUEUING, "requires the type Queue")),
+        (_, Some(_)) => errors.forbidden(QUEUING, "requires the type Queue"),
         (_, None) => {}
     }
 }

@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{PodSpec, Toleration};
 use k8s_openapi::api::node::v1::RuntimeClass;
 
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::{meta, names, pod_fields};
 use crate::values::quantity::{Quantity, canonicalize_list};
@@ -25,9 +25,7 @@ impl Typed for RuntimeClass {
     }
 
     fn validate(&self, errors: &mut Errors) {
-        if let Err(message) = names::dns1123_label(&self.handler) {
-            errors.invalid("handler", &self.handler, message);
-        }
+        errors.check("handler", Some(&self.handler), names::dns1123_label);
         for (name, amount) in self.overhead.iter().flat_map(|all| all.pod_fixed.iter().flatten()) {
             let path = format!("overhead.podFixed[{name}]");
             match Quantity::parse(&amount.0) {
@@ -51,7 +49,7 @@ impl Typed for RuntimeClass {
             validate_toleration(toleration, &path, errors);
             let Toleration { key, operator, value, effect, .. } = toleration;
             if !seen.insert([key, operator, value, effect].map(names::non_empty)) {
-                errors.push(FieldError::duplicate(path, toleration));
+                errors.duplicate(path, toleration);
             }
         }
     }

@@ -31,9 +31,7 @@ impl Typed for Secret {
         let data = self.data.iter().flat_map(|data| data.keys()).map(|key| ("data", key));
         let other = self.string_data.iter().flat_map(|data| data.keys());
         for (field, key) in data.chain(other.map(|key| ("stringData", key))) {
-            if let Err(message) = names::config_key(key) {
-                errors.invalid(format!("{field}[{key}]"), key, message);
-            }
+            errors.check(format!("{field}[{key}]"), Some(key), names::config_key);
         }
     }
 
@@ -49,7 +47,7 @@ impl Typed for Secret {
         if self.immutable != Some(true) || !self.data.iter().flatten().eq(old.data.iter().flatten())
         {
             let text = "field is immutable when `immutable` is set";
-            errors.push(crate::FieldError::forbidden("data", text));
+            errors.forbidden("data", text);
         }
     }
 

@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::load_balancer::SOURCE_RANGES;
 use crate::validation::{fields, names, pod_spec, ratchet};
@@ -90,7 +90,7 @@ impl Typed for Service {
         }
         if external && spec.cluster_ip.as_deref().is_some_and(|address| !address.is_empty()) {
             let text = "may not be set for ExternalName services";
-            errors.push(FieldError::forbidden("spec.clusterIPs", text));
+            errors.forbidden("spec.clusterIPs", text);
         }
         if let Some(address) =
             spec.cluster_ip.as_deref().filter(|ip| !ip.is_empty() && *ip != "None")
@@ -219,7 +219,7 @@ fn validate_ratcheted(service: &Service, errors: &mut Errors) {
             let path = format!("spec.ports[{index}].nodePort");
             pod_spec::validate_port(number, &path, errors);
             if !node_ports.insert((number, port.protocol.as_deref())) {
-                errors.push(FieldError::duplicate(path, number));
+                errors.duplicate(path, number);
             }
         }
         let path = format!("spec.ports[{index}].appProtocol");
@@ -246,7 +246,7 @@ fn validate_frontends(spec: &ServiceSpec, errors: &mut Errors) {
             "{ports} ports on {addresses} addresses exceed the limit of {MAX_FRONTENDS} \
              combinations; use fewer ports or externalIPs, or split the Service"
         );
-        errors.push(FieldError::forbidden("spec.ports", text));
+        errors.forbidden("spec.ports", text);
     }
 }
 
@@ -261,7 +261,7 @@ fn validate_addresses(spec: &ServiceSpec, errors: &mut Errors) {
         ] {
             if set {
                 let text = "may not be set for ExternalName services";
-                errors.push(FieldError::forbidden(format!("spec.{field}"), text));
+                errors.forbidden(format!("spec.{field}"), text);
             }
         }
     } else if !addresses.is_empty()
@@ -284,7 +284,7 @@ fn validate_addresses(spec: &ServiceSpec, errors: &mut Errors) {
         );
     }
     if families.iter().filter(|family| *family == "IPv4").count() > 1 {
-        errors.push(FieldError::duplicate("spec.ipFamilies[1]", "IPv4"));
+        errors.duplicate("spec.ipFamilies[1]", "IPv4");
     }
     for (index, address) in spec.external_ips.iter().flatten().enumerate() {
         let path = format!("spec.externalIPs[{index}]");
@@ -315,7 +315,7 @@ fn validate_annotations(service: &Service, spec: &ServiceSpec, errors: &mut Erro
     let Some(ranges) = annotations.get(SOURCE_RANGES).filter(|_| !overridden) else { return };
     let path = format!("metadata.annotations[{SOURCE_RANGES}]");
     if !is_load_balancer(spec) {
-        errors.push(FieldError::forbidden(path, "may only be used when `type` is 'LoadBalancer'"));
+        errors.forbidden(path, "may only be used when `type` is 'LoadBalancer'");
     } else if !ranges.trim().is_empty() {
         for range in ranges.split(',') {
             errors.check(&path, Some(range.trim()), names::cidr);
@@ -332,14 +332,10 @@ fn validate_load_balancer(spec: &ServiceSpec, errors: &mut Errors) {
     ] {
         if set && !is_load_balancer(spec) {
             let text = "may only be used when `type` is 'LoadBalancer'";
-            errors.push(FieldError::forbidden(format!("spec.{field}"), text));
+            errors.forbidden(format!("spec.{field}"), text);
         }
     }
-    if let Some(class) = &spec.load_balancer_class
-        && let Err(message) = names::label_key(class)
-    {
-        errors.invalid("spec.loadBalancerClass", class, message);
-    }
+    errors.check("spec.loadBalancerClass", spec.load_balancer_class.as_deref(), names::label_key);
     for (index, range) in ranges.iter().enumerate() {
         let path = format!("spec.loadBalancerSourceRanges[{index}]");
         errors.check(path, Some(range.trim()), names::cidr);
@@ -358,7 +354,7 @@ fn validate_ports(ports: &[ServicePort], service_type: &str, errors: &mut Errors
             if let Err(message) = names::dns1123_label(name) {
                 errors.invalid(format!("{path}.name"), name, message);
             } else if !names.insert(name) {
-                errors.push(FieldError::duplicate(format!("{path}.name"), name));
+                errors.duplicate(format!("{path}.name"), name);
             }
         }
         pod_spec::validate_port(port.port, format!("{path}.port"), errors);
@@ -368,24 +364,22 @@ fn validate_ports(ports: &[ServicePort], service_type: &str, errors: &mut Errors
             &["SCTP", "TCP", "UDP"],
         );
         if !numbers.insert((port.port, port.protocol.clone())) {
-            errors.push(FieldError::duplicate(path.clone(), port));
+            errors.duplicate(path.clone(), port);
         }
         match &port.target_port {
             Some(IntOrString::Int(number)) => {
                 pod_spec::validate_port(*number, format!("{path}.targetPort"), errors);
             }
             Some(IntOrString::String(name)) => {
-                if let Err(message) = names::port_name(name) {
-                    errors.invalid(format!("{path}.targetPort"), name, message);
-                }
+                errors.check(format!("{path}.targetPort"), Some(name), names::port_name)
             }
             None => {}
         }
         if service_type == "ClusterIP" && port.node_port.is_some_and(|port| port != 0) {
-            errors.push(FieldError::forbidden(
+            errors.forbidden(
                 format!("{path}.nodePort"),
                 "may not be used when `type` is 'ClusterIP'",
-            ));
+            );
         }
     }
 }

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::{StatefulSet, StatefulSetUpdateStrategy};
 
 use super::cells;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{ScalePaths, Typed, kind};
 use crate::semantic;
 use crate::validation::pod_spec::{self, Owner};
@@ -77,7 +77,7 @@ impl Typed for StatefulSet {
             let name = claim.metadata.name.as_deref().unwrap_or_default();
             pod_spec::label_name(name, format!("{path}.metadata.name"), errors);
             if !name.is_empty() && !names.insert(name.to_owned()) {
-                errors.push(FieldError::duplicate(format!("{path}.metadata.name"), name));
+                errors.duplicate(format!("{path}.metadata.name"), name);
             }
             super::persistent_volume_claim::validate_spec(claim, &format!("{path}.spec"), errors);
         }
@@ -99,12 +99,12 @@ impl Typed for StatefulSet {
         let retention = new.persistent_volume_claim_retention_policy.clone();
         allowed.persistent_volume_claim_retention_policy = retention;
         if !semantic::same(&new, &allowed) {
-            errors.push(FieldError::forbidden(
+            errors.forbidden(
                 "spec",
                 "updates to statefulset spec for fields other than 'replicas', 'ordinals', \
                  'template', 'updateStrategy', 'revisionHistoryLimit', \
                  'persistentVolumeClaimRetentionPolicy' and 'minReadySeconds' are forbidden",
-            ));
+            );
         }
     }
 
@@ -129,7 +129,7 @@ fn validate_strategy(strategy: Option<&StatefulSetUpdateStrategy>, errors: &mut 
     let path = "spec.updateStrategy.rollingUpdate";
     if kind == Some("OnDelete") {
         let text = "only allowed for updateStrategy 'RollingUpdate'";
-        errors.push(FieldError::forbidden(path, text));
+        errors.forbidden(path, text);
     }
     errors.non_negative(format!("{path}.partition"), rolling.partition.map(i64::from));
     let path = format!("{path}.maxUnavailable");

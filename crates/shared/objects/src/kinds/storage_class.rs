@@ -6,7 +6,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::storage::v1::StorageClass;
 
 use crate::domain::storage;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::{names, pod_spec, ratchet};
 
@@ -54,7 +54,7 @@ impl Typed for StorageClass {
             ("volumeBindingMode", self.volume_binding_mode != old.volume_binding_mode),
         ] {
             if changed {
-                errors.push(FieldError::forbidden(field, forbidden));
+                errors.forbidden(field, forbidden);
             }
         }
     }
@@ -87,7 +87,7 @@ fn validate_ratcheted(class: &StorageClass, errors: &mut Errors) {
     }
     validate_parameters(class.parameters.as_ref(), errors);
     for (key, message) in storage::parameter_errors(class) {
-        errors.push(FieldError::forbidden(format!("parameters[{key}]"), message));
+        errors.forbidden(format!("parameters[{key}]"), message);
     }
     validate_topologies(class, errors);
 }
@@ -115,16 +115,16 @@ fn validate_topologies(class: &StorageClass, errors: &mut Errors) {
             if values.is_empty() {
                 errors.required(at("values"), "");
             } else if values.len() < expression.values.len() {
-                errors.push(FieldError::duplicate(at("values"), &expression.values));
+                errors.duplicate(at("values"), &expression.values);
             }
             if keys.insert(&expression.key, values).is_some() {
-                errors.push(FieldError::duplicate(at("key"), &expression.key));
+                errors.duplicate(at("key"), &expression.key);
             }
         }
         if keys.is_empty() {
             errors.required(path, "");
         } else if !terms.insert(keys) {
-            errors.push(FieldError::duplicate(path, term));
+            errors.duplicate(path, term);
         }
     }
 }

@@ -8,7 +8,7 @@ use k8s_openapi::api::admissionregistration::v1::{
     ValidatingAdmissionPolicySpec,
 };
 
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::{names, webhook};
 use crate::{cel, selector};
@@ -63,12 +63,12 @@ impl Typed for ValidatingAdmissionPolicy {
         }
         if count(&spec.match_conditions) > MAX_MATCH_CONDITIONS {
             let message = format!("must have at most {MAX_MATCH_CONDITIONS} items");
-            errors.push(FieldError::forbidden("spec.matchConditions", message));
+            errors.forbidden("spec.matchConditions", message);
         } else if checks + count(&spec.variables) > MAX_EXPRESSIONS {
             let message = format!(
                 "must have at most {MAX_EXPRESSIONS} variables, validations and auditAnnotations"
             );
-            errors.push(FieldError::forbidden("spec", message));
+            errors.forbidden("spec", message);
         } else {
             validate_expressions(&spec, errors);
         }
@@ -114,7 +114,7 @@ fn validate_expressions(spec: &ValidatingAdmissionPolicySpec, errors: &mut Error
         {
             errors.invalid(format!("{path}.name"), name, "name is not a valid CEL identifier");
         } else if declared.contains(&qualified.as_str()) {
-            errors.push(FieldError::duplicate(format!("{path}.name"), name));
+            errors.duplicate(format!("{path}.name"), name);
         }
         compile(&variable.expression, format!("{path}.expression"), &declared, errors);
         declared.push(qualified.as_str());
@@ -150,7 +150,7 @@ fn validate_key(key: &str, path: String, seen: &mut HashSet<String>, errors: &mu
     if let Err(message) = names::label_key(key) {
         errors.invalid(path, key, message);
     } else if !seen.insert(key.to_owned()) {
-        errors.push(FieldError::duplicate(path, key));
+        errors.duplicate(path, key);
     }
 }
 
@@ -193,7 +193,7 @@ pub(super) fn validate_match(resources: &MatchResources, path: &str, errors: &mu
                 let path = format!("{path}.{field}[{index}].resourceNames[{name_index}]");
                 errors.check(&path, Some(name), names::path_segment);
                 if !seen.insert(name) {
-                    errors.push(FieldError::duplicate(path, name));
+                    errors.duplicate(path, name);
                 }
             }
             let NamedRuleWithOperations {

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::admissionregistration::v1::{ParamRef, ValidatingAdmissionPolicyBinding};
 
 use super::validating_admission_policy::{default_match, validate_match};
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::selector;
 use crate::validation::names;
@@ -23,11 +23,7 @@ impl Typed for ValidatingAdmissionPolicyBinding {
 
     fn validate(&self, errors: &mut Errors) {
         let spec = &self.spec;
-        if spec.policy_name.is_empty() {
-            errors.required("spec.policyName", "");
-        } else if let Err(message) = names::dns1123_subdomain(&spec.policy_name) {
-            errors.invalid("spec.policyName", &spec.policy_name, message);
-        }
+        errors.required_name("spec.policyName", &spec.policy_name, names::dns1123_subdomain);
         if let Some(reference) = &spec.param_ref {
             validate_reference(reference, errors);
         }
@@ -43,7 +39,7 @@ impl Typed for ValidatingAdmissionPolicyBinding {
             let path = format!("{path}[{index}]");
             errors.one_of(path.as_str(), Some(action.as_str()), &["Audit", "Deny", "Warn"]);
             if actions[..index].contains(action) {
-                errors.push(FieldError::duplicate(path, action));
+                errors.duplicate(path, action);
             }
         }
         if ["Deny", "Warn"].iter().all(|wanted| actions.iter().any(|action| action == wanted)) {
@@ -70,7 +66,7 @@ fn validate_reference(reference: &ParamRef, errors: &mut Errors) {
         }
         (Some(_), Some(_)) => {
             let message = "name and selector are mutually exclusive";
-            errors.push(FieldError::forbidden("spec.paramRef.name", message));
+            errors.forbidden("spec.paramRef.name", message);
         }
         (None, Some(labels)) => selector::validate(labels, "spec.paramRef.selector", errors),
         (name, None) => errors.check("spec.paramRef.name", name, names::path_segment),

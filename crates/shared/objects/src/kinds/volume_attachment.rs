@@ -6,7 +6,7 @@ use k8s_openapi::api::storage::v1::VolumeAttachment;
 
 use super::csi_driver::validate_driver_name;
 use super::persistent_volume_claim::validate_modes;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::names;
 
@@ -30,10 +30,10 @@ impl Typed for VolumeAttachment {
         let one_source = "must specify exactly one of inlineVolumeSpec and persistentVolumeName";
         match (spec.source.persistent_volume_name.as_deref(), &spec.source.inline_volume_spec) {
             (None, None) => errors.required("spec.source", one_source),
-            (Some(_), Some(_)) => errors.push(FieldError::forbidden("spec.source", one_source)),
+            (Some(_), Some(_)) => errors.forbidden("spec.source", one_source),
             (None, Some(inline)) => validate_inline(inline, errors),
             (name, None) => {
-                errors.check("spec.source.persistentVolumeName", name, names::dns1123_subdomain);
+                errors.check("spec.source.persistentVolumeName", name, names::dns1123_subdomain)
             }
         }
     }
@@ -80,7 +80,7 @@ fn validate_inline(spec: &PersistentVolumeSpec, errors: &mut Errors) {
         ("storageClassName", names::non_empty(&spec.storage_class_name).is_some()),
     ] {
         if is_set {
-            errors.push(FieldError::forbidden(at(field), "may not be set for an inline volume"));
+            errors.forbidden(at(field), "may not be set for an inline volume");
         }
     }
 }

@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::storage::v1::VolumeAttributesClass;
 
 use super::storage_class::validate_parameters;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::validation::names;
 
@@ -34,7 +34,7 @@ impl Typed for VolumeAttributesClass {
             ("parameters", self.parameters != old.parameters),
         ] {
             if changed {
-                errors.push(FieldError::forbidden(field, "updates to this field are forbidden"));
+                errors.forbidden(field, "updates to this field are forbidden");
             }
         }
     }

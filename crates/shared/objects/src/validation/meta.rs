@@ -18,11 +18,9 @@ pub(crate) fn validate(kind: &Kind, meta: &ObjectMeta, errors: &mut Errors) {
     if kind.namespaced && namespace.is_empty() {
         errors.required("metadata.namespace", "");
     } else if kind.namespaced {
-        if let Err(message) = names::dns1123_label(namespace) {
-            errors.invalid("metadata.namespace", namespace, message);
-        }
+        errors.check("metadata.namespace", Some(namespace), names::dns1123_label);
     } else if !namespace.is_empty() {
-        errors.push(crate::FieldError::forbidden("metadata.namespace", "not allowed on this type"));
+        errors.forbidden("metadata.namespace", "not allowed on this type");
     }
     validate_labels(meta.labels.as_ref(), "metadata.labels", errors);
     validate_annotations(meta.annotations.as_ref(), errors);
@@ -48,9 +46,7 @@ pub(crate) fn validate(kind: &Kind, meta: &ObjectMeta, errors: &mut Errors) {
         );
     }
     for (index, finalizer) in meta.finalizers.iter().flatten().enumerate() {
-        if let Err(message) = names::label_key(finalizer) {
-            errors.invalid(format!("metadata.finalizers[{index}]"), finalizer, message);
-        }
+        errors.check(format!("metadata.finalizers[{index}]"), Some(finalizer), names::label_key);
     }
 }
 
@@ -113,13 +109,11 @@ fn check_ratcheted(kind: &Kind, meta: &ObjectMeta, errors: &mut Errors) {
     let finalizers = meta.finalizers.as_deref().unwrap_or_default();
     if ["orphan", "foregroundDeletion"].iter().all(|one| finalizers.iter().any(|f| f == one)) {
         let text = "orphan and foregroundDeletion cannot both be set";
-        errors.push(crate::FieldError::forbidden("metadata.finalizers", text));
+        errors.forbidden("metadata.finalizers", text);
     }
     if !allows_plain_finalizers(kind) {
         for (index, name) in finalizers.iter().enumerate() {
-            if let Err(message) = finalizer_domain(name) {
-                errors.invalid(format!("metadata.finalizers[{index}]"), name, message);
-            }
+            errors.check(format!("metadata.finalizers[{index}]"), Some(name), finalizer_domain);
         }
     }
 }
@@ -152,12 +146,8 @@ pub(crate) fn validate_labels(
     errors: &mut Errors,
 ) {
     for (key, value) in labels.into_iter().flatten() {
-        if let Err(message) = names::label_key(key) {
-            errors.invalid(path, key, message);
-        }
-        if let Err(message) = names::label_value(value) {
-            errors.invalid(path, value, message);
-        }
+        errors.check(path, Some(key), names::label_key);
+        errors.check(path, Some(value), names::label_value);
     }
 }
 
@@ -181,10 +171,10 @@ pub(crate) fn validate_update(new: &ObjectMeta, old: &ObjectMeta, errors: &mut E
         let known = old.finalizers.as_deref().unwrap_or_default();
         let added = new.finalizers.iter().flatten().any(|f| !known.contains(f));
         if added {
-            errors.push(crate::FieldError::forbidden(
+            errors.forbidden(
                 "metadata.finalizers",
                 "no new finalizers can be added if the object is being deleted",
-            ));
+            );
         }
     }
 }

@@ -7,7 +7,7 @@ use k8s_openapi::api::admissionregistration::v1::{
 };
 
 use super::names;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::{cel, selector};
 
 const MAX_CONDITIONS: usize = 64;
@@ -45,7 +45,7 @@ pub(crate) fn validate(hooks: &[MutatingWebhook], errors: &mut Errors) {
             let text = "should be a domain with at least three segments separated by dots";
             errors.invalid(at("name"), &hook.name, text);
         } else if !seen.insert(&hook.name) {
-            errors.push(FieldError::duplicate(at("name"), &hook.name));
+            errors.duplicate(at("name"), &hook.name);
         }
         for (index, rule) in hook.rules.iter().flatten().enumerate() {
             validate_rule(rule, &at(&format!("rules[{index}]")), errors);
@@ -210,7 +210,7 @@ fn validate_conditions(conditions: &[MatchCondition], path: &str, errors: &mut E
         } else if let Err(rule) = names::label_key(name) {
             errors.invalid(at("name"), name, rule);
         } else if !seen.insert(name) {
-            errors.push(FieldError::duplicate(at("name"), name));
+            errors.duplicate(at("name"), name);
         }
         if expression.trim().is_empty() {
             errors.required(at("expression"), "");

@@ -87,9 +87,7 @@ fn check_failure_rule(
     }
     for (index, pattern) in conditions.iter().enumerate() {
         let path = format!("{path}.onPodConditions[{index}]");
-        if let Err(message) = names::label_key(&pattern.type_) {
-            errors.invalid(format!("{path}.type"), &pattern.type_, message);
-        }
+        errors.check(format!("{path}.type"), Some(&pattern.type_), names::label_key);
         let status = pattern.status.as_deref();
         errors.one_of(format!("{path}.status"), status, &["False", "True", "Unknown"]);
     }

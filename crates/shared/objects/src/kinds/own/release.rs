@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::define::define;
 use super::operation::Phase;
 use crate::compose::PROJECT_LABEL;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::kind::{Typed, kind};
 
 /// The kinds that run a service.
@@ -236,7 +236,7 @@ impl Release {
         } else {
             return;
         };
-        errors.push(FieldError::forbidden(path, problem));
+        errors.forbidden(path, problem);
     }
 }
 
@@ -256,7 +256,7 @@ impl Typed for Release {
         for (index, service) in spec.services.iter().enumerate().take(MAX_SERVICES) {
             let path = |field: &str| format!("spec.services[{index}].{field}");
             if !names.insert(&service.name) || !labels.insert(service.label()) {
-                errors.push(FieldError::duplicate(path("name"), &service.name));
+                errors.duplicate(path("name"), &service.name);
             }
             self.validate_object(&path("workload"), &service.workload, &WORKLOAD_KINDS, errors);
             for object in &service.supporting {
@@ -270,7 +270,7 @@ impl Typed for Release {
 
     fn validate_update(&self, old: &Self, errors: &mut Errors) {
         if self.spec != old.spec {
-            errors.push(FieldError::forbidden("spec", "cannot change; create another Release"));
+            errors.forbidden("spec", "cannot change; create another Release");
         }
     }
 

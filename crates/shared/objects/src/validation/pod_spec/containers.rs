@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::{Container, PodSpec};
 
 use super::path::{Path, count, indexed};
 use super::{env, network, os, probes, resources, security, volumes};
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 
 const MAX_RESTART_RULES: usize = 20;
 const MAX_EXIT_CODES: usize = 255;
@@ -60,7 +60,7 @@ pub(super) fn check_container(
     for (index, policy) in indexed(&container.resize_policy) {
         let (name, restart) = (policy.resource_name.as_str(), policy.restart_policy.as_str());
         if !resized.insert(name) {
-            errors.push(FieldError::duplicate(path.item("resizePolicy", index), name));
+            errors.duplicate(path.item("resizePolicy", index), name);
         }
         let path = path.field("resizePolicy");
         errors.one_of(path, Some(name), &["cpu", "memory"]);

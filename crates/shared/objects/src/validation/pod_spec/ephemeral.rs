@@ -23,7 +23,7 @@ pub(super) fn check(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
         structure::validate_container(&container, path, &volumes, errors);
         containers::check_container(&container, spec, path, errors);
         if !names.insert(ephemeral.name.as_str()) {
-            errors.push(FieldError::duplicate(path.field("name"), &ephemeral.name));
+            errors.duplicate(path.field("name"), &ephemeral.name);
         }
         let target = given(&ephemeral.target_container_name);
         if let Some(target) = target.filter(|target| !targets.contains(*target)) {

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use k8s_openapi::api::core::v1::{Container, PodDNSConfig, PodSpec};
 
 use super::path::{Path, count, indexed};
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::validation::names::{self, Check};
 
 const MAX_NAMESERVERS: usize = 3;
@@ -101,7 +101,7 @@ pub(super) fn check_ports<'a>(
         let address = port.host_ip.as_deref().unwrap_or_default();
         if !taken.insert((protocol, address, host_port)) {
             let value = format!("{address}/{protocol}/{host_port}");
-            errors.push(FieldError::duplicate(path.field("hostPort"), value));
+            errors.duplicate(path.field("hostPort"), value);
         }
         if host_network && host_port != port.container_port {
             let text = "must match `containerPort` when `hostNetwork` is true";

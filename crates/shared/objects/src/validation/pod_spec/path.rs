@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::validation::names::Check;
 
 /// A field path: a linked list of segments on the stack.
@@ -50,7 +50,7 @@ impl<'a> Path<'a> {
     }
 
     pub fn forbid(self, message: &str, errors: &mut Errors) {
-        errors.push(FieldError::forbidden(self, message));
+        errors.forbidden(self, message);
     }
 
     /// The value must satisfy `rule`.

@@ -77,7 +77,7 @@ fn check_pod_claims(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
         let path = path.item("resourceClaims", index);
         path.field("name").require(&claim.name, names::dns1123_label, errors);
         if !seen.insert(&claim.name) {
-            errors.push(FieldError::duplicate(path.field("name"), &claim.name));
+            errors.duplicate(path.field("name"), &claim.name);
         }
         let (field, name) = match (&claim.resource_claim_name, &claim.resource_claim_template_name)
         {
@@ -111,7 +111,7 @@ pub(super) fn check_claims(
         if !known.contains(&claim.name) {
             errors.push(FieldError::not_found(path, &claim.name));
         } else if !seen.insert((&claim.name, &claim.request)) {
-            errors.push(FieldError::duplicate(path, &claim.name));
+            errors.duplicate(path, &claim.name);
         }
     }
 }

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::path::{Path, count, given, indexed};
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 use crate::validation::names;
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";
@@ -44,7 +44,7 @@ pub(super) fn check(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
         let (key, action) = (&constraint.topology_key, &constraint.when_unsatisfiable);
         if !spreads.insert((key, action)) {
             let path = path.field("{topologyKey, whenUnsatisfiable}");
-            errors.push(FieldError::duplicate(path, format!("{{{key}, {action}}}")));
+            errors.duplicate(path, format!("{{{key}, {action}}}"));
         }
     }
     for (index, toleration) in indexed(&spec.tolerations) {
@@ -55,7 +55,7 @@ pub(super) fn check(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
         let path = path.item("schedulingGates", index);
         path.check(&gate.name, names::label_key, errors);
         if !gates.insert(&gate.name) {
-            errors.push(FieldError::duplicate(path, &gate.name));
+            errors.duplicate(path, &gate.name);
         }
     }
     let policy = spec.preemption_policy.as_deref();

@@ -8,7 +8,7 @@ use k8s_openapi::api::core::v1::{
 
 use super::path::{Path, indexed};
 use super::volumes::descending_path;
-use crate::error::{Errors, FieldError};
+use crate::error::Errors;
 
 const PROFILE_TYPES: [&str; 3] = ["Localhost", "RuntimeDefault", "Unconfined"];
 const IPC_SYSCTLS: [&str; 4] = ["kernel.shm", "kernel.msg", "kernel.sem", "fs.mqueue."];
@@ -45,7 +45,7 @@ pub(super) fn check_pod(spec: &PodSpec, path: Path<'_>, errors: &mut Errors) {
         let item = path.item("sysctls", index);
         check_sysctl(sysctl, spec, item.field("name"), errors);
         if !seen.insert(&sysctl.name) {
-            errors.push(FieldError::duplicate(item.field("name"), &sysctl.name));
+            errors.duplicate(item.field("name"), &sysctl.name);
         }
     }
     check_profiles(&context.seccomp_profile, &context.app_armor_profile, path, errors);

@@ -38,7 +38,7 @@ pub(super) fn validate_spec_with(
         for (index, container) in list.iter().enumerate() {
             let path = path.item(field, index);
             if !container.name.is_empty() && !names.insert(container.name.as_str()) {
-                errors.push(FieldError::duplicate(path.field("name"), &container.name));
+                errors.duplicate(path.field("name"), &container.name);
             }
             validate_container(container, path, &volumes, errors);
         }
@@ -91,7 +91,7 @@ fn validate_volumes<'a>(
         let path = path.item("volumes", index);
         label_name(&volume.name, path.field("name"), errors);
         if !volume.name.is_empty() && !seen.insert(volume.name.as_str()) {
-            errors.push(FieldError::duplicate(path.field("name"), &volume.name));
+            errors.duplicate(path.field("name"), &volume.name);
         }
         if volume.host_path.as_ref().is_some_and(|source| source.path.is_empty()) {
             errors.required(path.field("hostPath.path"), "");
@@ -112,11 +112,7 @@ fn validate_volumes<'a>(
 }
 
 pub(crate) fn label_name(name: &str, path: impl Into<String>, errors: &mut Errors) {
-    if name.is_empty() {
-        errors.required(path, "");
-    } else if let Err(message) = names::dns1123_label(name) {
-        errors.invalid(path, name, message);
-    }
+    errors.required_name(path, name, names::dns1123_label);
 }
 
 pub(super) fn validate_container(
@@ -205,7 +201,7 @@ fn validate_container_ports(ports: &[ContainerPort], path: Path<'_>, errors: &mu
             if let Err(message) = names::port_name(name) {
                 errors.invalid(path.field("name"), name, message);
             } else if !seen.insert(name) {
-                errors.push(FieldError::duplicate(path.field("name"), name));
+                errors.duplicate(path.field("name"), name);
             }
         }
     }
@@ -259,7 +255,7 @@ fn validate_probe(probe: &Probe, path: Path<'_>, errors: &mut Errors) {
     match handlers.into_iter().filter(|set| *set).count() {
         0 => errors.required(path, "must specify a handler type"),
         1 => {}
-        _ => errors.push(FieldError::forbidden(path, "may not specify more than 1 handler type")),
+        _ => errors.forbidden(path, "may not specify more than 1 handler type"),
     }
     for (field, value) in [
         ("initialDelaySeconds", probe.initial_delay_seconds),
