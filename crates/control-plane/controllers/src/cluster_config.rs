@@ -1,34 +1,32 @@
-//! ClusterConfig controller: creates the object from the settings in effect, starts an Operation when
-//! its encryption changes, and makes it follow changes that were made in another way.
+//! ClusterConfig controller: creates the object, starts an Operation when its encryption setting
+//! changes, and makes that setting follow what the nodes are told.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::ConfigMap;
+use parking_lot::Mutex;
 use quorate_objects::kinds;
 use quorate_objects::own::cluster_config::{self, ClusterConfig, NAME};
 use quorate_objects::own::operation::{self, CLUSTER_NAMESPACE, Operation, Type, Work};
 use quorate_objects::pod_network::{Encryption, SETTINGS_NAME, SETTINGS_NAMESPACE};
 use quorate_registry::ObjectEvent;
 
-use crate::acme;
 use crate::api_access::{created, meta};
 use crate::framework::context::Context;
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
 use crate::framework::queue::Key;
 
-/// Finalizing an upgrade causes no watch event.
-const VERSION_POLL_INTERVAL: Duration = Duration::from_secs(1);
-
 pub(crate) struct ClusterConfigs {
     context: Arc<Context>,
+    /// The object as it was last seen, so that deleting it changes no setting.
+    last: Mutex<Arc<ClusterConfig>>,
 }
 
 impl ClusterConfigs {
     pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context }
+        Self { context, last: Mutex::default() }
     }
 
     async fn sync_network(&self, config: &mut ClusterConfig) -> Result<(), ControllerError> {
@@ -86,11 +84,15 @@ impl Controller for ClusterConfigs {
         let is_network = object.namespace() == SETTINGS_NAMESPACE
             && (*object.kind == operation::KIND
                 || (*object.kind == kinds::CONFIG_MAP && object.name() == SETTINGS_NAME));
-        if is_network || acme::is_settings(object) { self.all_keys() } else { Vec::new() }
+        if is_network || *object.kind == cluster_config::KIND {
+            self.all_keys()
+        } else {
+            Vec::new()
+        }
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        vec![Key { kind: &cluster_config::KIND, namespace: String::new(), name: NAME.to_owned() }]
+        vec![Key::new(&cluster_config::KIND, "", NAME)]
     }
 
     fn workers(&self) -> Option<usize> {
@@ -98,14 +100,17 @@ impl Controller for ClusterConfigs {
     }
 
     async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {
-        if !self.context.registry().has_own_kinds() {
-            return Ok(Requeue::After(VERSION_POLL_INTERVAL));
-        }
         let old = self.context.try_get::<ClusterConfig>("", NAME)?;
         let mut config = old.as_deref().cloned().unwrap_or_default();
-        config.metadata.name = Some(NAME.to_owned());
+        if let Some(old) = &old {
+            *self.last.lock() = Arc::clone(old);
+        } else {
+            let last = Arc::clone(&self.last.lock());
+            config.metadata.name = Some(NAME.to_owned());
+            config.spec.acme.clone_from(&last.spec.acme);
+            config.status.acme.clone_from(&last.status.acme);
+        }
         config.status.observed_generation = config.metadata.generation.or(Some(1));
-        Box::pin(acme::sync_config_map(&self.context, &mut config)).await?;
         Box::pin(self.sync_network(&mut config)).await?;
         // Invariant: spec and status are one write, so no leader takes our change for a user's.
         match old {

@@ -15,8 +15,9 @@ use quorate_store::{MemoryStore, Store as _};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use crate::LeaderOptions;
 use crate::api_access::SecretToken;
+use crate::framework::context::Context;
+use crate::{ControllerManager, LeaderOptions};
 
 /// Timeout for waiting on a condition in a test.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(20);
@@ -83,6 +84,16 @@ impl Cluster {
     pub async fn add_node(&self, name: &str) {
         self.create(node(name)).await;
         self.spawn_agent(name.to_owned());
+    }
+
+    /// A controller's client in the present term.
+    pub fn context(&self) -> Arc<Context> {
+        Arc::new(Context::new(self.registry.clone(), self.term(), "test"))
+    }
+
+    /// Starts all controllers, with [`options`].
+    pub fn lead(&self) -> ControllerManager {
+        ControllerManager::start(self.registry.clone(), self.term(), options())
     }
 
     pub fn term(&self) -> u64 {

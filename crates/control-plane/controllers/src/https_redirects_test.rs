@@ -1,11 +1,9 @@
-use quorate_store::MemoryStore;
-
 use super::*;
 use crate::fake::Cluster;
 
 #[tokio::test]
 async fn only_hosts_with_a_certificate_are_redirected() {
-    let cluster = Cluster::on_store(MemoryStore::at_version(3), 0, Default::default()).await;
+    let cluster = Cluster::new(0).await;
     let metadata = |name: &str| json!({"namespace": ADDON, "name": name});
     for object in [
         json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": ADDON}}),

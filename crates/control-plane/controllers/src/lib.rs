@@ -27,7 +27,7 @@ mod storage;
 mod workloads;
 
 pub use api_access::ApiAccess;
-pub use endpoints::SERVICE_NAME;
+pub use endpoints::{MANAGED_BY, MANAGER as SLICE_MANAGER, SERVICE_NAME};
 pub use framework::error::LeaderError;
 pub use framework::metrics::ControllerMetrics;
 pub use load_balancer::api_address::ApiAddressHealth;

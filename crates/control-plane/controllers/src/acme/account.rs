@@ -18,7 +18,7 @@ use super::ledger::backoff;
 use super::order::{Failure, describe, is_problem};
 use super::record::Record;
 use super::transport::CaClient;
-use super::{AcmeError, configuration, is_settings, legacy, now, solver, tolerate};
+use super::{AcmeError, config, now, solver, tolerate};
 use crate::api_access::ApiAccess;
 use crate::framework::context::Context;
 use crate::framework::controller::{Controller, Requeue};
@@ -123,9 +123,6 @@ impl AcmeAccount {
     }
 
     async fn publish(&self, account: &Account) -> Result<(), ControllerError> {
-        if self.context.try_get::<ClusterConfig>("", NAME)?.is_none() {
-            return legacy::save_account(&self.context, account).await;
-        }
         let change = |config: &mut ClusterConfig| {
             config.status.acme.account = Some(account.clone().map(|it| it.to_string()));
             config.spec.acme.is_some()
@@ -144,11 +141,11 @@ impl Controller for AcmeAccount {
         let Some(object) = &event.object else { return Vec::new() };
         let is_ours = object.namespace() == acme::NAMESPACE
             && [RECORD, solver::SERVICE].contains(&object.name());
-        if is_ours || is_settings(object) { self.all_keys() } else { Vec::new() }
+        if is_ours || *object.kind == cluster_config::KIND { self.all_keys() } else { Vec::new() }
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        vec![Key { kind: &cluster_config::KIND, namespace: String::new(), name: NAME.to_owned() }]
+        vec![Key::new(&cluster_config::KIND, "", NAME)]
     }
 
     fn workers(&self) -> Option<usize> {
@@ -156,15 +153,14 @@ impl Controller for AcmeAccount {
     }
 
     async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {
-        // The certificates report why there are no settings.
-        let Ok((settings, mut account)) = configuration(&self.context) else {
-            return Ok(Requeue::Done);
+        let config = config(&self.context)?;
+        let Some(spec) = &config.spec.acme else {
+            return solver::remove_service(&self.context).await.map(|()| Requeue::Done);
         };
+        let (settings, mut account) = (spec.settings(), config.status.acme.account());
         // Without TLS the masters would take a forwarded request for an administrator's.
-        if self.has_tls
-            && let Some(map) = legacy::config_map(&self.context)?
-        {
-            tolerate(solver::ensure_service(&self.context, &map.metadata).await)?;
+        if self.has_tls {
+            tolerate(solver::ensure_service(&self.context, &config.metadata).await)?;
         }
         if account.is_ready(&settings) && matches!(load(&self.context, &settings), Ok(Some(_))) {
             return Ok(Requeue::Done);

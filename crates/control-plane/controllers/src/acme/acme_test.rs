@@ -6,20 +6,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::core::v1::{Endpoints, Secret, Service};
 use k8s_openapi::api::networking::v1::Ingress;
-use quorate_objects::acme::{self, Account, Settings, State};
+use quorate_objects::acme::{self, Account, Spec, State};
 use quorate_objects::kinds;
-use quorate_objects::own::{certificate, cluster_config};
+use quorate_objects::own::certificate;
+use quorate_objects::own::cluster_config::{ClusterConfig, NAME};
 use quorate_pki::{CertificateAuthority, Profile};
 use quorate_registry::DeleteOptions;
-use quorate_store::{CommandKind, MemoryStore, Store as _, UpgradeRequest};
 use serde_json::json;
 
 use super::issue::StoredLedger;
 use super::ledger::{CLAIM_GRACE, CLUSTER_BUDGET, NAMESPACE_BUDGET, Series};
 use super::record::Record;
-use super::{AcmeCertificates, now, secret};
+use super::{AcmeCertificates, now, secret, solver};
 use crate::cluster_config::ClusterConfigs;
 use crate::fake::Cluster;
 use crate::framework::context::Context;
@@ -36,7 +36,7 @@ struct Fixture {
 
 impl Fixture {
     async fn new() -> Self {
-        let cluster = Cluster::on_store(MemoryStore::at_version(3), 0, Default::default()).await;
+        let cluster = Cluster::new(0).await;
         let other = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "other"}});
         cluster.create(other).await;
         let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
@@ -46,15 +46,14 @@ impl Fixture {
     /// Writes the settings, with an account that counts as registered.
     async fn enabled() -> Self {
         let fixture = Self::new().await;
-        let mut map = json!({
-            "apiVersion": "v1", "kind": "ConfigMap",
-            "metadata": {"namespace": acme::NAMESPACE, "name": acme::SETTINGS},
-            "data": {acme::DIRECTORY_KEY: DIRECTORY, acme::TERMS_KEY: "true"},
-        });
-        let settings = Settings::of(&serde_json::from_value(map.clone()).unwrap()).unwrap();
-        let account = Account { generation: settings.generation, ..Account::default() };
-        map["data"][acme::ACCOUNT_KEY] = serde_json::to_string(&account).unwrap().into();
-        fixture.cluster.create(map).await;
+        let spec = Spec { directory: DIRECTORY.into(), terms_accepted: true, ..Spec::default() };
+        let account = Account { generation: spec.settings().generation, ..Account::default() };
+        let mut config = ClusterConfig::default();
+        config.metadata.name = Some(NAME.to_owned());
+        config.spec.acme = Some(spec);
+        config.status.acme.account = Some(account.map(|it| it.to_string()));
+        fixture.context.create(&config).await.unwrap();
+        fixture.context.caught_up().await.unwrap();
         fixture
     }
 
@@ -83,11 +82,6 @@ impl Fixture {
         self.reconcile().await;
         let statuses = acme::statuses(&self.context.get::<Ingress>(namespace, name).unwrap());
         assert!(statuses[0].state == state && statuses[0].message.contains(part), "{statuses:?}");
-    }
-
-    async fn finalize(&self) {
-        let upgrade = CommandKind::Upgrade(UpgradeRequest { version: 4 });
-        self.cluster.store.propose(upgrade.into()).await.unwrap();
     }
 
     fn solvers(&self) -> usize {
@@ -173,8 +167,6 @@ async fn a_replaced_certificate_is_left_alone() {
     write().await.unwrap();
     fixture.ingress("default", "web", "tls", "a.test").await;
     fixture.expect("default", "web", State::Ready, "").await;
-    fixture.finalize().await;
-    fixture.expect("default", "web", State::Ready, "").await;
     // The Certificate now says where it came from.
     fixture
         .cluster
@@ -206,17 +198,32 @@ async fn budgets_hold_back_orders() {
 }
 
 #[tokio::test]
-async fn finalizing_keeps_the_account_and_adds_certificates() {
+async fn a_certificate_exists_while_an_ingress_requests_it() {
     let fixture = Fixture::enabled().await;
     fixture.ingress("default", "web", "tls", "a.test").await;
-    fixture.finalize().await;
     fixture.expect("default", "web", State::Pending, ALLOWED).await;
-    assert_eq!(fixture.context.keys(&cluster_config::KIND).len(), 1);
     assert_eq!(fixture.cluster.list(&certificate::KIND)[0]["status"]["hosts"], json!(["a.test"]));
     fixture.cluster.delete(&kinds::INGRESS, "web", DeleteOptions::default()).await;
     fixture.cluster.settle().await;
     fixture.reconcile().await;
     assert!(fixture.cluster.list(&certificate::KIND).is_empty());
+}
+
+#[tokio::test]
+async fn only_our_own_solver_service_is_removed() {
+    let fixture = Fixture::enabled().await;
+    let metadata = json!({"namespace": acme::NAMESPACE, "name": solver::SERVICE});
+    fixture
+        .cluster
+        .create(json!({"apiVersion": "v1", "kind": "Endpoints", "metadata": metadata}))
+        .await;
+    let context = &fixture.context;
+    solver::ensure_service(context, &super::config(context).unwrap().metadata).await.unwrap();
+    context.caught_up().await.unwrap();
+    solver::remove_service(context).await.unwrap();
+    context.caught_up().await.unwrap();
+    assert!(context.get::<Service>(acme::NAMESPACE, solver::SERVICE).is_none());
+    assert!(context.get::<Endpoints>(acme::NAMESPACE, solver::SERVICE).is_some());
 }
 
 #[tokio::test]

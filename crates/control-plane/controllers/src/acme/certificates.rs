@@ -14,7 +14,7 @@ use quorate_objects::acme::{
     self, Account, CertificateStatus, RequestError, Requests, Settings, State,
 };
 use quorate_objects::kinds;
-use quorate_objects::own::certificate;
+use quorate_objects::own::{certificate, cluster_config};
 use quorate_pki::SiteCertificate;
 use quorate_registry::{EventKind, Object, ObjectEvent};
 use tokio::time::Instant;
@@ -25,7 +25,7 @@ use super::renewal::{self, Renewals};
 use super::secret::{self, Issued};
 use super::solver::{self, Solver};
 use super::transport::CaClient;
-use super::{AcmeError, configuration, format_time, is_settings, legacy, now, status, tolerate};
+use super::{AcmeError, config, configuration, format_time, now, status, tolerate};
 use crate::framework::context::Context;
 use crate::framework::controller::{Controller, Requeue};
 use crate::framework::error::ControllerError;
@@ -59,14 +59,14 @@ impl AcmeCertificates {
 
 /// The namespace whose certificates an object concerns, if any.
 fn key_for(object: &Object) -> Option<Key> {
-    let marks = [acme::ANNOTATION, acme::STATUS_ANNOTATION, legacy::HASH_ANNOTATION];
+    let marks = [acme::ANNOTATION, acme::STATUS_ANNOTATION, secret::HASH_ANNOTATION];
     let is_marked = *object.kind == certificate::KIND
         || marks.iter().any(|mark| acme::annotation(&object.meta, mark).is_some());
     solver::served_namespace(object).or(is_marked.then_some(object.namespace())).map(key)
 }
 
 fn key(namespace: &str) -> Key {
-    Key { kind: &kinds::NAMESPACE, namespace: String::new(), name: namespace.to_owned() }
+    Key::new(&kinds::NAMESPACE, "", namespace)
 }
 
 #[async_trait]
@@ -86,7 +86,7 @@ impl Controller for AcmeCertificates {
         if *object.kind == kinds::INGRESS || *object.kind == kinds::SECRET {
             return key_for(object).into_iter().collect();
         }
-        if is_settings(object) { self.all_keys() } else { Vec::new() }
+        if *object.kind == cluster_config::KIND { self.all_keys() } else { Vec::new() }
     }
 
     fn all_keys(&self) -> Vec<Key> {
@@ -104,6 +104,9 @@ impl Controller for AcmeCertificates {
 
     async fn reconcile(&self, key: &Key) -> Result<Requeue, ControllerError> {
         let (context, namespace) = (&*self.context, key.name.as_str());
+        if let Err(ControllerError::NotFound(_)) = config(context) {
+            return Ok(Requeue::Done);
+        }
         let earlier = self.in_flight.lock().remove(namespace).unwrap_or_default();
         let renewals = self.renewals.lock().remove(namespace).unwrap_or_default();
         let mut pass = Pass {

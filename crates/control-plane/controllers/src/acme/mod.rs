@@ -5,7 +5,6 @@ mod account;
 mod certificates;
 mod issue;
 mod ledger;
-mod legacy;
 mod order;
 mod record;
 mod renewal;
@@ -17,14 +16,14 @@ mod suspects;
 mod transport;
 mod weekly;
 
-use quorate_objects::acme::{self, Account, InvalidSettings, Settings};
-use quorate_objects::own::cluster_config::{self, AcmeStatus, ClusterConfig};
-use quorate_objects::{kinds, time};
-use quorate_registry::Object;
+use std::sync::Arc;
+
+use quorate_objects::acme::{self, Account, Settings};
+use quorate_objects::own::cluster_config::{ClusterConfig, NAME};
+use quorate_objects::time;
 
 pub(crate) use self::account::AcmeAccount;
 pub(crate) use self::certificates::AcmeCertificates;
-pub(crate) use self::legacy::sync_config_map;
 use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
 
@@ -36,8 +35,6 @@ const NAMESPACE_LABEL: &str = "quorate.dev/acme-namespace";
 enum AcmeError {
     #[error("{}", acme::DISABLED)]
     Disabled,
-    #[error(transparent)]
-    Settings(#[from] InvalidSettings),
     #[error("ACME needs a cluster with TLS, and the masters run with --insecure")]
     NeedsTls,
     #[error("{}", order::describe(.0))]
@@ -61,18 +58,17 @@ impl From<instant_acme::Error> for AcmeError {
     }
 }
 
-/// The settings and the account, or why there are none.
-fn configuration(context: &Context) -> Result<(Settings, Account), AcmeError> {
-    let Some(config) = context.try_get::<ClusterConfig>("", cluster_config::NAME)? else {
-        return legacy::configuration(context);
-    };
-    let spec = config.spec.acme.as_ref().ok_or(AcmeError::Disabled)?;
-    Ok((spec.settings(), account_of(&config.status.acme)))
+/// It is missing only until the leader has created it, which does not mean that ACME is disabled.
+fn config(context: &Context) -> Result<Arc<ClusterConfig>, ControllerError> {
+    let missing = || ControllerError::NotFound(format!("the ClusterConfig {NAME}"));
+    context.try_get("", NAME)?.ok_or_else(missing)
 }
 
-/// Generation 0 matches no settings, so the account is registered or verified.
-fn account_of(status: &AcmeStatus) -> Account {
-    status.account.clone().unwrap_or_default().map(|generation| generation.parse().unwrap_or(0))
+/// The settings and the account, or why there are none.
+fn configuration(context: &Context) -> Result<(Settings, Account), AcmeError> {
+    let config = config(context)?;
+    let spec = config.spec.acme.as_ref().ok_or(AcmeError::Disabled)?;
+    Ok((spec.settings(), config.status.acme.account()))
 }
 
 /// The present, in Unix seconds.
@@ -83,14 +79,6 @@ fn now() -> i64 {
 /// Formats Unix seconds as RFC 3339.
 fn format_time(seconds: i64) -> String {
     time::format(jiff::Timestamp::from_second(seconds).unwrap_or(jiff::Timestamp::MAX))
-}
-
-/// Whether it is the ClusterConfig, or the ConfigMap with the ACME settings.
-pub(crate) fn is_settings(object: &Object) -> bool {
-    *object.kind == cluster_config::KIND
-        || (*object.kind == kinds::CONFIG_MAP
-            && object.namespace() == acme::NAMESPACE
-            && object.name() == acme::SETTINGS)
 }
 
 /// Logs a failed write that the next resync repeats, so that the remaining work goes on.

@@ -7,7 +7,6 @@ use parking_lot::Mutex;
 use quorate_host::Io;
 use quorate_objects::acme::Spec;
 use quorate_registry::remote::{Remote, Target};
-use quorate_store::MemoryStore;
 use serde_json::json;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
@@ -60,7 +59,7 @@ impl Remote for Ca {
 
 #[tokio::test]
 async fn an_answer_lasts_until_retry_after_and_through_an_outage() {
-    let cluster = Cluster::on_store(MemoryStore::at_version(3), 0, Default::default()).await;
+    let cluster = Cluster::new(0).await;
     let server = Arc::new(Ca::default());
     cluster.registry.set_remote(Arc::clone(&server) as _);
     let ca = CaClient::new(&cluster.registry, &Spec::default().settings());

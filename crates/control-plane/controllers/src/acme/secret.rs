@@ -4,18 +4,22 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use k8s_openapi::ByteString;
 use k8s_openapi::api::core::v1::Secret;
-use quorate_objects::fnv;
 use quorate_objects::own::certificate::Certificate;
+use quorate_objects::{acme, fnv};
 use quorate_pki::SiteCertificate;
 
 use super::AcmeError;
-use super::legacy::{self, DIRECTORY_ANNOTATION, HASH_ANNOTATION};
 use crate::api_access::meta;
 use crate::framework::context::Context;
 use crate::framework::error::ControllerError;
 
 const CERTIFICATE_KEY: &str = "tls.crt";
 const PRIVATE_KEY: &str = "tls.key";
+/// The directory of the CA that issued the certificate.
+const DIRECTORY_ANNOTATION: &str = "quorate.dev/acme-directory";
+/// A hash of the certificate as it was written. It shows that a user has replaced the certificate
+/// and kept the annotations, as `kubectl apply` does.
+pub(super) const HASH_ANNOTATION: &str = "quorate.dev/acme-hash";
 
 /// What is in a Secret that may be written.
 pub(super) struct Issued {
@@ -32,6 +36,13 @@ fn hash(chain: &[u8]) -> String {
     format!("{:016x}", fnv(chain))
 }
 
+/// The CA of the certificate with this hash, by the Secret's annotations. They cover a Secret that is
+/// newer than its Certificate, has outlived it, or was restored. False ones affect only that Secret.
+fn directory_of(secret: &Secret, hash: &str) -> Option<String> {
+    let annotation = |key: &str| acme::annotation(&secret.metadata, key).unwrap_or_default();
+    (annotation(HASH_ANNOTATION) == hash).then(|| annotation(DIRECTORY_ANNOTATION).to_owned())
+}
+
 /// The certificate that this controller has stored in a Secret, or an error if anything else is.
 pub(super) fn read(context: &Context, secret: &Secret) -> Result<Issued, AcmeError> {
     let namespace = secret.metadata.namespace.as_deref().unwrap_or_default();
@@ -42,7 +53,7 @@ pub(super) fn read(context: &Context, secret: &Secret) -> Result<Issued, AcmeErr
         let hash = hash(chain);
         let directory = match known.filter(|known| known.status.hash.as_ref() == Some(&hash)) {
             Some(known) => known.status.directory.clone()?,
-            None => legacy::directory_of(secret, &hash)?,
+            None => directory_of(secret, &hash)?,
         };
         let certificate = SiteCertificate::from_pem(&String::from_utf8_lossy(chain))?;
         Some(Issued { certificate, directory, hash })

@@ -7,6 +7,7 @@ use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::ingress::CLASS_ANNOTATION;
+use quorate_objects::own::cluster_config;
 use quorate_objects::{acme, fnv, kinds};
 use quorate_registry::{Object, Propagation};
 use serde_json::{Value, json};
@@ -18,12 +19,14 @@ use crate::framework::error::ControllerError;
 
 pub(super) const SERVICE: &str = "acme-solver";
 
-/// Creates the Service and its Endpoints, which are deleted with `settings`.
+/// Creates the Service and its Endpoints, with the ClusterConfig as their owner.
 pub(super) async fn ensure_service(
     context: &Context,
-    settings: &ObjectMeta,
+    config: &ObjectMeta,
 ) -> Result<(), ControllerError> {
-    let owner = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": settings.name, "uid": settings.uid});
+    let (version, kind) = (cluster_config::KIND.api_version(), cluster_config::KIND.kind);
+    let owner =
+        json!({"apiVersion": version, "kind": kind, "name": config.name, "uid": config.uid});
     let metadata =
         json!({"namespace": acme::NAMESPACE, "name": SERVICE, "ownerReferences": [owner]});
     if context.get::<Service>(acme::NAMESPACE, SERVICE).is_none() {
@@ -40,6 +43,20 @@ pub(super) async fn ensure_service(
         let endpoints: Endpoints =
             serde_json::from_value(json!({"metadata": metadata, "subsets": [subset]}))?;
         created(context.create(&endpoints).await)?;
+    }
+    Ok(())
+}
+
+/// Deletes what [`ensure_service`] has created, but no user's object of the same name.
+pub(super) async fn remove_service(context: &Context) -> Result<(), ControllerError> {
+    for kind in [&kinds::SERVICE, &kinds::ENDPOINTS] {
+        let Some(old) = context.registry().cache().get(kind, acme::NAMESPACE, SERVICE) else {
+            continue;
+        };
+        let mut owners = old.meta.owner_references.iter().flatten();
+        if owners.any(|owner| owner.kind == cluster_config::KIND.kind) {
+            context.delete(kind, &old.meta, None, Propagation::Background).await?;
+        }
     }
     Ok(())
 }

@@ -20,7 +20,7 @@ pub(super) async fn record(
     hosts: BTreeSet<String>,
     report: &CertificateStatus,
 ) -> Result<(), ControllerError> {
-    if !context.registry().has_own_kinds() || context.is_terminating(namespace) {
+    if context.is_terminating(namespace) {
         return Ok(());
     }
     let CertificateStatus { secret: name, state, message, not_after } = report.clone();

@@ -6,11 +6,10 @@ use std::collections::HashMap;
 use std::time::Instant;
 
 use quorate_objects::kinds;
-use quorate_registry::{DeleteOptions, RegistryOptions};
-use quorate_store::{CommandKind, MemoryStore, Store as _, UpgradeRequest};
+use quorate_registry::DeleteOptions;
 use serde_json::{Value, json};
 
-use super::{MANAGED_BY, SERVICE_NAME};
+use super::SERVICE_NAME;
 use crate::fake::{Cluster, WAIT_TIMEOUT, deployment, options};
 use crate::manager::ControllerManager;
 
@@ -59,41 +58,6 @@ async fn mirror_follows_create_update_and_delete() {
     cluster.until("the slice follows", |c| slices(c) == json!([[[80], [["10.2.3.4"]]]])).await;
     cluster.delete(&kinds::ENDPOINTS, "web", DeleteOptions::default()).await;
     cluster.until("the slice is gone", |c| slices(c) == json!([])).await;
-    leader.stop().await.unwrap();
-}
-
-#[tokio::test]
-async fn finalizing_relabels_slices_in_place() {
-    let cluster =
-        Cluster::on_store(MemoryStore::at_version(3), 0, RegistryOptions::default()).await;
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
-    for (name, selector) in [("db", json!({})), ("web", json!({"app": "web"}))] {
-        let service = json!({"apiVersion": "v1", "kind": "Service",
-            "metadata": {"name": name, "namespace": "default"},
-            "spec": {"selector": selector, "ports": [{"port": 80}]}});
-        cluster.create(service).await;
-    }
-    let endpoints = json!({"apiVersion": "v1", "kind": "Endpoints",
-        "metadata": {"name": "db", "namespace": "default"},
-        "subsets": [{"addresses": [{"ip": "10.1.2.3"}], "ports": [{"port": 80}]}]});
-    cluster.create(endpoints).await;
-    let managers = |c: &Cluster| -> Value {
-        let all = c.list(&kinds::ENDPOINT_SLICE);
-        all.iter().map(|one| one["metadata"]["labels"][MANAGED_BY].clone()).collect()
-    };
-    let contents = || -> Value {
-        let all = cluster.list(&kinds::ENDPOINT_SLICE);
-        all.iter().map(|one| json!([one["metadata"]["uid"], one["endpoints"]])).collect()
-    };
-    let legacy = "endpointslice-controller.quorate.dev";
-    cluster.until("release 0.3 can take over", |c| managers(c) == json!([legacy, legacy])).await;
-    let before = contents();
-    let upgrade = CommandKind::Upgrade(UpgradeRequest { version: 4 });
-    cluster.store.propose(upgrade.into()).await.unwrap();
-    let usual =
-        json!(["endpointslicemirroring-controller.k8s.io", "endpointslice-controller.k8s.io"]);
-    cluster.until("they are relabelled", |c| managers(c) == usual).await;
-    assert_eq!(contents(), before);
     leader.stop().await.unwrap();
 }
 

@@ -32,11 +32,11 @@ use crate::framework::queue::Key;
 
 /// The label by which readers find a Service's slices.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";
-const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
-const MANAGER: &str = "endpointslice-controller.k8s.io";
+/// The label that names the controller of a slice.
+pub const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";
+/// Its value on the slices of a Service with a selector.
+pub const MANAGER: &str = "endpointslice-controller.k8s.io";
 const MIRROR_MANAGER: &str = "endpointslicemirroring-controller.k8s.io";
-/// Takes the place of both before cluster version 4.
-const LEGACY_MANAGER: &str = "endpointslice-controller.quorate.dev";
 /// Maximum endpoints per slice (Kubernetes' default).
 const SLICE_MAX: usize = 100;
 
@@ -87,7 +87,6 @@ impl Endpoints {
     fn takes_service_name(&self, key: &Key, present: &[Arc<EndpointSlice>]) -> bool {
         key.namespace == "default"
             && key.name == "kubernetes"
-            && self.context.registry().has_standard_slices()
             && (present.iter().any(|slice| slice.metadata.name.as_ref() == Some(&key.name))
                 || self.context.get::<EndpointSlice>(&key.namespace, &key.name).is_none())
     }
@@ -101,8 +100,6 @@ impl Endpoints {
     ) -> Result<(), ControllerError> {
         let mut present: HashMap<_, _> =
             present.into_iter().map(|slice| (slice.metadata.name.clone(), slice)).collect();
-        let is_standard = self.context.registry().has_standard_slices();
-        let manager = if is_standard { manager } else { LEGACY_MANAGER };
         for mut slice in wanted {
             let labels = slice.metadata.labels.get_or_insert_default();
             labels.insert(MANAGED_BY.to_owned(), manager.to_owned());
@@ -127,7 +124,7 @@ impl Endpoints {
 
 fn is_ours(labels: Option<&BTreeMap<String, String>>) -> bool {
     let manager = labels.and_then(|labels| labels.get(MANAGED_BY)).map(String::as_str);
-    matches!(manager, Some(MANAGER | MIRROR_MANAGER | LEGACY_MANAGER))
+    matches!(manager, Some(MANAGER | MIRROR_MANAGER))
 }
 
 fn same(old: &EndpointSlice, new: &EndpointSlice) -> bool {

@@ -121,10 +121,6 @@ impl Controller for Retention {
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        // Before cluster version 4, the CLI prunes the files.
-        if !self.context.registry().has_own_kinds() {
-            return Vec::new();
-        }
         let namespaces: BTreeSet<String> =
             self.context.keys(&kinds::NAMESPACE).into_iter().map(|key| key.name).collect();
         self.unused_since.lock().retain(|namespace, _| namespaces.contains(namespace));

@@ -58,6 +58,14 @@ pub struct AcmeStatus {
     pub error: Option<String>,
 }
 
+impl AcmeStatus {
+    /// Without one, generation 0 matches no settings, so the account is registered or verified.
+    #[must_use]
+    pub fn account(&self) -> acme::Account {
+        self.account.clone().unwrap_or_default().map(|generation| generation.parse().unwrap_or(0))
+    }
+}
+
 /// The state of the pod network's encryption.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
