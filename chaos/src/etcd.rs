@@ -53,9 +53,6 @@ pub struct Etcd {
 impl Etcd {
     /// A client of these URLs that begins with the `first`-th, and waits for an answer for
     /// `request_timeout` at most.
-    ///
-    /// # Errors
-    /// When a URL is malformed.
     pub fn new(
         urls: &[String],
         tls: Option<&ClientTlsConfig>,
@@ -67,9 +64,6 @@ impl Etcd {
     }
 
     /// Makes later requests of this client and its clones use new connections, for new certificates.
-    ///
-    /// # Errors
-    /// When a URL is malformed.
     pub fn reconnect(&self, urls: &[String], tls: Option<&ClientTlsConfig>) -> Result<()> {
         self.channels.send_replace(connect_all(urls, tls)?);
         Ok(())
@@ -202,9 +196,6 @@ impl Etcd {
     }
 
     /// Number of keys with a prefix.
-    ///
-    /// # Errors
-    /// When the endpoint does not answer.
     pub async fn count(&mut self, prefix: &str) -> Result<i64> {
         let range = pb::RangeRequest {
             key: prefix.to_owned().into(),
@@ -266,9 +257,6 @@ impl Etcd {
     }
 
     /// What one endpoint says of the cluster: its own id and the leader's.
-    ///
-    /// # Errors
-    /// When it does not answer in time.
     pub async fn status(url: &str) -> Result<pb::StatusResponse> {
         let mut maintenance = MaintenanceClient::new(connect(url, None)?);
         let status = timeout(STATUS_TIMEOUT, maintenance.status(pb::StatusRequest {})).await??;

@@ -11,9 +11,6 @@ use tokio_util::sync::CancellationToken;
 const FORCED_EXIT_CODE: i32 = 130;
 
 /// Cancelled by the first signal; the second ends the process at once.
-///
-/// # Errors
-/// When no handler can be set.
 pub(crate) fn token() -> Result<CancellationToken> {
     let mut interrupt =
         signal(SignalKind::interrupt()).context("failed to install the SIGINT handler")?;

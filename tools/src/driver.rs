@@ -27,9 +27,6 @@ pub struct VersusOption {
 
 impl VersusOption {
     /// The absolute path of the other binary, if one is named.
-    ///
-    /// # Errors
-    /// When it does not exist.
     pub fn binary(&self) -> Result<Option<PathBuf>> {
         let Some(path) = &self.versus else { return Ok(None) };
         path.canonicalize().map(Some).with_context(|| format!("--versus {}", path.display()))

@@ -41,9 +41,6 @@ impl Hardware {
     }
 
     /// Moves the data of a server that is not running to a disk of its own.
-    ///
-    /// # Errors
-    /// When the disk cannot be mounted.
     pub fn add_disk(&mut self, dir: &Path) -> Result<()> {
         let Some(delay) = self.sync_delay else { return Ok(()) };
         std::fs::create_dir_all(dir)?;
@@ -60,9 +57,6 @@ impl Hardware {
     }
 
     /// Starts three members of etcd on it.
-    ///
-    /// # Errors
-    /// When etcd is not installed, or a disk cannot be mounted.
     pub fn start_etcd(&mut self, certificates: Certificates) -> Result<EtcdCluster> {
         let links = self.is_simulated();
         let etcd = EtcdCluster::with_tls(pinned::recent_etcd()?, certificates, links, |dir| {

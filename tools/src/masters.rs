@@ -9,9 +9,6 @@ use crate::hardware::{self, Hardware};
 
 /// Starts three masters of `binary`. They make no scheduled backups, because the other systems make
 /// none.
-///
-/// # Errors
-/// When the cluster does not become ready.
 pub async fn start(binary: &Path, hardware: &mut Hardware) -> Result<TestCluster> {
     let options = Options {
         nodes: 0,
@@ -47,17 +44,11 @@ pub fn certificates(cluster: &TestCluster) -> Certificates {
 }
 
 /// The masters' client URLs, past any proxy.
-///
-/// # Errors
-/// When the cluster file cannot be read.
 pub fn urls(cluster: &TestCluster) -> Result<Vec<String>> {
     Ok(cluster.file_behind_links()?.masters.into_iter().map(|master| master.url).collect())
 }
 
 /// The masters' process ids, in the order of [`urls`].
-///
-/// # Errors
-/// When the cluster file cannot be read, or a master was never started.
 pub fn pids(cluster: &TestCluster) -> Result<Vec<i32>> {
     let pids = cluster.file()?.masters.into_iter().map(|master| master.pid.map(u32::cast_signed));
     pids.collect::<Option<_>>().context("a master has no process id")

@@ -57,9 +57,6 @@ impl Processes {
 }
 
 /// The first line that `program --version` prints.
-///
-/// # Errors
-/// When the program fails.
 pub async fn version(program: &Path) -> Result<String> {
     let output = process::run(program, &["--version"], &[], None).await?.ok()?;
     Ok(output.lines().next().unwrap_or_default().to_owned())

@@ -19,9 +19,6 @@ pub struct Connector(Arc<ClientConfig>);
 
 impl Connector {
     /// Reads the certificates. The client offers the `protocols` through ALPN.
-    ///
-    /// # Errors
-    /// When a file is missing or invalid.
     pub fn new(certificates: &Certificates, protocols: &[&str]) -> Result<Self> {
         let mut config = config(certificates)
             .with_context(|| format!("failed to load the certificate {}", certificates.cert))?;
@@ -30,9 +27,6 @@ impl Connector {
     }
 
     /// Connects to `url`, which is `https://IP:PORT`. The caller sets the timeout.
-    ///
-    /// # Errors
-    /// When the connection or the handshake fails.
     pub async fn connect(&self, url: &str) -> Result<TlsStream<TcpStream>> {
         let address = url.strip_prefix("https://").and_then(|rest| rest.parse::<SocketAddr>().ok());
         let address = address.with_context(|| format!("{url} is not https://IP:PORT"))?;
@@ -40,9 +34,6 @@ impl Connector {
     }
 
     /// Starts TLS on an open connection. The server's certificate must name its IP address.
-    ///
-    /// # Errors
-    /// When the handshake fails.
     pub async fn handshake(&self, socket: TcpStream) -> Result<TlsStream<TcpStream>> {
         socket.set_nodelay(true)?;
         let name = socket.peer_addr()?.ip().into();

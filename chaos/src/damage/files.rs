@@ -66,9 +66,6 @@ pub struct OlderFiles(BTreeMap<PathBuf, Vec<Vec<u8>>>);
 
 impl OlderFiles {
     /// Adds the present contents of the files below `data`, and forgets the files that are gone.
-    ///
-    /// # Errors
-    /// When a file cannot be read.
     pub fn remember(&mut self, data: &Path) -> io::Result<()> {
         let files = read_all(data)?;
         self.0.retain(|path, _| files.contains_key(path));

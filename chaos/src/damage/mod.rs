@@ -76,9 +76,6 @@ impl fmt::Display for Damage {
 
 /// Damages a file below `data`, whose master may be running. `seed` chooses what `class` and `kind`
 /// leave open. Returns `None` if no such damage would change a file.
-///
-/// # Errors
-/// When a file cannot be read or written.
 pub fn inflict(
     data: &Path,
     older: &OlderFiles,

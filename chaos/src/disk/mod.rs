@@ -107,9 +107,6 @@ impl Disk {
 
     /// The power fails. Nobody may have files open any more. What was not synced is gone, but for
     /// what `torn` leaves of it.
-    ///
-    /// # Errors
-    /// When the files behind the disk cannot be changed.
     pub fn crash(&self, torn: Torn, random: &mut impl Rng) -> Result<()> {
         Ok(self.tree().crash(torn, random)?)
     }
@@ -120,9 +117,6 @@ impl Disk {
     }
 
     /// Flips one bit in a file of a database; says where. `None` when there is no such file.
-    ///
-    /// # Errors
-    /// When the files behind the disk cannot be changed.
     pub fn flip_bit(&self, random: &mut impl Rng) -> Result<Option<String>> {
         Ok(self.tree().flip_bit(random)?)
     }

@@ -21,9 +21,6 @@ pub(super) fn unmount(at: &Path) -> nix::Result<()> {
 }
 
 /// Unmounts the disks of processes that are gone; returns where they were.
-///
-/// # Errors
-/// When the table of mounts cannot be read, or one cannot be unmounted.
 pub fn unmount_stale() -> Result<Vec<PathBuf>> {
     let table = MountTable::own().context("failed to read the mount table")?;
     let alive = |pid: u32| Path::new(&format!("/proc/{pid}")).exists();

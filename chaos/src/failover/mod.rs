@@ -109,9 +109,6 @@ pub struct Results {
 }
 
 /// Measures. SIGINT and SIGTERM end it early, with the figures so far.
-///
-/// # Errors
-/// When a cluster does not come up, or does not recover in time.
 pub async fn measure(options: &Options) -> Result<Results> {
     let mut results = Results::default();
     let interrupted = interrupt::token()?;

@@ -435,9 +435,6 @@ fn bridge(target: &Target, random: &mut StdRng, heals: &mut Vec<Heal>) -> Result
 }
 
 /// Heals everything that was broken. What is healed already stays as it is.
-///
-/// # Errors
-/// When a process cannot be started again, or a master not be replaced.
 pub async fn heal(target: &Target, mut heals: Vec<Heal>, random: &mut StdRng) -> Result<()> {
     let cluster = target.cluster();
     let processes = target.processes();

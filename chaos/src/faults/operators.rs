@@ -89,9 +89,6 @@ pub(crate) async fn inject(
 }
 
 /// Heals a fault.
-///
-/// # Errors
-/// When a process does not come back, or does not catch up.
 pub(crate) async fn undo(target: &Target, undo: Undo) -> Result<()> {
     let cluster = target.cluster();
     match undo {

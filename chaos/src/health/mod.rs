@@ -86,9 +86,6 @@ impl HealthRecorder {
 
     /// Adds a receiver on `socket` to a cluster that [`Self::wait_healed`] has found without any
     /// finding, and waits out a calm period. `late_ms` then returns the test machine's longest stall.
-    ///
-    /// # Errors
-    /// If the receiver cannot be added.
     pub async fn stay_calm(
         &mut self,
         client: &Client,
@@ -155,9 +152,6 @@ impl HealthRecorder {
     }
 
     /// Removes the receiver from the cluster, if one was added.
-    ///
-    /// # Errors
-    /// If the cluster accepts no write.
     pub async fn remove_receiver(&self, client: &Client) -> Result<()> {
         if self.receiver.is_none() {
             return Ok(());

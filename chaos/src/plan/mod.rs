@@ -165,9 +165,6 @@ impl Plan {
     }
 
     /// The same from text.
-    ///
-    /// # Errors
-    /// When it is not a plan.
     pub fn parse(text: &str) -> Result<Self> {
         // By way of JSON: YAML's own form of enums is a tag, which nobody expects.
         let value: serde_json::Value = serde_yaml_ng::from_str(text).context("not valid YAML")?;

@@ -191,9 +191,6 @@ impl Report {
     }
 
     /// Writes everything into `dir`.
-    ///
-    /// # Errors
-    /// When a file cannot be written.
     pub fn write(&self, dir: &Path, evidence: &Evidence) -> Result<()> {
         self.write_results(dir)?;
         write_file(dir, "evidence.json", serde_json::to_vec(evidence)?)?;
@@ -202,9 +199,6 @@ impl Report {
     }
 
     /// Writes the report's three forms into `dir`.
-    ///
-    /// # Errors
-    /// When a file cannot be written.
     pub fn write_results(&self, dir: &Path) -> Result<()> {
         write_file(dir, "report.json", serde_json::to_vec(self)?)?;
         write_file(dir, "report.html", page::page(self))?;
@@ -270,9 +264,6 @@ pub fn verdict_lines(verdicts: &[Verdict]) -> Vec<String> {
 }
 
 /// Empties the logs of all processes, which append to them.
-///
-/// # Errors
-/// When a file cannot be changed.
 pub fn empty_logs(cluster: &Path) -> Result<()> {
     for entry in std::fs::read_dir(cluster)?.flatten() {
         let log = entry.path().join("log");
@@ -284,9 +275,6 @@ pub fn empty_logs(cluster: &Path) -> Result<()> {
 }
 
 /// Copies the logs of all processes.
-///
-/// # Errors
-/// When a file cannot be copied.
 pub fn keep_logs(cluster: &Path, to: &Path) -> Result<()> {
     std::fs::create_dir_all(to)?;
     for entry in std::fs::read_dir(cluster)?.flatten() {

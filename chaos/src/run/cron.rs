@@ -24,9 +24,6 @@ pub(super) struct Cron {
 
 impl Cron {
     /// Makes it; `None` in somebody else's cluster.
-    ///
-    /// # Errors
-    /// When nobody takes it.
     pub(super) async fn start(target: &Target, window: usize, now: Nanos) -> Result<Option<Self>> {
         if !target.is_ours() {
             return Ok(None);
@@ -48,9 +45,6 @@ impl Cron {
     }
 
     /// What it has run.
-    ///
-    /// # Errors
-    /// When nobody answers.
     pub(super) async fn runs(&self, target: &Target, now: Nanos, turns: u64) -> Result<CronRuns> {
         let labels = format!("{LABEL}={}", self.name);
         let options = ListOptions { labels, ..ListOptions::default() };
@@ -63,9 +57,6 @@ impl Cron {
     }
 
     /// Removes it with its Jobs.
-    ///
-    /// # Errors
-    /// When nobody answers.
     pub(super) async fn remove(&self, target: &Target) -> Result<()> {
         let (kind, options) = (<CronJob as Typed>::kind(), DeleteOptions::default());
         match target.client(0)?.delete(kind, "default", &self.name, &options).await {

@@ -198,9 +198,6 @@ async fn containers(
 }
 
 /// All containers of the cluster, as Docker shows them.
-///
-/// # Errors
-/// When Docker does not answer.
 pub async fn all_containers(target: &Target) -> anyhow::Result<Vec<Container>> {
     let containers = target.cluster().containers().await?;
     Ok(containers.into_iter().map(container).collect())

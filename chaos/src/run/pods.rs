@@ -37,9 +37,6 @@ const SMALL_POD_MILLICPU: u64 = 10;
 const JOB_SELECTOR: &str = "chaos=job";
 
 /// What nodes offer to pods, by their names.
-///
-/// # Errors
-/// When nobody answers.
 pub async fn offers(client: &Client) -> Result<BTreeMap<String, Resources>> {
     let nodes: Vec<Node> = client.list_as(&ListOptions::default()).await?;
     let offer = |node: Node| {
@@ -78,9 +75,6 @@ pub fn deployments(nodes: &BTreeMap<String, Resources>, placement: &str) -> ([St
 
 /// Makes everything, and waits until it is there. Does nothing to what is there already. Returns how
 /// many of the large pods fit.
-///
-/// # Errors
-/// When it does not come up.
 pub(super) async fn deploy(target: &Target) -> Result<u32> {
     let cluster = target.cluster();
     // Beside real nodes, hollow ones get what nobody asks anything of.
@@ -100,9 +94,6 @@ pub(super) async fn deploy(target: &Target) -> Result<u32> {
 }
 
 /// Requests to the service, when there are pods that answer.
-///
-/// # Errors
-/// When nobody knows where the nodes are.
 pub(super) fn traffic(target: &Target) -> Result<Option<Load>> {
     if !target.docker {
         return Ok(None);
@@ -152,9 +143,6 @@ pub(super) async fn churn(target: &Target, random: &mut StdRng, room: u32, name:
 }
 
 /// Sets the number of large pods.
-///
-/// # Errors
-/// If the write fails.
 pub async fn scale(client: &Client, replicas: u32) -> Result<()> {
     let patch = serde_json::json!({"spec": {"replicas": replicas}});
     let (kind, options) = (<Deployment as Typed>::kind(), PatchOptions::default());
@@ -163,9 +151,6 @@ pub async fn scale(client: &Client, replicas: u32) -> Result<()> {
 }
 
 /// Asks for no more pods than there is `room` for: all of them must come about now.
-///
-/// # Errors
-/// When nobody answers.
 pub(super) async fn fit(target: &Target, room: u32) -> Result<()> {
     if target.nodes.is_empty() || !target.is_ours() {
         return Ok(());
@@ -174,9 +159,6 @@ pub(super) async fn fit(target: &Target, room: u32) -> Result<()> {
 }
 
 /// Scales the large pods down to `room`, if there are more.
-///
-/// # Errors
-/// If a request fails.
 pub async fn shrink_to_fit(client: &Client, room: u32) -> Result<()> {
     let churn: Deployment = client.get_as("default", CHURN).await?;
     let asked = churn.spec.replicas.unwrap_or(0);
@@ -270,9 +252,6 @@ fn count(job: &Job, pods: &[Pod]) -> Result<JobCount> {
 }
 
 /// Removes all Jobs with their pods; in somebody else's cluster there are none of ours.
-///
-/// # Errors
-/// When one cannot be removed.
 pub(super) async fn remove_jobs(target: &Target) -> Result<()> {
     if !target.is_ours() {
         return Ok(());

@@ -49,9 +49,6 @@ impl Disks {
 
 impl Target {
     /// Puts the data of every master on a disk of its own, one master after the other.
-    ///
-    /// # Errors
-    /// When a disk cannot be mounted, or a master does not come back on it.
     pub(super) async fn move_to_disks(&self) -> Result<()> {
         for at in unmount_stale()? {
             eprintln!("unmounted {}, which an earlier run left behind", at.display());
@@ -73,25 +70,16 @@ impl Target {
     }
 
     /// The power of a machine fails whose master has ended.
-    ///
-    /// # Errors
-    /// When the master has no disk of ours.
     pub fn crash_disk(&self, master: &str, torn: Torn, random: &mut impl Rng) -> Result<()> {
         self.on_disk(master, |disk| disk.crash(torn, random))?
     }
 
     /// Begins a fault of a master's disk.
-    ///
-    /// # Errors
-    /// When the master has no disk of ours.
     pub fn inject_disk_fault(&self, master: &str, disk_fault: DiskFault) -> Result<()> {
         self.on_disk(master, |disk| disk.inject(disk_fault))
     }
 
     /// Ends every fault of a master's disk.
-    ///
-    /// # Errors
-    /// When the master has no disk of ours.
     pub fn heal_disk(&self, master: &str) -> Result<()> {
         self.on_disk(master, Disk::heal)
     }
@@ -102,18 +90,12 @@ impl Target {
     }
 
     /// Flips a bit on the disk of a master that has ended; says where.
-    ///
-    /// # Errors
-    /// When the master has no disk of ours, or there is nothing on it.
     pub fn flip_bit(&self, master: &str, random: &mut impl Rng) -> Result<String> {
         let flipped = self.on_disk(master, |disk| disk.flip_bit(random))??;
         flipped.with_context(|| format!("the disk of {master} holds no data"))
     }
 
     /// Empties the disk of a master that has ended.
-    ///
-    /// # Errors
-    /// When that is not possible.
     pub fn wipe(&self, master: &str) -> Result<()> {
         let dir = self.cluster.data_dir(master);
         for entry in std::fs::read_dir(&dir)? {
@@ -135,9 +117,6 @@ impl Target {
 
     /// Removes a master for good, and adds a new one in its slot; returns its name when it has
     /// its vote.
-    ///
-    /// # Errors
-    /// When the others refuse, or it does not catch up.
     pub async fn replace(&self, master: &str) -> Result<String> {
         let slot = self.cluster.remove_master(master).await?;
         self.fill(slot).await
@@ -145,9 +124,6 @@ impl Target {
 
     /// Finishes what other faults have interrupted: whose removal was not answered is removed,
     /// whose admission was not answered is forgotten, and each slot has a master again.
-    ///
-    /// # Errors
-    /// As [`Target::replace`].
     pub async fn fill_slots(&self) -> Result<()> {
         let list = async || Ok(self.observer()?.members().await?);
         let (members, _) = wait_for("the member list", MEMBER_LIST_TIMEOUT, list).await?;
@@ -177,18 +153,12 @@ impl Target {
     }
 
     /// A slot for one master more.
-    ///
-    /// # Errors
-    /// When there is no room for it.
     pub fn spare_slot(&self) -> Result<VacantSlot> {
         let spare = self.disks.spare.lock().unwrap_or_else(PoisonError::into_inner).take();
         spare.map_or_else(|| self.cluster.new_slot(), Ok)
     }
 
     /// Adds one master more.
-    ///
-    /// # Errors
-    /// As [`Target::replace`].
     pub async fn grow(&self, slot: VacantSlot) -> Result<String> {
         let name = self.admit(slot).await?;
         self.cluster.wait_voter(&name).await?;
@@ -196,9 +166,6 @@ impl Target {
     }
 
     /// Removes the master that was added.
-    ///
-    /// # Errors
-    /// When the others refuse.
     pub async fn shrink(&self, master: &str) -> Result<()> {
         let slot = self.cluster.remove_master(master).await?;
         self.disks.lock().remove(master);

@@ -52,9 +52,6 @@ pub struct Target {
 impl Target {
     /// Starts a cluster, and waits until it is ready. With `disks`, the masters' data lies on
     /// disks that can be broken.
-    ///
-    /// # Errors
-    /// When it does not come up.
     pub async fn start(options: Options, disks: Option<NameDurability>) -> Result<Self> {
         let docker = options.nodes > 0;
         let cluster = TestCluster::start(options).await?;
@@ -151,9 +148,6 @@ impl Target {
     }
 
     /// The n-th client: all have all masters, and each begins at another.
-    ///
-    /// # Errors
-    /// When `cluster.json` cannot be read.
     pub fn client(&self, number: u32) -> Result<Client> {
         let mut file = self.cluster.file()?;
         let masters = file.masters.len().max(1);
@@ -162,9 +156,6 @@ impl Target {
     }
 
     /// The n-th client of etcd's API; `None` when the masters of `quorate up` speak TLS.
-    ///
-    /// # Errors
-    /// As [`Target::client`].
     pub fn etcd(&self, number: u32) -> Result<Option<Etcd>> {
         let file = self.cluster.file()?;
         let tls = file.tls()?.map(|tls| tls.client());
@@ -175,17 +166,11 @@ impl Target {
     }
 
     /// A client that no rule of the proxy touches, for looking at what is.
-    ///
-    /// # Errors
-    /// As [`Target::client`].
     pub fn observer(&self) -> Result<Client> {
         client(&self.cluster.file_behind_links()?, CALL_TIMEOUT, STATUS_TIMEOUT)
     }
 
     /// The same of one master.
-    ///
-    /// # Errors
-    /// As [`Target::client`].
     pub fn observer_of(&self, master: &str) -> Result<Client> {
         let mut file = self.cluster.file_behind_links()?;
         file.masters.retain(|entry| entry.name == master);
@@ -193,26 +178,17 @@ impl Target {
     }
 
     /// What every master that answers says of itself.
-    ///
-    /// # Errors
-    /// As [`Target::client`].
     pub async fn statuses(&self) -> Result<Vec<StatusResponse>> {
         let answers = self.observer()?.statuses().await;
         Ok(answers.into_iter().filter_map(|(_, status)| status.ok()).collect())
     }
 
     /// The master that leads in the newest term.
-    ///
-    /// # Errors
-    /// When nobody does.
     pub async fn leader(&self) -> Result<String> {
         leader_of(&self.statuses().await?).context("no master is the leader")
     }
 
     /// The same once somebody does: after an earlier fault that may take a moment.
-    ///
-    /// # Errors
-    /// When nobody does in time.
     pub async fn wait_leader(&self) -> Result<String> {
         let (leader, _) =
             wait_for("a leader", ELECTION_TIMEOUT, async || self.leader().await).await?;
@@ -220,9 +196,6 @@ impl Target {
     }
 
     /// Which processes `who` means at this moment.
-    ///
-    /// # Errors
-    /// When there is none such.
     pub async fn resolve(&self, who: &Selector, random: &mut StdRng) -> Result<Vec<String>> {
         let leader = match who {
             Selector::Leader | Selector::Follower => Some(self.wait_leader().await?),
@@ -254,9 +227,6 @@ impl Target {
     }
 
     /// Starts every process that should run and does not; returns their names.
-    ///
-    /// # Errors
-    /// When one cannot be started.
     pub async fn restart_exited(&self) -> Result<Vec<String>> {
         let mut ended = Vec::new();
         for name in self.masters().iter().chain(&self.nodes) {
@@ -276,9 +246,6 @@ impl Target {
     }
 
     /// Hands leadership to another master; returns who had it.
-    ///
-    /// # Errors
-    /// When nobody leads, or nobody takes over.
     pub async fn transfer(&self) -> Result<String> {
         let leader = self.wait_leader().await?;
         match self.observer_of(&leader)?.transfer_leader(None).await {

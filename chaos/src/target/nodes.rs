@@ -13,17 +13,11 @@ use super::{ELECTION_TIMEOUT, Target};
 
 impl Target {
     /// Any process of nodes.
-    ///
-    /// # Errors
-    /// When there is none.
     pub fn any_node(&self, random: &mut StdRng) -> Result<String> {
         self.nodes.choose(random).cloned().context("the cluster has no nodes")
     }
 
     /// Any node as an object: a process may have many.
-    ///
-    /// # Errors
-    /// When there is none, or nobody answers.
     pub async fn any_node_object(&self, random: &mut StdRng) -> Result<String> {
         let nodes: Vec<Node> = self.observer()?.list_as(&ListOptions::default()).await?;
         let node = nodes.choose(random).context("the cluster has no nodes")?;
@@ -31,9 +25,6 @@ impl Target {
     }
 
     /// Deletes any pod; says which.
-    ///
-    /// # Errors
-    /// When there is none, or nobody answers.
     pub async fn delete_any_pod(&self, random: &mut StdRng) -> Result<String> {
         let client = self.observer()?;
         let pods: Vec<Pod> = client.list_as(&ListOptions::default()).await?;
@@ -60,9 +51,6 @@ impl Target {
     }
 
     /// Turns on the encryption of pod traffic, and waits until every node reports it.
-    ///
-    /// # Errors
-    /// When the command fails, or a node does not report it in time.
     pub async fn encrypt_traffic(&self) -> Result<()> {
         let cluster = self.cluster();
         cluster.quorate(&["network", "encrypt"]).await?.ok()?;
@@ -78,9 +66,6 @@ impl Target {
     }
 
     /// Lets a node be used again.
-    ///
-    /// # Errors
-    /// When nobody answers for some seconds.
     pub async fn uncordon(&self, node: &str) -> Result<()> {
         let patch = serde_json::json!({"spec": {"unschedulable": null}});
         let (kind, options) = (<Node as Typed>::kind(), PatchOptions::default());

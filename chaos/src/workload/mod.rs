@@ -172,9 +172,6 @@ impl History {
 
     /// Writes one key and one object more, and returns the revision that every watcher must
     /// have seen in the end.
-    ///
-    /// # Errors
-    /// When one is not acknowledged.
     pub async fn mark(&self, client: &Client, etcd: Option<Etcd>) -> Result<u64> {
         let mut first = None;
         if let Some(mut etcd) = etcd {
@@ -203,9 +200,6 @@ impl History {
     }
 
     /// Reads what is there in the end.
-    ///
-    /// # Errors
-    /// When nobody answers.
     pub async fn read_back(&self, client: &Client, etcd: Option<Etcd>) -> Result<()> {
         let options = ListOptions {
             namespace: NAMESPACE.to_owned(),
@@ -226,9 +220,6 @@ impl History {
     }
 
     /// Deletes everything that clients have made: the next window begins with nothing.
-    ///
-    /// # Errors
-    /// When it cannot be deleted.
     pub async fn clean_up(&self, client: &Client, etcd: Option<Etcd>) -> Result<()> {
         let options = ListOptions {
             namespace: NAMESPACE.to_owned(),
@@ -424,9 +415,6 @@ impl Group {
 
 impl RunningClients {
     /// Starts clients; `client` makes the n-th, `etcd` the n-th of etcd's API, where there is one.
-    ///
-    /// # Errors
-    /// When a client cannot be made, or the watchers find nobody to ask where to begin.
     pub async fn start(
         load: WorkloadOptions,
         seed: u64,

@@ -20,9 +20,6 @@ pub struct Daemon {
 impl Daemon {
     /// Starts `program` with an empty environment, so that it picks up no settings or addresses of
     /// the user's own clusters.
-    ///
-    /// # Errors
-    /// When it cannot be started.
     pub fn start(program: &Path, args: &[impl AsRef<OsStr>], log: PathBuf) -> Result<Self> {
         let output =
             File::create(&log).with_context(|| format!("failed to create {}", log.display()))?;

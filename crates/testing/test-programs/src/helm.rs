@@ -19,9 +19,6 @@ pub struct Helm {
 
 impl Helm {
     /// The one that `tools/install/get.sh helm` has installed, or that QUORATE_HELM names.
-    ///
-    /// # Errors
-    /// When there is none.
     pub fn open(cluster: &TestCluster) -> Result<Self> {
         let program = pinned::program("helm")?;
         let home = cluster.dir().join("helm-home");
@@ -30,9 +27,6 @@ impl Helm {
     }
 
     /// Runs a command to its end.
-    ///
-    /// # Errors
-    /// When it cannot be run, or does not end.
     pub async fn run(&self, args: &[&str]) -> Result<Output> {
         let env: [(&str, &OsStr); 2] =
             [("KUBECONFIG", self.kubeconfig.as_ref()), ("HOME", self.home.as_ref())];
@@ -40,9 +34,6 @@ impl Helm {
     }
 
     /// Standard output of a command that must succeed.
-    ///
-    /// # Errors
-    /// When it does not.
     pub async fn ok(&self, args: &[&str]) -> Result<String> {
         self.run(args).await?.ok()
     }

@@ -23,9 +23,6 @@ const STARTUP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// The kube-apiserver that `tools/install/get.sh kube-apiserver` has installed, or that
 /// QUORATE_KUBE_APISERVER names. The script puts the rest of the control plane beside it.
-///
-/// # Errors
-/// When there is none.
 pub fn program() -> Result<PathBuf> {
     pinned::program("kube-apiserver")
 }
@@ -49,9 +46,6 @@ impl KubeApiserver {
     }
 
     /// Like [`Self::start`], but it keeps its state in the etcd at `urls`.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub async fn start_with_etcd(cluster: &TestCluster, urls: &[String]) -> Result<Self> {
         let program = program()?;
         let dir = cluster.dir().join("kube-apiserver");

@@ -30,9 +30,6 @@ pub struct Kubectl {
 impl Kubectl {
     /// All that are to be tested: those in `tools/install/versions`, and those
     /// that QUORATE_KUBECTL names; the newest first.
-    ///
-    /// # Errors
-    /// When one is missing or does not work.
     pub async fn all(cluster: &TestCluster) -> Result<Vec<Self>> {
         let mut programs =
             vec![pinned::program("kubectl-current")?, pinned::program("kubectl-previous")?];
@@ -48,9 +45,6 @@ impl Kubectl {
     }
 
     /// The newest one.
-    ///
-    /// # Errors
-    /// As [`Self::all`].
     pub async fn newest(cluster: &TestCluster) -> Result<Self> {
         Self::all(cluster).await?.into_iter().next().context("kubectl not found")
     }
@@ -73,9 +67,6 @@ impl Kubectl {
     }
 
     /// The same kubectl with another kubeconfig, given as text: another user, or another server.
-    ///
-    /// # Errors
-    /// When the file cannot be written.
     pub fn with_kubeconfig(&self, text: &str) -> Result<Self> {
         let mut file = tempfile::Builder::new().prefix("kubeconfig-").tempfile_in(&self.home)?;
         std::io::Write::write_all(&mut file, text.as_bytes())?;
@@ -108,17 +99,11 @@ impl Kubectl {
     }
 
     /// Runs a command to its end.
-    ///
-    /// # Errors
-    /// When it cannot be run, or takes too long.
     pub async fn run(&self, args: &[&str]) -> Result<Output> {
         self.run_with(args, None).await
     }
 
     /// Runs a command that reads `stdin`.
-    ///
-    /// # Errors
-    /// As [`Self::run`].
     pub async fn run_with(&self, args: &[&str], stdin: Option<&str>) -> Result<Output> {
         let mut command = self.command(args);
         if stdin.is_some() {
@@ -144,25 +129,16 @@ impl Kubectl {
     }
 
     /// Standard output of a command that must succeed.
-    ///
-    /// # Errors
-    /// When it does not.
     pub async fn ok(&self, args: &[&str]) -> Result<String> {
         self.run(args).await?.ok()
     }
 
     /// Creates or changes what a manifest says.
-    ///
-    /// # Errors
-    /// When it is refused.
     pub async fn apply(&self, manifest: &str) -> Result<String> {
         self.run_with(&["apply", "-f", "-"], Some(manifest)).await?.ok()
     }
 
     /// Starts a command that runs on until it is dropped.
-    ///
-    /// # Errors
-    /// When it cannot be run.
     pub fn spawn(&self, args: &[&str]) -> Result<Child> {
         self.command(args)
             .spawn()

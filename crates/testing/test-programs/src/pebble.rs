@@ -43,9 +43,6 @@ impl Pebble {
 
     /// Starts it on `address`, which belongs to `host` or else to this machine. Its files go into a
     /// new directory below `dir`, and its certificates are valid for `lifetime`.
-    ///
-    /// # Errors
-    /// When Debian's package `pebble` is not installed, or a port is taken.
     pub async fn start(
         dir: &Path,
         host: Option<&Host>,
@@ -95,9 +92,6 @@ impl Pebble {
     }
 
     /// Makes the CA resolve `name` to `addresses`.
-    ///
-    /// # Errors
-    /// When the DNS server does not respond.
     pub async fn add_host(&self, name: &str, addresses: &[Ipv4Addr]) -> Result<()> {
         let record = json!({"host": name, "addresses": addresses}).to_string();
         let url = format!("http://{}:{DNS_MANAGEMENT_PORT}/add-a", self.address);

@@ -19,9 +19,6 @@ pub fn version(name: &str) -> Option<&'static str> {
 }
 
 /// The path of a program in `tools/install/versions`, or the one in `QUORATE_NAME`.
-///
-/// # Errors
-/// When it is not listed, or not installed.
 pub fn program(name: &str) -> Result<PathBuf> {
     let row = row(name);
     let [source, program, packages @ ..] = row.as_slice() else {

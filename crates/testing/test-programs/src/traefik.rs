@@ -23,9 +23,6 @@ pub fn manifest() -> String {
 }
 
 /// The name of the image that [`build_image`] builds.
-///
-/// # Errors
-/// When the manifest names no image.
 pub fn image() -> Result<String> {
     Ok(format!("{TEST_REPOSITORY}:{}", version()?))
 }
@@ -36,9 +33,6 @@ fn version() -> Result<&'static str> {
 }
 
 /// Builds an image for each daemon from the pinned binary, or the one that QUORATE_TRAEFIK names.
-///
-/// # Errors
-/// When there is no binary, or Docker fails.
 pub async fn build_image(daemons: &[Daemon]) -> Result<()> {
     let version = version()?;
     ensure!(

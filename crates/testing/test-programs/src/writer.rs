@@ -99,9 +99,6 @@ impl Writers {
 
     /// Waits until a write was acknowledged that was begun after `moment`, and says how long
     /// after it that was.
-    ///
-    /// # Errors
-    /// When none is within a minute.
     pub async fn wait_acknowledged_after(&self, moment: Instant) -> Result<Duration> {
         let look = async || match self.acknowledged_after(moment) {
             Some(delay) => Ok(delay),

@@ -22,9 +22,6 @@ pub struct Certificates {
 impl Certificates {
     /// Creates a CA in `dir`, and a certificate in the group `system:masters` that is valid for a
     /// client, and for a server at `host` or on loopback.
-    ///
-    /// # Errors
-    /// When the `quorate` binary is missing or fails.
     pub async fn issue(dir: &Path, host: &str) -> Result<Self> {
         let (dir_text, master) = (dir.display().to_string(), format!("server={host}"));
         let args = ["certificates", "--dir", &dir_text, "--master", &master];
@@ -41,9 +38,6 @@ impl Certificates {
     }
 
     /// The mTLS settings of a gRPC client.
-    ///
-    /// # Errors
-    /// When a file cannot be read.
     pub fn grpc_client(&self) -> Result<ClientTlsConfig> {
         let read = |path| std::fs::read(path).with_context(|| format!("failed to read {path}"));
         Ok(ClientTlsConfig::new()

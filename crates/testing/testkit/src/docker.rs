@@ -68,9 +68,6 @@ impl Daemon {
 
     /// All containers, stopped ones too, that carry every one of the labels (`key` or
     /// `key=value`).
-    ///
-    /// # Errors
-    /// When Docker does not answer.
     pub async fn containers(&self, labels: &[String]) -> Result<Vec<Container>> {
         let mut args = vec!["ps".to_owned(), "-aq".to_owned(), "--no-trunc".to_owned()];
         let filters = labels.iter().flat_map(|label| ["--filter".into(), format!("label={label}")]);
@@ -97,9 +94,6 @@ impl Daemon {
     }
 
     /// Kills containers (SIGKILL) and leaves them there, as a power cut of their machine would.
-    ///
-    /// # Errors
-    /// When Docker does not answer.
     pub async fn kill(&self, containers: &[Container]) -> Result<()> {
         let running = containers.iter().filter(|c| c.running).map(|c| c.id.clone());
         let mut args = vec!["kill".to_owned()];
@@ -111,9 +105,6 @@ impl Daemon {
     }
 
     /// Runs `docker` and returns what it printed.
-    ///
-    /// # Errors
-    /// When it fails.
     pub async fn run(&self, args: &[String]) -> Result<String> {
         let mut command = Command::new("docker");
         if let Some(address) = &self.address {
@@ -156,9 +147,6 @@ fn container(inspected: Inspected) -> Container {
 }
 
 /// Runs `docker` with the machine's daemon, and returns what it printed.
-///
-/// # Errors
-/// When it fails.
 pub async fn docker(args: &[String]) -> Result<String> {
     Daemon::default().run(args).await
 }

@@ -39,26 +39,17 @@ pub struct EtcdCluster {
 
 impl EtcdCluster {
     /// Starts `e1`, `e2` and `e3`, which serve soon after; with `links` behind a proxy.
-    ///
-    /// # Errors
-    /// When etcd is not installed, or no ports are free.
     pub fn start(links: bool) -> Result<Self> {
         Self::of("etcd".into(), 3, links, None, |_| Ok(()))
     }
 
     /// Starts `e1` alone, which never lags and never loses an election.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub fn single() -> Result<Self> {
         Self::of("etcd".into(), 1, false, None, |_| Ok(()))
     }
 
     /// Starts three members of `program`, with mTLS on the client and peer ports. `prepare` is
     /// first called with the data directory of each.
-    ///
-    /// # Errors
-    /// As [`Self::start`].
     pub fn with_tls(
         program: PathBuf,
         certificates: Certificates,
@@ -201,18 +192,12 @@ impl EtcdCluster {
     }
 
     /// Sends a signal to a member.
-    ///
-    /// # Errors
-    /// When there is no such process.
     pub fn signal(&self, name: &str, signal: Signal) -> Result<()> {
         let pid = *self.pids().get(name).with_context(|| format!("no etcd member {name}"))?;
         Ok(kill(Pid::from_raw(pid), signal)?)
     }
 
     /// Waits until a member has ended, and starts it again on its data.
-    ///
-    /// # Errors
-    /// When it does not end, or there is none of that name.
     pub async fn start_again(&self, member: &str) -> Result<()> {
         let number = (1..=self.members).find(|number| name(*number) == member);
         let number = number.with_context(|| format!("no etcd member {member}"))?;
@@ -251,9 +236,6 @@ impl EtcdCluster {
     }
 
     /// Transfers leadership to a member, unless it leads already.
-    ///
-    /// # Errors
-    /// When there is no leader or no such member, or the transfer fails.
     pub async fn move_leader(&self, to: &str) -> Result<()> {
         let mut members = BTreeMap::new();
         for number in 1..=self.members {
@@ -271,9 +253,6 @@ impl EtcdCluster {
     }
 
     /// Removes the last member, and adds one without data in its place.
-    ///
-    /// # Errors
-    /// When the others do not agree in time.
     pub async fn replace_last(&self) -> Result<()> {
         let mut cluster = ClusterClient::new(self.connect(1).await?);
         let members = cluster.member_list(pb::MemberListRequest::default()).await?.into_inner();

@@ -22,17 +22,11 @@ const APPLETS: &[&str] = &[
 ];
 
 /// Builds the web image under `tag` for the machine's daemon; quick when it is there already.
-///
-/// # Errors
-/// When busybox is missing or Docker fails.
 pub async fn build_web_image(tag: &str) -> Result<()> {
     build_web_image_for(&Daemon::default(), tag).await
 }
 
 /// The same for any daemon.
-///
-/// # Errors
-/// As [`build_web_image`].
 pub async fn build_web_image_for(daemon: &Daemon, tag: &str) -> Result<()> {
     let context = tempfile::tempdir().context("failed to create the image's build directory")?;
     write_context(context.path()).context("failed to write the image's files")?;

@@ -14,9 +14,6 @@ use tokio::process::Command;
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Where the `quorate` binary is: `QUORATE_BIN`, or beside the running test or program.
-///
-/// # Errors
-/// When it was not built.
 pub fn binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os("QUORATE_BIN") {
         let path = PathBuf::from(path);
@@ -65,9 +62,6 @@ pub(crate) fn is_stopped(pid: i32) -> bool {
 pub const TICKS: f64 = 100.0;
 
 /// Processor time in seconds that a process has used so far.
-///
-/// # Errors
-/// When there is no such process.
 pub fn cpu_seconds(pid: i32) -> Result<f64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
     // utime and stime are fields 14 and 15; the name before them may hold spaces.
@@ -124,9 +118,6 @@ impl Output {
 
     /// Checks that the command failed, that its standard error contains every one of `parts`
     /// (in any case of letters), that it is not a panic, and returns the standard error.
-    ///
-    /// # Errors
-    /// When one of these is not so.
     pub fn fails_with(self, parts: &[&str]) -> Result<String> {
         ensure!(self.code.is_some_and(|code| code != 0), "should have failed: {self}");
         ensure!(!self.stderr.contains("panicked at"), "panicked: {self}");
@@ -164,9 +155,6 @@ impl std::fmt::Display for Output {
 }
 
 /// Runs `program` to its end, with `input` on its standard input.
-///
-/// # Errors
-/// When it cannot be started, or does not end.
 pub async fn run<S: AsRef<OsStr>>(
     program: impl AsRef<OsStr>,
     args: &[S],
@@ -177,9 +165,6 @@ pub async fn run<S: AsRef<OsStr>>(
 }
 
 /// The same for a command that may take longer than most.
-///
-/// # Errors
-/// As [`run`].
 pub async fn run_within<S: AsRef<OsStr>>(
     limit: Duration,
     program: impl AsRef<OsStr>,

@@ -16,9 +16,6 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Looks until `check` returns `Ok`, and returns its value and the time that it took. `Err`
 /// means "not yet, because …"; the last reason is part of the error after `deadline`.
-///
-/// # Errors
-/// When `deadline` passed.
 pub fn wait_for<T>(
     what: &str,
     deadline: Duration,

@@ -27,9 +27,6 @@ pub fn copy_to(file: File) {
 }
 
 /// Closes the file of [`copy_to`].
-///
-/// # Errors
-/// If a write to it has failed.
 pub fn close_copy() -> io::Result<()> {
     let mut trace = TRACE.lock();
     trace.file = None;

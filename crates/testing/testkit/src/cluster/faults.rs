@@ -28,17 +28,11 @@ pub(crate) const CLOCK_FILE: (&str, &str) = ("QUORATE_CLOCK_FILE", "clock");
 
 impl TestCluster {
     /// Process ids by name of master or node.
-    ///
-    /// # Errors
-    /// When `cluster.json` cannot be read.
     pub fn pids(&self) -> Result<BTreeMap<String, i32>> {
         Ok(pids(self.file()?))
     }
 
     /// Sends a signal to a master or an agent.
-    ///
-    /// # Errors
-    /// When there is no such process.
     pub fn signal(&self, name: &str, signal: Signal) -> Result<()> {
         let pid = *self.pids()?.get(name).with_context(|| format!("no {name} in this cluster"))?;
         ensure!(self.is_alive(pid), "{name} (process {pid}) is not running");
@@ -47,17 +41,11 @@ impl TestCluster {
     }
 
     /// Does a process run?
-    ///
-    /// # Errors
-    /// When `cluster.json` cannot be read.
     pub fn runs(&self, name: &str) -> Result<bool> {
         Ok(self.pids()?.get(name).is_some_and(|pid| self.is_alive(*pid)))
     }
 
     /// SIGKILL, and waits until the process is gone.
-    ///
-    /// # Errors
-    /// When there is no such process.
     pub async fn kill(&self, name: &str) -> Result<()> {
         let pid = *self.pids()?.get(name).with_context(|| format!("no {name} in this cluster"))?;
         self.signal(name, Signal::SIGKILL)?;
@@ -65,9 +53,6 @@ impl TestCluster {
     }
 
     /// Waits until a process has ended.
-    ///
-    /// # Errors
-    /// When there is no such process, or it does not end.
     pub async fn wait_exited(&self, name: &str) -> Result<()> {
         let pid = *self.pids()?.get(name).with_context(|| format!("no {name} in this cluster"))?;
         self.wait_pid_exited(name, pid).await
@@ -110,9 +95,6 @@ impl TestCluster {
     }
 
     /// The cluster as it is behind the proxy: what the processes themselves listen on.
-    ///
-    /// # Errors
-    /// When `cluster.json` cannot be read.
     pub fn file_behind_links(&self) -> Result<ClusterFile> {
         let mut file = self.file()?;
         if self.installed {
@@ -131,9 +113,6 @@ impl TestCluster {
     }
 
     /// The arguments with which [`TestCluster::start_again`] starts a process.
-    ///
-    /// # Errors
-    /// When there is no such process.
     pub fn command_of(&self, name: &str) -> Result<Vec<String>> {
         let commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
         commands.get(name).cloned().with_context(|| format!("no {name} in this cluster"))
@@ -157,17 +136,11 @@ impl TestCluster {
 
     /// Starts one process again with the command line it had; [`TestCluster::heal`] starts all
     /// that do not run, and waits. Does nothing when it runs.
-    ///
-    /// # Errors
-    /// When it was never started, or cannot be.
     pub fn start_again(&self, name: &str) -> Result<()> {
         self.start_with(name, &self.binary)
     }
 
     /// The same with another binary.
-    ///
-    /// # Errors
-    /// As [`TestCluster::start_again`].
     pub fn start_with(&self, name: &str, binary: &Path) -> Result<()> {
         if self.runs(name)? {
             return Ok(());
@@ -211,9 +184,6 @@ impl TestCluster {
 
     /// Copies the contents of a directory as they are at one moment, like a snapshot of a virtual
     /// machine: the process `name` that writes them is paused meanwhile, if it runs.
-    ///
-    /// # Errors
-    /// When they cannot be copied.
     pub async fn copy_files_of(&self, name: &str, from: &Path, to: &Path) -> Result<()> {
         let paused = self.signal(name, Signal::SIGSTOP).is_ok();
         let copied = async {

@@ -146,9 +146,6 @@ impl TestCluster {
 
     /// Starts a copy of a node's machine on the spare host: the same name, certificates and data at
     /// another address. Its agent is killed when the result is dropped.
-    ///
-    /// # Errors
-    /// When there is no spare host, or the files cannot be copied.
     pub async fn clone_node(&self, node: &str) -> Result<tokio::process::Child> {
         let (original, spare) = (self.host(node)?, self.host(SPARE_HOST)?);
         let (from, to) = (self.dir.join(node), self.clear_spare_host()?);
@@ -196,9 +193,6 @@ impl TestCluster {
     }
 
     /// Runs a stopped process's command with another binary, and waits until it exits.
-    ///
-    /// # Errors
-    /// When it cannot be started, or does not exit.
     pub async fn run_to_exit(&self, name: &str, binary: &Path) -> Result<Output> {
         self.run_on(self.host(name)?, binary, &self.command_of(name)?).await
     }

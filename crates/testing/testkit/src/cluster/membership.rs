@@ -64,9 +64,6 @@ impl TestCluster {
     }
 
     /// Removes a master from the members, and leaves its process alone.
-    ///
-    /// # Errors
-    /// As [`TestCluster::remove_master`].
     pub async fn remove_member(&self, name: &str) -> Result<()> {
         // Whoever is asked may end before it answers: the one that is removed, for instance.
         wait_for(&format!("removal of {name}"), WAIT_TIMEOUT, async || {
@@ -112,9 +109,6 @@ impl TestCluster {
     }
 
     /// A slot that nobody has had: that of a master more than the cluster was started with.
-    ///
-    /// # Errors
-    /// When no port is left for it.
     pub fn new_slot(&self) -> Result<VacantSlot> {
         ensure!(
             self.spare_slot,
@@ -152,9 +146,6 @@ impl TestCluster {
 
     /// Adds a new master in a slot that is free, starts it, and returns its name. `prepare` is
     /// given the directory for its data before that.
-    ///
-    /// # Errors
-    /// When the others refuse, or it cannot be started.
     pub async fn add_master(
         &self,
         slot: VacantSlot,
@@ -221,9 +212,6 @@ impl TestCluster {
     }
 
     /// Waits until a master has its vote, and has caught up.
-    ///
-    /// # Errors
-    /// When that does not come about.
     pub async fn wait_voter(&self, name: &str) -> Result<()> {
         wait_for(&format!("{name} is promoted to voter"), WAIT_TIMEOUT, async || {
             let members = self.admin()?.members().await?;

@@ -137,9 +137,6 @@ impl TestCluster {
     }
 
     /// Starts a cluster in `dir` on `port_base`, and waits until it is ready.
-    ///
-    /// # Errors
-    /// As [`TestCluster::start`].
     pub async fn start_in(dir: &Path, port_base: u16, options: Options) -> Result<Self> {
         let binary = options.binary.clone().map_or_else(process::binary, Ok)?;
         let first = options.first_binary.as_ref().unwrap_or(&binary).clone();
@@ -267,9 +264,6 @@ impl TestCluster {
     }
 
     /// Starts what is not running, and waits until all is ready.
-    ///
-    /// # Errors
-    /// When it does not become ready.
     pub async fn heal(&self) -> Result<()> {
         for (_, pid) in self.pids()? {
             // A paused process would take the signal only later; one that is gone needs none.
@@ -290,9 +284,6 @@ impl TestCluster {
     }
 
     /// Waits until a master leads with all masters caught up, and all nodes are ready.
-    ///
-    /// # Errors
-    /// When that does not come about.
     pub async fn wait_ready(&self) -> Result<()> {
         self.wait("every master follows a leader and every node is ready", async || {
             let file = self.file()?;
@@ -323,9 +314,6 @@ impl TestCluster {
 
     /// The text of an administrator's kubeconfig for the TCP pass-through, whose clients see the
     /// masters' own certificates and failures.
-    ///
-    /// # Errors
-    /// When `quorate kubeconfig` fails.
     pub async fn passthrough_kubeconfig(&self) -> Result<String> {
         self.quorate(&["kubeconfig"]).await?.ok()
     }
@@ -337,9 +325,6 @@ impl TestCluster {
     }
 
     /// `cluster.json` as it is now.
-    ///
-    /// # Errors
-    /// When it cannot be read.
     pub fn file(&self) -> Result<ClusterFile> {
         Ok(ClusterFile::load(&self.dir)?)
     }
@@ -353,9 +338,6 @@ impl TestCluster {
     }
 
     /// The same with text on its standard input.
-    ///
-    /// # Errors
-    /// As [`TestCluster::quorate`].
     pub async fn quorate_with(&self, args: &[&str], input: Option<&str>) -> Result<Output> {
         self.run(&self.binary, args, input).await
     }
@@ -378,9 +360,6 @@ impl TestCluster {
     }
 
     /// Applies manifests.
-    ///
-    /// # Errors
-    /// When `quorate apply` fails.
     pub async fn apply(&self, manifests: &str) -> Result<String> {
         self.quorate_with(&["apply", "-f", "-"], Some(manifests)).await?.ok()
     }

@@ -60,9 +60,6 @@ pub(crate) async fn start_hosts(
 
 impl TestCluster {
     /// All containers of the cluster, sandboxes too, running or not.
-    ///
-    /// # Errors
-    /// When a daemon does not answer.
     pub async fn containers(&self) -> Result<Vec<Container>> {
         let label = [self.label()];
         let mut all = Vec::new();
@@ -91,9 +88,6 @@ impl TestCluster {
 
     /// Waits until no container of a deleted or terminating pod is left. Call it before listing
     /// containers for a later comparison: they can outlive their pod's object.
-    ///
-    /// # Errors
-    /// If such a container stays.
     pub async fn wait_no_leftover_containers(&self) -> Result<()> {
         let removed = async || {
             let mut pods: Vec<Pod> = self.client()?.list_as(&ListOptions::default()).await?;
@@ -109,9 +103,6 @@ impl TestCluster {
     }
 
     /// All containers of one node.
-    ///
-    /// # Errors
-    /// When Docker does not answer.
     pub async fn containers_of(&self, node: &str) -> Result<Vec<Container>> {
         let labels = [self.label(), format!("{NODE_LABEL}={node}")];
         self.daemon_of(node).containers(&labels).await
@@ -134,9 +125,6 @@ impl TestCluster {
 
     /// Kills a node as a power cut would: its agent, its daemon if it has one, and all its
     /// containers.
-    ///
-    /// # Errors
-    /// When the agent is not running, or Docker fails.
     pub async fn kill_node(&self, name: &str) -> Result<()> {
         self.kill(name).await?;
         match self.own_host(name) {
@@ -164,9 +152,6 @@ impl TestCluster {
     }
 
     /// Builds the web image for every daemon.
-    ///
-    /// # Errors
-    /// When busybox is missing or Docker fails.
     pub async fn build_web_image(&self, tag: &str) -> Result<()> {
         for daemon in self.daemons() {
             image::build_web_image_for(&daemon, tag).await?;
@@ -220,9 +205,6 @@ impl TestCluster {
 
     /// Starts the daemon of a node's own host again if it does not run. Does nothing for a node
     /// without one.
-    ///
-    /// # Errors
-    /// When it does not answer.
     pub async fn start_docker(&self, node: &str) -> Result<()> {
         match self.own_host(node) {
             Some(host) => host.start_docker().await,

@@ -19,17 +19,11 @@ const PAUSE_FACTOR: u32 = 3;
 
 impl TestCluster {
     /// A client of all masters.
-    ///
-    /// # Errors
-    /// When `cluster.json` or a certificate cannot be read.
     pub fn client(&self) -> Result<Client> {
         Ok(Client::from_cluster_file(&self.file()?, ClientOptions::default())?)
     }
 
     /// A client of one master only.
-    ///
-    /// # Errors
-    /// As [`TestCluster::client`], or when there is no such master.
     pub fn client_of(&self, master: &str, timeout: Duration) -> Result<Client> {
         let mut file = self.file()?;
         file.masters.retain(|m| m.name == master);
@@ -38,26 +32,17 @@ impl TestCluster {
     }
 
     /// What one master says of itself.
-    ///
-    /// # Errors
-    /// When it does not answer.
     pub async fn status_of(&self, master: &str) -> Result<StatusResponse> {
         Ok(self.client_of(master, Duration::from_secs(2))?.status().await?)
     }
 
     /// What the first master that answers says.
-    ///
-    /// # Errors
-    /// When none answers.
     pub async fn status(&self) -> Result<StatusResponse> {
         Ok(self.client()?.status().await?)
     }
 
     /// The name of the leader, from a master that leads itself with its work running. Waits for
     /// one: there may be an election.
-    ///
-    /// # Errors
-    /// When none does in time.
     pub async fn leader(&self) -> Result<String> {
         self.wait_leader("").await
     }
@@ -76,9 +61,6 @@ impl TestCluster {
     }
 
     /// Waits until a master other than `not` leads.
-    ///
-    /// # Errors
-    /// When none does in time.
     pub async fn wait_leader(&self, not: &str) -> Result<String> {
         self.wait("a (new) leader", async || {
             let leader = self.leader_now().await?;
@@ -89,17 +71,11 @@ impl TestCluster {
     }
 
     /// Waits for `check` to return `Ok`; on failure the error shows the cluster's state.
-    ///
-    /// # Errors
-    /// When that does not come about.
     pub async fn wait<T>(&self, what: &str, check: impl AsyncFnMut() -> Result<T>) -> Result<T> {
         self.wait_within(what, WAIT_TIMEOUT, check).await
     }
 
     /// The same with a deadline of its own.
-    ///
-    /// # Errors
-    /// When that does not come about.
     pub async fn wait_within<T>(
         &self,
         what: &str,
@@ -113,9 +89,6 @@ impl TestCluster {
     }
 
     /// Pods that match a label selector, in namespace `default`.
-    ///
-    /// # Errors
-    /// When no master can answer.
     pub async fn pods(&self, selector: &str) -> Result<Vec<Pod>> {
         let options = ListOptions {
             namespace: "default".to_owned(),
@@ -126,9 +99,6 @@ impl TestCluster {
     }
 
     /// Waits until exactly `count` pods match, all ready and none being deleted.
-    ///
-    /// # Errors
-    /// When that does not come about.
     pub async fn wait_pods_ready(&self, selector: &str, count: usize) -> Result<Vec<Pod>> {
         self.wait(&format!("{count} ready pods with {selector}"), async || {
             let pods = self.pods(selector).await?;
@@ -140,9 +110,6 @@ impl TestCluster {
     }
 
     /// Where node ports of each node are reached.
-    ///
-    /// # Errors
-    /// When `cluster.json` cannot be read.
     pub fn node_addresses(&self, port: u16) -> Result<Vec<SocketAddr>> {
         let parse = |text: &str| Ok(SocketAddr::new(text.parse::<IpAddr>()?, port));
         self.file()?.nodes.iter().map(|node| parse(&node.address)).collect()

@@ -223,41 +223,26 @@ impl Host {
     }
 
     /// Starts the daemon if it has one that does not run, and waits until it answers.
-    ///
-    /// # Errors
-    /// When it does not.
     pub async fn start_docker(&self) -> Result<()> {
         if self.has_docker { self.engine.start(self).await } else { Ok(()) }
     }
 
     /// Adds a firewall rule that answers this host's packets to a port of `to` with a TCP reset.
-    ///
-    /// # Errors
-    /// When iptables refuses.
     pub async fn reject(&self, to: &Self, port: u16) -> Result<()> {
         network::reject(self, "-A", (to.address, port)).await
     }
 
     /// Removes that rule.
-    ///
-    /// # Errors
-    /// When there is none.
     pub async fn stop_rejecting(&self, to: &Self, port: u16) -> Result<()> {
         network::reject(self, "-D", (to.address, port)).await
     }
 
     /// SIGKILL of the daemon and of containerd; containers run on meanwhile.
-    ///
-    /// # Errors
-    /// When it does not run.
     pub async fn kill_docker(&self) -> Result<()> {
         self.engine.kill().await
     }
 
     /// SIGSTOP of the daemon and of containerd: connections are taken, and nothing answers.
-    ///
-    /// # Errors
-    /// When it does not run.
     pub fn pause_docker(&self) -> Result<()> {
         self.engine.pause()
     }
@@ -269,9 +254,6 @@ impl Host {
 
     /// Everything on it ends at once, as when the power fails: all processes and containers, and
     /// what would be in memory only.
-    ///
-    /// # Errors
-    /// When a process does not end.
     pub async fn cut_power(&self) -> Result<()> {
         let name = self.name.clone();
         tokio::task::spawn_blocking(move || cleanup::kill_all(&name)).await??;
@@ -280,17 +262,11 @@ impl Host {
     }
 
     /// Cuts its link, as pulling the cable would.
-    ///
-    /// # Errors
-    /// When that is not possible.
     pub async fn unplug(&self) -> Result<()> {
         network::set_link(&self.link, "down").await
     }
 
     /// Heals its link.
-    ///
-    /// # Errors
-    /// When that is not possible.
     pub async fn plug(&self) -> Result<()> {
         network::set_link(&self.link, "up").await
     }

@@ -37,9 +37,6 @@ pub async fn get(address: SocketAddr, path: &str, limit: Duration) -> Result<Str
 }
 
 /// Posts a URL-encoded form over a new connection, and expects the redirect 303.
-///
-/// # Errors
-/// As [`get`].
 pub async fn post_form(
     address: SocketAddr,
     path: &str,

@@ -10,9 +10,6 @@ use nix::sched::{CloneFlags, setns};
 /// that `f` creates stay in that namespace, whichever thread uses them later. Needs root.
 ///
 /// `f` runs on a new thread without a Tokio context, so it must create `std` or `socket2` sockets.
-///
-/// # Errors
-/// When the namespace cannot be entered, or `f` fails.
 pub fn in_namespace<T: Send>(pid: u32, f: impl FnOnce() -> io::Result<T> + Send) -> io::Result<T> {
     in_namespace_at(Path::new(&format!("/proc/{pid}/ns/net")), f)
 }

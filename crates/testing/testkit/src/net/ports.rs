@@ -29,9 +29,6 @@ pub struct PortBase {
 
 impl PortBase {
     /// Takes a free base for `masters` masters.
-    ///
-    /// # Errors
-    /// When all are taken.
     pub fn reserve(masters: u16) -> Result<Self> {
         for base in (0..BASES).map(|n| FIRST_BASE + n * STEP) {
             let Some(lock) = lock(base)? else { continue };
