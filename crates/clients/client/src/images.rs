@@ -11,11 +11,12 @@ use quorate_proto::v1::push_image_response::Message as FromMaster;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request, Status, Streaming};
+use tonic::{Request, Status, Streaming};
 
 use crate::node::{stream_error, unavailable};
 use crate::transport::attempt::AttemptChannel;
-use crate::transport::call::{RetryPolicy, call};
+use crate::transport::call::RetryPolicy::{Idempotent, Safe};
+use crate::transport::call::rpc;
 use crate::{Client, ClientError, MAX_RESPONSE_BYTES};
 
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -28,25 +29,10 @@ fn images(channel: AttemptChannel) -> ImagesClient<AttemptChannel> {
     ImagesClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES)
 }
 
-/// Explains the response of a master that lacks the service. It refuses an unknown service to
-/// everyone but administrators.
-fn explain(error: ClientError) -> ClientError {
-    let is_unknown = error.reason == "NotImplemented"
-        || (error.code == Code::PermissionDenied && error.message.contains("quorate.v1.Images"));
-    if !is_unknown {
-        return error;
-    }
-    let text = "the cluster does not support pushed images; upgrade its masters and agents to 0.3";
-    ClientError::new(Code::Unimplemented, "Unimplemented", text)
-}
-
 impl Client {
     /// Begins to push an image. Wait for [`PushEvent::Missing`], send those layers in order, and
     /// wait for [`PushEvent::Done`]. After a [retryable](ClientError::retryable) error, push again:
     /// the layers that have arrived are not asked for twice.
-    ///
-    /// # Errors
-    /// The errors of any call; `Unimplemented` from an older cluster.
     pub async fn push_image(&self, start: v1::PushImageStart) -> Result<ImagePush, ClientError> {
         let what = format!("push image {:?}", start.name);
         let open = |channel: AttemptChannel, start: Request<v1::PushImageStart>| async move {
@@ -59,26 +45,17 @@ impl Client {
                 events: PushEvents { responses, last: Instant::now() },
             }))
         };
-        call(&self.pool, &self.options, &what, RetryPolicy::Safe, start, open)
-            .await
-            .map_err(explain)
+        self.call(&what, Safe, start, open).await
     }
 
     /// The images of a namespace, or with "" of all. With `stale`, it needs no quorum.
-    ///
-    /// # Errors
-    /// The errors of any call; `Unimplemented` from an older cluster.
     pub async fn list_images(
         &self,
         namespace: &str,
         stale: bool,
     ) -> Result<v1::ListImagesResponse, ClientError> {
         let request = v1::ListImagesRequest { namespace: namespace.to_owned(), stale };
-        call(&self.pool, &self.options, "list images", RetryPolicy::Safe, request, |c, r| async {
-            images(c).list(r).await
-        })
-        .await
-        .map_err(explain)
+        self.call("list images", Safe, request, rpc!(images, list)).await
     }
 
     /// Removes a tag with its earlier images, or with `REPOSITORY@DIGEST` one image.
@@ -97,12 +74,7 @@ impl Client {
             force,
         };
         let what = format!("remove image {name:?}");
-        call(&self.pool, &self.options, &what, RetryPolicy::Idempotent, request, |c, r| async {
-            images(c).remove(r).await
-        })
-        .await
-        .map(drop)
-        .map_err(explain)
+        self.call(&what, Idempotent, request, rpc!(images, remove)).await.map(drop)
     }
 }
 

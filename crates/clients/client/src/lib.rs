@@ -78,6 +78,9 @@ impl Default for ClientOptions {
 }
 
 /// A client of all masters of one cluster. Cheap to clone; clones share connections.
+///
+/// Every call can fail because no master completes it ([`ClientError::retryable`]), because its outcome
+/// is unknown, or because a master refuses the caller. The methods list only their further errors.
 #[derive(Clone)]
 pub struct Client {
     pub(crate) pool: Arc<pool::Pool>,

@@ -16,7 +16,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::node::{INPUT_QUEUE_LEN, nodes};
 use crate::transport::attempt::AttemptChannel;
-use crate::transport::call::{RetryPolicy, call, jittered, new_key};
+use crate::transport::call::{RetryPolicy, jittered, new_key};
 use crate::transport::probe::Verdict;
 use crate::{Client, ClientError};
 
@@ -29,14 +29,14 @@ const PIPE_BYTES: usize = 64 << 10;
 type OutputItem = Result<v1::output::Data, ClientError>;
 pub(crate) type OutputReceiver = mpsc::Receiver<OutputItem>;
 
-/// Opens a resumable stream. `None`: the master or the agent is too old, and nothing has run.
+/// Opens a resumable stream.
 pub(crate) async fn open(
     client: &Client,
-    what: &str,
+    what: String,
     namespace: &str,
     pod: &str,
     options: Options,
-) -> Result<Option<(mpsc::Sender<v1::Input>, OutputReceiver)>, ClientError> {
+) -> Result<(mpsc::Sender<v1::Input>, OutputReceiver), ClientError> {
     let mut client = client.clone();
     if !matches!(options, Options::Logs(_)) {
         // Admission webhooks may take longer than a read.
@@ -45,7 +45,7 @@ pub(crate) async fn open(
     let (namespace, pod) = (namespace.to_owned(), pod.to_owned());
     let mut dialer = Dialer {
         client,
-        what: what.to_owned(),
+        what,
         start: v1::LinkStart { namespace, pod, options: Some(options) },
         key: new_key(),
         first: None,
@@ -53,20 +53,16 @@ pub(crate) async fn open(
         activity: watch::Sender::new(()),
         alive: watch::Sender::new(()),
     };
-    match Box::pin(dialer.open_link()).await {
-        Ok(link) => dialer.first = Some(link),
-        Err(error) if error.code == Code::Unimplemented => return Ok(None),
-        Err(error) => return Err(error),
-    }
+    dialer.first = Some(Box::pin(dialer.open_link()).await?);
     // The user has seen the first link's warnings.
     dialer.client.options.on_warning = |_| {};
     let ((input, inputs), (outputs, output)) = (mpsc::channel(INPUT_QUEUE_LEN), mpsc::channel(1));
     // Task "pod stream": ends with the stream, or when the caller has dropped both directions.
     tokio::spawn(forward(PodStream::resumable(dialer), inputs, outputs));
-    Ok(Some((input, output)))
+    Ok((input, output))
 }
 
-/// Lets each direction outlive the other, as in a plain call: a dropped input only closes stdin.
+/// Lets each direction outlive the other: a dropped input only closes stdin.
 async fn forward(
     stream: PodStream,
     mut inputs: mpsc::Receiver<v1::Input>,
@@ -129,10 +125,8 @@ impl Dialer {
     /// Safe to repeat, because the agent runs nothing until a link is confirmed.
     async fn open_link(&mut self) -> Result<DuplexStream, ClientError> {
         let this = &*self;
-        let Client { pool, options } = &this.client;
         let attempt = |channel: AttemptChannel, _: Request<()>| this.attempt(channel);
-        let (master, link) =
-            call(pool, options, &this.what, RetryPolicy::Safe, (), attempt).await?;
+        let (master, link) = this.client.call(&this.what, RetryPolicy::Safe, (), attempt).await?;
         self.master = Some(master);
         Ok(link)
     }
@@ -178,9 +172,7 @@ impl Dialer {
 
 /// Makes a refusal retryable if another master may still resume the stream.
 fn try_elsewhere(status: Status) -> Status {
-    if status.code() == Code::Unimplemented {
-        Status::unavailable("the master or the agent is too old to resume streams")
-    } else if ClientError::from(status.clone()).reason == "NodeNotConnected" {
+    if ClientError::from(status.clone()).reason == "NodeNotConnected" {
         Status::unavailable(status.message())
     } else {
         status

@@ -11,34 +11,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::OptionFuture;
-use quorate_client::{Client, MasterState, Monitor};
+use quorate_client::{Client, Monitor};
 use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
 
 pub use proxy::FailoverProxy;
-
-/// The longest wait for the first health check; its result may equal the initial state.
-const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
-const FIRST_CHECK_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Serves only the proxy, until it has had no connection for `period`.
 pub async fn serve_until_idle(proxy: FailoverProxy, client: Client, period: Duration) {
     let monitor = Arc::new(Monitor::new(client));
     let connections = proxy.connections.clone();
-    let first_check = async {
-        while monitor.masters().iter().all(|(_, state)| *state == MasterState::default()) {
-            sleep(FIRST_CHECK_POLL_INTERVAL).await;
-        }
-    };
-    let serve = async {
-        // A client is already waiting, and its write cannot be repeated until the masters are known
-        // to honour idempotency keys.
-        let _ = timeout(FIRST_CHECK_TIMEOUT, first_check).await;
-        proxy.serve(Arc::clone(&monitor)).await;
-    };
     tokio::select! {
         () = monitor.run(|_| {}) => {}
-        () = serve => {}
+        () = proxy.serve(Arc::clone(&monitor)) => {}
         () = connections.idle(period) => {}
     }
 }

@@ -3,7 +3,8 @@
 use quorate_proto::v1;
 use quorate_proto::v1::credentials_client::CredentialsClient;
 
-use crate::transport::call::{RetryPolicy, call};
+use crate::transport::call::RetryPolicy::{Idempotent, Safe};
+use crate::transport::call::rpc;
 use crate::{Client, ClientError};
 
 impl Client {
@@ -15,25 +16,14 @@ impl Client {
         &self,
         request: v1::AddUserRequest,
     ) -> Result<v1::AddUserResponse, ClientError> {
-        let what = "add a user";
-        call(&self.pool, &self.options, what, RetryPolicy::Idempotent, request, |c, r| async {
-            CredentialsClient::new(c).add_user(r).await
-        })
-        .await
+        self.call("add a user", Idempotent, request, rpc!(CredentialsClient::new, add_user)).await
     }
 
     /// The users, in order of name.
-    ///
-    /// # Errors
-    /// `Unimplemented` from a master of an older release.
     pub async fn users(&self) -> Result<Vec<v1::UserCredential>, ClientError> {
         let request = v1::ListUsersRequest {};
         let what = "list users";
-        let listed =
-            call(&self.pool, &self.options, what, RetryPolicy::Safe, request, |c, r| async {
-                CredentialsClient::new(c).list_users(r).await
-            });
-        Ok(listed.await?.users)
+        Ok(self.call(what, Safe, request, rpc!(CredentialsClient::new, list_users)).await?.users)
     }
 
     /// Revokes all certificates of a user.
@@ -42,12 +32,9 @@ impl Client {
     /// `NotFound` for an unknown user.
     pub async fn revoke_user(&self, name: &str) -> Result<(), ClientError> {
         let request = v1::RevokeUserRequest { name: name.to_owned() };
-        let what = "revoke a user";
-        call(&self.pool, &self.options, what, RetryPolicy::Idempotent, request, |c, r| async {
-            CredentialsClient::new(c).revoke_user(r).await
-        })
-        .await
-        .map(drop)
+        self.call("revoke a user", Idempotent, request, rpc!(CredentialsClient::new, revoke_user))
+            .await?;
+        Ok(())
     }
 
     /// Moves this client's certificate to the signing CA, for the key of a signing request.
@@ -57,23 +44,14 @@ impl Client {
     pub async fn reissue(&self, signing_request: String) -> Result<v1::RenewResponse, ClientError> {
         let request = v1::RenewRequest { signing_request };
         let what = "reissue the client certificate";
-        call(&self.pool, &self.options, what, RetryPolicy::Safe, request, |c, r| async {
-            CredentialsClient::new(c).reissue(r).await
-        })
-        .await
+        self.call(what, Safe, request, rpc!(CredentialsClient::new, reissue)).await
     }
 
     /// The CAs, as the master that answers first sees them.
-    ///
-    /// # Errors
-    /// `Unimplemented` from a master of an older release.
     pub async fn ca_status(&self) -> Result<v1::CaStatus, ClientError> {
         let request = v1::GetCaStatusRequest {};
-        let what = "get the CA status";
-        call(&self.pool, &self.options, what, RetryPolicy::Safe, request, |c, r| async {
-            CredentialsClient::new(c).get_ca_status(r).await
-        })
-        .await
+        self.call("get the CA status", Safe, request, rpc!(CredentialsClient::new, get_ca_status))
+            .await
     }
 
     /// Saves the key of the next CA on the master that answers.
@@ -82,11 +60,8 @@ impl Client {
     /// `FailedPrecondition` when the cluster's state does not allow it.
     pub async fn install_next_ca(&self, request: v1::NextCa) -> Result<(), ClientError> {
         let what = "install the new CA";
-        call(&self.pool, &self.options, what, RetryPolicy::Idempotent, request, |c, r| async {
-            CredentialsClient::new(c).install_next_ca(r).await
-        })
-        .await
-        .map(drop)
+        self.call(what, Idempotent, request, rpc!(CredentialsClient::new, install_next_ca)).await?;
+        Ok(())
     }
 
     /// The next CA of the rotation in progress, with its key.
@@ -95,11 +70,8 @@ impl Client {
     /// `FailedPrecondition` when the cluster's state does not allow it.
     pub async fn export_next_ca(&self) -> Result<v1::NextCa, ClientError> {
         let request = v1::ExportNextCaRequest {};
-        let what = "fetch the new CA";
-        call(&self.pool, &self.options, what, RetryPolicy::Safe, request, |c, r| async {
-            CredentialsClient::new(c).export_next_ca(r).await
-        })
-        .await
+        self.call("fetch the new CA", Safe, request, rpc!(CredentialsClient::new, export_next_ca))
+            .await
     }
 
     /// Moves the rotation to the CA `certificate` into `phase`.
@@ -116,10 +88,8 @@ impl Client {
             certificate: certificate.to_owned(),
         };
         let what = "advance the CA rotation";
-        call(&self.pool, &self.options, what, RetryPolicy::Idempotent, request, |c, r| async {
-            CredentialsClient::new(c).advance_ca_rotation(r).await
-        })
-        .await
-        .map(drop)
+        self.call(what, Idempotent, request, rpc!(CredentialsClient::new, advance_ca_rotation))
+            .await?;
+        Ok(())
     }
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 use quorate_proto::v1;
 use quorate_proto::v1::notifications_client::NotificationsClient;
 
-use crate::transport::call::{RetryPolicy, call};
+use crate::transport::call::RetryPolicy::Unsafe;
+use crate::transport::call::{call, rpc};
 use crate::{Client, ClientError};
 
 /// How long a master waits for a receiver.
@@ -13,9 +14,6 @@ const DELIVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Client {
     /// Has a master send a test to the receiver `name`, or to all if that is empty.
-    ///
-    /// # Errors
-    /// The errors of any call; `Unimplemented` from an older master.
     pub async fn test_receivers(
         &self,
         name: &str,
@@ -23,9 +21,7 @@ impl Client {
         let request = v1::TestReceiversRequest { name: name.to_owned() };
         let mut options = self.options.clone();
         options.timeout = options.timeout.saturating_add(DELIVERY_TIMEOUT);
-        call(&self.pool, &options, "send a test", RetryPolicy::Unsafe, request, |c, r| async {
-            NotificationsClient::new(c).test(r).await
-        })
-        .await
+        let send = rpc!(NotificationsClient::new, test);
+        call(&self.pool, &options, "send a test", Unsafe, request, send).await
     }
 }

@@ -9,8 +9,9 @@ use quorate_proto::v1::restore_client::RestoreClient;
 use tokio::sync::mpsc;
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Request;
 
-use crate::transport::call::{RetryPolicy, call};
+use crate::transport::call::RetryPolicy::Unsafe;
 use crate::{Client, ClientError};
 
 const CHUNK_BYTES: u64 = 256 << 10;
@@ -27,43 +28,31 @@ impl Client {
         file: &Path,
         dry_run: bool,
     ) -> Result<v1::RestoreResponse, ClientError> {
-        let (what, path) = ("restore the snapshot", file.to_owned());
-        call(&self.pool, &self.options, what, RetryPolicy::Unsafe, path, move |channel, request| {
+        let send = move |channel, request: Request<PathBuf>| {
             let request = request.map(|path| chunks(path, dry_run));
             async move { RestoreClient::new(channel).restore(request).await }
-        })
-        .await
+        };
+        self.call("restore the snapshot", Unsafe, file.to_owned(), send).await
     }
 
     /// Like [`Self::restore`], but only for one namespace or some objects.
-    ///
-    /// # Errors
-    /// Also [`crate::Code::Unimplemented`], and no change, if the leader is older than release 0.3.
     pub async fn restore_selected(
         &self,
         file: &Path,
         selection: v1::RestoreSelection,
         dry_run: bool,
     ) -> Result<v1::RestoreResponse, ClientError> {
-        let (what, input) = ("restore from the snapshot", (file.to_owned(), selection));
-        call(
-            &self.pool,
-            &self.options,
-            what,
-            RetryPolicy::Unsafe,
-            input,
-            move |channel, request| {
-                let request = request.map(|(path, selection)| {
-                    let mut selection = Some(selection);
-                    chunks(path, dry_run).map(move |chunk| v1::RestoreSelectedChunk {
-                        selection: selection.take(),
-                        chunk: Some(chunk),
-                    })
-                });
-                async move { RestoreClient::new(channel).restore_selected(request).await }
-            },
-        )
-        .await
+        let send = move |channel, request: Request<(PathBuf, v1::RestoreSelection)>| {
+            let request = request.map(|(path, selection)| {
+                let mut selection = Some(selection);
+                chunks(path, dry_run).map(move |chunk| v1::RestoreSelectedChunk {
+                    selection: selection.take(),
+                    chunk: Some(chunk),
+                })
+            });
+            async move { RestoreClient::new(channel).restore_selected(request).await }
+        };
+        self.call("restore from the snapshot", Unsafe, (file.to_owned(), selection), send).await
     }
 }
 

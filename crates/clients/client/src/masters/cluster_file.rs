@@ -20,7 +20,6 @@ pub const FAILOVER_PORT_OFFSET: u16 = 100;
 /// A master's process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct MasterEntry {
-    /// Its name.
     pub name: String,
     /// Its process id; absent when it is not of this machine.
     #[serde(default)]
@@ -38,7 +37,6 @@ pub struct MasterEntry {
 /// A node's agent process.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 pub struct NodeEntry {
-    /// Its name.
     pub name: String,
     /// Its process id; absent when it is not of this machine.
     #[serde(default)]
@@ -74,9 +72,7 @@ pub struct ClusterFile {
     /// Identity of the cluster.
     #[serde(default)]
     pub cluster_id: String,
-    /// The masters.
     pub masters: Vec<MasterEntry>,
-    /// The nodes.
     #[serde(default)]
     pub nodes: Vec<NodeEntry>,
     /// For clients that know one server only.
@@ -118,36 +114,16 @@ pub enum ClusterFileError {
         "context {name:?} is damaged: {error}; save it again with `quorate context import {name} \
          DIR`, or select another with `quorate context use NAME`"
     )]
-    DamagedContext {
-        /// Which.
-        name: String,
-        /// Why.
-        error: Box<ClusterFileError>,
-    },
+    DamagedContext { name: String, error: Box<ClusterFileError> },
     /// The file that names the current context cannot be read.
     #[error("{}: {error}; select a cluster with `quorate context use NAME`", path.display())]
-    CurrentContext {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        error: io::Error,
-    },
+    CurrentContext { path: PathBuf, error: io::Error },
     /// The file cannot be read.
     #[error("{}: {error}", path.display())]
-    Io {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        error: io::Error,
-    },
+    Io { path: PathBuf, error: io::Error },
     /// The file is not a cluster file.
     #[error("{} is not a cluster file: {error}", path.display())]
-    Malformed {
-        /// Which.
-        path: PathBuf,
-        /// Why.
-        error: serde_json::Error,
-    },
+    Malformed { path: PathBuf, error: serde_json::Error },
 }
 
 impl ClusterFile {

@@ -25,8 +25,7 @@ use crate::{ClientError, ClientOptions};
 /// Prefix of an encoded token, so that people and secret scanners recognise it.
 const PREFIX: &str = "quorate-join-";
 
-/// How long a refusal of the token is not believed: a master may not have a new token in its cache
-/// yet, nor one of version 0.1 the default roles.
+/// How long a refused token is retried: a master may not have a new one in its cache yet.
 const REFUSAL_GRACE: Duration = Duration::from_secs(2);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
@@ -71,9 +70,6 @@ impl FromStr for JoinToken {
 impl JoinToken {
     /// Asks for what `machine` needs to take part; see `Cluster.Join`. Waits up to the timeout of
     /// `options` for masters that are still starting.
-    ///
-    /// # Errors
-    /// What every call can meet.
     pub async fn join(
         &self,
         machine: Machine,
@@ -140,7 +136,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_invitation_is_one_word() {
+    fn a_join_token_is_one_word() {
         let join_token = JoinToken {
             masters: vec!["https://192.0.2.1:7001".into()],
             ca: "-----BEGIN CERTIFICATE-----\n".into(),

@@ -40,8 +40,6 @@ pub enum Health {
 pub struct MasterState {
     /// The latest verdict.
     pub health: Health,
-    /// It honours idempotency keys, and can resume streams.
-    pub supports_failover: bool,
     /// Its connections should be closed: another master is healthy, and it has been silent, failed
     /// or suspect for a second or more. Probes are too quick to tell a stall from a failure.
     pub is_lost: bool,
@@ -153,7 +151,7 @@ impl Monitor {
         let mut states = self.states.subscribe();
         let has_better = states.wait_for(|states| {
             let own = states.get(address).map_or(Health::Suspect, |state| state.health);
-            states.values().any(|other| other.supports_failover && other.health < own)
+            states.values().any(|other| other.health < own)
         });
         let _ = has_better.await;
     }
@@ -266,8 +264,7 @@ fn judge(
             // A master that refuses the check is alive.
             _ => Health::Healthy,
         };
-        let supports_failover = answer.as_ref().is_ok_and(|status| status.supports_failover);
-        (address(url), MasterState { health, supports_failover, ..MasterState::default() })
+        (address(url), MasterState { health, ..MasterState::default() })
     });
     let mut states: Vec<_> = states.collect();
     let lags = |name: &str| {

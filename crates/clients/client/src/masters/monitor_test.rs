@@ -77,7 +77,7 @@ async fn a_partitioned_master_first_loses_work_that_can_move() {
         ..Default::default()
     };
     let members = urls.iter().zip([0, 50, 5_000]).map(member).collect();
-    let status = StatusResponse { members, supports_failover: true, ..Default::default() };
+    let status = StatusResponse { members, ..Default::default() };
     monitor.publish(judge(&urls.map(|url| (url, Ok(status.clone())))));
     assert_eq!(monitor.states.borrow()["c:1"].health, Health::Suspect);
     assert!(monitor.is_superseded("c:1").now_or_never().is_some());

@@ -6,15 +6,12 @@ use std::fmt;
 use quorate_objects::{Kind, last_applied};
 use quorate_proto::v1;
 use serde_json::Value;
-use tokio::time::Instant;
 use tonic::Code;
 
 use super::objects::{describe, json, objects, validation};
-use crate::transport::call::{RetryPolicy, call};
-use crate::{Client, ClientError, ClientOptions, Object, PatchOptions, PatchType, WriteOptions};
-
-/// Attempts of one apply, after unknown outcomes or after conflicts.
-const MAX_ATTEMPTS: usize = 5;
+use crate::transport::call::RetryPolicy::Keyed;
+use crate::transport::call::rpc;
+use crate::{Client, ClientError, Object, WriteOptions};
 
 /// What an apply did to its object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,7 +39,6 @@ impl fmt::Display for Change {
 pub struct Applied {
     /// The object as it is now.
     pub object: Object,
-    /// What the last attempt did. `Unchanged` if it repeated one whose response was lost.
     pub change: Change,
 }
 
@@ -51,19 +47,33 @@ impl Client {
     /// needs a name, and a namespace if its kind has one.
     ///
     /// # Errors
-    /// `Invalid`, `Forbidden`, and `OutcomeUnknown` if repeating the call did not help.
+    /// `Invalid`, `Forbidden`, `OutcomeUnknown`.
     pub async fn apply(
         &self,
         manifest: &Value,
         options: &WriteOptions,
     ) -> Result<Applied, ClientError> {
-        match Box::pin(self.apply_on_master(manifest, options)).await {
-            // `get` and `create` are enough for kubectl to apply a new object, so they are here too.
-            Err(error) if error.code == Code::Unimplemented || may_not_patch(&error) => {
-                Box::pin(self.apply_on_client(manifest, options)).await
+        let request = v1::ApplyRequest {
+            json: json(manifest),
+            dry_run: options.dry_run,
+            field_validation: validation(options),
+            content: None,
+        };
+        let what = format!("apply {}", describe(manifest));
+        // Not `Idempotent`, whose short attempts would cut off slow webhooks.
+        let response = match Box::pin(self.call(&what, Keyed, request, rpc!(objects, apply))).await
+        {
+            Err(error) if may_not_patch(&error) => {
+                return Box::pin(self.apply_without_patch(manifest, options)).await?.ok_or(error);
             }
-            result => result,
-        }
+            response => response?,
+        };
+        let change = match response.change() {
+            v1::apply_response::Change::Created => Change::Created,
+            v1::apply_response::Change::Unchanged => Change::Unchanged,
+            _ => Change::Configured,
+        };
+        Ok(Applied { object: Object::decode(response.object.unwrap_or_default())?, change })
     }
 
     /// The object that [`Client::apply`] would send to admission. Only reads.
@@ -81,89 +91,19 @@ impl Client {
         })
     }
 
-    /// The call is idempotent, so it is repeated also where masters ignore keys.
-    /// [`RetryPolicy::Idempotent`] would cut off slow webhooks.
-    async fn apply_on_master(
+    /// As with kubectl, `get` and `create` are enough for a new or unchanged object. `None` if the
+    /// object needs a patch.
+    async fn apply_without_patch(
         &self,
         manifest: &Value,
         options: &WriteOptions,
-    ) -> Result<Applied, ClientError> {
-        let request = v1::ApplyRequest {
-            json: json(manifest),
-            dry_run: options.dry_run,
-            field_validation: validation(options),
-            content: None,
-        };
-        let what = format!("apply {}", describe(manifest));
-        let deadline = Instant::now() + self.options.timeout;
-        let send = || async {
-            let timeout = deadline.saturating_duration_since(Instant::now());
-            let options = ClientOptions { timeout, ..self.options.clone() };
-            call(&self.pool, &options, &what, RetryPolicy::Keyed, request.clone(), |c, r| async {
-                objects(c).apply(r).await
-            })
-            .await
-        };
-        let mut result = send().await;
-        for _ in 1..MAX_ATTEMPTS {
-            if !result.as_ref().is_err_and(ClientError::outcome_unknown) {
-                break;
-            }
-            match send().await {
-                Err(error) if error.outcome_unknown() => {}
-                // A refusal says nothing about the earlier attempt.
-                Err(_) => break,
-                answered => result = answered,
-            }
-        }
-        let response = result?;
-        let change = match response.change() {
-            v1::apply_response::Change::Created => Change::Created,
-            v1::apply_response::Change::Unchanged => Change::Unchanged,
-            _ => Change::Configured,
-        };
-        Ok(Applied { object: Object::decode(response.object.unwrap_or_default())?, change })
-    }
-
-    /// The same merge with `Get`, `Create` and `Patch`, for masters without `Apply` and users
-    /// without `patch`.
-    async fn apply_on_client(
-        &self,
-        manifest: &Value,
-        options: &WriteOptions,
-    ) -> Result<Applied, ClientError> {
-        let mut left = MAX_ATTEMPTS;
-        loop {
-            left -= 1;
-            match self.merge_once(manifest, options).await {
-                Err(error) if left > 0 && (error.is_conflict() || error.is_already_exists()) => {}
-                result => return result,
-            }
-        }
-    }
-
-    async fn merge_once(
-        &self,
-        manifest: &Value,
-        options: &WriteOptions,
-    ) -> Result<Applied, ClientError> {
-        let (kind, live) = self.live(manifest).await?;
-        let Some(live) = live else {
+    ) -> Result<Option<Applied>, ClientError> {
+        let (kind, Some(object)) = self.live(manifest).await? else {
             let object = self.create(&last_applied::annotated(manifest), options).await?;
-            return Ok(Applied { object, change: Change::Created });
+            return Ok(Some(Applied { object, change: Change::Created }));
         };
-        let patch = last_applied::preview(kind, &live.value, manifest)
-            .and_then(|_| last_applied::patch(kind, &live.value, manifest));
-        let Some(patch) = patch else {
-            return Ok(Applied { object: live, change: Change::Unchanged });
-        };
-        // The patch contains whole lists, merged from this revision.
-        let (dry_run, revision) = (options.dry_run, live.revision);
-        let options = PatchOptions { dry_run, revision, ..PatchOptions::default() };
-        let (namespace, name) = (&live.namespace, &live.name);
-        let object = self.patch(kind, namespace, name, PatchType::Merge, &patch, &options).await?;
-        let change = if object == live { Change::Unchanged } else { Change::Configured };
-        Ok(Applied { object, change })
+        let is_unchanged = last_applied::preview(kind, &object.value, manifest).is_none();
+        Ok(is_unchanged.then_some(Applied { object, change: Change::Unchanged }))
     }
 
     /// A manifest's kind, and its object in the manifest's version if it exists.

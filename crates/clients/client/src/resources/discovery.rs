@@ -9,32 +9,22 @@ use quorate_objects::k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensi
 use quorate_objects::{Kind, Typed as _, custom, kinds};
 use quorate_proto::v1;
 use serde_json::{Value, json};
-use tonic::Code;
 
 use super::object::malformed;
 use super::objects::objects;
-use crate::transport::call::{RetryPolicy, call};
-use crate::{Client, ClientError, ListOptions};
+use crate::transport::call::RetryPolicy::Safe;
+use crate::transport::call::rpc;
+use crate::{Client, ClientError};
 
 impl Client {
     /// Every kind in every served version, the preferred version first.
-    ///
-    /// # Errors
-    /// `NotImplemented` from masters of release 0.1, and those of every call.
     pub async fn discover(&self) -> Result<Vec<v1::KindInfo>, ClientError> {
-        let (what, request) = ("discover kinds", v1::DiscoverRequest {});
-        let found =
-            call(&self.pool, &self.options, what, RetryPolicy::Safe, request, |c, r| async {
-                objects(c).discover(r).await
-            });
-        Ok(found.await?.kinds)
+        let request = v1::DiscoverRequest {};
+        Ok(self.call("discover kinds", Safe, request, rpc!(objects, discover)).await?.kinds)
     }
 
     /// Finds a kind by a manifest's `apiVersion` and `kind`. A built-in kind is returned in its
     /// storage version. Asks a master only about kinds that are not known yet.
-    ///
-    /// # Errors
-    /// Those of every call.
     pub async fn find_kind(
         &self,
         api_version: &str,
@@ -53,9 +43,6 @@ impl Client {
 
     /// Finds a kind by what users type: `ct`, `crontabs.example.com` or `crontabs.v1.example.com`.
     /// Asks a master only about names that are not known yet.
-    ///
-    /// # Errors
-    /// Those of every call.
     pub async fn find_resource(&self, name: &str) -> Result<Option<&'static Kind>, ClientError> {
         // A CRD takes precedence over our own kind of the same name.
         if let Some(known) = known_resource(name).filter(|kind| !kind.is_own()) {
@@ -65,21 +52,8 @@ impl Client {
         Ok(known_resource(name))
     }
 
-    /// Adds the cluster's custom resources to [`quorate_objects::kinds()`].
-    ///
-    /// # Errors
-    /// Those of every call.
-    pub async fn load_custom_kinds(&self) -> Result<(), ClientError> {
-        self.load_kinds().await.map(drop)
-    }
-
     async fn load_kinds(&self) -> Result<Vec<v1::KindInfo>, ClientError> {
-        let served = match self.discover().await {
-            Err(error) if error.code == Code::Unimplemented => {
-                return self.load_definitions().await.map(|()| Vec::new());
-            }
-            served => served?,
-        };
+        let served = self.discover().await?;
         let mut by_resource: BTreeMap<(&str, &str), Vec<&v1::KindInfo>> = BTreeMap::new();
         for info in served.iter().filter(|info| info.custom) {
             by_resource.entry((group_version(info).0, &info.plural)).or_default().push(info);
@@ -94,26 +68,6 @@ impl Client {
             }
         }
         Ok(served)
-    }
-
-    /// For masters without `Discover`, which serve a custom resource only in its storage version.
-    async fn load_definitions(&self) -> Result<(), ClientError> {
-        let options = ListOptions { stale: true, ..ListOptions::default() };
-        let definitions = match self.list_as::<CustomResourceDefinition>(&options).await {
-            Err(error) if error.code == Code::PermissionDenied => {
-                (self.options.on_warning)(
-                    "custom resources are left out: until the masters are upgraded, finding them \
-                     needs the permission to list customresourcedefinitions",
-                );
-                return Ok(());
-            }
-            definitions => definitions?,
-        };
-        for mut definition in definitions {
-            definition.spec.versions.retain(|version| version.storage);
-            custom::register(&definition);
-        }
-        Ok(())
     }
 }
 

@@ -8,7 +8,8 @@ use serde_json::Value;
 
 use super::object::kind_ref;
 use crate::transport::attempt::AttemptChannel;
-use crate::transport::call::{RetryPolicy, call};
+use crate::transport::call::RetryPolicy::{Idempotent, Keyed, Safe};
+use crate::transport::call::rpc;
 use crate::{Client, ClientError, Deleted, List, MAX_RESPONSE_BYTES, Object};
 
 /// Which objects to list.
@@ -96,7 +97,7 @@ impl Client {
     /// Reads one object.
     ///
     /// # Errors
-    /// `NotFound`, and what every call can meet.
+    /// `NotFound`.
     pub async fn get(&self, kind: &Kind, ns: &str, name: &str) -> Result<Object, ClientError> {
         self.get_with(kind, ns, name, false).await
     }
@@ -128,11 +129,7 @@ impl Client {
         request: v1::GetRequest,
     ) -> Result<Object, ClientError> {
         let what = format!("get {} {:?}", kind.resource(), request.name);
-        let object =
-            call(&self.pool, &self.options, &what, RetryPolicy::Safe, request, |c, r| async {
-                objects(c).get(r).await
-            });
-        Object::decode(object.await?)
+        Object::decode(self.call(&what, Safe, request, rpc!(objects, get)).await?)
     }
 
     /// Reads one object as a type of `k8s-openapi`.
@@ -144,9 +141,6 @@ impl Client {
     }
 
     /// Reads the objects of a kind that match; one page when `limit` is set.
-    ///
-    /// # Errors
-    /// What every call can meet.
     pub async fn list(&self, kind: &Kind, options: &ListOptions) -> Result<List, ClientError> {
         let request = v1::ListRequest {
             kind: Some(kind_ref(kind)),
@@ -159,11 +153,7 @@ impl Client {
             structured: false,
         };
         let what = format!("list {}", kind.resource());
-        let list =
-            call(&self.pool, &self.options, &what, RetryPolicy::Safe, request, |c, r| async {
-                objects(c).list(r).await
-            });
-        let list = list.await?;
+        let list = self.call(&what, Safe, request, rpc!(objects, list)).await?;
         Ok(List {
             revision: list.revision,
             items: list.items.into_iter().map(Object::decode).collect::<Result<_, _>>()?,
@@ -172,9 +162,6 @@ impl Client {
     }
 
     /// Reads the objects of a kind that match, as a type of `k8s-openapi`.
-    ///
-    /// # Errors
-    /// What every call can meet.
     pub async fn list_as<T: Typed>(&self, options: &ListOptions) -> Result<Vec<T>, ClientError> {
         self.list(T::kind(), options).await?.items.iter().map(Object::typed).collect()
     }
@@ -195,11 +182,7 @@ impl Client {
             content: None,
         };
         let what = format!("create {}", describe(value));
-        let object =
-            call(&self.pool, &self.options, &what, RetryPolicy::Keyed, request, |c, r| async {
-                objects(c).create(r).await
-            });
-        Object::decode(object.await?)
+        Object::decode(self.call(&what, Keyed, request, rpc!(objects, create)).await?)
     }
 
     /// Replaces an object. A `metadata.resourceVersion` in the JSON is the precondition.
@@ -240,13 +223,9 @@ impl Client {
             content: None,
         };
         let what = format!("update {}", describe(value));
-        // With a precondition a repetition would meet its own first success as a conflict; without
-        // one it could undo what somebody else has written since.
-        let object =
-            call(&self.pool, &self.options, &what, RetryPolicy::Keyed, request, |c, r| async {
-                objects(c).update(r).await
-            });
-        Object::decode(object.await?)
+        // Not `Idempotent`: a repetition would conflict with its own first success, or without a
+        // precondition undo what somebody else has written since.
+        Object::decode(self.call(&what, Keyed, request, rpc!(objects, update)).await?)
     }
 
     /// Changes parts of an object.
@@ -281,11 +260,8 @@ impl Client {
         let what = format!("patch {} {name:?}", kind.resource());
         // The same merge twice is the same as once; a JSON patch may append to a list.
         let safe = patch_type == PatchType::Merge && options.revision == 0;
-        let retry_policy = if safe { RetryPolicy::Idempotent } else { RetryPolicy::Keyed };
-        let object = call(&self.pool, &self.options, &what, retry_policy, request, |c, r| async {
-            objects(c).patch(r).await
-        });
-        Object::decode(object.await?)
+        let retry_policy = if safe { Idempotent } else { Keyed };
+        Object::decode(self.call(&what, retry_policy, request, rpc!(objects, patch)).await?)
     }
 
     /// Deletes an object.
@@ -312,11 +288,7 @@ impl Client {
             structured: false,
         };
         let what = format!("delete {} {name:?}", kind.resource());
-        let response =
-            call(&self.pool, &self.options, &what, RetryPolicy::Keyed, request, |c, r| async {
-                objects(c).delete(r).await
-            });
-        let response = response.await?;
+        let response = self.call(&what, Keyed, request, rpc!(objects, delete)).await?;
         let object = Object::decode(response.object.unwrap_or_default())?;
         Ok(Deleted { object, gone: response.gone })
     }

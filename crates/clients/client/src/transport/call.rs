@@ -9,8 +9,6 @@ use quorate_net_util::Backoff;
 use quorate_net_util::never_sent;
 use quorate_pki::Tls;
 use quorate_proto::failover::{IDEMPOTENCY_KEY, RETRY};
-use quorate_proto::v1;
-use quorate_proto::v1::cluster_client::ClusterClient;
 use rand::Rng as _;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
@@ -22,7 +20,7 @@ use super::probe::Verdict;
 use crate::certificates::Certificates;
 use crate::error::{Attempt, Outcome, all_masters_failed, classify};
 use crate::token::Token;
-use crate::{ClientError, ClientOptions};
+use crate::{Client, ClientError, ClientOptions};
 
 /// How long to retry when every master refuses connections. Restarting all of them takes less, and
 /// users should not wait long for a cluster that is down.
@@ -40,10 +38,9 @@ pub(crate) enum RetryPolicy {
     Safe,
     /// It changes something, and twice is the same as once as long as nobody else changes the
     /// same in between: repeated, but when no attempt has an answer the outcome is unknown. It
-    /// carries an idempotency key too, for the masters and methods that honour one.
+    /// carries an idempotency key too, for the methods that honour one.
     Idempotent,
-    /// It carries an idempotency key, so it is repeated if all masters honour those, and otherwise
-    /// treated as [`Self::Unsafe`].
+    /// Its idempotency key makes it take effect once, however often it is repeated.
     Keyed,
     /// Twice is not once: report that the outcome is unknown.
     Unsafe,
@@ -156,7 +153,33 @@ impl<'a> CallState<'a> {
     }
 }
 
-/// Carries `send` out at one master after the other. `send` gets a channel and the request.
+/// The `send` of a call to `$method` of the gRPC client that `$client` makes from a channel.
+macro_rules! rpc {
+    ($client:expr, $method:ident) => {
+        |channel, request| async { $client(channel).$method(request).await }
+    };
+}
+pub(crate) use rpc;
+
+impl Client {
+    /// [`call`] with this client's masters and options.
+    pub(crate) fn call<Q, R, F, Fut>(
+        &self,
+        what: &str,
+        retry_policy: RetryPolicy,
+        request: Q,
+        send: F,
+    ) -> impl Future<Output = Result<R, ClientError>>
+    where
+        Q: Clone,
+        F: Fn(AttemptChannel, Request<Q>) -> Fut,
+        Fut: Future<Output = Result<Response<R>, Status>>,
+    {
+        call(&self.pool, &self.options, what, retry_policy, request, send)
+    }
+}
+
+/// Runs `send` against one master after another. `send` gets a channel and the request.
 pub(crate) async fn call<Q, R, F, Fut>(
     pool: &Pool,
     options: &ClientOptions,
@@ -182,20 +205,6 @@ where
             if timeout_at(deadline, pool.is_still_unreachable(index)).await == Ok(true) {
                 tries.note(index, false, HOST_UNREACHABLE.into());
                 continue;
-            }
-            if retry_policy == RetryPolicy::Keyed && tries.in_doubt.is_some() {
-                let limit = deadline.min(Instant::now() + options.attempt_timeout);
-                match timeout_at(limit, Box::pin(honours_keys(pool, index))).await {
-                    Ok(Ok(true)) => {}
-                    Ok(Ok(false)) => return Err(tries.into_error()),
-                    Ok(Err(outcome)) => {
-                        let reached =
-                            !matches!(outcome, Outcome::NotSent(_) | Outcome::Rejected(_));
-                        tries.note(index, reached, "failed to get its status".into());
-                        continue;
-                    }
-                    Err(_) => continue,
-                }
             }
             let now = Instant::now();
             if now >= deadline {
@@ -264,21 +273,6 @@ fn classify_response(
 /// Never `None`: hexadecimal digits are valid metadata.
 pub(crate) fn new_key() -> Option<AsciiMetadataValue> {
     format!("{:032x}", rand::random::<u128>()).parse().ok()
-}
-
-/// Asks a master whether it, and the one that got the earlier attempt, honour idempotency keys.
-/// Earlier releases ignore them.
-async fn honours_keys(pool: &Pool, index: usize) -> Result<bool, Outcome> {
-    let mut cluster = ClusterClient::new(pool.get(index).channel());
-    let asked = Box::pin(cluster.status(v1::StatusRequest {}));
-    match pool.wait_or_probe(index, PROBE_AFTER, Verdict::Stalled, asked).await {
-        Some(Ok(status)) => Ok(status.into_inner().idempotency_keys),
-        Some(Err(status)) => match classify(status) {
-            Outcome::Final(_) => Ok(false),
-            outcome => Err(outcome),
-        },
-        None => Err(Outcome::NotSent(HOST_UNREACHABLE.into())),
-    }
 }
 
 /// The failure of the whole call, or `None`: go on with the next master.

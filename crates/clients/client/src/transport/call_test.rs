@@ -30,7 +30,7 @@ async fn broken(retry_policy: RetryPolicy) -> ClientError {
 
 #[tokio::test]
 async fn a_write_without_any_answer_is_in_doubt() {
-    for retry_policy in [RetryPolicy::Idempotent, RetryPolicy::Unsafe] {
+    for retry_policy in [RetryPolicy::Idempotent, RetryPolicy::Keyed, RetryPolicy::Unsafe] {
         let error = broken(retry_policy).await;
         assert!(error.outcome_unknown(), "{retry_policy:?}: {error:?}");
     }
@@ -99,10 +99,12 @@ const NEVER: Duration = Duration::from_secs(3600);
 const LATE: Duration = Duration::from_millis(1500);
 
 #[tokio::test]
-async fn a_read_leaves_a_master_whose_machine_is_gone() {
-    let (_ports, pool) = machines([true, false]);
-    assert_eq!(answered(&pool, RetryPolicy::Safe, NEVER).await.expect("the other one"), 1);
-    assert_eq!(pool.preferred(), 1);
+async fn a_read_or_a_keyed_write_leaves_a_master_whose_machine_is_gone() {
+    for retry_policy in [RetryPolicy::Safe, RetryPolicy::Keyed] {
+        let (_ports, pool) = machines([true, false]);
+        assert_eq!(answered(&pool, retry_policy, NEVER).await.expect("the other one"), 1);
+        assert_eq!(pool.preferred(), 1);
+    }
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use tonic::codegen::Service as _;
 use tonic::{Request, Response, Status};
 
 use super::attempt::AttemptChannel;
-use super::call::{RetryPolicy, call};
+use super::call::RetryPolicy;
 use crate::{Client, ClientError};
 
 impl Client {
@@ -33,6 +33,6 @@ impl Client {
             poll_fn(|context| channel.poll_ready(context)).await.map_err(failed)?;
             channel.call(request).await.map(Response::new).map_err(failed)
         };
-        call(&self.pool, &self.options, &what, retry_policy, request, send).await
+        self.call(&what, retry_policy, request, send).await
     }
 }

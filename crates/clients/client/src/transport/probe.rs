@@ -114,10 +114,8 @@ async fn is_host_down(masters: &[Target], index: usize) -> bool {
 async fn lost_by_leader(masters: &[Target], index: usize, first_delay: Duration, wanted: Verdict) {
     sleep(HEAD_START).await;
     let url = &masters[index].url;
-    let is_confirmed = |response: v1::MembersResponse| {
-        let may_repeat = wanted == Verdict::Stalled && response.idempotency_keys;
-        is_lost(&response.members, url, if may_repeat { STALLED_AFTER_MS } else { LOST_AFTER_MS })
-    };
+    let after_ms = if wanted == Verdict::Stalled { STALLED_AFTER_MS } else { LOST_AFTER_MS };
+    let is_confirmed = |response: v1::MembersResponse| is_lost(&response.members, url, after_ms);
     let others = masters.iter().enumerate().filter(|(other, _)| *other != index);
     let polls = others.map(|(_, other)| {
         Box::pin(async move {

@@ -25,8 +25,7 @@ use super::upstream::Upstream;
 
 const MAX_STATUS_BYTES: usize = 64 << 10;
 
-/// `None`: the request is malformed, or the master or the agent is too old. Nothing has run, and the
-/// request is to be forwarded as it is.
+/// `None`: the request is malformed. Nothing has run, and it is to be forwarded as it is.
 pub(super) async fn serve(
     upstream: &Arc<Upstream>,
     request: &Parts,

@@ -15,8 +15,8 @@ async fn listen() -> (TcpListener, String) {
     (listener, address)
 }
 
-/// A proxy with a node's certificate, before a master of an older release. That master sends `replies`
-/// in turn, and reports the certificate's user and the head of each request.
+/// A proxy with a node's certificate, before a fake master. That master sends `replies` in turn,
+/// and reports the certificate's user and the head of each request.
 async fn start(
     ca: &CertificateAuthority,
     dir: &Path,
@@ -107,14 +107,22 @@ async fn callers_get_only_their_own_credential() {
 }
 
 #[tokio::test]
-async fn an_older_master_gets_reads_again_but_writes_once() {
+async fn reads_and_keyed_writes_are_repeated_but_other_requests_are_not() {
     let (ca, dir) = (CertificateAuthority::new().unwrap(), tempfile::tempdir().unwrap());
-    let (address, seen) = start(&ca, dir.path(), &[TRUNCATED, WHOLE]).await;
+    let (address, mut seen) =
+        start(&ca, dir.path(), &[TRUNCATED, WHOLE, TRUNCATED, WHOLE, ""]).await;
     let tls = caller(dir.path(), None);
-    assert_eq!(call(&address, &tls, "GET").await.unwrap(), (StatusCode::OK, "whole".into()));
-    let (status, body) = call(&address, &tls, "POST").await.unwrap();
+    for method in ["GET", "POST"] {
+        assert_eq!(call(&address, &tls, method).await.unwrap(), (StatusCode::OK, "whole".into()));
+        let heads = [seen.recv().await.unwrap().1, seen.recv().await.unwrap().1];
+        let [first, second] =
+            heads.each_ref().map(|head| head.lines().find(|it| it.starts_with("idempotency-key")));
+        assert!(first == second && first.is_some() == (method == "POST"), "{heads:?}");
+    }
+    // No key covers the deletion of a collection.
+    let (status, body) = call(&address, &tls, "DELETE").await.unwrap();
     assert!(status == StatusCode::GATEWAY_TIMEOUT && body.contains("may or may not"), "{body}");
-    assert_eq!(seen.len(), 3);
+    assert_eq!(seen.len(), 1);
 }
 
 #[tokio::test]

@@ -38,7 +38,7 @@ pub(super) enum Policy {
     Once,
     /// Also if its response breaks off.
     Read,
-    /// Like a read, between masters that honour its idempotency key.
+    /// Like a read, with an idempotency key.
     Write,
     /// It opens a stream: until the response has begun.
     Open,
@@ -91,13 +91,13 @@ impl Exchange {
         let masters = Arc::clone(&self.upstream.masters);
         let (mut tried, mut first_failure, mut in_doubt) = (Vec::new(), None, false);
         let mut problem = "none that is reachable can resume it".to_owned();
-        let resumes = self.policy == Policy::Resume;
+        let (resumes, repeatable) = (self.policy == Policy::Resume, self.policy != Policy::Once);
         // A refusal that is passed on unless another master does better.
         let mut refusal = None;
         let mut interrupted = false;
         loop {
             let next = masters.pick(&tried, in_doubt || resumes);
-            let is_new = next.as_ref().is_some_and(|(address, _)| !tried.contains(address));
+            let is_new = next.as_ref().is_some_and(|address| !tried.contains(address));
             let limit = match (resumes, interrupted || in_doubt) {
                 (true, _) => RESUME_TIMEOUT,
                 (_, true) => INTERRUPTED_TIMEOUT,
@@ -113,12 +113,7 @@ impl Exchange {
                 _ if !is_new => sleep(BACKOFF).await,
                 _ => {}
             }
-            if let Some((address, state)) = next {
-                let repeatable = match self.policy {
-                    Policy::Once => false,
-                    Policy::Write => state.supports_failover,
-                    _ => true,
-                };
+            if let Some(address) = next {
                 let (mut sent, is_write) = (false, self.policy == Policy::Write);
                 match Box::pin(self.attempt(&address, repeatable, &mut sent)).await {
                     Ok(response) if repeatable && is_transient(&response, in_doubt || resumes) => {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use axum::body::Body;
 use parking_lot::Mutex;
-use quorate_client::{Health, MasterState, Monitor};
+use quorate_client::{Health, Monitor};
 use quorate_net_util::Severable;
 use quorate_net_util::http1::{self, SendRequest};
 use tokio::sync::Semaphore;
@@ -41,19 +41,15 @@ impl Masters {
         }
     }
 
-    /// Of the healthiest masters, the one that a request has `tried` least often.
-    pub fn pick(&self, tried: &[String], needs_support: bool) -> Option<(String, MasterState)> {
+    /// Of the healthiest masters, the one that a request has `tried` least often. `avoid_failed` is for a
+    /// retry that has a deadline: an attempt at a frozen master would outlast it.
+    pub fn pick(&self, tried: &[String], avoid_failed: bool) -> Option<String> {
         let mut masters: Vec<_> = self.monitor.masters().into_iter().enumerate().collect();
         let first = self.preferred.load(Relaxed) % masters.len().max(1);
         masters.rotate_left(first);
-        masters.retain(|(_, (_, state))| state.supports_failover || !needs_support);
-        let (index, best) = masters.into_iter().min_by_key(|(_, (address, state))| {
-            (
-                state.health,
-                tried.iter().filter(|it| *it == address).count(),
-                !state.supports_failover,
-                state.is_outranked,
-            )
+        masters.retain(|(_, (_, state))| !avoid_failed || state.health != Health::Failed);
+        let (index, (best, _)) = masters.into_iter().min_by_key(|(_, (address, state))| {
+            (state.health, tried.iter().filter(|it| *it == address).count(), state.is_outranked)
         })?;
         if tried.is_empty() {
             self.preferred.store(index, Relaxed);

@@ -39,7 +39,7 @@ pub(super) async fn serve(upstream: Arc<Upstream>, request: Parts) -> Result<Res
     let mut exchange = Exchange::new(upstream, request, Policy::Open);
     exchange.headers().insert(WATCH_POSITION, HeaderValue::from_static(""));
     let (master, mut response) = exchange.send().await?;
-    // Errors, extension servers and older masters have no position.
+    // Errors and the responses of extension servers have no position.
     let Some(position) = response.headers_mut().remove(WATCH_POSITION) else { return Ok(response) };
     exchange.headers().insert(WATCH_POSITION, position);
     exchange.policy = Policy::Resume;
