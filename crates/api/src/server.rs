@@ -7,7 +7,6 @@ use axum::body::Body;
 use axum::http::Request;
 use futures::TryFutureExt as _;
 use futures::future::Either;
-use k8s_openapi::api::core::v1::ConfigMap;
 use quorate_admin::Admin;
 use quorate_dashboard::Dashboard;
 use quorate_dispatcher::{ImagesService, NodesService, Shared};
@@ -18,7 +17,6 @@ use quorate_metrics::Collect;
 use quorate_monitor::Monitor;
 use quorate_monitor::notify::Sender;
 use quorate_objects::own::cluster_config::{self, ClusterConfig};
-use quorate_objects::{acme, kinds};
 use quorate_pki::Gate;
 use quorate_proto::FILE_DESCRIPTOR_SET;
 use quorate_proto::v1::backups_server::BackupsServer;
@@ -450,16 +448,8 @@ impl Server {
 
 fn acme_thumbprint(registry: Registry) -> connections::Thumbprint {
     Arc::new(move || {
-        let cache = registry.cache();
-        let thumbprint = match cache.get(&cluster_config::KIND, "", cluster_config::NAME) {
-            Some(config) => {
-                config.typed::<ClusterConfig>().ok()?.status.acme.account.clone()?.thumbprint
-            }
-            None => {
-                let map = cache.get(&kinds::CONFIG_MAP, acme::NAMESPACE, acme::SETTINGS)?;
-                acme::Account::of(&*map.typed::<ConfigMap>().ok()?).thumbprint
-            }
-        };
+        let config = registry.cache().get(&cluster_config::KIND, "", cluster_config::NAME)?;
+        let thumbprint = config.typed::<ClusterConfig>().ok()?.status.acme.account().thumbprint;
         Some(thumbprint).filter(|thumbprint| !thumbprint.is_empty())
     })
 }

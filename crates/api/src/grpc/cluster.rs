@@ -207,11 +207,8 @@ impl Cluster for ClusterService {
         &self,
         _: Request<v1::MembersRequest>,
     ) -> Result<Response<v1::MembersResponse>, Status> {
-        let status = self.known_members()?;
-        let (members, survey) = (members(&status), self.admin.survey.as_ref());
-        let idempotency_keys =
-            survey.is_some_and(|survey| survey.all_honour_keys(&status.name, &members));
-        Ok(Response::new(v1::MembersResponse { members, idempotency_keys }))
+        let members = members(&self.known_members()?);
+        Ok(Response::new(v1::MembersResponse { members, idempotency_keys: true }))
     }
 
     async fn transfer_leader(
@@ -322,6 +319,7 @@ impl ClusterService {
             options: self.master_options.clone(),
             ignored_options: self.registry.ignored_options(),
             supports_failover: true,
+            idempotency_keys: true,
             declared_standby: Some(s.declared_standby),
             damage: s.damage.clone().unwrap_or_default(),
             ..v1::StatusResponse::default()

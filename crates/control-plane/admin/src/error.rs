@@ -1,7 +1,7 @@
 //! The crate's error type.
 
 use quorate_registry::RegistryError;
-use quorate_store::{Feature, Store, StoreError};
+use quorate_store::StoreError;
 
 /// Why an operation failed. Each message is for the operator and names the remedy.
 #[derive(Debug, thiserror::Error)]
@@ -37,15 +37,3 @@ pub enum AdminError {
 
 /// A result with [`AdminError`].
 pub type Result<T, E = AdminError> = std::result::Result<T, E>;
-
-/// Refuses `action` unless the cluster version has `feature`.
-pub(crate) fn require_feature(store: &dyn Store, feature: Feature, action: &str) -> Result<()> {
-    let version = store.status().cluster_version;
-    if feature.is_enabled(version) {
-        return Ok(());
-    }
-    Err(AdminError::Precondition(format!(
-        "cannot {action} at cluster version {version}: upgrade all masters, then run `quorate \
-         upgrade finalize`"
-    )))
-}

@@ -16,7 +16,6 @@ use quorate_health::control_plane::own;
 use quorate_metrics::Scrape;
 use quorate_proto::v1::StatusResponse;
 
-pub(crate) use error::require_feature;
 pub use error::{AdminError, Result};
 pub use store_report::report_store;
 

@@ -1,18 +1,15 @@
 //! Peer survey: every master asks the others for their time once a second.
 //!
 //! The time of the majority becomes this process's reference, so a master whose own clock is wrong
-//! still signs, expires and schedules by the right time. The answers also show whether all masters run a
-//! release that honours idempotency keys, because both came with 0.3.
+//! still signs, expires and schedules by the right time.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use parking_lot::Mutex;
 use quorate_clock::TOLERANCE;
 use quorate_health::Subject;
 use quorate_health::control_plane::{codes, own};
-use quorate_proto::v1::{Member, StatusResponse};
+use quorate_proto::v1::StatusResponse;
 use quorate_registry::{PeerTopic, Registry};
 use quorate_store::{MemberId, SharedStore};
 use serde_json::Value;
@@ -28,8 +25,6 @@ const MAX_ROUND: Duration = Duration::from_secs(4);
 pub struct Survey {
     store: SharedStore,
     registry: Registry,
-    /// Whether each other member served the topic when it last answered.
-    supported: Mutex<BTreeMap<MemberId, bool>>,
 }
 
 impl PeerTopic for Survey {
@@ -42,7 +37,7 @@ impl Survey {
     /// Creates it, and answers the other masters from now on.
     #[must_use]
     pub fn new(store: SharedStore, registry: Registry) -> Arc<Self> {
-        let survey = Arc::new(Self { store, registry, supported: Mutex::default() });
+        let survey = Arc::new(Self { store, registry });
         let handler: Arc<dyn PeerTopic> = survey.clone();
         survey.registry.serve_peer_topic(TOPIC, Arc::downgrade(&handler));
         survey
@@ -76,12 +71,6 @@ impl Survey {
         let replies = self.registry.ask_peers(TOPIC, Value::Null, TIMEOUT).await;
         let (own, at) = (millis(quorate_clock::machine_time()), Instant::now());
         let status = self.store.status();
-        let is_member = |id: &MemberId| status.members.iter().any(|one| one.member.id == *id);
-        let mut supported = self.supported.lock();
-        supported.extend(replies.iter().map(|(id, reply)| (*id, reply.is_some())));
-        supported.retain(|id, _| is_member(id));
-        drop(supported);
-
         let voters = status.members.iter().filter(|one| !one.member.learner);
         let voters: Vec<MemberId> = voters.map(|one| one.member.id).collect();
         if voters == [status.id] {
@@ -99,19 +88,8 @@ impl Survey {
         }
     }
 
-    /// Whether all `members` honour idempotency keys. `own` is this master's name.
-    #[must_use]
-    pub fn all_honour_keys(&self, own: &str, members: &[Member]) -> bool {
-        let supported = self.supported.lock();
-        // A standby, which may be dead for long, implies cluster version 4.
-        members.iter().all(|member| {
-            member.name == own || member.standby || supported.get(&member.id) == Some(&true)
-        })
-    }
-
-    /// Adds the verdicts to this master's status.
+    /// Adds a wrong clock to this master's status.
     pub fn report(&self, status: &mut StatusResponse) {
-        status.idempotency_keys = self.all_honour_keys(&status.name, &status.members);
         if let Some(seconds) = clock_error_seconds() {
             let direction = if seconds > 0 { "ahead of" } else { "behind" };
             status.alarms.push("CLOCK_SKEW".to_owned());

@@ -57,8 +57,7 @@ impl BackupArgs {
         })
     }
 
-    /// The flags that should be equal on all masters. Defaults are left out, because an older master
-    /// lacks these flags.
+    /// The flags that should be equal on all masters. Defaults are left out.
     pub fn common_options(&self) -> Vec<String> {
         let mut options = Vec::new();
         if self.backup_interval != DEFAULT_INTERVAL {

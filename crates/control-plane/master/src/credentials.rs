@@ -44,7 +44,7 @@ impl CredentialArgs {
         }
     }
 
-    /// The flag that joining masters inherit. It is left out unless given: older releases lack it.
+    /// The flag that joining masters inherit, if it is given.
     pub fn common_option(&self) -> Option<String> {
         let lifetime = self.certificate_lifetime?;
         Some(format!("--certificate-lifetime={}s", lifetime.as_secs()))

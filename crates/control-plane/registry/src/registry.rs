@@ -92,18 +92,6 @@ impl Registry {
         &self.inner.cache
     }
 
-    /// Whether the cluster version allows objects of [`quorate_objects::own`] kinds.
-    #[must_use]
-    pub fn has_own_kinds(&self) -> bool {
-        quorate_store::Feature::OwnKinds.is_enabled(self.inner.store.status().cluster_version)
-    }
-
-    /// Whether the cluster version allows Kubernetes' `managed-by` values on EndpointSlices.
-    #[must_use]
-    pub fn has_standard_slices(&self) -> bool {
-        quorate_store::Feature::StandardSlices.is_enabled(self.inner.store.status().cluster_version)
-    }
-
     /// The node heartbeat tracker.
     #[must_use]
     pub fn heartbeats(&self) -> Arc<Heartbeats> {

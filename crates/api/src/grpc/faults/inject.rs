@@ -34,9 +34,6 @@ impl FaultsService {
         let wanted = permission(kind.scope(), &fault.namespace, &fault.target);
         require(&self.shared.auth, Some(user), &wanted)?;
         self.sync().await?;
-        if !fault.zone.is_empty() && !self.shared.registry.has_own_kinds() {
-            return Err(refused("zone: needs cluster version 4; run `quorate upgrade finalize`"));
-        }
         let joins_zone = self.records().all().iter().any(|it| it.admits(&fault, &user.name));
         let mut task = v1::FaultTask::default();
         let node = match kind.scope() {

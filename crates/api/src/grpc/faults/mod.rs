@@ -2,7 +2,6 @@
 //! them out, and heal one as soon as its record is gone or cannot be read.
 
 mod inject;
-mod legacy;
 mod record;
 mod safety;
 mod validate;
@@ -61,12 +60,7 @@ impl FaultsService {
     }
 
     async fn sync(&self) -> Result<(), Status> {
-        self.shared
-            .registry
-            .sync_cache(Consistency::Linearizable)
-            .await
-            .map_err(registry_status)?;
-        Box::pin(self.records().migrate()).await
+        self.shared.registry.sync_cache(Consistency::Linearizable).await.map_err(registry_status)
     }
 
     fn allows(&self, user: &User, wanted: &Attributes) -> bool {

@@ -3,18 +3,19 @@
 
 use std::sync::{Arc, LazyLock};
 
-use k8s_openapi::api::coordination::v1::Lease;
+use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use quorate_objects::own::fault::{self, Fault};
 use quorate_objects::{kinds, time};
 use quorate_proto::v1;
-use quorate_registry::{Consistency, DeleteOptions, Object, Registry, RegistryError, WriteOptions};
+use quorate_registry::{DeleteOptions, Object, Registry, RegistryError, WriteOptions};
 use quorate_serve::error::registry_status;
 use tonic::Status;
 
-use super::legacy::{self, EXPIRES, NAMESPACE, PREFIX, annotations, expiry, lease};
-
+const NAMESPACE: &str = "kube-system";
 /// Prefix of the Leases that a Stop rewrites.
 const STOP: &str = "quorate-fault-stop";
+/// On such a Lease: the time of the Stop, in Unix milliseconds.
+const STOPPED_AT: &str = "quorate.dev/fault-expires";
 /// Time for a machine to start a fault, heal it and report that.
 const REPORT_GRACE_MS: i64 = 15_000;
 /// How long a failure or a Stop stays on record.
@@ -30,7 +31,6 @@ pub fn name_for(pod_uid: Option<&str>) -> String {
 }
 
 pub struct Record {
-    /// A Fault or a Lease.
     object: Arc<Object>,
     /// Identifies the fault on its machine.
     pub token: String,
@@ -98,14 +98,10 @@ fn from_object(object: &Fault) -> (v1::ActiveFault, i64) {
 impl Record {
     /// A damaged record yields a failure, so that its machine heals the fault.
     fn of(object: Arc<Object>) -> Self {
-        let (read, token) = if *object.kind == kinds::LEASE {
-            (legacy::read(&object), None)
-        } else {
-            let typed = object.typed::<Fault>().ok();
-            (typed.as_deref().map(from_object), typed.and_then(|it| it.status.token.clone()))
-        };
-        let (mut state, expires_ms) = read.unwrap_or_else(|| {
-            let failure = format!("the {} {} is damaged", object.kind.kind, object.name());
+        let typed = object.typed::<Fault>().ok();
+        let token = typed.as_ref().and_then(|it| it.status.token.clone());
+        let (mut state, expires_ms) = typed.as_deref().map(from_object).unwrap_or_else(|| {
+            let failure = format!("the Fault {} is damaged", object.name());
             (v1::ActiveFault { failure, ..v1::ActiveFault::default() }, 0)
         });
         if state.failure.is_empty() && expires_ms < now_ms() {
@@ -116,7 +112,7 @@ impl Record {
     }
 
     pub fn name(&self) -> &str {
-        self.object.name().trim_start_matches(PREFIX)
+        self.object.name()
     }
 
     pub fn fault(&self) -> &v1::Fault {
@@ -169,47 +165,13 @@ fn unless_gone<T>(result: Result<T, RegistryError>) -> Result<Option<T>, Status>
 pub struct Records<'a>(pub &'a Registry);
 
 impl Records<'_> {
-    fn leases(&self, prefix: &str) -> Vec<Arc<Object>> {
-        let mut leases = self.0.cache().list(&kinds::LEASE, Some(NAMESPACE));
-        leases.retain(|lease| lease.name().starts_with(prefix));
-        leases
-    }
-
     pub fn all(&self) -> Vec<Record> {
-        // Leases first, so that a concurrent migration hides no fault.
-        let leases = self.leases(PREFIX);
-        self.0.cache().list(&fault::KIND, None).into_iter().chain(leases).map(Record::of).collect()
-    }
-
-    /// Turns the Leases of active faults into Faults, once the cluster version allows it.
-    pub async fn migrate(&self) -> Result<(), Status> {
-        for lease in self.leases(PREFIX) {
-            let record = Record::of(lease);
-            if record.is_over() || !self.0.has_own_kinds() {
-                continue;
-            }
-            let mut fault = to_object(record.name(), &record.state, record.expires_ms);
-            fault.status.token = Some(record.token.clone());
-            match Box::pin(self.0.create_typed(&fault, &WriteOptions::default())).await {
-                Ok(_) | Err(RegistryError::AlreadyExists { .. }) => {
-                    self.remove(&record).await?;
-                    self.0.sync_cache(Consistency::Linearizable).await.map_err(registry_status)?;
-                }
-                Err(error) => tracing::warn!(%error, "failed to migrate a fault"),
-            }
-        }
-        Ok(())
+        self.0.cache().list(&fault::KIND, None).into_iter().map(Record::of).collect()
     }
 
     pub async fn create(&self, name: &str, state: &v1::ActiveFault) -> Result<Record, Status> {
-        let (expires_ms, options) = (state.ends_ms + REPORT_GRACE_MS, WriteOptions::default());
-        let created = if self.0.has_own_kinds() {
-            Box::pin(self.0.create_typed(&to_object(name, state, expires_ms), &options)).await
-        } else {
-            let lease =
-                lease(&format!("{PREFIX}{name}"), &state.user, annotations(state, expires_ms));
-            Box::pin(self.0.create_typed(&lease, &options)).await
-        };
+        let fault = to_object(name, state, state.ends_ms + REPORT_GRACE_MS);
+        let created = Box::pin(self.0.create_typed(&fault, &WriteOptions::default())).await;
         created.map(Record::of).map_err(registry_status)
     }
 
@@ -227,7 +189,12 @@ impl Records<'_> {
     /// Deletes what nobody has come back for.
     pub async fn remove_old(&self) -> Result<(), Status> {
         let mut all: Vec<_> = self.all().into_iter().map(|it| (it.expires_ms, it.object)).collect();
-        all.extend(self.leases(STOP).into_iter().map(|lease| (expiry(&lease), lease)));
+        for lease in self.0.cache().list(&kinds::LEASE, Some(NAMESPACE)) {
+            if lease.name().starts_with(STOP) {
+                let at = lease.meta.annotations.as_ref().and_then(|all| all.get(STOPPED_AT));
+                all.push((at.and_then(|text| text.parse().ok()).unwrap_or_default(), lease));
+            }
+        }
         for (expires_ms, object) in all {
             if expires_ms.saturating_add(RETENTION_MS) < now_ms() {
                 self.delete(&object).await?;
@@ -245,20 +212,13 @@ impl Records<'_> {
     ) -> Result<bool, Status> {
         let (old, until) = (&record.object, until.min(record.expires_ms));
         let (namespace, name, options) = (old.namespace(), old.name(), WriteOptions::default());
-        let saved = if *old.kind == kinds::LEASE {
-            let change = |lease: &mut Lease| {
-                lease.metadata.annotations = Some(annotations(state, until));
-                lease.metadata.uid == old.meta.uid
-            };
-            Box::pin(self.0.modify(old.kind, namespace, name, &options, change)).await
-        } else {
-            let change = |fault: &mut Fault| {
-                (fault.status.stopping, fault.status.expires_ms) = (state.stopping, until);
-                fault.status.failure.clone_from(&state.failure);
-                fault.metadata.uid == old.meta.uid
-            };
-            Box::pin(self.0.modify_status(old.kind, namespace, name, &options, change)).await
+        let change = |fault: &mut Fault| {
+            (fault.status.stopping, fault.status.expires_ms) = (state.stopping, until);
+            fault.status.failure.clone_from(&state.failure);
+            fault.metadata.uid == old.meta.uid
         };
+        let saved =
+            Box::pin(self.0.modify_status(old.kind, namespace, name, &options, change)).await;
         Ok(unless_gone(saved)?.is_some())
     }
 
@@ -281,7 +241,10 @@ impl Records<'_> {
         if let Some(old) = self.0.cache().get(&kinds::LEASE, NAMESPACE, &name) {
             self.delete(&old).await?;
         }
-        let lease = lease(&name, user, [(EXPIRES.to_owned(), now_ms().to_string())].into());
+        let spec = LeaseSpec { holder_identity: Some(user.to_owned()), ..LeaseSpec::default() };
+        let mut lease = Lease { spec: Some(spec), ..Lease::default() };
+        (lease.metadata.namespace, lease.metadata.name) = (Some(NAMESPACE.to_owned()), Some(name));
+        lease.metadata.annotations = Some([(STOPPED_AT.to_owned(), now_ms().to_string())].into());
         match Box::pin(self.0.create_typed(&lease, &WriteOptions::default())).await {
             // A concurrent Stop has the same effect.
             Ok(_) | Err(RegistryError::AlreadyExists { .. }) => Ok(()),

@@ -1,28 +1,28 @@
 use std::time::Duration;
 
-use quorate_store::{CommandKind, MemoryStore, Store as _, UpgradeRequest};
+use quorate_store::{Consistency, MemoryStore};
 
 use super::*;
 
-#[tokio::test]
-async fn an_active_fault_survives_finalizing() {
-    let store = MemoryStore::at_version(3);
-    let registry = Registry::start(store.clone(), Default::default(), Default::default());
+async fn registry() -> Registry {
+    let registry = Registry::start(MemoryStore::new(), Default::default(), Default::default());
     registry.wait_synced(Duration::from_secs(20)).await.unwrap();
     registry.ensure_system_objects(None).await.unwrap();
+    registry
+}
+
+#[tokio::test]
+async fn a_pod_has_one_fault_until_that_is_deleted() {
+    let registry = registry().await;
     let records = Records(&registry);
     let all = async || {
         registry.sync_cache(Consistency::Linearizable).await.unwrap();
-        records.migrate().await.unwrap();
         records.all()
     };
     let fault = v1::Fault { namespace: "default".into(), uid: "u".into(), ..Default::default() };
     let ends_ms = now_ms() + 600_000;
     let state = v1::ActiveFault { fault: Some(fault), ends_ms, ..Default::default() };
     let token = records.create("u", &state).await.unwrap().token;
-    assert_eq!(all().await[0].object.name(), "quorate-fault.u");
-
-    store.propose(CommandKind::Upgrade(UpgradeRequest { version: 4 }).into()).await.unwrap();
     let mut found = all().await;
     assert_eq!((found.len(), &found[0].token, &found[0].state), (1, &token, &state));
     assert!(records.create("u", &state).await.is_err());
@@ -34,10 +34,7 @@ async fn an_active_fault_survives_finalizing() {
 
 #[tokio::test]
 async fn a_zone_admits_only_its_own_nodes() {
-    let store = MemoryStore::at_version(4);
-    let registry = Registry::start(store, Default::default(), Default::default());
-    registry.wait_synced(Duration::from_secs(20)).await.unwrap();
-    registry.ensure_system_objects(None).await.unwrap();
+    let registry = registry().await;
     let cut = |node: &str, zone: &str, drill: &str| v1::Fault {
         target: node.into(),
         zone: zone.into(),

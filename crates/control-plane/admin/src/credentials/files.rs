@@ -151,8 +151,7 @@ fn reissue(
     if !for_rotation && !due && profile.hosts.len() == hosts {
         return None;
     }
-    // Only a rotation shortens a long-lived certificate: until then the cluster may be rolled back
-    // to a release that renews nothing.
+    // Only a rotation shortens a long-lived certificate, so an upgrade changes no expiry.
     let lifetime = if EXPORTED.contains(&name.as_str()) { USER_LIFETIME } else { options.lifetime };
     let is_external = info.id.created_ms() == 0 && !for_rotation;
     let lifetime = if is_external { lifetime.max(info.lifetime()) } else { lifetime };

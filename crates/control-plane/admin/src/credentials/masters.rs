@@ -32,7 +32,7 @@ impl Credentials {
         }
         Ok(MasterSetup {
             authority_key: files::authority(dir, None, true)?.key(),
-            lifetime: self.lifetime(),
+            lifetime: self.options.lifetime,
             service: self.options.service,
         })
     }
@@ -44,7 +44,7 @@ impl Credentials {
     /// When the leader cannot write.
     pub async fn revoke_removed_masters(&self) -> Result<()> {
         let status = self.store.status();
-        if !self.is_enabled() || !status.knows_itself() || self.own_trust().is_none() {
+        if !status.knows_itself() || self.own_trust().is_none() {
             return Ok(());
         }
         if status.leadership.ready.is_some() {

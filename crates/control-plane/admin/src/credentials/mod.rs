@@ -28,7 +28,7 @@ use parking_lot::Mutex;
 use quorate_pki::{CertificateAuthority, Gate, LiveTls, NODE_LIFETIME, Profile};
 use quorate_proto::v1;
 use quorate_registry::{DeleteOptions, Object, Registry};
-use quorate_store::{Feature, Revision, SharedStore};
+use quorate_store::{Revision, SharedStore};
 use tokio::sync::watch;
 
 pub use self::files::renew_local;
@@ -64,8 +64,8 @@ pub struct CredentialOptions {
 pub struct MasterSetup {
     /// The CA's private key, in PEM.
     pub authority_key: String,
-    /// Lifetime of its certificate; `None`: long-lived, because the cluster cannot renew yet.
-    pub lifetime: Option<Duration>,
+    /// Lifetime of its certificate.
+    pub lifetime: Duration,
     /// Address of the Service `kubernetes`.
     pub service: Option<IpAddr>,
 }
@@ -143,16 +143,6 @@ impl Credentials {
     #[must_use]
     pub fn bundle(&self) -> String {
         self.gate.tls().current().ca.clone()
-    }
-
-    /// Whether the cluster version allows short-lived certificates and revocation.
-    fn is_enabled(&self) -> bool {
-        Feature::Credentials.is_enabled(self.store.status().cluster_version)
-    }
-
-    /// The lifetime of a certificate whose holder renews it.
-    fn lifetime(&self) -> Option<Duration> {
-        self.is_enabled().then_some(self.options.lifetime)
     }
 
     /// Deletes an object, unless it is gone already.

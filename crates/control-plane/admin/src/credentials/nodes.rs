@@ -8,11 +8,10 @@ use quorate_pki::{
 };
 use quorate_proto::v1;
 use quorate_registry::Issuance;
-use quorate_store::Feature;
 
 use super::records::{Change, MAX_ATTEMPTS, Records, UNCLAIMED, UNFENCED, contended, issuance};
 use super::{Credentials, failed};
-use crate::{AdminError, Result, require_feature};
+use crate::{AdminError, Result};
 
 /// The node that a certificate is for, unless it is an administrator's too.
 pub(super) fn node_name(info: &CertificateInfo) -> Option<&str> {
@@ -32,22 +31,15 @@ pub(super) fn sign(
 
 impl Credentials {
     /// Issues a node's certificate, and revokes all earlier ones of that name. It is long-lived
-    /// unless the agent `renews` and the cluster version allows it.
+    /// unless the agent `renews`.
     ///
     /// # Errors
     /// `Invalid` for a bad request; `Unavailable` without the CA's key or a quorum.
     pub async fn issue_node(&self, name: &str, request: &str, renews: bool) -> Result<String> {
         self.require_adopted()?;
         let authority = self.signing_authority().await?;
-        let profile = Profile::node(name).valid_for(self.lifetime().filter(|_| renews));
+        let profile = Profile::node(name).valid_for(renews.then_some(self.options.lifetime));
         let claim = Change::default().delete(format!("{UNCLAIMED}{name}"));
-        if !self.is_enabled() {
-            let certificate = sign(&authority, &profile, request)?;
-            if self.is_unclaimed(name).await? {
-                self.commit(claim, UNFENCED).await?;
-            }
-            return Ok(certificate);
-        }
         let key = Issuance::key(&profile.common_name);
         for _ in 0..MAX_ATTEMPTS {
             let (before, revision) = issuance(self.read(&key).await?.as_ref());
@@ -95,7 +87,7 @@ impl Credentials {
         if self.is_revoked(&info).await? {
             return Err(refuse("has been revoked"));
         }
-        sign(&authority, &Profile::renewing(&info).valid_for(self.lifetime()), request)
+        sign(&authority, &Profile::renewing(&info).valid_for(Some(self.options.lifetime)), request)
     }
 
     /// Renews the node certificate that a caller has connected with.
@@ -109,7 +101,6 @@ impl Credentials {
             ));
         }
         let authority = self.signing_authority().await?;
-        require_feature(&*self.store, Feature::Credentials, "renew a certificate")?;
         self.require_unrevoked(&caller.info).await?;
         let profile = Profile::renewing(&caller.info).valid_for(Some(self.options.lifetime));
         let certificate = sign(&authority, &profile, request)?;
@@ -145,7 +136,7 @@ impl Credentials {
     /// The changes that record the connected nodes whose certificates no master has issued (`init`
     /// and `certificates` sign locally): so that deleting them revokes these whatever the clocks
     /// say, and nobody else can join under their names.
-    pub(super) fn observed_nodes(&self, records: &Records, enabled: bool) -> Vec<Change> {
+    pub(super) fn observed_nodes(&self, records: &Records) -> Vec<Change> {
         let mut changes = BTreeMap::new();
         for connection in self.gate.connections() {
             let info = &connection.info;
@@ -154,7 +145,7 @@ impl Credentials {
                 (Issuance::key(&info.subject.common_name), format!("{UNCLAIMED}{node}"));
             let (before, revision) = issuance(records.get(&key));
             let issued_ms = info.id.created_ms();
-            if enabled && issued_ms > before.latest_ms() {
+            if issued_ms > before.latest_ms() {
                 let after = Issuance { issued_ms, ..before };
                 let change = Change::default().if_unchanged(key.clone(), revision);
                 changes.insert(key.clone(), change.put(key, after.encode()));

@@ -7,8 +7,8 @@ use bytes::Bytes;
 use quorate_pki::Revocations;
 use quorate_registry::Issuance;
 use quorate_store::{
-    Command, Compare, Consistency, DeleteRangeRequest, Event, EventType, Feature, KeyRange,
-    KeyValue, Op, PutRequest, RangeRequest, Revision, Term, TxnRequest,
+    Command, Compare, Consistency, DeleteRangeRequest, Event, EventType, KeyRange, KeyValue, Op,
+    PutRequest, RangeRequest, Revision, Term, TxnRequest,
 };
 
 use super::Credentials;
@@ -130,8 +130,7 @@ impl Credentials {
 
     /// Returns whether its conditions held. A full store accepts it, so that revocation always works.
     pub(super) async fn commit(&self, change: Change, fence: Term) -> Result<bool> {
-        let essential = Feature::EssentialWrites.is_enabled(self.store.status().cluster_version);
-        let command = Command { fence, essential, ..Command::from(change.0) };
+        let command = Command { fence, essential: true, ..Command::from(change.0) };
         Ok(self.store.propose(command).await?.into_txn()?.succeeded)
     }
 

@@ -8,13 +8,13 @@ use quorate_objects::service_account::{ROOT_CA, TOKEN_SECRET_TYPE, key_id};
 use quorate_pki::{CertificateAuthority, NODE_PREFIX, fingerprint, issuer_in, split_bundle};
 use quorate_proto::v1::{self, CaPhase};
 use quorate_registry::{Consistency, Issuance};
-use quorate_store::{Feature, Revision};
+use quorate_store::Revision;
 
 use super::files::{self, NEXT_KEY};
 use super::records::{ALL, Change, MAX_ATTEMPTS, REVOKED_IDS, UNFENCED, contended};
 use super::trust::{TrustRecord, fingerprints};
 use super::{Credentials, blocking};
-use crate::{AdminError, Result, require_feature};
+use crate::{AdminError, Result};
 
 /// The phases of one rotation, in order.
 const PHASES: [CaPhase; 5] =
@@ -64,9 +64,9 @@ impl Credentials {
     ///
     /// # Errors
     /// `Invalid` when the key is not the certificate's; `Precondition` during a rotation to another
-    /// CA, before cluster version 3, or when the directory is not writable.
+    /// CA, or when the directory is not writable.
     pub async fn install_next_ca(&self, next: v1::NextCa) -> Result<()> {
-        let trust = self.trust_for_rotation().await?;
+        let trust = self.require_trust().await?;
         if !is_key_of(&next.certificate, &next.key) {
             return Err(AdminError::Invalid("key: is not the key of certificate".to_owned()));
         }
@@ -84,7 +84,7 @@ impl Credentials {
     /// # Errors
     /// `Precondition` when there is none; `Unavailable` when this master lacks its key.
     pub async fn export_next_ca(&self) -> Result<v1::NextCa> {
-        let trust = self.trust_for_rotation().await?;
+        let trust = self.require_trust().await?;
         let next = trust
             .next_from(CaPhase::Trusting)
             .ok_or_else(|| AdminError::Precondition("no CA rotation is in progress".to_owned()))?;
@@ -102,7 +102,7 @@ impl Credentials {
             AdminError::Invalid("certificate: must be a certificate in PEM".to_owned())
         })?;
         for _ in 0..MAX_ATTEMPTS {
-            let trust = self.trust_for_rotation().await?;
+            let trust = self.require_trust().await?;
             let started = fingerprint(&trust.next).as_ref() == Some(&next);
             let done = if started { position(trust.phase()) + 1 } else { 0 };
             if position(phase) < done {
@@ -128,12 +128,6 @@ impl Credentials {
             }
         }
         Err(contended())
-    }
-
-    async fn trust_for_rotation(&self) -> Result<TrustRecord> {
-        self.store.read_revision().await?;
-        require_feature(&*self.store, Feature::Credentials, "rotate the CA")?;
-        self.require_trust().await
     }
 
     /// Does the idempotent cluster-wide work that precedes a phase, and returns its record.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_pki::Revocations;
-use quorate_store::{Feature, KeyRange, WatchRequest};
+use quorate_store::{KeyRange, WatchRequest};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -145,10 +145,8 @@ impl Credentials {
 
     async fn update_records(&self) -> Result<()> {
         let status = self.store.status();
-        let enabled = Feature::Credentials.is_enabled(status.cluster_version);
         let restored = self.is_marked_restored();
         if let Some(term) = status.leadership.ready
-            && (enabled || restored)
             && self.own_trust().is_none()
         {
             Box::pin(self.adopt(term)).await?;
@@ -162,8 +160,8 @@ impl Credentials {
         let (changes, departed) = {
             let records = self.records.borrow();
             let Some(records) = records.as_ref() else { return Ok(()) };
-            let mut changes = self.observed_nodes(records, enabled);
-            changes.extend(self.registration(records, &status).filter(|_| enabled));
+            let mut changes = self.observed_nodes(records);
+            changes.extend(self.registration(records, &status));
             (changes, has_departed(records, &status))
         };
         self.commit_each(changes, UNFENCED).await?;

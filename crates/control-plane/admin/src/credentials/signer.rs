@@ -13,12 +13,12 @@ use quorate_objects::signing_request::{APPROVED, CLIENT_SIGNER, FAILED, has, is_
 use quorate_objects::{Kind, Selector, Typed as _, kinds};
 use quorate_pki::{FRONT_PROXY, KeyUsages, Profile, SigningRequest, USER_LIFETIME};
 use quorate_registry::{Consistency, EventRecord, EventType, Object, WriteOptions};
-use quorate_store::{Feature, Term};
+use quorate_store::Term;
 use tokio::time::sleep;
 
 use super::users::check_name;
 use super::{Credentials, failed};
-use crate::{AdminError, Result, require_feature};
+use crate::{AdminError, Result};
 
 static KIND: &Kind = &kinds::CERTIFICATE_SIGNING_REQUEST;
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
@@ -130,7 +130,6 @@ impl Credentials {
         let ttl = seconds.map_or(USER_LIFETIME, Duration::from_secs).min(USER_LIFETIME);
         let profile = profile_for(&request)?.valid_for(Some(ttl));
         let authority = self.signing_authority().await?;
-        require_feature(&*self.store, Feature::Credentials, "sign a certificate request")?;
         self.require_trust().await?;
         let issue = |profile: &Profile| {
             let signed = authority.sign_with_usages(profile, &request, usages);

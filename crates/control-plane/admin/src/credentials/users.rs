@@ -9,7 +9,7 @@ use quorate_pki::{
 };
 use quorate_proto::v1;
 use quorate_registry::{Consistency, DeleteOptions, Issuance, Object, WriteOptions};
-use quorate_store::{Feature, Term};
+use quorate_store::Term;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -17,7 +17,7 @@ use super::nodes::sign;
 use super::records::{Change, MAX_ATTEMPTS, Records, UNFENCED, USERS, contended, issuance};
 use super::trust::fingerprints;
 use super::{Credentials, failed, now};
-use crate::{AdminError, Result, require_feature};
+use crate::{AdminError, Result};
 
 /// Label of the bindings that belong to users.
 const USER_LABEL: &str = "quorate.dev/user";
@@ -87,8 +87,7 @@ impl Credentials {
     /// certificates stay valid.
     ///
     /// # Errors
-    /// `Invalid` for the name, lifetime or request; `NotFound` for the role or namespace;
-    /// `Precondition` before cluster version 3.
+    /// `Invalid` for the name, lifetime or request; `NotFound` for the role or namespace.
     pub async fn add_user(&self, request: &v1::AddUserRequest) -> Result<v1::AddUserResponse> {
         let v1::AddUserRequest { name, role, namespace, ttl_seconds, signing_request } = request;
         check_name(name)?;
@@ -97,7 +96,6 @@ impl Credentials {
             return Err(AdminError::Invalid("ttl: must be at most 3650 days".to_owned()));
         }
         let authority = self.signing_authority().await?;
-        require_feature(&*self.store, Feature::Credentials, "add a user")?;
         self.require_trust().await?;
         self.check_role(role, namespace).await?;
         let profile = Profile::user(name).valid_for(Some(ttl));
@@ -168,11 +166,10 @@ impl Credentials {
     /// an interrupted call can be repeated.
     ///
     /// # Errors
-    /// `NotFound`; `Precondition` before cluster version 3.
+    /// `NotFound`.
     pub async fn revoke_user(&self, name: &str) -> Result<()> {
         check_name(name)?;
         self.registry.sync_cache(Consistency::Linearizable).await?;
-        require_feature(&*self.store, Feature::Credentials, "revoke a user")?;
         let bindings = self.bindings(name);
         if self.read_user(name).await?.is_none() && bindings.is_empty() {
             return Err(AdminError::NotFound(format!(
@@ -204,7 +201,6 @@ impl Credentials {
             return Err(AdminError::Forbidden(text.to_owned()));
         }
         let authority = self.signing_authority().await?;
-        require_feature(&*self.store, Feature::Credentials, "reissue a certificate")?;
         self.require_unrevoked(info).await?;
         let left = Duration::from_secs(u64::try_from(info.not_after - now()).unwrap_or_default());
         let ttl = left.min(USER_LIFETIME);

@@ -16,12 +16,12 @@ use quorate_metrics::Scrape;
 use quorate_proto::v1;
 use quorate_registry::{ActiveKey, Sealer};
 use quorate_store::{
-    Consistency, Feature, KeyRange, MemberId, RangeRequest, STAGING_PREFIX, SharedStore,
-    StoreError, TxnRequest, WatchRequest,
+    Consistency, KeyRange, MemberId, RangeRequest, STAGING_PREFIX, SharedStore, StoreError,
+    TxnRequest, WatchRequest,
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{AdminError, Result, require_feature};
+use crate::{AdminError, Result};
 
 /// Prefix of [`ACTIVE_KEY`] and [`COMPLETED_KEY`].
 const RECORDS: &[u8] = b"\0quorate/encryption/";
@@ -97,9 +97,8 @@ impl Encryption {
     /// Appends the keys in `text` to this master's key file.
     ///
     /// # Errors
-    /// Before cluster version 3; for invalid text; when there is no file, or it cannot be written.
+    /// For invalid text; when there is no file, or it cannot be written.
     pub async fn install_key(&self, text: &str) -> Result<()> {
-        require_feature(&*self.store, Feature::Encryption, "enable encryption")?;
         let new = Keys::from_text(text).map_err(|e| AdminError::Invalid(e.to_string()))?;
         self.keys.append(&new).await.map_err(|error| match error {
             EncryptionError::NoFile => AdminError::Precondition(error.to_string()),
@@ -112,11 +111,10 @@ impl Encryption {
     /// Makes `id` the active key, if `previous` is ("": none). `members` are known to have it.
     ///
     /// # Errors
-    /// [`AdminError::Precondition`] before cluster version 3, when a master may lack the key,
-    /// and when another key is active; those of the store.
+    /// [`AdminError::Precondition`] when a master may lack the key, and when another key is active;
+    /// those of the store.
     pub async fn activate(&self, id: &str, previous: &str, members: &[MemberId]) -> Result<()> {
         let active = self.sealer.active(Consistency::Linearizable).await?;
-        require_feature(&*self.store, Feature::Encryption, "enable encryption")?;
         if active.id.as_deref() == Some(id) {
             return Ok(());
         }

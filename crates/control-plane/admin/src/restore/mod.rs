@@ -33,7 +33,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use quorate_encryption::Keys;
 use quorate_proto::v1::RestoreResponse;
-use quorate_store::{Feature, SharedStore, Term};
+use quorate_store::{SharedStore, Term};
 use tokio::sync::Mutex;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -43,7 +43,7 @@ pub use self::rebuild::finish_rebuild;
 pub use self::selection::Selection;
 pub use self::snapshot::{SnapshotContents, inspect};
 use crate::backup::Backups;
-use crate::{AdminError, Result, require_feature};
+use crate::{AdminError, Result};
 
 /// How long a restore waits for another one, or for the cleanup, to finish.
 const BUSY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -111,7 +111,6 @@ impl Restorer {
         selection: Selection,
         dry_run: bool,
     ) -> Result<RestoreResponse> {
-        require_feature(&*self.store, Feature::LiveRestore, "restore in place")?;
         self.term()?;
         let Ok(_busy) = timeout(BUSY_TIMEOUT, self.busy.lock()).await else {
             let text = "another restore is in progress; wait for it to finish";

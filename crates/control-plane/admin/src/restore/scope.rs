@@ -67,7 +67,7 @@ pub(super) fn kept() -> Vec<KeyRange> {
             receivers::SECRET.0,
             receivers::SECRET.1
         )),
-        // A drill's fault lasts only while its Lease does.
+        // The Stops of drills, and the faults in a snapshot of cluster version 3.
         KeyRange::prefix(key(LEASES, "kube-system/quorate-fault")),
         // These say which images are on the nodes' disks and in their backups.
         catalogs(),

@@ -39,7 +39,7 @@ const MAX_CONCURRENT_COPIES: usize = 16;
 /// Interval of the empty responses by which a caller tells a long transfer from a dead master.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const START_TIMEOUT: Duration = Duration::from_secs(10);
-/// A master that serves this peer topic supports pushed images.
+/// Masters of release 0.4 refuse a push unless all others serve this peer topic.
 const PEER_TOPIC: &str = "images";
 
 /// State shared by all calls and the repair task.

@@ -2,7 +2,6 @@
 //! nodes, and only then records it in the catalog.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt as _;
@@ -15,21 +14,19 @@ use quorate_proto::v1::push_image_request::Message as FromClient;
 use quorate_proto::v1::push_image_response::Message as ToClient;
 use quorate_registry::{Cache, Consistency, Origin};
 use quorate_serve::error::{bad_request, registry_status, status, unavailable};
-use serde_json::Value;
 use tokio::sync::mpsc;
 use tonic::{Code, Status, Streaming};
 
 use super::node_store::{Chunks, IDLE_TIMEOUT};
 use super::nodes::Nodes;
 use super::transfer::{Replica, Transfer, digest_of};
-use super::{PEER_TOPIC, Relay, catalogs};
+use super::{Relay, catalogs};
 
 /// Limit on a namespace's tags and untagged images, which keeps its catalog small.
 const MAX_ENTRIES: usize = 200;
 /// Limit on the images of all namespaces, which the leader checks every few seconds.
 const MAX_CLUSTER_IMAGES: usize = 5000;
 const MAX_NAME_BYTES: usize = 400;
-const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 type Responses = mpsc::Sender<Result<v1::PushImageResponse, Status>>;
 
@@ -41,17 +38,11 @@ pub(super) async fn run(
 ) -> Result<v1::PushImageResponse, Status> {
     let (config, mut image) = validate(&start)?;
     let registry = &relay.shared.registry;
-    check_masters(relay).await?;
     registry.sync_cache(Consistency::Linearizable).await.map_err(registry_status)?;
     let cache = registry.cache();
     let (catalog, _) = catalogs::get_or_empty(cache, &start.namespace)?;
     let nodes = Nodes::of(cache);
     let is_variant = start.name.contains('@');
-    // An earlier master would drop the variants from the catalog.
-    if (is_variant || !image.variants.is_empty()) && !registry.has_own_kinds() {
-        let text = "an image for several architectures needs cluster version 4; finish the upgrade";
-        return Err(status(Code::FailedPrecondition, "ClusterVersion", text));
-    }
     let mut warnings = if is_variant && config.os == "linux" {
         Vec::new()
     } else {
@@ -128,17 +119,6 @@ fn validate(start: &v1::PushImageStart) -> Result<(Config, Image), Status> {
 
 fn too_large() -> Status {
     bad_request(format!("the image exceeds {} GiB; use a registry for it", MAX_IMAGE_BYTES >> 30))
-}
-
-/// An older master that becomes leader sends no catalogs, so pods would look for a pushed tag in a
-/// registry.
-async fn check_masters(relay: &Relay) -> Result<(), Status> {
-    let replies = relay.shared.registry.ask_peers(PEER_TOPIC, Value::Null, PEER_TIMEOUT).await;
-    if replies.iter().all(|(_, reply)| reply.is_some()) {
-        return Ok(());
-    }
-    let text = "not all masters support pushed images yet; finish their upgrade";
-    Err(status(Code::Unimplemented, "Unimplemented", text))
 }
 
 /// Sends the blobs that no replica has to the first one.

@@ -16,7 +16,7 @@ use quorate_planner::{Cluster, History, Plan, Role, Settings, Step, plan, succes
 use quorate_raftstore::{RaftStore, VoterChange};
 use quorate_registry::Registry;
 use quorate_store::{
-    Consistency, Feature, MemberId, MemberStatus, Roster, Store as _, StoreError, StoreStatus, Term,
+    Consistency, MemberId, MemberStatus, Roster, Store as _, StoreError, StoreStatus, Term,
 };
 use tokio::time::{Instant, sleep};
 
@@ -143,11 +143,8 @@ impl Task {
                 tracing::warn!(%error, "failed to save the roster of masters");
             }
         }
-        let mut settings = self.settings;
-        if !Feature::MemberAttributes.is_enabled(status.cluster_version) {
-            settings.swap_after = Duration::ZERO;
-        }
-        let mut cluster = input::cluster(&status, verdict, &roster, settings, self.indexes[0].1);
+        let mut cluster =
+            input::cluster(&status, verdict, &roster, self.settings, self.indexes[0].1);
         #[cfg(feature = "fault-injection")]
         crate::fault_injection::mislead_planner(&mut cluster);
         if term.is_some() {

@@ -1,5 +1,5 @@
 //! The steps of the two halves of a CA rotation. Each continues from the phase that it finds, also
-//! one that the CLI of release 0.3 has left.
+//! one that a client of the gRPC methods has left.
 
 use std::time::Duration;
 
@@ -177,7 +177,7 @@ async fn check_finish(run: Run, all: Client) -> StepResult {
     for obstacle in obstacles {
         run.note(format!("Warning: finishing although {obstacle}"));
     }
-    // In case the first half has failed to, or was run by release 0.3.
+    // In case the first half has failed to, or a client has run it.
     addon::restart(&run, &all, &progress.next).await;
     adopt(&run, &progress)
 }

@@ -1,5 +1,5 @@
-//! The history in the store: one key for each entry, outside the objects. So it needs no cluster
-//! version, and a restore in place keeps it.
+//! The history in the store: one key for each entry, outside the objects. So a restore in place
+//! keeps it.
 
 use quorate_objects::time;
 use quorate_proto::v1;

@@ -61,9 +61,7 @@ impl Notifier {
         if !status.knows_itself() {
             return;
         }
-        if self.sender.registry.has_own_kinds() {
-            self.outages.stamp(now);
-        }
+        self.outages.stamp(now);
         let ready = status.leadership.ready;
         self.leader.take_if(|leader| Some(leader.term) != ready);
         if let Some(term) = ready

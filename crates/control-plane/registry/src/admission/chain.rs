@@ -179,13 +179,12 @@ impl<'a> Chain<'a> {
     pub(crate) fn apply_runtime_class(
         &self,
         name: &str,
-        has_version_4: bool,
         object: &mut Value,
     ) -> Result<(), RegistryError> {
         if !self.uses_runtime_class(object) {
             return Ok(());
         }
-        runtime_class::mutate(self.cache, &self.request(name, None), has_version_4, object)
+        runtime_class::mutate(self.cache, &self.request(name, None), object)
     }
 
     /// Calls the mutating webhooks. Returns whether they changed the object.

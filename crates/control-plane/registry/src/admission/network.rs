@@ -7,6 +7,7 @@ use std::net::Ipv6Addr;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
 use quorate_objects::ingress::CLASS_ANNOTATION;
+use quorate_objects::own::cluster_config::{self, ClusterConfig};
 use quorate_objects::{acme, api_address, kinds};
 use serde_json::Value;
 
@@ -87,7 +88,9 @@ fn warn_ingress(cache: &Cache, ingress: &Value, warnings: &Warnings) {
 
 fn warn_acme(cache: &Cache, object: &Object, warnings: &Warnings) {
     let Ok(ingress) = object.typed::<Ingress>() else { return };
-    let is_enabled = cache.get(&kinds::CONFIG_MAP, acme::NAMESPACE, acme::SETTINGS).is_some();
+    let config = cache.get(&cluster_config::KIND, "", cluster_config::NAME);
+    let config = config.and_then(|object| object.typed::<ClusterConfig>().ok());
+    let is_enabled = config.is_some_and(|config| config.spec.acme.is_some());
     match acme::requests(&ingress) {
         Err(problem) => warnings.add(&problem.to_string()),
         Ok(requests) if !requests.is_empty() && !is_enabled => {

@@ -3,10 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use k8s_openapi::api::core::v1::{Affinity, Node, NodeSelector, NodeSelectorTerm};
+use k8s_openapi::api::core::v1::{Affinity, NodeSelector, NodeSelectorTerm};
 use k8s_openapi::api::node::v1::RuntimeClass;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as ApiQuantity;
-use quorate_objects::node_features::{Feature, supports};
 use quorate_objects::quantity::{Quantity, parsed};
 use quorate_objects::{kinds, runtime_handler};
 use serde_json::{Map, Value, json};
@@ -23,7 +22,6 @@ use crate::error::RegistryError;
 pub(crate) fn mutate(
     cache: &Cache,
     request: &AdmissionRequest<'_>,
-    has_version_4: bool,
     object: &mut Value,
 ) -> Result<(), RegistryError> {
     if *request.kind != kinds::POD || request.operation != Operation::Create {
@@ -31,13 +29,8 @@ pub(crate) fn mutate(
     }
     let class = object["spec"]["runtimeClassName"].as_str().filter(|name| !name.is_empty());
     let Some(class) = class else { return Ok(()) };
-    // Legacy: agents of 0.3 need the selector, and before version 4 any agent may be rolled back.
-    let by_affinity = has_version_4
-        && cache.list(&kinds::NODE, None).iter().all(|node| {
-            node.typed::<Node>().is_ok_and(|node| supports(&node, Feature::RuntimeAffinity))
-        });
     let merged = match cache.get(&kinds::RUNTIME_CLASS, "", class) {
-        Some(found) => merge(&mut object["spec"], &*found.typed::<RuntimeClass>()?, by_affinity),
+        Some(found) => merge(&mut object["spec"], &*found.typed::<RuntimeClass>()?),
         None => Err(format!("pod rejected: RuntimeClass \"{class}\" not found")),
     };
     merged.map_err(|problem| {
@@ -49,17 +42,12 @@ pub(crate) fn mutate(
 }
 
 /// Merges the class into a pod's `spec`, which must be a JSON object.
-fn merge(spec: &mut Value, class: &RuntimeClass, by_affinity: bool) -> Result<(), String> {
+fn merge(spec: &mut Value, class: &RuntimeClass) -> Result<(), String> {
     let fixed = class.overhead.as_ref().and_then(|overhead| overhead.pod_fixed.as_ref());
     merge_overhead(spec, fixed)?;
     let scheduling = class.scheduling.clone().unwrap_or_default();
-    let mut wanted = scheduling.node_selector.unwrap_or_default();
-    if by_affinity {
-        require_handler(spec, &class.handler);
-    } else {
-        let (key, value) = runtime_handler::label(&class.handler);
-        wanted.insert(key, value);
-    }
+    let wanted = scheduling.node_selector.unwrap_or_default();
+    require_handler(spec, &class.handler);
     if spec["nodeSelector"].is_null() && !wanted.is_empty() {
         spec["nodeSelector"] = json!({});
     }

@@ -16,15 +16,21 @@ fn class() -> RuntimeClass {
     serde_json::from_value(class).unwrap()
 }
 
+fn affinity(terms: Value) -> Value {
+    let required = json!({"nodeSelectorTerms": terms});
+    json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}})
+}
+
 #[test]
 fn runtime_class_merge_is_idempotent() {
     let mut spec = json!({"nodeSelector": {"zone": "z"}, "overhead": {"cpu": "1000m"}});
     let wanted = json!({
-        "nodeSelector": {"zone": "z", "pool": "a", "runtime.quorate.dev/runsc": "true"},
+        "nodeSelector": {"zone": "z", "pool": "a"},
+        "affinity": affinity(json!([{"matchExpressions": [requirement("runsc")]}])),
         "overhead": {"cpu": "1"}, "tolerations": [{"operator": "Exists"}],
     });
     for _ in 0..2 {
-        merge(&mut spec, &class(), false).unwrap();
+        merge(&mut spec, &class()).unwrap();
         assert_eq!(spec, wanted);
     }
 }
@@ -36,18 +42,13 @@ fn rejects_pod_conflicting_with_runtime_class() {
         (json!({"nodeSelector": {"pool": "b"}}), "pod.spec.nodeSelector[pool] = b"),
         (json!({"nodeSelector": {"runtime.quorate.dev/runc": "true"}}), "handler = runsc"),
     ] {
-        let error = merge(&mut spec, &class(), false).unwrap_err();
-        assert_eq!(merge(&mut spec, &class(), true).unwrap_err(), error);
+        let error = merge(&mut spec, &class()).unwrap_err();
         assert!(error.contains(wanted), "{error}");
     }
 }
 
 #[test]
 fn handler_narrows_each_affinity_term() {
-    let affinity = |terms: Value| {
-        let required = json!({"nodeSelectorTerms": terms});
-        json!({"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": required}})
-    };
     let own = json!({"key": "runtime.quorate.dev/runc", "operator": "In", "values": ["true"]});
     let added = requirement("runsc");
     let term = json!({"matchExpressions": [own]});
@@ -58,7 +59,7 @@ fn handler_narrows_each_affinity_term() {
     ] {
         let mut spec = json!({"containers": [], "runtimeClassName": "gvisor", "affinity": given});
         for _ in 0..2 {
-            merge(&mut spec, &class(), true).unwrap();
+            merge(&mut spec, &class()).unwrap();
             assert_eq!(spec["affinity"], wanted);
             assert_eq!(spec["nodeSelector"], json!({"pool": "a"}));
         }

@@ -4,7 +4,6 @@ use k8s_openapi::api::authentication::v1::UserInfo;
 use quorate_objects::Kind;
 use quorate_objects::own::operation::{self, Operation};
 use quorate_objects::own::release::{self, Identity, Release};
-use quorate_store::Consistency;
 use serde_json::{Value, json};
 
 use super::strategy::Strategy;
@@ -18,22 +17,12 @@ const MAX_UNFINISHED: usize = 100;
 const MAX_RELEASE_BYTES: usize = 512 << 10;
 
 impl Registry {
-    pub(super) async fn check_own_create(
+    pub(super) fn check_own_create(
         &self,
         kind: &Kind,
         new: &Value,
         options: &WriteOptions,
     ) -> Result<(), RegistryError> {
-        if !self.has_own_kinds() {
-            // Another master may have finalized a moment ago.
-            self.sync_cache(Consistency::Linearizable).await?;
-        }
-        if !self.has_own_kinds() {
-            return Err(RegistryError::BadRequest(format!(
-                "{} need cluster version 4: upgrade all masters, then run `quorate upgrade finalize`",
-                kind.resource()
-            )));
-        }
         if let Some(remedy) = instead_of_creating(kind).filter(|_| options.user.is_some()) {
             let text = format!("only the masters create {}; {remedy}", kind.resource());
             return Err(RegistryError::Forbidden(text));

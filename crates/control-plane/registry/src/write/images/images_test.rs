@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use quorate_objects::pushed_image::Digest;
-use quorate_store::{CommandKind, MemoryStore, Store as _, UpgradeRequest};
+use quorate_store::MemoryStore;
 
 use super::*;
 use crate::options::WriteOptions;
@@ -13,10 +13,9 @@ async fn load(registry: &Registry) -> StoredCatalog {
     StoredCatalog::load(registry.cache(), "default").unwrap()
 }
 
-/// Pushes `web:1` this many times under cluster version 3, then finalizes and migrates.
+/// Stores this many pushes of `web:1` in the ConfigMap alone, and then writes their Images.
 async fn migrated(pushes: u8) -> (Registry, Catalog) {
-    let store = MemoryStore::at_version(3);
-    let registry = Registry::start(store.clone(), Default::default(), Default::default());
+    let registry = Registry::start(MemoryStore::new(), Default::default(), Default::default());
     registry.wait_synced(Duration::from_secs(20)).await.unwrap();
     registry.ensure_system_objects(None).await.unwrap();
     let mut catalog = load(&registry).await.empty();
@@ -27,8 +26,7 @@ async fn migrated(pushes: u8) -> (Registry, Catalog) {
         });
         catalog.insert(serde_json::from_value(image).unwrap());
     }
-    assert!(load(&registry).await.write(&registry, &catalog, Origin::AnyMaster).await.unwrap());
-    store.propose(CommandKind::Upgrade(UpgradeRequest { version: 4 }).into()).await.unwrap();
+    registry.create(catalog.to_config_map(), &WriteOptions::default()).await.unwrap();
     let old = load(&registry).await;
     assert_eq!((old.images.len(), old.read().unwrap()), (0, Some(catalog.clone())));
     for is_first in [true, false] {

@@ -2,7 +2,7 @@
 //! agents read, so a tag moves atomically. If more Images change than fit, the ConfigMap is marked as
 //! ahead of them, and is the record until a later write has caught up.
 
-mod legacy;
+mod config_map;
 mod users;
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use quorate_objects::pushed_image::{CATALOG_NAMESPACE, Catalog, catalog_name};
 use quorate_store::{Consistency, MAX_TXN_OPS};
 use serde_json::{Value, json};
 
-pub use self::legacy::AHEAD_OF_IMAGES;
+pub use self::config_map::AHEAD_OF_IMAGES;
 pub use self::users::{image_users, images_in_use};
 use crate::cache::Cache;
 use crate::error::RegistryError;
@@ -70,6 +70,7 @@ impl StoredCatalog {
             // A restore can replace the namespace.
             images.extend((scope == self.namespace.uid()).then_some((sequence, image)));
         }
+        // Taking a catalog without Images for an empty one would make the nodes delete its layers.
         if images.is_empty() || self.is_ahead() {
             return self.published();
         }
@@ -96,8 +97,7 @@ impl StoredCatalog {
         origin: Origin,
     ) -> Result<bool, RegistryError> {
         let mut txn = TxnBuilder::default();
-        let is_typed = !self.images.is_empty() || registry.has_own_kinds();
-        let changes = if is_typed { self.write_images(catalog, &mut txn)? } else { 0 };
+        let changes = self.write_images(catalog, &mut txn)?;
         if changes == 0
             && !self.is_ahead()
             && self.published().is_ok_and(|old| old.as_ref() == Some(catalog))
