@@ -40,6 +40,16 @@ pub enum CallOutcome<T> {
     Unknown(String),
 }
 
+impl<T> CallOutcome<T> {
+    fn map<U>(self, change: impl FnOnce(T) -> U) -> CallOutcome<U> {
+        match self {
+            Self::Done(answer) => CallOutcome::Done(change(answer)),
+            Self::Refused(text) => CallOutcome::Refused(text),
+            Self::Unknown(text) => CallOutcome::Unknown(text),
+        }
+    }
+}
+
 /// A client that holds all endpoints, stays with one as long as it answers, and never sends a
 /// write twice.
 #[derive(Clone, Debug)]
@@ -124,13 +134,7 @@ impl Etcd {
             ..pb::PutRequest::default()
         };
         let mut kv = KvClient::new(self.channel());
-        match self.ended(async { kv.put(request).await }).await {
-            CallOutcome::Done(response) => {
-                CallOutcome::Done(response.header.unwrap_or_default().revision)
-            }
-            CallOutcome::Refused(text) => CallOutcome::Refused(text),
-            CallOutcome::Unknown(text) => CallOutcome::Unknown(text),
-        }
+        self.ended(kv.put(request)).await.map(|put| put.header.unwrap_or_default().revision)
     }
 
     /// Carries a transaction out.
@@ -159,11 +163,7 @@ impl Etcd {
     pub async fn lease_grant(&mut self, ttl: i64) -> CallOutcome<(i64, i64)> {
         let mut leases = LeaseClient::new(self.channel());
         let request = pb::LeaseGrantRequest { ttl, id: 0 };
-        match self.ended(async { leases.lease_grant(request).await }).await {
-            CallOutcome::Done(lease) => CallOutcome::Done((lease.id, lease.ttl)),
-            CallOutcome::Refused(text) => CallOutcome::Refused(text),
-            CallOutcome::Unknown(text) => CallOutcome::Unknown(text),
-        }
+        self.ended(leases.lease_grant(request)).await.map(|lease| (lease.id, lease.ttl))
     }
 
     /// Renews a lease once; answers whether it was still there.
@@ -175,24 +175,14 @@ impl Etcd {
             let mut answers = leases.lease_keep_alive(request).await?.into_inner();
             Ok(tonic::Response::new(answers.message().await?))
         });
-        match renewed.await {
-            CallOutcome::Done(answer) => {
-                CallOutcome::Done(answer.is_some_and(|lease| lease.ttl > 0))
-            }
-            CallOutcome::Refused(text) => CallOutcome::Refused(text),
-            CallOutcome::Unknown(text) => CallOutcome::Unknown(text),
-        }
+        renewed.await.map(|answer| answer.is_some_and(|lease| lease.ttl > 0))
     }
 
     /// Ends a lease, and with it its keys.
     pub async fn lease_revoke(&mut self, id: i64) -> CallOutcome<()> {
         let mut leases = LeaseClient::new(self.channel());
         let request = pb::LeaseRevokeRequest { id };
-        match self.ended(async { leases.lease_revoke(request).await }).await {
-            CallOutcome::Done(_) => CallOutcome::Done(()),
-            CallOutcome::Refused(text) => CallOutcome::Refused(text),
-            CallOutcome::Unknown(text) => CallOutcome::Unknown(text),
-        }
+        self.ended(leases.lease_revoke(request)).await.map(drop)
     }
 
     /// Number of keys with a prefix.

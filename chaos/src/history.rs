@@ -1,9 +1,10 @@
 //! Operation history: each client request with its response and timestamps. This is the input of
 //! the linearizability checker.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Instant;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 /// Nanoseconds since the beginning of the run.
@@ -65,17 +66,12 @@ impl<I, O> Default for OperationLog<I, O> {
 impl<I, O> OperationLog<I, O> {
     /// Adds an operation.
     pub fn push(&self, operation: Operation<I, O>) {
-        self.lock().push(operation);
+        self.operations.lock().push(operation);
     }
 
     /// Takes everything out.
     #[must_use]
     pub fn take(&self) -> Vec<Operation<I, O>> {
-        std::mem::take(&mut *self.lock())
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Vec<Operation<I, O>>> {
-        // Operations are pushed whole: a panic elsewhere leaves no half of one.
-        self.operations.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut *self.operations.lock())
     }
 }

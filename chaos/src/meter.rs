@@ -1,7 +1,8 @@
 //! Request statistics: throughput, latency and errors per time bucket.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use crate::history::Nanos;
@@ -52,7 +53,7 @@ impl Meter {
 
     /// Counts one call.
     pub fn count(&self, sent: Nanos, ended: Nanos, kind: CallKind) {
-        let mut buckets = self.buckets.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut buckets = self.buckets.lock();
         let index = usize::try_from(ended / BUCKET).unwrap_or(0);
         if buckets.len() <= index {
             buckets.resize(index + 1, Bucket::default());
@@ -73,7 +74,7 @@ impl Meter {
     /// All buckets so far, from the beginning of the run.
     #[must_use]
     pub fn buckets(&self) -> Vec<Bucket> {
-        self.buckets.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.buckets.lock().clone()
     }
 
     /// All calls so far.

@@ -5,6 +5,9 @@ use std::path::Path;
 use anyhow::{Context as _, Result};
 use quorate_testkit::process;
 
+/// Linux's USER_HZ: the ticks of CPU time per second in /proc.
+const TICKS: f64 = 100.0;
+
 /// Processes that are measured together. A measurement fails if one of them has exited.
 #[derive(Debug)]
 pub struct Processes(pub Vec<i32>);
@@ -15,7 +18,7 @@ impl Processes {
     /// # Errors
     /// When a process is gone.
     pub fn cpu_seconds(&self) -> Result<f64> {
-        self.0.iter().map(|pid| process::cpu_seconds(*pid)).sum()
+        self.0.iter().map(|pid| cpu_seconds(*pid)).sum()
     }
 
     /// What they have caused to be written to disks, in MB. The kernel counts whole pages.
@@ -54,6 +57,14 @@ impl Processes {
         };
         self.0.iter().map(|pid| number(*pid).with_context(|| format!("process {pid} exited"))).sum()
     }
+}
+
+fn cpu_seconds(pid: i32) -> Result<f64> {
+    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
+    // utime and stime are fields 14 and 15; the name before them may hold spaces.
+    let rest = stat.rsplit_once(')').context("failed to parse the process's stat file")?.1;
+    let ticks = rest.split_whitespace().skip(11).take(2).map(str::parse::<f64>);
+    Ok(ticks.sum::<Result<f64, _>>()? / TICKS)
 }
 
 /// The first line that `program --version` prints.

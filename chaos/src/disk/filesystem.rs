@@ -3,8 +3,8 @@
 
 use std::ffi::OsStr;
 use std::io;
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use fuser::{
@@ -13,6 +13,7 @@ use fuser::{
     ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
 };
 use nix::errno::Errno;
+use parking_lot::MutexGuard;
 
 use super::Shared;
 use super::tree::{Kind, Tree};
@@ -61,7 +62,7 @@ fn attributes(tree: &Tree, number: u64) -> Result<FileAttr> {
 impl FuseDisk {
     fn tree(&self) -> MutexGuard<'_, Tree> {
         // A panic in one call leaves the tree between two changes at worst, as a crash would.
-        self.0.tree.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.tree.lock()
     }
 
     /// Answers with what a node is.

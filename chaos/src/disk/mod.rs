@@ -9,13 +9,14 @@ mod mounts;
 mod tree;
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use fuser::{BackgroundSession, Config, MountOption};
+use parking_lot::{Mutex, MutexGuard};
 use rand::Rng;
 
 use crate::plan::Torn;
@@ -102,7 +103,7 @@ impl Disk {
     }
 
     fn tree(&self) -> MutexGuard<'_, Tree> {
-        self.shared.tree.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.tree.lock()
     }
 
     /// The power fails. Nobody may have files open any more. What was not synced is gone, but for

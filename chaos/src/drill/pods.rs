@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
 use k8s_openapi::api::core::v1::Pod;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_client::{Client, Difference, WatchOptions};
 use quorate_objects::{Selector, Typed, pod};
 use tokio_util::task::AbortOnDropHandle;
@@ -122,7 +123,7 @@ impl Pods {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, PodView>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     fn apply(&self, change: Difference, now: Nanos) {

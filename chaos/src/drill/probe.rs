@@ -3,13 +3,14 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::networking::v1::Ingress;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_client::Client;
 use quorate_compose::translate::{PROJECT_LABEL, service_label};
 use tokio::io::AsyncReadExt as _;
@@ -92,15 +93,15 @@ impl Prober {
     }
 
     pub fn tally(&self) -> MutexGuard<'_, Tally> {
-        self.tally.lock().unwrap_or_else(PoisonError::into_inner)
+        self.tally.lock()
     }
 
     fn entry(&self) -> MutexGuard<'_, Option<Entry>> {
-        self.entry.lock().unwrap_or_else(PoisonError::into_inner)
+        self.entry.lock()
     }
 
     fn http(&self) -> MutexGuard<'_, reqwest::Client> {
-        self.http.lock().unwrap_or_else(PoisonError::into_inner)
+        self.http.lock()
     }
 
     /// Chooses the way into the probe's Service. Like a load balancer outside the cluster, it avoids

@@ -2,10 +2,11 @@
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
+use parking_lot::Mutex;
 use quorate_client::{Client, ClientError, v1};
 use quorate_objects::Selector;
 use quorate_objects::fault::{FaultKind, Scope};
@@ -188,8 +189,7 @@ impl Drill {
         }
         report.error = result.err().map(|error| format!("{error:#}"));
         (report.interrupted, report.windows) = (cancel.is_cancelled(), 1);
-        report.leaders =
-            std::mem::take(&mut *leaders.lock().unwrap_or_else(PoisonError::into_inner));
+        report.leaders = std::mem::take(&mut *leaders.lock());
         details.ready_pods = self.chooser.pods.history();
         let series =
             self.probers.iter().map(|prober| (prober.probe.name.clone(), prober.meter.buckets()));
@@ -515,8 +515,7 @@ async fn follow_leader(client: Client, clock: Clock, terms: Arc<Mutex<Vec<Leader
     loop {
         if let Some(status) = client.status().await.ok().filter(|status| !status.leader.is_empty())
         {
-            let (now, mut terms) =
-                (clock.now(), terms.lock().unwrap_or_else(PoisonError::into_inner));
+            let (now, mut terms) = (clock.now(), terms.lock());
             match terms.last_mut() {
                 Some(last) if last.term == status.term => last.until = now,
                 Some(last) if last.term > status.term => {}

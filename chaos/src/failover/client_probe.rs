@@ -1,20 +1,21 @@
 //! Client probe for the failover benchmark: writers that set no timeouts of their own, so the client
 //! library or the local API load balancer has to notice that a master has failed.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result};
 use k8s_openapi::api::core::v1::ConfigMap;
-use quorate_client::{Client, ClientOptions, PatchOptions, PatchType, WriteOptions};
+use parking_lot::Mutex;
+use quorate_client::{Client, ClientOptions, PatchOptions, PatchType};
 use quorate_objects::Typed;
-use quorate_testkit::wait_for;
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use super::WAIT_TIMEOUT;
 use crate::history::{Clock, Nanos};
+use crate::objects::ensure_created;
 use crate::target::Target;
 
 /// Interval between the writes of one writer.
@@ -58,12 +59,7 @@ impl ClientProbe {
         let name = format!("failover-{}", self.tasks.len());
         let metadata = json!({"name": name, "namespace": "default"});
         let map = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"value": ""}});
-        wait_for("a writer's ConfigMap", WAIT_TIMEOUT, async || {
-            let error = client.create(&map, &WriteOptions::default()).await.err();
-            ensure!(error.as_ref().is_none_or(|error| error.is_already_exists()), "{error:?}");
-            Ok(())
-        })
-        .await?;
+        ensure_created(&client, "a writer's ConfigMap", WAIT_TIMEOUT, &map).await?;
         let acknowledged = Acknowledged::default();
         // Task "client writer": failed writes are what is measured.
         self.tasks.spawn(write(client, name, clock, Arc::clone(&acknowledged)));
@@ -75,7 +71,7 @@ impl ClientProbe {
     pub(super) fn seen(&self, moment: Nanos) -> Option<[(&'static str, Nanos); 2]> {
         let slowest = |writers: &[Acknowledged]| {
             writers.iter().try_fold(0, |slowest: Nanos, writer| {
-                let writes = writer.lock().unwrap_or_else(PoisonError::into_inner);
+                let writes = writer.lock();
                 let (_, ended) = writes.iter().find(|(sent, _)| *sent >= moment)?;
                 Some(slowest.max(ended - moment))
             })
@@ -91,7 +87,7 @@ async fn write(client: Client, name: String, clock: Clock, acknowledged: Acknowl
         let sent = clock.now();
         let patch = json!([{"op": "replace", "path": "/data/value", "value": sent.to_string()}]);
         if client.patch(kind, "default", &name, PatchType::Json, &patch, &options).await.is_ok() {
-            acknowledged.lock().unwrap_or_else(PoisonError::into_inner).push((sent, clock.now()));
+            acknowledged.lock().push((sent, clock.now()));
         }
         sleep(WRITE_INTERVAL).await;
     }

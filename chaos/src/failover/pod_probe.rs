@@ -13,7 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::probe::{Shared, lock};
+use super::probe::Shared;
 use crate::history::Clock;
 use crate::target::Target;
 
@@ -69,7 +69,7 @@ async fn watch(client: Client, clock: Clock, samples: Shared, cancel: Cancellati
             let deleting = pod.value.pointer("/metadata/deletionTimestamp").is_some();
             let created = pod.name.rsplit('-').next().and_then(|text| text.parse().ok());
             let (Some(created), true, false) = (created, bound, deleting) else { continue };
-            lock(&samples).bound.push((created, clock.now()));
+            samples.lock().bound.push((created, clock.now()));
             let options = DeleteOptions { grace_seconds: Some(0), ..DeleteOptions::default() };
             let (client, name) = (client.clone(), pod.name);
             // Task "pod deleter": another watcher's may have been quicker.

@@ -1,10 +1,11 @@
 //! Write and watch probes for the failover benchmark. They run continuously and record when each
 //! write is acknowledged and when its watch event arrives.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Result;
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -57,11 +58,6 @@ pub(super) struct Delays {
 
 pub(super) type Shared = Arc<Mutex<Samples>>;
 
-pub(super) fn lock(samples: &Mutex<Samples>) -> MutexGuard<'_, Samples> {
-    // Entries are pushed whole: a panic elsewhere leaves no half of one.
-    samples.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 /// Running clients.
 #[derive(Debug)]
 pub(super) struct Probe {
@@ -94,7 +90,7 @@ impl Probe {
 
     /// The moment from which on is measured; what was noted before is forgotten.
     pub(super) fn begin(&self) -> Nanos {
-        let mut samples = lock(&self.samples);
+        let mut samples = self.samples.lock();
         let keep = samples.writes.len().saturating_sub(50);
         samples.writes.drain(..keep);
         samples.events.clear();
@@ -104,7 +100,7 @@ impl Probe {
 
     /// The delays, once all of them are known. Only what was begun after `moment` counts.
     pub(super) fn seen(&self, moment: Nanos) -> Option<Delays> {
-        let samples = lock(&self.samples);
+        let samples = self.samples.lock();
         let first = |pairs: &[(Nanos, Nanos)]| {
             let later = pairs.iter().filter(|(sent, _)| *sent >= moment);
             later.map(|(_, seen)| seen - moment).min()
@@ -120,7 +116,7 @@ impl Probe {
     /// The longest time without an acknowledgement around `moment`, and why writes that were on
     /// their way then or sent later were not acknowledged, with the milliseconds that they took.
     pub(super) fn aftermath(&self, moment: Nanos) -> (Nanos, Vec<String>) {
-        let samples = lock(&self.samples);
+        let samples = self.samples.lock();
         let mut acknowledged: Vec<Nanos> =
             samples.writes.iter().filter(|w| w.acknowledged()).map(|w| w.ended).collect();
         acknowledged.sort_unstable();
@@ -154,7 +150,7 @@ async fn write(
             CallOutcome::Refused(reason) => Some(format!("refused: {reason}")),
             CallOutcome::Unknown(reason) => Some(format!("unknown: {reason}")),
         };
-        lock(&samples).writes.push(Write { sent, ended: clock.now(), failure });
+        samples.lock().writes.push(Write { sent, ended: clock.now(), failure });
         sleep(WRITE_INTERVAL).await;
     }
 }
@@ -170,7 +166,7 @@ async fn watch(mut client: Etcd, clock: Clock, samples: Shared, cancel: Cancella
             let events = response.decode_events().unwrap_or_default();
             let puts = events.iter().filter_map(put_of);
             let sent = puts.filter_map(|kv| text(&kv.value).parse().ok());
-            lock(&samples).events.extend(sent.map(|sent| (sent, seen)));
+            samples.lock().events.extend(sent.map(|sent| (sent, seen)));
         }
         client.move_on();
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context as _, Result, bail, ensure};
 use k8s_openapi::api::core::v1::Service;
 use nix::sys::signal::Signal;
-use quorate_client::{ClusterFile, DeleteOptions, WriteOptions};
+use quorate_client::{ClusterFile, WriteOptions};
 use quorate_objects::Typed;
 use quorate_testkit::image::{WEB_IMAGE, build_web_image_for};
 use quorate_testkit::installed::{PEER_PORT, SPARE_HOST};
@@ -19,6 +19,7 @@ use tokio::process::Child;
 
 use crate::evidence::CheckKind;
 use crate::faults::{self, Heal};
+use crate::objects::delete_if_present;
 use crate::plan::{Direction, Fault, PartitionFrom, Selector};
 use crate::target::Target;
 
@@ -252,13 +253,7 @@ async fn other_options(target: &Target, name: String, heals: &mut Vec<Heal>) -> 
         "spec": {"ports": [{"port": 80}]},
     });
     let client = target.observer_of(&name)?;
-    let remove = async || {
-        let (kind, options) = (<Service as Typed>::kind(), DeleteOptions::default());
-        match client.delete(kind, "default", SERVICE, &options).await {
-            Err(error) if !error.is_not_found() => Err(error),
-            _ => Ok(()),
-        }
-    };
+    let remove = || delete_if_present(&client, <Service as Typed>::kind(), SERVICE);
     let (created, _) =
         wait_for(&format!("{name} creates a Service"), RECOVERY_TIMEOUT, async || {
             // That of an earlier attempt whose answer was lost.
@@ -326,9 +321,8 @@ async fn stop_clone(target: &Target, node: &str, mut agent: Child) -> Result<()>
     let failure = (!names.is_empty()).then(|| format!("a clone of {node} started {names:?}"));
     target.check(CheckKind::Names, failure);
     if !containers.is_empty() {
-        let ids = containers.into_iter().map(|container| container.id);
-        let remove: Vec<String> = ["rm", "-f"].map(str::to_owned).into_iter().chain(ids).collect();
-        daemon.run(&remove).await?;
+        let ids = containers.iter().map(|container| container.id.as_str());
+        daemon.run(&Vec::from_iter(["rm", "-f"].into_iter().chain(ids))).await?;
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use futures::future::join_all;
-use quorate_client::{Client, ClientError, Code, DeleteOptions, WriteOptions, v1};
+use quorate_client::{Client, ClientError, DeleteOptions, v1};
 use quorate_host::Bound;
 use quorate_objects::kinds;
 use quorate_testkit::wait_for;
@@ -20,6 +20,7 @@ use tokio::time::sleep;
 
 use crate::evidence::health::{Calm, Healed, HealthHistory, LastingFault, Reported, VerdictSample};
 use crate::history::{Clock, Nanos};
+use crate::objects::ensure_created;
 pub use effect::Effect;
 use effect::NAMING_TIMEOUT;
 use receiver::Receiver;
@@ -53,8 +54,7 @@ impl HealthRecorder {
         Self { clock, receiver: None, baseline: None, history: HealthHistory::default() }
     }
 
-    /// Waits until no finding is left. Records nothing if a master's release has no findings, or if
-    /// an earlier wait has failed.
+    /// Waits until no finding is left. Records nothing if an earlier wait has failed.
     pub async fn wait_healed(&mut self, masters: &[Master], after: &str) {
         self.baseline = None;
         if self.history.healed.last().is_some_and(|last| !last.leftovers().is_empty()) {
@@ -67,7 +67,6 @@ impl HealthRecorder {
             for ((name, _), answer) in masters.iter().zip(answers) {
                 match answer {
                     Ok(sample) => healed.samples.push(sample),
-                    Err(error) if error.code == Code::Unimplemented => return,
                     Err(error) => healed.errors.push(format!("{name} gave no verdict: {error}")),
                 }
             }
@@ -104,11 +103,7 @@ impl HealthRecorder {
             "metadata": {"namespace": NAMESPACE, "name": SECRET},
             "stringData": {"chaos": receiver.to_string()},
         });
-        let create = async || match client.create(&secret, &WriteOptions::default()).await {
-            Err(error) if !error.is_already_exists() => Err(error.into()),
-            _ => Ok(()),
-        };
-        Box::pin(wait_for("the receiver is added", RECOVERY_TIMEOUT, create)).await?;
+        ensure_created(client, "the receiver is added", RECOVERY_TIMEOUT, &secret).await?;
         sleep(CALM_PERIOD).await;
         self.history.calm = Some(Calm { until: self.clock.now(), late_ms: late_ms() });
         Ok(())

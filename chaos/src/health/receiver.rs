@@ -1,9 +1,10 @@
 //! Webhook receiver: records the masters' notifications, on a real or a simulated socket.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use parking_lot::Mutex;
 use quorate_host::{Listener, Stream};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::task::JoinSet;
@@ -38,7 +39,7 @@ impl Receiver {
     }
 
     pub(super) fn received(&self) -> Vec<Notification> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.log.lock().clone()
     }
 }
 
@@ -55,7 +56,7 @@ async fn serve(mut stream: Stream, clock: Clock, log: Log) -> Result<()> {
     }
     let mut body = String::new();
     request.take(length).read_to_string(&mut body).await?;
-    log.lock().unwrap_or_else(PoisonError::into_inner).push(Notification { at: clock.now(), body });
+    log.lock().push(Notification { at: clock.now(), body });
     stream.write_all(b"HTTP/1.1 204 No Content\r\nconnection: close\r\n\r\n").await?;
     Ok(stream.shutdown().await?)
 }

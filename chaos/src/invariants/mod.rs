@@ -11,7 +11,6 @@ mod watch;
 use serde::{Deserialize, Serialize};
 
 use crate::evidence::Evidence;
-use crate::linearizability::Budget;
 
 /// Maximum number of violations that are listed per invariant.
 const MAX_LISTED_VIOLATIONS: usize = 20;
@@ -108,7 +107,7 @@ impl Verdict {
     }
 }
 
-/// What one file of this module returns.
+/// What a checker has found.
 #[derive(Debug, Default)]
 pub(crate) struct Findings {
     checked: usize,
@@ -155,7 +154,15 @@ impl Findings {
 struct Invariant {
     name: &'static str,
     description: &'static str,
-    check: fn(&Evidence) -> Findings,
+    check: fn(&Evidence, &mut Findings),
+}
+
+impl Invariant {
+    fn findings(&self, evidence: &Evidence) -> Findings {
+        let mut findings = Findings::default();
+        (self.check)(evidence, &mut findings);
+        findings
+    }
 }
 
 const INVARIANTS: &[Invariant] = &[
@@ -222,7 +229,7 @@ pub const FAULTS_NAMED: &str = cluster::health::NAMED.name;
 /// Checks every invariant.
 #[must_use]
 pub fn check(evidence: &Evidence) -> Vec<Verdict> {
-    INVARIANTS.iter().map(|invariant| verdict(invariant, (invariant.check)(evidence))).collect()
+    INVARIANTS.iter().map(|invariant| verdict(invariant, evidence)).collect()
 }
 
 /// Was any invariant broken?
@@ -231,7 +238,8 @@ pub fn any_violation(verdicts: &[Verdict]) -> bool {
     verdicts.iter().any(|verdict| matches!(verdict.outcome, Outcome::Violated(_)))
 }
 
-fn verdict(invariant: &Invariant, findings: Findings) -> Verdict {
+fn verdict(invariant: &Invariant, evidence: &Evidence) -> Verdict {
+    let findings = invariant.findings(evidence);
     let outcome = if !findings.violations.is_empty() {
         Outcome::Violated(shortened(findings.violations))
     } else if !findings.not_decided.is_empty() {
@@ -260,13 +268,9 @@ fn shortened(mut texts: Vec<String>) -> Vec<String> {
     texts
 }
 
-fn budget() -> Budget {
-    Budget::default()
-}
-
 #[cfg(test)]
 fn violations(invariant: &Invariant, evidence: &Evidence) -> Vec<String> {
-    (invariant.check)(evidence).violations
+    invariant.findings(evidence).violations
 }
 
 #[cfg(test)]

@@ -1,13 +1,14 @@
 //! CronJob workload: a CronJob that is due every minute, to check that clock skew causes no burst
 //! of runs. Its Jobs are suspended, because only their creation matters.
 
-use anyhow::{Context as _, Result};
+use anyhow::Result;
 use k8s_openapi::api::batch::v1::{CronJob, Job};
-use quorate_client::{DeleteOptions, ListOptions, PatchOptions, PatchType};
+use quorate_client::{ListOptions, PatchOptions, PatchType};
 use quorate_objects::Typed;
 
 use crate::evidence::CronRuns;
 use crate::history::Nanos;
+use crate::objects::delete_if_present;
 use crate::target::Target;
 
 /// Label of its Jobs, with its name as the value.
@@ -58,13 +59,7 @@ impl Cron {
 
     /// Removes it with its Jobs.
     pub(super) async fn remove(&self, target: &Target) -> Result<()> {
-        let (kind, options) = (<CronJob as Typed>::kind(), DeleteOptions::default());
-        match target.client(0)?.delete(kind, "default", &self.name, &options).await {
-            Err(error) if !error.is_not_found() => {
-                Err(error).with_context(|| format!("failed to delete the CronJob {}", self.name))
-            }
-            _ => Ok(()),
-        }
+        delete_if_present(&target.client(0)?, <CronJob as Typed>::kind(), &self.name).await
     }
 }
 

@@ -104,15 +104,7 @@ async fn locate(target: &Target, name: &str) -> Result<(Namespace, Ipv4Addr)> {
     let pods = cluster.wait_pods_ready(&format!("flows-pod={name}"), 1).await?;
     let place = pods.first().and_then(|ready| pod::node_name(ready).zip(pod::pod_ip(ready)));
     let (node, ip) = place.with_context(|| format!("the pod {name} has no IP"))?;
-    let containers = cluster.containers_of(node).await?;
-    let container = containers.into_iter().find(|container| {
-        let pod = container.labels.get("quorate.dev/pod-name");
-        container.running && pod.is_some_and(|pod| pod == name)
-    });
-    let id = container.with_context(|| format!("the pod {name} has no running container"))?.id;
-    let inspect = ["inspect".to_owned(), "--format={{.State.Pid}}".to_owned(), id];
-    let pid = cluster.host(node)?.daemon().run(&inspect).await?;
-    let pid = pid.trim().parse().with_context(|| format!("invalid process id {pid:?}"))?;
+    let pid = cluster.host(node)?.daemon().pid_of_pod(name).await?;
     Ok((Namespace { pid: Some(pid) }, ip.parse()?))
 }
 

@@ -1,10 +1,11 @@
 //! Cluster observer: polls masters, containers and `quorate status` during a run. It queries
 //! masters directly, so injected network faults do not hide their state.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use parking_lot::Mutex;
 use quorate_client::Client;
 use quorate_client::v1::StatusResponse;
 use quorate_testkit::docker;
@@ -33,10 +34,12 @@ struct Observations {
     statuses: Vec<StatusSample>,
 }
 
+type Seen = Arc<Mutex<Observations>>;
+
 /// A running observer.
 #[derive(Debug)]
 pub struct Observer {
-    seen: Arc<Mutex<Observations>>,
+    seen: Seen,
     cancel: CancellationToken,
     tasks: JoinSet<()>,
 }
@@ -64,7 +67,7 @@ impl Observer {
     /// The newest term, and who was last seen leading it.
     #[must_use]
     pub fn leadership(&self) -> (u64, String) {
-        let seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let seen = self.seen.lock();
         let term = seen.masters.iter().rev().take(9).map(|observation| observation.term).max();
         let leader = seen.masters.iter().rev().take(30).find(|observation| observation.leads);
         let leader = leader.map_or("nobody", |observation| observation.master.as_str());
@@ -75,7 +78,7 @@ impl Observer {
     pub async fn stop(mut self, evidence: &mut Evidence) {
         self.cancel.cancel();
         while self.tasks.join_next().await.is_some() {}
-        let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut seen = self.seen.lock();
         evidence.masters.append(&mut seen.masters);
         evidence.containers.append(&mut seen.containers);
         evidence.marker_reads.append(&mut seen.marker_reads);
@@ -83,12 +86,7 @@ impl Observer {
     }
 }
 
-async fn masters(
-    target: Target,
-    clock: Clock,
-    seen: Arc<Mutex<Observations>>,
-    cancel: CancellationToken,
-) {
+async fn masters(target: Target, clock: Clock, seen: Seen, cancel: CancellationToken) {
     // One client for as long as the processes stay the same: TLS handshakes are expensive.
     let mut client: Option<(_, Client)> = None;
     while !cancel.is_cancelled() {
@@ -115,21 +113,16 @@ async fn masters(
             master: status.name,
         });
         let observations: Vec<_> = observations.collect();
-        seen.lock().unwrap_or_else(PoisonError::into_inner).masters.extend(observations);
+        seen.lock().masters.extend(observations);
         tokio::time::sleep(MASTER_POLL_INTERVAL).await;
     }
 }
 
-async fn markers(
-    target: Target,
-    clock: Clock,
-    seen: Arc<Mutex<Observations>>,
-    cancel: CancellationToken,
-) {
+async fn markers(target: Target, clock: Clock, seen: Seen, cancel: CancellationToken) {
     while !cancel.is_cancelled() {
         let reads = target.masters().into_iter().map(|master| read_marker(&target, clock, master));
         let reads = join_all(reads).await.into_iter().flatten();
-        seen.lock().unwrap_or_else(PoisonError::into_inner).marker_reads.extend(reads);
+        seen.lock().marker_reads.extend(reads);
         cancel.run_until_cancelled(tokio::time::sleep(PROBE_INTERVAL)).await;
     }
 }
@@ -139,14 +132,9 @@ async fn read_marker(target: &Target, clock: Clock, master: String) -> Option<Ma
     Some(MarkerRead { at: clock.now(), master, found })
 }
 
-async fn statuses(
-    target: Target,
-    clock: Clock,
-    seen: Arc<Mutex<Observations>>,
-    cancel: CancellationToken,
-) {
+async fn statuses(target: Target, clock: Clock, seen: Seen, cancel: CancellationToken) {
     while let Some(sample) = cancel.run_until_cancelled(run_status(&target, clock)).await {
-        seen.lock().unwrap_or_else(PoisonError::into_inner).statuses.extend(sample);
+        seen.lock().statuses.extend(sample);
         cancel.run_until_cancelled(tokio::time::sleep(PROBE_INTERVAL)).await;
     }
 }
@@ -182,17 +170,12 @@ pub fn is_admitted(status: &StatusResponse) -> bool {
     !is_scratch && status.members.iter().any(|member| member.name == status.name)
 }
 
-async fn containers(
-    target: Target,
-    clock: Clock,
-    seen: Arc<Mutex<Observations>>,
-    cancel: CancellationToken,
-) {
+async fn containers(target: Target, clock: Clock, seen: Seen, cancel: CancellationToken) {
     while !cancel.is_cancelled() {
         let containers = target.cluster().visible_containers().await;
         let containers = containers.into_iter().map(container).collect();
         let sample = ContainerSample { at: clock.now(), containers };
-        seen.lock().unwrap_or_else(PoisonError::into_inner).containers.push(sample);
+        seen.lock().containers.push(sample);
         tokio::time::sleep(CONTAINER_POLL_INTERVAL).await;
     }
 }

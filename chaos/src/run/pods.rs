@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Result, ensure};
 use k8s_openapi::api::apps::v1::{Deployment, DeploymentStatus, StatefulSet};
 use k8s_openapi::api::batch::v1::Job;
 use k8s_openapi::api::core::v1::{Node, Pod};
@@ -16,6 +16,7 @@ use rand::rngs::StdRng;
 
 use super::observer;
 use crate::evidence::{Container, JobCount, Resources};
+use crate::objects::delete_if_present;
 use crate::target::Target;
 use crate::workload::{STATEFUL, WITH_CONTAINERS, deployment, job, service, stateful_set};
 
@@ -260,14 +261,7 @@ pub(super) async fn remove_jobs(target: &Target) -> Result<()> {
     let options = ListOptions { labels: JOB_SELECTOR.to_owned(), ..ListOptions::default() };
     let kind = <Job as Typed>::kind();
     for job in client.list(kind, &options).await?.items {
-        let how = DeleteOptions::default();
-        match client.delete(kind, &job.namespace, &job.name, &how).await {
-            Err(error) if !error.is_not_found() => {
-                return Err(error)
-                    .with_context(|| format!("failed to delete the Job {}", job.name));
-            }
-            _ => {}
-        }
+        delete_if_present(&client, kind, &job.name).await?;
     }
     Ok(())
 }

@@ -1,9 +1,10 @@
 //! Stall detector: measures how late a sleeping task is woken. While the test machine is stalled,
 //! masters, agents and pods all miss their deadlines, so a failed timing check is not a violation.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
 /// Duration of each sleep.
@@ -38,9 +39,9 @@ impl StallDetector {
         // Task "stalls": it cannot fail, and ends with this value.
         task.spawn(async move {
             loop {
-                lock(&noted).asleep_since = Instant::now();
+                noted.lock().asleep_since = Instant::now();
                 tokio::time::sleep(SAMPLE_INTERVAL).await;
-                lock(&noted).note();
+                noted.lock().note();
             }
         });
         Self { sleeper, _task: task }
@@ -49,15 +50,11 @@ impl StallDetector {
     /// The worst since this was asked last, in milliseconds. A stall that has just ended counts,
     /// though the sleeper may not have said so yet.
     pub(super) fn take_ms(&self) -> u64 {
-        let mut sleeper = lock(&self.sleeper);
+        let mut sleeper = self.sleeper.lock();
         sleeper.note();
         let worst = std::mem::take(&mut sleeper.worst);
         u64::try_from(worst.as_millis()).unwrap_or(u64::MAX)
     }
-}
-
-fn lock(sleeper: &Mutex<Sleeper>) -> MutexGuard<'_, Sleeper> {
-    sleeper.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]

@@ -2,11 +2,11 @@
 //! and removes, adds and replaces masters.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use nix::sys::signal::Signal;
+use parking_lot::Mutex;
 use quorate_testkit::membership::VacantSlot;
 use quorate_testkit::wait_for;
 use rand::Rng;
@@ -34,16 +34,8 @@ impl Disks {
         Self { names, mounted: Mutex::default(), spare: Mutex::default(), vacant: Mutex::default() }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Disk>> {
-        self.mounted.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn vacant(&self) -> MutexGuard<'_, Vec<VacantSlot>> {
-        self.vacant.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        self.mounted.lock().is_empty()
     }
 }
 
@@ -57,7 +49,7 @@ impl Target {
             self.cluster.signal(&name, Signal::SIGTERM)?;
             self.cluster.wait_exited(&name).await?;
             let disk = Disk::mount(&self.cluster.data_dir(&name), self.disks.names)?;
-            self.disks.lock().insert(name.clone(), disk);
+            self.disks.mounted.lock().insert(name.clone(), disk);
             self.cluster.start_again(&name)?;
             self.cluster.wait_ready().await?;
         }
@@ -65,7 +57,7 @@ impl Target {
     }
 
     fn on_disk<T>(&self, master: &str, act: impl FnOnce(&Disk) -> T) -> Result<T> {
-        let disks = self.disks.lock();
+        let disks = self.disks.mounted.lock();
         Ok(act(disks.get(master).with_context(|| format!("{master} has no simulated disk"))?))
     }
 
@@ -86,7 +78,7 @@ impl Target {
 
     /// Ends every fault of every disk.
     pub fn heal_disks(&self) {
-        self.disks.lock().values().for_each(Disk::heal);
+        self.disks.mounted.lock().values().for_each(Disk::heal);
     }
 
     /// Flips a bit on the disk of a master that has ended; says where.
@@ -112,7 +104,7 @@ impl Target {
 
     /// Makes everything durable that was written to a master's disk, if it has one of ours.
     pub fn sync_disk(&self, master: &str) {
-        self.disks.lock().get(master).into_iter().for_each(Disk::sync_all);
+        self.disks.mounted.lock().get(master).into_iter().for_each(Disk::sync_all);
     }
 
     /// Removes a master for good, and adds a new one in its slot; returns its name when it has
@@ -134,27 +126,27 @@ impl Target {
         for name in masters {
             if !members.iter().any(|member| member.name == name) {
                 let slot = self.cluster.remove_master(&name).await?;
-                self.disks.vacant().push(slot);
+                self.disks.vacant.lock().push(slot);
             }
         }
         loop {
-            let Some(slot) = self.disks.vacant().pop() else { return Ok(()) };
+            let Some(slot) = self.disks.vacant.lock().pop() else { return Ok(()) };
             self.fill(slot).await?;
         }
     }
 
     async fn fill(&self, slot: VacantSlot) -> Result<String> {
         let last = slot.last().to_owned();
-        self.disks.vacant().push(slot.clone());
+        self.disks.vacant.lock().push(slot.clone());
         let name = self.admit(slot).await?;
-        self.disks.vacant().retain(|vacancy| vacancy.last() != last);
+        self.disks.vacant.lock().retain(|vacancy| vacancy.last() != last);
         self.cluster.wait_voter(&name).await?;
         Ok(name)
     }
 
     /// A slot for one master more.
     pub fn spare_slot(&self) -> Result<VacantSlot> {
-        let spare = self.disks.spare.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let spare = self.disks.spare.lock().take();
         spare.map_or_else(|| self.cluster.new_slot(), Ok)
     }
 
@@ -168,15 +160,14 @@ impl Target {
     /// Removes the master that was added.
     pub async fn shrink(&self, master: &str) -> Result<()> {
         let slot = self.cluster.remove_master(master).await?;
-        self.disks.lock().remove(master);
-        let mut spare = self.disks.spare.lock().unwrap_or_else(PoisonError::into_inner);
-        *spare = Some(slot);
+        self.disks.mounted.lock().remove(master);
+        *self.disks.spare.lock() = Some(slot);
         Ok(())
     }
 
     async fn admit(&self, slot: VacantSlot) -> Result<String> {
         let with_disk = !self.disks.is_empty();
-        self.disks.lock().remove(slot.last());
+        self.disks.mounted.lock().remove(slot.last());
         let mut mounted = None;
         let name = self.cluster.add_master(slot, |data| {
             if with_disk {
@@ -186,7 +177,7 @@ impl Target {
         });
         let name = name.await?;
         if let Some(disk) = mounted {
-            self.disks.lock().insert(name.clone(), disk);
+            self.disks.mounted.lock().insert(name.clone(), disk);
         }
         Ok(name)
     }

@@ -3,12 +3,12 @@
 //! cluster.
 
 use std::collections::BTreeSet;
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use k8s_openapi::api::core::v1::ConfigMap;
-use quorate_client::{Client, PatchOptions, PatchType, WriteOptions};
+use parking_lot::MutexGuard;
+use quorate_client::{Client, PatchOptions, PatchType};
 use quorate_objects::Typed;
 use quorate_testkit::wait_for;
 use serde_json::json;
@@ -17,6 +17,7 @@ use tokio::time::timeout;
 use super::{ATTEMPT_TIMEOUT, CALL_TIMEOUT, Target, client};
 use crate::damage::has_full_tolerance;
 use crate::evidence::{Check, CheckKind};
+use crate::objects::ensure_created;
 
 const MARKER: &str = "quorate-chaos-founded";
 /// Timeout for a write while a quorum runs, elections included.
@@ -47,7 +48,7 @@ impl FaultState {
 
 impl Target {
     pub(crate) fn fault_state(&self) -> MutexGuard<'_, FaultState> {
-        self.fault_state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.fault_state.lock()
     }
 
     /// Records the result of a check.
@@ -57,13 +58,7 @@ impl Target {
 
     /// Creates the marker.
     pub(crate) async fn create_marker(&self) -> Result<()> {
-        let marker = marker();
-        let create = async || match self.observer()?.create(&marker, &WriteOptions::default()).await
-        {
-            Err(error) if !error.is_already_exists() => Err(error.into()),
-            _ => Ok(()),
-        };
-        wait_for("the marker is created", WRITE_TIMEOUT, create).await.map(drop)
+        ensure_created(&self.observer()?, "the marker is created", WRITE_TIMEOUT, &marker()).await
     }
 
     /// Changes the marker through any master but `excluded`; returns the acknowledged revision.

@@ -6,10 +6,11 @@ mod marker;
 mod nodes;
 
 use std::path::Path;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use parking_lot::Mutex;
 use quorate_client::v1::StatusResponse;
 use quorate_client::{Client, ClientOptions, ClusterFile};
 use quorate_testkit::membership::slot;
@@ -260,8 +261,7 @@ fn client(file: &ClusterFile, timeout: Duration, attempt_timeout: Duration) -> R
     Ok(Client::from_cluster_file(file, options)?)
 }
 
-/// Does a master call itself the leader of its term? Term and leader are of one look; the role of a
-/// master of an older version may be that of an earlier term.
+/// Does a master call itself the leader of its term?
 #[must_use]
 pub fn leads(status: &StatusResponse) -> bool {
     status.leader == status.name

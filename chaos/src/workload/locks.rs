@@ -8,7 +8,7 @@ use quorate_proto::etcd::etcdserverpb as pb;
 use rand::Rng;
 use tokio::time::sleep;
 
-use super::{Worker, lock};
+use super::Worker;
 use crate::etcd::{CallOutcome, Etcd};
 use crate::evidence::{GuardedWrite, LockHold};
 use crate::meter::CallKind;
@@ -78,7 +78,7 @@ async fn hold(worker: &mut Worker, etcd: &mut Etcd) {
         held.given_up = true;
         drop(etcd.lease_revoke(lease).await);
     }
-    lock(&worker.history.held).push(held);
+    worker.history.held.lock().push(held);
 }
 
 /// Writes what the lock guards; is it still held?
@@ -92,7 +92,7 @@ async fn write(worker: &Worker, etcd: &mut Etcd, name: &str, token: u64) -> bool
         let revision = response.header.unwrap_or_default().revision;
         let revision = u64::try_from(revision).unwrap_or(0);
         let write = GuardedWrite { lock: name.to_owned(), token, revision };
-        lock(&worker.history.guarded).push(write);
+        worker.history.guarded.lock().push(write);
     }
     response.succeeded
 }

@@ -13,14 +13,15 @@ mod transactions;
 mod watchers;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, bail};
+use anyhow::{Result, bail};
 use futures::StreamExt as _;
 use k8s_openapi::api::core::v1::ConfigMap;
-use quorate_client::{Client, ClientError, Code, DeleteOptions, ListOptions, WriteOptions};
+use parking_lot::Mutex;
+use quorate_client::{Client, ClientError, Code, ListOptions, Object, WriteOptions};
 use quorate_objects::{Kind, Typed};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -39,6 +40,7 @@ use crate::linearizability::{
     TransactionOutput,
 };
 use crate::meter::{CallKind, Meter};
+use crate::objects::delete_if_present;
 
 pub(crate) use locks::LOCKS;
 pub(crate) use pods::watch as watch_pods;
@@ -144,7 +146,7 @@ impl History {
 
     fn note_key(&self, key: &str, value: Option<u64>, answer: &Reply<u64>) {
         let write = |revision| Write { key: key.to_owned(), value, revision };
-        let mut writes = lock(&self.writes);
+        let mut writes = self.writes.lock();
         match answer {
             Reply::Done(revision) => writes.acknowledged.push(write(*revision)),
             Reply::Unknown => writes.unknown.push(write(0)),
@@ -157,17 +159,17 @@ impl History {
     /// Least revision that all watchers have reached; `None` without watchers.
     #[must_use]
     pub fn watched(&self) -> Option<u64> {
-        lock(&self.reached).iter().min().copied()
+        self.reached.lock().iter().min().copied()
     }
 
     /// The number of writes that have been acknowledged so far.
     pub(crate) fn acknowledged_writes(&self) -> usize {
-        lock(&self.writes).acknowledged.len()
+        self.writes.lock().acknowledged.len()
     }
 
     /// The names of all pods that the watcher has seen so far, by UID.
     pub(crate) fn pod_names(&self) -> BTreeMap<String, String> {
-        lock(&self.pods).iter().map(|pod| (pod.uid.clone(), pod.name.clone())).collect()
+        self.pods.lock().iter().map(|pod| (pod.uid.clone(), pod.name.clone())).collect()
     }
 
     /// Writes one key and one object more, and returns the revision that every watcher must
@@ -201,13 +203,8 @@ impl History {
 
     /// Reads what is there in the end.
     pub async fn read_back(&self, client: &Client, etcd: Option<Etcd>) -> Result<()> {
-        let options = ListOptions {
-            namespace: NAMESPACE.to_owned(),
-            labels: LABEL.to_owned(),
-            ..ListOptions::default()
-        };
-        let list = client.list(config_map_kind(), &options).await?;
-        let objects = list.items.iter().filter_map(|object| {
+        let own = list_own(client).await?;
+        let objects = own.iter().filter_map(|object| {
             let key = format!("{OBJECTS}{}", object.name);
             Some((key, (value_of(&object.value)?, object.revision)))
         });
@@ -215,29 +212,15 @@ impl History {
         if let Some(mut etcd) = etcd {
             kept.extend(transactions::read_all(&mut etcd).await?);
         }
-        lock(&self.writes).kept = Some(kept);
+        self.writes.lock().kept = Some(kept);
         Ok(())
     }
 
     /// Deletes everything that clients have made: the next window begins with nothing.
     pub async fn clean_up(&self, client: &Client, etcd: Option<Etcd>) -> Result<()> {
-        let options = ListOptions {
-            namespace: NAMESPACE.to_owned(),
-            labels: LABEL.to_owned(),
-            ..ListOptions::default()
-        };
-        let list = client.list(config_map_kind(), &options).await?;
-        let delete = async |name: String| {
-            let options = DeleteOptions::default();
-            let kind = config_map_kind();
-            match client.delete(kind, NAMESPACE, &name, &options).await {
-                Err(error) if !error.is_not_found() => {
-                    Err(error).with_context(|| format!("failed to delete {name}"))
-                }
-                _ => Ok(()),
-            }
-        };
-        let names = list.items.into_iter().map(|object| object.name);
+        let own = list_own(client).await?;
+        let delete = async |name: String| delete_if_present(client, config_map_kind(), &name).await;
+        let names = own.into_iter().map(|object| object.name);
         let mut deletions =
             futures::stream::iter(names.map(delete)).buffer_unordered(CONCURRENT_DELETES);
         while let Some(deleted) = deletions.next().await {
@@ -257,19 +240,14 @@ impl History {
         evidence.sets = self.sets.take();
         evidence.lists = self.lists.take();
         evidence.transactions = self.transactions.take();
-        evidence.writes = std::mem::take(&mut *lock(&self.writes));
-        evidence.watches = std::mem::take(&mut *lock(&self.watches));
-        evidence.readings = std::mem::take(&mut *lock(&self.readings));
-        evidence.compactions = std::mem::take(&mut *lock(&self.compactions));
-        evidence.pods = std::mem::take(&mut *lock(&self.pods));
-        evidence.held = std::mem::take(&mut *lock(&self.held));
-        evidence.guarded = std::mem::take(&mut *lock(&self.guarded));
+        evidence.writes = std::mem::take(&mut *self.writes.lock());
+        evidence.watches = std::mem::take(&mut *self.watches.lock());
+        evidence.readings = std::mem::take(&mut *self.readings.lock());
+        evidence.compactions = std::mem::take(&mut *self.compactions.lock());
+        evidence.pods = std::mem::take(&mut *self.pods.lock());
+        evidence.held = std::mem::take(&mut *self.held.lock());
+        evidence.guarded = std::mem::take(&mut *self.guarded.lock());
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Entries are pushed whole: a panic elsewhere leaves no half of one.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn acknowledged(answer: Reply<u64>) -> Result<u64> {
@@ -361,6 +339,13 @@ fn config_map(name: &str, workload: &str, value: u64, elements: Option<String>) 
         "metadata": {"name": name, "namespace": NAMESPACE, "labels": {LABEL: workload}},
         "data": data,
     })
+}
+
+/// The objects of all clients.
+async fn list_own(client: &Client) -> Result<Vec<Object>> {
+    let (namespace, labels) = (NAMESPACE.to_owned(), LABEL.to_owned());
+    let options = ListOptions { namespace, labels, ..ListOptions::default() };
+    Ok(client.list(config_map_kind(), &options).await?.items)
 }
 
 fn config_map_kind() -> &'static Kind {

@@ -10,7 +10,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tokio_util::sync::CancellationToken;
 
-use super::{History, lock};
+use super::History;
 use crate::etcd::{COMPACTED, CallOutcome, Etcd};
 use crate::evidence::{Compaction, RevisionRead};
 use crate::history::Nanos;
@@ -81,7 +81,7 @@ impl Reader {
             CallOutcome::Refused(text) if text.contains(COMPACTED) => (revision, None),
             CallOutcome::Refused(_) | CallOutcome::Unknown(_) => return,
         };
-        lock(&self.history.readings).push(RevisionRead { sent, answered, revision, digest });
+        self.history.readings.lock().push(RevisionRead { sent, answered, revision, digest });
     }
 
     async fn compact(&mut self, revision: u64) {
@@ -92,7 +92,7 @@ impl Reader {
         let sent = self.history.clock.now();
         let done = matches!(self.etcd.compact(revision.cast_signed()).await, CallOutcome::Done(_));
         let acknowledged = done.then(|| self.history.clock.now());
-        lock(&self.history.compactions).push(Compaction { sent, acknowledged, revision });
+        self.history.compactions.lock().push(Compaction { sent, acknowledged, revision });
     }
 }
 

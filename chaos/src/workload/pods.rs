@@ -8,7 +8,7 @@ use quorate_client::{Client, Event, Object, WatchOptions};
 use quorate_objects::{Typed, pod};
 use tokio_util::sync::CancellationToken;
 
-use super::{History, lock};
+use super::History;
 use crate::evidence::{PodObservation, Resources};
 
 /// Watches all pods until cancelled.
@@ -24,7 +24,7 @@ pub(crate) async fn watch(client: Client, history: Arc<History>, cancel: Cancell
                 Event::Deleted(object) => observation(&object, true),
                 Event::Bookmark(_) => {
                     if let Some(initial) = initial.take() {
-                        lock(&history.pods).extend(relisted(&mut alive, initial));
+                        history.pods.lock().extend(relisted(&mut alive, initial));
                     }
                     continue;
                 }
@@ -39,7 +39,7 @@ pub(crate) async fn watch(client: Client, history: Arc<History>, cancel: Cancell
             } else {
                 alive.insert(observation.uid.clone(), observation.clone());
             }
-            lock(&history.pods).push(observation);
+            history.pods.lock().push(observation);
         }
     }
 }

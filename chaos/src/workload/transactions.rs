@@ -7,7 +7,6 @@ use rand::Rng;
 use super::{Reply, TRANSACTIONS, Worker};
 use crate::etcd::{CallOutcome, Etcd, end_of, text};
 use crate::linearizability::{TransactionInput, TransactionOutput};
-use crate::meter::CallKind;
 
 /// Keys of a group.
 const KEYS: u32 = 3;
@@ -45,7 +44,7 @@ async fn carry_out(
     let sent = worker.history.clock.now();
     let ended = etcd.txn(request(&input)).await;
     let answered = worker.history.clock.now();
-    let (output, answer, counted) = match ended {
+    let (output, answer) = match ended {
         CallOutcome::Done(response) => {
             let output = output(&response);
             let answer = if output.succeeded {
@@ -54,12 +53,12 @@ async fn carry_out(
             } else {
                 Reply::Conflict
             };
-            (Some(output), answer, CallKind::Answered)
+            (Some(output), answer)
         }
-        CallOutcome::Unknown(_) => (None, Reply::Unknown, CallKind::Unknown),
-        CallOutcome::Refused(text) => (None, Reply::Refused(text), CallKind::Refused),
+        CallOutcome::Unknown(_) => (None, Reply::Unknown),
+        CallOutcome::Refused(text) => (None, Reply::Refused(text)),
     };
-    worker.history.meter.count(sent, answered, counted);
+    worker.history.meter.count(sent, answered, answer.counted());
     for (number, value) in &input.writes {
         worker.history.note_key(&key(input.group, *number), Some(*value), &answer);
     }

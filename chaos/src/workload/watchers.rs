@@ -10,7 +10,7 @@ use quorate_proto::etcd::etcdserverpb::WatchResponse;
 use quorate_proto::etcd::mvccpb;
 use tokio_util::sync::CancellationToken;
 
-use super::{History, LABEL, NAMESPACE, OBJECTS, TRANSACTIONS, config_map_kind, lock, value_of};
+use super::{History, LABEL, NAMESPACE, OBJECTS, TRANSACTIONS, config_map_kind, value_of};
 use crate::etcd::{Etcd, WatchStream, text};
 use crate::evidence::{WatchItem, WatchLog};
 
@@ -54,12 +54,12 @@ pub(super) async fn run(
             log.items.push(item(event));
             reach(&history, watcher_index, &log);
         }
-        lock(&history.watches).push(log);
+        history.watches.lock().push(log);
         // As every client does that is told its history is gone: list, and go on from there.
         while let Some(Err(_)) = cancel.run_until_cancelled(relist(&client, &mut from)).await {
             tokio::time::sleep(RETRY_DELAY).await;
         }
-        if let Some(reached) = lock(&history.reached).get_mut(watcher_index) {
+        if let Some(reached) = history.reached.lock().get_mut(watcher_index) {
             *reached = (*reached).max(from);
         }
     }
@@ -71,7 +71,7 @@ async fn relist(client: &Client, from: &mut u64) -> Result<(), ClientError> {
 }
 
 fn watcher_index(history: &History, revision: u64) -> usize {
-    let mut reached = lock(&history.reached);
+    let mut reached = history.reached.lock();
     reached.push(revision);
     reached.len() - 1
 }
@@ -82,7 +82,7 @@ fn reach(history: &History, watcher_index: usize, log: &WatchLog) {
         Some(WatchItem::Change { revision, .. } | WatchItem::Bookmark(revision)) => *revision,
         _ => return,
     };
-    if let Some(reached) = lock(&history.reached).get_mut(watcher_index) {
+    if let Some(reached) = history.reached.lock().get_mut(watcher_index) {
         *reached = (*reached).max(newest);
     }
 }
@@ -119,7 +119,7 @@ pub(super) async fn run_etcd(
         while let Some(Ok(response)) = cancel.run_until_cancelled(next(&mut stream)).await {
             if response.compact_revision > 0 {
                 complete = complete.max(response.compact_revision.cast_unsigned() - 1);
-                lock(&history.watches).push(std::mem::replace(&mut log, log_after(complete)));
+                history.watches.lock().push(std::mem::replace(&mut log, log_after(complete)));
             }
             if response.canceled {
                 break;
@@ -144,7 +144,7 @@ pub(super) async fn run_etcd(
         }
         client.move_on();
     }
-    lock(&history.watches).push(log);
+    history.watches.lock().push(log);
 }
 
 /// The next response. The client sends no keepalives, so only a request reveals a half-open connection.

@@ -11,8 +11,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for goal in &evidence.convergence {
         let in_time = goal.took_ms.is_some_and(|took| took <= goal.limit_ms);
         findings.expect(in_time, || {
@@ -20,7 +19,6 @@ fn check(evidence: &Evidence) -> Findings {
             format!("{}: {took}, limit {} ms; {}", goal.what, goal.limit_ms, goal.missing)
         });
     }
-    findings
 }
 
 #[cfg(test)]

@@ -10,8 +10,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for step in &evidence.quiet {
         findings.step(step.late_ms, |findings| {
             findings.expect(step.before == step.after, || {
@@ -20,7 +19,6 @@ fn check(evidence: &Evidence) -> Findings {
             });
         });
     }
-    findings
 }
 
 #[cfg(test)]

@@ -16,10 +16,10 @@ fn a_new_term_without_a_cause_is_a_violation() {
 fn a_failure_during_a_stall_is_skipped() {
     let step = |after, late_ms| QuietStep { faults: String::new(), before: 4, after, late_ms };
     let evidence = Evidence { quiet: vec![step(5, STALL_MS)], ..Evidence::default() };
-    let stalled = verdict(&INVARIANT, check(&evidence));
+    let stalled = verdict(&INVARIANT, &evidence);
     assert_eq!((stalled.outcome, stalled.checked), (Outcome::NotChecked, 0));
     let quiet = vec![step(4, 0), step(5, STALL_MS), step(5, STALL_MS - 1)];
-    let mixed = verdict(&INVARIANT, check(&Evidence { quiet, ..Evidence::default() }));
+    let mixed = verdict(&INVARIANT, &Evidence { quiet, ..Evidence::default() });
     assert!(matches!(&mixed.outcome, Outcome::Violated(texts) if texts.len() == 1));
     let said = "2 checked in 2 steps; 1 skipped: the machine stalled";
     assert_eq!(mixed.extent(), said);
@@ -28,6 +28,6 @@ fn a_failure_during_a_stall_is_skipped() {
 #[test]
 fn a_success_during_a_stall_counts() {
     let step = QuietStep { faults: String::new(), before: 4, after: 4, late_ms: STALL_MS };
-    let held = verdict(&INVARIANT, check(&Evidence { quiet: vec![step], ..Evidence::default() }));
+    let held = verdict(&INVARIANT, &Evidence { quiet: vec![step], ..Evidence::default() });
     assert_eq!((held.outcome, held.checked), (Outcome::Held, 1));
 }

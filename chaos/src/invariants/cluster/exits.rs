@@ -10,14 +10,12 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for step in &evidence.ends {
         findings.expect(step.ended.is_empty(), || {
             format!("{} exited unexpectedly after: {}", step.ended.join(", "), step.faults)
         });
     }
-    findings
 }
 
 #[cfg(test)]

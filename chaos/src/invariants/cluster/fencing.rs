@@ -10,8 +10,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     // Only decisions that came too late prove anything; the others may well have an effect.
     for write in evidence.fenced.iter().filter(|write| write.decided_in < write.committed_in) {
         findings.expect(!write.effective, || {
@@ -21,7 +20,6 @@ fn check(evidence: &Evidence) -> Findings {
             )
         });
     }
-    findings
 }
 
 #[cfg(test)]

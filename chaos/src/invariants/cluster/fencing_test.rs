@@ -9,7 +9,7 @@ fn write(decided_in: u64, committed_in: u64, effective: bool) -> FencedWrite {
 #[test]
 fn an_effect_of_an_older_term_is_found() {
     let good = vec![write(3, 3, true), write(2, 3, false)];
-    let findings = (INVARIANT.check)(&Evidence { fenced: good, ..Evidence::default() });
+    let findings = INVARIANT.findings(&Evidence { fenced: good, ..Evidence::default() });
     assert_eq!(
         (findings.checked, findings.violations.len()),
         (1, 0),

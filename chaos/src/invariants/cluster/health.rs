@@ -35,8 +35,7 @@ fn millis_into(fault: &LastingFault, at: Nanos) -> u64 {
     at.saturating_sub(fault.from) / 1_000_000
 }
 
-fn named(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn named(evidence: &Evidence, findings: &mut Findings) {
     for fault in evidence.health.faults.iter().filter(|fault| !fault.expected.is_empty()) {
         findings.count_check();
         let slowest = fault.expected.iter().filter_map(|it| fault.named_at(it)).max();
@@ -53,11 +52,9 @@ fn named(evidence: &Evidence) -> Findings {
             ));
         }
     }
-    findings
 }
 
-fn tolerance(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn tolerance(evidence: &Evidence, findings: &mut Findings) {
     for fault in &evidence.health.faults {
         for expected in &fault.expected {
             let since = fault.named_at(expected).unwrap_or(fault.deadline);
@@ -76,20 +73,17 @@ fn tolerance(evidence: &Evidence) -> Findings {
             }
         }
     }
-    findings
 }
 
-fn healed(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn healed(evidence: &Evidence, findings: &mut Findings) {
     for healed in &evidence.health.healed {
         let left = healed.leftovers();
         findings.expect(left.is_empty(), || format!("after {}: {}", healed.after, left.join("; ")));
     }
-    findings
 }
 
-fn calm(evidence: &Evidence) -> Findings {
-    let (mut findings, health) = (Findings::default(), &evidence.health);
+fn calm(evidence: &Evidence, findings: &mut Findings) {
+    let health = &evidence.health;
     match (health.calm, health.notifications.first()) {
         (Some(calm), Some(first)) => findings.step(calm.late_ms, |step| {
             step.expect(first.at > calm.until, || format!("it sent {}", first.body));
@@ -100,7 +94,6 @@ fn calm(evidence: &Evidence) -> Findings {
         }
         _ => {}
     }
-    findings
 }
 
 #[cfg(test)]

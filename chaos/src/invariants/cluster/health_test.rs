@@ -38,10 +38,10 @@ fn killed(samples_of_m2: Vec<VerdictSample>) -> Evidence {
 #[test]
 fn a_fault_that_is_named_in_time_is_counted() {
     let evidence = killed(vec![sample(3, "m2", 1, &[]), sample(30, "m2", 0, DOWN)]);
-    let found = named(&evidence);
+    let found = NAMED.findings(&evidence);
     assert!(found.violations.is_empty(), "{found:?}");
     assert_eq!((found.checked, found.longest_wait_ms), (1, Some(30_000)));
-    let found = tolerance(&evidence);
+    let found = TOLERANCE.findings(&evidence);
     assert_eq!((found.checked, found.violations.len()), (2, 0));
 }
 
@@ -97,7 +97,7 @@ fn silence_counts_only_with_a_receiver_that_works() {
         let mut evidence = killed(Vec::new());
         evidence.health.calm = Some(Calm { until: 10, late_ms });
         evidence.health.notifications.extend(at.map(|at| Notification { at, body: "{}".into() }));
-        let found = calm(&evidence);
+        let found = CALM.findings(&evidence);
         (found.checked, found.violations.len())
     };
     assert_eq!(check(Some(11), 0), (1, 0));

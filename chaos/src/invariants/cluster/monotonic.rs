@@ -12,8 +12,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let mut last: BTreeMap<&str, &MasterObservation> = BTreeMap::new();
     for now in &evidence.masters {
         let Some(before) = last.insert(&now.master, now) else { continue };
@@ -32,7 +31,6 @@ fn check(evidence: &Evidence) -> Findings {
             )
         });
     }
-    findings
 }
 
 #[cfg(test)]

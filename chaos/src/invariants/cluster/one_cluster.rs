@@ -12,8 +12,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let mut reported = BTreeSet::new();
     for read in &evidence.marker_reads {
         findings.expect(read.found || !reported.insert(&read.master), || {
@@ -25,7 +24,6 @@ fn check(evidence: &Evidence) -> Findings {
             )
         });
     }
-    findings
 }
 
 #[cfg(test)]

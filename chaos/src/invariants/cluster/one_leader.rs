@@ -11,8 +11,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let mut leaders: BTreeMap<u64, &str> = BTreeMap::new();
     for observation in evidence.masters.iter().filter(|observation| observation.leads) {
         let first = *leaders.entry(observation.term).or_insert(&observation.master);
@@ -23,7 +22,6 @@ fn check(evidence: &Evidence) -> Findings {
             )
         });
     }
-    findings
 }
 
 #[cfg(test)]

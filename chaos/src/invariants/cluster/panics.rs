@@ -9,15 +9,13 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for log in &evidence.panics {
         findings.count_check();
         for message in &log.messages {
             findings.violation(format!("{}: {message}", log.process));
         }
     }
-    findings
 }
 
 #[cfg(test)]

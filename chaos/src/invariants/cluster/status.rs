@@ -18,8 +18,7 @@ const DETECTION_GRACE: Nanos = 5_000_000_000;
 /// The master must still be stuck this long after the status: it may have been reachable again.
 const RECOVERY_GRACE: Nanos = 2_000_000_000;
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for sample in &evidence.statuses {
         let reason = |master: &String| match sample.down.contains(master) {
             true => Some(format!("{master} was down")),
@@ -42,7 +41,6 @@ fn check(evidence: &Evidence) -> Findings {
             )
         });
     }
-    findings
 }
 
 /// Did one process stay at one revision from well before the status until after it, although

@@ -12,8 +12,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let mut firsts: BTreeMap<&str, &DataDirectory> = BTreeMap::new();
     let mut reported = BTreeSet::new();
     for directory in &evidence.guestbook.directories {
@@ -27,7 +26,6 @@ fn check(evidence: &Evidence) -> Findings {
             ));
         }
     }
-    findings
 }
 
 fn describe(directory: &DataDirectory) -> String {

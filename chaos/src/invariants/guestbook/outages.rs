@@ -13,8 +13,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for outage in &evidence.guestbook.outages {
         let replaced = deletions(outage, &evidence.pods);
         for container in &outage.before {
@@ -37,7 +36,6 @@ fn check(evidence: &Evidence) -> Findings {
             });
         }
     }
-    findings
 }
 
 fn runs(container: &Container, among: &[Container]) -> bool {

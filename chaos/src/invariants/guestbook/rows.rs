@@ -12,8 +12,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let history = &evidence.guestbook;
     for read in &history.reads {
         let present: BTreeSet<u64> = read.rows.iter().copied().collect();
@@ -32,7 +31,6 @@ fn check(evidence: &Evidence) -> Findings {
             ));
         }
     }
-    findings
 }
 
 #[cfg(test)]

@@ -38,8 +38,7 @@ pub(super) const POD_STREAMS: Invariant = Invariant {
     check: check_pod_streams,
 };
 
-fn check_unnoticed(Evidence { ordinary: history, .. }: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check_unnoticed(Evidence { ordinary: history, .. }: &Evidence, findings: &mut Findings) {
     let streams = history.pod_streams.iter().map(|(name, stream)| (name.as_str(), &stream.error));
     for (name, error) in streams.chain([("watch", &history.watch.error)]) {
         findings.violations.extend(error.iter().map(|error| format!("the {name} broke: {error}")));
@@ -52,12 +51,11 @@ fn check_unnoticed(Evidence { ordinary: history, .. }: &Evidence) -> Findings {
     }
     let waits = history.requests.iter().map(|r| r.time.end.saturating_sub(r.time.start));
     findings.longest_wait_ms = waits.max().map(|wait| wait / NANOS_PER_MS);
-    checked_if(requests_met_faults(history), findings)
+    checked_if(requests_met_faults(history), findings);
 }
 
-fn check_writes(Evidence { ordinary: history, .. }: &Evidence) -> Findings {
-    let mut findings = Findings::default();
-    let Some(stored) = &history.stored else { return findings };
+fn check_writes(Evidence { ordinary: history, .. }: &Evidence, findings: &mut Findings) {
+    let Some(stored) = &history.stored else { return };
     let mut copies: BTreeMap<&str, usize> = BTreeMap::new();
     for id in stored {
         *copies.entry(id).or_default() += 1;
@@ -74,11 +72,10 @@ fn check_writes(Evidence { ordinary: history, .. }: &Evidence) -> Findings {
         };
         findings.expect(problem.is_empty(), || format!("{} {problem}", title(write)));
     }
-    checked_if(requests_met_faults(history), findings)
+    checked_if(requests_met_faults(history), findings);
 }
 
-fn check_watch(Evidence { ordinary: history, .. }: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check_watch(Evidence { ordinary: history, .. }: &Evidence, findings: &mut Findings) {
     let mut unseen: BTreeSet<_> = history.requests.iter().map(|r| (r.verb, &r.id)).collect();
     let mut previous = 0;
     for event in &history.watch.data {
@@ -95,11 +92,10 @@ fn check_watch(Evidence { ordinary: history, .. }: &Evidence) -> Findings {
         findings.violation(format!("no event for {}", title(write)));
     }
     findings.longest_wait_ms = longest_gap_ms(&history.watch);
-    checked_if(spans_a_fault(history, &history.watch), findings)
+    checked_if(spans_a_fault(history, &history.watch), findings);
 }
 
-fn check_pod_streams(Evidence { ordinary: history, .. }: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check_pod_streams(Evidence { ordinary: history, .. }: &Evidence, findings: &mut Findings) {
     for (name, stream) in &history.pod_streams {
         findings.checked += stream.data.sent;
         findings
@@ -108,7 +104,7 @@ fn check_pod_streams(Evidence { ordinary: history, .. }: &Evidence) -> Findings 
     }
     let mut streams = history.pod_streams.values();
     findings.longest_wait_ms = streams.clone().filter_map(longest_gap_ms).max();
-    checked_if(streams.all(|s| s.data.sent > 0 && spans_a_fault(history, s)), findings)
+    checked_if(streams.all(|s| s.data.sent > 0 && spans_a_fault(history, s)), findings);
 }
 
 fn first_defect(sequence: &Sequence) -> Option<String> {
@@ -123,8 +119,10 @@ fn first_defect(sequence: &Sequence) -> Option<String> {
 }
 
 /// Without enough data, violations still count but their absence does not.
-fn checked_if(enough_data: bool, findings: Findings) -> Findings {
-    if enough_data { findings } else { Findings { checked: 0, ..findings } }
+fn checked_if(enough_data: bool, findings: &mut Findings) {
+    if !enough_data {
+        findings.checked = 0;
+    }
 }
 
 fn requests_met_faults(history: &OrdinaryHistory) -> bool {

@@ -23,7 +23,7 @@ fn check(invariant: &Invariant, change: impl FnOnce(&mut OrdinaryHistory)) -> Ve
     history.watch = stream(data.collect());
     *exec(&mut history) = stream(Sequence { sent: 3, received: "1\n2\n3\n4".into() });
     change(&mut history);
-    verdict(invariant, (invariant.check)(&Evidence { ordinary: history, ..Evidence::default() }))
+    verdict(invariant, &Evidence { ordinary: history, ..Evidence::default() })
 }
 
 fn stream<T>(data: T) -> Stream<T> {

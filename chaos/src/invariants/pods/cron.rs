@@ -14,15 +14,14 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
 
 const MINUTE: u64 = 60_000_000_000;
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
-    let Some(cron) = &evidence.cron else { return findings };
+fn check(evidence: &Evidence, findings: &mut Findings) {
+    let Some(cron) = &evidence.cron else { return };
     let mut seen = BTreeSet::new();
     for time in &cron.scheduled {
         findings.expect(seen.insert(time), || format!("{time} ran twice"));
     }
     if cron.scheduled.is_empty() {
-        return findings;
+        return;
     }
     // The first and the last minute are pieces. A clock is turned twice: away, and back.
     let minutes = (cron.until - cron.from) / MINUTE + 2;
@@ -35,7 +34,6 @@ fn check(evidence: &Evidence) -> Findings {
             cron.scheduled.join(", ")
         )
     });
-    findings
 }
 
 #[cfg(test)]

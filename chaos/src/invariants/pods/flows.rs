@@ -19,9 +19,8 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let FlowHistory { steps, failures } = &evidence.flows;
-    let mut findings = Findings::default();
     for failure in failures {
         let step = steps.iter().rfind(|step| step.from <= failure.sent);
         let when = step.map_or_else(
@@ -49,7 +48,6 @@ fn check(evidence: &Evidence) -> Findings {
     if totals.values().all(|total| *total >= MIN_RESPONSES) {
         findings.checked = usize::try_from(totals.values().sum::<u64>()).unwrap_or(usize::MAX);
     }
-    findings
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ fn history(responses: &[u64]) -> Evidence {
 }
 
 fn outcome(evidence: &Evidence) -> Outcome {
-    verdict(&INVARIANT, check(evidence)).outcome
+    verdict(&INVARIANT, evidence).outcome
 }
 
 #[test]

@@ -11,8 +11,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for sample in &evidence.containers {
         let mut running: BTreeMap<&str, (&str, &str)> = BTreeMap::new();
         for container in &sample.containers {
@@ -26,7 +25,6 @@ fn check(evidence: &Evidence) -> Findings {
             });
         }
     }
-    findings
 }
 
 #[cfg(test)]

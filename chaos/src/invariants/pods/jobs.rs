@@ -10,8 +10,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for job in &evidence.jobs {
         findings.expect(job.counted == job.wanted && job.succeeded <= job.wanted, || {
             format!(
@@ -20,7 +19,6 @@ fn check(evidence: &Evidence) -> Findings {
             )
         });
     }
-    findings
 }
 
 #[cfg(test)]

@@ -11,8 +11,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let mut nodes: BTreeMap<&str, (BTreeSet<&str>, &str)> = BTreeMap::new();
     for pod in &evidence.pods {
         if let Some(node) = &pod.node {
@@ -29,7 +28,6 @@ fn check(evidence: &Evidence) -> Findings {
     for (uid, (nodes, name)) in nodes {
         findings.expect(nodes.len() == 1, || format!("{name} ({uid}) was on {nodes:?}"));
     }
-    findings
 }
 
 #[cfg(test)]

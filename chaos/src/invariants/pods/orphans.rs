@@ -11,9 +11,8 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
-    let Some(pods) = &evidence.final_pods else { return findings };
+fn check(evidence: &Evidence, findings: &mut Findings) {
+    let Some(pods) = &evidence.final_pods else { return };
     let pods: BTreeSet<&str> = pods.iter().map(String::as_str).collect();
     for container in &evidence.final_containers {
         findings.expect(pods.contains(container.pod_uid.as_str()), || {
@@ -23,7 +22,6 @@ fn check(evidence: &Evidence) -> Findings {
             )
         });
     }
-    findings
 }
 
 #[cfg(test)]

@@ -12,8 +12,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let mut bound: BTreeMap<&str, (&str, Resources)> = BTreeMap::new();
     let mut used: BTreeMap<&str, Resources> = BTreeMap::new();
     for pod in &evidence.pods {
@@ -42,7 +41,6 @@ fn check(evidence: &Evidence) -> Findings {
             )
         });
     }
-    findings
 }
 
 #[cfg(test)]

@@ -14,8 +14,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for window in &evidence.steady {
         findings.step(window.late_ms, |findings| {
             // A node that is wrongly taken for unreachable keeps its containers until these are ready.
@@ -48,7 +47,6 @@ fn check(evidence: &Evidence) -> Findings {
             }
         });
     }
-    findings
 }
 
 #[cfg(test)]

@@ -9,8 +9,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for window in &evidence.traffic {
         findings.step(window.late_ms, |findings| {
             findings.checked += usize::try_from(window.sent).unwrap_or(usize::MAX);
@@ -25,7 +24,6 @@ fn check(evidence: &Evidence) -> Findings {
             }
         });
     }
-    findings
 }
 
 #[cfg(test)]

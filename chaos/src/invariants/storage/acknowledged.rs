@@ -13,10 +13,9 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let writes = &evidence.writes;
-    let Some(kept) = &writes.kept else { return findings };
+    let Some(kept) = &writes.kept else { return };
     let open: BTreeSet<(&str, Option<u64>)> =
         writes.unknown.iter().map(|write| (write.key.as_str(), write.value)).collect();
     let mut newest: BTreeMap<&str, &Write> = BTreeMap::new();
@@ -49,7 +48,6 @@ fn check(evidence: &Evidence) -> Findings {
             }
         }
     }
-    findings
 }
 
 #[cfg(test)]

@@ -29,8 +29,7 @@ fn holders(evidence: &Evidence) -> BTreeMap<&str, Vec<&LockHold>> {
     holders
 }
 
-fn fenced(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn fenced(evidence: &Evidence, findings: &mut Findings) {
     let holders = holders(evidence);
     for write in &evidence.guarded {
         let later = holders.get(write.lock.as_str()).into_iter().flatten();
@@ -43,11 +42,9 @@ fn fenced(evidence: &Evidence) -> Findings {
             )
         });
     }
-    findings
 }
 
-fn lived(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn lived(evidence: &Evidence, findings: &mut Findings) {
     for (lock, held) in holders(evidence) {
         for pair in held.windows(2) {
             let [one, next] = pair else { continue };
@@ -65,7 +62,6 @@ fn lived(evidence: &Evidence) -> Findings {
             });
         }
     }
-    findings
 }
 
 #[cfg(test)]

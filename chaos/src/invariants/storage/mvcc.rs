@@ -20,8 +20,7 @@ pub(in crate::invariants) const COMPACTION: Invariant = Invariant {
     check: exact,
 };
 
-fn stays(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn stays(evidence: &Evidence, findings: &mut Findings) {
     let mut first = BTreeMap::new();
     for reading in &evidence.readings {
         let Some(digest) = reading.digest else { continue };
@@ -34,11 +33,9 @@ fn stays(evidence: &Evidence) -> Findings {
             format!("revision {revision} returned different keys at {at} ms than on its first read")
         });
     }
-    findings
 }
 
-fn exact(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn exact(evidence: &Evidence, findings: &mut Findings) {
     for reading in &evidence.readings {
         let (revision, at) = (reading.revision, reading.answered / 1_000_000);
         let mut later = evidence.compactions.iter().filter(|later| later.revision > revision);
@@ -56,7 +53,6 @@ fn exact(evidence: &Evidence) -> Findings {
             });
         }
     }
-    findings
 }
 
 #[cfg(test)]

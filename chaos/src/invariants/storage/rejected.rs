@@ -11,8 +11,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let kept = evidence.writes.kept.iter().flatten();
     let kept = kept.map(|(key, (value, _))| (key.as_str(), *value));
     let watched = evidence
@@ -27,7 +26,6 @@ fn check(evidence: &Evidence) -> Findings {
             format!("{}: the write of {value} was rejected, but its value was observed", write.key)
         });
     }
-    findings
 }
 
 #[cfg(test)]

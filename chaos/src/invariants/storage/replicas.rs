@@ -12,8 +12,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let mut first: BTreeMap<(u64, &str), &MemberContents> = BTreeMap::new();
     for member in &evidence.members {
         let reference = *first.entry((member.revision, &member.part)).or_insert(member);
@@ -22,7 +21,6 @@ fn check(evidence: &Evidence) -> Findings {
         }
         findings.expect(reference.contents == member.contents, || differences(reference, member));
     }
-    findings
 }
 
 fn differences(one: &MemberContents, other: &MemberContents) -> String {

@@ -12,8 +12,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for log in &evidence.watches {
         // Revision to the number of the group of neighbours it was seen in.
         let mut groups: BTreeMap<u64, usize> = BTreeMap::new();
@@ -40,5 +39,4 @@ fn check(evidence: &Evidence) -> Findings {
             });
         }
     }
-    findings
 }

@@ -9,8 +9,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for log in &evidence.watches {
         let mut complete = 0;
         for item in &log.items {
@@ -30,5 +29,4 @@ fn check(evidence: &Evidence) -> Findings {
             }
         }
     }
-    findings
 }

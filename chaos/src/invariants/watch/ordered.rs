@@ -9,8 +9,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for log in &evidence.watches {
         let mut last = log.from;
         for (revision, key, _) in log.changes() {
@@ -23,5 +22,4 @@ fn check(evidence: &Evidence) -> Findings {
             last = last.max(revision);
         }
     }
-    findings
 }

@@ -12,8 +12,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for log in &evidence.watches {
         let mut values: BTreeMap<&str, Option<u64>> = BTreeMap::new();
         for item in &log.items {
@@ -31,5 +30,4 @@ fn check(evidence: &Evidence) -> Findings {
             });
         }
     }
-    findings
 }

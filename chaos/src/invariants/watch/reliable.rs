@@ -12,8 +12,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     let mut truth: BTreeMap<(u64, &str), Option<u64>> = BTreeMap::new();
     for write in &evidence.writes.acknowledged {
         truth.insert((write.revision, write.key.as_str()), write.value);
@@ -51,5 +50,4 @@ fn check(evidence: &Evidence) -> Findings {
             });
         }
     }
-    findings
 }

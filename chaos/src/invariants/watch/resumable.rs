@@ -10,8 +10,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for log in &evidence.watches {
         let mut resumed = None;
         for item in &log.items {
@@ -40,5 +39,4 @@ fn check(evidence: &Evidence) -> Findings {
             }
         }
     }
-    findings
 }

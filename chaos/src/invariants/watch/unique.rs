@@ -11,8 +11,7 @@ pub(in crate::invariants) const INVARIANT: Invariant = Invariant {
     check,
 };
 
-fn check(evidence: &Evidence) -> Findings {
-    let mut findings = Findings::default();
+fn check(evidence: &Evidence, findings: &mut Findings) {
     for log in &evidence.watches {
         let mut seen = BTreeSet::new();
         for (revision, key, _) in log.changes() {
@@ -21,5 +20,4 @@ fn check(evidence: &Evidence) -> Findings {
             });
         }
     }
-    findings
 }

@@ -2,11 +2,12 @@
 //! of the masters.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use parking_lot::Mutex;
 use quorate_client::Client;
 use quorate_testkit::http::{self, HttpError};
 use quorate_testkit::machines::address;
@@ -81,7 +82,7 @@ impl Clients {
 
     /// The newest term, and its leader.
     pub(super) fn leadership(&self) -> (u64, String) {
-        let masters = lock(&self.shared.masters);
+        let masters = self.shared.masters.lock();
         let leader = masters.iter().filter(|seen| seen.leads).max_by_key(|seen| seen.term);
         leader.map_or((0, "nobody".to_owned()), |seen| (seen.term, seen.master.clone()))
     }
@@ -91,8 +92,8 @@ impl Clients {
         self.cancel.cancel();
         while self.tasks.join_next().await.is_some() {}
         self.shared.history.move_into(evidence);
-        evidence.guestbook.acknowledged = std::mem::take(&mut *lock(&self.shared.acknowledged));
-        report::leaders(&lock(&self.shared.masters))
+        evidence.guestbook.acknowledged = std::mem::take(&mut *self.shared.acknowledged.lock());
+        report::leaders(&self.shared.masters.lock())
     }
 }
 
@@ -116,7 +117,7 @@ impl Shared {
         meter.count(sent, at, kind);
         result?;
         let project = project.name.to_owned();
-        lock(&self.acknowledged).push(AcknowledgedRow { project, row, at });
+        self.acknowledged.lock().push(AcknowledgedRow { project, row, at });
         Ok(())
     }
 }
@@ -125,7 +126,7 @@ impl Shared {
 async fn observe_masters(client: Client, shared: Arc<Shared>, cancel: CancellationToken) {
     while let Some(answers) = cancel.run_until_cancelled(client.statuses()).await {
         let statuses = answers.into_iter().filter_map(|(_, status)| status.ok());
-        lock(&shared.masters).extend(statuses.map(|status| MasterObservation {
+        shared.masters.lock().extend(statuses.map(|status| MasterObservation {
             at: shared.history.clock.now(),
             pid: 0,
             leads: leads(&status),
@@ -135,9 +136,4 @@ async fn observe_masters(client: Client, shared: Arc<Shared>, cancel: Cancellati
         }));
         sleep(INTERVAL).await;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Entries are pushed whole, so a panic elsewhere leaves none half written.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

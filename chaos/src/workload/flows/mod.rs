@@ -7,16 +7,16 @@ mod namespace;
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddrV4};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow};
+use parking_lot::Mutex;
 use quorate_testkit::wait_for;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-use super::lock;
 use crate::evidence::{FlowFailure, FlowStep};
 use crate::history::{Clock, Nanos};
 use client::{FlowClient, Kind};
@@ -103,7 +103,7 @@ impl Flows {
             timeout(SETUP_ATTEMPT_TIMEOUT, open).await.context("no response")?
         })
         .await?;
-        lock(&self.results).responses.insert(name.clone(), 0);
+        self.results.lock().responses.insert(name.clone(), 0);
         let results = Arc::clone(&self.results);
         // Task "flow": ends when cancelled or at its first failure, which it records.
         self.clients.spawn(run(name, client, self.clock, results, self.cancel.clone()));
@@ -112,14 +112,14 @@ impl Flows {
 
     /// Restarts the count of responses, once a step's faults are active.
     pub(crate) fn reset_counts(&self) {
-        let mut results = lock(&self.results);
+        let mut results = self.results.lock();
         results.since = self.clock.now();
         results.responses.values_mut().for_each(|count| *count = 0);
     }
 
     /// The traffic since [`Flows::reset_counts`], for the step that began at `from`.
     pub(crate) fn step(&self, faults: &str, from: Nanos) -> FlowStep {
-        let results = lock(&self.results);
+        let results = self.results.lock();
         FlowStep {
             faults: faults.to_owned(),
             from,
@@ -134,7 +134,7 @@ impl Flows {
         self.cancel.cancel();
         while self.clients.join_next().await.is_some() {}
         self.servers.shutdown().await;
-        std::mem::take(&mut lock(&self.results).failures)
+        std::mem::take(&mut self.results.lock().failures)
     }
 }
 
@@ -154,10 +154,10 @@ async fn run(
         };
         if let Err(error) = result {
             let failure = FlowFailure { flow: name, sent, error: format!("{error:#}") };
-            lock(&results).failures.push(failure);
+            results.lock().failures.push(failure);
             return;
         }
-        *lock(&results).responses.entry(name.clone()).or_default() += 1;
+        *results.lock().responses.entry(name.clone()).or_default() += 1;
         sleep(REQUEST_INTERVAL).await;
     }
 }

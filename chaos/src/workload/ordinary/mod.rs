@@ -7,7 +7,7 @@
 mod requests;
 mod streams;
 
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -15,6 +15,7 @@ use http::Method;
 use http::header::CONTENT_TYPE;
 use k8s_openapi::api::core::v1::ServiceAccount;
 use kube::config::{KubeConfigOptions, Kubeconfig};
+use parking_lot::Mutex;
 use quorate_client::ListOptions;
 use quorate_testkit::wait_for;
 use serde_json::Value;
@@ -22,7 +23,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
-use super::{NAME_PREFIX, NAMESPACE, lock};
+use super::{NAME_PREFIX, NAMESPACE};
 use crate::evidence::ordinary::OrdinaryHistory;
 use crate::history::Clock;
 use crate::target::Target;
@@ -97,7 +98,7 @@ impl OrdinaryClients {
         // After a timeout, the checkers report what is missing.
         let _ = wait_for("the streams' last data", TIMEOUT, async || session.check_drained()).await;
         self.streams.shutdown().await;
-        *history = std::mem::take(&mut *lock(&session.history));
+        *history = std::mem::take(&mut *session.history.lock());
         history.stored = Some(session.read_back(target).await?);
         session.call(Method::DELETE, &session.objects(), None).await?;
         if target.docker {
@@ -135,7 +136,7 @@ impl Session {
     }
 
     fn check_started(&self) -> Result<()> {
-        let history = lock(&self.history);
+        let history = self.history.lock();
         let failure = history.requests.iter().find_map(|request| request.error.as_ref());
         let failure = history.watch.error.as_ref().or(failure);
         ensure!(!history.watch.arrivals.is_empty(), "the watch has no event; error: {failure:?}");
@@ -150,7 +151,7 @@ impl Session {
     }
 
     fn check_drained(&self) -> Result<()> {
-        let history = lock(&self.history);
+        let history = self.history.lock();
         ensure!(history.watch.error.is_some() || history.unwatched().next().is_none());
         for stream in history.pod_streams.values() {
             ensure!(stream.error.is_some() || stream.data.received_lines() >= stream.data.sent);

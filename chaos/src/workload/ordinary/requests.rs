@@ -8,7 +8,6 @@ use tokio::time::sleep;
 
 use super::{INTERVAL, LABEL, Session};
 use crate::evidence::ordinary::{Request, Verb};
-use crate::workload::lock;
 
 const APPENDS_PER_OBJECT: usize = 20;
 
@@ -72,6 +71,6 @@ async fn send(
     let response = session.call(method, resource, body).await;
     let time = sent..session.clock.now();
     let error = response.as_ref().err().map(|error| format!("{error:#}"));
-    lock(&session.history).requests.push(Request { verb, id: id.to_owned(), time, error });
+    session.history.lock().requests.push(Request { verb, id: id.to_owned(), time, error });
     response.ok()
 }

@@ -23,7 +23,6 @@ use tokio_tungstenite::tungstenite::protocol::Role;
 use super::{INTERVAL, LABEL, Session, request};
 use crate::evidence::ordinary::{Event, Sequence, Stream, Verb};
 use crate::target::Target;
-use crate::workload::lock;
 
 const ECHO_PORT: u16 = 9_000;
 /// Longer than any window. By default the server ends a watch after 30 to 60 minutes.
@@ -44,7 +43,7 @@ impl PodStream {
             Self::Log => "log",
             Self::PortForward => "port-forward",
         };
-        update(lock(&session.history).pod_streams.entry(name.to_owned()).or_default());
+        update(session.history.lock().pod_streams.entry(name.to_owned()).or_default());
     }
 
     fn receive(self, session: &Session, data: &[u8]) {
@@ -80,7 +79,7 @@ pub(super) async fn start(session: &Arc<Session>, target: &Target) -> Result<Joi
     let session = Arc::clone(session);
     tasks.spawn(async move {
         let Err(error) = watch(&session, from).await;
-        lock(&session.history).watch.error = Some(describe(&session, &error));
+        session.history.lock().watch.error = Some(describe(&session, &error));
     });
     Ok(tasks)
 }
@@ -143,7 +142,7 @@ async fn watch(session: &Session, from: u64) -> Result<Infallible> {
         let object = &event["object"];
         let id = object["imagePullSecrets"].as_array().and_then(|all| all.last()?["name"].as_str());
         let id = id.with_context(|| format!("no write ID in {line}"))?.to_owned();
-        let watch = &mut lock(&session.history).watch;
+        let watch = &mut session.history.lock().watch;
         watch.data.push(Event { verb, id, revision: revision(object)? });
         watch.arrivals.push(session.clock.now());
     }

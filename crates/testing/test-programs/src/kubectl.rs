@@ -2,18 +2,14 @@
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use quorate_testkit::TestCluster;
-use quorate_testkit::process::Output;
-use tokio::io::AsyncWriteExt as _;
+use quorate_testkit::process::{self, Output};
 use tokio::process::{Child, Command};
 
 use crate::pinned;
 
-/// Timeout of one command.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// Environment variable with more kubectl binaries, as colon-separated paths.
 const EXTRA_BINARIES_ENV: &str = "QUORATE_KUBECTL";
 
@@ -39,8 +35,7 @@ impl Kubectl {
         for program in programs {
             all.push(Self::open(&program, cluster).await?);
         }
-        let minor = |kubectl: &Self| kubectl.version.split('.').nth(1).map(str::parse::<u32>);
-        all.sort_by_key(|kubectl| std::cmp::Reverse(minor(kubectl).and_then(Result::ok)));
+        all.sort_by_key(|kubectl| std::cmp::Reverse(kubectl.minor()));
         Ok(all)
     }
 
@@ -81,16 +76,19 @@ impl Kubectl {
         self.version.split('.').nth(1).and_then(|minor| minor.parse().ok()).unwrap_or(0)
     }
 
+    /// Its caches of what is served are this cluster's.
+    fn environment(&self) -> [(&'static str, PathBuf); 3] {
+        let (home, cache) = (self.home.clone(), self.home.join(&self.version));
+        [("KUBECONFIG", self.kubeconfig.clone()), ("HOME", home), ("KUBECACHEDIR", cache)]
+    }
+
     /// A command that can be changed before it runs.
     #[must_use]
     pub fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
         command
             .args(args)
-            .env("KUBECONFIG", &self.kubeconfig)
-            // Its caches of what is served are this cluster's.
-            .env("HOME", &self.home)
-            .env("KUBECACHEDIR", self.home.join(&self.version))
+            .envs(self.environment())
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -105,27 +103,10 @@ impl Kubectl {
 
     /// Runs a command that reads `stdin`.
     pub async fn run_with(&self, args: &[&str], stdin: Option<&str>) -> Result<Output> {
-        let mut command = self.command(args);
-        if stdin.is_some() {
-            command.stdin(Stdio::piped());
-        }
-        let name = format!("kubectl({}) {}", self.version, args.join(" "));
-        let start = Instant::now();
-        let mut child = command.spawn().with_context(|| format!("failed to run {name}"))?;
-        if let (Some(text), Some(mut pipe)) = (stdin, child.stdin.take()) {
-            pipe.write_all(text.as_bytes()).await.context("failed to write to kubectl")?;
-        }
-        let ended = tokio::time::timeout(COMMAND_TIMEOUT, child.wait_with_output());
-        let output = ended
-            .await
-            .with_context(|| format!("`{name}` timed out after {COMMAND_TIMEOUT:?}"))??;
-        Ok(Output {
-            command: name,
-            code: output.status.code(),
-            stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
-            stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
-            elapsed: start.elapsed(),
-        })
+        let env = self.environment();
+        let env = env.each_ref().map(|(name, path)| (*name, path.as_os_str()));
+        let output = process::run(&self.program, args, &env, stdin).await?;
+        Ok(Output { command: format!("kubectl({}) {}", self.version, args.join(" ")), ..output })
     }
 
     /// Standard output of a command that must succeed.

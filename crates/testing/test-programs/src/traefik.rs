@@ -51,7 +51,7 @@ pub async fn build_image(daemons: &[Daemon]) -> Result<()> {
 
     let image = image()?;
     let entrypoint = r#"ENTRYPOINT ["/traefik"]"#;
-    let import = ["import", "--change", entrypoint, &archive, &image].map(str::to_owned);
+    let import = ["import", "--change", entrypoint, &archive, &image];
     for daemon in daemons {
         daemon.run(&import).await?;
     }

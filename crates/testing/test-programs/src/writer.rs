@@ -2,11 +2,12 @@
 //! afterwards that none was lost.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail, ensure};
 use k8s_openapi::api::core::v1::ConfigMap;
+use parking_lot::{Mutex, MutexGuard};
 use quorate_client::{Client, ClientError, ListOptions, WriteOptions};
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -86,7 +87,7 @@ impl Writers {
 
     /// What they have seen so far.
     pub fn journal(&self) -> MutexGuard<'_, Journal> {
-        lock(&self.journal)
+        self.journal.lock()
     }
 
     /// How long after `moment` the first write was acknowledged that was also begun after it.
@@ -113,13 +114,8 @@ impl Writers {
     pub async fn stop(mut self) -> (String, Journal) {
         self.cancel.cancel();
         while self.tasks.join_next().await.is_some() {}
-        (self.label, std::mem::take(&mut *lock(&self.journal)))
+        (self.label, std::mem::take(&mut *self.journal.lock()))
     }
-}
-
-fn lock(journal: &Mutex<Journal>) -> MutexGuard<'_, Journal> {
-    // A panicking writer leaves whole entries behind, never half of one.
-    journal.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn write(client: &Client, label: &str, name: String, journal: &Mutex<Journal>) {
@@ -127,7 +123,7 @@ async fn write(client: &Client, label: &str, name: String, journal: &Mutex<Journ
     let value = config_map(&name, label, &name);
     let result = client.create(&value, &WriteOptions::default()).await;
     let answered = Instant::now();
-    let mut journal = lock(journal);
+    let mut journal = journal.lock();
     match result {
         Ok(object) => {
             let revision = object.revision;

@@ -93,6 +93,14 @@ impl Daemon {
         parse_inspected(&self.run(&args).await?)
     }
 
+    /// A process in the network namespace of the running pod with this name.
+    pub async fn pid_of_pod(&self, pod: &str) -> Result<u32> {
+        let containers = self.containers(&[format!("quorate.dev/pod-name={pod}")]).await?;
+        let running = containers.iter().find(|container| container.running);
+        let id = &running.with_context(|| format!("the pod {pod} has no running container"))?.id;
+        Ok(self.run(&["inspect", "--format={{.State.Pid}}", id.as_str()]).await?.trim().parse()?)
+    }
+
     /// Kills containers (SIGKILL) and leaves them there, as a power cut of their machine would.
     pub async fn kill(&self, containers: &[Container]) -> Result<()> {
         let running = containers.iter().filter(|c| c.running).map(|c| c.id.clone());
@@ -105,12 +113,13 @@ impl Daemon {
     }
 
     /// Runs `docker` and returns what it printed.
-    pub async fn run(&self, args: &[String]) -> Result<String> {
+    pub async fn run(&self, args: &[impl AsRef<str>]) -> Result<String> {
+        let args: Vec<&str> = args.iter().map(AsRef::as_ref).collect();
         let mut command = Command::new("docker");
         if let Some(address) = &self.address {
             command.args(["--host", address]);
         }
-        let child = command.args(args).stdin(Stdio::null()).kill_on_drop(true).output();
+        let child = command.args(&args).stdin(Stdio::null()).kill_on_drop(true).output();
         let output = tokio::time::timeout(COMMAND_TIMEOUT, child)
             .await
             .with_context(|| format!("docker {} timed out", args[0]))?
@@ -147,6 +156,6 @@ fn container(inspected: Inspected) -> Container {
 }
 
 /// Runs `docker` with the machine's daemon, and returns what it printed.
-pub async fn docker(args: &[String]) -> Result<String> {
+pub async fn docker(args: &[impl AsRef<str>]) -> Result<String> {
     Daemon::default().run(args).await
 }

@@ -6,11 +6,12 @@ use std::fs::OpenOptions;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use quorate_proto::etcd::etcdserverpb as pb;
 use quorate_proto::etcd::etcdserverpb::cluster_client::ClusterClient;
 use quorate_proto::etcd::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -119,7 +120,7 @@ impl EtcdCluster {
                 "failed to start etcd; install Debian's etcd-server (tools/install/deps.sh \
                  --etcd)",
             )?;
-        self.lock().insert(name(number), child);
+        self.processes.lock().insert(name(number), child);
         Ok(())
     }
 
@@ -147,10 +148,6 @@ impl EtcdCluster {
             endpoint = endpoint.tls_config(tls.grpc_client()?)?;
         }
         Ok(endpoint.timeout(WAIT_TIMEOUT).connect().await?)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Child>> {
-        lock(&self.processes)
     }
 
     /// Names of the members.
@@ -202,7 +199,8 @@ impl EtcdCluster {
         let number = (1..=self.members).find(|number| name(*number) == member);
         let number = number.with_context(|| format!("no etcd member {member}"))?;
         wait_for(&format!("exit of {member}"), WAIT_TIMEOUT, async || {
-            let ended = self.lock().get_mut(member).map(Child::try_wait).transpose()?.flatten();
+            let ended =
+                self.processes.lock().get_mut(member).map(Child::try_wait).transpose()?.flatten();
             ensure!(ended.is_some(), "it is still running");
             Ok(())
         })
@@ -215,7 +213,7 @@ impl EtcdCluster {
     /// # Errors
     /// When one had ended by itself.
     pub fn kill(&self) -> Result<()> {
-        let mut processes = self.lock();
+        let mut processes = self.processes.lock();
         for (name, child) in &mut *processes {
             let ended = child.try_wait()?;
             ensure!(ended.is_none(), "{name} exited unexpectedly: {ended:?}");
@@ -264,7 +262,7 @@ impl EtcdCluster {
             Ok(cluster.member_remove(pb::MemberRemoveRequest { id }).await.map(drop)?)
         })
         .await?;
-        let process = self.lock().remove(&name);
+        let process = self.processes.lock().remove(&name);
         end(&mut process.with_context(|| format!("no process of {name}"))?);
         std::fs::remove_dir_all(self.data(self.members))?;
         let peer_ur_ls = vec![self.public(peer(self.base(), self.members))];
@@ -279,7 +277,7 @@ impl EtcdCluster {
 
 impl Drop for EtcdCluster {
     fn drop(&mut self) {
-        self.lock().values_mut().for_each(end);
+        self.processes.lock().values_mut().for_each(end);
     }
 }
 
@@ -289,15 +287,10 @@ fn end(child: &mut Child) {
     let _ = child.wait();
 }
 
-fn lock(processes: &Processes) -> MutexGuard<'_, BTreeMap<String, Child>> {
-    // Entries are whole: a panic elsewhere leaves no half of one.
-    processes.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
 fn pids(processes: &Processes) -> BTreeMap<String, i32> {
     let pid =
         |(name, child): (&String, &Child)| Some((name.clone(), i32::try_from(child.id()).ok()?));
-    lock(processes).iter().filter_map(pid).collect()
+    processes.lock().iter().filter_map(pid).collect()
 }
 
 fn links_of(members: u16, base: u16, processes: Processes) -> Links {

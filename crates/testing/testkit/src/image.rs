@@ -32,7 +32,7 @@ pub async fn build_web_image_for(daemon: &Daemon, tag: &str) -> Result<()> {
     write_context(context.path()).context("failed to write the image's files")?;
     let dir = context.path().display().to_string();
     let args = ["build", "--quiet", "--network=none", "-t", tag, &dir];
-    daemon.run(&args.map(str::to_owned)).await?;
+    daemon.run(&args).await?;
     Ok(())
 }
 

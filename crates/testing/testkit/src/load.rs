@@ -1,10 +1,11 @@
 //! HTTP load generator: sends requests to a Service continuously and counts failures.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
@@ -100,14 +101,12 @@ impl Load {
     /// The first error messages since they were forgotten.
     #[must_use]
     pub fn messages(&self) -> Vec<String> {
-        self.shared.messages.lock().map(|messages| messages.clone()).unwrap_or_default()
+        self.shared.messages.lock().clone()
     }
 
     /// Forgets the error messages so far: only a few are kept, and those of something new count now.
     pub fn forget_messages(&self) {
-        if let Ok(mut messages) = self.shared.messages.lock() {
-            messages.clear();
-        }
+        self.shared.messages.lock().clear();
     }
 
     /// Stops the workers; requests on their way are waited for.
@@ -140,9 +139,8 @@ async fn ask(shared: &Shared, addresses: &[SocketAddr], path: &str, expected: &s
     }
     if let Err(message) = result {
         shared.failed.fetch_add(1, Ordering::SeqCst);
-        if let Ok(mut messages) = shared.messages.lock()
-            && messages.len() < MAX_MESSAGES
-        {
+        let mut messages = shared.messages.lock();
+        if messages.len() < MAX_MESSAGES {
             messages.push(message);
         }
     }

@@ -58,18 +58,6 @@ pub(crate) fn is_stopped(pid: i32) -> bool {
     stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with('T'))
 }
 
-/// Ticks of processor time per second in /proc: Linux' USER_HZ, the same on all machines.
-pub const TICKS: f64 = 100.0;
-
-/// Processor time in seconds that a process has used so far.
-pub fn cpu_seconds(pid: i32) -> Result<f64> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    // utime and stime are fields 14 and 15; the name before them may hold spaces.
-    let rest = stat.rsplit_once(')').context("failed to parse the process's stat file")?.1;
-    let ticks = rest.split_whitespace().skip(11).take(2).map(str::parse::<f64>);
-    Ok(ticks.sum::<Result<f64, _>>()? / TICKS)
-}
-
 /// Does a text hold all of these?
 ///
 /// # Errors

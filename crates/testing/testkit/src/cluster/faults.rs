@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
@@ -32,9 +32,14 @@ impl TestCluster {
         Ok(pids(self.file()?))
     }
 
+    /// The last recorded process id of a master or an agent.
+    pub fn pid(&self, name: &str) -> Result<i32> {
+        self.pids()?.remove(name).with_context(|| format!("no {name} in this cluster"))
+    }
+
     /// Sends a signal to a master or an agent.
     pub fn signal(&self, name: &str, signal: Signal) -> Result<()> {
-        let pid = *self.pids()?.get(name).with_context(|| format!("no {name} in this cluster"))?;
+        let pid = self.pid(name)?;
         ensure!(self.is_alive(pid), "{name} (process {pid}) is not running");
         kill(Pid::from_raw(pid), signal)
             .with_context(|| format!("failed to send {signal} to {name} ({pid})"))
@@ -47,15 +52,14 @@ impl TestCluster {
 
     /// SIGKILL, and waits until the process is gone.
     pub async fn kill(&self, name: &str) -> Result<()> {
-        let pid = *self.pids()?.get(name).with_context(|| format!("no {name} in this cluster"))?;
+        let pid = self.pid(name)?;
         self.signal(name, Signal::SIGKILL)?;
         self.wait_pid_exited(name, pid).await
     }
 
     /// Waits until a process has ended.
     pub async fn wait_exited(&self, name: &str) -> Result<()> {
-        let pid = *self.pids()?.get(name).with_context(|| format!("no {name} in this cluster"))?;
-        self.wait_pid_exited(name, pid).await
+        self.wait_pid_exited(name, self.pid(name)?).await
     }
 
     async fn wait_pid_exited(&self, name: &str, pid: i32) -> Result<()> {
@@ -114,18 +118,20 @@ impl TestCluster {
 
     /// The arguments with which [`TestCluster::start_again`] starts a process.
     pub fn command_of(&self, name: &str) -> Result<Vec<String>> {
-        let commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
-        commands.get(name).cloned().with_context(|| format!("no {name} in this cluster"))
+        self.commands
+            .lock()
+            .get(name)
+            .cloned()
+            .with_context(|| format!("no {name} in this cluster"))
     }
 
     /// Sets them.
     pub fn remember_command<'a>(&self, name: &str, args: impl IntoIterator<Item = &'a str>) {
-        let mut commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
-        commands.insert(name.to_owned(), args.into_iter().map(str::to_owned).collect());
+        self.commands.lock().insert(name.to_owned(), args.into_iter().map(str::to_owned).collect());
     }
 
     pub(crate) fn remember_commands(&self) -> Result<()> {
-        let mut commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut commands = self.commands.lock();
         for (name, pid) in self.pids()? {
             let line = std::fs::read_to_string(format!("/proc/{pid}/cmdline"))?;
             let args = line.split_terminator('\0').skip(1).map(str::to_owned);

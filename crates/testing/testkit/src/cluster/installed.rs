@@ -7,7 +7,7 @@
 //! a master's configuration, which the CLI uses and may change. The `cluster.json` next to these is
 //! the test's own record.
 
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
@@ -119,8 +119,7 @@ impl TestCluster {
         self.start_with(name, binary)
     }
 
-    /// Returns what `quorate join` printed. It is repeated when it fails: a master of version 0.1
-    /// may refuse a token that is only a moment old.
+    /// Returns what `quorate join` printed. It is repeated when it fails, as during an election.
     async fn join(&self, binary: &Path, name: &str, flags: &[&str], role: &str) -> Result<String> {
         let token = self.join_token(binary, role).await?;
         let args = [&["join", token.as_str()], flags].concat();
@@ -203,12 +202,9 @@ impl TestCluster {
         binary: &Path,
         args: &[impl AsRef<OsStr>],
     ) -> Result<Output> {
-        let mut command = host.command(binary);
-        let command = command.args(args).as_std();
-        let args: Vec<OsString> = command.get_args().map(OsStr::to_owned).collect();
         let state = self.dir.with_extension("state");
         let env = [("XDG_STATE_HOME", state.as_os_str())];
-        process::run(command.get_program(), &args, &env, None).await
+        host.run(binary, args, &env, None).await
     }
 
     /// Takes the one command that `init` or `join` printed as the command line of `name`.

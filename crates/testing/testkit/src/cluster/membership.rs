@@ -4,7 +4,6 @@
 //! names are never reused, so `m1` is followed by `m1-2`.
 
 use std::path::{Path, PathBuf};
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
@@ -90,7 +89,7 @@ impl TestCluster {
             let _ = self.signal(name, Signal::SIGKILL);
             self.wait_exited(name).await?;
         }
-        let command = self.commands.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
+        let command = self.commands.lock().remove(name);
         let command = command.with_context(|| format!("no {name} in this cluster"))?;
         // On a host, `quorate join` looks at the ports itself.
         if !self.installed {
@@ -119,8 +118,6 @@ impl TestCluster {
         let model = masters.first().context("no master")?;
         let name = model["name"].as_str().unwrap_or_default().to_owned();
         let (from, to) = (number(&name), self.first_masters + 1);
-        let commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
-        let command = commands.get(&name).with_context(|| format!("no {name}"))?;
         let moved = |text: &str| move_ports(text, from, to);
         let mut entry = model.clone();
         for key in ["url", "peer_url", "listen", "peer_listen"] {
@@ -128,7 +125,7 @@ impl TestCluster {
                 entry[key] = moved(text).into();
             }
         }
-        let mut command = command.clone();
+        let mut command = self.command_of(&name)?;
         for flag in ["--listen", "--peer-listen"] {
             let old = value_of(&command, flag).map(moved).unwrap_or_default();
             set(&mut command, flag, old);
@@ -195,9 +192,7 @@ impl TestCluster {
         if !command.iter().any(|arg| arg == "--join") {
             command.push("--join".to_owned());
         }
-        let mut commands = self.commands.lock().unwrap_or_else(PoisonError::into_inner);
-        commands.insert(name.clone(), command);
-        drop(commands);
+        self.commands.lock().insert(name.clone(), command);
         entry["name"] = name.clone().into();
         entry["pid"] = 0.into();
         entry["data_dir"] = data.display().to_string().into();

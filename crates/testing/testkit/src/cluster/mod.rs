@@ -11,13 +11,13 @@ mod state;
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
 use k8s_openapi::api::core::v1::Node;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 use quorate_client::{ClusterFile, ListOptions};
 use quorate_objects::node;
 
@@ -305,8 +305,7 @@ impl TestCluster {
         &self.dir
     }
 
-    /// The administrator's kubeconfig that `quorate up` writes. It points at the failover proxy,
-    /// unless that binary is of a release without one.
+    /// The administrator's kubeconfig that `quorate up` writes. It points at the failover proxy.
     #[must_use]
     pub fn kubeconfig(&self) -> PathBuf {
         self.dir.join("kubeconfig")

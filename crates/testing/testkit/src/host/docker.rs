@@ -2,12 +2,12 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use parking_lot::Mutex;
 
 use super::{Host, cleanup, limits};
 use crate::docker::{Daemon, docker};
@@ -96,7 +96,7 @@ impl Engine {
         let what = format!("Docker answers on {}", self.name);
         let answers = wait_for(&what, DAEMON_TIMEOUT, async || {
             ensure!(self.runs(DOCKERD), "dockerd has exited");
-            client.run(&["version".to_owned()]).await.map(drop)
+            client.run(&["version"]).await.map(drop)
         });
         answers.await.map(drop).with_context(|| self.log_tail())
     }
@@ -115,7 +115,7 @@ impl Engine {
             .spawn()
             .with_context(|| format!("failed to start {program} on {}", self.name))?;
         let pid = child.id().and_then(|pid| i32::try_from(pid).ok());
-        self.pids.lock().unwrap_or_else(PoisonError::into_inner)[which] = pid;
+        self.pids.lock()[which] = pid;
         // Task "reaper": without it a killed daemon would stay as a zombie.
         tokio::spawn(async move { child.wait().await });
         Ok(())
@@ -123,7 +123,7 @@ impl Engine {
 
     /// Its process, when it runs.
     fn pid(&self, which: usize) -> Option<i32> {
-        let pid = self.pids.lock().unwrap_or_else(PoisonError::into_inner)[which]?;
+        let pid = self.pids.lock()[which]?;
         process::command_line(pid).contains(&*self.dir.to_string_lossy()).then_some(pid)
     }
 

@@ -212,9 +212,23 @@ impl Host {
             command.args(["env", "--chdir"]).arg(dir);
         }
         command.arg(program);
-        // An agent keeps its pods in the host's cgroup. Not a flag, which older agents would refuse.
+        // An agent keeps its pods in the host's cgroup.
         command.env("QUORATE_CGROUP_ROOT", format!("/{}", self.name));
         command
+    }
+
+    /// Runs a program on this host, like [`process::run`].
+    pub async fn run(
+        &self,
+        program: impl AsRef<OsStr>,
+        args: &[impl AsRef<OsStr>],
+        env: &[(&str, &OsStr)],
+        input: Option<&str>,
+    ) -> Result<process::Output> {
+        let mut command = self.command(program);
+        let command = command.args(args).as_std();
+        let args: Vec<&OsStr> = command.get_args().collect();
+        process::run(command.get_program(), &args, env, input).await
     }
 
     /// A master's host keeps this machine's mounts, through which the chaos harness swaps its disk.

@@ -165,13 +165,7 @@ impl Node {
 
     pub fn holding(&self, leadership: &v1::Leadership) -> v1::Holding {
         let objects = self.own.values().cloned().collect();
-        let mut holding = v1::Holding { term: leadership.term, objects, ..Default::default() };
-        if leadership.accepts_cursor {
-            holding.cursor = self.cursor.encode();
-        } else {
-            holding.objects.extend(self.shared.values().map(|version| version.held.clone()));
-        }
-        holding
+        v1::Holding { term: leadership.term, objects, cursor: self.cursor.encode() }
     }
 
     pub fn usage(&self) -> v1::UsageReport {

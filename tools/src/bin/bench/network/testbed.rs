@@ -8,7 +8,7 @@ use quorate_client::{Client, WriteOptions};
 use quorate_objects::net::Ipv4Net;
 use quorate_testkit::image::WEB_IMAGE;
 use quorate_testkit::net::in_namespace;
-use quorate_testkit::{Options, TestCluster, process};
+use quorate_testkit::{Options, TestCluster};
 use serde_json::{Value, json};
 
 use super::traffic::Server;
@@ -17,7 +17,6 @@ pub const NODES: [&str; 2] = ["n1", "n2"];
 /// The default of `quorate init`.
 const SERVICE_CIDR: &str = "10.208.0.0/16";
 const SERVICE_PORT: u16 = 80;
-const POD_LABEL: &str = "quorate.dev/pod-name";
 
 /// A server's ports. Each path has its own: with a shared one, the conntrack entries of direct and
 /// translated connections would collide, and the kernel would also rewrite source ports.
@@ -70,13 +69,7 @@ impl Pod {
         cluster.apply(&pod.to_string()).await?;
         let pods = cluster.wait_pods_ready(&format!("pod={name}"), 1).await?;
         let ip = pods.first().and_then(quorate_objects::pod::pod_ip).context("no pod IP")?;
-        let daemon = cluster.host(node)?.daemon();
-        let containers = daemon.containers(&[format!("{POD_LABEL}={name}")]).await?;
-        let container = containers.iter().find(|container| container.running);
-        let container =
-            container.with_context(|| format!("pod {name} has no running container"))?;
-        let inspect = ["inspect", "--format", "{{.State.Pid}}", container.id.as_str()];
-        let pid = daemon.run(&inspect.map(str::to_owned)).await?.trim().parse()?;
+        let pid = cluster.host(node)?.daemon().pid_of_pod(name).await?;
         let pod = Self { id, namespace: Namespace { pid }, ip: ip.parse()? };
         for (server, ports) in [(Server::Greeter(id), GREETER), (Server::Sink, SINK)] {
             for address in [pod.address(ports.direct), pod.address(ports.service)] {
@@ -128,10 +121,7 @@ impl Testbed {
     /// Runs a program on a simulated host, and returns its output.
     pub async fn on_host(&self, host: &str, args: &[&str]) -> Result<String> {
         let (program, args) = args.split_first().context("no program")?;
-        let mut command = self.cluster.host(host)?.command(program);
-        let command = command.args(args).as_std();
-        let args: Vec<_> = command.get_args().collect();
-        process::run(command.get_program(), &args, &[], None).await?.ok()
+        self.cluster.host(host)?.run(program, args, &[], None).await?.ok()
     }
 
     /// Creates an object, and returns it as stored.

@@ -6,7 +6,7 @@ use anyhow::{Context as _, Result, ensure};
 use quorate_client::WriteOptions;
 use quorate_testkit::TestCluster;
 use quorate_testkit::cluster::is_serving;
-use quorate_testkit::process::cpu_seconds;
+use quorate_tools::processes::Processes;
 use quorate_tools::report::{Report, Row, Target};
 use serde_json::json;
 
@@ -38,14 +38,14 @@ pub async fn measure(
     tokio::time::sleep(SETTLE_TIME).await;
 
     let node = cluster.file()?.nodes.first().context("no node")?.name.clone();
-    let agent = *cluster.pids()?.get(&node).context("the agent is not running")?;
-    let (begun, before) = (Instant::now(), cpu_seconds(agent)?);
+    let agent = Processes(vec![cluster.pid(&node)?]);
+    let (begun, before) = (Instant::now(), agent.cpu_seconds()?);
     let mut resident = Vec::new();
     while begun.elapsed() < period {
         tokio::time::sleep(Duration::from_secs(1)).await;
-        resident.push(megabytes(agent, "VmRSS:")?);
+        resident.push(agent.resident_mb()?);
     }
-    let (used, seconds) = (cpu_seconds(agent)? - before, begun.elapsed().as_secs_f64());
+    let (used, seconds) = (agent.cpu_seconds()? - before, begun.elapsed().as_secs_f64());
     report.rows.push(Row {
         measure: format!("CPU of an idle agent with {pods} pods"),
         value: 100.0 * used / seconds,
@@ -58,18 +58,10 @@ pub async fn measure(
         measure: format!("Resident memory of an idle agent with {pods} pods"),
         value: resident.iter().copied().fold(f64::NAN, f64::max),
         unit: " MB",
-        detail: format!("highest sample; {:.0} MB anonymous", megabytes(agent, "RssAnon:")?),
+        detail: format!("highest sample; {:.0} MB anonymous", agent.anonymous_mb()?),
         target: Target::AtMost(MAX_MEGABYTES),
         samples: json!(resident),
     });
     Ok(())
 }
 
-/// A size in /proc/PID/status.
-fn megabytes(pid: i32, key: &str) -> Result<f64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix(key));
-    let kibibytes: f64 =
-        line.with_context(|| format!("no {key}"))?.trim_end_matches("kB").trim().parse()?;
-    Ok(kibibytes * 1024.0 / 1e6)
-}

@@ -50,9 +50,9 @@ pub async fn measure(cluster: &TestCluster, rounds: u16, report: &mut Report) ->
 async fn time_docker_run(label: &str) -> Result<f64> {
     let run = ["run", "-d", "--label", label, WEB_IMAGE, COMMAND[0], COMMAND[1]];
     let begun = Instant::now();
-    let id = docker(&run.map(str::to_owned)).await?;
+    let id = docker(&run).await?;
     let elapsed = begun.elapsed();
-    docker(&["rm", "-f", id.trim()].map(str::to_owned)).await?;
+    docker(&["rm", "-f", id.trim()]).await?;
     Ok(elapsed.as_secs_f64() * 1e3)
 }
 

@@ -43,7 +43,7 @@ pub async fn measure(
             kind,
             &label(&format!("{load}, {CLIENTS} clients: rate")),
             "/s",
-            done.per_second(),
+            done.latencies.per_second(),
         );
         report.add(
             kind,

@@ -176,7 +176,7 @@ impl Servers {
         let done = workload::run(&servers, what, clients, time).await?;
         let cpu = processes.cpu_seconds()? - before;
         Ok(LoadStats {
-            rate: done.per_second(),
+            rate: done.latencies.per_second(),
             median: done.latencies.percentile(0.5),
             p99: done.latencies.percentile(0.99),
             cpu: cpu / done.all as f64 * 1e6,

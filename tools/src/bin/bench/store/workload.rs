@@ -139,12 +139,6 @@ pub struct LoadResult {
     pub all: usize,
 }
 
-impl LoadResult {
-    pub fn per_second(&self) -> f64 {
-        self.latencies.per_second()
-    }
-}
-
 /// xorshift64*: good enough to spread keys, and the same for both systems.
 struct Random(u64);
 
