@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail, ensure};
-use quorate_compose::translate::{PROJECT_LABEL, SERVICE_LABEL, namespace_name, service_label};
+use quorate_compose::translate::{namespace_name, service_label};
+use quorate_objects::compose::{PROJECT_LABEL, SERVICE_LABEL};
 use quorate_objects::fault::{FaultKind, MAX_DURATION, Scope};
 use quorate_objects::quantity::Quantity;
 use quorate_objects::{Selector, duration, names};

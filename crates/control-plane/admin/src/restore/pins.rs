@@ -5,15 +5,13 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use quorate_objects::compose::PROJECT_LABEL;
+use quorate_objects::volume_protection::PINNED_PATH;
 use serde_json::{Value, json};
 
 use super::draft::{Draft, items};
 use super::merge::{is_deleting, set, text};
 use super::scope::{self, CLAIMS, DEPLOYMENTS, JOBS, NAMESPACES, REPLICA_SETS, STATEFUL_SETS};
-
-/// Annotation of a pin: the directory's path.
-const PINNED_PATH: &str = "compose.quorate.dev/pinned-path";
-const PROJECT: &str = "compose.quorate.dev/project";
 
 pub(super) fn keep(draft: &mut Draft<'_>) {
     let pin = |key: &Bytes, draft: &Draft<'_>| {
@@ -44,7 +42,7 @@ pub(super) fn keep(draft: &mut Draft<'_>) {
 
 /// Whether a PVC is a project's own, and has data.
 fn is_volume(claim: &Value) -> bool {
-    claim["metadata"]["labels"][PROJECT].is_string()
+    claim["metadata"]["labels"][PROJECT_LABEL].is_string()
         && items(&claim["metadata"]["ownerReferences"]).is_empty()
         && !text(&claim["spec"]["volumeName"]).is_empty()
         && !is_deleting(claim)
@@ -72,7 +70,7 @@ fn add(draft: &mut Draft<'_>, key: &Bytes, pin: &Value) {
     let mut volumes = items(&template["spec"]["volumes"]).to_vec();
     let mut paths =
         volumes.iter().filter_map(|one| one["hostPath"]["path"].as_str().map(Path::new));
-    if template["metadata"]["labels"][PROJECT] != pin["labels"][PROJECT]
+    if template["metadata"]["labels"][PROJECT_LABEL] != pin["labels"][PROJECT_LABEL]
         || !paths.any(|path| path.starts_with(directory) || directory.starts_with(path))
         || volumes.iter().any(|volume| is_pin(&volume))
     {

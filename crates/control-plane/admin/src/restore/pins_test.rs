@@ -7,7 +7,7 @@ async fn a_service_from_before_its_pin_stays_on_the_node_of_its_directory() {
     let services = [("db", "shop", "/srv/db"), ("web", "shop", "/srv/web"), ("x", "x", "/srv/db")];
     for (name, project, path) in services {
         let spec = json!({"volumes": [{"name": "data", "hostPath": {"path": path}}]});
-        let template = json!({"metadata": {"labels": {PROJECT: project}}, "spec": spec});
+        let template = json!({"metadata": {"labels": {PROJECT_LABEL: project}}, "spec": spec});
         let deployment = with_spec(name, json!({"template": template}));
         cluster.put(&format!("deployments.apps/a/{name}"), deployment).await;
     }
@@ -15,7 +15,7 @@ async fn a_service_from_before_its_pin_stays_on_the_node_of_its_directory() {
     for (name, ..) in services {
         cluster.delete(&format!("deployments.apps/a/{name}")).await;
     }
-    let (labels, annotations) = (json!({PROJECT: "shop"}), json!({PINNED_PATH: "/srv/db"}));
+    let (labels, annotations) = (json!({PROJECT_LABEL: "shop"}), json!({PINNED_PATH: "/srv/db"}));
     let metadata = json!({"uid": "p", "name": "pin", "labels": labels, "annotations": annotations});
     cluster.put("persistentvolumeclaims/a/pin", json!({"metadata": metadata})).await;
 
@@ -35,7 +35,7 @@ async fn a_project_newer_than_the_snapshot_keeps_its_volumes() {
     cluster.put("namespaces/shop", object("shop")).await;
     put_claim(&cluster, "shop/db", "c", "v").await;
     let mut claim = cluster.get("persistentvolumeclaims/shop/db").await;
-    claim["metadata"]["labels"] = json!({PROJECT: "shop"});
+    claim["metadata"]["labels"] = json!({PROJECT_LABEL: "shop"});
     cluster.put("persistentvolumeclaims/shop/db", claim).await;
     cluster.put("configmaps/shop/settings", object("s")).await;
 

@@ -9,14 +9,13 @@ use k8s_openapi::api::core::v1::{
     ReplicationController, Volume,
 };
 use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
+use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::pod_data::{is_system_path, is_written};
 use quorate_objects::{affinity, csi, kinds, node, pod, storage};
 
 use crate::framework::context::{Context, owner};
 use crate::workloads::replicated::Replicated;
 
-/// The label of everything that `quorate compose` deploys.
-const COMPOSE_PROJECT: &str = "compose.quorate.dev/project";
 /// The prefix of the taints that follow from a node's current state.
 const STATE_TAINTS: &str = "node.kubernetes.io/";
 /// How many nodes are tried before all of them are listed.
@@ -114,7 +113,7 @@ fn pinned(context: &Context, object: &Pod, spec: &PodSpec, claims: &[Claim]) -> 
     // `compose up` pins Compose pods that write host data by affinity, but release 0.2 deployed
     // them without it.
     let labels = object.metadata.labels.as_ref();
-    if labels.is_some_and(|labels| labels.contains_key(COMPOSE_PROJECT))
+    if labels.is_some_and(|labels| labels.contains_key(PROJECT_LABEL))
         && let Some(path) = host_data(spec).next()
     {
         return Some(format!("its data is in {path} on that node"));

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use k8s_openapi::api::networking::v1::Ingress;
+use quorate_objects::compose::{HOSTS_ANNOTATION, PROJECT_LABEL};
 use quorate_objects::{FieldError, Invalid, Kind, Typed as _, acme, kinds};
 use serde_json::Value;
 
@@ -16,8 +17,6 @@ use crate::error::RegistryError;
 use crate::object::Object;
 use crate::warnings::Warnings;
 
-const PROJECT_LABEL: &str = "compose.quorate.dev/project";
-const HOSTS_ANNOTATION: &str = "compose.quorate.dev/hosts";
 /// Every write that claims a route compares and rewrites this key, so that of two concurrent ones
 /// the second is checked again.
 pub(crate) const GUARD_KEY: Bytes = Bytes::from_static(b"/registry-alloc/hosts");

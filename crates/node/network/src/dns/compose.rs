@@ -9,13 +9,12 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::{HostAlias, Pod, Service};
+use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::{Selector, pod};
 use quorate_runtime::Dns;
 
 use super::records::{aliases, annotation};
 
-/// Label that marks the pods of Compose projects.
-pub(super) const PROJECT_LABEL: &str = "compose.quorate.dev/project";
 /// Service annotation. If "true", each of the Service's pods resolves the Service's names to its
 /// own IP.
 const SELF_ANNOTATION: &str = "quorate.dev/dns-self";

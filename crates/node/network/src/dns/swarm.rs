@@ -5,12 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
 use k8s_openapi::api::core::v1::Service;
+use quorate_objects::compose::{PROJECT_LABEL, SERVICE_LABEL};
 use serde::{Deserialize, Serialize};
-
-use super::compose::PROJECT_LABEL;
-
-/// Label of a Compose service's objects. Its value is the name of the Service that names the pods.
-const SERVICE_LABEL: &str = "compose.quorate.dev/service";
 
 /// The replicas of a Compose service.
 #[derive(Debug, Serialize, Deserialize)]

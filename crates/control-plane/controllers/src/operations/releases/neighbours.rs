@@ -1,8 +1,9 @@
 //! The check that no other project runs on a release's data directories. The engine cannot make it,
 //! because it sees only one namespace.
 
+use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::kinds;
-use quorate_objects::own::release::{PROJECT_LABEL, Release, Service};
+use quorate_objects::own::release::{Release, Service};
 use quorate_release::object::{is_live_pod, label, owner};
 use quorate_release::written_directories;
 use serde_json::{Value, json};

@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used)]
 
-use quorate_objects::own::release::PROJECT_LABEL;
+use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::{Selector, Typed as _, kinds, last_applied};
 use quorate_registry::{Consistency, DeleteOptions, ListOptions, Registry, WriteOptions};
 use quorate_release::Error;

@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use parking_lot::Mutex;
+use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::own::operation::Phase;
-use quorate_objects::own::release::{KIND, PROJECT_LABEL, Release};
+use quorate_objects::own::release::{KIND, Release};
 use quorate_objects::{Kind, kinds};
 use quorate_registry::{Object, ObjectEvent, Propagation};
 use tokio::time::Instant;
