@@ -1,5 +1,5 @@
 //! What the API server observes for the monitor. It asks the other masters as a client does, so it
-//! notices one whose API hangs while Raft runs, and understands earlier releases.
+//! notices one whose API hangs while Raft runs.
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -71,12 +71,6 @@ impl ClusterService {
             ..v1::JoinResponse::default()
         };
         match machine {
-            // Until a master of this release has been leader, inspection would mistake intact data
-            // for a lost disk.
-            Machine::Node(new) if new.inspect && self.is_led_by_release_0_1() => {
-                let text = "cannot repair a machine yet: upgrade all masters first";
-                return Err(status(Code::FailedPrecondition, "Conflict", text));
-            }
             Machine::Node(new) if new.inspect => {}
             Machine::Node(new) => response.certificate = self.join_node(credentials, &new).await?,
             Machine::Master(mut new) => {
@@ -97,11 +91,6 @@ impl ClusterService {
         }
         response.ca_bundle = credentials.bundle();
         Ok(response)
-    }
-
-    fn is_led_by_release_0_1(&self) -> bool {
-        self.store.incarnation().is_none()
-            && self.store.status().cluster_version == quorate_store::OLDEST_VERSION
     }
 
     /// Authorizes a join. Clients do not retry a denial, so it must not be caused by a stale cache

@@ -10,7 +10,6 @@ use quorate_registry::{Consistency, DeleteOptions, Object, RegistryError, WriteO
 use quorate_serve::auth::User;
 use quorate_serve::error::{registry_status, status};
 use quorate_serve::messages::is_ready;
-use quorate_store::Feature;
 use tokio::time::Instant;
 use tonic::{Code, Status};
 
@@ -30,11 +29,6 @@ impl ClusterService {
                         use `quorate drain` and `quorate delete node`";
             status(Code::PermissionDenied, "Forbidden", text)
         })?;
-        // Without certificate revocation, the node could register again and so drop its taints.
-        if !Feature::Credentials.is_enabled(self.store.status().cluster_version) {
-            let text = "a node can remove itself only after `quorate upgrade finalize`";
-            return Err(status(Code::PermissionDenied, "Forbidden", text));
-        }
         // Admission policies and webhooks see the node as the user, not the control plane.
         let user = caller.as_deref().map(User::admission_info);
         let options = DeleteOptions { user, ..DeleteOptions::default() };

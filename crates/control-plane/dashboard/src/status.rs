@@ -46,19 +46,14 @@ struct Details {
     disk_bytes: u64,
     certificate_expires: i64,
     last_backup: i64,
-    /// `None` without `--backup-url`. Earlier releases, which do not say, get 0.
-    #[serde(default = "unknown_upload")]
+    /// `None` without `--backup-url`.
     last_uploaded_backup: Option<i64>,
     backup_interval_seconds: u64,
     alarms: Vec<String>,
     warnings: Vec<String>,
 }
 
-fn unknown_upload() -> Option<i64> {
-    Some(0)
-}
-
-/// Reports by responding master; `None` for a master whose older release sends no report.
+/// Reports by responding master; `None` for a master that is starting, and has no report yet.
 type Reports = HashMap<MemberId, Option<Report>>;
 
 /// Reports this master's status to the dashboard and to its peers.

@@ -24,11 +24,11 @@ fn merges_leader_lag_with_member_details() {
     let shown = members(&[1, 2, 3, 4].map(member), &reports);
     assert_eq!(shown[0]["details"]["lastBackup"], 10);
     assert_eq!(shown[1]["details"]["lastBackup"], 0);
-    let older = json!({
+    let starting = json!({
         "name": "m3", "learner": false, "answers": true, "lag": null, "details": null,
         "standby": false, "zone": "", "leaderPriority": 50,
     });
-    assert_eq!(shown[2], older);
+    assert_eq!(shown[2], starting);
     let unreachable = json!({
         "name": "m4", "learner": false, "answers": false, "lag": 90, "details": null,
         "standby": false, "zone": "", "leaderPriority": 50,

@@ -6,34 +6,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use quorate_objects::{Kind, Selector, kinds};
-use quorate_store::MemoryStore;
 use serde_json::{Value, json};
-use tokio_util::sync::{CancellationToken, DropGuard};
 
+use crate::testing::{Fixture, fixture};
 use crate::*;
-
-const TEST_TIMEOUT: Duration = Duration::from_secs(20);
-
-struct Fixture {
-    store: Arc<MemoryStore>,
-    registry: Registry,
-    _stop: DropGuard,
-}
-
-async fn fixture() -> Fixture {
-    let store = MemoryStore::new();
-    let registry = open(&store).await;
-    registry.0.ensure_system_objects(Some(1)).await.unwrap();
-    Fixture { store, registry: registry.0, _stop: registry.1 }
-}
-
-async fn open(store: &Arc<MemoryStore>) -> (Registry, DropGuard) {
-    let cancel = CancellationToken::new();
-    let options = RegistryOptions { request_timeout: TEST_TIMEOUT, ..RegistryOptions::default() };
-    let registry = Registry::start(Arc::clone(store) as _, options, cancel.clone());
-    registry.wait_synced(TEST_TIMEOUT).await.unwrap();
-    (registry, cancel.drop_guard())
-}
 
 fn definition(group: &str, storage: &str) -> Value {
     let version = |name: &str| {
@@ -73,10 +49,6 @@ fn custom(group: &str, name: &str, size: i64) -> Value {
 }
 
 impl Fixture {
-    async fn create(&self, value: Value) -> Result<Arc<Object>, RegistryError> {
-        self.registry.create(value, &WriteOptions::default()).await
-    }
-
     /// Creates a CRD and marks it established, as the controller does.
     async fn define(&self, group: &str) -> &'static Kind {
         let made = self.create(definition(group, "v1")).await.unwrap();
@@ -87,7 +59,7 @@ impl Fixture {
         accepted["status"]["conditions"] = json!([{"type": "Established", "status": "True"}]);
         accepted["status"]["acceptedNames"] = accepted["spec"]["names"].clone();
         self.registry.update_status(accepted, &WriteOptions::default()).await.unwrap();
-        self.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+        self.sync().await;
         Kind::by_gvk(&format!("{group}/v1"), "Box").unwrap()
     }
 }
@@ -117,7 +89,7 @@ async fn custom_resources_are_validated_and_stored() {
     let mut changed = made.value();
     changed["spec"]["size"] = 3.into();
     changed["status"] = json!({"size": 9});
-    let changed = f.registry.update(changed, &WriteOptions::default()).await.unwrap();
+    let changed = f.update(changed).await.unwrap();
     assert_eq!((changed.meta.generation, changed.value().get("status")), (Some(2), None));
     let mut with_status = changed.value();
     with_status["status"] = json!({"size": 9});
@@ -131,8 +103,8 @@ async fn custom_resources_are_validated_and_stored() {
     let bad = f.registry.update_status(bad, &WriteOptions::default()).await.unwrap_err();
     assert!(bad.to_string().contains("status.size in body must be of type integer"), "{bad}");
     // A second master loads the CRD first, and then all its objects.
-    let (other, _stop) = open(&f.store).await;
-    assert_eq!(other.cache().list(kind, None).len(), 2);
+    let other = Fixture::on(Arc::clone(&f.store), RegistryOptions::default()).await;
+    assert_eq!(other.registry.cache().list(kind, None).len(), 2);
 }
 
 #[tokio::test]
@@ -143,8 +115,8 @@ async fn crd_update_redecodes_cached_objects() {
     f.create(custom(group, "a", 2)).await.unwrap();
     let mut changed = definition(group, "v2");
     changed["spec"]["versions"][1]["selectableFields"] = json!([{"jsonPath": ".spec.mode"}]);
-    f.registry.update(changed, &WriteOptions::default()).await.unwrap();
-    f.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    f.update(changed).await.unwrap();
+    f.sync().await;
     let now = Kind::by_gvk(&format!("{group}/v2"), "Box").unwrap();
     assert_eq!(kind, now, "the same kind, in another version");
     let shown = f.registry.cache().get(now, "default", "a").unwrap();
@@ -173,7 +145,7 @@ async fn reads_show_the_current_defaults() {
         let schema = &mut changed["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
         schema["properties"]["spec"]["properties"]["colour"] = colour;
         f.registry.update(changed, &options).await.unwrap();
-        f.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+        f.sync().await;
     };
     let cached = |name: &str| f.registry.cache().get(kind, "default", name).unwrap();
     let colour = |object: Arc<Object>| object.value()["spec"]["colour"].clone();
@@ -227,8 +199,8 @@ async fn apply_merges_lists_by_crd_schema() {
             "properties": {"id": {"type": "string"}, "weight": {"type": "integer"}},
         },
     });
-    f.registry.update(changed, &WriteOptions::default()).await.unwrap();
-    f.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    f.update(changed).await.unwrap();
+    f.sync().await;
     let apply = async |manager: &str, id: &str, weight: i64| {
         let mut value = custom(group, "a", 1);
         value["spec"]["rules"] = json!([{"id": id, "weight": weight}]);
@@ -293,7 +265,7 @@ async fn webhook_converts_old_storage_version() {
     }});
     let options = WriteOptions::default();
     f.registry.update(changed, &options).await.unwrap();
-    f.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    f.sync().await;
     let kind = Kind::by_gvk(&format!("{group}/v2"), "Box").unwrap();
     let listed = || f.registry.cache().list(kind, None);
     let error = f.registry.convert_all(listed(), kind).await.unwrap_err().to_string();
@@ -310,7 +282,7 @@ async fn webhook_converts_old_storage_version() {
         let (how, part) = (PatchKind::Merge, Subresource::Main);
         f.registry.patch(kind, "default", name, how, b"{}", part, &options).await.unwrap();
     }
-    f.registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    f.sync().await;
     let reviews = webhook.0.load(Ordering::Relaxed);
     let migrated = f.registry.convert_all(listed(), kind).await.unwrap();
     assert!(migrated.iter().all(|object| object.value()["spec"]["size"] == 20));

@@ -70,3 +70,5 @@ pub use quorate_store::Consistency;
 mod custom_test;
 #[cfg(test)]
 mod registry_test;
+#[cfg(test)]
+mod testing;

@@ -116,7 +116,6 @@ impl Page {
 
     fn token(&self) -> String {
         let Self { revision, namespace, name } = self;
-        // Without a number, so that masters of release 0.2 refuse it and do not list revision 0.
         let revision = revision.map(|revision| revision.to_string()).unwrap_or_default();
         format!("{revision}:{namespace}/{name}")
     }

@@ -1,7 +1,6 @@
 //! Peer queries: requests that other masters answer from memory, without Raft or a quorum.
 //!
-//! The store has one handler, so every query travels in one envelope. A master of an earlier
-//! release reads only `nodes`, and therefore answers a topic without a `reply`.
+//! The store has one handler, so every query travels in one envelope.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};

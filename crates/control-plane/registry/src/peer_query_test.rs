@@ -31,7 +31,7 @@ async fn topic_is_served_until_handler_is_dropped() {
 }
 
 #[tokio::test]
-async fn heartbeat_query_format_is_backward_compatible() {
+async fn heartbeat_query_keeps_its_wire_format() {
     let heartbeats = Arc::<Heartbeats>::default();
     heartbeats.record("n1");
     let responder = Responder::install(&*MemoryStore::new(), heartbeats);

@@ -5,8 +5,7 @@ use serde_json::json;
 
 use super::*;
 use crate::RegistryOptions;
-
-const TEST_TIMEOUT: Duration = Duration::from_secs(20);
+use crate::testing::{TEST_TIMEOUT, pod};
 
 async fn registry() -> (Arc<MemoryStore>, Registry) {
     let store = MemoryStore::new();
@@ -15,13 +14,6 @@ async fn registry() -> (Arc<MemoryStore>, Registry) {
     registry.wait_synced(TEST_TIMEOUT).await.unwrap();
     registry.ensure_system_objects(Some(1)).await.unwrap();
     (store, registry)
-}
-
-fn pod(name: &str) -> Value {
-    json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"name": name, "namespace": "default"},
-        "spec": {"containers": [{"name": "c", "image": "i:1"}]},
-    })
 }
 
 /// Creates a pod while a fake scheduler in `term` places it on "n1". Returns the pod's node and the
@@ -153,12 +145,11 @@ async fn unused_reservation_ends_and_cannot_be_used_later() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn silent_or_older_leader_is_not_asked_again() {
+async fn leader_is_not_asked_again_after_a_timeout_or_an_empty_reply() {
     let (_, leader) = registry().await;
     let silent = follower(&leader, |_| std::future::pending()).await;
-    let reply = Some(Bytes::from_static(br#"{"ages_ms":{}}"#));
-    let older = follower(&leader, move |_| std::future::ready(reply.clone())).await;
-    for (name, follower) in [("a", silent), ("b", older)] {
+    let busy = follower(&leader, |_| std::future::ready(Some(Bytes::new()))).await;
+    for (name, follower) in [("a", silent), ("b", busy)] {
         assert_eq!(node_of_new(&follower, name).await, None);
         assert!(!follower.inner.placements.is_open());
     }

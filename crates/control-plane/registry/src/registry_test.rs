@@ -10,44 +10,13 @@ use k8s_openapi::api::core::v1::{ConfigMap, Event, Pod};
 use k8s_openapi::jiff::SignedDuration;
 use proptest::prelude::*;
 use quorate_objects::{FieldSelector, Selector, kinds};
-use quorate_store::{Command, CommandKind, CompactRequest, Consistency, MemoryStore, Store};
+use quorate_store::{Command, CommandKind, CompactRequest, Consistency, Store};
 use serde_json::{Value, json};
-use tokio_util::sync::CancellationToken;
-use tokio_util::sync::DropGuard;
 
+use crate::testing::{Fixture, TEST_TIMEOUT, config_map, fixture, fixture_with, pod};
 use crate::*;
 
-const TEST_TIMEOUT: Duration = Duration::from_secs(20);
-
-pub(crate) struct Fixture {
-    store: Arc<MemoryStore>,
-    pub registry: Registry,
-    _stop: DropGuard,
-}
-
-pub(crate) async fn fixture() -> Fixture {
-    fixture_with(RegistryOptions { request_timeout: TEST_TIMEOUT, ..RegistryOptions::default() })
-        .await
-}
-
-async fn fixture_with(options: RegistryOptions) -> Fixture {
-    let store = MemoryStore::new();
-    let cancel = CancellationToken::new();
-    let registry = Registry::start(store.clone(), options, cancel.clone());
-    registry.wait_synced(TEST_TIMEOUT).await.unwrap();
-    registry.ensure_system_objects(Some(1)).await.unwrap();
-    Fixture { store, registry, _stop: cancel.drop_guard() }
-}
-
 impl Fixture {
-    async fn create(&self, value: Value) -> Result<Arc<Object>, RegistryError> {
-        self.registry.create(value, &WriteOptions::default()).await
-    }
-
-    async fn update(&self, value: Value) -> Result<Arc<Object>, RegistryError> {
-        self.registry.update(value, &WriteOptions::default()).await
-    }
-
     async fn delete(
         &self,
         kind: &'static quorate_objects::Kind,
@@ -60,18 +29,6 @@ impl Fixture {
     async fn get(&self, kind: &'static quorate_objects::Kind, name: &str) -> Option<Arc<Object>> {
         self.registry.get(kind, "default", name, Consistency::Linearizable).await.ok()
     }
-}
-
-fn config_map(name: &str, value: &str) -> Value {
-    json!({"apiVersion": "v1", "kind": "ConfigMap",
-           "metadata": {"name": name, "namespace": "default", "labels": {"app": value}},
-           "data": {"key": value}})
-}
-
-fn pod(name: &str) -> Value {
-    json!({"apiVersion": "v1", "kind": "Pod",
-           "metadata": {"name": name, "namespace": "default"},
-           "spec": {"containers": [{"name": "c", "image": "i:1"}]}})
 }
 
 fn deployment(name: &str) -> Value {

@@ -215,7 +215,7 @@ fn validate_site(site: &Site<'_>, scope: &mut Scope, errors: &mut Vec<FieldError
             Err(why) => {
                 let name = if message.is_empty() { source } else { message };
                 let message = format!("{why} evaluating rule: {name}");
-                errors.invalid(site.path, shown(site.value), message);
+                errors.push(FieldError::invalid(site.path, shown(site.value), message));
                 if scope.is_exhausted() {
                     return false;
                 }

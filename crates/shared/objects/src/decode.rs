@@ -115,14 +115,14 @@ fn identity(value: &Value, kind: &Kind) -> Vec<FieldError> {
     let api_version = kind.api_version();
     let mut errors = Vec::new();
     if !value.is_object() {
-        errors.invalid("", value, "must be an object");
+        errors.push(FieldError::invalid("", value, "must be an object"));
         return errors;
     }
     for (field, want) in [("apiVersion", api_version.as_str()), ("kind", kind.kind)] {
         match value.get(field).and_then(Value::as_str) {
             None => errors.push(FieldError::required(field, "")),
             Some(got) if got != want => {
-                errors.invalid(field, got, format!("must be \"{want}\""));
+                errors.push(FieldError::invalid(field, got, format!("must be \"{want}\"")));
             }
             Some(_) => {}
         }

@@ -9,15 +9,13 @@ use k8s_openapi::ByteString;
 use k8s_openapi::api::authentication::v1::UserInfo;
 use parking_lot::Mutex;
 use quorate_objects::kinds;
-use quorate_store::{Consistency, MemoryStore};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
-use tokio_util::sync::{CancellationToken, DropGuard};
+use tokio_util::sync::CancellationToken;
 
 use crate::remote::{Remote, Target};
+use crate::testing::{Fixture, TEST_TIMEOUT, fixture_with, pod};
 use crate::{DeleteOptions, Registry, RegistryOptions, WriteOptions};
-
-const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Records requests and answers with `patch`. Never answers for an object named `hang`.
 #[derive(Default)]
@@ -51,11 +49,9 @@ impl Remote for Server {
 }
 
 /// A registry with one mutating webhook for pods and all their subresources.
-async fn start(patch: Value) -> (Registry, Arc<Server>, DropGuard) {
-    let cancel = CancellationToken::new();
-    let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
-    registry.wait_synced(TIMEOUT).await.unwrap();
-    registry.ensure_system_objects(None).await.unwrap();
+async fn start(patch: Value) -> (Registry, Arc<Server>, Fixture) {
+    let fixture = fixture_with(RegistryOptions::default()).await;
+    let registry = fixture.registry.clone();
     let server = Arc::new(Server { patch, ..Server::default() });
     registry.set_remote(server.clone());
     let configuration = json!({
@@ -70,20 +66,8 @@ async fn start(patch: Value) -> (Registry, Arc<Server>, DropGuard) {
             }],
         }],
     });
-    add(&registry, configuration).await;
-    (registry, server, cancel.drop_guard())
-}
-
-async fn add(registry: &Registry, object: Value) {
-    registry.create(object, &WriteOptions::default()).await.unwrap();
-    registry.sync_cache(Consistency::Linearizable).await.unwrap();
-}
-
-fn pod(name: &str) -> Value {
-    json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": "default", "name": name},
-        "spec": {"containers": [{"name": "main", "image": "busybox"}]},
-    })
+    fixture.add(configuration).await;
+    (registry, server, fixture)
 }
 
 #[tokio::test]
@@ -198,16 +182,16 @@ async fn restarted_master_does_not_skip_webhooks() {
 
 #[tokio::test]
 async fn hanging_webhook_does_not_hold_quota_lock() {
-    let (registry, server, _stop) = start(Value::Null).await;
+    let (registry, server, fixture) = start(Value::Null).await;
     let quota = json!({
         "apiVersion": "v1", "kind": "ResourceQuota",
         "metadata": {"namespace": "default", "name": "pods"}, "spec": {"hard": {"pods": "5"}},
     });
-    add(&registry, quota).await;
+    fixture.add(quota).await;
     let other = registry.clone();
     let hanging =
         tokio::spawn(async move { other.create(pod("hang"), &WriteOptions::default()).await });
-    tokio::time::timeout(TIMEOUT, server.hanging.notified()).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, server.hanging.notified()).await.unwrap();
     registry.create(pod("web"), &WriteOptions::default()).await.unwrap();
     assert!(!hanging.is_finished());
     hanging.abort();

@@ -79,21 +79,11 @@ fn used_ports(registry: &Registry) -> BTreeSet<(String, u16, &'static str)> {
 mod tests {
     #![allow(clippy::unwrap_used)]
 
-    use std::time::Duration;
-
-    use quorate_store::{Consistency, MemoryStore};
     use serde_json::json;
 
     use super::*;
-    use crate::{RegistryOptions, WriteOptions};
-
-    async fn start(deny_external_ips: bool) -> Registry {
-        let options = RegistryOptions { deny_external_ips, ..RegistryOptions::default() };
-        let registry = Registry::start(MemoryStore::new(), options, Default::default());
-        registry.wait_synced(Duration::from_secs(20)).await.unwrap();
-        registry.ensure_system_objects(Some(1)).await.unwrap();
-        registry
-    }
+    use crate::RegistryOptions;
+    use crate::testing::{fixture, fixture_with};
 
     fn service(ips: &[&str], port: u16) -> Value {
         json!({"apiVersion": "v1", "kind": "Service", "metadata": {"name": "s", "namespace": "default"},
@@ -102,27 +92,28 @@ mod tests {
 
     #[tokio::test]
     async fn rejects_new_external_ip_on_reserved_port() {
-        let (registry, options) = (start(false).await, WriteOptions::default());
+        let f = fixture().await;
         let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"},
             "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
-        registry.create(node.clone(), &options).await.unwrap();
-        registry.update_status(node, &options).await.unwrap();
-        registry.sync_cache(Consistency::Linearizable).await.unwrap();
+        f.create(node.clone()).await.unwrap();
+        f.registry.update_status(node, &Default::default()).await.unwrap();
+        f.sync().await;
 
         let capturing = service(&["192.0.2.9", "192.0.2.1"], 7101);
-        let error = registry.create(capturing.clone(), &options).await.unwrap_err().to_string();
+        let error = f.create(capturing.clone()).await.unwrap_err().to_string();
         assert!(error.contains("externalIPs[1]") && error.contains("7101/TCP"), "{error}");
-        assert!(check(&registry, Some(&capturing), &capturing).is_ok());
-        assert!(check(&registry, Some(&service(&["192.0.2.1"], 80)), &capturing).is_err());
-        registry.create(service(&["192.0.2.1"], 80), &options).await.unwrap();
+        assert!(check(&f.registry, Some(&capturing), &capturing).is_ok());
+        assert!(check(&f.registry, Some(&service(&["192.0.2.1"], 80)), &capturing).is_err());
+        f.create(service(&["192.0.2.1"], 80)).await.unwrap();
     }
 
     #[tokio::test]
     async fn deny_external_ips_rejects_only_new_addresses() {
-        let registry = start(true).await;
+        let f =
+            fixture_with(RegistryOptions { deny_external_ips: true, ..Default::default() }).await;
         let (one, two) = (service(&["192.0.2.1"], 80), service(&["192.0.2.1", "192.0.2.2"], 80));
-        assert!(registry.create(one.clone(), &WriteOptions::default()).await.is_err());
-        assert!(check(&registry, Some(&one), &two).is_err());
-        assert!(check(&registry, Some(&two), &one).is_ok());
+        assert!(f.create(one.clone()).await.is_err());
+        assert!(check(&f.registry, Some(&one), &two).is_err());
+        assert!(check(&f.registry, Some(&two), &one).is_ok());
     }
 }

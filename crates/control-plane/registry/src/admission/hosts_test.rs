@@ -1,22 +1,11 @@
 //! Tests of host name ownership, against an in-memory store.
 #![allow(clippy::unwrap_used)]
 
-use std::time::Duration;
-
-use quorate_store::{Consistency, MemoryStore};
 use serde_json::{Value, json};
-use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{HOSTS_ANNOTATION, PROJECT_LABEL};
-use crate::{Registry, RegistryOptions, Warnings, WriteOptions};
-
-async fn start() -> (Registry, DropGuard) {
-    let cancel = CancellationToken::new();
-    let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
-    registry.wait_synced(Duration::from_secs(20)).await.unwrap();
-    registry.ensure_system_objects(Some(1)).await.unwrap();
-    (registry, cancel.drop_guard())
-}
+use crate::WriteOptions;
+use crate::testing::{fixture, with_warnings};
 
 fn metadata(project: &str) -> Value {
     json!({"namespace": "default", "name": project, "labels": {PROJECT_LABEL: project}})
@@ -38,50 +27,49 @@ fn backend(project: &str, hosts: &str) -> Value {
 
 #[tokio::test]
 async fn a_route_belongs_to_one_project() {
-    let ((registry, _stop), options) = (start().await, WriteOptions::default());
-    registry.create(ingress("production", "/"), &options).await.unwrap();
+    let (f, options) = (fixture().await, WriteOptions::default());
+    f.registry.create(ingress("production", "/"), &options).await.unwrap();
     // As `up` asks before it creates the namespace.
     let mut copy = ingress("production", "/");
     copy["metadata"]["namespace"] = json!("missing");
     let dry_run = WriteOptions { dry_run: true, ..WriteOptions::default() };
-    let error = registry.create(copy, &dry_run).await.unwrap_err().to_string();
+    let error = f.registry.create(copy, &dry_run).await.unwrap_err().to_string();
     assert!(error.contains("project production in namespace default serves"), "{error}");
 
-    registry.create(ingress("staging", "/staging"), &options).await.unwrap();
-    assert!(registry.update(ingress("staging", "/"), &options).await.is_err());
+    f.registry.create(ingress("staging", "/staging"), &options).await.unwrap();
+    assert!(f.registry.update(ingress("staging", "/"), &options).await.is_err());
     let mut renamed = ingress("production", "/");
     renamed["metadata"]["name"] = json!("renamed");
-    registry.create(renamed, &options).await.unwrap();
+    f.registry.create(renamed, &options).await.unwrap();
 }
 
 #[tokio::test]
 async fn the_backend_holds_a_host_without_an_ingress() {
-    let ((registry, _stop), options) = (start().await, WriteOptions::default());
-    registry.create(backend("production", "www.test,shop.test"), &options).await.unwrap();
-    assert!(registry.create(ingress("staging", "/"), &options).await.is_err());
-    assert!(registry.create(backend("staging", "shop.test"), &options).await.is_err());
-    registry.update(backend("production", "www.test"), &options).await.unwrap();
-    registry.create(ingress("staging", "/"), &options).await.unwrap();
+    let (f, options) = (fixture().await, WriteOptions::default());
+    f.registry.create(backend("production", "www.test,shop.test"), &options).await.unwrap();
+    assert!(f.registry.create(ingress("staging", "/"), &options).await.is_err());
+    assert!(f.registry.create(backend("staging", "shop.test"), &options).await.is_err());
+    f.registry.update(backend("production", "www.test"), &options).await.unwrap();
+    f.registry.create(ingress("staging", "/"), &options).await.unwrap();
 }
 
 #[tokio::test]
 async fn one_of_two_simultaneous_claims_succeeds() {
-    let ((registry, _stop), options) = (start().await, WriteOptions::default());
-    let create = |project: &str| Box::pin(registry.create(ingress(project, "/"), &options));
+    let (f, options) = (fixture().await, WriteOptions::default());
+    let create = |project: &str| Box::pin(f.registry.create(ingress(project, "/"), &options));
     let (first, second) = tokio::join!(create("a"), create("b"));
     assert_ne!(first.is_ok(), second.is_ok());
 }
 
 #[tokio::test]
 async fn a_plain_ingress_shares_with_a_warning() {
-    let (registry, _stop) = start().await;
-    let options = WriteOptions { warnings: Warnings::collecting(), ..WriteOptions::default() };
-    registry.create(ingress("production", "/"), &options).await.unwrap();
+    let (f, options) = (fixture().await, with_warnings());
+    f.registry.create(ingress("production", "/"), &options).await.unwrap();
     assert!(!options.warnings.take().concat().contains("also routes"));
-    registry.sync_cache(Consistency::Linearizable).await.unwrap();
+    f.sync().await;
     let mut plain = ingress("plain", "/");
     plain["metadata"]["labels"] = json!({});
-    registry.create(plain, &options).await.unwrap();
+    f.registry.create(plain, &options).await.unwrap();
     let warnings = options.warnings.take().concat();
     assert!(warnings.contains("default/production also routes shop.test"), "{warnings}");
 }

@@ -1,38 +1,12 @@
 //! Tests of the default IngressClass and of warnings, against an in-memory store.
 #![allow(clippy::unwrap_used)]
 
-use std::time::Duration;
-
-use quorate_objects::kinds;
-use quorate_store::{Consistency, MemoryStore};
 use serde_json::{Value, json};
-use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::{CLASS_ANNOTATION, DEFAULT_CLASS_ANNOTATION};
-use crate::{ListOptions, Registry, RegistryOptions, Warnings, WriteOptions};
+use crate::testing::{fixture, with_warnings};
 
 const NETWORKING: &str = "networking.k8s.io/v1";
-
-async fn start() -> (Registry, DropGuard) {
-    let cancel = CancellationToken::new();
-    let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
-    registry.wait_synced(Duration::from_secs(20)).await.unwrap();
-    registry.ensure_system_objects(Some(1)).await.unwrap();
-    (registry, cancel.drop_guard())
-}
-
-fn by_client() -> WriteOptions {
-    WriteOptions { warnings: Warnings::collecting(), ..WriteOptions::default() }
-}
-
-/// Returns the stored object and its warnings, once the cache has it.
-async fn create(registry: &Registry, value: Value) -> (Value, String) {
-    let options = by_client();
-    let created = registry.create(value, &options).await.unwrap();
-    let all = ListOptions::default();
-    registry.list(&kinds::INGRESS_CLASS, None, &all, Consistency::Linearizable).await.unwrap();
-    (created.value(), options.warnings.take().join("\n"))
-}
 
 fn object(api_version: &str, kind: &str, mut rest: Value) -> Value {
     rest["apiVersion"] = api_version.into();
@@ -55,35 +29,35 @@ fn class(name: &str, default: &str) -> Value {
 
 #[tokio::test]
 async fn ingress_gets_default_class_or_warning() {
-    let (registry, _stop) = start().await;
-    create(&registry, class("other", "false")).await;
-    let (stored, warnings) = create(&registry, ingress()).await;
+    let f = fixture().await;
+    f.add(class("other", "false")).await;
+    let (stored, warnings) = f.add(ingress()).await;
     assert!(stored["spec"]["ingressClassName"].is_null());
     assert!(warnings.contains("there is no default IngressClass"), "{warnings}");
 
-    create(&registry, class("main", "true")).await;
-    let (mut stored, warnings) = create(&registry, ingress()).await;
+    f.add(class("main", "true")).await;
+    let (mut stored, warnings) = f.add(ingress()).await;
     assert_eq!(stored["spec"]["ingressClassName"], "main");
     assert_eq!(warnings, "");
 
     stored["spec"]["ingressClassName"] = "missing".into();
-    let options = by_client();
-    registry.update(stored.clone(), &options).await.unwrap();
+    let options = with_warnings();
+    f.registry.update(stored.clone(), &options).await.unwrap();
     assert!(options.warnings.take()[0].contains("IngressClass \"missing\" does not exist"));
     stored["metadata"]["resourceVersion"] = Value::Null;
-    registry.update_status(stored, &options).await.unwrap();
+    f.registry.update_status(stored, &options).await.unwrap();
     assert!(options.warnings.take().is_empty());
 
     let mut legacy = ingress();
     legacy["metadata"]["annotations"] = json!({CLASS_ANNOTATION: "other"});
-    let (stored, warnings) = create(&registry, legacy).await;
+    let (stored, warnings) = f.add(legacy).await;
     assert!(stored["spec"]["ingressClassName"].is_null());
     assert_eq!(warnings, "");
 }
 
 #[tokio::test]
 async fn warns_about_ignored_service_and_endpoint_fields() {
-    let (registry, _stop) = start().await;
+    let f = fixture().await;
     let service = json!({
         "metadata": {"annotations": {"service.kubernetes.io/topology-mode": "Auto"}},
         "spec": {"ports": [{"port": 80}], "trafficDistribution": "PreferClose"},
@@ -96,39 +70,39 @@ async fn warns_about_ignored_service_and_endpoint_fields() {
         (object("discovery.k8s.io/v1", "EndpointSlice", slice), ["IPv6", "hints"]),
         (object("v1", "Endpoints", json!({"subsets": [subset]})), ["IPv6", "subsets"]),
     ] {
-        let (_, warnings) = create(&registry, value).await;
+        let (_, warnings) = f.add(value).await;
         assert!(parts.iter().all(|part| warnings.contains(*part)), "{warnings}");
     }
 }
 
 #[tokio::test]
 async fn rejects_ipv6_cluster_ip() {
-    let (registry, _stop) = start().await;
+    let f = fixture().await;
     let spec = json!({"ports": [{"port": 80}], "clusterIPs": ["fd00::1"]});
     let service = object("v1", "Service", json!({"spec": spec}));
-    let error = registry.create(service, &by_client()).await.unwrap_err().to_string();
+    let error = f.registry.create(service, &with_warnings()).await.unwrap_err().to_string();
     assert!(error.contains("spec.clusterIPs[0]"), "{error}");
 }
 
 #[tokio::test]
 async fn objects_without_effect_get_a_warning() {
-    let (registry, _stop) = start().await;
+    let f = fixture().await;
     let cidr = object(NETWORKING, "ServiceCIDR", json!({"spec": {"cidrs": ["192.0.2.0/24"]}}));
-    assert!(create(&registry, cidr).await.1.contains("--service-cidr"));
+    assert!(f.add(cidr).await.1.contains("--service-cidr"));
     let spec = json!({"request": "YQ==", "signerName": "kubernetes.io/kubelet-serving", "usages": ["any"]});
     let request =
         object("certificates.k8s.io/v1", "CertificateSigningRequest", json!({"spec": spec}));
-    assert!(create(&registry, request).await.1.contains("does not sign for"));
+    assert!(f.add(request).await.1.contains("does not sign for"));
 }
 
 #[tokio::test]
 async fn acme_requests_that_cannot_work_get_a_warning() {
-    let (registry, _guard) = start().await;
+    let f = fixture().await;
     let mut annotated = ingress();
     annotated["metadata"]["annotations"] = json!({"quorate.dev/acme": "true"});
-    let (_, warnings) = create(&registry, annotated.clone()).await;
+    let (_, warnings) = f.add(annotated.clone()).await;
     assert!(warnings.contains("spec.tls: "), "{warnings}");
     annotated["spec"]["tls"] = json!([{"hosts": ["a.test"], "secretName": "tls"}]);
-    let (_, warnings) = create(&registry, annotated).await;
+    let (_, warnings) = f.add(annotated).await;
     assert!(warnings.contains("quorate acme enable"), "{warnings}");
 }

@@ -1,25 +1,11 @@
 //! Tests of PVC expansion and of storage warnings, against an in-memory store.
 #![allow(clippy::unwrap_used)]
 
-use std::time::Duration;
-
 use quorate_objects::storage;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::registry_test::fixture;
-use crate::{Registry, RegistryError, Warnings, WriteOptions};
-
-fn by_client() -> WriteOptions {
-    WriteOptions { warnings: Warnings::collecting(), ..WriteOptions::default() }
-}
-
-/// Returns the stored object and its warnings, once the cache has it.
-async fn create(registry: &Registry, value: Value) -> (Value, String) {
-    let options = by_client();
-    let created = registry.create(value, &options).await.unwrap();
-    registry.cache().wait(created.revision, Duration::from_secs(20)).await.unwrap();
-    (created.value(), options.warnings.take().join("\n"))
-}
+use crate::testing::{fixture, with_warnings};
+use crate::{RegistryError, WriteOptions};
 
 /// Binds a 1 GiB volume of `driver`, and asks for 2 GiB. Returns the warnings.
 async fn expand(driver: &str, allowed: bool) -> Result<String, RegistryError> {
@@ -40,14 +26,14 @@ async fn expand(driver: &str, allowed: bool) -> Result<String, RegistryError> {
         "spec": {"accessModes": ["ReadWriteOnce"], "storageClassName": "c", "volumeName": "v",
             "resources": {"requests": {"storage": "1Gi"}}},
     });
-    create(registry, class).await;
-    create(registry, volume).await;
-    let (mut claim, warnings) = create(registry, claim).await;
+    fixture.add(class).await;
+    fixture.add(volume).await;
+    let (mut claim, warnings) = fixture.add(claim).await;
     assert_eq!(warnings, "");
     claim["status"]["phase"] = json!("Bound");
     let mut claim = registry.update_status(claim, &WriteOptions::default()).await?.value();
     claim["spec"]["resources"]["requests"]["storage"] = json!("2Gi");
-    let options = by_client();
+    let options = with_warnings();
     registry.update(claim, &options).await?;
     Ok(options.warnings.take().join("\n"))
 }
@@ -72,6 +58,6 @@ async fn csi_driver_warns_only_of_unused_fields() {
         json!({"apiVersion": "storage.k8s.io/v1", "kind": "CSIDriver", "metadata": {"name": name},
             "spec": {"seLinuxMount": selinux}})
     };
-    assert_eq!(create(&fixture.registry, driver("a", false)).await.1, "");
-    assert!(create(&fixture.registry, driver("b", true)).await.1.contains("seLinuxMount"));
+    assert_eq!(fixture.add(driver("a", false)).await.1, "");
+    assert!(fixture.add(driver("b", true)).await.1.contains("seLinuxMount"));
 }

@@ -6,9 +6,8 @@ use serde_json::json;
 use super::listing::ListRange;
 use super::*;
 use crate::LeaderLossSignal;
+use crate::testing::TEST_TIMEOUT;
 use crate::{EventKind, ObjectWatcher, WatchOptions};
-
-const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Builds ConfigMaps from (name, uid, revision) tuples.
 fn list(maps: &[(&str, &str, u64)]) -> BTreeMap<ObjectKey, Arc<Object>> {
@@ -21,21 +20,19 @@ fn list(maps: &[(&str, &str, u64)]) -> BTreeMap<ObjectKey, Arc<Object>> {
     maps.iter().map(map).collect()
 }
 
+/// Watches ConfigMaps. No periodic bookmark is due while a test runs.
+fn watch(cache: &Arc<Cache>, from_revision: u64) -> Result<ObjectWatcher, RegistryError> {
+    let (kind, hour) = (Some(&kinds::CONFIG_MAP), Duration::from_secs(3600));
+    let options = WatchOptions { kind, from_revision, ..WatchOptions::default() };
+    ObjectWatcher::start(Arc::clone(cache), options, hour, LeaderLossSignal::default())
+}
+
 /// Watchers that track objects by name and those that track them by uid must both see the deletion.
 #[tokio::test]
 async fn relist_emits_delete_for_recreated_object() {
     let cache = Arc::new(Cache::new(16));
     cache.begin(3, list(&[("gone", "u1", 1), ("kept", "u2", 2), ("new", "u3", 3)]), 0, Vec::new());
-    let kind = Some(&kinds::CONFIG_MAP);
-    let options = WatchOptions { kind, from_revision: 3, ..WatchOptions::default() };
-    let watcher = ObjectWatcher::start(
-        Arc::clone(&cache),
-        options,
-        TEST_TIMEOUT,
-        LeaderLossSignal::default(),
-    )
-    .unwrap();
-    let mut watcher = watcher.following_relists();
+    let mut watcher = watch(&cache, 3).unwrap().following_relists();
     cache.reset(9, list(&[("kept", "u2", 5), ("new", "u4", 7)]));
     let mut seen = Vec::new();
     for _ in 0..4 {
@@ -65,11 +62,7 @@ async fn relist_emits_delete_for_recreated_object() {
 async fn relist_ends_client_watches_and_refuses_skipped_revisions() {
     let cache = Arc::new(Cache::new(16));
     cache.begin(3, list(&[("kept", "u1", 2)]), 0, Vec::new());
-    let start = |from_revision| {
-        let kind = Some(&kinds::CONFIG_MAP);
-        let options = WatchOptions { kind, from_revision, ..WatchOptions::default() };
-        ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT, LeaderLossSignal::default())
-    };
+    let start = |from_revision| watch(&cache, from_revision);
     let behind = [start(3).unwrap(), start(6).unwrap(), start(6).unwrap().following_relists()];
     let mut ahead = start(9).unwrap();
     cache.reset(9, list(&[("kept", "u1", 5)]));
@@ -113,12 +106,7 @@ fn indexes_track_owner_and_node_changes() {
 async fn watch_resumes_from_every_position() {
     let cache = Arc::new(Cache::new(1024));
     cache.begin(3, list(&[("a", "u1", 3), ("b", "u2", 1), ("c", "u3", 2)]), 0, Vec::new());
-    let start = |from_revision| {
-        let kind = Some(&kinds::CONFIG_MAP);
-        let options = WatchOptions { kind, from_revision, ..WatchOptions::default() };
-        ObjectWatcher::start(Arc::clone(&cache), options, TEST_TIMEOUT, LeaderLossSignal::default())
-            .unwrap()
-    };
+    let start = |from_revision| watch(&cache, from_revision).unwrap();
     let mut unbroken = start(0);
     cache.apply(4, list(&[("a", "u1", 3)]).into_keys().map(|key| (key, 4, None)));
     // One transaction, larger than one read of the ring buffer.
@@ -142,24 +130,13 @@ async fn watch_resumes_from_every_position() {
 
 #[tokio::test]
 async fn idle_watch_resumes_on_restarted_master() {
-    let start = |cache: &Arc<Cache>, from_revision| {
-        let kind = Some(&kinds::CONFIG_MAP);
-        let options = WatchOptions { kind, from_revision, ..WatchOptions::default() };
-        ObjectWatcher::start(
-            Arc::clone(cache),
-            options,
-            Duration::from_secs(3600),
-            LeaderLossSignal::default(),
-        )
-        .unwrap()
-    };
     let next = |watcher: &mut ObjectWatcher| {
         let event = futures::FutureExt::now_or_never(watcher.next())?.unwrap();
         Some((event.kind, event.revision))
     };
     let cache = Arc::new(Cache::new(16));
     cache.begin(3, list(&[]), 0, Vec::new());
-    let mut watcher = start(&cache, 3);
+    let mut watcher = watch(&cache, 3).unwrap();
     cache.apply(1002, []);
     assert_eq!(next(&mut watcher), None);
     cache.apply(1003, []);
@@ -169,7 +146,7 @@ async fn idle_watch_resumes_on_restarted_master() {
     let restarted = Arc::new(Cache::new(16));
     restarted.begin(1010, list(&[]), 994, Vec::new());
     let position = watcher.position();
-    let mut resumed = start(&restarted, position.revision).seek(position).unwrap();
+    let mut resumed = watch(&restarted, position.revision).unwrap().seek(position).unwrap();
     assert_eq!(next(&mut resumed), Some((EventKind::Bookmark, 1010)), "each move advances it");
     assert_eq!(next(&mut resumed), None);
 }

@@ -3,15 +3,14 @@
 
 use quorate_objects::Selector;
 use quorate_store::{CommandKind, CompactRequest, MemoryStore, Store as _, TxnRequest};
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::*;
+use crate::testing::{TEST_TIMEOUT, config_map};
 use crate::{
     Code, DeleteOptions, EventKind, ListOptions, ListRevision, Registry, RegistryError,
     RegistryOptions, WriteOptions,
 };
-
-const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 async fn start(store: &Arc<MemoryStore>, watch_ring: usize) -> Registry {
     let options = RegistryOptions { watch_ring, ..RegistryOptions::default() };
@@ -20,25 +19,19 @@ async fn start(store: &Arc<MemoryStore>, watch_ring: usize) -> Registry {
     registry
 }
 
-fn map(name: &str, value: &str) -> Value {
-    json!({"apiVersion": "v1", "kind": "ConfigMap",
-           "metadata": {"name": name, "namespace": "default", "labels": {"app": value}},
-           "data": {"key": value}})
-}
-
 /// Creates, updates and deletes ConfigMaps. Returns the revisions before the first change and after
 /// the last.
 async fn live(registry: &Registry) -> (u64, u64) {
     let options = WriteOptions::default();
     registry.ensure_system_objects(Some(1)).await.unwrap();
-    let first = registry.create(map("a", "x"), &options).await.unwrap().revision;
-    registry.create(map("b", "x"), &options).await.unwrap();
-    registry.update(map("a", "y"), &options).await.unwrap();
-    registry.update(map("a", "z"), &options).await.unwrap();
+    let first = registry.create(config_map("a", "x"), &options).await.unwrap().revision;
+    registry.create(config_map("b", "x"), &options).await.unwrap();
+    registry.update(config_map("a", "y"), &options).await.unwrap();
+    registry.update(config_map("a", "z"), &options).await.unwrap();
     let kind = &kinds::CONFIG_MAP;
     let options_of_deletion = DeleteOptions::default();
     registry.delete(kind, "default", "b", &options_of_deletion).await.unwrap();
-    let last = registry.create(map("b", "x"), &options).await.unwrap().revision;
+    let last = registry.create(config_map("b", "x"), &options).await.unwrap().revision;
     registry.cache().wait(last, TEST_TIMEOUT).await.unwrap();
     (first - 1, last)
 }
@@ -120,7 +113,7 @@ async fn startup_history_is_bounded_by_compaction_and_capacity() {
 async fn startup_history_respects_memory_limit() {
     let store = MemoryStore::new();
     let key = ObjectKey::new(&kinds::CONFIG_MAP, "default", "large").store_key();
-    let mut large = map("large", "x");
+    let mut large = config_map("large", "x");
     large["data"]["key"] = "x".repeat(1 << 20).into();
     let (text, mut last) = (large.to_string(), 0);
     for _ in 0..100 {
@@ -146,7 +139,7 @@ fn deletion_drops_pending_write() {
 
 #[tokio::test(start_paused = true)]
 async fn idle_history_shrinks() {
-    let value = map("a", &"x".repeat(30_000));
+    let value = config_map("a", &"x".repeat(30_000));
     let old = Arc::new(Object::from_value(&kinds::CONFIG_MAP, value, 1).unwrap());
     let cache = Arc::new(Cache::new(1000));
     for revision in 1..=600 {

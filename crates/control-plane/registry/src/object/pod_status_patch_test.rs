@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use quorate_objects::pod;
 
 use super::*;
-use crate::registry_test::fixture;
+use crate::testing::fixture;
 use crate::{DeleteOptions, Write, WriteOptions};
 
 fn object(value: Value) -> Object {

@@ -11,7 +11,7 @@ use quorate_objects::{FieldValidation, kinds};
 use serde_json::json;
 
 use super::*;
-use crate::registry_test::fixture;
+use crate::testing::fixture;
 use crate::{ApplyOptions, Code, Consistency};
 
 /// The vocabulary of generated patches: real field names, directives and edge cases.

@@ -62,8 +62,7 @@ fn is_follower(leadership: &Leadership) -> bool {
     leadership.leader.is_some() && leadership.ready.is_none()
 }
 
-/// Relays pods until a request fails, as it does with a leader of an earlier release. All waiting
-/// pods are then stored unbound.
+/// Relays pods until a request fails. All waiting pods are then stored unbound.
 pub(super) async fn relay<F: Future<Output = Option<Bytes>>>(
     mut pods: mpsc::Receiver<NewPod>,
     ask_leader: impl Fn(Bytes) -> F,

@@ -5,8 +5,8 @@ use bytes::Bytes;
 use quorate_encryption::{ACTIVE_KEY, COMPLETED_KEY, PROTECTED_PREFIXES, is_protected};
 use quorate_objects::kinds;
 use quorate_store::{
-    Compare, Consistency, Feature, KeyRange, Op, OpResult, RangeRequest, RequestOp, Term,
-    TxnRequest, TxnResponse,
+    Compare, Consistency, KeyRange, Op, OpResult, RangeRequest, RequestOp, Term, TxnRequest,
+    TxnResponse,
 };
 
 use super::proposer::{Conditions, Proposer};
@@ -101,9 +101,7 @@ impl SealingProposer {
         let Some(id) = keys.ids().into_iter().next() else { return Ok(()) };
         let system = ObjectKey::new(&kinds::NAMESPACE, "", "kube-system").store_key();
         let found = store.range(RangeRequest::key(system.clone()), Consistency::Serializable);
-        if !found.await?.kvs.is_empty()
-            || !Feature::Encryption.is_enabled(store.status().cluster_version)
-        {
+        if !found.await?.kvs.is_empty() {
             return Ok(());
         }
         let mut txn = TxnRequest::put(ACTIVE_KEY, id.clone());

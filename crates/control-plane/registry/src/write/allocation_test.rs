@@ -4,7 +4,7 @@
 use quorate_objects::kinds;
 use serde_json::{Value, json};
 
-use crate::registry_test::fixture;
+use crate::testing::fixture;
 use crate::{PatchKind, Registry, RegistryError, Subresource, WriteOptions};
 
 fn service(name: &str, spec: Value) -> Value {

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::admit::{Candidate, keep_owners, malformed, mutate};
 use super::allocation::Allocations;
 use super::prepare::{keep_metadata, prepare_create, set_or_remove};
-use super::request_id::WriteEffect;
+use super::request_id::{Record, WriteEffect};
 use super::{MAX_ATTEMPTS, kind_of, own_keys, strategy, to_value};
 use crate::admission::Operation;
 use crate::admission::chain::{Chain, Subject};
@@ -271,7 +271,7 @@ impl Registry {
             (allocated.as_mut().unwrap_or(&mut new.value), allocations.unwrap_or_default());
         let mut txn = TxnBuilder::default();
         txn.essential = options.origin.is_essential();
-        txn.record = self.record(options.request_id.as_ref(), WriteEffect::Created, key);
+        txn.record = Record::of(options.request_id.as_ref(), WriteEffect::Created, key);
         txn.expect(key.store_key(), 0);
         if kind.namespaced {
             let (ns_key, revision) = self.namespace_revision(key, bypass_cache).await?;

@@ -1,15 +1,13 @@
 #![allow(clippy::unwrap_used)]
 
-use std::time::Duration;
-
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::service_account::MOUNT_PATH;
 use quorate_objects::{FieldValidation, Typed as _, decode_complete, kinds};
 use serde_json::{Value, json};
 
-use crate::registry_test::fixture;
+use crate::testing::fixture;
 use crate::warnings::Warnings;
-use crate::{ObjectKey, Registry, RegistryError, WriteOptions};
+use crate::{ObjectKey, RegistryError, WriteOptions};
 
 fn pod(mut spec: Value) -> Value {
     spec["containers"] = json!([{"name": "c", "image": "i:1"}]);
@@ -27,11 +25,6 @@ fn client() -> WriteOptions {
     }
 }
 
-async fn store(registry: &Registry, value: Value) {
-    let object = registry.create(value, &WriteOptions::default()).await.unwrap();
-    registry.cache().wait(object.revision, Duration::from_secs(20)).await.unwrap();
-}
-
 #[tokio::test]
 async fn the_decoded_pod_survives_admission_and_equals_its_json() {
     let fixture = fixture().await;
@@ -45,8 +38,8 @@ async fn the_decoded_pod_survives_admission_and_equals_its_json() {
         "apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass", "metadata": {"name": "usual"},
         "value": 7, "globalDefault": true, "preemptionPolicy": "Never",
     });
-    store(registry, account).await;
-    store(registry, class).await;
+    fixture.add(account).await;
+    fixture.add(class).await;
     let init = json!([
         {"name": "a", "image": "i", "volumeMounts": [{"name": "own", "mountPath": MOUNT_PATH}]},
         {"name": "b", "image": "i", "volumeMounts": [{"name": "own", "mountPath": "/data"}]},

@@ -16,7 +16,7 @@ use crate::options::{DeleteOptions, Propagation};
 use crate::registry::Registry;
 use crate::txn::{Loaded, Outcome, TxnBuilder, encode};
 use crate::write::prepare::can_delete;
-use crate::write::request_id::WriteEffect;
+use crate::write::request_id::{Record, WriteEffect};
 use crate::write::{strategy, succession};
 
 const MAX_ATTEMPTS: usize = 32;
@@ -137,7 +137,7 @@ impl Registry {
         let mut txn = TxnBuilder::default();
         txn.essential = true;
         let effect = if gone { WriteEffect::Deleted } else { WriteEffect::Updated };
-        txn.record = self.record(options.request_id.as_ref(), effect, key);
+        txn.record = Record::of(options.request_id.as_ref(), effect, key);
         txn.expect(key.store_key(), old.revision);
         if gone {
             txn.delete(key.store_key());

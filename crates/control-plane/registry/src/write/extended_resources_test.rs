@@ -2,19 +2,17 @@
 
 use std::sync::Arc;
 
-use quorate_store::MemoryStore;
 use serde_json::json;
-use tokio_util::sync::CancellationToken;
 
-use crate::{Registry, RegistryOptions, WriteOptions};
+use crate::WriteOptions;
+use crate::testing::fixture;
 
 #[tokio::test]
 async fn allocatable_follows_extended_capacity() {
-    let registry =
-        Registry::start(MemoryStore::new(), RegistryOptions::default(), CancellationToken::new());
+    let f = fixture().await;
     let options = WriteOptions { user: Some(Arc::default()), ..WriteOptions::default() };
     let mut node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
-    registry.create(node.clone(), &options).await.unwrap();
+    f.registry.create(node.clone(), &options).await.unwrap();
     // As in Kubernetes, this makes the updates unconditional.
     node["metadata"]["resourceVersion"] = json!("0");
     let list = |cpu: &str, dongles: Option<&str>| match dongles {
@@ -29,7 +27,7 @@ async fn allocatable_follows_extended_capacity() {
         (None, Some("6"), None),
     ] {
         node["status"] = json!({"capacity": list("2", capacity), "allocatable": list("1", given)});
-        let written = registry.update_status(node.clone(), &options).await.unwrap().value();
+        let written = f.registry.update_status(node.clone(), &options).await.unwrap().value();
         assert_eq!(written["status"]["allocatable"], list("1", stored), "{capacity:?}");
     }
 }

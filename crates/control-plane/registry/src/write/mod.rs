@@ -31,7 +31,7 @@ use serde_json::Value;
 
 use self::allocation::Allocations;
 use self::prepare::can_delete;
-use self::request_id::WriteEffect;
+use self::request_id::{Record, WriteEffect};
 use crate::admission::builtin::Admitter;
 use crate::admission::quota::QuotaCheck;
 use crate::error::RegistryError;
@@ -244,7 +244,7 @@ impl Registry {
         subresource: Subresource,
         options: &WriteOptions,
     ) -> Result<Result<Arc<Object>, Option<Arc<Object>>>, RegistryError> {
-        let record = |effect| self.record(options.request_id.as_ref(), effect, key);
+        let record = |effect| Record::of(options.request_id.as_ref(), effect, key);
         let new = match new {
             Replacement::Object(new) => new,
             Replacement::Text(stored) => {

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::*;
 use crate::WriteOptions;
-use crate::registry_test::fixture;
+use crate::testing::fixture;
 
 fn claim(name: &str, volume: &str, annotations: Value) -> Value {
     json!({"apiVersion": "v1", "kind": "PersistentVolumeClaim",

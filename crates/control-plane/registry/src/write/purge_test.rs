@@ -3,7 +3,7 @@
 use quorate_store::Consistency;
 
 use super::*;
-use crate::registry_test::fixture;
+use crate::testing::fixture;
 
 #[tokio::test]
 async fn namespace_deletion_removes_pods_first() {

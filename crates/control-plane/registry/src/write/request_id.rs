@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_objects::Kind;
 use quorate_store::{
-    Consistency, Feature, KeyRange, KeyValue, MAX_TXN_OPS, RangeRequest, Revision, StoreError, Term,
+    Consistency, KeyRange, KeyValue, MAX_TXN_OPS, RangeRequest, Revision, StoreError, Term,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -85,6 +85,11 @@ pub(crate) struct Record {
 }
 
 impl Record {
+    /// The record of a write to `object`, if the request has an ID.
+    pub fn of(id: Option<&RequestId>, effect: WriteEffect, object: &ObjectKey) -> Option<Self> {
+        Some(Self { id: id?.clone(), effect, object: object.store_key() })
+    }
+
     pub fn key(&self) -> Bytes {
         self.id.record.clone()
     }
@@ -109,22 +114,6 @@ fn conflict(message: String) -> RegistryError {
 }
 
 impl Registry {
-    /// The record of a write to `object`, if the request has an ID.
-    pub(crate) fn record(
-        &self,
-        id: Option<&RequestId>,
-        effect: WriteEffect,
-        object: &ObjectKey,
-    ) -> Option<Record> {
-        let (id, store) = (id?.clone(), &self.inner.store);
-        // At cluster version 1 a full store refuses every put, and deletions must still work.
-        let has_alarm = !store.alarms().borrow().is_empty();
-        if has_alarm && !Feature::EssentialWrites.is_enabled(store.status().cluster_version) {
-            return None;
-        }
-        Some(Record { id, effect, object: object.store_key() })
-    }
-
     /// Runs `write`. If it fails or changes nothing, an earlier attempt may be the reason; `replay`
     /// then builds the result from what that attempt wrote.
     pub(crate) async fn once<T>(

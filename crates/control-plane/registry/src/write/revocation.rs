@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use quorate_objects::time;
-use quorate_store::{Consistency, Feature, RangeRequest};
+use quorate_store::{Consistency, RangeRequest};
 
 use crate::error::RegistryError;
 use crate::registry::Registry;
@@ -65,14 +65,11 @@ impl Registry {
     ) -> Result<(), RegistryError> {
         let store = &self.inner.store;
         let record = Bytes::from(Issuance::key(&format!("system:node:{name}")));
-        // Linearizable, so that the cluster version below is current too.
         let read = store.range(RangeRequest::key(record.clone()), Consistency::Linearizable);
         let found = read.await?.kvs.pop();
-        if Feature::Credentials.is_enabled(store.status().cluster_version) {
-            let issuance = found.as_ref().and_then(|kv| Issuance::decode(&kv.value));
-            txn.expect(record.clone(), found.map_or(0, |kv| kv.mod_revision));
-            txn.put(record, issuance.unwrap_or_default().revoke_all().encode());
-        }
+        let issuance = found.as_ref().and_then(|kv| Issuance::decode(&kv.value));
+        txn.expect(record.clone(), found.map_or(0, |kv| kv.mod_revision));
+        txn.put(record, issuance.unwrap_or_default().revoke_all().encode());
         Ok(())
     }
 }

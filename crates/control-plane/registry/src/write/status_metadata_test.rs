@@ -1,16 +1,14 @@
 #![allow(clippy::unwrap_used)]
 
-use quorate_store::MemoryStore;
 use serde_json::json;
-use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::{Registry, RegistryOptions, WriteOptions};
+use crate::WriteOptions;
+use crate::testing::fixture;
 
 #[tokio::test]
 async fn only_clients_change_unreserved_metadata() {
-    let registry =
-        Registry::start(MemoryStore::new(), RegistryOptions::default(), CancellationToken::new());
+    let f = fixture().await;
     let namespace = |labels: Value, annotations: Value| {
         json!({"apiVersion": "v1", "kind": "Namespace", "status": {"phase": "Active"},
             "metadata": {"name": "team", "labels": labels, "annotations": annotations}})
@@ -19,23 +17,23 @@ async fn only_clients_change_unreserved_metadata() {
     let internal = WriteOptions::default();
     let client = WriteOptions { status_metadata: true, ..WriteOptions::default() };
     let first = namespace(json!({enforce: "restricted"}), json!({"old": "1"}));
-    let created = registry.create(first, &internal).await.unwrap().value();
+    let created = f.registry.create(first, &internal).await.unwrap().value();
 
     let labels = json!({enforce: "privileged", "a": "b", "runtime.quorate.dev/x": "y"});
     let changed = namespace(labels, json!({"new": "1", "quorate.dev/x": "y"}));
-    let stored = registry.update_status(changed.clone(), &internal).await.unwrap().value();
+    let stored = f.registry.update_status(changed.clone(), &internal).await.unwrap().value();
     for field in FIELDS {
         assert_eq!(stored["metadata"][field], created["metadata"][field]);
     }
 
-    let stored = registry.update_status(changed, &client).await.unwrap().value();
+    let stored = f.registry.update_status(changed, &client).await.unwrap().value();
     let mut labels = created["metadata"]["labels"].clone();
     labels["a"] = json!("b");
     assert_eq!(stored["metadata"]["labels"], labels);
     assert_eq!(stored["metadata"]["annotations"], json!({"new": "1"}));
 
     let invalid = namespace(json!({}), json!({"not a key": "1"}));
-    let error = registry.update_status(invalid, &client).await.unwrap_err();
+    let error = f.registry.update_status(invalid, &client).await.unwrap_err();
     assert!(error.to_string().contains("metadata.annotations"), "{error}");
 }
 

@@ -3,11 +3,10 @@
 use std::sync::Arc;
 
 use quorate_objects::kinds;
-use quorate_store::MemoryStore;
 use serde_json::{Value, json};
-use tokio_util::sync::CancellationToken;
 
-use crate::{Registry, RegistryOptions, WriteOptions};
+use crate::WriteOptions;
+use crate::testing::fixture;
 
 fn node(amount: &str) -> Value {
     json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"},
@@ -16,13 +15,12 @@ fn node(amount: &str) -> Value {
 
 #[tokio::test]
 async fn refuses_malformed_and_negative_capacity() {
-    let registry =
-        Registry::start(MemoryStore::new(), RegistryOptions::default(), CancellationToken::new());
+    let f = fixture().await;
     let options = WriteOptions { user: Some(Arc::default()), ..WriteOptions::default() };
-    let mut stored = registry.create(node("16Gi"), &options).await.unwrap().value();
+    let mut stored = f.registry.create(node("16Gi"), &options).await.unwrap().value();
     for amount in ["two", "16GB", "-1"] {
         stored["status"] = node(amount)["status"].take();
-        let error = registry.update_status(stored.clone(), &options).await.unwrap_err();
+        let error = f.registry.update_status(stored.clone(), &options).await.unwrap_err();
         assert!(error.to_string().contains("status.capacity[example.com/dongle]"), "{error}");
     }
 }

@@ -2,14 +2,13 @@
 #![allow(clippy::unwrap_used)]
 
 use quorate_objects::kinds;
-use quorate_store::Consistency;
 use serde_json::{Value, json};
 
 use super::PodSecurityDefaults;
 use super::labels::{Labels, Modes};
 use super::standard::{Level, PodView, Standard};
-use crate::registry_test::fixture;
-use crate::{Code, ListOptions, Registry, RegistryError, Warnings, WriteOptions};
+use crate::testing::{Fixture, fixture, with_warnings};
+use crate::{Code, RegistryError, WriteOptions};
 
 /// A pod with these additional fields in its spec and in its container.
 fn pod(mut spec: Value, mut container: Value) -> Value {
@@ -103,19 +102,15 @@ fn labels_and_kube_system_override_default_level() {
     assert!("strict".parse::<PodSecurityDefaults>().is_err());
 }
 
-async fn sync(registry: &Registry) {
-    let all = ListOptions::default();
-    registry.list(&kinds::NAMESPACE, None, &all, Consistency::Linearizable).await.unwrap();
-}
-
 /// Sets the `enforce` label of `default`, and returns the warnings.
-async fn enforce(registry: &Registry, level: &str) -> Result<Vec<String>, RegistryError> {
-    sync(registry).await;
-    let mut namespace = registry.cache().get(&kinds::NAMESPACE, "", "default").unwrap().value();
+async fn enforce(fixture: &Fixture, level: &str) -> Result<Vec<String>, RegistryError> {
+    fixture.sync().await;
+    let mut namespace =
+        fixture.registry.cache().get(&kinds::NAMESPACE, "", "default").unwrap().value();
     namespace["metadata"]["labels"]["pod-security.kubernetes.io/enforce"] = json!(level);
-    let options = WriteOptions { warnings: Warnings::collecting(), ..WriteOptions::default() };
-    registry.update(namespace, &options).await?;
-    sync(registry).await;
+    let options = with_warnings();
+    fixture.registry.update(namespace, &options).await?;
+    fixture.sync().await;
     Ok(options.warnings.take())
 }
 
@@ -123,11 +118,11 @@ async fn enforce(registry: &Registry, level: &str) -> Result<Vec<String>, Regist
 async fn enforce_label_rejects_pods_and_warns_on_templates() {
     let fixture = fixture().await;
     let registry = &fixture.registry;
-    let options = WriteOptions { warnings: Warnings::collecting(), ..WriteOptions::default() };
+    let options = with_warnings();
     let mut privileged = pod(json!({}), json!({"securityContext": {"privileged": true}}));
     let mut stored = registry.create(privileged.clone(), &options).await.unwrap().value();
-    assert_eq!(enforce(registry, "strict").await.unwrap_err().code(), Code::Invalid);
-    assert_eq!(enforce(registry, "baseline").await.unwrap()[1], "p: privileged");
+    assert_eq!(enforce(&fixture, "strict").await.unwrap_err().code(), Code::Invalid);
+    assert_eq!(enforce(&fixture, "baseline").await.unwrap()[1], "p: privileged");
 
     privileged["metadata"]["name"] = json!("q");
     let refused = registry.create(privileged.clone(), &options).await.unwrap_err().to_string();
@@ -154,7 +149,7 @@ async fn update_cannot_add_violation() {
     let (registry, options) = (&fixture.registry, WriteOptions::default());
     let older = pod(json!({"hostPID": true}), json!({}));
     let mut stored = registry.create(older, &options).await.unwrap().value();
-    enforce(registry, "baseline").await.unwrap();
+    enforce(&fixture, "baseline").await.unwrap();
     let key = "container.apparmor.security.beta.kubernetes.io/c";
     stored["metadata"]["annotations"] = json!({key: "unconfined"});
     let refused = registry.update(stored, &options).await.unwrap_err().to_string();
@@ -168,7 +163,7 @@ async fn baseline_forbids_devices() {
     let annotations = json!({"devices.quorate.dev/c": r#"{"requests": [{"count": 1}]}"#});
     let mut new = pod(json!({"volumes": [{"name": "v", "hostPath": {"path": "/dev"}}]}), json!({}));
     let mut stored = registry.create(new.clone(), &options).await.unwrap().value();
-    enforce(registry, "baseline").await.unwrap();
+    enforce(&fixture, "baseline").await.unwrap();
     stored["metadata"]["annotations"] = annotations.clone();
     let refused = registry.update(stored, &options).await.unwrap_err().to_string();
     assert!(refused.contains("devices.quorate.dev/c"), "{refused}");

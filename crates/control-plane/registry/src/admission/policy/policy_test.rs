@@ -1,20 +1,14 @@
 //! Tests of ValidatingAdmissionPolicies, against an in-memory store.
 #![allow(clippy::unwrap_used)]
 
-use std::time::Duration;
-
 use futures::FutureExt as _;
 use k8s_openapi::api::authentication::v1::UserInfo;
 use quorate_objects::kinds;
-use quorate_store::{Consistency, MemoryStore};
 use serde_json::{Value, json};
-use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Policies;
-use crate::{
-    AdmissionRequest, ListOptions, Operation, Registry, RegistryError, RegistryOptions, Warnings,
-    WriteOptions,
-};
+use crate::testing::{Fixture, fixture};
+use crate::{AdmissionRequest, Operation, Registry, RegistryError, Warnings};
 
 const API_VERSION: &str = "admissionregistration.k8s.io/v1";
 
@@ -38,11 +32,8 @@ fn policy(expression: &str, failure_policy: &str) -> Value {
     })
 }
 
-async fn start(failure_policy: &str, action: &str) -> (Registry, DropGuard) {
-    let cancel = CancellationToken::new();
-    let registry = Registry::start(MemoryStore::new(), RegistryOptions::default(), cancel.clone());
-    registry.wait_synced(Duration::from_secs(20)).await.unwrap();
-    registry.ensure_system_objects(Some(1)).await.unwrap();
+async fn start(failure_policy: &str, action: &str) -> Fixture {
+    let f = fixture().await;
     let params = json!({
         "apiVersion": "v1", "kind": "ConfigMap",
         "metadata": {"name": "limits", "namespace": "default"}, "data": {"most": "3"},
@@ -57,12 +48,9 @@ async fn start(failure_policy: &str, action: &str) -> (Registry, DropGuard) {
     });
     for value in [params, policy("object.spec.replicas <= variables.most", failure_policy), binding]
     {
-        registry.create(value, &WriteOptions::default()).await.unwrap();
+        f.add(value).await;
     }
-    // A linearizable read waits for the cache.
-    let all = ListOptions::default();
-    registry.list(&kinds::POD, None, &all, Consistency::Linearizable).await.unwrap();
-    (registry, cancel.drop_guard())
+    f
 }
 
 /// Runs the policies on a Deployment. Returns the denial message, if any, and the warnings.
@@ -100,9 +88,9 @@ fn admit(
 
 #[tokio::test]
 async fn denies_on_failed_validation_or_evaluation_error() {
-    let (registry, _stop) = start("Fail", "Deny").await;
+    let f = start("Fail", "Deny").await;
     let denial =
-        |namespace: &str, name: &str, spec: Value| admit(&registry, namespace, name, spec).0;
+        |namespace: &str, name: &str, spec: Value| admit(&f.registry, namespace, name, spec).0;
     assert_eq!(denial("default", "web", json!({"replicas": 3})), None);
     assert_eq!(denial("default", "exempt", json!({"replicas": 4})), None);
     assert_eq!(
@@ -112,16 +100,16 @@ async fn denies_on_failed_validation_or_evaluation_error() {
     );
     assert!(denial("default", "web", json!({})).unwrap().contains("no such key: replicas"));
     assert!(denial("kube-system", "web", json!({})).unwrap().contains("no params found"));
-    assert!(!Policies::default().is_active(registry.cache(), &kinds::POD, ""));
+    assert!(!Policies::default().is_active(f.registry.cache(), &kinds::POD, ""));
 }
 
 #[tokio::test]
 async fn honours_warn_action_and_ignore_policy() {
-    let (registry, _stop) = start("Ignore", "Warn").await;
+    let f = start("Ignore", "Warn").await;
     let warning = "Validation failed for ValidatingAdmissionPolicy 'p' with binding 'b': at most 3";
     let expected = (None, vec![warning.to_owned()]);
-    assert_eq!(admit(&registry, "default", "web", json!({"replicas": 4})), expected);
-    assert_eq!(admit(&registry, "default", "web", json!({})), (None, Vec::new()));
+    assert_eq!(admit(&f.registry, "default", "web", json!({"replicas": 4})), expected);
+    assert_eq!(admit(&f.registry, "default", "web", json!({})), (None, Vec::new()));
 }
 
 #[test]

@@ -367,7 +367,7 @@ mod on_a_registry {
     use quorate_objects::kinds;
     use serde_json::{Value, json};
 
-    use crate::registry_test::fixture;
+    use crate::testing::fixture;
     use crate::{ApplyOptions, Code, RegistryError, Subresource, WriteOptions};
 
     fn by(manager: &str, force: bool) -> ApplyOptions {

@@ -4,7 +4,7 @@ use quorate_objects::kinds;
 use serde_json::{Value, json};
 
 use super::LAST_APPLIED;
-use crate::registry_test::{Fixture, fixture};
+use crate::testing::{Fixture, fixture};
 use crate::{Applied, ApplyOptions, RegistryError, Subresource, WriteOptions};
 
 fn map(data: Value) -> Value {
