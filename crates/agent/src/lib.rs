@@ -266,7 +266,7 @@ async fn run_on_docker(options: AgentOptions, cancel: CancellationToken) -> Resu
         without_services: false,
         connections: Arc::new(Connections::new(1, options.tls.clone())),
     };
-    // Done early; otherwise a running DNS server would mistake this agent for an older release.
+    // Done early; otherwise a DNS server of release 0.4 that still runs would exit.
     if options.dns_program.is_some()
         && let Err(error) = quorate_network::dns::prepare(data_dir.path())
     {

@@ -246,8 +246,6 @@ pub fn conditions(
     now: Timestamp,
 ) -> Vec<NodeCondition> {
     let services = (!problems.services.is_empty()).then(|| problems.services.join("; "));
-    // Shutdown is reported in `RuntimeReady`, which agents of every release update, so it cannot
-    // get stuck after a rollback.
     let (runtime_reason, runtime) = if problems.shutdown {
         (node::SHUTDOWN, Some("the node is shutting down".to_owned()))
     } else {

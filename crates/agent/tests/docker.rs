@@ -178,6 +178,21 @@ async fn restarted_agent_adopts_pods_and_removes_unassigned() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn old_master_gets_heartbeats_but_changes_no_container() {
+    let mut cluster = Cluster::start("old", 35).await;
+    cluster.assign(&[pod("p", "Always", &[("c", "exec sleep 1000")])]).await;
+    cluster.status("p", "running", |s, _| running(s)).await;
+    let before = starts(&cluster);
+    cluster.stop_agent().await;
+    cluster.downgrade();
+    cluster.start_agent();
+    cluster.agent_registered().await;
+    cluster.assign(&[]).await;
+    cluster.calm(30).await;
+    assert_eq!(starts(&cluster), before);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn master_with_two_urls_gets_one_session() {
     let mut cluster = Cluster::start_at("localhost", "twice", 40).await;
     // A second session through the other URL would replace this one within a second.

@@ -222,9 +222,7 @@ impl Reason {
             }
             Self::NotReady => one("node(s) were not ready"),
             Self::NodeAffinity => one("node(s) didn't match Pod's node affinity/selector"),
-            Self::Features => {
-                one("node(s) didn't match Pod's required features (upgrade their agents)")
-            }
+            Self::Features => one("node(s) didn't match Pod's required features"),
             Self::Ports => one("node(s) didn't have free ports for the requested pod ports"),
             Self::Resources(lack) => lack.messages(),
             Self::Claim(text) => one(text),

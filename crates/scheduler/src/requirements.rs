@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{LabelSelector, LabelSelectorRequirement};
 use quorate_objects::node_features::Feature;
 use quorate_objects::pod::{self, Resources};
-use quorate_objects::{Selector, pod_extensions, runtime_handler, storage};
+use quorate_objects::{Selector, pod_extensions, storage};
 
 /// A host port that a pod binds on its node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -193,9 +193,6 @@ impl PodRequirements {
         let Some(spec) = object.spec.as_ref() else { return needs };
         needs.node_name = pod::node_name(object).map(str::to_owned);
         needs.node_selector = spec.node_selector.clone().unwrap_or_default();
-        if runtime_handler::in_affinity(spec).next().is_some() {
-            needs.features.push(Feature::RuntimeAffinity);
-        }
         needs.tolerations = tolerations(spec);
         needs.priority = spec.priority.unwrap_or_default();
         needs.never_preempts = spec.preemption_policy.as_deref() == Some("Never");

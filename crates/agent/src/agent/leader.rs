@@ -50,11 +50,11 @@ impl Agent {
     }
 
     /// Reports the cached objects, so that a new leader need not resend them.
-    pub(super) fn report_held_objects(&mut self, session: u64, leader: &v1::Leadership) {
+    pub(super) fn report_held_objects(&mut self, session: u64, term: u64) {
         let Some(session) = self.up.get_mut(&session) else { return };
         // If the report is too large or the queue is full, none is sent and the leader resends all
         // objects.
-        if let Some(holding) = self.shared.read().holding(leader) {
+        if let Some(holding) = self.shared.read().holding(term) {
             session.in_sync = session.control.try_send(ToMaster::Holding(holding)).is_ok();
         }
     }

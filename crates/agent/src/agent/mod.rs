@@ -213,7 +213,7 @@ impl Agent {
             FromMaster::Assignments(assignments) => self.assignments(session, assignments),
             FromMaster::StatusAck(ack) => self.acknowledged(session, &ack),
             FromMaster::Leadership(leadership) if leadership.self_ready => {
-                self.report_held_objects(session, &leadership);
+                self.report_held_objects(session, leadership.term);
             }
             FromMaster::Leadership(_) if self.leader == Some(session) => self.lose_leader(),
             FromMaster::Leadership(_) => {}

@@ -6,16 +6,13 @@ use quorate_proto::v1;
 use quorate_proto::v1::credentials_client::CredentialsClient;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
+use tonic::Status;
 use tonic::transport::Channel;
-use tonic::{Code, Status};
 
 use super::Channels;
 
 const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_DELAY: Duration = Duration::from_secs(2);
-/// Retry delay if all masters are too old to support the watch. An upgraded master restarts, which
-/// cuts the wait short.
-const UNSUPPORTED_DELAY: Duration = Duration::from_secs(600);
 
 /// Publishes the CAs and token key that the masters report. Restarts the watch whenever the
 /// sessions change, so that it never holds open a connection with an old certificate.
@@ -36,19 +33,12 @@ pub(super) async fn follow(
 
 /// Watches each master in turn until its stream ends or fails, then sleeps before the next round.
 async fn ask_in_turn(channels: &Channels, publish: &watch::Sender<v1::Trust>) {
-    let mut delay = UNSUPPORTED_DELAY;
     for channel in channels.values() {
-        let Err(status) = watch_one(channel.clone(), publish).await else {
-            delay = RETRY_DELAY;
-            continue;
-        };
-        tracing::debug!(error = status.message(), "failed to watch the cluster's CAs");
-        // An older master may answer a node's call to an unknown method with `PermissionDenied`.
-        if !matches!(status.code(), Code::Unimplemented | Code::PermissionDenied) {
-            delay = RETRY_DELAY;
+        if let Err(status) = watch_one(channel.clone(), publish).await {
+            tracing::debug!(error = status.message(), "failed to watch the cluster's CAs");
         }
     }
-    sleep(delay).await;
+    sleep(RETRY_DELAY).await;
 }
 
 async fn watch_one(channel: Channel, publish: &watch::Sender<v1::Trust>) -> Result<(), Status> {

@@ -1,7 +1,6 @@
 //! Read-only access to the node's log directory: the kubelet's `/logs/`.
 //!
-//! Only a master that has authorized `nodes/log` asks for it. Those before 0.4 send nothing but the
-//! fixed paths of statistics.
+//! Only a master that has authorized `nodes/log` asks for it.
 
 use std::fs::{self, File};
 use std::io::{self, Cursor, ErrorKind, Read};
@@ -17,7 +16,7 @@ use super::streams::{CHUNK_BYTES, Sink, StreamError};
 const MAX_FILE_BYTES: u64 = 16 << 20;
 const MAX_ENTRIES: usize = 10_000;
 const MAX_PATH_BYTES: usize = 4096;
-/// The last byte of a response. The failure "NotFound" would mean that the agent is too old.
+/// The last byte of a response. Masters of 0.4 would misread the failure "NotFound".
 const COMPLETE: u8 = 0xff;
 const MISSING: u8 = 0xfe;
 

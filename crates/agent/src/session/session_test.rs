@@ -1,6 +1,6 @@
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use super::task::check_protocol;
+use super::task::check_version;
 use super::*;
 
 const GIVEN: &str = "http://localhost:1";
@@ -68,9 +68,13 @@ async fn dedup_keeps_latest_unadvertised_url() {
 }
 
 #[test]
-fn rejects_unsupported_protocol_version() {
-    let chosen = |protocol| check_protocol(&v1::Welcome { protocol, ..Default::default() });
-    assert_eq!((chosen(0).unwrap(), chosen(2).unwrap()), (1, 2));
-    let error = chosen(3).unwrap_err();
-    assert!(error.message().contains("version 3, this agent 1 to 2"), "{error}");
+fn checks_the_masters_version() {
+    let check = |protocol, accepts_cursor, self_ready| {
+        let leadership = Some(v1::Leadership { accepts_cursor, self_ready, ..Default::default() });
+        check_version(&v1::Welcome { protocol, leadership, ..Default::default() })
+    };
+    assert!(check(2, true, false).unwrap());
+    assert!(!check(2, false, true).unwrap(), "an old leader gets only heartbeats");
+    assert!(check(2, false, false).unwrap_err().message().contains("upgrade the masters"));
+    assert!(check(3, true, true).unwrap_err().message().contains("version 3, this agent 2"));
 }

@@ -265,7 +265,7 @@ async fn read_node(
         return node_logs::serve(log_dir, path, sink).await;
     }
     let endpoint = Endpoint::of(options).ok_or_else(unknown_kind)?;
-    // Never return "NotFound", which the master interprets as an agent too old for this request.
+    // Never return "NotFound", which masters of 0.4 take for an agent that is too old.
     let failed = |error: RuntimeError| StreamError { reason: "Failed", message: error.to_string() };
     let body = stats.read(endpoint).await.map_err(failed)?;
     sink.bytes(Output::Stdout, Bytes::from(body)).await;

@@ -1,7 +1,6 @@
 //! The session with one master: registration, heartbeats, reconnects, and the move to a new
 //! connection after a certificate renewal.
 
-use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -21,8 +20,8 @@ use super::chunks::Reassembly;
 use super::connections::Connection;
 use super::{Hello, LOG_INTERVAL, SessionEvent, rejection};
 
-/// Versions of the node protocol that this agent supports.
-const PROTOCOLS: RangeInclusive<u32> = 1..=2;
+/// The version of the node protocol that this agent speaks.
+const PROTOCOL: u32 = 2;
 /// Timeout for the response to Register.
 const WELCOME_TIMEOUT: Duration = Duration::from_secs(5);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
@@ -31,22 +30,28 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// Capacity of the outgoing queue; only one status batch is in flight at a time.
 const CONTROL_QUEUE_LEN: usize = 8;
-/// Size limit of incoming messages. Masters before release 0.3 send all assignments in a single
-/// message.
+/// Size limit of incoming messages. The last chunk of the assignments has the routes to all nodes.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
 
-/// Returns the protocol version that the master chose, if this agent supports it.
-pub(super) fn check_protocol(welcome: &v1::Welcome) -> Result<u32, tonic::Status> {
-    let protocol = welcome.protocol.max(1);
-    if PROTOCOLS.contains(&protocol) {
-        return Ok(protocol);
+const MASTER_TOO_OLD: &str = "the master is older than release 0.4, so this agent takes no assignments from it; upgrade the \
+     masters";
+
+/// Checks the master's version, and returns whether its messages can be used.
+///
+/// With a master that is too old, the agent has a session only while that master leads. Its
+/// heartbeats and the leases of its fenced pods then still reach the leader.
+pub(super) fn check_version(welcome: &v1::Welcome) -> Result<bool, tonic::Status> {
+    if welcome.protocol > PROTOCOL {
+        return Err(tonic::Status::unimplemented(format!(
+            "the master speaks node protocol version {}, this agent {PROTOCOL}; upgrade the agent",
+            welcome.protocol
+        )));
     }
-    Err(tonic::Status::unimplemented(format!(
-        "the master speaks node protocol version {protocol}, this agent {} to {}; upgrade the older \
-         of the two, masters first",
-        PROTOCOLS.start(),
-        PROTOCOLS.end()
-    )))
+    match &welcome.leadership {
+        Some(leadership) if leadership.accepts_cursor => Ok(true),
+        Some(leadership) if leadership.self_ready => Ok(false),
+        _ => Err(tonic::Status::unimplemented(MASTER_TOO_OLD)),
+    }
 }
 
 /// Reconnect state for one master.
@@ -97,10 +102,7 @@ impl SessionTask {
                     let _ = self.events.send(SessionEvent::Duplicate { message }).await;
                 }
                 Err(status) if status.code() == tonic::Code::Unimplemented => {
-                    if self.may_alert(&mut retry) {
-                        let (master, error) = (&self.url, status.message());
-                        error!(master, error, "incompatible master; pods keep running");
-                    }
+                    self.report_incompatible(status.message(), &mut retry);
                 }
                 Err(status) if status.code() == tonic::Code::Aborted => {
                     let message = status.message().to_owned();
@@ -129,6 +131,12 @@ impl SessionTask {
             retry.alerted = Some(Instant::now());
         }
         due && self.hello.number == 0
+    }
+
+    fn report_incompatible(&self, error: &str, retry: &mut Retry) {
+        if self.may_alert(retry) {
+            error!(master = self.url, error, "incompatible master; pods keep running");
+        }
     }
 
     fn report_failure(&self, status: &tonic::Status, retry: &mut Retry) {
@@ -170,6 +178,21 @@ impl SessionTask {
         result
     }
 
+    fn registration(&self) -> v1::Register {
+        v1::Register {
+            node_name: self.hello.node_name.clone(),
+            cluster_id: self.hello.cluster_id.get().cloned().unwrap_or_default(),
+            node_json: self.hello.node_json.clone(),
+            incarnation: self.hello.incarnation,
+            process: self.hello.process.clone(),
+            without_services: self.hello.without_services,
+            protocol_min: PROTOCOL,
+            protocol_max: PROTOCOL,
+            identity: Some(self.hello.machine.identity()),
+            ..Default::default()
+        }
+    }
+
     async fn on(
         &self,
         connection: &Connection,
@@ -178,19 +201,7 @@ impl SessionTask {
     ) -> Result<(), tonic::Status> {
         let channel = connection.channel.clone();
         let (control, control_receiver) = mpsc::channel(CONTROL_QUEUE_LEN);
-        let register = ToMaster::Register(v1::Register {
-            node_name: self.hello.node_name.clone(),
-            cluster_id: self.hello.cluster_id.get().cloned().unwrap_or_default(),
-            node_json: self.hello.node_json.clone(),
-            incarnation: self.hello.incarnation,
-            process: self.hello.process.clone(),
-            without_services: self.hello.without_services,
-            tells_holding: true,
-            protocol_min: *PROTOCOLS.start(),
-            protocol_max: *PROTOCOLS.end(),
-            identity: Some(self.hello.machine.identity()),
-        });
-        let _ = control.try_send(register);
+        let _ = control.try_send(ToMaster::Register(self.registration()));
         let outgoing = ReceiverStream::new(control_receiver)
             .map(|message| v1::AgentMessage { message: Some(message) });
         let mut client = NodesClient::<Channel>::new(channel.clone())
@@ -206,11 +217,14 @@ impl SessionTask {
         let Some(FromMaster::Welcome(welcome)) = first.and_then(|m| m.message) else {
             return Err(tonic::Status::internal("the master's first message was not Welcome"));
         };
-        let protocol = check_protocol(&welcome)?;
+        let is_supported = check_version(&welcome)?;
+        if !is_supported {
+            self.report_incompatible(MASTER_TOO_OLD, retry);
+        }
         // The agent reconnects to a rejected master every second, so log those reconnects at debug
         // level.
         if self.hello.process.is_empty() && !std::mem::take(&mut retry.rejected) {
-            info!(master = welcome.master_name, url = self.url, protocol, "connected to master");
+            info!(master = welcome.master_name, url = self.url, "connected to master");
         } else {
             debug!(master = welcome.master_name, url = self.url, "connected to master");
         }
@@ -237,7 +251,7 @@ impl SessionTask {
                 retry.moving = Some((session, turn));
                 Ok(())
             }
-            result = self.exchange_messages(session, incoming, control, interval) => result,
+            result = self.exchange_messages(session, incoming, control, interval, is_supported) => result,
             sent = ended => {
                 if sent.is_err() {
                     retry.backoff.saturate();
@@ -254,6 +268,7 @@ impl SessionTask {
         mut incoming: tonic::Streaming<v1::MasterMessage>,
         control: mpsc::Sender<ToMaster>,
         interval: Duration,
+        is_supported: bool,
     ) -> Result<(), tonic::Status> {
         let mut ticks = tokio::time::interval(interval);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -283,7 +298,11 @@ impl SessionTask {
                 received = incoming.message() => {
                     let Some(received) = received? else { return Ok(()) };
                     let message = received.message.and_then(|message| chunks.receive(message));
-                    let Some(message) = message else { continue };
+                    let message = match message {
+                        Some(message) if is_supported => message,
+                        Some(FromMaster::Leadership(now)) if !now.self_ready => return Ok(()),
+                        _ => continue,
+                    };
                     if self.events.send(SessionEvent::Message { session, message }).await.is_err() {
                         return Ok(());
                     }

@@ -21,8 +21,7 @@ use crate::pods::shutdown::{Phase, priority};
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to wait for a leader to appear, or for it to acknowledge the final statuses.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait for the leader to decide whether each pod gets a replacement. Leaders older
-/// than release 0.3 never decide.
+/// How long to wait for the leader to decide whether each pod gets a replacement.
 const VERDICT_TIMEOUT: Duration = Duration::from_secs(15);
 /// How long to wait for replacement pods, capped at half of the grace period.
 const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -5,6 +5,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use quorate_agent::{AgentError, AgentOptions};
 use quorate_proto::v1;
@@ -56,6 +57,8 @@ struct Received {
     registered: Option<Value>,
     /// If set, new sessions get this error instead of a Welcome.
     refusal: Option<Status>,
+    /// Whether new sessions are welcomed as by a leader of release 0.3.
+    is_too_old: bool,
     /// Number of session attempts by the agent.
     sessions: u64,
     /// Number of heartbeats since the last registration.
@@ -72,15 +75,53 @@ struct Service {
     heard: Arc<Mutex<Received>>,
 }
 
+type Replies<T> = ReceiverStream<Result<T, Status>>;
+
+/// Defines methods that the mock does not serve, in the form that `async_trait` expands to.
+macro_rules! unimplemented_calls {
+    ($($name:ident($request:ty) -> $response:ty;)*) => {$(
+        fn $name<'a, 'f>(
+            &'a self,
+            _request: Request<$request>,
+        ) -> BoxFuture<'f, Result<Response<$response>, Status>>
+        where
+            'a: 'f,
+            Self: 'f,
+        {
+            Box::pin(async { Err(Status::unimplemented("not served by the mock")) })
+        }
+    )*};
+}
+
 #[tonic::async_trait]
 impl Nodes for Service {
-    type SessionStream = ReceiverStream<Result<v1::MasterMessage, Status>>;
-    type StreamStream = ReceiverStream<Result<v1::Input, Status>>;
-    type LogsStream = ReceiverStream<Result<v1::LogChunk, Status>>;
-    type ArchivedLogsStream = ReceiverStream<Result<v1::ArchivedLogsResponse, Status>>;
-    type ExecStream = ReceiverStream<Result<v1::Output, Status>>;
-    type AttachStream = ReceiverStream<Result<v1::Output, Status>>;
-    type PortForwardStream = ReceiverStream<Result<v1::Output, Status>>;
+    type SessionStream = Replies<v1::MasterMessage>;
+    type StreamStream = Replies<v1::Input>;
+    type LogsStream = Replies<v1::LogChunk>;
+    type ArchivedLogsStream = Replies<v1::ArchivedLogsResponse>;
+    type ExecStream = Replies<v1::Output>;
+    type AttachStream = Replies<v1::Output>;
+    type PortForwardStream = Replies<v1::Output>;
+    type LogsLinkStream = Replies<v1::LinkResponse>;
+    type ExecLinkStream = Replies<v1::LinkResponse>;
+    type AttachLinkStream = Replies<v1::LinkResponse>;
+    type PortForwardLinkStream = Replies<v1::LinkResponse>;
+
+    unimplemented_calls! {
+        logs(v1::LogsRequest) -> Self::LogsStream;
+        archived_logs(v1::ArchivedLogsRequest) -> Self::ArchivedLogsStream;
+        exec(Streaming<v1::ExecRequest>) -> Self::ExecStream;
+        attach(Streaming<v1::AttachRequest>) -> Self::AttachStream;
+        port_forward(Streaming<v1::PortForwardRequest>) -> Self::PortForwardStream;
+        logs_link(Streaming<v1::LinkRequest>) -> Self::LogsLinkStream;
+        exec_link(Streaming<v1::LinkRequest>) -> Self::ExecLinkStream;
+        attach_link(Streaming<v1::LinkRequest>) -> Self::AttachLinkStream;
+        port_forward_link(Streaming<v1::LinkRequest>) -> Self::PortForwardLinkStream;
+        get_usage(v1::GetUsageRequest) -> v1::GetUsageResponse;
+        create_token(v1::CreateTokenRequest) -> v1::CreateTokenResponse;
+        record_volume(v1::RecordVolumeRequest) -> v1::RecordVolumeResponse;
+        renew_leases(v1::RenewLeasesRequest) -> v1::RenewLeasesResponse;
+    }
 
     async fn stream(
         &self,
@@ -109,55 +150,6 @@ impl Nodes for Service {
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
 
-    async fn exec(
-        &self,
-        _request: Request<Streaming<v1::ExecRequest>>,
-    ) -> Result<Response<Self::ExecStream>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    async fn get_usage(
-        &self,
-        _request: Request<v1::GetUsageRequest>,
-    ) -> Result<Response<v1::GetUsageResponse>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    async fn create_token(
-        &self,
-        _request: Request<v1::CreateTokenRequest>,
-    ) -> Result<Response<v1::CreateTokenResponse>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    async fn record_volume(
-        &self,
-        _request: Request<v1::RecordVolumeRequest>,
-    ) -> Result<Response<v1::RecordVolumeResponse>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    async fn renew_leases(
-        &self,
-        _request: Request<v1::RenewLeasesRequest>,
-    ) -> Result<Response<v1::RenewLeasesResponse>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    async fn attach(
-        &self,
-        _request: Request<Streaming<v1::AttachRequest>>,
-    ) -> Result<Response<Self::AttachStream>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    async fn port_forward(
-        &self,
-        _request: Request<Streaming<v1::PortForwardRequest>>,
-    ) -> Result<Response<Self::PortForwardStream>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
     async fn session(
         &self,
         request: Request<Streaming<v1::AgentMessage>>,
@@ -169,11 +161,16 @@ impl Nodes for Service {
         let (out, receiver) = mpsc::channel(64);
         let mut incoming = request.into_inner();
         let heard = self.heard.clone();
+        let accepts_cursor = !heard.lock().is_too_old;
         let welcome = ToAgent::Welcome(v1::Welcome {
             cluster_id: self.cluster.clone(),
             master_name: "m1".into(),
             heartbeat_interval_ms: 100,
-            leadership: None,
+            leadership: Some(v1::Leadership {
+                self_ready: true,
+                accepts_cursor,
+                ..Default::default()
+            }),
             master_urls: vec![self.url.clone()],
             ..v1::Welcome::default()
         });
@@ -215,56 +212,6 @@ impl Nodes for Service {
             heard.lock().out.take_if(|current| current.same_channel(&out));
         });
         Ok(Response::new(ReceiverStream::new(receiver)))
-    }
-
-    type LogsLinkStream = ReceiverStream<Result<v1::LinkResponse, Status>>;
-
-    async fn logs_link(
-        &self,
-        _request: Request<Streaming<v1::LinkRequest>>,
-    ) -> Result<Response<Self::LogsLinkStream>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    type ExecLinkStream = ReceiverStream<Result<v1::LinkResponse, Status>>;
-
-    async fn exec_link(
-        &self,
-        _request: Request<Streaming<v1::LinkRequest>>,
-    ) -> Result<Response<Self::ExecLinkStream>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    type AttachLinkStream = ReceiverStream<Result<v1::LinkResponse, Status>>;
-
-    async fn attach_link(
-        &self,
-        _request: Request<Streaming<v1::LinkRequest>>,
-    ) -> Result<Response<Self::AttachLinkStream>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    type PortForwardLinkStream = ReceiverStream<Result<v1::LinkResponse, Status>>;
-
-    async fn port_forward_link(
-        &self,
-        _request: Request<Streaming<v1::LinkRequest>>,
-    ) -> Result<Response<Self::PortForwardLinkStream>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    async fn archived_logs(
-        &self,
-        _request: Request<v1::ArchivedLogsRequest>,
-    ) -> Result<Response<Self::ArchivedLogsStream>, Status> {
-        Err(Status::unimplemented("not here"))
-    }
-
-    async fn logs(
-        &self,
-        _request: Request<v1::LogsRequest>,
-    ) -> Result<Response<Self::LogsStream>, Status> {
-        Err(Status::unimplemented("not here"))
     }
 }
 
@@ -367,6 +314,11 @@ impl Cluster {
     /// Makes the master reject new sessions with `refusal`, or accept them if it is `None`.
     pub fn refuse(&self, refusal: Option<Status>) {
         self.heard.lock().refusal = refusal;
+    }
+
+    /// Makes the master a leader of release 0.3, for new sessions.
+    pub fn downgrade(&self) {
+        self.heard.lock().is_too_old = true;
     }
 
     /// Waits for the agent to exit on its own, and returns its error.

@@ -6,29 +6,11 @@ use quorate_client::v1::nodes_client::NodesClient;
 use quorate_client::v1::{input, output};
 use quorate_client::{Code, v1};
 use quorate_pod_streams::resumable::abort_frame;
-use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::agent::NodeSession;
-use crate::master::{CLUSTER, Master, pod, soon};
-use crate::nodes::{Stream, assignments};
-
-async fn with_pod() -> (Master, NodeSession) {
-    let master = Master::start().await;
-    master.add(pod("p", Some("n1"))).await;
-    let node = json!({"status": {"declaredFeatures": ["QuorateResumableStreams"]}});
-    let register = v1::Register {
-        node_name: "n1".into(),
-        cluster_id: CLUSTER.into(),
-        node_json: node.to_string().into(),
-        incarnation: 1,
-        ..Default::default()
-    };
-    let mut session = NodeSession::open(&master, register).await.unwrap();
-    assignments(&mut session).await;
-    (master, session)
-}
+use crate::master::{Master, soon};
+use crate::nodes::{Stream, with_pod};
 
 fn cat() -> v1::ExecOptions {
     v1::ExecOptions { command: vec!["cat".into()], ..Default::default() }
@@ -89,21 +71,3 @@ async fn options_must_match_the_method() {
     assert!(error.message().contains("options of this method"), "{error}");
 }
 
-#[tokio::test]
-async fn a_plain_stream_explains_the_loss_of_its_master() {
-    let (master, mut session) = crate::nodes::with_pod().await;
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, address) = (format!("http://{}", listener.local_addr().unwrap()), master.address);
-    let cable = tokio::spawn(async move {
-        let mut near = listener.accept().await.unwrap().0;
-        let mut far = tokio::net::TcpStream::connect(address).await.unwrap();
-        tokio::io::copy_bidirectional(&mut near, &mut far).await
-    });
-    let client = quorate_client::Client::new(vec![url], Default::default()).unwrap();
-    let exec = client.exec("default", "p", cat());
-    let (exec, _stream) = tokio::join!(exec, Stream::open(&master, &mut session));
-    let mut exec = exec.unwrap();
-    cable.abort();
-    let error = soon("an error", exec.output.next()).await.unwrap_err();
-    assert!(error.message.contains("too old to resume"), "{error:?}");
-}

@@ -7,23 +7,9 @@ use quorate_client::{ClientError, Code, v1};
 use quorate_registry::WriteOptions;
 use serde_json::json;
 
-use crate::agent::NodeSession;
-use crate::master::{CLUSTER, Master};
-use crate::nodes::{Stream, assignments};
+use crate::master::Master;
+use crate::nodes::{Stream, assignments, session};
 use crate::permissions::grant;
-
-async fn agent(master: &Master, node: &str, features: &[&str]) -> NodeSession {
-    let register = v1::Register {
-        node_name: node.into(),
-        cluster_id: CLUSTER.into(),
-        node_json: json!({"status": {"declaredFeatures": features}}).to_string().into(),
-        incarnation: 1,
-        ..Default::default()
-    };
-    let mut session = NodeSession::open(master, register).await.unwrap();
-    assignments(&mut session).await;
-    session
-}
 
 async fn failures(master: &Master, namespace: &str) -> Result<Vec<String>, ClientError> {
     let request = v1::ArchivedLogsRequest { namespace: namespace.into(), ..Default::default() };
@@ -39,8 +25,8 @@ async fn nodes_that_cannot_be_searched_are_named() {
     let master = Master::start().await;
     let down = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "down"}});
     master.registry.create(down, &WriteOptions::default()).await.unwrap();
-    let _old = agent(&master, "old", &["QuorateFaults"]).await;
-    let mut session = agent(&master, "n1", &["QuorateLogArchive"]).await;
+    let mut session = session(&master, 1).await;
+    assignments(&mut session).await;
     for completes in [true, false] {
         let answer = async {
             let mut stream = Stream::open(&master, &mut session).await;
@@ -54,7 +40,6 @@ async fn nodes_that_cannot_be_searched_are_named() {
         let (found, ()) = tokio::join!(Box::pin(failures(&master, "default")), Box::pin(answer));
         let found = found.unwrap().join("\n");
         assert!(found.contains("down: the agent is not connected"), "{found}");
-        assert!(found.contains("old: the agent is too old"), "{found}");
         assert_eq!(found.contains("n1: "), !completes, "{found}");
     }
     assert!(Box::pin(failures(&master, "absent")).await.unwrap_err().is_not_found());

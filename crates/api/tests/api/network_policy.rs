@@ -6,8 +6,8 @@ use quorate_registry::WriteOptions;
 use serde_json::json;
 
 use crate::agent::NodeSession;
-use crate::master::{CLUSTER, Master, pod};
-use crate::nodes::assignments;
+use crate::master::{Master, pod};
+use crate::nodes::{assignments, session};
 
 async fn next_changes(session: &mut NodeSession) -> v1::NetworkPolicies {
     loop {
@@ -21,14 +21,7 @@ async fn next_changes(session: &mut NodeSession) -> v1::NetworkPolicies {
 async fn sends_policy_with_pod_then_peer_deltas() {
     let master = Master::start().await;
     let (registry, options) = (&master.registry, WriteOptions::default());
-    let register = v1::Register {
-        node_name: "n1".into(),
-        cluster_id: CLUSTER.into(),
-        node_json: "{}".into(),
-        incarnation: 1,
-        ..Default::default()
-    };
-    let mut session = NodeSession::open(&master, register).await.unwrap();
+    let mut session = session(&master, 1).await;
     assert_eq!(assignments(&mut session).await.policies, Some(v1::NetworkPolicies::default()));
 
     let dns =

@@ -14,8 +14,9 @@ use serde_json::json;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
+use tonic::transport::Channel;
 
-use crate::agent::NodeSession;
+use crate::agent::{self, NodeSession};
 use crate::master::{CLUSTER, Master, config_map, pod, soon};
 
 fn register(node: &str, incarnation: u64) -> v1::Register {
@@ -23,16 +24,10 @@ fn register(node: &str, incarnation: u64) -> v1::Register {
         "metadata": {"labels": {"zone": "a"}},
         "status": {"capacity": {"cpu": "2"}, "allocatable": {"cpu": "2"}},
     });
-    v1::Register {
-        node_name: node.into(),
-        cluster_id: CLUSTER.into(),
-        node_json: node_json.to_string().into(),
-        incarnation,
-        ..Default::default()
-    }
+    v1::Register { incarnation, ..agent::register(node, &node_json) }
 }
 
-async fn session(master: &Master, incarnation: u64) -> NodeSession {
+pub async fn session(master: &Master, incarnation: u64) -> NodeSession {
     NodeSession::open(master, register("n1", incarnation)).await.unwrap()
 }
 
@@ -146,10 +141,9 @@ async fn agent_reporting_held_objects_receives_delta() {
     let mut incarnation = 0;
     let first = loop {
         incarnation += 1;
-        let register = v1::Register { tells_holding: true, ..register("n1", incarnation) };
-        let mut session = NodeSession::open(&master, register).await.unwrap();
-        let holding = v1::Holding { term: 1, objects: objects.clone(), ..Default::default() };
-        session.send(ToMaster::Holding(holding)).await.unwrap();
+        let mut session = session(&master, incarnation).await;
+        let cursor = Cursor::default().encode();
+        session.holding = Some(v1::Holding { term: 1, objects: objects.clone(), cursor });
         let first = assignments(&mut session).await;
         // The master sends the full set if the agent's `Holding` message arrives too late, so
         // retry.
@@ -188,10 +182,8 @@ async fn cursor_replaces_the_list_of_services() {
     removed(&mut first, "deleted").await;
 
     let resume = async |cursor: Cursor| {
-        let register = v1::Register { tells_holding: true, ..register("n1", 1) };
-        let mut session = NodeSession::open(&master, register).await.unwrap();
-        let holding = v1::Holding { term: 1, objects: Vec::new(), cursor: cursor.encode() };
-        session.send(ToMaster::Holding(holding)).await.unwrap();
+        let mut session = session(&master, 1).await;
+        session.holding = Some(v1::Holding { cursor: cursor.encode(), ..Default::default() });
         assignments(&mut session).await
     };
     let mut delta = resume(cursor).await;
@@ -209,8 +201,8 @@ async fn cursor_replaces_the_list_of_services() {
 #[tokio::test]
 async fn missing_held_objects_report_triggers_full_sync() {
     let master = Master::start().await;
-    let register = v1::Register { tells_holding: true, ..register("n1", 1) };
-    let mut session = NodeSession::open(&master, register).await.unwrap();
+    let mut session = session(&master, 1).await;
+    session.holding = None;
     let first = assignments(&mut session).await;
     assert!(first.complete && first.full);
 }
@@ -338,8 +330,7 @@ impl Stream {
                 break request;
             }
         };
-        let channel = tonic::transport::Endpoint::from_shared(master.url()).unwrap();
-        let mut client = NodesClient::new(channel.connect().await.unwrap());
+        let mut client = raw_client(master).await;
         let (frames, receiver) = mpsc::channel(8);
         let open = v1::StreamOpen { node_name: "n1".into(), id: request.id };
         frames.send(frame(Frame::Open(open))).await.unwrap();
@@ -370,6 +361,22 @@ impl Stream {
     }
 }
 
+/// For the calls that are not resumable, which the Rust client does not make.
+async fn raw_client(master: &Master) -> NodesClient<Channel> {
+    NodesClient::connect(master.url()).await.unwrap()
+}
+
+/// A request stream that begins with `first`, and the sender of its further messages.
+fn requests<T>(first: T) -> (mpsc::Sender<T>, ReceiverStream<T>) {
+    let (sender, receiver) = mpsc::channel(8);
+    assert!(sender.try_send(first).is_ok());
+    (sender, ReceiverStream::new(receiver))
+}
+
+async fn next_output(call: &mut Streaming<v1::Output>) -> Option<output::Data> {
+    soon("output", call.message()).await.unwrap()?.data
+}
+
 fn frame(frame: Frame) -> v1::AgentFrame {
     v1::AgentFrame { frame: Some(frame) }
 }
@@ -388,22 +395,21 @@ pub async fn with_pod() -> (Master, NodeSession) {
 #[tokio::test]
 async fn logs_stream_until_either_side_closes() {
     let (master, mut session) = with_pod().await;
-    let client = master.client();
-    let read = client.logs("default", "p", v1::LogOptions::default());
-    let (log, stream) = tokio::join!(read, Stream::open(&master, &mut session));
-    let (mut log, mut stream) = (log.unwrap(), stream);
+    let mut client = raw_client(&master).await;
+    let request = v1::LogsRequest { namespace: "default".into(), pod: "p".into(), options: None };
+    let read = client.logs(request.clone());
+    let (log, mut stream) = tokio::join!(read, Stream::open(&master, &mut session));
+    let mut log = log.unwrap().into_inner();
     let Some(Kind::Logs(options)) = &stream.request.kind else { panic!("{:?}", stream.request) };
     assert_eq!((stream.request.pod.as_str(), options.container.as_str()), ("p", "main"));
     stream.say(output::Data::Stdout("one\n".into())).await;
-    assert_eq!(soon("one", log.next()).await.unwrap().unwrap(), "one\n");
+    assert_eq!(soon("one", log.message()).await.unwrap().unwrap().data, "one\n");
     drop(log);
     assert_eq!(stream.hear().await, None, "the reader has gone");
 
-    let read = client.logs("default", "p", v1::LogOptions::default());
-    let (log, stream) = tokio::join!(read, Stream::open(&master, &mut session));
-    let mut log = log.unwrap();
+    let (log, stream) = tokio::join!(client.logs(request), Stream::open(&master, &mut session));
     drop(stream);
-    assert_eq!(soon("the end", log.next()).await.unwrap(), None);
+    assert_eq!(soon("the end", log.unwrap().into_inner().message()).await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -426,65 +432,76 @@ async fn stream_errors_explain_the_cause() {
     let port = client.port_forward("default", "p", port).await.err().unwrap();
     assert!(port.message.contains("70000"), "{port}");
 
-    let attach = client.attach("default", "p", v1::AttachOptions::default());
-    let (attached, stream) = tokio::join!(attach, Stream::open(&master, &mut session));
-    let failure = v1::StreamFailure { reason: "NotFound".into(), message: "no such".into() };
-    stream.frames.send(frame(Frame::Failure(failure))).await.unwrap();
-    let error = soon("an error", attached.unwrap().output.next()).await.unwrap_err();
-    assert!(error.is_not_found() && error.message == "no such", "{error:?}");
+    let options = Some(v1::AttachOptions::default());
+    let start = v1::AttachStart { namespace: "default".into(), pod: "p".into(), options };
+    let message = Some(v1::attach_request::Message::Start(start));
+    let (_input, request) = requests(v1::AttachRequest { message });
+    let mut raw = raw_client(&master).await;
+    let (attached, stream) = tokio::join!(raw.attach(request), Stream::open(&master, &mut session));
+    stream.fail("NotFound", "no such").await;
+    let error = soon("an error", attached.unwrap().into_inner().message()).await.unwrap_err();
+    assert_eq!((error.code(), error.message()), (tonic::Code::NotFound, "no such"));
 }
 
 #[tokio::test]
 async fn exec_carries_input_output_and_the_exit_code() {
+    use v1::exec_request::Message;
     let (master, mut session) = with_pod().await;
-    let client = master.client();
+    let mut client = raw_client(&master).await;
     let options =
-        v1::ExecOptions { command: vec!["cat".into()], stdin: true, ..Default::default() };
-    let exec = client.exec("default", "p", options);
-    let (exec, mut stream) = tokio::join!(exec, Stream::open(&master, &mut session));
-    let mut exec = exec.unwrap();
+        Some(v1::ExecOptions { command: vec!["cat".into()], stdin: true, ..Default::default() });
+    let start = v1::ExecStart { namespace: "default".into(), pod: "p".into(), options };
+    let (sender, request) = requests(v1::ExecRequest { message: Some(Message::Start(start)) });
+    let (exec, mut stream) =
+        tokio::join!(client.exec(request), Stream::open(&master, &mut session));
+    let mut exec = exec.unwrap().into_inner();
     let Some(Kind::Exec(options)) = &stream.request.kind else { panic!("{:?}", stream.request) };
     assert_eq!((options.container.as_str(), options.command.len()), ("main", 1));
 
-    exec.input.write("hello".into()).await.unwrap();
-    assert_eq!(stream.hear().await, Some(input::Data::Stdin("hello".into())));
-    exec.input.resize(80, 25).await.unwrap();
-    let size = v1::TerminalSize { columns: 80, rows: 25 };
-    assert_eq!(stream.hear().await, Some(input::Data::Resize(size)));
-    exec.input.end().await.unwrap();
-    assert_eq!(stream.hear().await, Some(input::Data::End(true)));
-    stream.say(output::Data::Stderr("oops".into())).await;
-    stream.say(output::Data::Exit(v1::Exit { code: 3 })).await;
-    let next = soon("stderr", exec.output.next()).await.unwrap();
-    assert_eq!(next, Some(output::Data::Stderr("oops".into())));
-    let next = soon("the exit", exec.output.next()).await.unwrap();
-    assert_eq!(next, Some(output::Data::Exit(v1::Exit { code: 3 })));
+    let resize = input::Data::Resize(v1::TerminalSize { columns: 80, rows: 25 });
+    for data in [input::Data::Stdin("hello".into()), resize, input::Data::End(true)] {
+        let message = Some(Message::Input(v1::Input { data: Some(data.clone()) }));
+        sender.send(v1::ExecRequest { message }).await.unwrap();
+        assert_eq!(stream.hear().await, Some(data));
+    }
+    for data in [output::Data::Stderr("oops".into()), output::Data::Exit(v1::Exit { code: 3 })] {
+        stream.say(data.clone()).await;
+        assert_eq!(next_output(&mut exec).await, Some(data));
+    }
     drop(stream);
-    assert_eq!(soon("the end", exec.output.next()).await.unwrap(), None);
+    assert_eq!(next_output(&mut exec).await, None);
 }
 
 #[tokio::test]
 async fn port_forward_closes_when_either_side_disconnects() {
     let (master, mut session) = with_pod().await;
-    let client = master.client();
-    let options = v1::PortForwardOptions { port: 80 };
-    let forward = client.port_forward("default", "p", options);
+    let mut client = raw_client(&master).await;
+    let options = Some(v1::PortForwardOptions { port: 80 });
+    let start = v1::PortForwardStart { namespace: "default".into(), pod: "p".into(), options };
+    let message = Some(v1::port_forward_request::Message::Start(start));
+    let first = v1::PortForwardRequest { message };
+    let (sender, request) = requests(first.clone());
+    let forward = client.port_forward(request);
     let (forward, mut stream) = tokio::join!(forward, Stream::open(&master, &mut session));
-    drop(forward.unwrap());
-    assert_eq!(stream.hear().await, None, "the caller has gone");
+    drop((forward.unwrap(), sender));
+    // The end of the caller's input may arrive before the reset of its call.
+    while let Some(data) = stream.hear().await {
+        assert_eq!(data, input::Data::End(true));
+    }
 
-    let forward = client.port_forward("default", "p", options);
+    let (_sender, request) = requests(first);
+    let forward = client.port_forward(request);
     let (forward, stream) = tokio::join!(forward, Stream::open(&master, &mut session));
-    let mut forward = forward.unwrap();
+    let mut forward = forward.unwrap().into_inner();
     // The stream must survive a session replacement, which happens when an agent renews its
     // certificate.
     drop(session);
     let _next = self::session(&master, 1).await;
     let data = output::Data::Stdout("still here".into());
     stream.say(data.clone()).await;
-    assert_eq!(soon("more output", forward.output.next()).await.unwrap(), Some(data));
+    assert_eq!(next_output(&mut forward).await, Some(data));
     drop(stream);
-    let end = soon("the end", forward.output.next()).await;
+    let end = soon("the end", forward.message()).await;
     assert!(!matches!(end, Ok(Some(_))), "{end:?}");
 }
 

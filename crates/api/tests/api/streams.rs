@@ -348,24 +348,6 @@ async fn proxy_errors_explain_the_cause() {
 }
 
 #[tokio::test]
-async fn node_proxy_reports_outdated_agent() {
-    let (master, mut session) = with_pod().await;
-    let http = Http::new(&master);
-    // An old agent treats every stream request as a request for a pod.
-    let agent = async {
-        let stream = Stream::open(&master, &mut session).await;
-        stream.fail("NotFound", "pod \"\" is not on its node yet, or was removed").await;
-        stream
-    };
-    let get = http.get("/api/v1/nodes/n1:10250/proxy/metrics/cadvisor");
-    let ((code, status), stream) = tokio::join!(get, agent);
-    let Some(Kind::NodeRead(options)) = &stream.request.kind else { panic!("{status}") };
-    assert_eq!(options.path, "metrics/cadvisor");
-    assert_eq!(code, StatusCode::SERVICE_UNAVAILABLE);
-    assert!(status["message"].as_str().unwrap().contains("too old"), "{status}");
-}
-
-#[tokio::test]
 async fn node_logs_need_their_own_permission() {
     let (master, mut session) = with_pod().await;
     let http = Http::new(&master);

@@ -1,15 +1,14 @@
-//! Admission of node agents: negotiates the protocol version, and allows one machine per node name.
+//! Admission of node agents: checks their versions, and allows one machine per node name.
 //!
 //! Each master decides independently, from the ownership annotation on the Node (`claim.rs`) and
 //! the heartbeats that all masters receive. Only the leader writes that annotation, and it sends
 //! assignments only afterwards.
 
 use std::collections::HashMap;
-use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
-use quorate_objects::kinds;
+use quorate_objects::{kinds, node};
 use quorate_proto::v1;
 use quorate_registry::{Consistency, EventRecord, EventType};
 use quorate_serve::error::{status, unavailable};
@@ -18,8 +17,8 @@ use tonic::{Code, Status};
 use crate::Shared;
 use crate::claim::NodeClaim;
 
-/// Versions of the node protocol that this master speaks.
-const PROTOCOLS: RangeInclusive<u32> = 1..=2;
+/// The version of the node protocol that this master speaks.
+pub(crate) const PROTOCOL: u32 = 2;
 /// The agent that holds a node name is considered dead once no master has received its heartbeat
 /// for this many intervals.
 const DEAD_AFTER_INTERVALS: u32 = 4;
@@ -47,24 +46,46 @@ impl RefusalThrottle {
         last.insert(key, Instant::now());
         true
     }
+
+    /// The time until the refusal is reported again.
+    fn next_due(&self, reason: &'static str, node: &str) -> Duration {
+        let last = self.0.lock().get(&(reason, node.to_owned())).copied();
+        last.map_or(Duration::ZERO, |at| REPORT_INTERVAL.saturating_sub(at.elapsed()))
+    }
 }
 
-/// Returns the newest protocol version that both the agent and this master support.
-pub(crate) fn negotiate(shared: &Shared, register: &v1::Register) -> Result<u32, Status> {
-    let (min, max) = (register.protocol_min.max(1), register.protocol_max.max(1));
-    let version = max.min(*PROTOCOLS.end());
-    if version >= min.max(*PROTOCOLS.start()) {
-        return Ok(version);
+/// Refuses an agent that speaks only newer versions of the node protocol.
+pub(crate) fn check_protocol(shared: &Shared, register: &v1::Register) -> Result<(), Status> {
+    let (node, min, max) = (&register.node_name, register.protocol_min, register.protocol_max);
+    if min <= PROTOCOL {
+        return Ok(());
     }
     let text = format!(
-        "the agent of node {:?} speaks node protocol versions {min} to {max}, this master {} to {}; \
-         upgrade the older of the two, masters first",
-        register.node_name,
-        PROTOCOLS.start(),
-        PROTOCOLS.end()
+        "the agent of node {node:?} speaks node protocol versions {min} to {max}, this master \
+         {PROTOCOL}; upgrade the masters"
     );
-    // On `Unimplemented`, agents of every version keep their pods running and retry.
-    Err(refuse(shared, &register.node_name, Code::Unimplemented, "UnsupportedProtocol", text))
+    Err(refuse(shared, node, Code::Unimplemented, "UnsupportedProtocol", text))
+}
+
+/// Why an agent that [is too old](node::is_too_old) is not served.
+pub(crate) fn too_old(node: &str) -> String {
+    format!(
+        "the agent of node {node:?} is older than release 0.4 and gets no assignments; install this \
+         release on its machine, and restart quorate-agent"
+    )
+}
+
+/// Refuses an agent that is too old. On `Unimplemented`, agents of every release keep their pods
+/// running and retry.
+pub(crate) fn refuse_too_old(shared: &Shared, node: &str) -> Status {
+    refuse(shared, node, Code::Unimplemented, node::AGENT_TOO_OLD, too_old(node))
+}
+
+/// The leader's refusal of an agent that is too old. The agent logs it only when its session ends,
+/// and reconnects at once. In between, its heartbeats count and its fenced pods get their leases.
+pub(crate) async fn refuse_when_due(shared: &Shared, node: &str) -> Status {
+    tokio::time::sleep(shared.reports.next_due(node::AGENT_TOO_OLD, node)).await;
+    refuse_too_old(shared, node)
 }
 
 /// Decides whether the agent with `claim` may act as its node. If the machine that held the name

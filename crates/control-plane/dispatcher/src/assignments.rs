@@ -18,7 +18,7 @@ use quorate_serve::messages;
 use quorate_store::Term;
 use tonic::Status;
 
-use crate::chunks::{CHUNK_BYTES, Chunks};
+use crate::chunks::Chunks;
 use crate::config_budget::ConfigBudget;
 use crate::feeds::{Dirty, Subscription, data_node};
 use crate::is_kind;
@@ -58,10 +58,8 @@ pub(crate) async fn send(
     let mut subscription = shared.feeds.subscribe(&session.node, session.without_services);
     let cache = shared.registry.cache();
     let incarnation = shared.store.incarnation();
-    let chunk_bytes =
-        if session.supports(Feature::ChunkedAssignments) { CHUNK_BYTES } else { usize::MAX };
     let mut full = holding.is_none();
-    let mut known = AgentView::new(session, holding.unwrap_or_default());
+    let mut known = AgentView::new(session, holding);
     let mut dirty = Dirty::All;
     loop {
         let complete = dirty == Dirty::All;
@@ -69,7 +67,7 @@ pub(crate) async fn send(
             sync.reacquire().await;
         }
         if full {
-            known = AgentView::new(session, v1::Holding::default());
+            known = AgentView::new(session, None);
         }
         let (delta, revision) = known.diff(cache, &mut subscription, &dirty);
         // The Services must not be older than those of the previous leader, or than a pod, whose
@@ -91,7 +89,7 @@ pub(crate) async fn send(
         sync.release();
         known.policies.report_oversized(shared.registry.events(), term);
         if tell {
-            for chunk in Chunks::new(message, services.set, chunk_bytes) {
+            for chunk in Chunks::new(message, services.set) {
                 if session.send(ToAgent::Assignments(chunk)).await.is_none() {
                     return session.reason();
                 }
@@ -153,21 +151,22 @@ struct AgentView {
     without_services: bool,
     /// Whether the agent needs the image catalogs of its pods' namespaces.
     runs_pushed_images: bool,
-    mounts_csi: bool,
     services: Known,
     /// Revision and uid of each other object.
     sent: HashMap<ObjectKey, (u64, String)>,
     /// The objects that each of the node's pods references.
     references: BTreeMap<ObjectKey, BTreeSet<ObjectKey>>,
     policies: PolicyView,
-    /// `None` for an agent of release 0.2, which would mistake a placeholder for an empty object.
-    config_budget: Option<ConfigBudget>,
+    config_budget: ConfigBudget,
 }
 
 impl AgentView {
-    fn new(session: &Session, mut holding: v1::Holding) -> Self {
-        let services = Known::take(&mut holding);
-        let sent = holding.objects.into_iter().filter_map(|held| {
+    fn new(session: &Session, holding: Option<v1::Holding>) -> Self {
+        let (services, objects) = match holding {
+            Some(holding) => (Known::Cursor(holding.cursor), holding.objects),
+            None => (Known::Nothing, Vec::new()),
+        };
+        let sent = objects.into_iter().filter_map(|held| {
             let kind = held.kind.unwrap_or_default();
             let kind = Kind::by_gvk(&kind.api_version, &kind.kind)?;
             let key = ObjectKey::new(kind, &held.namespace, &held.name);
@@ -177,14 +176,11 @@ impl AgentView {
             node: session.node.clone(),
             without_services: session.without_services,
             runs_pushed_images: session.supports(Feature::PushedImages),
-            mounts_csi: session.supports(Feature::Csi),
             services,
             sent: sent.collect(),
             references: BTreeMap::new(),
             policies: PolicyView::default(),
-            config_budget: session
-                .supports(Feature::ChunkedAssignments)
-                .then(ConfigBudget::default),
+            config_budget: ConfigBudget::default(),
         }
     }
 
@@ -227,9 +223,7 @@ impl AgentView {
         }
         let (referenced, revision) =
             cache.read(|view| (self.complete(view, &wanted, &mut delta), view.revision()));
-        if let Some(budget) = &mut self.config_budget {
-            budget.enforce(referenced, &mut delta.set);
-        }
+        self.config_budget.enforce(referenced, &mut delta.set);
         (delta, revision)
     }
 
@@ -302,9 +296,7 @@ impl AgentView {
             let Some(claim) = claim else { continue };
             let name = storage::volume_of(&claim);
             keys.extend(name.map(|name| ObjectKey::new(&kinds::PERSISTENT_VOLUME, "", name)));
-            if self.mounts_csi {
-                keys.extend(csi::references::of_claim(view, &claim, &self.node));
-            }
+            keys.extend(csi::references::of_claim(view, &claim, &self.node));
         }
         keys
     }
@@ -343,9 +335,7 @@ impl AgentView {
                     &name,
                 ));
             }
-            if self.mounts_csi {
-                needed.extend(csi::references::of_pod(object));
-            }
+            needed.extend(csi::references::of_pod(object));
             self.references.insert(key.clone(), needed);
         }
         // Compare revisions for equality: the agent can hold a newer one if writes were lost with a

@@ -9,12 +9,11 @@ use prost::Message;
 use quorate_proto::v1;
 
 /// Target chunk size. A chunk can exceed it by up to one object, and the last also by the routes.
-pub(crate) const CHUNK_BYTES: usize = 8 << 10;
+const CHUNK_BYTES: usize = 8 << 10;
 
 /// The messages to send, in order. All but the last are `continued`. Each is built when it is due,
 /// so a slow agent costs a pointer for each shared object.
 pub(crate) struct Chunks {
-    size: usize,
     shared: IntoIter<Arc<v1::Object>>,
     set: IntoIter<v1::Object>,
     removed: IntoIter<v1::ObjectKey>,
@@ -26,11 +25,10 @@ pub(crate) struct Chunks {
 
 impl Chunks {
     /// `shared` counts as part of `whole.set`.
-    pub fn new(mut whole: v1::Assignments, shared: Vec<Arc<v1::Object>>, size: usize) -> Self {
+    pub fn new(mut whole: v1::Assignments, shared: Vec<Arc<v1::Object>>) -> Self {
         let lists = whole.policies.as_mut().map(|all| (take(&mut all.set), take(&mut all.groups)));
         let (policies, groups) = lists.unwrap_or_default();
         Self {
-            size,
             shared: shared.into_iter(),
             set: take(&mut whole.set).into_iter(),
             removed: take(&mut whole.removed).into_iter(),
@@ -45,7 +43,7 @@ impl Iterator for Chunks {
     type Item = v1::Assignments;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let mut free = self.size;
+        let mut free = CHUNK_BYTES;
         let shared = self.shared.by_ref().map(Arc::unwrap_or_clone);
         let set = fill(shared.chain(&mut self.set), &mut free);
         let removed = fill(&mut self.removed, &mut free);
@@ -90,11 +88,10 @@ mod tests {
             policies: Some(v1::NetworkPolicies { groups: groups.clone(), ..Default::default() }),
             ..Default::default()
         };
-        assert!(Chunks::new(with(3), Vec::new(), CHUNK_BYTES).eq([with(3)]));
-        let shared: Vec<_> = with(41).set.into_iter().map(Arc::new).collect();
-        assert!(Chunks::new(with(29), shared.clone(), usize::MAX).eq([with(70)]));
+        assert!(Chunks::new(with(3), Vec::new()).eq([with(3)]));
 
-        let chunks: Vec<_> = Chunks::new(with(29), shared, CHUNK_BYTES).collect();
+        let shared = with(41).set.into_iter().map(Arc::new).collect();
+        let chunks: Vec<_> = Chunks::new(with(29), shared).collect();
         let (last, earlier) = chunks.split_last().unwrap();
         assert!(last.term == 3 && last.full && !last.continued && last.policies.is_some());
         assert!(earlier.iter().all(|it| it.continued));

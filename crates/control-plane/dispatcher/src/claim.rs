@@ -13,8 +13,8 @@ pub(crate) const ANNOTATION: &str = "quorate.dev/agent";
 /// Size limit of each identifier that an agent reports.
 const MAX_ID_BYTES: usize = 128;
 
-/// Identifies the agent that holds a node's name. Agents of protocol version 1 have neither `id`
-/// nor `directory`.
+/// Identifies the agent that holds a node's name. An agent of release 0.1 has neither
+/// `id` nor `directory`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeClaim {

@@ -12,8 +12,7 @@ use serde_json::json;
 
 use crate::is_kind;
 
-/// Equals the total that an agent of release 0.2 could receive, so pods that worked there still
-/// fit.
+/// Lowering it would break pods that run today.
 const BUDGET: usize = 64 << 20;
 /// Bytes charged per key: even a short key costs the agent two allocations and a map slot.
 const KEY_OVERHEAD: usize = 64;

@@ -19,7 +19,7 @@ pub async fn start(shared: &Shared, node: &str, task: v1::FaultTask) -> Result<S
     let session = shared.table.find(node, RECONNECT_TIMEOUT).await;
     let session = session.ok_or_else(|| refused("its agent is not connected"))?;
     if !session.supports(Feature::Faults) {
-        return Err(refused("it is hollow, or its agent is too old for drills; upgrade it"));
+        return Err(refused("it is hollow, or its agent is too old"));
     }
     let fault = task.fault.clone().unwrap_or_default();
     let request = v1::StreamRequest {

@@ -74,7 +74,7 @@ async fn feed_tracks_own_pods_and_their_references() {
     names.sort();
     assert_eq!(names, ["own", "used"]);
     let has_web = |subscription: &Subscription| {
-        let mut known = Known::Listed(Vec::new());
+        let mut known = Known::Nothing;
         let update = subscription.services(registry.cache(), 0, &mut known);
         update.unwrap().set.iter().any(|object| object.name == "web")
     };

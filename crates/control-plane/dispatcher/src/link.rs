@@ -18,15 +18,15 @@ use quorate_proto::v1::link_start::Options;
 use quorate_proto::v1::stream_request::Kind;
 use quorate_registry::{Consistency, LeaderContact};
 use quorate_serve::auth::call::{authenticated, caller};
-use quorate_serve::error::{bad_request, registry_status, status};
+use quorate_serve::error::{bad_request, registry_status};
 use quorate_serve::idempotency;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Request, Response, Status, Streaming};
+use tonic::{Request, Response, Status, Streaming};
 
 use crate::Shared;
-use crate::streams::{Resume, admit, first_message, open_link};
+use crate::streams::{Resume, admit, open_link, start_message};
 
 /// Time to resume elsewhere, for a client that was disconnected because this master has no leader.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -49,7 +49,7 @@ pub(crate) async fn serve(
     let user = authenticated(caller.as_deref())?;
     let (metadata, _, mut requests) = request.into_parts();
     let headers = metadata.into_headers();
-    let first = first_message(&mut requests).await?.unwrap_or_default();
+    let first = start_message(&mut requests).await?.unwrap_or_default();
     let start = first.start.unwrap_or_default();
     // Only the same user can resume a stream, and only with the request that was admitted for it.
     let key = idempotency::digest(&headers, user, || [start.encode_to_vec()])
@@ -60,11 +60,7 @@ pub(crate) async fn serve(
     })?;
     let (namespace, pod) = (start.namespace.as_str(), start.pod.as_str());
     Box::pin(admit(shared, Some(user), namespace, pod, &kind)).await?;
-    let resume = Resume {
-        key,
-        is_retry: idempotency::is_retry(&headers),
-        unsupported: |text| status(Code::Unimplemented, "NotImplemented", text),
-    };
+    let resume = Resume { key, is_retry: idempotency::is_retry(&headers) };
     let stream = Box::pin(open_link(shared, (namespace, pod), Some(kind), resume)).await?;
     let stream = stream.ok_or_else(|| bad_request("a link needs options"))?;
     let url = first.url.trim_end_matches('/');

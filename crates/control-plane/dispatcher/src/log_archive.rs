@@ -8,7 +8,6 @@ use futures::StreamExt as _;
 use futures::stream::BoxStream;
 use k8s_openapi::api::core::v1::Namespace;
 use prost::Message as _;
-use quorate_objects::node_features::Feature;
 use quorate_objects::{Selector, kinds};
 use quorate_proto::v1;
 use quorate_proto::v1::stream_request::Kind;
@@ -96,9 +95,6 @@ async fn ask(
 ) -> Result<Vec<v1::ArchivedLog>, Status> {
     let session =
         shared.table.now(node).ok_or_else(|| unavailable("the agent is not connected"))?;
-    if !session.supports(Feature::LogArchive) {
-        return Err(unavailable("the agent is too old to archive logs; upgrade it"));
-    }
     let kind = Some(Kind::LogArchive(Box::new(query)));
     let request = v1::StreamRequest { kind, ..Default::default() };
     let mut stream = streams::ask_agent(&session, request).await?;

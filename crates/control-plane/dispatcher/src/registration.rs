@@ -6,7 +6,6 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_net_util::Backoff;
-use quorate_objects::node_features::{self, Feature};
 use quorate_objects::{count, kinds, node, pod, pod_network};
 use quorate_proto::v1;
 use quorate_registry::{
@@ -25,7 +24,7 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Labels in this domain are for administrators, as under Kubernetes' NodeRestriction.
 const RESERVED_DOMAIN: &str = "node-restriction.kubernetes.io";
-/// Conditions that are removed when an agent no longer reports them, as after a rollback.
+/// Conditions that are removed when an agent no longer reports them.
 const OPTIONAL_CONDITIONS: [&str; 5] = [
     node::BINARY_REPLACED,
     quorate_objects::fault::DRAIN_CONDITION,
@@ -38,7 +37,7 @@ const KEY_BYTES: usize = 44;
 
 /// The Node as reported by its agent. Every master keeps it, and the ready leader writes it.
 pub(crate) struct Registration {
-    node: Node,
+    pub node: Node,
     /// Reserved labels that the agent requested. They are dropped, because rejecting the agent
     /// would take its node down.
     reserved_labels: Vec<String>,
@@ -66,11 +65,6 @@ impl Registration {
         let reserved = labels.flat_map(|labels| labels.extract_if(.., |key, _| is_reserved(key)));
         let reserved_labels = reserved.map(|(key, _)| key).collect();
         Ok(Self { node, reserved_labels, claim, replaces: None })
-    }
-
-    /// The features of the agent that sent `register`.
-    pub fn features(&self, register: &v1::Register) -> Vec<Feature> {
-        node_features::of_registration(&self.node, register.tells_holding)
     }
 
     /// Creates or updates the Node, retrying until it succeeds or the future is dropped. The cache

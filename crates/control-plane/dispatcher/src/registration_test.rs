@@ -1,4 +1,5 @@
 use k8s_openapi::api::core::v1::NodeCondition;
+use quorate_objects::node_features::{self, Feature};
 use serde_json::json;
 
 use super::*;
@@ -59,17 +60,17 @@ fn agent_sets_only_labels_and_taints() {
 }
 
 #[test]
-fn network_condition_survives_restart_not_rollback() {
+fn network_condition_survives_restart_but_not_omission() {
     let old = status(vec![condition(pod_network::HEALTHY, "False")]);
     let mut checking = condition(pod_network::HEALTHY, "Unknown");
     checking.reason = Some(pod_network::CHECKING.into());
     assert_eq!(merged(&old, &status(vec![checking])).conditions, old.conditions);
-    let earlier_release = status(vec![condition("DiskPressure", "False")]);
-    assert_eq!(merged(&old, &earlier_release).conditions, earlier_release.conditions);
+    let without_check = status(vec![condition("DiskPressure", "False")]);
+    assert_eq!(merged(&old, &without_check).conditions, without_check.conditions);
 }
 
 #[test]
-fn rollback_withdraws_declared_features() {
+fn report_replaces_declared_features() {
     let mut declared = NodeStatus::default();
     node_features::declare_in_status(&mut declared, &Feature::ALL);
     assert_eq!(merged(&NodeStatus::default(), &declared), declared);

@@ -4,7 +4,7 @@
 //! All masters apply the same changes in the same order, so a new leader finds an agent's
 //! [`Cursor`] in its own log.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -24,25 +24,8 @@ pub(crate) enum Known {
     Position(usize),
     /// Those that this encoded [`Cursor`] names.
     Cursor(Bytes),
-    /// Those listed: none before full assignments, or the report of an agent of release 0.3.
-    Listed(Vec<v1::Held>),
-}
-
-impl Known {
-    /// Removes from `holding` what it says about Services and EndpointSlices.
-    pub fn take(holding: &mut v1::Holding) -> Self {
-        if !holding.cursor.is_empty() {
-            return Self::Cursor(std::mem::take(&mut holding.cursor));
-        }
-        let all = std::mem::take(&mut holding.objects).into_iter();
-        let (listed, own): (Vec<_>, Vec<_>) = all.partition(|held| Cursor::covers(kind_of(held)));
-        holding.objects = own;
-        Self::Listed(listed)
-    }
-}
-
-fn kind_of(held: &v1::Held) -> &str {
-    held.kind.as_ref().map_or("", |kind| kind.kind.as_str())
+    /// None, as before full assignments.
+    Nothing,
 }
 
 /// What brings an agent up to date.
@@ -134,7 +117,9 @@ impl ServiceLog {
         let update = match &*known {
             Known::Position(position) => self.since(position.checked_sub(self.trimmed)?),
             Known::Cursor(cursor) => self.since(self.find(Cursor::decode(cursor)?)?),
-            Known::Listed(listed) => self.difference(listed),
+            Known::Nothing => {
+                Update { set: self.objects.values().cloned().collect(), removed: Vec::new() }
+            }
         };
         *known = Known::Position(self.trimmed + self.changes.len());
         Some(update)
@@ -168,25 +153,6 @@ impl ServiceLog {
             }
         }
         update
-    }
-
-    fn difference(&self, listed: &[v1::Held]) -> Update {
-        let mut rest: HashMap<_, _> = listed
-            .iter()
-            .map(|held| ((kind_of(held), held.namespace.as_str(), held.name.as_str()), held))
-            .collect();
-        let mut set = Vec::new();
-        for (key, object) in &self.objects {
-            let held = rest.remove(&(key.kind.kind, key.namespace.as_str(), key.name.as_str()));
-            if held.is_none_or(|held| held.revision != object.revision || held.uid != object.uid) {
-                set.push(Arc::clone(object));
-            }
-        }
-        let removed = rest.into_values().cloned().map(|held| {
-            let v1::Held { kind, namespace, name, uid, .. } = held;
-            v1::ObjectKey { kind, namespace, name, uid }
-        });
-        Update { set, removed: removed.collect() }
     }
 }
 

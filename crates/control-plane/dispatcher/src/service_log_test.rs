@@ -17,7 +17,7 @@ fn loaded(port: u16) -> ServiceLog {
 }
 
 fn everything(log: &ServiceLog) -> Vec<Arc<v1::Object>> {
-    log.advance(&mut Known::Listed(Vec::new())).unwrap().set
+    log.advance(&mut Known::Nothing).unwrap().set
 }
 
 fn cursor_of(objects: &[Arc<v1::Object>]) -> Known {
@@ -79,26 +79,6 @@ fn late_events_do_not_undo_a_load() {
     log.note(&service("b", 2, 81), false, 2);
     log.note(&service("a", 4, 80), true, 4);
     assert_eq!(sent(&log, &mut Known::Position(3)), "a5 -b");
-}
-
-#[test]
-fn listing_agent_gets_the_difference() {
-    let held = |kind: &str, name: &str, revision| v1::Held {
-        kind: Some(v1::KindRef { api_version: "v1".into(), kind: kind.into() }),
-        namespace: "d".into(),
-        name: name.into(),
-        uid: name.into(),
-        revision,
-    };
-    let objects = vec![
-        held("Service", "a", 1),
-        held("Service", "b", 9),
-        held("Service", "x", 1),
-        held("Pod", "c", 1),
-    ];
-    let mut holding = v1::Holding { objects, ..Default::default() };
-    assert_eq!(sent(&loaded(80), &mut Known::take(&mut holding)), "b1 c1 -x");
-    assert_eq!(holding.objects, [held("Pod", "c", 1)]);
 }
 
 #[test]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::BoxStream;
+use quorate_objects::node::is_too_old;
 use quorate_proto::v1;
 use quorate_proto::v1::agent_message::Message as FromAgent;
 use quorate_proto::v1::master_message::Message as ToAgent;
@@ -20,6 +21,7 @@ use tracing::Instrument as _;
 
 use crate::registration::Registration;
 use crate::status::{StatusWriter, refuse};
+use crate::streams::first_message;
 use crate::sync_permit::SyncPermit;
 use crate::table::Session;
 use crate::{Shared, admission, assignments};
@@ -41,34 +43,37 @@ pub(crate) async fn open(
     caller: Option<Arc<User>>,
     mut inbound: Streaming<v1::AgentMessage>,
 ) -> Result<BoxStream<'static, Result<v1::MasterMessage, Status>>, Status> {
-    let first =
-        tokio::time::timeout(REGISTER_TIMEOUT, inbound.message()).await.map_err(|_| {
-            status(Code::DeadlineExceeded, "Timeout", "timed out waiting for Register")
-        })??;
+    let first = first_message(&mut inbound, REGISTER_TIMEOUT, "Register").await?;
     let Some(FromAgent::Register(register)) = first.and_then(|first| first.message) else {
         return Err(bad_request("a session must begin with Register"));
     };
     check(&shared, &register)?;
     check_node(caller.as_deref(), &register.node_name)?;
-    let protocol = admission::negotiate(&shared, &register)?;
+    admission::check_protocol(&shared, &register)?;
     let mut registration = Registration::decode(&register, &shared.cluster_id)?;
     let claim = registration.claim.clone();
     let admit = shared.cancel.run_until_cancelled(admission::admit(&shared, &register, &claim));
     registration.replaces =
         Box::pin(admit).await.ok_or_else(|| unavailable(SHUTDOWN_MESSAGE))??;
-    let features = registration.features(&register);
+    // An agent without assignments sends its requests to any master that has a session with it,
+    // so only the leader may have one.
+    if is_too_old(&registration.node) && shared.store.leadership().borrow().ready.is_none() {
+        shared.registry.heartbeats().record(&register.node_name);
+        return Err(admission::refuse_too_old(&shared, &register.node_name));
+    }
     let (session, outgoing) =
-        shared.table.enter(&register, claim, features, shared.cancel.child_token())?;
-    shared.registry.heartbeats().expect_sync(&session.node);
+        shared.table.enter(&register, claim, &registration.node, shared.cancel.child_token())?;
+    if !session.is_too_old {
+        shared.registry.heartbeats().expect_sync(&session.node);
+    }
     shared.table.record_heartbeat(&session, &shared.registry.heartbeats());
     let guard = SessionGuard { shared: shared.clone(), session: Arc::clone(&session) };
     shared.masters.mark_unchanged();
     // The Welcome must come first, and a request that waited for this session may already have
     // queued its message.
-    let first = v1::MasterMessage { message: Some(ToAgent::Welcome(welcome(&shared, protocol))) };
+    let first = v1::MasterMessage { message: Some(ToAgent::Welcome(welcome(&shared))) };
     let span = tracing::info_span!("session", node = %session.node);
-    let run =
-        run(shared, Arc::clone(&session), Box::new(inbound), Box::new(registration), protocol);
+    let run = run(shared, Arc::clone(&session), Box::new(inbound), Box::new(registration));
     // Task "node session": runs until the session ends; a failure ends the session.
     tokio::spawn(run.instrument(span));
     Ok(futures::stream::iter([Ok(first)]).chain(outbound(guard, outgoing)).boxed())
@@ -139,7 +144,7 @@ fn outbound(
     Box::pin(futures::stream::unfold(Some((guard, outgoing)), next))
 }
 
-fn welcome(shared: &Shared, protocol: u32) -> v1::Welcome {
+fn welcome(shared: &Shared) -> v1::Welcome {
     let store = shared.store.status();
     v1::Welcome {
         cluster_id: shared.cluster_id.to_string(),
@@ -148,7 +153,7 @@ fn welcome(shared: &Shared, protocol: u32) -> v1::Welcome {
             .unwrap_or(u32::MAX),
         leadership: Some(leadership(&shared.store.leadership().borrow())),
         master_urls: master_urls(&store),
-        protocol,
+        protocol: admission::PROTOCOL,
         incarnation: shared.store.incarnation(),
     }
 }
@@ -176,10 +181,10 @@ pub(crate) fn watch_masters(
 
 /// Sends a new Welcome whenever membership changes, because this master may be the only one that
 /// the agent knows.
-async fn send_member_updates(shared: &Shared, session: &Session, protocol: u32) -> Status {
+async fn send_member_updates(shared: &Shared, session: &Session) -> Status {
     let mut masters = shared.masters.clone();
     while masters.changed().await.is_ok() {
-        if session.send(ToAgent::Welcome(welcome(shared, protocol))).await.is_none() {
+        if session.send(ToAgent::Welcome(welcome(shared))).await.is_none() {
             return session.reason();
         }
     }
@@ -206,16 +211,15 @@ async fn run(
     session: Arc<Session>,
     inbound: Box<Streaming<v1::AgentMessage>>,
     registration: Box<Registration>,
-    protocol: u32,
 ) {
-    tracing::info!(incarnation = session.incarnation, protocol, "agent connected");
+    tracing::info!(incarnation = session.incarnation, "agent connected");
     let (batches, queue) = mpsc::channel(STATUS_BUFFER);
     let reason = tokio::select! {
         () = session.ended.cancelled() => session.reason(),
         reason = Box::pin(read(&shared, &session, inbound, batches)) => reason,
         reason = Box::pin(StatusWriter::new(&shared, &session).run(queue)) => reason,
         reason = Box::pin(follow(&shared, &session, &registration)) => reason,
-        reason = Box::pin(send_member_updates(&shared, &session, protocol)) => reason,
+        reason = Box::pin(send_member_updates(&shared, &session)) => reason,
     };
     tracing::info!(reason = reason.message(), "session ended");
     session.end(reason);
@@ -293,6 +297,9 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
         }
         let Some(term) = now.ready else {
             drop(sync);
+            if session.is_too_old {
+                return admission::refuse_too_old(shared, &session.node);
+            }
             while *changes.borrow() == now {
                 session.leadership_changed.notified().await;
             }
@@ -310,6 +317,10 @@ async fn follow(shared: &Shared, session: &Session, registration: &Registration)
                 drop(permit);
                 // Wait for the cache, so that the first assignments include the Node just written.
                 assignments::caught_up(shared).await;
+            }
+            if session.is_too_old {
+                sync.release();
+                return Box::pin(admission::refuse_when_due(shared, &session.node)).await;
             }
             Box::pin(assignments::send(shared, session, term, sync)).await
         };

@@ -27,7 +27,7 @@ async fn failed_node_status_write_requests_retry() {
     let shared = nodes.shared();
     let register = v1::Register { node_name: "n1".into(), ..Default::default() };
     let (session, _outgoing) =
-        shared.table.enter(&register, Default::default(), Vec::new(), cancel).unwrap();
+        shared.table.enter(&register, Default::default(), &Default::default(), cancel).unwrap();
     let writer = StatusWriter::new(&shared, &session);
     let condition = json!({"type": "DiskPressure", "status": "True"});
     let batch = || v1::StatusBatch {

@@ -12,7 +12,7 @@ use futures::stream::BoxStream;
 use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::kinds;
-use quorate_objects::node_features::Feature;
+use quorate_objects::node::AGENT_TOO_OLD;
 use quorate_pod_streams::{Output, PodStream, failure_code};
 use quorate_proto::v1;
 use quorate_proto::v1::agent_frame::Frame;
@@ -28,6 +28,7 @@ use tokio_util::task::AbortOnDropHandle;
 use tonic::{Code, Status, Streaming};
 
 use crate::Shared;
+use crate::admission::too_old;
 use crate::table::{AgentEnd, Session};
 
 /// How long to wait for a node's agent to connect to this master.
@@ -65,12 +66,10 @@ pub struct Resume {
     pub key: Bytes,
     /// Whether this is a reconnect, so that the stream may already exist on the agent.
     pub is_retry: bool,
-    /// Makes the error on which the client falls back to a plain stream.
-    pub unsupported: fn(String) -> Status,
 }
 
-/// Opens a link of a resumable stream. If `kind` is `None`, only checks that the pod's agent
-/// supports resuming.
+/// Opens a link of a resumable stream. If `kind` is `None`, only checks that the pod's agent is
+/// connected.
 pub async fn open_link(
     shared: &Shared,
     (namespace, name): (&str, &str),
@@ -78,12 +77,6 @@ pub async fn open_link(
     resume: Resume,
 ) -> Result<Option<PodStream>, Status> {
     let (session, ask) = locate(shared, namespace, name, kind, resume.is_retry).await?;
-    if !session.supports(Feature::ResumableStreams) {
-        let node = &session.node;
-        return Err((resume.unsupported)(format!(
-            "the agent of node {node:?} is too old to resume streams"
-        )));
-    }
     if ask.kind.is_none() {
         return Ok(None);
     }
@@ -147,14 +140,7 @@ pub async fn read_node(
     let mut stream = ask_agent(&session, ask).await?;
     let mut body = Vec::new();
     while let Some(chunk) = stream.output.next().await {
-        let chunk = chunk.map_err(|error| match error.code() {
-            // An old agent treats the request as a stream to a pod with an empty name.
-            Code::NotFound => unavailable(format!(
-                "the agent of node {node:?} is too old to serve nodes/proxy; upgrade it"
-            )),
-            _ => error,
-        })?;
-        let v1::output::Data::Stdout(data) = chunk else { continue };
+        let v1::output::Data::Stdout(data) = chunk? else { continue };
         if body.len() + data.len() > MAX_NODE_RESPONSE_BYTES {
             let text =
                 format!("the response of node {node:?} exceeds {MAX_NODE_RESPONSE_BYTES} bytes");
@@ -169,6 +155,9 @@ pub(crate) async fn ask_agent(
     session: &Arc<Session>,
     ask: v1::StreamRequest,
 ) -> Result<PodStream, Status> {
+    if session.is_too_old {
+        return Err(status(Code::FailedPrecondition, AGENT_TOO_OLD, too_old(&session.node)));
+    }
     let (sender, joined) = oneshot::channel();
     let waiting = session.expect_stream(sender);
     let ask = v1::StreamRequest { id: waiting.id, ..ask };
@@ -200,10 +189,7 @@ pub async fn join(
     caller: Option<Arc<User>>,
     mut frames: Streaming<v1::AgentFrame>,
 ) -> Result<BoxStream<'static, Result<v1::Input, Status>>, Status> {
-    let first =
-        tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, frames.message()).await.map_err(|_| {
-            status(Code::DeadlineExceeded, "Timeout", "timed out waiting for StreamOpen")
-        })??;
+    let first = first_message(&mut frames, FIRST_MESSAGE_TIMEOUT, "StreamOpen").await?;
     let Some(Frame::Open(open)) = first.and_then(|frame| frame.frame) else {
         return Err(bad_request("a stream must begin with StreamOpen"));
     };
@@ -273,7 +259,7 @@ pub async fn serve<R: Request>(
     caller: Option<Arc<User>>,
     mut requests: Streaming<R>,
 ) -> Result<BoxStream<'static, Result<v1::Output, Status>>, Status> {
-    let first = first_message(&mut requests).await?;
+    let first = start_message(&mut requests).await?;
     let Some(CallerMessage::Start(namespace, pod, kind)) = first.and_then(Request::part) else {
         return Err(bad_request("the first message must be a start message with options"));
     };
@@ -289,10 +275,19 @@ pub async fn serve<R: Request>(
     Ok(futures::stream::unfold((output, pump), next).boxed())
 }
 
-pub(crate) async fn first_message<R>(requests: &mut Streaming<R>) -> Result<Option<R>, Status> {
-    tokio::time::timeout(FIRST_MESSAGE_TIMEOUT, requests.message()).await.map_err(|_| {
-        status(Code::DeadlineExceeded, "Timeout", "timed out waiting for the start message")
-    })?
+/// Reads the first message of a client's stream.
+pub(crate) async fn start_message<R>(requests: &mut Streaming<R>) -> Result<Option<R>, Status> {
+    first_message(requests, FIRST_MESSAGE_TIMEOUT, "the start message").await
+}
+
+pub(crate) async fn first_message<R>(
+    stream: &mut Streaming<R>,
+    timeout: Duration,
+    what: &str,
+) -> Result<Option<R>, Status> {
+    let late =
+        |_| status(Code::DeadlineExceeded, "Timeout", format!("timed out waiting for {what}"));
+    tokio::time::timeout(timeout, stream.message()).await.map_err(late)?
 }
 
 /// Authorizes and admits a gRPC caller's stream.

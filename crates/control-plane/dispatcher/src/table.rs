@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use k8s_openapi::api::core::v1::Node;
 use parking_lot::Mutex;
-use quorate_objects::node_features::Feature;
+use quorate_objects::node::is_too_old;
+use quorate_objects::node_features::{self, Feature};
 use quorate_proto::v1;
 use quorate_proto::v1::master_message::Message;
 use quorate_registry::Heartbeats;
@@ -29,8 +31,7 @@ pub(crate) struct AgentEnd {
     pub input: mpsc::Sender<v1::Input>,
 }
 
-/// Keeps the agent's report of its objects only until it is used, because an agent of release 0.3
-/// lists every Service.
+/// Keeps the agent's report of its objects only until it is used, because it can be large.
 #[derive(Default)]
 struct HoldingSlot {
     report: Option<v1::Holding>,
@@ -49,6 +50,8 @@ pub struct Session {
     process: String,
     /// Whether the node needs no Services and EndpointSlices, as with a hollow node.
     pub without_services: bool,
+    /// See [`is_too_old`].
+    pub is_too_old: bool,
     features: Vec<Feature>,
     /// Distinguishes successive sessions of the same agent.
     id: u64,
@@ -114,12 +117,9 @@ impl Session {
         });
     }
 
-    /// Waits for the agent to report the objects it holds in `term`. `None` on timeout, if the
-    /// agent does not support this, and after the first call in a term.
+    /// Waits for the agent to report the objects it holds in `term`. `None` on timeout, and
+    /// after the first call in a term.
     pub async fn holding(&self, term: Term) -> Option<v1::Holding> {
-        if !self.supports(Feature::Holding) {
-            return None;
-        }
         let mut changes = self.holding.subscribe();
         let answer = changes.wait_for(|slot| {
             slot.begun >= term || slot.report.as_ref().is_some_and(|report| report.term == term)
@@ -213,7 +213,7 @@ impl SessionTable {
         &self,
         register: &v1::Register,
         claim: NodeClaim,
-        features: Vec<Feature>,
+        node: &Node,
         ended: CancellationToken,
     ) -> Result<(Arc<Session>, mpsc::Receiver<Box<v1::MasterMessage>>), Status> {
         let (outgoing, receiver) = mpsc::channel(OUTGOING_BUFFER);
@@ -229,7 +229,8 @@ impl SessionTable {
             ended,
             reason: Mutex::default(),
             last_heartbeat: Mutex::new(Instant::now()),
-            features,
+            is_too_old: is_too_old(node),
+            features: node_features::of(node),
             holding: watch::Sender::default(),
             leadership_changed: Notify::new(),
             streams: Mutex::default(),

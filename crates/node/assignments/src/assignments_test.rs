@@ -25,11 +25,6 @@ fn message(term: u64, full: bool, set: Vec<v1::Object>) -> v1::Assignments {
     v1::Assignments { term, revision: 1, full, set, ..v1::Assignments::default() }
 }
 
-/// A leader of release 0.3.
-fn old_leader(term: u64) -> v1::Leadership {
-    v1::Leadership { term, ..Default::default() }
-}
-
 fn uids(all: &Assignments) -> Vec<String> {
     all.pods().filter_map(|p| p.metadata.uid.clone()).collect()
 }
@@ -126,7 +121,7 @@ fn listing_cached_objects_does_not_adopt_term() {
     .unwrap()
     .into();
     all.apply(message(3, true, vec![pod])).unwrap();
-    let holding = all.holding(&old_leader(5)).unwrap();
+    let holding = all.holding(5).unwrap();
     let held = v1::Held {
         kind: Some(v1::KindRef { api_version: "v1".into(), kind: "Pod".into() }),
         namespace: "d".into(),
@@ -134,7 +129,7 @@ fn listing_cached_objects_does_not_adopt_term() {
         uid: "1".into(),
         revision: 7,
     };
-    assert_eq!(holding, v1::Holding { term: 5, objects: vec![held], ..Default::default() });
+    assert_eq!((holding.term, holding.objects), (5, vec![held]));
     assert_eq!(all.fence().term(), 3);
     let complete = v1::Assignments { complete: true, ..message(5, false, Vec::new()) };
     all.apply(complete).unwrap();
@@ -143,7 +138,6 @@ fn listing_cached_objects_does_not_adopt_term() {
 
 #[test]
 fn cursor_survives_restart_but_not_damage() {
-    let leader = v1::Leadership { accepts_cursor: true, ..Default::default() };
     let service = object("Service", "web", "1");
     let mut cursor = quorate_proto::cursor::Cursor::default();
     cursor.insert(&service.json);
@@ -152,7 +146,7 @@ fn cursor_survives_restart_but_not_damage() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join(FILE);
     all.save(&file).unwrap();
-    let stored = || Assignments::load(&file).unwrap().holding(&leader).unwrap();
+    let stored = || Assignments::load(&file).unwrap().holding(1).unwrap();
     assert_eq!((stored().objects.len(), stored().cursor), (1, cursor.encode()));
 
     let damaged = std::fs::read_to_string(&file).unwrap().replace("10.1.", "10.2.");
@@ -164,11 +158,11 @@ fn cursor_survives_restart_but_not_damage() {
 fn oversized_cache_listing_is_not_sent() {
     let mut all = Assignments::default();
     let name = |number: usize| format!("{number:0>200}");
-    let services = (0..6000).map(|number| object("Service", &name(number), "1")).collect();
-    all.apply(message(1, true, services)).unwrap();
-    assert_eq!(all.holding(&old_leader(2)), None);
-    all.apply(message(2, true, vec![object("Service", "a", "1")])).unwrap();
-    assert_eq!(all.holding(&old_leader(2)).unwrap().objects.len(), 1);
+    let pods = (0..6000).map(|number| object("Pod", &name(number), "1")).collect();
+    all.apply(message(1, true, pods)).unwrap();
+    assert_eq!(all.holding(2), None);
+    all.apply(message(2, true, vec![object("Pod", "a", "1")])).unwrap();
+    assert_eq!(all.holding(2).unwrap().objects.len(), 1);
 }
 
 #[test]
@@ -209,15 +203,11 @@ fn load_tolerates_missing_or_corrupt_cache() {
     std::fs::write(&file, stored).unwrap();
     let all = Assignments::load(&file).unwrap();
     assert_eq!((uids(&all), all.fence().term()), (vec!["1".to_owned()], 3));
-    assert_eq!(
-        all.holding(&old_leader(3)).unwrap().objects.len(),
-        1,
-        "the leader sends the others again"
-    );
+    assert_eq!(all.holding(3).unwrap().objects.len(), 1, "the leader sends the others again");
 }
 
 #[test]
-fn cache_file_stays_compatible_with_format_1() {
+fn cache_file_of_format_1_gets_an_incarnation() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join(FILE);
     std::fs::write(&file, r#"{"term":3,"revision":1,"objects":[],"routes":{}}"#).unwrap();
@@ -231,7 +221,7 @@ fn cache_file_stays_compatible_with_format_1() {
 }
 
 #[test]
-fn policies_survive_restart_and_older_release_leader() {
+fn policies_survive_restart() {
     let peer = |address| v1::Peer { address, ..Default::default() };
     let policy = v1::AssignedPolicy {
         policy: Some(object("NetworkPolicy", "p", "1")),
@@ -257,7 +247,7 @@ fn policies_survive_restart_and_older_release_leader() {
     let file = folder.path().join(FILE);
     all.save(&file).unwrap();
     let mut all = Assignments::load(&file).unwrap();
-    assert!(!all.apply(with(true, None)).unwrap().policies);
+    assert!(!all.apply(with(false, None)).unwrap().policies);
     assert_eq!(all.policies(), Some(policies));
     assert!(all.apply(with(true, Some(v1::NetworkPolicies::default()))).unwrap().policies);
     assert_eq!(all.policies(), Some(Arc::default()));
@@ -280,10 +270,7 @@ fn secrets_stay_off_disk_and_reboot_marks_them_lost() {
     Assignments::load(&file).unwrap().save(&file).unwrap();
     let mut all = Assignments::load(&file).unwrap();
     assert!(all.has_lost_secret("d", "s") && !all.has_lost_secret("d", "other"));
-    assert!(
-        all.holding(&old_leader(3)).unwrap().objects.is_empty(),
-        "the leader has to send it again"
-    );
+    assert!(all.holding(3).unwrap().objects.is_empty(), "the leader has to send it again");
     assert!(all.apply(message(3, true, Vec::new())).unwrap().configs);
     assert!(!all.has_lost_secret("d", "s"), "it was deleted meanwhile");
 }

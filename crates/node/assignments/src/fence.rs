@@ -19,7 +19,7 @@ pub struct Fence {
     #[serde(default)]
     incarnation: Option<u64>,
     /// Uids that this node has in other clusters with the same id. They identify such a cluster
-    /// when it sends no incarnation, even after its revision has overtaken the real one.
+    /// while no incarnation is pinned, even after its revision has overtaken the real one.
     #[serde(default)]
     foreign_nodes: Vec<String>,
 }
@@ -50,7 +50,7 @@ impl Fence {
         self.term
     }
 
-    /// Checks the incarnation that a master reports; masters of protocol version 1 report none.
+    /// Checks the incarnation that a master reports. A follower may not know it yet.
     ///
     /// # Errors
     /// If it differs from the pinned incarnation.

@@ -15,18 +15,17 @@ impl Assignments {
     /// Reports the cached objects to a leader; `None` if the list is too large for one message. Its
     /// term is not adopted, because only assignments show which cluster the leader belongs to.
     #[must_use]
-    pub fn holding(&self, leader: &v1::Leadership) -> Option<v1::Holding> {
-        let mut cursor = leader.accepts_cursor.then(Cursor::default);
-        let mut objects = Vec::new();
+    pub fn holding(&self, term: u64) -> Option<v1::Holding> {
+        let (mut cursor, mut objects) = (Cursor::default(), Vec::new());
         for record in self.records() {
-            match &mut cursor {
-                Some(cursor) if Cursor::covers(&record.header.kind) => cursor.insert(record.json()),
-                _ => objects.push(record.held()),
+            if Cursor::covers(&record.header.kind) {
+                cursor.insert(record.json());
+            } else {
+                objects.push(record.held());
             }
         }
-        let cursor = cursor.map(Cursor::encode).unwrap_or_default();
         let fits = objects.iter().map(size).sum::<usize>() <= MAX_HOLDING_BYTES;
-        fits.then_some(v1::Holding { term: leader.term, objects, cursor })
+        fits.then(|| v1::Holding { term, objects, cursor: cursor.encode() })
     }
 }
 

@@ -243,15 +243,15 @@ impl Assignments {
         self.routes != before
     }
 
-    /// Updates the policies, or replaces them if `all` is set. Returns whether anything changed. A
-    /// leader of an older release sends no policies, so the cached ones stay in force.
+    /// Updates the policies, or replaces them if `all` is set. Returns whether anything changed.
     fn take_policies(&mut self, changes: Option<v1::NetworkPolicies>, all: bool) -> bool {
         let before = self.policies.clone();
-        if all && (changes.is_some() || before.is_none()) {
+        if all {
             self.policies = Some(Arc::default());
+        } else if changes.is_none() {
+            return false;
         }
-        let Some(changes) = changes else { return before.is_none() && all };
-        Arc::make_mut(self.policies.get_or_insert_default()).apply(changes);
+        Arc::make_mut(self.policies.get_or_insert_default()).apply(changes.unwrap_or_default());
         self.policies != before
     }
 

@@ -38,11 +38,7 @@ pub struct SandboxSpec {
     /// The preferred pod IP. If it is `None` or taken, the engine picks one.
     pub address: Option<Ipv4Addr>,
     pub ports: Vec<HostPort>,
-    /// "name:address" entries for the runtime's /etc/hosts. Used in the same cases as `dns`.
-    pub extra_hosts: Vec<String>,
-    /// Settings for the runtime's /etc/resolv.conf. Containers normally mount the agent's files
-    /// instead; this matters only for containers that a release 0.1 agent starts in this sandbox
-    /// after a rollback.
+    /// Where the runtime's embedded resolver forwards to. Containers mount the agent's resolv.conf.
     pub dns: Dns,
     /// The pod's grace period, in seconds. The sandbox stays up this long when the engine shuts
     /// down.

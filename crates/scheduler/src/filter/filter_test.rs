@@ -26,10 +26,21 @@ fn plain_pod_fits_plain_node() {
 #[test]
 fn rejects_agents_without_a_required_feature() {
     let (mut n1, mut p) = (node("n1", "2", "4Gi"), pod("p", "1", "1Gi"));
-    p["metadata"]["annotations"] = json!({"devices.quorate.dev/c": "{}"});
+    p["metadata"]["annotations"] = json!({(quorate_objects::fencing::ANNOTATION): "true"});
     assert!(reason(&n1, &p).contains("required features"));
-    n1["status"]["declaredFeatures"] = json!(["QuorateDevices"]);
+    n1["status"]["declaredFeatures"] = json!(["QuorateFencing"]);
     assert_eq!(reason(&n1, &p), "");
+}
+
+#[test]
+fn rejects_ready_node_whose_agent_is_too_old() {
+    for (version, fits) in
+        [("quorate-0.3.0", false), ("quorate-0.4.0", true), ("quorate-0.10.0", true)]
+    {
+        let mut n1 = node("n1", "2", "4Gi");
+        n1["status"]["nodeInfo"] = json!({"kubeletVersion": version});
+        assert_eq!(reason(&n1, &pod("p", "1", "1Gi")).is_empty(), fits, "{version}");
+    }
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use k8s_openapi::api::core::v1::TopologySelectorTerm;
-use quorate_objects::node_features::Feature;
 
 use super::NodeView;
 use crate::reason::Reason;
@@ -39,10 +38,6 @@ fn in_topology(term: &TopologySelectorTerm, node: &NodeInfo) -> bool {
 
 fn check_driver(driver: &str, claims: &[ClaimKey], view: NodeView<'_>) -> Result<(), Reason> {
     let (node, index) = (view.node(), &view.snapshot.claims);
-    // A CSINode outlives a rollback of the agent.
-    if !node.features.contains(&Feature::Csi) {
-        return Err(Reason::Features);
-    }
     let limit = index.csi.limit(&node.name, driver);
     let limit = limit.ok_or_else(|| Reason::NoDriver(driver.to_owned()))?;
     if limit == usize::MAX || claims.is_empty() {

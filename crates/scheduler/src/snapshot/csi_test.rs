@@ -1,5 +1,4 @@
 use k8s_openapi::api::core::v1::Pod;
-use quorate_objects::node_features::{self, Feature};
 use quorate_objects::storage::SELECTED_NODE;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -32,9 +31,7 @@ fn set_claim(snapshot: &mut ClusterSnapshot, name: &str, selected: Option<&str>)
 fn cluster(nodes: &[&str], topologies: Value) -> ClusterSnapshot {
     let mut snapshot = ClusterSnapshot::new();
     for name in nodes {
-        let mut object = as_node(&node(name, "4", "64Gi"));
-        node_features::declare(&mut object, &[Feature::Csi]);
-        snapshot.set_node(&object);
+        snapshot.set_node(&as_node(&node(name, "4", "64Gi")));
         register(&mut snapshot, name, None);
     }
     let class = json!({"metadata": {"name": "c"}, "provisioner": DRIVER,
@@ -61,18 +58,16 @@ fn outcome(snapshot: &mut ClusterSnapshot, object: &Pod) -> String {
 }
 
 #[test]
-fn node_needs_the_driver_and_the_feature() {
+fn node_needs_the_driver() {
     let mut inline = pod("p", "1", "0");
     inline["spec"]["volumes"] = json!([{"name": "v", "csi": {"driver": DRIVER}}]);
     for object in [with_claim("p", "a"), as_pod(&inline)] {
         let mut snapshot = cluster(&["n1", "n2"], Value::Null);
         snapshot.claims.csi.set_node("n1", None);
         assert_eq!(outcome(&mut snapshot, &object), "n2");
-        snapshot.set_node(&as_node(&node("n2", "4", "64Gi")));
-        snapshot.set_node(&as_node(&node("n3", "4", "64Gi")));
+        snapshot.claims.csi.set_node("n2", None);
         let why = outcome(&mut snapshot, &object);
-        assert!(why.contains("1 node(s) did not have the CSI driver"), "{why}");
-        assert!(why.contains("2 node(s) didn't match Pod's required features"), "{why}");
+        assert!(why.contains("2 node(s) did not have the CSI driver"), "{why}");
     }
 }
 

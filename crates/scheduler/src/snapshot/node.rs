@@ -36,7 +36,7 @@ pub struct NodeInfo {
     pub taints: Vec<Taint>,
     /// Whether the node is cordoned.
     pub unschedulable: bool,
-    /// Whether the Ready condition is true.
+    /// Whether the Ready condition is true, and the masters serve its agent.
     pub ready: bool,
     pub allocatable: Resources,
     pub allocatable_extended: BTreeMap<String, i64>,
@@ -68,7 +68,8 @@ impl NodeInfo {
     /// Updates from the Node object. Returns the filters that may now pass.
     pub(super) fn update(&mut self, node: &Node) -> FilterSet {
         let spec = node.spec.as_ref();
-        let ready = node::is_ready(node);
+        // After an upgrade of the masters, the stored condition may not say so yet.
+        let ready = node::is_ready(node) && !node::is_too_old(node);
         let labels = node.metadata.labels.clone().unwrap_or_default();
         let taints = spec.and_then(|s| s.taints.clone()).unwrap_or_default();
         let unschedulable = spec.and_then(|s| s.unschedulable).unwrap_or_default();
@@ -85,9 +86,9 @@ impl NodeInfo {
                 Filter::InterPodAffinity,
             ]);
         }
-        let features = node_features::of_registration(node, false);
+        let features = node_features::of(node);
         if self.features != features {
-            helped |= FilterSet::from([Filter::NodeAffinity, Filter::VolumeBinding]);
+            helped |= FilterSet::from([Filter::NodeAffinity]);
         }
         if self.taints != taints {
             helped |= FilterSet::from([Filter::TaintToleration, Filter::PodTopologySpread]);

@@ -117,7 +117,7 @@ struct Frame {
     /// The sender wants nothing more.
     #[prost(bool, tag = "4")]
     close: bool,
-    /// With `close`: the consumer gets no time to take the remaining messages. Release 0.3 ignores it.
+    /// With `close`: the consumer gets no time to take the remaining messages.
     #[prost(bool, tag = "5")]
     abort: bool,
 }

@@ -114,9 +114,6 @@ impl Renewer {
         let call = Box::pin(client.renew_leases(request));
         let response = match timeout(REQUEST_TIMEOUT, call).await {
             Ok(Ok(response)) => Ok(response.into_inner()),
-            Ok(Err(status)) if status.code() == tonic::Code::Unimplemented => {
-                Err(RenewalError::Unsupported)
-            }
             Ok(Err(status)) => Err(status.into()),
             Err(_) => Err(RenewalError::Timeout),
         };

@@ -64,10 +64,6 @@ pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr
     let spec = pod.spec.clone().unwrap_or_default();
     let host_network = spec.host_network == Some(true);
     let ports = if host_network { Vec::new() } else { host_ports::published(&spec, host_ip) };
-    let aliases = spec.host_aliases.iter().flatten();
-    let extra_hosts = aliases
-        .flat_map(|a| a.hostnames.iter().flatten().map(move |name| format!("{name}:{}", a.ip)))
-        .collect();
     SandboxSpec {
         pod: pod_ref(pod),
         attempt,
@@ -78,7 +74,6 @@ pub fn sandbox(pod: &Pod, attempt: u32, host_ip: IpAddr, server: Option<Ipv4Addr
         cgroup_parent: None,
         address: None,
         ports,
-        extra_hosts,
         dns: dns::sandbox_resolver(pod, etc_files::resolver(pod, server, &Dns::default())),
         grace: grace(pod),
         sysctls: spec

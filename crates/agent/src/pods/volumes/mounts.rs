@@ -164,7 +164,7 @@ impl SubPath<'_> {
     }
 
     /// CSI drivers of FUSE file systems repair the subPaths that are where the kubelet has them.
-    /// Those of a disk are not put there, because a rollback to 0.3 would leave the disk mounted.
+    /// Those of a disk need no repair.
     fn mount_point(&self, data_dir: &Path, root: &Path) -> io::Result<PathBuf> {
         let (container, index) = (&self.container.name, self.index);
         let is_disk = |source: &str| source.starts_with("/dev/") && source != "/dev/fuse";

@@ -14,7 +14,6 @@ use quorate_pod_streams::switch_protocols;
 use quorate_proto::failover::{LINK_PORT, LINK_PROTOCOL};
 use quorate_proto::v1;
 use quorate_proto::v1::stream_request::Kind;
-use quorate_serve::error::bad_request;
 use quorate_serve::idempotency;
 use quorate_serve::kubernetes_status::{Result, StatusError};
 use tokio::io::{copy, split};
@@ -46,11 +45,7 @@ impl Call {
         };
         let permit = Arc::clone(&self.rest.links).try_acquire_owned();
         let permit = permit.map_err(|_| StatusError::too_many("too many streams are open"))?;
-        let resume = Resume {
-            key,
-            is_retry: idempotency::is_retry(&self.headers),
-            unsupported: bad_request,
-        };
+        let resume = Resume { key, is_retry: idempotency::is_retry(&self.headers) };
         let pod = (self.request.namespace.as_str(), self.request.name.as_str());
         let Some(stream) = open_link(&self.rest.nodes, pod, kind, resume).await? else {
             return Ok(StatusCode::NO_CONTENT.into_response());

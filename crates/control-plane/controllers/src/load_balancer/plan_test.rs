@@ -21,12 +21,10 @@ fn test_node(number: u8, ready: &str) -> Arc<Node> {
         "status": {
             "addresses": [{"type": "InternalIP", "address": format!("192.0.2.{number}")}],
             "conditions": [{"type": "Ready", "status": ready}],
+            "declaredFeatures": ["QuorateFloatingAddresses"],
         },
     });
-    let mut node: Node = serde_json::from_value(node).unwrap();
-    let info = node.status.as_mut().unwrap().node_info.get_or_insert_default();
-    info.kube_proxy_version = "quorate".to_owned();
-    Arc::new(node)
+    Arc::new(serde_json::from_value(node).unwrap())
 }
 
 impl Cluster {
@@ -130,7 +128,8 @@ fn only_eligible_nodes_announce() {
         match obstacle {
             "no endpoint" => cluster.spec(0).external_traffic_policy = Some("Local".to_owned()),
             "old agent" => {
-                Arc::make_mut(&mut cluster.nodes[0]).status.as_mut().unwrap().node_info = None
+                Arc::make_mut(&mut cluster.nodes[0]).status.as_mut().unwrap().declared_features =
+                    None
             }
             label => {
                 let labels = [(label.to_owned(), "true".to_owned())].into();

@@ -27,6 +27,9 @@ pub(crate) enum NodeHealth {
     Syncing,
     /// Still syncing after [`SYNC_TIMEOUT`]. The node gets no new pods, and its pods keep running.
     SyncFailed,
+    /// Heartbeats arrive from an agent that [is too old](node::is_too_old). The node gets no new
+    /// pods, and its pods keep running.
+    AgentTooOld,
     /// Heartbeats arrive, but the container runtime does not respond: pods run unsupervised.
     RuntimeDown,
     /// The agent is stopping the pods, because the machine or the container runtime is going down.
@@ -80,6 +83,11 @@ pub(crate) fn condition(node: &Node, verdict: NodeHealth) -> Option<NodeConditio
             "AssignmentsNotApplied",
             "the agent is connected, but has not applied its assignments; see its log",
         ),
+        NodeHealth::AgentTooOld => (
+            "False",
+            node::AGENT_TOO_OLD,
+            "the agent is too old for the masters, and gets no assignments; its pods keep running",
+        ),
         NodeHealth::RuntimeDown => {
             ("False", node::RUNTIME_NOT_READY, "the agent cannot reach its container runtime")
         }
@@ -124,7 +132,7 @@ pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
         NodeHealth::Ready => vec![],
         NodeHealth::Isolated => vec![(NO_NETWORK, "NoSchedule")],
         NodeHealth::Syncing => return None,
-        NodeHealth::SyncFailed => vec![(NOT_READY, "NoSchedule")],
+        NodeHealth::SyncFailed | NodeHealth::AgentTooOld => vec![(NOT_READY, "NoSchedule")],
         NodeHealth::RuntimeDown | NodeHealth::ShuttingDown => {
             vec![(NOT_READY, "NoSchedule"), (NOT_READY, "NoExecute")]
         }
@@ -144,8 +152,7 @@ pub(crate) fn taints(node: &Node, verdict: NodeHealth) -> Option<Vec<Taint>> {
         }
     }
     wanted.dedup();
-    // Older agents report no pressure conditions, so a pressure taint on their nodes was set by the
-    // operator.
+    // A pressure taint on a node that does not report its condition was set by the operator.
     let ours = |taint: &Taint| {
         let follows = |(kind, key): &(&str, &str)| {
             taint.key == *key

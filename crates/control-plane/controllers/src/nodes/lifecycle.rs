@@ -313,6 +313,8 @@ fn classify(
 ) -> NodeHealth {
     let works = node::condition(node, RUNTIME_READY).is_none_or(|c| c.status != "False");
     let as_reported = match (works, node::is_shutting_down(node)) {
+        // Such an agent reports no status, so its conditions are outdated.
+        _ if node::is_too_old(node) => NodeHealth::AgentTooOld,
         (true, _) => NodeHealth::Ready,
         (false, true) => NodeHealth::ShuttingDown,
         (false, false) => NodeHealth::RuntimeDown,
@@ -424,6 +426,7 @@ impl Controller for NodeLifecycle {
                 NodeHealth::Syncing | NodeHealth::SyncFailed => {
                     "NotReady: its agent has not applied its assignments"
                 }
+                NodeHealth::AgentTooOld => "NotReady: its agent is too old",
                 NodeHealth::RuntimeDown => "not ready: its container runtime is not responding",
                 NodeHealth::ShuttingDown => "NotReady: it is shutting down",
                 NodeHealth::Unreachable | NodeHealth::EvictionDeferred => {

@@ -218,6 +218,19 @@ fn partial_partition_blocks_scheduling_without_eviction() {
 }
 
 #[test]
+fn old_agent_keeps_its_pods_while_it_is_alive() {
+    let mut node = tainted(json!([]));
+    let outdated = json!({"type": RUNTIME_READY, "status": "False"});
+    let status = json!({"nodeInfo": {"kubeletVersion": "quorate-0.3.0"}, "conditions": [outdated]});
+    node.status = Some(serde_json::from_value(status).unwrap());
+    assert_eq!(judged(&node, 1800, 1800, 0), NodeHealth::AgentTooOld, "before it has reconnected");
+    assert_eq!(judged(&node, 1800, 1800, 1), NodeHealth::Unreachable);
+    let verdict = judged(&node, 0, 0, 1800);
+    assert_eq!(condition(&node, verdict).unwrap().reason.as_deref(), Some(node::AGENT_TOO_OLD));
+    assert_eq!(effects(taints(&node, verdict)).unwrap(), [format!("{NOT_READY}:NoSchedule")]);
+}
+
+#[test]
 fn leadership_moves_to_better_connected_master() {
     let successor = |nodes, silent: &[Option<u32>], heard: &[(MemberId, usize)]| {
         let silent: Vec<_> = silent.iter().map(|long| long.map(|long| long * GRACE)).collect();

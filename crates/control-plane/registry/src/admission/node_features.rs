@@ -23,8 +23,7 @@ pub(crate) fn validate(cache: &Cache, kind: &Kind, object: &Value) -> Result<(),
             && !node_features::supports(&*node.typed::<Node>()?, feature)
         {
             return Err(RegistryError::Forbidden(format!(
-                "the agent of node {name} would ignore the annotation {key}; upgrade it, or choose \
-                 another node"
+                "the agent of node {name} would ignore the annotation {key}; choose another node"
             )));
         }
     }
@@ -39,19 +38,19 @@ mod tests {
     use crate::registry_test::fixture;
 
     #[tokio::test]
-    async fn refuses_a_pod_for_an_earlier_agent() {
+    async fn refuses_a_pod_for_a_node_without_its_feature() {
         let fixture = fixture().await;
         let (registry, options) = (&fixture.registry, WriteOptions::default());
-        let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "old"}});
+        let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
         let node = registry.create(node, &options).await.unwrap();
         registry.cache().wait(node.revision, std::time::Duration::from_secs(20)).await.unwrap();
         let pod = json!({
             "apiVersion": "v1", "kind": "Pod",
             "metadata": {"name": "p", "namespace": "default",
-                "annotations": {"quorate.dev/hostname": "$(node)"}},
-            "spec": {"nodeName": "old", "containers": [{"name": "c", "image": "i"}]},
+                "annotations": {(quorate_objects::fencing::ANNOTATION): "true"}},
+            "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "i"}]},
         });
         let refused = registry.create(pod, &options).await.unwrap_err().to_string();
-        assert!(refused.contains("node old would ignore"), "{refused}");
+        assert!(refused.contains("node n1 would ignore"), "{refused}");
     }
 }

@@ -237,18 +237,6 @@ async fn reloads_zone_file_unless_invalid() {
 }
 
 #[test]
-fn detects_rollback_to_older_agent() {
-    let data_dir = tempfile::tempdir().unwrap();
-    let dir = data_dir.path().join(files::DIR);
-    let start_agent = |number| std::fs::write(data_dir.path().join("incarnation"), number);
-    start_agent("1\n").unwrap();
-    prepare(data_dir.path()).unwrap();
-    assert!(!files::is_abandoned(&dir));
-    start_agent("2\n").unwrap();
-    assert!(files::is_abandoned(&dir));
-}
-
-#[test]
 fn resolv_conf_is_parsed_and_printed() {
     let text = "# x\nnameserver 10.0.0.1 # y\nsearch z\nsearch a. . b\n nameserver ::1\n\
                 options ndots:1 rotate\noptions ndots:2\n";

@@ -21,8 +21,8 @@ pub const ZONE: &str = "zone.json";
 pub const PID: &str = "pid";
 /// Standard error of the servers.
 pub const LOG: &str = "log";
-/// File in the data directory that every agent rewrites at startup. Agents that maintain the zone
-/// file also copy it to [`DIR`].
+/// File in the data directory that every agent rewrites at startup. A server of release 0.4 exits
+/// if its copy in [`DIR`] differs.
 const INCARNATION: &str = "incarnation";
 /// Minimum interval between checks for a new zone file.
 const RELOAD_INTERVAL: Duration = Duration::from_millis(5);
@@ -38,15 +38,6 @@ pub fn prepare(data_dir: &Path) -> io::Result<()> {
         _ => {}
     }
     replace(&dir.join(INCARNATION), &fs::read(data_dir.join(INCARNATION))?)
-}
-
-/// Whether the most recently started agent is an older release that serves DNS in-process, as after
-/// a rollback.
-pub fn is_abandoned(dir: &Path) -> bool {
-    match (fs::read(dir.join(INCARNATION)), fs::read(dir.with_file_name(INCARNATION))) {
-        (Ok(copy), Ok(original)) => copy != original,
-        _ => false,
-    }
 }
 
 /// Replaces a file atomically.

@@ -85,7 +85,7 @@ async fn until_unneeded(
     pid: &str,
 ) -> &'static str {
     let dir = &options.dir;
-    let (mut without_bridge, mut abandoned) = (0, 0);
+    let mut without_bridge = 0;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         match fs::read_to_string(dir.join(files::PID)) {
@@ -100,10 +100,6 @@ async fn until_unneeded(
         without_bridge = if has_bridge { 0 } else { without_bridge + 1 };
         if without_bridge >= GRACE_CHECKS {
             return "the pod bridge is gone";
-        }
-        abandoned = if files::is_abandoned(dir) { abandoned + 1 } else { 0 };
-        if abandoned >= GRACE_CHECKS {
-            return "an agent of an older release needs the address";
         }
         if let Err(error) = limit_log(&dir.join(files::LOG)) {
             warn!(%error, "failed to truncate the log");

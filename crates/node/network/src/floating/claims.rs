@@ -20,7 +20,7 @@ pub(super) type Revisions = BTreeMap<Ipv4Addr, u64>;
 pub(super) struct Claim {
     pub ip: Ipv4Addr,
     pub mac: [u8; 6],
-    /// Zero from an agent of release 0.3, or from another program.
+    /// Zero from a program that sends none.
     pub revision: u64,
 }
 

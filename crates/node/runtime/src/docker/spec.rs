@@ -288,7 +288,6 @@ pub fn sandbox(owner: &Owner, engine: &Host, spec: &SandboxSpec) -> ContainerCre
     let host = HostConfig {
         network_mode: Some(if spec.host_network { "host".into() } else { owner.network() }),
         port_bindings: (!bindings.is_empty()).then(|| bindings.clone()),
-        extra_hosts: none_if_empty(spec.extra_hosts.clone()),
         dns: none_if_empty(spec.dns.servers.clone()),
         dns_search: none_if_empty(spec.dns.searches.clone()),
         dns_options: none_if_empty(spec.dns.options.clone()),

@@ -74,7 +74,6 @@ pub(crate) fn sandbox_spec() -> SandboxSpec {
         cgroup_parent: None,
         address: None,
         ports: vec![port],
-        extra_hosts: vec![],
         dns: Dns::default(),
         sysctls: BTreeMap::new(),
         annotations: BTreeMap::new(),

@@ -6,7 +6,8 @@ pub static NODE_NOT_READY: Code = Code {
     name: "NodeNotReady",
     section: Section::Cluster,
     severity: Severity::Critical,
-    meaning: "A node sends no heartbeats, is shutting down, or has no container runtime.",
+    meaning: "A node sends no heartbeats, is shutting down, has no container runtime, or runs an \
+              agent that is too old.",
     remedy: "check its agent and Docker; if the machine is gone, run `quorate delete node NAME`",
 };
 

@@ -33,14 +33,19 @@ fn not_ready(object: &Node) -> Finding {
         "" => format!("node {name} is {status}"),
         why => format!("node {name} is {status} ({why})"),
     };
-    let remedy = if ready.map(reason) == Some(node::SHUTDOWN) {
-        "wait for its reboot, or on its machine start Docker or run `quorate shutdown --cancel`"
-            .to_owned()
-    } else {
-        format!(
+    let remedy = match ready.map_or("", reason) {
+        node::SHUTDOWN => {
+            "wait for its reboot, or on its machine start Docker or run `quorate shutdown --cancel`"
+                .to_owned()
+        }
+        node::AGENT_TOO_OLD => {
+            "install the masters' release on its machine, and run `systemctl restart quorate-agent`"
+                .to_owned()
+        }
+        _ => format!(
             "see `quorate describe node {name}`, and check that `quorate agent` is running on its \
              machine"
-        )
+        ),
     };
     codes::NODE_NOT_READY.finding(Subject::of(object), cause).with_remedy(remedy).on_machine(name)
 }

@@ -29,6 +29,14 @@ fn codes_of(conditions: &[[&str; 4]]) -> String {
 }
 
 #[test]
+fn old_agent_is_named_with_its_remedy() {
+    let ready = json!({"type": "Ready", "status": "False", "reason": node::AGENT_TOO_OLD});
+    let value = json!({"metadata": {"name": "n1"}, "status": {"conditions": [ready]}});
+    let found = format!("{:?}", judged(vec![Arc::new(serde_json::from_value(value).unwrap())]));
+    assert!(found.contains("node n1") && found.contains("restart quorate-agent"), "{found}");
+}
+
+#[test]
 fn each_condition_has_its_code() {
     let unchecked = [HEALTHY, "Unknown", "NotChecked", "not root"];
     let dns = ["ServicesServed", "False", "", "failed to start the DNS server: no memory"];

@@ -14,6 +14,8 @@ pub const BINARY_REPLACED: &str = "BinaryReplaced";
 pub const SHUTDOWN: &str = "NodeShutdown";
 /// The reason of a false [`READY`] while the agent runs, but its container runtime does not respond.
 pub const RUNTIME_NOT_READY: &str = "RuntimeNotReady";
+/// The reason of a false [`READY`] while the masters refuse the node's agent; see [`is_too_old`].
+pub const AGENT_TOO_OLD: &str = "AgentTooOld";
 /// The reason of an unknown [`READY`] while the node counts as down, but its pods are not evicted.
 pub const EVICTION_DEFERRED: &str = "EvictionDeferred";
 /// The condition by which an agent says that it has no network for pods.
@@ -78,6 +80,15 @@ pub fn is_out_of_service(node: &Node) -> bool {
 #[must_use]
 pub fn is_shutting_down(node: &Node) -> bool {
     condition(node, RUNTIME_READY).is_some_and(|ready| ready.reason.as_deref() == Some(SHUTDOWN))
+}
+
+/// Whether the node's agent runs a release that masters no longer serve. It keeps the pods that it
+/// has, and gets no assignments.
+#[must_use]
+pub fn is_too_old(node: &Node) -> bool {
+    const UNSUPPORTED: [&str; 3] = ["quorate-0.1.", "quorate-0.2.", "quorate-0.3."];
+    let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
+    info.is_some_and(|info| UNSUPPORTED.iter().any(|old| info.kubelet_version.starts_with(old)))
 }
 
 /// Whether one of the node's addresses or names is the host of a master's URL.

@@ -5,6 +5,9 @@
 
 use k8s_openapi::api::core::v1::{Node, NodeStatus};
 
+/// Stored pods, and those that `compose up` creates, name this label in their `nodeSelector`.
+const NAMED_USERS_LABEL: &str = "quorate.dev/named-users";
+
 /// Something that not every agent can do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Feature {
@@ -118,26 +121,23 @@ impl Feature {
     }
 }
 
-/// Whether the node's agent, of any release, has a feature.
+/// Whether the node's agent has a feature.
 #[must_use]
 pub fn supports(node: &Node, feature: Feature) -> bool {
-    match node.status.as_ref().and_then(|status| status.declared_features.as_ref()) {
-        Some(declared) => declared.iter().any(|name| name == feature.name()),
-        None => legacy::supports(node, feature),
-    }
+    let declared = node.status.as_ref().and_then(|status| status.declared_features.as_ref());
+    declared.is_some_and(|all| all.iter().any(|name| name == feature.name()))
 }
 
-/// The features of an agent that registers `node`. `tells_holding` is the legacy field of its
-/// `Register` message.
+/// All features of the node's agent.
 #[must_use]
-pub fn of_registration(node: &Node, tells_holding: bool) -> Vec<Feature> {
-    let has = |one: &Feature| supports(node, *one) || (tells_holding && *one == Feature::Holding);
-    Feature::ALL.into_iter().filter(has).collect()
+pub fn of(node: &Node) -> Vec<Feature> {
+    Feature::ALL.into_iter().filter(|feature| supports(node, *feature)).collect()
 }
 
 /// Declares `features` in the Node that an agent registers.
 pub fn declare(node: &mut Node, features: &[Feature]) {
-    legacy::set_label(node, features);
+    let labels = node.metadata.labels.get_or_insert_default();
+    labels.entry(NAMED_USERS_LABEL.to_owned()).or_insert_with(|| "true".to_owned());
     declare_in_status(node.status.get_or_insert_default(), features);
 }
 
@@ -145,43 +145,6 @@ pub fn declare(node: &mut Node, features: &[Feature]) {
 pub fn declare_in_status(status: &mut NodeStatus, features: &[Feature]) {
     let sorted = Feature::ALL.into_iter().filter(|feature| features.contains(feature));
     status.declared_features = Some(sorted.map(|feature| feature.name().to_owned()).collect());
-    legacy::set_proxy_version(status, features);
-}
-
-/// Legacy: the announcements that releases up to 0.2 read and write in the Node. Add none.
-mod legacy {
-    use super::{Feature, Node, NodeStatus};
-
-    /// Stored pods, and those that `compose up` creates, name this label in their `nodeSelector`.
-    const NAMED_USERS_LABEL: &str = "quorate.dev/named-users";
-
-    pub fn supports(node: &Node, feature: Feature) -> bool {
-        match feature {
-            Feature::FloatingAddresses => {
-                let info = node.status.as_ref().and_then(|status| status.node_info.as_ref());
-                info.is_some_and(|info| !info.kube_proxy_version.is_empty())
-            }
-            Feature::NamedUsers => {
-                node.metadata.labels.as_ref().is_some_and(|all| all.contains_key(NAMED_USERS_LABEL))
-            }
-            _ => false,
-        }
-    }
-
-    pub fn set_label(node: &mut Node, features: &[Feature]) {
-        if features.contains(&Feature::NamedUsers) {
-            let labels = node.metadata.labels.get_or_insert_default();
-            labels.entry(NAMED_USERS_LABEL.to_owned()).or_insert_with(|| "true".to_owned());
-        }
-    }
-
-    pub fn set_proxy_version(status: &mut NodeStatus, features: &[Feature]) {
-        if features.contains(&Feature::FloatingAddresses)
-            && let Some(info) = &mut status.node_info
-        {
-            info.kube_proxy_version.clone_from(&info.kubelet_version);
-        }
-    }
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ fn node(value: Value) -> Node {
 }
 
 fn declaring(features: &[Feature]) -> Node {
-    let mut node = node(json!({"status": {"nodeInfo": {"kubeletVersion": "quorate-1"}}}));
+    let mut node = Node::default();
     declare(&mut node, features);
     node
 }
@@ -17,7 +17,7 @@ fn declaring(features: &[Feature]) -> Node {
 #[test]
 fn supports_only_declared_features() {
     for feature in Feature::ALL {
-        assert_eq!(of_registration(&declaring(&[feature]), false), [feature]);
+        assert_eq!(of(&declaring(&[feature])), [feature]);
     }
 }
 
@@ -31,25 +31,11 @@ fn declared_names_are_sorted_and_unique() {
 
 #[test]
 fn ignores_features_of_later_releases() {
-    let later = node(json!({"status": {"declaredFeatures": ["QuorateAllPorts", "QuorateLater"]}}));
-    assert_eq!(of_registration(&later, false), [Feature::AllPorts]);
+    let later = node(json!({"status": {"declaredFeatures": ["QuorateFaults", "QuorateLater"]}}));
+    assert_eq!(of(&later), [Feature::Faults]);
 }
 
 #[test]
-fn reads_legacy_announcements() {
-    assert_eq!(of_registration(&Node::default(), true), [Feature::Holding]);
-    let earlier = node(json!({
-        "metadata": {"labels": {"quorate.dev/named-users": "true"}},
-        "status": {"nodeInfo": {"kubeProxyVersion": "quorate-0.2.0"}},
-    }));
-    assert_eq!(of_registration(&earlier, false), [Feature::FloatingAddresses, Feature::NamedUsers]);
-}
-
-#[test]
-fn writes_legacy_announcements() {
-    let all = serde_json::to_value(declaring(&Feature::ALL)).unwrap();
-    assert_eq!(all["metadata"]["labels"], json!({"quorate.dev/named-users": "true"}));
-    assert_eq!(all["status"]["nodeInfo"]["kubeProxyVersion"], "quorate-1");
-    let none = serde_json::to_value(declaring(&[])).unwrap();
-    assert_eq!(none["status"]["nodeInfo"]["kubeProxyVersion"], "");
+fn declares_the_label_that_stored_pods_select() {
+    assert_eq!(json!(declaring(&[]).metadata.labels), json!({"quorate.dev/named-users": "true"}));
 }

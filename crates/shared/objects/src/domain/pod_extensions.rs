@@ -78,13 +78,7 @@ pub struct Owner {
 /// The feature that a node needs in order to honour the annotation `key`.
 #[must_use]
 pub fn feature_of(key: &str) -> Option<Feature> {
-    match key {
-        fencing::ANNOTATION => Some(Feature::Fencing),
-        HOSTNAME => Some(Feature::HostnameTemplates),
-        HOST_TOOLS => Some(Feature::VolumeAccess),
-        VOLUME_OWNERS => Some(Feature::VolumeOwners),
-        _ => key.starts_with(DEVICES_PREFIX).then_some(Feature::Devices),
-    }
+    (key == fencing::ANNOTATION).then_some(Feature::Fencing)
 }
 
 /// The features that the pod's node needs.

@@ -30,7 +30,6 @@ fn devices_need_a_host_path_volume() {
     let mut pod = pod(json!({KEY: GPU}));
     assert_eq!(devices(&pod, "c").unwrap().requests[0].count, -1);
     assert_eq!(devices(&pod, "other").unwrap(), Devices::default());
-    assert_eq!(required_features(&pod), [Feature::Devices]);
     pod.spec.as_mut().unwrap().volumes = None;
     assert!(devices(&pod, "c").unwrap_err().contains("hostPath volume of /dev"));
 }

@@ -29,7 +29,7 @@ pub fn requirement(handler: &str) -> NodeSelectorRequirement {
 }
 
 /// The handler of each [`requirement`] of a pod.
-pub fn in_affinity(spec: &PodSpec) -> impl Iterator<Item = &str> {
+fn in_affinity(spec: &PodSpec) -> impl Iterator<Item = &str> {
     spec.affinity
         .iter()
         .filter_map(|all| all.node_affinity.as_ref())

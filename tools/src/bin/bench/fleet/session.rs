@@ -83,8 +83,7 @@ impl Session {
             node_name: objects::node_name(self.number),
             node_json: objects::node(self.number).to_string().into(),
             incarnation: 1,
-            tells_holding: true,
-            protocol_min: 1,
+            protocol_min: 2,
             protocol_max: 2,
             ..Default::default()
         }))?;

@@ -17,14 +17,13 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use quorate_assignments::SharedLookup;
 use quorate_assignments::lookup::Lookup as _;
 use quorate_node_fs::mark::Verdict;
-use quorate_objects::volume_identity::{self, Cause, IDENTITY, Identity, Loss, annotation};
+use quorate_objects::volume_identity::{self, Cause, Identity, Loss};
 use quorate_objects::{pod, storage};
 use quorate_proto::v1;
 use quorate_proto::v1::nodes_client::NodesClient;
 use quorate_resources::reservation::NoSpace;
 use quorate_runtime::RuntimeError;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 use tracing::debug;
 
 use self::pin::Pin;
@@ -220,14 +219,9 @@ impl Subject {
                 _ => {}
             }
         }
-        let is_unknown = annotation(&self.volume.metadata, IDENTITY).is_none() && !is_restart;
-        let is_new = match verdict {
-            Verdict::Blank if is_needed => self.record(known).await.map(|_| true)?,
-            // A leader of release 0.3 does not say which of its PVs are unused.
-            Verdict::Lost(Cause::Missing) if is_needed && is_unknown => !self.record(known).await?,
-            _ => false,
-        };
+        let is_new = is_needed && verdict == Verdict::Blank;
         if is_new {
+            self.record(known).await?;
             site.create(&self.context).await?;
             verdict = site.check(self, true).await?;
         }
@@ -244,7 +238,7 @@ impl Subject {
             Err(IdentityError::Unrecorded(_)) if known.mark.is_some() => Ok(()),
             // An earlier release has started it on this volume.
             Err(IdentityError::Unrecorded(_)) if is_restart && !is_new && !known.revived => Ok(()),
-            recorded => recorded.map(drop),
+            recorded => recorded,
         }
     }
 
@@ -279,8 +273,7 @@ impl Subject {
     }
 
     /// Replaces the PV's identity, unless it has changed. Recording the known one only confirms that.
-    /// Returns false if the leader runs release 0.3, which keeps none.
-    async fn record(&self, wanted: &Identity) -> Result<bool> {
+    async fn record(&self, wanted: &Identity) -> Result<()> {
         let unrecorded = |why: &str| IdentityError::Unrecorded(why.to_owned());
         let channel = self.context.identities.leader.as_ref().and_then(|it| it.borrow().clone());
         let channel = channel.ok_or_else(|| unrecorded("no master is reachable"))?;
@@ -295,8 +288,7 @@ impl Subject {
         let response = timeout(REQUEST_TIMEOUT, Box::pin(client.record_volume(request))).await;
         match response.map_err(|_| unrecorded("timed out"))? {
             Ok(response) if response.get_ref().outdated => Err(IdentityError::Outdated),
-            Ok(_) => Ok(true),
-            Err(status) if status.code() == Code::Unimplemented => Ok(false),
+            Ok(_) => Ok(()),
             Err(status) => Err(unrecorded(status.message())),
         }
     }

@@ -155,8 +155,7 @@ impl<'a> Pin<'a> {
             self.write_journal(Some(Journal { mark: Some(mark.clone()), ..journal })).await?;
             mark
         };
-        let is_recorded = subject.record(&subject.marked(mark, Some(&self.path))).await?;
-        is_recorded.then_some(()).ok_or(IdentityError::Outdated)
+        subject.record(&subject.marked(mark, Some(&self.path))).await
     }
 
     /// Saves the directory's content in the PV that has it, or else in a new Docker volume.
@@ -169,8 +168,7 @@ impl<'a> Pin<'a> {
             let site = Site::Path { path: path.clone(), kind: String::new() };
             if matches!(site.check(&holder, true).await?, Verdict::Present(_)) {
                 let mark = self.copy_to(&spec, directory).await?;
-                let is_recorded = holder.record(&holder.marked(mark, None)).await?;
-                return is_recorded.then_some(()).ok_or(IdentityError::Outdated);
+                return holder.record(&holder.marked(mark, None)).await;
             }
         }
         if blocking(move || mark::is_empty(&path)).await? {
@@ -262,8 +260,7 @@ impl<'a> Pin<'a> {
 
 /// Nothing is overwritten on the word of assignments that may be outdated.
 async fn confirm(subject: &Subject) -> Result<()> {
-    let is_current = subject.record(&subject.identity).await?;
-    is_current.then_some(()).ok_or_else(|| IdentityError::Unrecorded("upgrade the masters".into()))
+    subject.record(&subject.identity).await
 }
 
 async fn open(path: PathBuf) -> Result<Arc<Directory>> {

@@ -77,10 +77,11 @@ async fn seed(subject: &Subject, path: PathBuf, archive: Vec<u8>) -> Result<bool
     let mut volumes = context.objects.read().volumes();
     volumes.retain(|one| one.metadata.deletion_timestamp.is_none());
     let all: Vec<Identity> = volumes.iter().map(|one| Identity::of(one)).collect();
-    // The leader confirms that the identity is current.
-    if !is_first_use(&subject.identity, &all, &path) || !subject.record(&subject.identity).await? {
+    if !is_first_use(&subject.identity, &all, &path) {
         return Ok(false);
     }
+    // The leader confirms that the identity is current.
+    subject.record(&subject.identity).await?;
     let disk = Arc::clone(&context.disk);
     let install = move || {
         let _guard = guard;
