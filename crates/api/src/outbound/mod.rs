@@ -245,24 +245,6 @@ async fn close_idle(client: Weak<Inner>) {
     }
 }
 
-#[tonic::async_trait]
-impl Remote for Outbound {
-    async fn connect_tls(&self, target: &Target) -> Result<Box<dyn Io>, String> {
-        let connection = Box::pin(self.connect(target, None)).await?;
-        Ok(Box::new(connection))
-    }
-
-    async fn post_json(
-        &self,
-        target: &Target,
-        body: Vec<u8>,
-        limit: Duration,
-    ) -> Result<Vec<u8>, String> {
-        let response = timeout(limit, Box::pin(self.post(target, body.into()))).await;
-        response.map_err(|_| format!("timed out after {limit:?}"))?
-    }
-}
-
 /// The registry's handle to the client. A strong reference would form a cycle that keeps the store
 /// open.
 struct WeakOutbound(Weak<Inner>);
@@ -277,7 +259,8 @@ impl WeakOutbound {
 impl Remote for WeakOutbound {
     async fn connect_tls(&self, target: &Target) -> Result<Box<dyn Io>, String> {
         let client = self.upgrade()?;
-        client.connect_tls(target).await
+        let connection = Box::pin(client.connect(target, None)).await?;
+        Ok(Box::new(connection))
     }
 
     async fn post_json(
@@ -287,6 +270,7 @@ impl Remote for WeakOutbound {
         limit: Duration,
     ) -> Result<Vec<u8>, String> {
         let client = self.upgrade()?;
-        client.post_json(target, body, limit).await
+        let response = timeout(limit, Box::pin(client.post(target, body.into()))).await;
+        response.map_err(|_| format!("timed out after {limit:?}"))?
     }
 }

@@ -115,8 +115,7 @@ async fn every_master_serves_custom_resources() {
 #[tokio::test]
 async fn default_conversion_changes_only_api_version() {
     let group = "versions.example.com";
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     define(&http, group).await;
     let beta = format!("/apis/{group}/v1beta1/namespaces/default/boxes");
     let mut value = custom(group, "a", 3);
@@ -142,8 +141,7 @@ async fn default_conversion_changes_only_api_version() {
 #[tokio::test]
 async fn unknown_field_error_names_sent_version() {
     let group = "strict.example.com";
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     define(&http, group).await;
     for version in ["v1", "v1beta1"] {
         let boxes = format!("/apis/{group}/{version}/namespaces/default/boxes");
@@ -165,8 +163,7 @@ async fn unknown_field_error_names_sent_version() {
 #[tokio::test]
 async fn crds_appear_in_discovery_and_openapi() {
     let group = "described.example.com";
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     define(&http, group).await;
     let (_, list) = http.get(&format!("/apis/{group}/v1")).await;
     let names: Vec<&str> = list["resources"]
@@ -205,8 +202,7 @@ async fn crds_appear_in_discovery_and_openapi() {
 
 #[tokio::test]
 async fn invalid_crd_errors_identify_the_field() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let mut wrong = definition("wrong.example.com");
     let schema = &mut wrong["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
     schema["properties"]["spec"]["properties"]["size"] = json!({"minimum": 1});

@@ -4,21 +4,11 @@ use axum::http::{Method, StatusCode};
 use serde_json::{Value, json};
 
 use crate::master::Master;
+use crate::permissions::grant_rule;
 use crate::rest::Http;
 
 pub async fn get_as_ann(http: &Http, path: &str) -> (StatusCode, Value) {
     http.send(http.request(Method::GET, path, &[("impersonate-user", "ann")], "")).await
-}
-
-/// Gives the user `ann` one more RBAC rule.
-pub async fn grant(master: &Master, name: &str, rule: Value) {
-    let object = |kind: &str| json!({"apiVersion": "rbac.authorization.k8s.io/v1", "kind": kind, "metadata": {"name": name}});
-    let (mut role, mut binding) = (object("ClusterRole"), object("ClusterRoleBinding"));
-    role["rules"] = json!([rule]);
-    binding["roleRef"] = json!({"kind": "ClusterRole", "name": name});
-    binding["subjects"] = json!([{"kind": "User", "name": "ann"}]);
-    master.add(role).await;
-    master.add(binding).await;
 }
 
 #[tokio::test]
@@ -38,15 +28,14 @@ async fn status_needs_no_role_and_is_read_only() {
 
 #[tokio::test]
 async fn why_route_requires_grpc_method_permission() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
-    grant(&master, "paths", json!({"nonResourceURLs": ["/ui/*"], "verbs": ["get"]})).await;
+    let (master, http) = Master::with_http().await;
+    grant_rule(&master, "paths", json!({"nonResourceURLs": ["/ui/*"], "verbs": ["get"]})).await;
     let (code, refusal) = get_as_ann(&http, "/ui/why?namespace=default&name=web").await;
     assert_eq!(code, StatusCode::FORBIDDEN);
     assert!(refusal["message"].as_str().unwrap().contains("decisions"), "{refusal}");
     assert_eq!(get_as_ann(&http, "/ui/whatif").await.0, StatusCode::FORBIDDEN);
     let rule = json!({"apiGroups": ["quorate.dev"], "resources": ["decisions"], "verbs": ["get"]});
-    grant(&master, "decisions", rule).await;
+    grant_rule(&master, "decisions", rule).await;
     // The request passes authorization and fails validation.
     let (code, refusal) = get_as_ann(&http, "/ui/why?namespace=default").await;
     assert_eq!(code, StatusCode::BAD_REQUEST, "{refusal}");
@@ -61,7 +50,7 @@ async fn volumes_route_requires_listing_claims() {
     assert_eq!(code, StatusCode::FORBIDDEN, "{refusal}");
     let resources = ["persistentvolumeclaims"];
     let rule = json!({"apiGroups": [""], "resources": resources, "verbs": ["list"]});
-    grant(&master, "claims", rule).await;
+    grant_rule(&master, "claims", rule).await;
     let (code, summary) = get_as_ann(&http, "/ui/volumes").await;
     assert_eq!(code, StatusCode::OK, "{summary}");
     assert_eq!((&summary["total"], &summary["warnings"]), (&json!(0), &json!([])));

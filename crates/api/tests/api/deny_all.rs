@@ -217,8 +217,7 @@ async fn deny_everything(master: &Master) {
 
 #[tokio::test]
 async fn deny_all_policy_blocks_every_write_route() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     let routes = routes(&http).await;
     assert!(routes.iter().any(|route| route.subresource == "token"), "discovery is incomplete");
     let mut failures = Vec::new();

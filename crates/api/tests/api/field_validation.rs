@@ -21,8 +21,7 @@ async fn send(http: &Http, path: &str, media_type: &str, body: &str) -> (u16, St
 
 #[tokio::test]
 async fn create_names_unknown_and_duplicate_fields() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     establish(&http, &definition("named.example.com")).await;
     let service = r#"{"metadata": {"name": "a", "tag": 1},
         "spec": {"colour": 1, "ports": [{"port": 1, "port": 2}]}}"#;
@@ -50,8 +49,7 @@ async fn create_names_unknown_and_duplicate_fields() {
 
 #[tokio::test]
 async fn patch_names_duplicate_fields() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     master.add(config_map("a", "1")).await;
     let body = r#"{"data": {"key": "2", "key": "3"}}"#;
     for (validation, wanted) in [("Strict", 400), ("Warn", 200)] {
@@ -63,8 +61,7 @@ async fn patch_names_duplicate_fields() {
 
 #[tokio::test]
 async fn strict_apply_names_undeclared_and_duplicate_fields() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     establish(&http, &definition("declared.example.com")).await;
     for version in ["v1", "v1beta1"] {
         let path = format!(

@@ -4,8 +4,9 @@ use axum::http::StatusCode;
 use quorate_proto::v1;
 use serde_json::json;
 
-use crate::dashboard::{get_as_ann, grant};
+use crate::dashboard::get_as_ann;
 use crate::master::Master;
+use crate::permissions::grant_rule;
 use crate::rest::Http;
 
 #[tokio::test]
@@ -25,20 +26,19 @@ async fn a_refresh_shows_a_write_and_only_readers_learn_its_subject() {
         assert!(text.contains("NodeNotReady"), "{path}: {text}");
         text.contains("vault")
     };
-    grant(&master, "own", json!({"nonResourceURLs": ["/metrics"], "verbs": ["get"]})).await;
+    grant_rule(&master, "own", json!({"nonResourceURLs": ["/metrics"], "verbs": ["get"]})).await;
     assert!(!names_it("/metrics").await);
-    grant(&master, "all", json!({"nonResourceURLs": ["/metrics/*"], "verbs": ["get"]})).await;
+    grant_rule(&master, "all", json!({"nonResourceURLs": ["/metrics/*"], "verbs": ["get"]})).await;
     assert!(names_it("/metrics").await);
     assert!(!names_it("/findings?refresh=true").await);
     let rule = json!({"apiGroups": [""], "resources": ["nodes"], "verbs": ["list"]});
-    grant(&master, "nodes", rule).await;
+    grant_rule(&master, "nodes", rule).await;
     assert!(names_it("/findings").await);
 }
 
 #[tokio::test]
 async fn a_bad_parameter_is_named() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     assert!(http.get("/findings/history?sinceSeconds=60").await.1["entries"].is_array());
     for (path, name) in [("/findings", "refresh"), ("/findings/history", "sinceSeconds")] {
         let (code, refusal) = http.get(&format!("{path}?{name}=-1")).await;

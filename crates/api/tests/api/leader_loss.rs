@@ -30,10 +30,14 @@ use crate::rest::Http;
 
 const WATCH: &str = "/api/v1/namespaces/default/configmaps?watch=true&resourceVersion=0";
 
-async fn cut_off_master() -> Master {
+async fn faulty_master() -> (Master, Arc<FaultyStore>) {
     let store = MemoryStore::new();
     let faulty = FaultyStore::new(Arc::clone(&store));
-    let master = Master::through(store, faulty.clone()).await;
+    (Master::through(store, faulty.clone()).await, faulty)
+}
+
+async fn cut_off_master() -> Master {
+    let (master, faulty) = faulty_master().await;
     master.add(config_map("a", "1")).await;
     faulty.cut_off.store(true, Ordering::Relaxed);
     master
@@ -109,9 +113,7 @@ async fn client_takes_the_existing_objects_from_a_current_master() {
 
 #[tokio::test]
 async fn bypassed_master_closes_idle_connections_and_stays_reachable() {
-    let store = MemoryStore::new();
-    let faulty = FaultyStore::new(Arc::clone(&store));
-    let master = Master::through(store, faulty.clone()).await;
+    let (master, faulty) = faulty_master().await;
     let socket = TokioIo::new(TcpStream::connect(master.address).await.unwrap());
     let (mut requests, connection) = http2::handshake(TokioExecutor::new(), socket).await.unwrap();
     let connection = tokio::spawn(connection);
@@ -137,9 +139,7 @@ async fn bypassed_master_closes_idle_connections_and_stays_reachable() {
 
 #[tokio::test]
 async fn lease_keep_alives_need_a_leader_only_with_hasleader() {
-    let store = MemoryStore::new();
-    let faulty = FaultyStore::new(Arc::clone(&store));
-    let master = Master::through(store, faulty.clone()).await;
+    let (master, faulty) = faulty_master().await;
     let mut leases = LeaseClient::new(Endpoint::from_shared(master.url()).unwrap().connect_lazy());
     let request = |has_leader: &str| {
         let mut request = tonic::Request::new(tokio_stream::pending::<LeaseKeepAliveRequest>());

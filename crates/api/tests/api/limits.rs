@@ -7,7 +7,7 @@ use quorate_objects::{kinds, manifest};
 use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 
-use crate::master::{Master, config_map, pod};
+use crate::master::{Master, config_map, deployment, pod};
 use crate::permissions::grant;
 use crate::rest::{Http, TABLE};
 
@@ -15,8 +15,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn large_lists_are_streamed_in_every_format() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     let mut stored = Vec::new();
     for number in 10..50 {
         let mut value = config_map(&format!("c{number}"), &"x".repeat(number * 2000));
@@ -54,8 +53,7 @@ async fn large_lists_are_streamed_in_every_format() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pathological_yaml_rejected_on_create_and_apply() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let keys = (0..60).fold("a".to_owned(), |key, _| format!("{{{key}: 1}}"));
     let apply = format!("{MAPS}/a?fieldManager=test");
     for (body, expected) in [(keys, "must be a scalar"), ("[".repeat(1 << 20), "127 levels")] {
@@ -74,15 +72,7 @@ async fn pathological_yaml_rejected_on_create_and_apply() {
 #[tokio::test]
 async fn scale_subresource_enforces_replica_limit() {
     let master = Master::start().await;
-    let labels = json!({"app": "web"});
-    let deployment = json!({
-        "apiVersion": "apps/v1", "kind": "Deployment",
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {"selector": {"matchLabels": labels}, "template": {
-            "metadata": {"labels": labels}, "spec": {"containers": [{"name": "c", "image": "i"}]},
-        }},
-    });
-    master.registry.create(deployment, &WriteOptions::default()).await.unwrap();
+    master.add(deployment(json!({"name": "c", "image": "i"}))).await;
     let path = "/apis/apps/v1/namespaces/default/deployments/web/scale";
     let scale = json!({"spec": {"replicas": 2_000_000_000}});
     let (code, status) = Http::new(&master).call(Method::PUT, path, &scale).await;
@@ -124,8 +114,7 @@ async fn value_count_limit_applies_to_all_writes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn oversized_object_is_editable_but_cannot_grow() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     let endpoints = json!({
         "apiVersion": "v1", "kind": "Endpoints", "metadata": {"name": "a", "namespace": "default"},
         "subsets": [{"addresses": vec![json!({"ip": "10.0.0.1"}); 30_000]}],

@@ -13,6 +13,8 @@ use tokio::net::TcpSocket;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
+use crate::rest::Http;
+
 pub const CLUSTER: &str = "test-cluster";
 /// Upper bound for any wait in these tests; reaching it indicates a bug.
 pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
@@ -29,6 +31,13 @@ pub struct Master {
 impl Master {
     pub async fn start() -> Self {
         Self::on(MemoryStore::new()).await
+    }
+
+    /// Starts a master, and returns a REST client of it too.
+    pub async fn with_http() -> (Self, Http) {
+        let master = Self::start().await;
+        let http = Http::new(&master);
+        (master, http)
     }
 
     /// Starts a master on an existing store, which other masters may share.
@@ -131,6 +140,18 @@ pub fn pod(name: &str, node: Option<&str>) -> Value {
         "spec": {
             "nodeName": node,
             "containers": [{"name": "main", "image": "web:1"}],
+        },
+    })
+}
+
+pub fn deployment(container: Value) -> Value {
+    let labels = json!({"app": "web"});
+    json!({
+        "apiVersion": "apps/v1", "kind": "Deployment",
+        "metadata": {"name": "web", "namespace": "default"},
+        "spec": {
+            "selector": {"matchLabels": labels},
+            "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}},
         },
     })
 }

@@ -11,7 +11,7 @@ use tonic::{Code, Request};
 use tower::ServiceExt as _;
 
 use crate::custom::{definition, establish};
-use crate::master::{Master, config_map, soon};
+use crate::master::{Master, config_map, deployment, soon};
 use crate::permissions::{grant, role};
 use crate::rest::Http;
 
@@ -41,18 +41,6 @@ fn content(value: &Value) -> prost_types::Value {
 fn structure(value: &Value) -> Option<prost_types::Struct> {
     let fields = value.as_object()?.iter().map(|(name, value)| (name.clone(), content(value)));
     Some(prost_types::Struct { fields: fields.collect() })
-}
-
-fn deployment(container: Value) -> Value {
-    let labels = json!({"app": "web"});
-    json!({
-        "apiVersion": "apps/v1", "kind": "Deployment",
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {
-            "selector": {"matchLabels": labels},
-            "template": {"metadata": {"labels": labels}, "spec": {"containers": [container]}},
-        },
-    })
 }
 
 #[tokio::test]
@@ -125,8 +113,7 @@ async fn apply_as_ann(master: &Master, manifest: &Value) -> Result<(), tonic::St
 
 #[tokio::test]
 async fn creating_through_apply_requires_create_permission() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     let over_rest = async |name: &str| {
         let path =
             format!("/api/v1/namespaces/default/configmaps/{name}?fieldManager=ann&force=true");

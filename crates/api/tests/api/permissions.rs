@@ -32,6 +32,14 @@ pub async fn grant(master: &Master, group: &str, resource: &str, verb: &str) {
     bind(master, &name).await;
 }
 
+/// Gives the user `ann` one more RBAC rule.
+pub async fn grant_rule(master: &Master, name: &str, rule: Value) {
+    let mut role = role(name, "", "", "");
+    role["rules"] = json!([rule]);
+    master.add(role).await;
+    bind(master, name).await;
+}
+
 /// The status code of a request by `ann`.
 async fn as_ann(http: &Http, method: Method, path: &str, body: &Value) -> u16 {
     let request = http.request(method, path, &[("impersonate-user", "ann")], &body.to_string());
@@ -67,8 +75,7 @@ async fn upgrade_adds_new_kinds_to_default_roles() {
 
 #[tokio::test]
 async fn create_on_put_requires_create_permission() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     let path = "/apis/coordination.k8s.io/v1/namespaces/default/leases/a";
     let lease = json!({"metadata": {"name": "a"}, "spec": {"holderIdentity": "ann"}});
     grant(&master, "coordination.k8s.io", "leases", "update").await;
@@ -85,8 +92,7 @@ async fn create_on_put_requires_create_permission() {
 
 #[tokio::test]
 async fn policy_params_require_read_permission() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     let (policies, bindings) = ("validatingadmissionpolicies", "validatingadmissionpolicybindings");
     for (resource, verb) in [(policies, "create"), (bindings, "create"), (policies, "patch")] {
         grant(&master, "admissionregistration.k8s.io", resource, verb).await;

@@ -13,8 +13,7 @@ const STRATEGIC: &str = "application/strategic-merge-patch+json";
 
 /// A master with a Burstable pod on the node `n1`.
 async fn start() -> (Master, Http) {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     let mut object = pod("p", Some("n1"));
     object["spec"]["initContainers"] = json!([{"name": "init", "image": "web:1"}]);
     object["spec"]["containers"][0]["resources"] =
@@ -99,18 +98,14 @@ async fn resize_respects_quotas_and_limit_ranges() {
 }
 
 #[tokio::test]
-async fn resize_rejected_on_old_or_small_node() {
+async fn resize_rejected_on_small_node() {
     let (_master, http) = start().await;
     let node = json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n1"}});
     create(&http, "/api/v1/nodes", node).await;
-    for (version, text) in [("quorate-0.1.0", "upgrade it"), ("quorate-0.2.0", "allocatable")] {
-        let status = json!({"status": {
-            "nodeInfo": {"kubeletVersion": version}, "allocatable": {"cpu": "2"},
-        }});
-        let (code, node) = http.patch("/api/v1/nodes/n1/status", STRATEGIC, &status).await;
-        assert_eq!(code, StatusCode::OK, "{node}");
-        assert_eq!(http.get("/api/v1/nodes").await.0, StatusCode::OK);
-        assert_refused(&http, cpu("3"), text).await;
-    }
+    let status = json!({"status": {"allocatable": {"cpu": "2"}}});
+    let (code, node) = http.patch("/api/v1/nodes/n1/status", STRATEGIC, &status).await;
+    assert_eq!(code, StatusCode::OK, "{node}");
+    assert_eq!(http.get("/api/v1/nodes").await.0, StatusCode::OK);
+    assert_refused(&http, cpu("3"), "allocatable").await;
     assert_eq!(http.patch(RESIZE, STRATEGIC, &cpu("2")).await.0, StatusCode::OK);
 }

@@ -12,7 +12,7 @@ use quorate_registry::{DeleteOptions, WriteOptions};
 use quorate_store::Store as _;
 use serde_json::{Value, json};
 
-use crate::master::{Master, config_map, pod, soon};
+use crate::master::{Master, config_map, deployment, pod, soon};
 
 pub const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
 
@@ -114,8 +114,7 @@ const MAPS: &str = "/api/v1/namespaces/default/configmaps";
 
 #[tokio::test]
 async fn create_get_update_patch_delete_over_rest() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let (code, created) = http.call(Method::POST, MAPS, &config_map("a", "1")).await;
     assert_eq!(code, StatusCode::CREATED, "{created}");
     let one = format!("{MAPS}/a");
@@ -152,8 +151,7 @@ async fn create_get_update_patch_delete_over_rest() {
 
 #[tokio::test]
 async fn paginated_list_stays_at_one_revision() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     let options = WriteOptions::default();
     for name in ["a", "b", "c", "d"] {
         master.registry.create(config_map(name, "1"), &options).await.unwrap();
@@ -203,8 +201,7 @@ async fn paginated_list_stays_at_one_revision() {
 
 #[tokio::test]
 async fn reviews_have_no_table() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let path = "/apis/authentication.k8s.io/v1/selfsubjectreviews";
     let only_table = "application/json;as=Table;v=v1;g=meta.k8s.io";
     for (accept, code) in [(only_table, StatusCode::NOT_ACCEPTABLE), (TABLE, StatusCode::CREATED)] {
@@ -231,8 +228,7 @@ async fn only_service_accounts_may_discover_the_token_issuer() {
 
 #[tokio::test]
 async fn accept_header_selects_response_format() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     master.registry.create(config_map("a", "1"), &WriteOptions::default()).await.unwrap();
     let (_, table) = http.get_as(MAPS, TABLE).await;
     assert_eq!((&table["kind"], &table["rows"][0]["cells"][0]), (&json!("Table"), &json!("a")));
@@ -247,8 +243,7 @@ async fn accept_header_selects_response_format() {
 
 #[tokio::test]
 async fn watch_tracks_objects_entering_and_leaving_selector() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     let options = WriteOptions::default();
     let created = master.registry.create(config_map("a", "1"), &options).await.unwrap();
     let mut all = http.watch(&format!("{MAPS}?watch=true")).await;
@@ -271,8 +266,7 @@ async fn watch_tracks_objects_entering_and_leaving_selector() {
 
 #[tokio::test]
 async fn watch_on_named_object_keeps_field_selector() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     master.add(config_map("a", "1")).await;
     let path =
         |fields: &str| format!("{MAPS}/a?watch=true&timeoutSeconds=1&fieldSelector={fields}");
@@ -286,8 +280,7 @@ async fn watch_on_named_object_keeps_field_selector() {
 
 #[tokio::test]
 async fn watch_list_sends_initial_and_periodic_bookmarks() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     master.registry.create(config_map("a", "1"), &WriteOptions::default()).await.unwrap();
     let path = format!(
         "{MAPS}?watch=true&allowWatchBookmarks=true&sendInitialEvents=true&\
@@ -328,8 +321,7 @@ async fn watch_ends_on_compaction_or_timeout() {
 
 #[tokio::test]
 async fn field_validation_rejects_warns_or_ignores() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let mut wrong = config_map("a", "1");
     wrong["dta"] = json!({});
     let path = |validation: &str| format!("{MAPS}?dryRun=All&fieldValidation={validation}");
@@ -352,8 +344,7 @@ async fn field_validation_rejects_warns_or_ignores() {
 
 #[tokio::test]
 async fn patch_warns_about_unknown_fields() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     master.add(config_map("a", "1")).await;
     let warning = Some("299 - \"unknown field \\\"dta\\\"\"");
     let merge = ("application/merge-patch+json", r#"{"dta": "x"}"#);
@@ -371,8 +362,7 @@ async fn patch_warns_about_unknown_fields() {
 
 #[tokio::test]
 async fn replication_controller_has_scale_subresource() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let template = json!({
         "metadata": {"labels": {"app": "a"}},
         "spec": {"containers": [{"name": "main", "image": "web:1"}]},
@@ -391,18 +381,8 @@ async fn replication_controller_has_scale_subresource() {
 
 #[tokio::test]
 async fn scale_subresource_updates_deployment_replicas() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
-    let deployment = json!({
-        "metadata": {"name": "web"},
-        "spec": {
-            "replicas": 1, "selector": {"matchLabels": {"app": "web"}},
-            "template": {
-                "metadata": {"labels": {"app": "web"}},
-                "spec": {"containers": [{"name": "main", "image": "web:1"}]},
-            },
-        },
-    });
+    let (_master, http) = Master::with_http().await;
+    let deployment = deployment(json!({"name": "main", "image": "web:1"}));
     let all = "/apis/apps/v1/namespaces/default/deployments";
     let (code, created) = http.call(Method::POST, all, &deployment).await;
     assert_eq!(code, StatusCode::CREATED, "{created}");
@@ -427,8 +407,7 @@ async fn scale_subresource_updates_deployment_replicas() {
 /// Without TLS, every client that can reach a master is an administrator.
 #[tokio::test]
 async fn cross_origin_writes_are_forbidden() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let body = config_map("a", "1").to_string();
     let send =
         |headers: &[(&str, &str)]| http.send(http.request(Method::POST, MAPS, headers, &body));
@@ -444,8 +423,7 @@ async fn cross_origin_writes_are_forbidden() {
 
 #[tokio::test]
 async fn binds_pod_and_deletes_collection() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     for name in ["a", "b"] {
         master.registry.create(pod(name, None), &WriteOptions::default()).await.unwrap();
     }
@@ -466,8 +444,7 @@ async fn binds_pod_and_deletes_collection() {
 
 #[tokio::test]
 async fn rejects_deletecollection_of_and_across_namespaces() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     master.registry.create(pod("p", None), &WriteOptions::default()).await.unwrap();
     for path in ["/api/v1/namespaces", "/api/v1/pods", "/apis/apps/v1/deployments"] {
         let (code, status) = http.send(http.request(Method::DELETE, path, &[], "")).await;
@@ -481,8 +458,7 @@ async fn rejects_deletecollection_of_and_across_namespaces() {
 
 #[tokio::test]
 async fn ephemeral_containers_can_only_be_added() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     master.registry.create(pod("p", None), &WriteOptions::default()).await.unwrap();
     let path = "/api/v1/namespaces/default/pods/p/ephemeralcontainers";
     let add = json!({"spec": {"ephemeralContainers": [{"name": "debug", "image": "tools:1"}]}});
@@ -499,8 +475,7 @@ async fn ephemeral_containers_can_only_be_added() {
 
 #[tokio::test]
 async fn autoscalers_are_served_in_two_versions() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let all = |version: &str| {
         format!("/apis/autoscaling/{version}/namespaces/default/horizontalpodautoscalers")
     };
@@ -525,8 +500,7 @@ async fn autoscalers_are_served_in_two_versions() {
 /// Dashboards and client-go's newer event recorder use the `events.k8s.io` group.
 #[tokio::test]
 async fn events_are_served_in_two_groups() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let all = "/apis/events.k8s.io/v1/namespaces/default/events";
     let regarding = json!({"kind": "Pod", "namespace": "default", "name": "p"});
     let event = json!({
@@ -563,8 +537,7 @@ async fn events_are_served_in_two_groups() {
 
 #[tokio::test]
 async fn client_errors_match_kubernetes_status() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     for path in ["/api/v1/unicorns", "/apis/none/v1", "/apis/apps/v9/deployments", "/nowhere"] {
         let (code, status) = http.get(path).await;
         assert_eq!((code, &status["kind"]), (StatusCode::NOT_FOUND, &json!("Status")), "{path}");
@@ -597,8 +570,7 @@ async fn client_errors_match_kubernetes_status() {
 
 #[tokio::test]
 async fn serves_health_and_discovery_endpoints() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     for path in ["/healthz", "/livez", "/readyz", "/readyz/leader"] {
         assert_eq!(http.get(path).await, (StatusCode::OK, json!("ok")), "{path}");
     }
@@ -629,8 +601,7 @@ async fn http1_and_http2_share_the_port() {
 
 #[tokio::test]
 async fn server_shutdown_closes_watches() {
-    let mut master = Master::start().await;
-    let http = Http::new(&master);
+    let (mut master, http) = Master::with_http().await;
     let mut watch = http.watch(&format!("{MAPS}?watch=true")).await;
     tokio::time::timeout(Duration::from_secs(15), master.stop_server()).await.unwrap();
     assert!(watch.next().await.is_none());
@@ -638,8 +609,7 @@ async fn server_shutdown_closes_watches() {
 
 #[tokio::test]
 async fn component_statuses_are_served() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let all = "/api/v1/componentstatuses";
     let (_, list) = http.get(&format!("{all}?fieldSelector=metadata.name%3Detcd-0")).await;
     let (_, one) = http.get(&format!("{all}/etcd-0")).await;

@@ -29,8 +29,7 @@ async fn patch(http: &Http, subresource: &str, patch: Value) -> (StatusCode, Val
 #[tokio::test]
 async fn a_third_party_approves_and_signs_through_subresources() {
     const INVALID: StatusCode = StatusCode::UNPROCESSABLE_ENTITY;
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     assert_eq!(http.call(Method::POST, REQUESTS, &request("not PEM")).await.0, INVALID);
     let valid = request(&quorate_pki::request().unwrap().1);
     let (code, created) = http.call(Method::POST, REQUESTS, &valid).await;

@@ -9,10 +9,11 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
-use crate::dashboard::{get_as_ann, grant};
+use crate::dashboard::get_as_ann;
 use crate::extension_server::ExtensionServer;
 use crate::master::{Master, config_map, soon};
 use crate::nodes::{Stream, with_pod};
+use crate::permissions::grant_rule;
 use crate::rest::Http;
 
 /// Sends an upgrade request for pod `p` and waits for the 101 response.
@@ -357,13 +358,13 @@ async fn node_logs_need_their_own_permission() {
             "apiGroups": [""], "resources": [resource], "resourceNames": [name], "verbs": ["get"],
         })
     };
-    grant(&master, "proxy", rule("nodes/proxy", "n1:10250")).await;
+    grant_rule(&master, "proxy", rule("nodes/proxy", "n1:10250")).await;
     for path in ["logs", "logs/", "logs//a", "%6cogs/a", "logs%2Fa", "logs/../metrics"] {
         let (code, status) = get_as_ann(&http, &url(path)).await;
         assert_eq!(code, StatusCode::FORBIDDEN, "{path}");
         assert!(status["message"].as_str().unwrap().contains("nodes/log"), "{status}");
     }
-    grant(&master, "log", rule("nodes/log", "n1")).await;
+    grant_rule(&master, "log", rule("nodes/log", "n1")).await;
     assert_eq!(get_as_ann(&http, &url("logs/?query=")).await.0, StatusCode::BAD_REQUEST);
     let agent = async {
         let stream = Stream::open(&master, &mut session).await;

@@ -160,8 +160,7 @@ fn rename_lid(received: &Received) -> Value {
 #[tokio::test]
 async fn apply_works_in_every_converted_version() {
     let group = "applied.example.com";
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     let server = ExtensionServer::start(None, rename_lid).await;
     let mut crd = definition(group);
     let beta = &mut crd["spec"]["versions"][1]["schema"]["openAPIV3Schema"];

@@ -5,7 +5,6 @@ use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 
 use crate::master::{Master, pod};
-use crate::rest::Http;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";
 const BUDGETS: &str = "/apis/policy/v1/namespaces/default/poddisruptionbudgets";
@@ -38,8 +37,7 @@ async fn guarded(master: &Master) {
 
 #[tokio::test]
 async fn dry_run_eviction_changes_nothing() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     guarded(&master).await;
     let both = async || {
         let pod = http.get(&format!("{PODS}/p")).await.1;
@@ -61,8 +59,7 @@ async fn dry_run_eviction_changes_nothing() {
 
 #[tokio::test]
 async fn dry_run_binding_validates_without_binding() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (master, http) = Master::with_http().await;
     let options = WriteOptions::default();
     master.registry.create(pod("free", None), &options).await.unwrap();
     master.registry.create(pod("bound", Some("n1")), &options).await.unwrap();
@@ -80,8 +77,7 @@ async fn dry_run_binding_validates_without_binding() {
 
 #[tokio::test]
 async fn cluster_scoped_objects_ignore_namespace_field() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let roles = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
     let role = |verb: &str| {
         json!({
@@ -100,8 +96,7 @@ async fn cluster_scoped_objects_ignore_namespace_field() {
 #[tokio::test]
 async fn cross_version_patches_handle_concurrent_writers() {
     const WRITERS: usize = 8;
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
     let autoscaler = json!({
         "metadata": {"name": "web"}, "spec": {"scaleTargetRef": target, "maxReplicas": 5},
@@ -137,8 +132,7 @@ async fn cross_version_patches_handle_concurrent_writers() {
 
 #[tokio::test]
 async fn scaling_takes_field_ownership_of_replicas() {
-    let master = Master::start().await;
-    let http = Http::new(&master);
+    let (_master, http) = Master::with_http().await;
     let applied = |replicas: i64| {
         json!({
             "apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "web"},

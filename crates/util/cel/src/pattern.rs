@@ -12,7 +12,7 @@ use regex_syntax::hir::{self, Hir, HirKind};
 
 /// Compiled size of all distinct patterns of one CRD.
 pub const MAX_TOTAL_BYTES: usize = 32 << 20;
-/// Size of one automaton. Version 0.1 has the same limit, and cannot serve a CRD that exceeds it.
+/// Size of one automaton. Stored CRDs may need all of it, so it must not be lowered.
 const MAX_AUTOMATON_BYTES: usize = 1 << 20;
 /// Compiled patterns that are kept, of all CRDs together.
 const CACHE_BYTES: u64 = 64 << 20;

@@ -21,16 +21,19 @@ use state::State;
 /// Name of etcd's superuser and of its role.
 const ROOT: &str = "root";
 
-/// Handler body for auth mutations: checks permission, applies the change and returns a header-only
-/// response.
-macro_rules! change {
-    ($self:ident, $request:ident, $response:ident, $change:expr) => {{
-        $self.guard(&$request).await?.manage()?;
-        let (metadata, _, r) = $request.into_parts();
-        let revision =
-            $self.within(&metadata, $self.change_auth(|state| $change(state, &r))).await?;
-        Ok(Response::new(pb::$response { header: $self.header(revision) }))
-    }};
+impl Etcd {
+    /// Checks that the caller may manage users and roles, and applies `change`. Returns the
+    /// response's header.
+    async fn manage_auth<R: Send + Sync>(
+        &self,
+        request: Request<R>,
+        change: impl Fn(&mut State, &R) -> Result<(), Status> + Send + Sync,
+    ) -> Result<Option<pb::ResponseHeader>, Status> {
+        self.guard(&request).await?.manage()?;
+        let (metadata, _, r) = request.into_parts();
+        let revision = self.within(&metadata, self.change_auth(|state| change(state, &r))).await?;
+        Ok(self.header(revision))
+    }
 }
 
 #[tonic::async_trait]
@@ -39,14 +42,16 @@ impl Auth for Etcd {
         &self,
         request: Request<pb::AuthEnableRequest>,
     ) -> Result<Response<pb::AuthEnableResponse>, Status> {
-        change!(self, request, AuthEnableResponse, |state: &mut State, _| state.enable())
+        let changed = self.manage_auth(request, |state, _| state.enable());
+        Ok(Response::new(pb::AuthEnableResponse { header: changed.await? }))
     }
 
     async fn auth_disable(
         &self,
         request: Request<pb::AuthDisableRequest>,
     ) -> Result<Response<pb::AuthDisableResponse>, Status> {
-        change!(self, request, AuthDisableResponse, |state: &mut State, _| state.disable())
+        let changed = self.manage_auth(request, |state, _| state.disable());
+        Ok(Response::new(pb::AuthDisableResponse { header: changed.await? }))
     }
 
     async fn auth_status(
@@ -79,14 +84,9 @@ impl Auth for Etcd {
         let r = request.get_ref();
         let without = r.options.as_ref().is_some_and(|options| options.no_password);
         let password = self.new_password(without, &r.password, &r.hashed_password).await?;
-        change!(
-            self,
-            request,
-            AuthUserAddResponse,
-            |state: &mut State, r: &pb::AuthUserAddRequest| {
-                state.add_user(&r.name, password.clone())
-            }
-        )
+        let changed =
+            self.manage_auth(request, |state, r| state.add_user(&r.name, password.clone()));
+        Ok(Response::new(pb::AuthUserAddResponse { header: changed.await? }))
     }
 
     async fn user_get(
@@ -117,12 +117,8 @@ impl Auth for Etcd {
         &self,
         request: Request<pb::AuthUserDeleteRequest>,
     ) -> Result<Response<pb::AuthUserDeleteResponse>, Status> {
-        change!(
-            self,
-            request,
-            AuthUserDeleteResponse,
-            |state: &mut State, r: &pb::AuthUserDeleteRequest| state.delete_user(&r.name)
-        )
+        let changed = self.manage_auth(request, |state, r| state.delete_user(&r.name));
+        Ok(Response::new(pb::AuthUserDeleteResponse { header: changed.await? }))
     }
 
     async fn user_change_password(
@@ -132,53 +128,33 @@ impl Auth for Etcd {
         self.guard(&request).await?.manage()?;
         let r = request.get_ref();
         let password = self.new_password(false, &r.password, &r.hashed_password).await?;
-        change!(
-            self,
-            request,
-            AuthUserChangePasswordResponse,
-            |state: &mut State, r: &pb::AuthUserChangePasswordRequest| {
-                state.change_password(&r.name, password.clone())
-            }
-        )
+        let changed =
+            self.manage_auth(request, |state, r| state.change_password(&r.name, password.clone()));
+        Ok(Response::new(pb::AuthUserChangePasswordResponse { header: changed.await? }))
     }
 
     async fn user_grant_role(
         &self,
         request: Request<pb::AuthUserGrantRoleRequest>,
     ) -> Result<Response<pb::AuthUserGrantRoleResponse>, Status> {
-        change!(
-            self,
-            request,
-            AuthUserGrantRoleResponse,
-            |state: &mut State, r: &pb::AuthUserGrantRoleRequest| state
-                .grant_role(&r.user, &r.role)
-        )
+        let changed = self.manage_auth(request, |state, r| state.grant_role(&r.user, &r.role));
+        Ok(Response::new(pb::AuthUserGrantRoleResponse { header: changed.await? }))
     }
 
     async fn user_revoke_role(
         &self,
         request: Request<pb::AuthUserRevokeRoleRequest>,
     ) -> Result<Response<pb::AuthUserRevokeRoleResponse>, Status> {
-        change!(
-            self,
-            request,
-            AuthUserRevokeRoleResponse,
-            |state: &mut State, r: &pb::AuthUserRevokeRoleRequest| {
-                state.revoke_role(&r.name, &r.role)
-            }
-        )
+        let changed = self.manage_auth(request, |state, r| state.revoke_role(&r.name, &r.role));
+        Ok(Response::new(pb::AuthUserRevokeRoleResponse { header: changed.await? }))
     }
 
     async fn role_add(
         &self,
         request: Request<pb::AuthRoleAddRequest>,
     ) -> Result<Response<pb::AuthRoleAddResponse>, Status> {
-        change!(
-            self,
-            request,
-            AuthRoleAddResponse,
-            |state: &mut State, r: &pb::AuthRoleAddRequest| { state.add_role(&r.name) }
-        )
+        let changed = self.manage_auth(request, |state, r| state.add_role(&r.name));
+        Ok(Response::new(pb::AuthRoleAddResponse { header: changed.await? }))
     }
 
     async fn role_get(
@@ -210,41 +186,29 @@ impl Auth for Etcd {
         &self,
         request: Request<pb::AuthRoleDeleteRequest>,
     ) -> Result<Response<pb::AuthRoleDeleteResponse>, Status> {
-        change!(
-            self,
-            request,
-            AuthRoleDeleteResponse,
-            |state: &mut State, r: &pb::AuthRoleDeleteRequest| state.delete_role(&r.role)
-        )
+        let changed = self.manage_auth(request, |state, r| state.delete_role(&r.role));
+        Ok(Response::new(pb::AuthRoleDeleteResponse { header: changed.await? }))
     }
 
     async fn role_grant_permission(
         &self,
         request: Request<pb::AuthRoleGrantPermissionRequest>,
     ) -> Result<Response<pb::AuthRoleGrantPermissionResponse>, Status> {
-        change!(
-            self,
-            request,
-            AuthRoleGrantPermissionResponse,
-            |state: &mut State, r: &pb::AuthRoleGrantPermissionRequest| {
-                let permission = r.perm.clone().ok_or_else(error::permission_not_given)?;
-                state.grant_permission(&r.name, permission)
-            }
-        )
+        let changed = self.manage_auth(request, |state, r| {
+            let permission = r.perm.clone().ok_or_else(error::permission_not_given)?;
+            state.grant_permission(&r.name, permission)
+        });
+        Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header: changed.await? }))
     }
 
     async fn role_revoke_permission(
         &self,
         request: Request<pb::AuthRoleRevokePermissionRequest>,
     ) -> Result<Response<pb::AuthRoleRevokePermissionResponse>, Status> {
-        change!(
-            self,
-            request,
-            AuthRoleRevokePermissionResponse,
-            |state: &mut State, r: &pb::AuthRoleRevokePermissionRequest| {
-                state.revoke_permission(&r.role, &r.key, &r.range_end)
-            }
-        )
+        let changed = self.manage_auth(request, |state, r| {
+            state.revoke_permission(&r.role, &r.key, &r.range_end)
+        });
+        Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header: changed.await? }))
     }
 }
 

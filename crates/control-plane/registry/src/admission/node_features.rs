@@ -35,7 +35,7 @@ mod tests {
     use serde_json::json;
 
     use crate::WriteOptions;
-    use crate::registry_test::fixture;
+    use crate::testing::fixture;
 
     #[tokio::test]
     async fn refuses_a_pod_for_a_node_without_its_feature() {

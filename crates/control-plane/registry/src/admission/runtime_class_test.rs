@@ -5,7 +5,7 @@ use quorate_objects::runtime_handler::{of_pod, requirement};
 use serde_json::{Value, json};
 
 use super::merge;
-use crate::registry_test::fixture;
+use crate::testing::fixture;
 use crate::{Code, WriteOptions};
 
 fn class() -> RuntimeClass {

@@ -10,8 +10,6 @@ use crate::cache::Cache;
 use crate::error::RegistryError;
 
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
-/// The version prefix of agents that cannot resize containers.
-const OLD_AGENT_VERSION: &str = "quorate-0.1.";
 
 fn invalid(pod: &Value, errors: Vec<FieldError>) -> RegistryError {
     Invalid::new(&kinds::POD, pod["metadata"]["name"].as_str().unwrap_or_default(), errors).into()
@@ -111,12 +109,6 @@ pub(super) fn check_node(cache: &Cache, new: &Value, old: &Value) -> Result<(), 
     let node = node.typed::<Node>()?;
     let Some(status) = &node.status else { return Ok(()) };
     let refuse = |text: String| Err(invalid(new, vec![FieldError::forbidden("spec", text)]));
-    let version = status.node_info.as_ref().map_or("", |info| info.kubelet_version.as_str());
-    if version.starts_with(OLD_AGENT_VERSION) {
-        return refuse(format!(
-            "the agent of node {name} ({version}) cannot resize pods; upgrade it, or replace the pod"
-        ));
-    }
     let (wanted, before) = (pod::requests(&resized), pod::requests(&decode(old)?));
     let allocatable = |resource: &str| status.allocatable.as_ref()?.get(resource);
     let cpu = allocatable("cpu").map(quantity::cpu_millis);

@@ -55,7 +55,7 @@ pub(super) fn needs(user: &User) -> Vec<Attributes> {
         name: name.into(),
         ..Attributes::default()
     };
-    let mut needs = vec![match account(user) {
+    let mut needs = vec![match user.service_account() {
         Some((namespace, name)) => {
             Attributes { namespace: namespace.into(), ..need("", "serviceaccounts", name) }
         }
@@ -74,16 +74,16 @@ pub(super) fn needs(user: &User) -> Vec<Attributes> {
     needs
 }
 
-/// Namespace and name, if the user is a service account.
-fn account(user: &User) -> Option<(&str, &str)> {
-    user.name.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')
-}
-
 impl User {
+    /// Namespace and name, if the user is a service account.
+    pub(crate) fn service_account(&self) -> Option<(&str, &str)> {
+        self.name.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')
+    }
+
     /// Adds the implied groups: `system:authenticated`, and for a service account without explicit
     /// groups, the service account groups.
     pub(super) fn complete(self) -> Self {
-        let groups = match account(&self) {
+        let groups = match self.service_account() {
             Some((namespace, _)) if self.groups.is_empty() => {
                 token::account_groups(namespace).into()
             }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use quorate_metrics::Counter;
 
-use crate::auth::{Attributes, Caller, MASTERS, SERVICE_ACCOUNT_PREFIX, User};
+use crate::auth::{Attributes, Caller, MASTERS, User};
 use crate::limits::{MAX_IN_FLIGHT, MAX_STREAMS};
 use dispatcher::{Dispatcher, Flow, Seat};
 pub use schemas::{Classifier, Schema};
@@ -90,15 +90,10 @@ impl Metrics {
 /// accounts, so those in one namespace share a key. Service accounts in kube-system each have their
 /// own.
 fn tenant(user: &User) -> &str {
-    match (service_account(user), user.name.rsplit_once(':')) {
+    match (user.service_account(), user.name.rsplit_once(':')) {
         (Some((namespace, _)), Some((prefix, _))) if namespace != "kube-system" => prefix,
         _ => &user.name,
     }
-}
-
-/// Namespace and name, if the user is a service account.
-fn service_account(user: &User) -> Option<(&str, &str)> {
-    user.name.strip_prefix(SERVICE_ACCOUNT_PREFIX)?.split_once(':')
 }
 
 /// The user that a request is charged to. Only an administrator's impersonated requests are charged

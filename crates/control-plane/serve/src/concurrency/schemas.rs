@@ -14,7 +14,7 @@ use quorate_registry::{Object, Registry};
 
 use super::levels;
 use super::levels::Level;
-use super::{service_account, tenant};
+use super::tenant;
 use crate::auth::{Attributes, MASTERS, NODES, User};
 
 const SCHEMA_HEADER: &str = "x-kubernetes-pf-flowschema-uid";
@@ -94,7 +94,7 @@ impl Schema {
 fn matches_subject(subject: &Subject, user: &User) -> bool {
     subject.user.as_ref().is_some_and(|it| it.name == "*" || it.name == user.name)
         || subject.group.as_ref().is_some_and(|it| it.name == "*" || user.is_in(&it.name))
-        || subject.service_account.as_ref().zip(service_account(user)).is_some_and(
+        || subject.service_account.as_ref().zip(user.service_account()).is_some_and(
             |(it, (namespace, name))| it.namespace == namespace && ["*", name].contains(&&*it.name),
         )
 }

@@ -120,7 +120,7 @@ impl Table {
 }
 
 fn set_schema(kind: &Kind, schema: Option<Arc<Schema>>) {
-    if let Some(custom) = custom_of(kind) {
+    if let Some(custom) = kind.custom() {
         *custom.schema.write().unwrap_or_else(PoisonError::into_inner) = schema;
     }
 }
@@ -180,17 +180,10 @@ fn webhook_of(definition: &CustomResourceDefinition) -> Option<&WebhookConversio
     conversion.webhook.as_ref().filter(|_| conversion.strategy == "Webhook")
 }
 
-fn custom_of(kind: &Kind) -> Option<&Custom> {
-    match &kind.ops {
-        Ops::Typed(_) => None,
-        Ops::Custom(custom) => Some(custom),
-    }
-}
-
 /// Whether the kind's CRD has the conversion strategy `Webhook`.
 #[must_use]
 pub fn converts_by_webhook(kind: &Kind) -> bool {
-    custom_of(kind).is_some_and(|custom| custom.converts)
+    kind.custom().is_some_and(|custom| custom.converts)
 }
 
 /// The conversion webhook that the kind's CRD has now.
@@ -204,19 +197,19 @@ pub fn conversion_webhook(kind: &Kind) -> Option<Arc<WebhookConversion>> {
 /// The warning for requests in this version of a custom resource, if the version is deprecated.
 #[must_use]
 pub fn deprecation_warning(kind: &Kind) -> Option<&str> {
-    custom_of(kind)?.deprecation.as_deref()
+    kind.custom()?.deprecation.as_deref()
 }
 
 /// Removes the fields that this version of a custom resource does not have.
 pub fn prune(kind: &Kind, value: &mut Value) {
-    if let Some(custom) = custom_of(kind) {
+    if let Some(custom) = kind.custom() {
         custom.schema().prune(value);
     }
 }
 
 /// Fills in this version's defaults. Returns whether the object lacked any.
 pub fn fill_defaults(kind: &Kind, value: &mut Value) -> bool {
-    let Some(custom) = custom_of(kind) else { return false };
+    let Some(custom) = kind.custom() else { return false };
     // The schema of the metadata is not validated, so its defaults may be anything.
     let metadata = value.get_mut("metadata").map(Value::take);
     let added = custom.schema().default(value);
@@ -229,7 +222,7 @@ pub fn fill_defaults(kind: &Kind, value: &mut Value) -> bool {
 /// A hash that changes with this version's defaults; 0 if it has none. Not for storage.
 #[must_use]
 pub fn defaults_hash(kind: &Kind) -> u64 {
-    custom_of(kind).map_or(0, |custom| custom.schema().defaults_hash)
+    kind.custom().map_or(0, |custom| custom.schema().defaults_hash)
 }
 
 /// Checks a new or updated object against this version's schema and rules, but not its metadata.
@@ -238,7 +231,7 @@ pub fn defaults_hash(kind: &Kind) -> u64 {
 /// All that is wrong.
 pub fn validate_content(kind: &Kind, new: &Value, old: Option<&Value>) -> Result<(), Invalid> {
     let mut errors = Errors::default();
-    if let Some(custom) = custom_of(kind) {
+    if let Some(custom) = kind.custom() {
         custom.schema().validate_change(new, old, &mut errors);
     }
     kind.verdict(new, errors.0)

@@ -27,25 +27,6 @@ fn docker_volumes_are_not_csi() {
 }
 
 #[test]
-fn only_network_storage_is_reachable_elsewhere() {
-    let node = |name: &str| -> Node {
-        serde_json::from_value(json!({"metadata": {"name": name, "labels": {"host": name}}}))
-            .unwrap()
-    };
-    let nodes = [node("n1"), node("n2")];
-    let elsewhere = |volume: &PersistentVolume| storage::reachable_elsewhere(volume, "n1", &nodes);
-    assert!(elsewhere(&of_driver("disk.example.com")));
-    assert!(elsewhere(&volume(json!({"nfs": {"server": "s", "path": "/"}}))));
-    assert!(!elsewhere(&of_driver(storage::PROVISIONER)));
-    assert!(!elsewhere(&volume(json!({"hostPath": {"path": "/x"}}))));
-    let here = json!({"matchExpressions": [{"key": "host", "operator": "In", "values": ["n1"]}]});
-    assert!(!elsewhere(&volume(json!({
-        "csi": {"driver": "lvm.example.com", "volumeHandle": "v"},
-        "nodeAffinity": {"required": {"nodeSelectorTerms": [here]}},
-    }))));
-}
-
-#[test]
 fn unknown_storage_counts_as_a_disk() {
     let csi = |driver: &str, fs: &str| json!({"driver": driver, "volumeHandle": "h", "fsType": fs});
     let docker = |mut attributes: Value| {

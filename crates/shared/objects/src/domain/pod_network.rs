@@ -6,7 +6,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Node};
 use super::node;
 
 /// Node condition with the result of the check. If it is `False`, its message ends with a remedy.
-/// Hollow nodes, and agents before release 0.3, do not report it.
+/// Hollow nodes do not report it.
 pub const HEALTHY: &str = "PodNetworkHealthy";
 /// Reason of [`HEALTHY`] = `Unknown`: the agent has no result yet.
 pub const CHECKING: &str = "Checking";

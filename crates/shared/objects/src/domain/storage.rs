@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use k8s_openapi::api::core::v1::{
-    CSIPersistentVolumeSource, NFSVolumeSource, Node, NodeSelector, NodeSelectorRequirement,
+    CSIPersistentVolumeSource, NFSVolumeSource, NodeSelector, NodeSelectorRequirement,
     NodeSelectorTerm, ObjectReference, PersistentVolume, PersistentVolumeClaim,
     PersistentVolumeSpec, Pod, VolumeNodeAffinity,
 };
@@ -400,26 +400,6 @@ pub fn reaches(volume: &PersistentVolume, node: &str, labels: &BTreeMap<String, 
         let mut terms = selector.node_selector_terms.iter();
         terms.any(|term| affinity::matches_term(term, node, labels))
     })
-}
-
-/// Whether one of `nodes`, other than `node`, would see the same data in the volume.
-pub fn reachable_elsewhere<'a>(
-    volume: &PersistentVolume,
-    node: &str,
-    nodes: impl IntoIterator<Item = &'a Node>,
-) -> bool {
-    let Some(spec) = &volume.spec else { return false };
-    let networked = match docker_volume(volume) {
-        Some(_) => driver_of(volume).shared,
-        None => spec.csi.is_some() || spec.nfs.is_some(),
-    };
-    let no_labels = BTreeMap::new();
-    networked
-        && nodes.into_iter().any(|other| {
-            let name = other.metadata.name.as_deref().unwrap_or_default();
-            let labels = other.metadata.labels.as_ref().unwrap_or(&no_labels);
-            name != node && reaches(volume, name, labels)
-        })
 }
 
 /// The volume that our provisioner makes for a claim on a node: a Docker volume of the same name.

@@ -368,7 +368,7 @@ impl Kind {
         self.custom().map(|custom| Arc::clone(&custom.schema().root))
     }
 
-    fn custom(&self) -> Option<&Custom> {
+    pub(crate) fn custom(&self) -> Option<&Custom> {
         match &self.ops {
             Ops::Typed(_) => None,
             Ops::Custom(custom) => Some(custom),

@@ -10,8 +10,7 @@ use super::persistent_volume_claim::{shown_modes, validate_modes, validate_size}
 use crate::error::Errors;
 use crate::kind::{Typed, kind};
 use crate::semantic;
-use crate::validation::names::{self, Check};
-use crate::validation::{pod_fields, pod_spec, ratchet};
+use crate::validation::{names, pod_fields, pod_spec, ratchet};
 use crate::values::quantity;
 
 kind!(PersistentVolume {
@@ -206,7 +205,7 @@ fn validate_ratcheted(volume: &PersistentVolume, errors: &mut Errors) {
         }
     }
     if let Some(host) = &spec.host_path {
-        errors.check("spec.hostPath.path", Some(&host.path), no_parent_segments);
+        errors.check("spec.hostPath.path", Some(&host.path), pod_spec::no_backsteps);
         errors.one_of("spec.hostPath.type", host.type_.as_deref(), &pod_spec::HOST_PATH_TYPES);
         let recycled = spec.persistent_volume_reclaim_policy.as_deref() == Some("Recycle");
         if recycled && Path::new(&host.path) == Path::new("/") {
@@ -215,7 +214,7 @@ fn validate_ratcheted(volume: &PersistentVolume, errors: &mut Errors) {
         }
     }
     let local = spec.local.as_ref().map(|local| local.path.as_str());
-    errors.check("spec.local.path", local, no_parent_segments);
+    errors.check("spec.local.path", local, pod_spec::no_backsteps);
     if let Some(nfs) = spec.nfs.as_ref().filter(|nfs| !nfs.path.starts_with('/')) {
         errors.invalid("spec.nfs.path", &nfs.path, "must be an absolute path");
     }
@@ -224,13 +223,6 @@ fn validate_ratcheted(volume: &PersistentVolume, errors: &mut Errors) {
         errors.check("spec.csi.driver", Some(&csi.driver), rule);
         errors.max_bytes("spec.csi.driver", csi.driver.len(), 63);
     }
-}
-
-fn no_parent_segments(path: &str) -> Check {
-    if path.split('/').any(|segment| segment == "..") {
-        return Err("must not contain '..'".into());
-    }
-    Ok(())
 }
 
 #[cfg(test)]

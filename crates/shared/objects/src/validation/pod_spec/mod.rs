@@ -28,7 +28,7 @@ pub(crate) use template::{
     validate_amount, validate_percent, validate_pod_template, validate_selector, validate_template,
     validate_template_with,
 };
-pub(crate) use volumes::HOST_PATH_TYPES;
+pub(crate) use volumes::{HOST_PATH_TYPES, no_backsteps};
 
 #[cfg(test)]
 mod rules_test;

@@ -20,14 +20,7 @@ fn spec(container: &Value, pod: &Value) -> Value {
 }
 
 fn deployment(spec: Value) -> Value {
-    json!({
-        "apiVersion": "apps/v1", "kind": "Deployment",
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {
-            "selector": {"matchLabels": {"app": "web"}},
-            "template": {"metadata": {"labels": {"app": "web"}}, "spec": spec},
-        },
-    })
+    with(crate::kinds_test::deployment(), "/spec/template/spec", spec)
 }
 
 fn pod(spec: Value) -> Value {

@@ -292,7 +292,7 @@ fn check_mount(mount: &VolumeMount, privileged: bool, path: Path<'_>, errors: &m
     }
 }
 
-fn no_backsteps(path: &str) -> Check {
+pub(crate) fn no_backsteps(path: &str) -> Check {
     if path.split('/').any(|segment| segment == "..") {
         return Err("must not contain '..'".to_owned());
     }
