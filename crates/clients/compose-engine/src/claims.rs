@@ -6,18 +6,20 @@ use std::path::Path;
 use quorate_cli::error::{CliError, Result};
 use quorate_cli::json::{list, name, text};
 use quorate_client::Object;
-use quorate_compose::translate::{LOCAL_CLASS, PIN_ANNOTATION, is_data_path, overlaps, pin};
+use quorate_compose::translate::pin;
+use quorate_objects::compose::{is_data_path, overlaps};
 use quorate_objects::fnv;
 use quorate_objects::k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use quorate_objects::pod::NODE_LOST;
-use quorate_objects::storage::{DATA_FINALIZER, PROVISIONER, SELECTED_NODE, VOLUME_PROTECTION};
+use quorate_objects::storage::{
+    ADOPTED, DATA_FINALIZER, LOCAL_CLASS, PROVISIONER, SELECTED_NODE, VOLUME_PROTECTION,
+};
 use quorate_objects::volume_backup::{Record, Restore};
+use quorate_objects::volume_protection::PINNED_PATH;
 use serde_json::{Value, json};
 
 use super::deployed::{Deployed, VOLUME, annotation, has_ended, is_terminating};
 
-/// Annotation of a PV and its PVC: the Docker volume, which existed before them.
-const ADOPTED_ANNOTATION: &str = "quorate.dev/adopted";
 pub const PERSISTENT_VOLUME: &str = "PersistentVolume";
 /// Binding a PVC changes it a few times.
 const MAX_PLACE_ATTEMPTS: usize = 8;
@@ -35,7 +37,7 @@ pub fn is_placed(claim: &Object) -> bool {
 
 /// The directory that a claim pins, if it is a pin.
 pub fn pinned_path(claim: &Object) -> Option<&Path> {
-    annotation(&claim.value, PIN_ANNOTATION).map(Path::new)
+    annotation(&claim.value, PINNED_PATH).map(Path::new)
 }
 
 /// The claims among `objects` that a workload's pods list.
@@ -43,11 +45,8 @@ pub fn listed_by<'a>(
     workload: &'a Value,
     objects: &'a [Object],
 ) -> impl Iterator<Item = &'a Object> {
-    let volumes = list(workload, "/spec/template/spec/volumes");
-    objects.iter().filter(move |claim| {
-        claim.kind == VOLUME
-            && volumes.iter().any(|one| text(one, "/persistentVolumeClaim/claimName") == claim.name)
-    })
+    let is_listed = move |name: &str| quorate_release::claims(workload).any(|one| one == name);
+    objects.iter().filter(move |claim| claim.kind == VOLUME && is_listed(&claim.name))
 }
 
 /// Whether `volume restore` has filled a claim, or is doing so.
@@ -184,7 +183,7 @@ pub async fn adopt(deployed: &Deployed, claim: &Value, volume: &str, node: &str)
         deployed.create(&wanted).await.map_err(forbidden)?;
     }
     let additions = json!({
-        "metadata": {"annotations": {SELECTED_NODE: node, ADOPTED_ANNOTATION: volume}},
+        "metadata": {"annotations": {SELECTED_NODE: node, ADOPTED: volume}},
         "spec": {"volumeName": name(&wanted), "storageClassName": class},
     });
     create_or_patch(deployed, claim, &additions).await
@@ -208,7 +207,7 @@ fn adopted_volume(claim: &Value, class: &str, volume: &str, node: &str) -> Value
         "kind": PERSISTENT_VOLUME,
         "metadata": {
             "name": format!("adopted-{:016x}", fnv(format!("{node}/{volume}").as_bytes())),
-            "annotations": {ADOPTED_ANNOTATION: volume},
+            "annotations": {ADOPTED: volume},
             "finalizers": finalizers,
         },
         "spec": {
@@ -225,7 +224,7 @@ fn adopted_volume(claim: &Value, class: &str, volume: &str, node: &str) -> Value
 
 /// Deletes the PV of a deleted claim whose adopted Docker volume stays, and says what is left.
 pub async fn release_adopted(deployed: &Deployed, claim: &Object) -> Option<String> {
-    let volume = annotation(&claim.value, ADOPTED_ANNOTATION).filter(|name| !is_agents(name))?;
+    let volume = annotation(&claim.value, ADOPTED).filter(|name| !is_agents(name))?;
     // A PV that the user may not delete is harmless, and the next adoption reuses it.
     let found = deployed.get(PERSISTENT_VOLUME, text(&claim.value, "/spec/volumeName")).await;
     if let Ok(Some(found)) = found

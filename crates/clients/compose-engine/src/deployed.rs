@@ -12,9 +12,8 @@ use quorate_client::{
     Applied, Change, Client, DeleteOptions, ListOptions, Object, PatchOptions, PatchType,
     WriteOptions,
 };
-use quorate_compose::translate::{
-    PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION, Workload, namespace_name, project_label,
-};
+use quorate_compose::translate::{Workload, namespace_name, project_label};
+use quorate_objects::compose::{PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION};
 pub use quorate_objects::own::release::WORKLOAD_KINDS;
 use quorate_objects::{Kind, time};
 pub use quorate_release::object::{annotation, label, reference};
@@ -77,7 +76,7 @@ impl Deployed {
         let lists = kinds.iter().map(|kind| async move {
             let kind = resource::by_name(kind)?;
             match retry(|| list_all(&self.client, kind, options.clone())).await {
-                // Roles written for release 0.2 need not cover Ingresses, which it never created.
+                // A role need not cover Ingresses unless the project has host names.
                 Err(error) if error.is("Forbidden") && kind.kind == "Ingress" => {
                     Ok((0, Vec::new()))
                 }
@@ -140,8 +139,8 @@ impl Deployed {
         retry(|| self.create_once(value, &options)).await.map(|created| created.object)
     }
 
-    /// Whether the user's role forbids creating this core kind, as one written for an earlier release
-    /// may. Any other refusal is left to the real write.
+    /// Whether the user's role forbids creating this core kind. Any other refusal is left to the real
+    /// write.
     pub async fn may_not_create(&self, kind: &str) -> bool {
         let metadata = json!({"generateName": "access-check-", "namespace": self.namespace});
         let object = json!({"apiVersion": "v1", "kind": kind, "metadata": metadata});
@@ -236,8 +235,12 @@ impl Deployed {
 
     /// The cluster's nodes, for hints; `None` if they cannot be read.
     pub async fn nodes(&self) -> Option<Vec<Object>> {
-        let kind = resource::by_name("nodes").ok()?;
-        Some(list_all(&self.client, kind, ListOptions::default()).await.ok()?.1)
+        Some(
+            list_all(&self.client, &quorate_objects::kinds::NODE, ListOptions::default())
+                .await
+                .ok()?
+                .1,
+        )
     }
 
     /// Reports that the namespace has nothing of the project, and where else it runs or which

@@ -10,7 +10,8 @@ use quorate_cli::output::print;
 use quorate_cli::output::progress::Progress;
 use quorate_client::Object;
 use quorate_compose::Project;
-use quorate_compose::translate::{PROJECT_LABEL, SERVICE_LABEL, service_label};
+use quorate_compose::translate::service_label;
+use quorate_objects::compose::{PROJECT_LABEL, SERVICE_LABEL};
 use quorate_objects::duration;
 use tokio::time::{Instant, sleep};
 
@@ -83,11 +84,7 @@ pub async fn delete(context: &Context, args: &ProjectArgs, dry_run: bool) -> Res
 
 impl Down {
     pub async fn run(self, context: &Context, args: &ProjectArgs) -> Result<()> {
-        let project = if args.is_name_only() { None } else { Some(args.load(&self.services)?) };
-        let name = match &project {
-            Some(project) => project.name.clone(),
-            None => args.name()?,
-        };
+        let (name, project) = args.name_and_project(&self.services)?;
         let deployed = Deployed::new(context, &name)?;
         let history = wait_until_idle(&deployed).await?;
         let objects = deployed.list(&KINDS).await?;

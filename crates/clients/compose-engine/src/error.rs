@@ -60,7 +60,7 @@ pub enum ProbeError {
     Deleted,
     #[error("the pull timed out; see --wait-timeout")]
     Timeout,
-    #[error("no suitable node of release 0.3 or later is available")]
+    #[error("no suitable node is available")]
     Unschedulable,
     #[error("node {0} is unreachable")]
     NodeLost(String),
@@ -68,6 +68,12 @@ pub enum ProbeError {
     Ended(String),
     #[error("{0}")]
     Waiting(String),
+}
+
+impl From<CliError> for ProbeError {
+    fn from(error: CliError) -> Self {
+        Self::Request(error.into())
+    }
 }
 
 /// Why services cannot be put on the node that has their data. `flag` is the command that names

@@ -30,7 +30,7 @@ pub struct ShowHistory {
 impl ShowHistory {
     pub async fn run(self, context: &Context, args: &ProjectArgs) -> Result<()> {
         let deployed = Deployed::new(context, &args.name()?)?;
-        let history = History::require(&deployed).await?;
+        let history = History::read(&deployed).await?;
         let shown = match self.number {
             Some(number) => vec![history.numbered(number)?],
             None => history.releases.iter().collect(),
@@ -41,7 +41,7 @@ impl ShowHistory {
         if workloads.is_empty() {
             deployed.report_absence().await;
         } else if shown.is_empty() {
-            eprintln!("The project has no releases; `up` records them from cluster version 4.");
+            eprintln!("The project has no releases; the next `up` records one.");
         } else if current.is_none() && history.unfinished().is_none() {
             eprintln!(
                 "warning: no release is current: a deploy has failed without going back, or a \

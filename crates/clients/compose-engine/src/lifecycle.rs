@@ -10,7 +10,6 @@ use quorate_cli::error::{CliError, Result};
 use quorate_cli::output::progress::Progress;
 use quorate_client::Object;
 use quorate_compose::Project;
-use quorate_compose::model::Condition;
 use quorate_objects::duration;
 use quorate_objects::own::release::{Action, Dependency, Goal, Service, Spec, WaitFor};
 use quorate_release::stopped;
@@ -78,11 +77,7 @@ struct Found {
 
 impl Found {
     async fn read(context: &Context, args: &ProjectArgs, services: &[String]) -> Result<Self> {
-        let project = if args.is_name_only() { None } else { Some(args.load(services)?) };
-        let name = match &project {
-            Some(project) => project.name.clone(),
-            None => args.name()?,
-        };
+        let (name, project) = args.name_and_project(services)?;
         let deployed = Deployed::new(context, &name)?;
         history::wait_until_idle(&deployed).await?;
         let objects = deployed.list(&[&WORKLOAD_KINDS[..], &[VOLUME]].concat()).await?;
@@ -138,11 +133,7 @@ impl Found {
     fn describe(&self, stored: &Object, action: Action) -> Service {
         let dependency = |service: &str| {
             let link = self.link(stored, service);
-            let wait_for = match link.map(|link| link.condition) {
-                Some(Condition::Healthy) => WaitFor::Healthy,
-                Some(Condition::CompletedSuccessfully) => WaitFor::Completed,
-                Some(Condition::Started) | None => WaitFor::Started,
-            };
+            let wait_for = link.map_or(WaitFor::Started, |link| link.condition);
             let required = link.is_none_or(|link| link.required);
             Dependency { service: service.to_owned(), wait_for, required }
         };

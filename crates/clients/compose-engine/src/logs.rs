@@ -16,7 +16,8 @@ use quorate_cli::json;
 use quorate_cli::output::print;
 use quorate_client::Object;
 use quorate_client::v1::{ArchivedLog, ArchivedLogsRequest, LogOptions};
-use quorate_compose::translate::{PROJECT_LABEL, SERVICE_LABEL, service_label};
+use quorate_compose::translate::service_label;
+use quorate_objects::compose::{PROJECT_LABEL, SERVICE_LABEL};
 use quorate_objects::duration;
 use tokio::time::sleep;
 

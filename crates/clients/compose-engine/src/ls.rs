@@ -8,7 +8,8 @@ use quorate_cli::error::{CliError, Result};
 use quorate_cli::output::{print, table};
 use quorate_cli::resource;
 use quorate_client::{Client, ListOptions};
-use quorate_compose::translate::{PROJECT_LABEL, namespace_name};
+use quorate_compose::translate::namespace_name;
+use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::own::release::Release;
 use quorate_release::capture;
 use serde_json::{Value, json};
@@ -16,7 +17,7 @@ use serde_json::{Value, json};
 use crate::deployed::{WORKLOAD_KINDS, is_workload, label};
 use crate::project::ProjectArgs;
 use crate::ps::Format;
-use crate::releases::history::{self, History, NoHistory};
+use crate::releases::history::{self, History};
 
 /// Arguments of `quorate compose ls`.
 #[derive(Args, Debug)]
@@ -102,7 +103,7 @@ async fn find(client: &Client, namespace: &str) -> Result<BTreeMap<(String, Stri
         }
     }
     let releases = match history::list(client, namespace, "").await {
-        Err(error) if NoHistory::of(&error).is_some() => Vec::new(),
+        Err(error) if history::is_not_allowed(&error) => Vec::new(),
         listed => listed?,
     };
     for release in releases {

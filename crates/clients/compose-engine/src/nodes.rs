@@ -6,9 +6,9 @@ use std::net::{IpAddr, UdpSocket};
 use quorate_cli::error::{CliError, Result};
 use quorate_cli::json::{list, text};
 use quorate_client::Object;
-use quorate_compose::translate::{CONTROL_PLANE_LABEL, SERVICE_LABEL, Workload, WorkloadKind};
+use quorate_compose::translate::{CONTROL_PLANE_LABEL, Workload, WorkloadKind};
+use quorate_objects::compose::SERVICE_LABEL;
 use quorate_objects::node::NFTABLES_FAILED;
-use quorate_objects::node_features::{self, Feature};
 use serde_json::Value;
 
 use crate::deployed::label;
@@ -85,8 +85,8 @@ pub fn check_roles(workloads: &[&Workload], nodes: &[Object]) -> Result<()> {
             }
             let problem = if role["operator"] == "Exists" {
                 format!(
-                    "a manager, but no node has the label {CONTROL_PLANE_LABEL}, which masters from \
-                     release 0.3 on give to the nodes on their machines; label a node"
+                    "a manager, but no node has the label {CONTROL_PLANE_LABEL}, which masters \
+                     give to the nodes on their machines; label a node"
                 )
             } else {
                 "a worker, but every node is on a master's machine; join a node".to_owned()
@@ -100,36 +100,12 @@ pub fn check_roles(workloads: &[&Workload], nodes: &[Object]) -> Result<()> {
     Ok(())
 }
 
-fn supports(node: &Object, feature: Feature) -> bool {
-    let decoded = serde_json::from_value(node.value.clone());
-    decoded.is_ok_and(|typed| node_features::supports(&typed, feature))
-}
-
-/// The nodes whose agent lacks a feature.
-pub fn lacking(nodes: &[Object], feature: Feature) -> Vec<&str> {
-    let earlier = nodes.iter().filter(|node| !supports(node, feature));
-    earlier.map(|node| node.name.as_str()).collect()
-}
-
-/// The nodes whose agent gives each container new volumes for its image's `VOLUME`s.
-pub fn without_image_volumes(nodes: &[Object]) -> Vec<&str> {
-    lacking(nodes, Feature::ImageVolumes)
-}
-
-/// The nodes whose agent ignores devices, host name templates or the owners of files.
-pub fn outdated(nodes: &[Object]) -> Vec<String> {
-    let features = [Feature::Devices, Feature::HostnameTemplates, Feature::VolumeOwners];
-    let lacks = |node: &&Object| !features.into_iter().all(|feature| supports(node, feature));
-    nodes.iter().filter(lacks).map(|node| node.name.clone()).collect()
-}
-
-/// The nodes that cannot serve a virtual IP: those of earlier releases, and those without nftables.
+/// The nodes that cannot serve a virtual IP, because they have no nftables.
 pub fn without_virtual_ips(nodes: &[Object]) -> Vec<&str> {
     let lacks = |node: &&Object| {
         let mut conditions = list(&node.value, "/status/conditions").iter();
         label(&node.value, HOLLOW_LABEL).is_none()
-            && (!supports(node, Feature::AllPorts)
-                || conditions.any(|one| text(one, "/message").contains(NFTABLES_FAILED)))
+            && conditions.any(|one| text(one, "/message").contains(NFTABLES_FAILED))
     };
     nodes.iter().filter(lacks).map(|node| node.name.as_str()).collect()
 }

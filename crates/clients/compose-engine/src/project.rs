@@ -139,6 +139,14 @@ impl ProjectArgs {
         self.project_name.is_some() && self.file.is_empty() && self.project_directory.is_none()
     }
 
+    /// The project's name, and the project itself unless it is given by its name alone.
+    pub fn name_and_project(&self, services: &[String]) -> Result<(String, Option<Project>)> {
+        if self.is_name_only() {
+            return Ok((self.name()?, None));
+        }
+        self.load(services).map(|project| (project.name.clone(), Some(project)))
+    }
+
     /// Translates a project that [`Self::load`] returned.
     pub fn translate(
         &self,

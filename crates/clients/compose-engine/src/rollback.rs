@@ -6,11 +6,10 @@ use std::collections::BTreeSet;
 use clap::{Args, value_parser};
 use quorate_cli::context::Context;
 use quorate_cli::error::{CliError, Result};
-use quorate_cli::json::list;
 use quorate_cli::output::print;
 use quorate_objects::own::operation::Phase;
 use quorate_objects::own::release::{Contents, Goal, Release, Service, Spec};
-use quorate_release::{capture, diff, rollback_spec};
+use quorate_release::{capture, claims, diff, rollback_spec};
 use serde_json::Value;
 
 use crate::deployed::{Deployed, VOLUME, is_terminating};
@@ -39,7 +38,7 @@ pub struct Rollback {
 impl Rollback {
     pub async fn run(self, context: &Context, args: &ProjectArgs) -> Result<()> {
         let deployed = Deployed::new(context, &args.name()?)?;
-        let history = History::require(&deployed).await?;
+        let history = History::read(&deployed).await?;
         let live = releases::live(&deployed).await?;
         let running = capture(&live);
         let target = choose(&history, self.number, &running)?;
@@ -66,7 +65,7 @@ impl Rollback {
             preview::validate(&deployed, &spec, &differences).await?;
             return print::text(&preview::summary(&differences));
         }
-        Box::pin(releases::deploy(&deployed, &spec)).await.map(drop)
+        Box::pin(releases::deploy(&deployed, &spec)).await
     }
 }
 
@@ -96,19 +95,17 @@ fn choose<'a>(
 }
 
 fn claims_of(services: &[Service]) -> BTreeSet<&str> {
-    let volumes =
-        services.iter().flat_map(|one| list(&one.workload, "/spec/template/spec/volumes"));
-    volumes.filter_map(|one| one["persistentVolumeClaim"]["claimName"].as_str()).collect()
+    services.iter().flat_map(|one| claims(&one.workload)).collect()
 }
 
 /// Checks, before any pod stops, that what the release needs still exists, and that nobody else has
 /// taken its host names.
 async fn check(deployed: &Deployed, spec: &Spec, number: u32) -> Result<()> {
-    let (claims, pods) = (deployed.list_all(VOLUME).await?, deployed.list(&["Pod"]).await?);
+    let (volumes, pods) = (deployed.list_all(VOLUME).await?, deployed.list(&["Pod"]).await?);
     let mut needed = Vec::from_iter(claims_of(&spec.services).into_iter().map(|one| (VOLUME, one)));
     let mut objects: Vec<&Value> = Vec::new();
     for service in &spec.services {
-        check_settled(&service.workload, &claims, &pods)?;
+        check_settled(&service.workload, &volumes, &pods)?;
         needed.extend(service.files.iter().map(|file| (file.kind.as_str(), file.name.as_str())));
         objects.extend(&service.supporting);
     }

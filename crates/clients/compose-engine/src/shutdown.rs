@@ -7,7 +7,7 @@ use quorate_cli::error::{CliError, Result};
 use quorate_cli::json;
 use quorate_cli::output::progress::Progress;
 use quorate_client::{DeleteOptions, Object};
-use quorate_compose::translate::DEPENDS_ON_ANNOTATION;
+use quorate_objects::compose::DEPENDS_ON_ANNOTATION;
 use tokio::time::{Instant, sleep};
 
 use super::claims;

@@ -2,8 +2,9 @@
 
 use quorate_cli::json::{name, text};
 use quorate_client::Object;
-use quorate_compose::translate::{Application, SERVICE_LABEL, TranslateOptions, translate};
+use quorate_compose::translate::{Application, TranslateOptions, spec_of, translate};
 use quorate_compose::{MemoryFiles, Options, Project, load};
+use quorate_objects::compose::SERVICE_LABEL;
 use quorate_objects::own::operation::Phase;
 use quorate_objects::own::release::{Release, Status};
 use serde_json::{Value, json};
@@ -21,8 +22,7 @@ pub fn project(yaml: &str, services: &[&str]) -> (Project, Application) {
 /// A release of a whole Compose file.
 pub fn release(number: u32, phase: Phase, yaml: &str) -> Release {
     let (project, application) = project(yaml, &[]);
-    let spec =
-        quorate_release::spec_of(&project, &application, &Vec::from_iter(&application.workloads));
+    let spec = spec_of(&project, &application, &Vec::from_iter(&application.workloads));
     Release { spec, status: Status { number, phase, ..Status::default() }, ..Release::default() }
 }
 

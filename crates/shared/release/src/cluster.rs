@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use quorate_compose::translate::PROJECT_LABEL;
+use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::own::release::Service;
 use serde_json::Value;
 

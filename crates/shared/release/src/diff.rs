@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use quorate_compose::translate::SPEC_HASH_ANNOTATION;
+use quorate_objects::compose::SPEC_HASH_ANNOTATION;
 use quorate_objects::last_applied;
 use quorate_objects::own::release::{Action, Service, Spec};
 use serde_json::Value;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use jiff::Timestamp;
-use quorate_compose::translate::PROJECT_LABEL;
+use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::own::release::{Contents, Service, Spec};
 use quorate_objects::storage::SELECTED_NODE;
 use quorate_objects::time;

@@ -22,8 +22,8 @@ pub use diff::{Change, Difference, diff};
 pub use engine::{Engine, Next, POLL_INTERVAL};
 pub use plan::{contents, kept_orphans};
 pub use progress::{Line, LineKind, Outcome, Progress};
-pub use sharing::{common_port, switched_directory, written_directories};
-pub use specs::{capture, expect_claims, files, rollback_spec, service_of, spec_of, unused_files};
+pub use sharing::{claims, common_port, switched_directory, written_directories};
+pub use specs::{capture, expect_claims, rollback_spec};
 pub use startup::STUCK_TIMEOUT;
 
 #[cfg(test)]

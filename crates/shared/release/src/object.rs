@@ -1,7 +1,7 @@
 //! Reads the fields of manifests and stored objects.
 
-use quorate_compose::translate::{SERVICE_LABEL, SERVICE_NAME_ANNOTATION};
 use quorate_objects::Kind;
+use quorate_objects::compose::{SERVICE_LABEL, SERVICE_NAME_ANNOTATION};
 use quorate_objects::own::release::WORKLOAD_KINDS;
 use serde_json::Value;
 

@@ -3,7 +3,7 @@ use serde_json::json;
 
 use super::*;
 use crate::testing::{Memory, spec, translated};
-use crate::{Change, Outcome, diff, unused_files};
+use crate::{Change, Outcome, diff};
 
 const BEFORE: &str = "
 services:
@@ -47,16 +47,11 @@ fn services_that_are_not_selected_or_not_enabled_are_carried_over() {
 }
 
 #[test]
-fn files_are_named_and_kept_while_a_revision_uses_them() {
+fn a_release_names_its_files_without_their_content() {
     let cluster = Memory::with(BEFORE);
     let (release, web) = (spec(BEFORE), cluster.running().services.remove(0));
     assert!(!json!(release).to_string().contains("hunter2"));
     assert!(web.files.len() == 1 && web.files == release.services[0].files);
-    cluster.begin(PLAIN).ends(Outcome::Succeeded);
-    let mut live = cluster.live();
-    assert_eq!(unused_files(&live).len(), 1);
-    live.push(json!({"kind": "ReplicaSet", "spec": web.workload["spec"]}));
-    assert!(unused_files(&live).is_empty());
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use quorate_compose::translate::{is_data_path, overlaps};
+use quorate_objects::compose::{is_data_path, overlaps};
 use serde_json::Value;
 
 use crate::object::{int, is_terminating, is_workload, list, owner, service_name, text};

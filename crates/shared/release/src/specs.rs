@@ -1,11 +1,8 @@
-//! Describes a project as a release: from its file, from what runs, or from an earlier release.
+//! Describes a project as a release: from what runs, or from an earlier release.
 
 use std::collections::BTreeSet;
 
-use quorate_compose::Project;
-use quorate_compose::translate::{
-    self, Application, DEPENDS_ON_ANNOTATION, PROJECT_LABEL, Workload, service_label,
-};
+use quorate_objects::compose::DEPENDS_ON_ANNOTATION;
 use quorate_objects::own::release::{
     Action, Contents, Dependency, Reference, SUPPORTING_KINDS, Service, Spec, WaitFor,
 };
@@ -15,70 +12,12 @@ use serde_json::{Value, json};
 use crate::diff::replaces_pods;
 use crate::object::{
     FILE_KINDS, VOLUME, annotation, int, is_generated, is_job, is_terminating, is_workload, kind,
-    label, name, owner, service_name,
+    name, owner, service_name,
 };
 use crate::stopped;
 
-fn is_file(object: &Value) -> bool {
-    FILE_KINDS.contains(&kind(object))
-}
-
 fn reference_to(object: &Value) -> Reference {
     Reference { kind: kind(object).to_owned(), name: name(object).to_owned() }
-}
-
-/// The Secrets and ConfigMaps that must be written before a release of these services.
-#[must_use]
-pub fn files<'a>(selected: &[&'a Workload]) -> Vec<&'a Value> {
-    selected.iter().copied().flat_map(|one| &one.supporting).filter(|one| is_file(one)).collect()
-}
-
-/// A translated service, which names its Secrets and ConfigMaps instead of containing them.
-#[must_use]
-pub fn service_of(workload: &Workload) -> Service {
-    let dependency = |one: &translate::Dependency| Dependency {
-        service: one.service.clone(),
-        wait_for: match one.wait_for {
-            translate::WaitFor::Started => WaitFor::Started,
-            translate::WaitFor::Healthy => WaitFor::Healthy,
-            translate::WaitFor::Completed => WaitFor::Completed,
-        },
-        required: one.required,
-    };
-    let limit = workload.unhealthy_after;
-    Service {
-        name: workload.service.clone(),
-        workload: workload.object.clone(),
-        supporting: workload.supporting.iter().filter(|one| !is_file(one)).cloned().collect(),
-        files: files(&[workload]).into_iter().map(reference_to).collect(),
-        dependencies: workload.dependencies.iter().map(dependency).collect(),
-        action: Action::Update,
-        must_complete: workload.must_complete,
-        unhealthy_after_seconds: limit.map(|one| u32::try_from(one.as_secs()).unwrap_or(u32::MAX)),
-        built: workload.build.is_some(),
-        undo_on_data: asks_for_rollback(&workload.object),
-        shares_data: false,
-    }
-}
-
-fn asks_for_rollback(workload: &Value) -> bool {
-    annotation(workload, rollback::ANNOTATION) == Some("true")
-}
-
-/// A release of the selected services, which leaves the file's other services alone.
-#[must_use]
-pub fn spec_of(project: &Project, application: &Application, selected: &[&Workload]) -> Spec {
-    let defined = project.services.keys().chain(project.disabled_services.keys());
-    let others = defined.filter(|name| selected.iter().all(|one| one.service != **name));
-    // A volume with its own `name` may be another project's. It is used, but not written.
-    let is_own = |one: &&Value| label(one, PROJECT_LABEL) == Some(application.project.as_str());
-    Spec {
-        project: application.project.clone(),
-        services: selected.iter().copied().map(service_of).collect(),
-        shared: application.shared.iter().filter(is_own).cloned().collect(),
-        keep: others.map(|name| service_label(name)).collect(),
-        ..Spec::default()
-    }
 }
 
 /// Gives the release's PVCs the UIDs of the first `stored` ones of their names. It then fails if one
@@ -101,19 +40,6 @@ fn strings<'a>(value: &'a Value, found: &mut BTreeSet<&'a str>) {
         Value::Object(fields) => fields.values().for_each(|field| strings(field, found)),
         _ => {}
     }
-}
-
-/// The Secrets and ConfigMaps that no workload, revision or pod among `live` names.
-#[must_use]
-pub fn unused_files(live: &[Value]) -> Vec<&Value> {
-    let mut named = BTreeSet::new();
-    for user in live.iter().filter(|one| !is_file(one) && !is_terminating(one)) {
-        strings(&user["spec"], &mut named);
-        strings(&user["data"], &mut named);
-    }
-    live.iter()
-        .filter(|one| is_file(one) && !is_generated(one) && !named.contains(name(one)))
-        .collect()
 }
 
 /// The manifest that yields a stored object.
@@ -183,7 +109,7 @@ fn describe(stored: &Value, files: &[&Value]) -> Service {
         // A Job that still runs may be a server with `restart: "no"`.
         must_complete: is_job(stored)
             && (stopped::is_finished(stored) || stopped::is_stopped(stored)),
-        undo_on_data: asks_for_rollback(stored),
+        undo_on_data: annotation(stored, rollback::ANNOTATION) == Some("true"),
         ..Service::default()
     }
 }
@@ -192,7 +118,7 @@ fn describe(stored: &Value, files: &[&Value]) -> Service {
 #[must_use]
 pub fn capture(live: &[Value]) -> Contents {
     let own = || live.iter().filter(|one| !is_generated(one) && !is_terminating(one));
-    let files: Vec<&Value> = own().filter(|one| is_file(one)).collect();
+    let files: Vec<&Value> = own().filter(|one| FILE_KINDS.contains(&kind(one))).collect();
     let workloads = own().filter(|one| is_workload(one) && owner(one) == name(one));
     let mut services: Vec<Service> = workloads.map(|one| describe(one, &files)).collect();
     services.sort_by(|a, b| a.label().cmp(b.label()));

@@ -4,8 +4,9 @@ use std::sync::{Mutex, MutexGuard};
 
 use futures::FutureExt as _;
 use jiff::Timestamp;
-use quorate_compose::translate::{SERVICE_LABEL, TranslateOptions, translate};
+use quorate_compose::translate::{TranslateOptions, files, spec_of, translate};
 use quorate_compose::{MemoryFiles, Options, load};
+use quorate_objects::compose::SERVICE_LABEL;
 use quorate_objects::last_applied;
 use quorate_objects::own::release::{Contents, Spec};
 use serde_json::{Value, json};
@@ -14,7 +15,7 @@ use crate::object::{
     self, form, is_job, is_terminating, is_workload, key, kind_of, label, name, owner, reference,
     text, uid,
 };
-use crate::{Cluster, Engine, Error, Next, Outcome, Progress, capture, files, spec_of};
+use crate::{Cluster, Engine, Error, Next, Outcome, Progress, capture};
 
 const IMAGE: &str = "/spec/template/spec/containers/0/image";
 

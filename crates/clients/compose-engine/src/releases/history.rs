@@ -18,29 +18,10 @@ use crate::deployed::{Deployed, VOLUME, reference};
 pub const QUEUE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
 const QUEUE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Why releases cannot be used.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoHistory {
-    #[error(
-        "releases need cluster version 4; upgrade all masters, and run `quorate upgrade finalize`"
-    )]
-    NotFinalized,
-    #[error(
-        "your role must allow `create` and `list` of releases.quorate.dev; ask an administrator"
-    )]
-    NotAllowed,
-}
-
-impl NoHistory {
-    /// Only the message tells these from a refusal by a policy or a limit, which must stop the deploy.
-    pub fn of(error: &CliError) -> Option<Self> {
-        let has = |text: &str| error.message().contains(text);
-        if error.is("Forbidden") && has(r#"resource "releases" in API group"#) {
-            return Some(Self::NotAllowed);
-        }
-        let is_unknown = has("no matches for kind") || has("need cluster version 4");
-        (error.is("BadRequest") && is_unknown).then_some(Self::NotFinalized)
-    }
+/// Whether the user's role does not cover releases. Only the message tells that from a refusal by a
+/// policy or a limit, which must stop the deploy.
+pub fn is_not_allowed(error: &CliError) -> bool {
+    error.is("Forbidden") && error.message().contains(r#"resource "releases" in API group"#)
 }
 
 /// The releases that match a field selector. An empty namespace stands for all.
@@ -70,15 +51,6 @@ impl History {
     pub async fn read(deployed: &Deployed) -> Result<Self> {
         let fields = format!("spec.project={}", deployed.project);
         list(&deployed.client, &deployed.namespace, &fields).await.map(Self::new)
-    }
-
-    /// For commands that cannot do without it.
-    pub async fn require(deployed: &Deployed) -> Result<Self> {
-        let explain = |error: CliError| match NoHistory::of(&error) {
-            Some(why @ NoHistory::NotFinalized) => CliError::local(why.to_string()),
-            _ => error,
-        };
-        Self::read(deployed).await.map_err(explain)
     }
 
     /// The one that is being applied, or else one that waits.
@@ -125,12 +97,12 @@ impl History {
     }
 }
 
-/// Waits until no deploy of the project is in progress. The history is empty if it cannot be used.
+/// Waits until no deploy of the project is in progress. The history is empty if the user may not read it.
 pub async fn wait_until_idle(deployed: &Deployed) -> Result<History> {
     let (deadline, mut reported) = (Instant::now() + QUEUE_TIMEOUT, BTreeSet::new());
     loop {
         let history = match History::read(deployed).await {
-            Err(error) if NoHistory::of(&error).is_some() => History::default(),
+            Err(error) if is_not_allowed(&error) => History::default(),
             read => read?,
         };
         let Some(what) = history.unfinished().map(in_progress) else { return Ok(history) };

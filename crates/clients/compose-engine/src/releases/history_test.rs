@@ -36,15 +36,11 @@ fn the_running_deploy_comes_before_a_queued_one() {
 }
 
 #[test]
-fn only_a_missing_right_or_an_older_cluster_allows_a_deploy_without_history() {
-    let of = |reason: &str, message: &str| {
-        NoHistory::of(&CliError::Server { reason: reason.into(), message: message.into() })
-    };
+fn only_a_missing_permission_allows_a_deploy_without_history() {
+    let forbidden =
+        |message: &str| CliError::Server { reason: "Forbidden".into(), message: message.into() };
     let denied = r#"User "ci" cannot list resource "releases" in API group "quorate.dev""#;
-    assert_eq!(of("Forbidden", denied), Some(NoHistory::NotAllowed));
-    for message in [r#"no matches for kind "Release""#, "releases need cluster version 4"] {
-        assert_eq!(of("BadRequest", message), Some(NoHistory::NotFinalized));
-    }
-    assert_eq!(of("Forbidden", "ValidatingAdmissionPolicy 'freeze' denied request"), None);
-    assert_eq!(NoHistory::of(&CliError::local("no master answered")), None);
+    assert!(is_not_allowed(&forbidden(denied)));
+    assert!(!is_not_allowed(&forbidden("ValidatingAdmissionPolicy 'freeze' denied request")));
+    assert!(!is_not_allowed(&CliError::local("no master answered")));
 }

@@ -1,5 +1,5 @@
-//! Deploys a release. The leader applies and records it; where that is not possible, this process
-//! drives the same engine.
+//! Deploys a release. The leader applies and records it; for a user whose role does not cover
+//! releases, this process drives the same engine.
 
 mod cluster;
 pub mod commit;
@@ -15,18 +15,21 @@ use quorate_objects::own::release::{Contents, Release, Spec};
 use serde_json::Value;
 
 pub use self::driver::start;
-use self::history::{History, NoHistory};
+use self::history::History;
 use crate::deployed::{Deployed, random_suffix};
 
-/// Returns once the release runs, and says why it was not recorded, if it was not.
-pub async fn deploy(deployed: &Deployed, spec: &Spec) -> Result<Option<NoHistory>> {
-    let why = match Box::pin(submit(deployed, spec)).await {
-        Ok(release) => return Box::pin(follow::follow(deployed, release)).await.map(|()| None),
-        Err(error) => NoHistory::of(&error).ok_or(error)?,
-    };
-    eprintln!("warning: this deploy is not recorded, and stops if this command is killed: {why}");
+/// Returns once the release runs.
+pub async fn deploy(deployed: &Deployed, spec: &Spec) -> Result<()> {
+    match Box::pin(submit(deployed, spec)).await {
+        Err(error) if history::is_not_allowed(&error) => {}
+        submitted => return Box::pin(follow::follow(deployed, submitted?)).await,
+    }
+    eprintln!(
+        "warning: this deploy is not recorded, and stops if this command is killed: your role must \
+         allow `create` and `list` of releases.quorate.dev; ask an administrator"
+    );
     history::wait_until_idle(deployed).await?;
-    Box::pin(driver::deploy(deployed, spec)).await.map(|()| Some(why))
+    Box::pin(driver::deploy(deployed, spec)).await
 }
 
 async fn submit(deployed: &Deployed, spec: &Spec) -> Result<Release> {

@@ -3,7 +3,7 @@
 use quorate_cli::error::Result;
 use quorate_cli::output::{print, table};
 use quorate_client::Object;
-use quorate_compose::translate::PROJECT_LABEL;
+use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::own::release::Spec;
 use quorate_release::{Change, Difference, common_port};
 

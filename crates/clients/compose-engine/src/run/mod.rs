@@ -12,13 +12,10 @@ use clap::Args;
 use quorate_cli::context::Context;
 use quorate_cli::error::{CliError, Result};
 use quorate_cli::output::print;
-use quorate_cli::terminal::StreamOptions;
-use quorate_client::Object;
 use quorate_compose::model::Service;
+use quorate_compose::translate::spec_of;
 use quorate_compose::{Project, split_command};
-use quorate_objects::node_features::Feature;
 use quorate_objects::own::release::{Action, Goal};
-use quorate_release::spec_of;
 
 use self::pod::OneOff;
 use self::session::{Interrupts, Session};
@@ -27,7 +24,6 @@ use super::exec::{Process, refuse};
 use super::project::ProjectArgs;
 use super::releases::{self, history};
 use super::up::{Choices, Data, ImageFlags, Plan, Policy, Request, WaitTimeout};
-use crate::nodes::{enumerate, lacking};
 
 /// Arguments of `quorate compose run`.
 #[derive(Args, Debug)]
@@ -122,13 +118,13 @@ impl Run {
         }
         let plan = Box::pin(self.prepare(context, args, &project, &deployed)).await?;
         let workload = plan.select(self.process.service()).pop().ok_or_else(unknown)?;
-        let streams = self.streams(plan.state.nodes());
+        let streams = (!self.detach).then(|| self.process.streams());
         let one_off = OneOff::new(&plan.application, workload, self.name.as_deref(), streams);
 
         let mut interrupts = Interrupts::catch()?;
         let pod = one_off.create(&deployed).await?;
         let session = Session { deployed: &deployed, pod: &pod, timeout: self.timeout.get() };
-        if !self.detach {
+        if let Some(streams) = streams {
             return Box::pin(session.run(streams, self.rm, &mut interrupts)).await;
         }
         if self.rm {
@@ -219,20 +215,6 @@ impl Run {
         }
         Box::pin(releases::start(deployed, &spec)).await?;
         Ok(plan)
-    }
-
-    /// None if the command is not attached.
-    fn streams(&self, nodes: &[Object]) -> Option<StreamOptions> {
-        let earlier = lacking(nodes, Feature::HeldOutput);
-        if !self.detach && !earlier.is_empty() {
-            eprintln!(
-                "warning: the nodes {} run an earlier release, so the command gets no input, and \
-                 its output is read from its log, which garbles binary data",
-                enumerate(earlier)
-            );
-            return None;
-        }
-        (!self.detach).then(|| self.process.streams())
     }
 }
 

@@ -4,7 +4,8 @@ use quorate_cli::error::Result;
 use quorate_cli::json::name;
 use quorate_cli::terminal::StreamOptions;
 use quorate_client::Object;
-use quorate_compose::translate::{Application, SERVICE_LABEL, Workload, claim_spec};
+use quorate_compose::translate::{Application, Workload, claim_spec};
+use quorate_objects::compose::SERVICE_LABEL;
 use quorate_objects::pod::HOLD_OUTPUT;
 use serde_json::{Value, json};
 

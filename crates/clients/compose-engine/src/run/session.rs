@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use quorate_cli::error::{CliError, Result};
 use quorate_cli::json::{int, text};
-use quorate_cli::output::print;
 use quorate_cli::output::progress::Progress;
 use quorate_cli::terminal::{self, StreamOptions};
-use quorate_client::v1::{AttachOptions, LogOptions};
+use quorate_client::v1::AttachOptions;
 use quorate_client::{DeleteOptions, Object};
 use quorate_release::STUCK_TIMEOUT;
 use quorate_release::health::{Severity, main_status, pod_problem};
@@ -68,10 +67,10 @@ impl Session<'_> {
         result
     }
 
-    /// Connects to the container until it exits. Without `streams`, its log is printed.
+    /// Connects to the container until it exits.
     pub async fn run(
         &self,
-        streams: Option<StreamOptions>,
+        streams: StreamOptions,
         remove: bool,
         interrupts: &mut Interrupts,
     ) -> Result<ExitCode> {
@@ -145,20 +144,12 @@ impl Session<'_> {
     }
 
     /// Copies the container's output, and returns its exit code. The command sets how long it takes.
-    async fn follow(&self, streams: Option<StreamOptions>) -> Result<ExitCode> {
+    async fn follow(&self, streams: StreamOptions) -> Result<ExitCode> {
         let (client, Object { namespace, name, .. }) = (&self.deployed.client, self.pod);
         let container = text(&self.pod.value, "/spec/containers/0/name").to_owned();
-        if let Some(streams @ StreamOptions { stdin, tty }) = streams {
-            let options = AttachOptions { container, stdin, stdout: true, stderr: !tty, tty };
-            terminal::join(client.attach(namespace, name, options).await?, streams).await?;
-        } else {
-            let options =
-                LogOptions { container, follow: true, tail_lines: -1, ..LogOptions::default() };
-            let mut log = client.logs(namespace, name, options).await?;
-            while let Some(chunk) = log.next().await? {
-                print::bytes(&chunk)?;
-            }
-        }
+        let StreamOptions { stdin, tty } = streams;
+        let options = AttachOptions { container, stdin, stdout: true, stderr: !tty, tty };
+        terminal::join(client.attach(namespace, name, options).await?, streams).await?;
         loop {
             let pod = self.current().await?;
             if let Some(exit) = main_status(&pod.value).pointer("/state/terminated") {

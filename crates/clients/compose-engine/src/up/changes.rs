@@ -7,12 +7,12 @@ use quorate_cli::json;
 use quorate_cli::output::print;
 use quorate_client::Object;
 use quorate_compose::Project;
-use quorate_compose::translate::{Application, PROJECT_LABEL, Workload, claim_name};
-use quorate_release::{files, unused_files};
+use quorate_compose::translate::{Application, Workload, claim_name, files};
+use quorate_objects::compose::PROJECT_LABEL;
 use serde_json::Value;
 
+use crate::claims;
 use crate::deployed::{Deployed, VOLUME, is_terminating, label, namespace_object, reference};
-use crate::{claims, releases};
 
 const CONCURRENT_READS: usize = 16;
 
@@ -121,20 +121,6 @@ impl<'a> Changes<'a> {
     pub async fn write_files(&self, selected: &[&Workload]) -> Result<()> {
         for value in files(selected) {
             self.apply(value).await?;
-        }
-        Ok(())
-    }
-
-    /// Deletes the Secrets and ConfigMaps among `existing` that no pod or revision names any more. In
-    /// a cluster with releases, the leader does that.
-    pub async fn prune_files(&self, existing: &[Object]) -> Result<()> {
-        let live = releases::live(self.deployed).await?;
-        for value in unused_files(&live) {
-            let uid = json::text(value, "/metadata/uid");
-            if let Some(object) = existing.iter().find(|one| one.uid == uid) {
-                self.deployed.delete(object).await?;
-                self.print(value, "pruned")?;
-            }
         }
         Ok(())
     }

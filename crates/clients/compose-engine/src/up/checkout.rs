@@ -7,7 +7,8 @@ use quorate_cli::error::{CliError, Result};
 use quorate_client::Object;
 use quorate_compose::Project;
 use quorate_compose::model::MountSource;
-use quorate_compose::translate::{is_data_path, overlaps, service_label};
+use quorate_compose::translate::service_label;
+use quorate_objects::compose::{is_data_path, overlaps};
 use quorate_release::written_directories;
 
 use crate::claims::{is_placed, pinned_path};

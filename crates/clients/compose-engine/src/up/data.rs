@@ -8,8 +8,9 @@ use quorate_cli::json::{list, name, text};
 use quorate_client::Object;
 use quorate_compose::Project;
 use quorate_compose::translate::{
-    Application, DataGroup, MOUNT_ANNOTATION, PROJECT_LABEL, SERVICE_LABEL, Workload, service_label,
+    Application, DataGroup, MOUNT_ANNOTATION, Workload, service_label,
 };
+use quorate_objects::compose::{PROJECT_LABEL, SERVICE_LABEL};
 use quorate_release::switched_directory;
 use serde_json::json;
 use tokio::time::{Instant, sleep};

@@ -8,8 +8,9 @@ use quorate_cli::json::{int, list, name, text};
 use quorate_client::Object;
 use quorate_compose::Project;
 use quorate_compose::translate::{
-    Application, DataGroup, MOUNT_ANNOTATION, PROJECT_LABEL, Workload, is_data_path, service_label,
+    Application, DataGroup, MOUNT_ANNOTATION, Workload, service_label,
 };
+use quorate_objects::compose::{PROJECT_LABEL, is_data_path};
 use quorate_objects::k8s_openapi::api::core::v1::PersistentVolume;
 use quorate_objects::volume_identity::Identity;
 use quorate_objects::{storage, volume_access};

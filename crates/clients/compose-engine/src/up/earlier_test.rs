@@ -1,5 +1,4 @@
-#![allow(clippy::unwrap_used)]
-
+use quorate_compose::translate::spec_of;
 use serde_json::json;
 
 use super::*;
@@ -99,6 +98,6 @@ fn another_projects_volume_is_not_part_of_the_release() {
     let mut theirs = application.shared.iter().find(|one| one["kind"] == VOLUME).unwrap().clone();
     theirs["metadata"]["labels"][PROJECT_LABEL] = "other".into();
     take_over(&mut application, &mut [stored(&theirs)]);
-    let spec = quorate_release::spec_of(&file, &application, &[]);
+    let spec = spec_of(&file, &application, &[]);
     assert!(spec.shared.iter().all(|one| one["kind"] != VOLUME));
 }

@@ -12,14 +12,12 @@ use quorate_compose::translate::{
     IMAGE_CONFIG_ANNOTATION, IMAGE_ID_ANNOTATION, ImageConfig, Workload,
 };
 use quorate_objects::compose_probe::DESCRIBE_IMAGE;
-use quorate_objects::node_features::Feature;
 use serde_json::{Value, json};
 
-use super::probe::{CONCURRENT_PROBES, Prober, avoid_nodes, probe_pod};
+use super::probe::{CONCURRENT_PROBES, Prober, probe_pod};
 use super::query::Query;
 use crate::deployed::{annotation, is_workload, service_of};
 use crate::docker::docker;
-use crate::nodes::lacking;
 
 /// The inputs of the search.
 pub struct ConfigSearch<'a> {
@@ -70,7 +68,6 @@ impl ConfigSearch<'_> {
         let policy = text(&workload.object, "/spec/template/spec/containers/0/imagePullPolicy");
         let mut pod = probe_pod(workload, &deployed.project, policy);
         pod["metadata"]["annotations"][DESCRIBE_IMAGE] = json!("true");
-        avoid_nodes(&mut pod["spec"], &lacking(prober.state.nodes(), Feature::ComposeProbes));
         prober.prefer_own_node(workload, &mut pod["spec"]);
         let query = Query { deployed, timeout, scheduling_timeout: Duration::ZERO };
         let problem = match query.ask(&pod, Vec::new()).await {
@@ -134,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn an_earlier_releases_service_gets_the_check_with_its_next_image() {
+    fn a_service_that_runs_without_it_gets_the_check_with_its_next_image() {
         let (mut old, new) = (workload("image: a"), workload("image: b"));
         assert!(!carried_over(&old, None).deferred);
         let with_own = workload("image: a, healthcheck: {test: x}");

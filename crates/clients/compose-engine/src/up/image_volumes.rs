@@ -12,10 +12,8 @@ use serde_json::Value;
 
 use super::images::Resolved;
 use super::probe::{CONCURRENT_PROBES, Prober, reported};
-use crate::claims::node_name;
 use crate::deployed::{annotation, image_of, is_workload, service_of};
 use crate::error::ProbeError;
-use crate::nodes::without_image_volumes;
 
 /// The inputs of the search.
 pub struct Inspector<'a> {
@@ -30,14 +28,12 @@ impl Inspector<'_> {
     /// The volumes by service, for workloads whose images are pinned. A one-off service that is known
     /// to end keeps nothing.
     pub async fn run(&self, workloads: &[&Workload]) -> BTreeMap<String, ImageVolumes> {
-        let earlier = without_image_volumes(self.prober.state.nodes());
         let searches =
-            workloads.iter().filter(|one| !one.must_complete).map(|one| self.search(one, &earlier));
+            workloads.iter().filter(|one| !one.must_complete).map(|one| self.search(one));
         stream::iter(searches).buffered(CONCURRENT_PROBES).collect().await
     }
 
-    /// `earlier` names the nodes whose agents do not report image volumes.
-    async fn search(&self, workload: &Workload, earlier: &[&str]) -> (String, ImageVolumes) {
+    async fn search(&self, workload: &Workload) -> (String, ImageVolumes) {
         let resolved = self.resolved.get(&workload.service);
         let image = match resolved.and_then(|one| one.pin.as_ref()) {
             Some(ImagePin::Recorded(id)) => id.as_str(),
@@ -46,8 +42,7 @@ impl Inspector<'_> {
         let is_own = |object: &&Object| service_of(object) == Some(&workload.name);
         let pods: Vec<&Object> = self.prober.state.pods.iter().filter(is_own).collect();
         let mut known = self.recorded(workload, image);
-        // An earlier agent would delete the volumes with the pod that the new claims replace.
-        if known.is_none() && !pods.iter().any(|pod| earlier.contains(&node_name(pod))) {
+        if known.is_none() {
             known = self.inspect(workload, resolved).await;
         }
         let mut volumes = match known {

@@ -21,7 +21,6 @@ use crate::build::BuildPolicy;
 use crate::deployed::{image_of, is_workload, service_of};
 use crate::docker::LocalImage;
 use crate::error::ProbeError;
-use crate::nodes::{enumerate, without_image_volumes};
 
 const COPY_REMEDY: &str = "copy it to nodes on other machines with `docker save IMAGE | ssh NODE \
                            docker load`, or use a registry and a new tag";
@@ -96,38 +95,20 @@ pub struct Resolver<'a> {
 impl Resolver<'_> {
     /// The images by service.
     pub async fn run(&self, workloads: &[&Workload]) -> Result<BTreeMap<String, Resolved>> {
-        let earlier = without_image_volumes(self.prober.state.nodes());
-        let is_mixed = !earlier.is_empty();
-        if is_mixed {
-            let problem = format!(
-                "the nodes {} run an earlier release, so images are neither pushed nor resolved",
-                enumerate(earlier)
-            );
-            if self.pull == Some(Policy::Required) {
-                return Err(CliError::local(format!("--pull always: {problem}; upgrade them")));
-            }
-            eprintln!("warning: {problem}; upgrade them, or for each new image {COPY_REMEDY}");
-        }
         let mut by_name: BTreeMap<&str, Vec<&Workload>> = BTreeMap::new();
         for &workload in workloads {
             by_name.entry(image_of(workload)).or_default().push(workload);
         }
-        let searches =
-            by_name.iter().map(|(name, users)| Box::pin(self.search(name, users, is_mixed)));
+        let searches = by_name.iter().map(|(name, users)| Box::pin(self.search(name, users)));
         // All of them finish, so that each deletes its probe.
         let results: Vec<_> = stream::iter(searches).buffered(CONCURRENT_PROBES).collect().await;
         Ok(results.into_iter().collect::<Result<Vec<_>>>()?.into_iter().flatten().collect())
     }
 
     /// Resolves one image name for the services that use it.
-    async fn search(
-        &self,
-        name: &str,
-        users: &[&Workload],
-        is_mixed: bool,
-    ) -> Result<Vec<(String, Resolved)>> {
+    async fn search(&self, name: &str, users: &[&Workload]) -> Result<Vec<(String, Resolved)>> {
         let (cluster, mut local) = (self.prober.deployed, LocalImage::inspect(name).await);
-        let is_fixed = is_mixed || name.contains('@');
+        let is_fixed = name.contains('@');
         let pushed = if is_fixed {
             None
         } else {
@@ -307,7 +288,7 @@ impl Resolver<'_> {
         let problem = match Box::pin(image::push(&cluster.client, &cluster.namespace, name)).await {
             Ok(Push::Done { reference, .. }) => return Ok(ImagePin::Digest(reference)),
             Ok(Push::Unsupported(why)) => why,
-            // Roles written for release 0.2 do not allow it.
+            // A role need not allow it, if the nodes get the image in another way.
             Err(error) if error.is("Forbidden") => {
                 let pull =
                     text(&workload.object, "/spec/template/spec/containers/0/imagePullPolicy");
@@ -337,8 +318,7 @@ fn is_same_image(reported: &str, id: &str, digests: &[String]) -> bool {
     reported.ends_with(id) || digests.iter().any(|digest| reported.ends_with(digest.as_str()))
 }
 
-/// For a name with a digest, and as in release 0.2: only a build changes the pods. On a node of that
-/// release, a pod that was replaced merely to pin it would lose the volumes of its image.
+/// For a name with a digest: only a build changes the pods.
 fn unresolved(facts: &Facts<'_>) -> Resolved {
     let built = facts.local.filter(|_| facts.buildable);
     let pin = match (built, facts.deployed) {

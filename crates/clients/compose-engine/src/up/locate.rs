@@ -8,7 +8,8 @@ use std::path::Path;
 
 use quorate_cli::json::{condition, list};
 use quorate_client::Object;
-use quorate_compose::translate::{AnonymousVolume, DataGroup, DockerVolume, Workload, overlaps};
+use quorate_compose::translate::{AnonymousVolume, DataGroup, DockerVolume, Workload};
+use quorate_objects::compose::overlaps;
 use quorate_objects::k8s_openapi::api::core::v1::PersistentVolume;
 use quorate_objects::storage::node_affinity;
 use quorate_objects::volume_identity::{Identity, data_node};
@@ -191,9 +192,8 @@ impl<'a> Search<'a, '_> {
     /// The volumes that the pods list, including external ones.
     fn claims(&mut self) {
         let workloads = self.workloads();
-        let volumes = workloads.iter().flat_map(|w| list(&w.object, "/spec/template/spec/volumes"));
         let names: BTreeSet<&str> =
-            volumes.filter_map(|one| one["persistentVolumeClaim"]["claimName"].as_str()).collect();
+            workloads.iter().flat_map(|one| quorate_release::claims(&one.object)).collect();
         for name in names {
             let claim = self.facts.claim(name).filter(|claim| pinned_path(claim).is_none());
             if let Some(node) = claim.and_then(node_of) {

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_compose::translate::{CONTROL_PLANE_LABEL, pin};
 use quorate_objects::storage::SELECTED_NODE;
 use serde_json::{Value, json};

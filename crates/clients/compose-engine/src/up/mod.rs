@@ -29,10 +29,10 @@ use quorate_cli::context::Context;
 use quorate_cli::error::Result;
 use quorate_cli::output::print;
 use quorate_compose::Project;
-use quorate_compose::translate::{Workload, service_label};
+use quorate_compose::translate::{Workload, service_label, spec_of};
 use quorate_objects::duration;
 use quorate_objects::own::release::{Action, Goal, Spec};
-use quorate_release::{diff, expect_claims, kept_orphans, spec_of};
+use quorate_release::{diff, expect_claims, kept_orphans};
 
 pub use self::changes::Changes;
 pub use self::checkout::keep_directories;
@@ -45,7 +45,6 @@ pub use self::probe::{CONCURRENT_PROBES, Prober};
 use super::deployed::{Deployed, VOLUME};
 use super::project::ProjectArgs;
 use crate::error::FlagError;
-use crate::releases::history::NoHistory;
 use crate::releases::{self, commit, preview};
 
 const DEFAULT_WAIT_TIMEOUT: Duration = Duration::from_secs(300);
@@ -167,9 +166,7 @@ impl Up {
         expect_claims(&mut spec, &seen);
         let outcome = Box::pin(releases::deploy(&deployed, &spec)).await;
         data.report().await;
-        if outcome? == Some(NoHistory::NotFinalized) {
-            changes.prune_files(existing).await?;
-        }
+        outcome?;
         if goal == Goal::Applied { Ok(()) } else { urls::print(&deployed, &selected).await }
     }
 

@@ -162,39 +162,29 @@ async fn shares_docker(context: &Context, all: &[Object]) -> Result<bool> {
     Ok(all.iter().all(|node| here.contains(&node.name)))
 }
 
-/// What the translation has to know about the cluster, and warnings about what its nodes cannot do.
+/// What the translation has to know about the cluster, and a warning about what its nodes cannot do.
 fn options_for(
     application: &Application,
     existing: &[Object],
     state: &State,
-) -> (TranslateOptions, Vec<Diagnostic>) {
+) -> (TranslateOptions, Option<Diagnostic>) {
     let mut options = TranslateOptions {
         inherited_claims: state.inherited_claims(&application.project),
-        outdated_nodes: nodes::outdated(state.nodes()),
         single_machine: state.is_single_machine(),
         image_configs: Some(BTreeMap::new()),
         long_running: long_running(existing, &state.pods),
         ..TranslateOptions::default()
     };
-    let (mut warnings, cluster) = (Vec::new(), Location::default());
-    let earlier = nodes::without_image_volumes(state.nodes());
-    if !earlier.is_empty() {
-        let names = nodes::enumerate(earlier);
-        let message =
-            format!("on the nodes {names}, an image's VOLUME may not outlast its container");
-        let remedy = "upgrade them, or mount a named volume there";
-        warnings.push(Diagnostic::data_warning(&cluster, message, remedy));
-    }
     let unable = nodes::without_virtual_ips(state.nodes());
-    if !unable.is_empty() {
-        options.without_virtual_ip = nodes::lacking_virtual_ip(&application.workloads, existing);
-        let message = format!(
-            "the nodes {} cannot serve virtual IPs, so services that have none yet resolve to their \
-             pods' addresses, which change with every update",
-            nodes::enumerate(unable)
-        );
-        let remedy = "upgrade the nodes, and run their agents as root with nftables";
-        warnings.push(Diagnostic::warning(&cluster, message, remedy));
+    if unable.is_empty() {
+        return (options, None);
     }
-    (options, warnings)
+    options.without_virtual_ip = nodes::lacking_virtual_ip(&application.workloads, existing);
+    let message = format!(
+        "the nodes {} cannot serve virtual IPs, so services that have none yet resolve to their \
+         pods' addresses, which change with every update",
+        nodes::enumerate(unable)
+    );
+    let remedy = "run their agents as root with nftables";
+    (options, Some(Diagnostic::warning(&Location::default(), message, remedy)))
 }

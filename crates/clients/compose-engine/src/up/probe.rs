@@ -5,7 +5,6 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate_cli::error::Result;
 use quorate_cli::json::{condition, list, text};
 use quorate_client::Object;
 use quorate_compose::translate::Workload;
@@ -18,7 +17,6 @@ use crate::claims::{is_lost, node_name};
 use crate::deployed::{Deployed, POLL_INTERVAL, PROBE_LABEL, has_ended, random_suffix, service_of};
 use crate::docker::digest_in;
 use crate::error::ProbeError;
-use crate::nodes::without_image_volumes;
 use crate::printable;
 
 pub const CONCURRENT_PROBES: usize = 8;
@@ -66,15 +64,10 @@ impl Prober<'_> {
     /// Why the probe has found nothing.
     pub async fn run(&self, workload: &Workload, policy: &str) -> Result<Report, ProbeError> {
         let mut pod = probe_pod(workload, &self.deployed.project, policy);
-        avoid_nodes(&mut pod["spec"], &without_image_volumes(self.state.nodes()));
         self.prefer_own_node(workload, &mut pod["spec"]);
-        let pod =
-            self.deployed.create(&pod).await.map_err(|error| ProbeError::Request(error.into()))?;
+        let pod = self.deployed.create(&pod).await?;
         let result = self.follow(&pod).await;
-        // The next `up` or `down` deletes a probe that is left.
-        if self.deployed.delete(&pod).await.is_ok() && result.is_ok() {
-            let _ = self.deployed.wait_until_gone(&pod).await;
-        }
+        remove(self.deployed, &pod, result.is_ok()).await;
         result
     }
 
@@ -89,12 +82,7 @@ impl Prober<'_> {
     async fn follow(&self, probe: &Object) -> Result<Report, ProbeError> {
         let (start, mut announced) = (Instant::now(), false);
         while Some(start.elapsed()) < self.timeout {
-            let pod = self
-                .deployed
-                .refresh(probe)
-                .await
-                .map_err(|error| ProbeError::Request(error.into()))?;
-            let pod = pod.ok_or(ProbeError::Deleted)?;
+            let pod = self.deployed.refresh(probe).await?.ok_or(ProbeError::Deleted)?;
             if let Some(result) = outcome(&pod) {
                 return result;
             }
@@ -106,6 +94,14 @@ impl Prober<'_> {
             sleep(POLL_INTERVAL).await;
         }
         Err(ProbeError::Timeout)
+    }
+}
+
+/// Deletes a probe, and waits for that if its node has answered. The next `up` or `down` deletes one
+/// that is left.
+pub async fn remove(deployed: &Deployed, probe: &Object, has_answered: bool) {
+    if deployed.delete(probe).await.is_ok() && has_answered {
+        let _ = deployed.wait_until_gone(probe).await;
     }
 }
 
@@ -170,42 +166,4 @@ fn prefer_node(spec: &mut Value, node: &str) {
     let here = json!({"key": "metadata.name", "operator": "In", "values": [node]});
     spec["affinity"]["nodeAffinity"]["preferredDuringSchedulingIgnoredDuringExecution"] =
         json!([{"weight": 100, "preference": {"matchFields": [here]}}]);
-}
-
-/// Keeps a pod off the named nodes. A service's node affinity has at most one required term.
-pub fn avoid_nodes(spec: &mut Value, nodes: &[&str]) {
-    if nodes.is_empty() {
-        return;
-    }
-    let affinity = &mut spec["affinity"]["nodeAffinity"];
-    let required = &mut affinity["requiredDuringSchedulingIgnoredDuringExecution"];
-    let mut term = required["nodeSelectorTerms"].get(0).cloned().unwrap_or_default();
-    let avoid =
-        |node: &&str| json!({"key": "metadata.name", "operator": "NotIn", "values": [node]});
-    term["matchFields"] = nodes.iter().map(avoid).collect();
-    required["nodeSelectorTerms"] = json!([term]);
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn avoiding_nodes_keeps_placement() {
-        let spec = |term: Value| {
-            json!({"affinity": {"nodeAffinity": {
-                "requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": [term]},
-            }}})
-        };
-        let fields = json!([{"key": "metadata.name", "operator": "NotIn", "values": ["old"]}]);
-        let labels = json!([{"key": "disk", "operator": "Exists"}]);
-        let mut free = json!({});
-        avoid_nodes(&mut free, &[]);
-        assert_eq!(free, json!({}));
-        avoid_nodes(&mut free, &["old"]);
-        assert_eq!(free, spec(json!({"matchFields": fields})));
-        let mut placed = spec(json!({"matchExpressions": labels}));
-        avoid_nodes(&mut placed, &["old"]);
-        assert_eq!(placed, spec(json!({"matchExpressions": labels, "matchFields": fields})));
-    }
 }

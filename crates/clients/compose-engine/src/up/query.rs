@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use quorate_cli::error::CliError;
 use quorate_cli::json::{list, text};
 use quorate_client::Object;
 use quorate_objects::compose_probe::ANSWERED;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use super::probe::outcome;
+use super::probe::{outcome, remove};
 use crate::claims::node_name;
 use crate::deployed::{Deployed, POLL_INTERVAL};
 use crate::error::ProbeError;
@@ -25,19 +24,12 @@ pub struct Query<'a> {
 /// The node, and its answer.
 type Answer = Result<(String, Value), ProbeError>;
 
-fn failed(error: CliError) -> ProbeError {
-    ProbeError::Request(error.into())
-}
-
 impl Query<'_> {
     /// Runs the pod. The objects in `owned` exist as long as it does.
     pub async fn ask(&self, pod: &Value, owned: Vec<Value>) -> Answer {
-        let pod = self.deployed.create(pod).await.map_err(failed)?;
+        let pod = self.deployed.create(pod).await?;
         let answer = Box::pin(self.follow(&pod, owned)).await;
-        // The next `up` or `down` deletes a probe that is left.
-        if self.deployed.delete(&pod).await.is_ok() && answer.is_ok() {
-            let _ = self.deployed.wait_until_gone(&pod).await;
-        }
+        remove(self.deployed, &pod, answer.is_ok()).await;
         answer
     }
 
@@ -45,12 +37,11 @@ impl Query<'_> {
         for mut object in owned {
             object["metadata"]["ownerReferences"] =
                 json!([{"apiVersion": "v1", "kind": "Pod", "name": probe.name, "uid": probe.uid}]);
-            self.deployed.create(&object).await.map_err(failed)?;
+            self.deployed.create(&object).await?;
         }
         let start = Instant::now();
         loop {
-            let pod = self.deployed.refresh(probe).await.map_err(failed)?;
-            let pod = pod.ok_or(ProbeError::Deleted)?;
+            let pod = self.deployed.refresh(probe).await?.ok_or(ProbeError::Deleted)?;
             let waiting = &pod.value["status"]["containerStatuses"][0]["state"]["waiting"];
             let (node, message) = (node_name(&pod), text(waiting, "/message"));
             let problem = match outcome(&pod) {
@@ -58,12 +49,12 @@ impl Query<'_> {
                     Ok(answer) => return Ok((node.to_owned(), answer)),
                     Err(_) => Some(format!("the answer of node {node} is too long")),
                 },
-                Some(Ok(_)) => Some(format!("node {node} runs an earlier release; upgrade it")),
+                Some(Ok(_)) => Some(format!("node {node} started the probe instead of answering")),
                 Some(Err(ProbeError::Unschedulable)) => {
                     let conditions = list(&pod.value, "/status/conditions").iter();
                     let why: String = conditions.map(|one| text(one, "/message")).collect();
                     (start.elapsed() >= self.scheduling_timeout)
-                        .then(|| format!("no suitable node of release 0.4 is available: {why}"))
+                        .then(|| format!("no suitable node is available: {why}"))
                 }
                 Some(Err(problem)) => return Err(problem),
                 None => (start.elapsed() >= self.timeout)

@@ -11,20 +11,20 @@ use quorate_cli::error::{CliError, Result};
 use quorate_cli::json::{list, name, text};
 use quorate_client::Object;
 use quorate_compose::Project;
-use quorate_compose::translate::{Application, DataGroup, Workload, is_in_project, overlaps, pin};
+use quorate_compose::translate::{Application, DataGroup, Workload, is_in_project, pin};
+use quorate_objects::compose::overlaps;
 use quorate_objects::compose_probe::{MAX_SEED_BYTES, MAX_SEED_ENTRIES, SEED, SEED_ROOT};
 use quorate_objects::k8s_openapi::ByteString;
 use quorate_objects::k8s_openapi::api::core::v1::PersistentVolume;
-use quorate_objects::node_features::Feature;
 use quorate_objects::volume_identity::Identity;
 use serde_json::{Value, json};
 
 use super::data::State;
-use super::probe::{avoid_nodes, probe_pod};
+use super::probe::probe_pod;
 use super::query::Query;
 use crate::claims::{PERSISTENT_VOLUME, is_placed, is_restored, node_of, pinned_path, writers};
 use crate::deployed::{Deployed, VOLUME, annotation, service_of};
-use crate::nodes::{enumerate, is_local, lacking, requirements};
+use crate::nodes::{enumerate, is_local, requirements};
 
 /// Annotation of a pin: the project's files are not offered to its node again.
 const SEEDED_ANNOTATION: &str = "compose.quorate.dev/seeded";
@@ -51,7 +51,6 @@ pub struct Seeder<'a> {
 impl Seeder<'_> {
     pub async fn run(&self, project: &Project) -> Result<()> {
         let (mut seeds, mut space) = (Vec::new(), MAX_SEED_BYTES);
-        let earlier = lacking(self.state.nodes(), Feature::ComposeProbes);
         for (path, claim) in &self.group.directories {
             if !is_in_project(path, &project.directory) || !has_content(path) {
                 continue;
@@ -66,11 +65,7 @@ impl Seeder<'_> {
             let mut nodes: Vec<&Object> = self.state.nodes().iter().collect();
             nodes.retain(|node| chosen.is_none_or(|chosen| chosen == node.name));
             let is_here = !nodes.is_empty() && nodes.iter().all(|node| is_local(node));
-            let is_unable =
-                !nodes.is_empty() && nodes.iter().all(|node| earlier.contains(&node.name.as_str()));
-            let packed = if is_unable {
-                Err(io::Error::other("the node runs an earlier release"))
-            } else if self.deployed.may_not_create("Secret").await
+            let packed = if self.deployed.may_not_create("Secret").await
                 || self.deployed.may_not_create("Pod").await
             {
                 Err(io::Error::other("that needs permission to create Secrets and pods"))
@@ -91,7 +86,7 @@ impl Seeder<'_> {
                 ),
             }
         }
-        if seeds.is_empty() { Ok(()) } else { Box::pin(self.send(&seeds, &earlier)).await }
+        if seeds.is_empty() { Ok(()) } else { Box::pin(self.send(&seeds)).await }
     }
 
     async fn may_be_new(&self, stored: &Object, path: &Path) -> Result<bool> {
@@ -125,12 +120,11 @@ impl Seeder<'_> {
         self.deployed.patch(VOLUME, claim, &patch).await
     }
 
-    async fn send(&self, seeds: &[Seed<'_>], earlier: &[&str]) -> Result<()> {
+    async fn send(&self, seeds: &[Seed<'_>]) -> Result<()> {
         let deployed = self.deployed;
         let Some(mut pod) = placed_pod(self.application, self.group, &self.state.pods) else {
             return Ok(());
         };
-        avoid_nodes(&mut pod["spec"], earlier);
         let secrets = attach(&mut pod, seeds);
         for seed in seeds {
             deployed.create(&pin(&deployed.project, &deployed.namespace, seed.path)).await?;

@@ -1,7 +1,9 @@
 use std::path::Path;
 
+use quorate_objects::own::release::WaitFor;
+
 use super::testing::{Fixture, environment};
-use crate::model::{Condition, MountSource, Service};
+use crate::model::{MountSource, Service};
 
 fn merged(base: &str, over: &str) -> Service {
     Fixture::web(base)
@@ -107,7 +109,7 @@ services:
     assert_eq!(environment(db), "A=outer B=inner");
     assert_eq!(bind_source(db), Path::new("/work/app/db/x"));
     assert_eq!((project.name.as_str(), db.user.as_deref()), ("app", Some("local")));
-    assert_eq!(project.services["web"].depends_on["db"].condition, Condition::Healthy);
+    assert_eq!(project.services["web"].depends_on["db"].condition, WaitFor::Healthy);
 }
 
 #[test]

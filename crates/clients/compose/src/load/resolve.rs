@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_objects::own::release::WaitFor;
+
 use super::Result;
 use super::reader::Reader;
 use super::syntax::quote;
-use crate::model::{
-    Condition, Dependency, HealthTest, Mount, MountSource, NamespaceMode, Project, Service,
-};
+use crate::model::{Dependency, HealthTest, Mount, MountSource, NamespaceMode, Project, Service};
 use crate::{Diagnostic, Location};
 
 /// Completes `depends_on`, `volumes` and `selected`, and reports what is undefined.
@@ -48,7 +48,7 @@ fn add_implied_dependencies(service: &mut Service) {
         _ => None,
     });
     for (name, at, restart) in links.chain(modes).chain(volumes) {
-        let condition = Condition::Started;
+        let condition = WaitFor::Started;
         let dependency = Dependency { condition, required: true, restart, location: at.clone() };
         service.depends_on.entry(name.clone()).or_insert(dependency).required = true;
     }
@@ -86,8 +86,7 @@ fn check_dependencies(reader: &Reader<'_>, project: &Project, service: &Service)
         match (project.services.get(name), project.disabled_services.get(name)) {
             (Some(other), _) => {
                 let test = other.healthcheck.as_ref().map(|check| &check.test);
-                if dependency.condition == Condition::Healthy && test == Some(&HealthTest::Disabled)
-                {
+                if dependency.condition == WaitFor::Healthy && test == Some(&HealthTest::Disabled) {
                     let message = format!("the health check of {} is disabled", quote(name));
                     reader.error(at, message, "enable it, or wait for `service_started`");
                 }

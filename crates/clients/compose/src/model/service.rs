@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_objects::own::release::WaitFor;
+
 use super::{Deploy, Device, DeviceRequest, Located, Origin};
 use crate::Location;
 
@@ -196,24 +198,13 @@ pub enum PullPolicy {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Dependency {
     /// What to wait for.
-    pub condition: Condition,
+    pub condition: WaitFor,
     /// If false, a dependency that fails causes only a warning.
     pub required: bool,
     /// Restart this service when the dependency is updated.
     pub restart: bool,
     /// Where it was written.
     pub location: Location,
-}
-
-/// What a service waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Condition {
-    /// `service_started`.
-    Started,
-    /// `service_healthy`.
-    Healthy,
-    /// `service_completed_successfully`.
-    CompletedSuccessfully,
 }
 
 /// The `healthcheck` section. Zero values, which mean "the default" to Docker, are `None`.

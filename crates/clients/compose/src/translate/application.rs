@@ -4,27 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate_objects::own::release::Dependency;
 use serde_json::Value;
 
 use super::ImageConfig;
 use crate::Diagnostic;
-
-/// The label that names the project, on every object and pod. See [`Application::project`].
-pub const PROJECT_LABEL: &str = "compose.quorate.dev/project";
-
-/// The label that names the service, on its objects and pods. See [`Workload::name`].
-pub const SERVICE_LABEL: &str = "compose.quorate.dev/service";
-
-/// The annotation of a pod that holds its service's name as the Compose file spells it.
-pub const SERVICE_NAME_ANNOTATION: &str = "compose.quorate.dev/service-name";
-
-/// The annotation of a workload that lists the services it depends on, separated by commas. It is
-/// not in the pod template, so a change replaces no pod.
-pub const DEPENDS_ON_ANNOTATION: &str = "compose.quorate.dev/depends-on";
-
-/// The annotation of a Job that holds a hash of its spec. A Job's pod template is immutable, so a
-/// stored Job with another hash must be deleted and created again.
-pub const SPEC_HASH_ANNOTATION: &str = "compose.quorate.dev/spec-hash";
 
 /// The annotation of a workload that holds its [`ImageVolumes`] as JSON, so that an unchanged image
 /// need not be inspected again.
@@ -36,9 +20,6 @@ pub const IMAGE_ID_ANNOTATION: &str = "compose.quorate.dev/image-id";
 /// The annotation of a pod template whose image is an [`ImagePin::Id`]: the image's name.
 pub const IMAGE_NAME_ANNOTATION: &str = "compose.quorate.dev/image-name";
 
-/// The annotation of a PVC that pins services to the node of a directory: the directory's path.
-pub const PIN_ANNOTATION: &str = "compose.quorate.dev/pinned-path";
-
 /// The annotation of an anonymous volume's PVC: its path in the container.
 pub const MOUNT_ANNOTATION: &str = "compose.quorate.dev/mount-path";
 
@@ -47,9 +28,6 @@ pub const SALT_ANNOTATION: &str = "compose.quorate.dev/salt";
 
 /// The label of the nodes that run on a master's machine, which are Swarm's managers.
 pub const CONTROL_PLANE_LABEL: &str = "node-role.kubernetes.io/control-plane";
-
-/// The StorageClass that every cluster has. Its volumes are on one node.
-pub const LOCAL_CLASS: &str = "local";
 
 /// What a translation needs to know besides the project.
 #[derive(Debug, Clone, Default)]
@@ -63,9 +41,9 @@ pub struct TranslateOptions {
     pub image_volumes: BTreeMap<String, ImageVolumes>,
     /// Secret, random texts, by [`Workload::service`]. They go into the hashes that name Secrets, so
     /// that a name confirms no guess of the content. A service without one has its environment in
-    /// its pod template, as in release 0.3.
+    /// its pod template.
     pub salts: BTreeMap<String, String>,
-    /// Their other settings, likewise. None if the caller does not inspect images.
+    /// The settings of their images, likewise. None if the caller does not inspect images.
     pub image_configs: Option<BTreeMap<String, ImageConfig>>,
     /// The services that `restart: on-failure` does not turn into Jobs, by [`Workload::name`].
     pub long_running: BTreeSet<String>,
@@ -75,8 +53,6 @@ pub struct TranslateOptions {
     pub without_virtual_ip: BTreeSet<String>,
     /// All masters and nodes are on one machine, so `node.role` cannot tell nodes apart.
     pub single_machine: bool,
-    /// The nodes whose agents ignore devices, host name templates and the owners of files.
-    pub outdated_nodes: Vec<String>,
 }
 
 /// The exact image that a service runs.
@@ -147,7 +123,7 @@ pub struct AnonymousVolume {
 /// A project as Kubernetes objects.
 #[derive(Debug, Clone)]
 pub struct Application {
-    /// The value of [`PROJECT_LABEL`].
+    /// The value of the project label.
     pub project: String,
     /// The namespace that every object names. The Namespace itself is not among the objects.
     pub namespace: String,
@@ -178,7 +154,7 @@ impl Application {
 pub struct Workload {
     /// The service's name in the Compose file.
     pub service: String,
-    /// The name of [`Self::object`] and of its container, and the value of [`SERVICE_LABEL`].
+    /// The name of [`Self::object`] and of its container, and the value of the service label.
     pub name: String,
     /// The kind of [`Self::object`].
     pub kind: WorkloadKind,
@@ -196,8 +172,6 @@ pub struct Workload {
     pub unhealthy_after: Option<Duration>,
     /// The enabled services that it waits for.
     pub dependencies: Vec<Dependency>,
-    /// Its published ports.
-    pub ports: Vec<PublishedPort>,
     /// The image to build for it.
     pub build: Option<Build>,
 }
@@ -221,67 +195,8 @@ pub enum WorkloadKind {
     Deployment,
     /// `deploy.mode: global`.
     DaemonSet,
-    /// A service that is not restarted once it has completed. See [`SPEC_HASH_ANNOTATION`].
+    /// A service that is not restarted once it has completed.
     Job,
-}
-
-/// A service that another one waits for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Dependency {
-    /// Its [`Workload::service`].
-    pub service: String,
-    /// The state to wait for.
-    pub wait_for: WaitFor,
-    /// If false, its failure is only a warning.
-    pub required: bool,
-}
-
-/// The state of a dependency that lets a service start.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum WaitFor {
-    /// Its containers have started.
-    Started,
-    /// Its pods are ready.
-    Healthy,
-    /// Its Job is complete.
-    Completed,
-}
-
-/// A port that is reachable from outside the project.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct PublishedPort {
-    /// The container's port.
-    pub target: u16,
-    /// `TCP` or `UDP`.
-    pub protocol: &'static str,
-    /// Where clients connect.
-    pub exposure: Exposure,
-}
-
-/// How a port is published.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Exposure {
-    /// At the addresses in the status of a LoadBalancer Service.
-    LoadBalancer {
-        /// The Service's name.
-        service: String,
-        /// The port at those addresses.
-        port: u16,
-    },
-    /// On every node, at a port that the cluster chooses.
-    NodePort {
-        /// The Service's name.
-        service: String,
-        /// The name of the Service's port whose `nodePort` it is.
-        port_name: String,
-    },
-    /// Only on the node that runs the pod.
-    HostPort {
-        /// The address that it is bound to. Default: all of the node's.
-        address: Option<String>,
-        /// The port at that address.
-        port: u16,
-    },
 }
 
 /// An image that the local Docker builds.

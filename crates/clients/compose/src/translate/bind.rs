@@ -3,9 +3,10 @@
 use std::io;
 use std::path::Path;
 
+use quorate_objects::compose::is_socket_name;
 use serde_json::json;
 
-use super::data::{is_in_project, is_socket_name};
+use super::data::is_in_project;
 use super::file_objects::{Content, File, MAX_BYTES, ObjectKind};
 use super::service::{Builder, VolumeMount};
 use crate::model::{Mode, Mount};

@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use quorate_objects::compose::PROJECT_LABEL;
 use serde_json::{Value, json};
 
 use super::data::Sharing;
-use super::{External, ImageConfig, PROJECT_LABEL, TranslateOptions, names};
+use super::{External, ImageConfig, TranslateOptions, names};
 use crate::model::{Origin, Project};
 use crate::{Diagnostics, Files, Location};
 
@@ -75,15 +76,6 @@ impl<'a> Context<'a> {
             "namespace": self.namespace,
             "labels": {PROJECT_LABEL: names::project_label(&self.project.name)},
         }})
-    }
-
-    /// The subject of a message about a node of an earlier release, if there is one.
-    pub fn outdated_nodes(&self) -> Option<String> {
-        let (first, others) = self.options.outdated_nodes.split_first()?;
-        Some(match others.len() {
-            0 => format!("node {first}, which runs an earlier release,"),
-            more => format!("node {first}, which runs an earlier release (like {more} more),"),
-        })
     }
 
     pub fn image_config(&self, service: &str) -> Option<&'a ImageConfig> {

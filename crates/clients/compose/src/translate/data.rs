@@ -7,50 +7,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use quorate_objects::compose::{PROJECT_LABEL, is_data_path};
+use quorate_objects::storage::LOCAL_CLASS;
+use quorate_objects::volume_protection::PINNED_PATH;
 use serde_json::{Value, json};
 
 use super::volumes::{bound_directory, claim_name, named_volumes};
-use super::{DataGroup, DockerVolume, LOCAL_CLASS, PIN_ANNOTATION, PROJECT_LABEL, names};
+use super::{DataGroup, DockerVolume, names};
 use crate::model::{Mode, Mount, MountSource, Project, Service};
 use crate::{FileKind, Files};
-
-/// Every machine has its own version of these and of what is below them.
-#[rustfmt::skip]
-const MACHINE_TREES: [&str; 27] = [
-    "/bin", "/boot", "/dev", "/lib", "/lib64", "/proc", "/run", "/sbin", "/sys",
-    "/usr/bin", "/usr/lib", "/usr/sbin", "/usr/share/zoneinfo", "/usr/share/ca-certificates",
-    "/var/run", "/var/lib/docker/containers", "/tmp/.X11-unix", "/etc/ssl/certs",
-    "/etc/localtime", "/etc/timezone", "/etc/machine-id", "/etc/os-release",
-    "/etc/hostname", "/etc/hosts", "/etc/resolv.conf", "/etc/passwd", "/etc/group",
-];
-/// The same, except that an application may keep its data below them.
-#[rustfmt::skip]
-const MACHINE_DIRECTORIES: [&str; 8] = [
-    "/", "/etc", "/usr", "/var", "/var/lib", "/var/log", "/var/lib/docker", "/var/lib/docker/volumes",
-];
-
-/// Whether a host path can hold an application's data, unlike a socket or a part of the system.
-#[must_use]
-pub fn is_data_path(path: &Path) -> bool {
-    let is_removable_disk = path.starts_with("/run/media");
-    let in_tree = MACHINE_TREES.iter().any(|tree| path.starts_with(tree)) && !is_removable_disk;
-    !in_tree && !is_socket_name(path) && !MACHINE_DIRECTORIES.iter().any(|d| path == Path::new(d))
-}
 
 /// Whether a path is among the files of the project in `directory`.
 #[must_use]
 pub fn is_in_project(path: &Path, directory: &Path) -> bool {
     directory.parent().is_some() && path.starts_with(directory)
-}
-
-pub(super) fn is_socket_name(path: &Path) -> bool {
-    path.extension().is_some_and(|extension| extension == "sock")
-}
-
-/// Whether one path is the other or contains it.
-#[must_use]
-pub fn overlaps(a: &Path, b: &Path) -> bool {
-    a.starts_with(b) || b.starts_with(a)
 }
 
 /// The pin of a directory. `project` is the value of [`PROJECT_LABEL`].
@@ -63,7 +33,7 @@ pub fn pin(project: &str, namespace: &str, path: &Path) -> Value {
             "name": pin_name(project, path),
             "namespace": namespace,
             "labels": {PROJECT_LABEL: project},
-            "annotations": {PIN_ANNOTATION: path.display().to_string()},
+            "annotations": {PINNED_PATH: path.display().to_string()},
         },
         "spec": {
             // The default class may be one whose volumes are not bound to a node.

@@ -1,13 +1,12 @@
 //! Devices and GPUs, which the agent passes to Docker.
 
+use quorate_objects::pod_extensions::DEVICES_PREFIX;
 use serde_json::{Value, json};
 
 use super::context::push;
 use super::service::Builder;
 use crate::model::{Device, DeviceRequest};
 
-/// With the container's name, the annotation that lists its devices.
-const DEVICES_ANNOTATION_PREFIX: &str = "devices.quorate.dev/";
 /// The API's limit.
 const MAX_DEVICES: usize = 64;
 
@@ -43,10 +42,6 @@ impl Builder<'_, '_> {
             let message = format!("a service can have at most {MAX_DEVICES} devices");
             return self.refuse(at, message, "name their directory instead");
         }
-        if let Some(problem) = self.context.outdated_nodes() {
-            let message = format!("{problem} cannot give devices to containers");
-            return self.refuse(at, message, "upgrade the nodes");
-        }
         if self.service.deploy.placement.constraints.is_empty() {
             let message = "the service may be placed on a node that lacks the device, and then \
                            does not start";
@@ -64,7 +59,7 @@ impl Builder<'_, '_> {
         for one in requests() {
             push(&mut all["requests"], request(one));
         }
-        let key = format!("{DEVICES_ANNOTATION_PREFIX}{}", self.name);
+        let key = format!("{DEVICES_PREFIX}{}", self.name);
         self.metadata["annotations"][key] = json!(all.to_string());
         // Not mounted. It subjects the pod to every policy that restricts access to the node.
         self.add_volume("hostPath", json!({"path": "/dev", "type": "Directory"}));

@@ -1,8 +1,4 @@
-#![allow(clippy::unwrap_used)]
-
 use super::*;
-use crate::MemoryFiles;
-use crate::translate::TranslateOptions;
 use crate::translate::testing::*;
 
 fn annotation(keys: &str) -> Value {
@@ -46,11 +42,4 @@ fn gpus_and_reservations_become_requests() {
         {"driver": "nvidia", "ids": ["0"], "capabilities": ["compute"]},
     ]);
     assert_eq!(found["requests"], expected);
-}
-
-#[test]
-fn outdated_nodes_refuse_devices() {
-    let options = TranslateOptions { outdated_nodes: vec!["n2".into()], ..Default::default() };
-    let found = try_with(&web_file("gpus: all"), MemoryFiles::default(), &options).unwrap_err();
-    assert!(found.to_string().contains("services.web.gpus: node n2"), "{found}");
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorate_objects::names::env_name;
 use serde_json::{Value, json};
 
 use super::context::push;
@@ -26,7 +27,7 @@ impl Builder<'_, '_> {
         self.template_variables(templates.iter());
         let (mut secret, mut literal) = (BTreeMap::new(), Vec::new());
         for (name, template) in environment.keys().zip(&templates) {
-            if name.is_empty() || !name.bytes().all(|b| (b' '..=b'~').contains(&b) && b != b'=') {
+            if env_name(name).is_err() {
                 let message = format!("\"{name}\" is not a valid variable name");
                 let remedy = "use printable ASCII characters other than '='";
                 self.refuse(self.at(&format!("environment.{name}")), message, remedy);

@@ -8,16 +8,15 @@ use std::io;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use quorate_objects::compose::SERVICE_LABEL;
+use quorate_objects::pod_extensions::VOLUME_OWNERS;
 use serde_json::{Value, json};
 
 use super::context::push;
 use super::service::{Builder, VolumeMount};
-use super::{SALT_ANNOTATION, SERVICE_LABEL, names};
-use crate::Location;
+use super::{SALT_ANNOTATION, names};
 use crate::model::{FileMount, FileObject, FileSource};
 
-/// Annotation of a pod: the owners of its volumes' files.
-const OWNERS_ANNOTATION: &str = "quorate.dev/volume-owners";
 /// The most content of one object. The API's limit is 1 MiB, including the keys.
 pub(super) const MAX_BYTES: u64 = 950_000;
 /// The specification's default for configs and secrets.
@@ -118,7 +117,7 @@ impl Builder<'_, '_> {
                 return self.refuse(origin.at("file"), message, remedy);
             }
         };
-        self.owner(&volume, uid.unwrap_or(0), gid.unwrap_or(0), location);
+        self.owner(&volume, uid.unwrap_or(0), gid.unwrap_or(0));
         let sub_path = Some(path.as_str());
         let mount =
             VolumeMount { volume: &volume, target, read_only: true, sub_path, propagation: None };
@@ -126,16 +125,11 @@ impl Builder<'_, '_> {
     }
 
     /// Has the agent give a volume's files to a user and a group.
-    fn owner(&mut self, volume: &str, uid: u32, gid: u32, at: &Location) {
+    fn owner(&mut self, volume: &str, uid: u32, gid: u32) {
         if (uid, gid) == (0, 0) {
             return;
         }
-        if let Some(problem) = self.context.outdated_nodes() {
-            let message = format!("{problem} ignores uid and gid, so the file belongs to root");
-            let remedy = "upgrade the nodes, or use a mode that lets the container's user read it";
-            return self.warn(at, message, remedy);
-        }
-        let list = &mut self.metadata["annotations"][OWNERS_ANNOTATION];
+        let list = &mut self.metadata["annotations"][VOLUME_OWNERS];
         let earlier = list.as_str().map(|earlier| format!("{earlier},")).unwrap_or_default();
         *list = json!(format!("{earlier}{volume}={uid}:{gid}"));
     }

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use super::*;
 use crate::MemoryFiles;
 use crate::translate::testing::*;
@@ -57,10 +55,5 @@ fn uid_and_gid_become_an_annotation() {
     let mounts = "configs: [{source: c, uid: '70'}, {source: c, target: /b, uid: 1, gid: 2}]";
     let file = web_file(mounts) + "configs: {c: {content: text}}";
     let annotations = application(&file).template("web")["metadata"]["annotations"].clone();
-    assert_eq!(annotations[OWNERS_ANNOTATION], "volume-0=70:0,volume-1=1:2");
-    let outdated_nodes = vec!["n2".to_owned()];
-    let options = crate::translate::TranslateOptions { outdated_nodes, ..Default::default() };
-    let earlier = try_with(&file, MemoryFiles::default(), &options).unwrap();
-    assert!(earlier.template("web")["metadata"]["annotations"][OWNERS_ANNOTATION].is_null());
-    earlier.assert_warns("ignores uid and gid");
+    assert_eq!(annotations[VOLUME_OWNERS], "volume-0=70:0,volume-1=1:2");
 }

@@ -15,7 +15,7 @@ pub const IMAGE_CONFIG_ANNOTATION: &str = "compose.quorate.dev/image-config";
 pub struct ImageConfig {
     /// The image's reference or ID.
     pub image: String,
-    /// An earlier release has started this image without its check, which would replace the pods.
+    /// The stored workload runs this image without its check, and adding that would replace the pods.
     pub deferred: bool,
     /// Null if the image has not been inspected.
     facts: Value,

@@ -1,9 +1,9 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
+use quorate_objects::own::release::WaitFor;
 
 use super::*;
 use crate::MemoryFiles;
 use crate::translate::testing::*;
-use crate::translate::{Application, TranslateOptions, WaitFor, WorkloadKind};
+use crate::translate::{Application, TranslateOptions, WorkloadKind};
 
 const DEPENDENT: &str = "  next: {image: i, depends_on: {web: {condition: service_healthy}}}";
 

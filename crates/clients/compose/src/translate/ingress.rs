@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 
+use quorate_objects::acme::{self, MAX_HOSTS};
+use quorate_objects::compose::HOSTS_ANNOTATION;
 use serde_json::{Value, json};
 
 use super::names;
@@ -10,18 +12,12 @@ use super::networks::Reach;
 use super::service::Builder;
 use crate::model::{Located, NamespaceMode, Protocol, Route};
 
-/// Annotation of an Ingress: the cluster obtains the certificates that `spec.tls` names.
-const ACME_ANNOTATION: &str = "quorate.dev/acme";
-/// Annotation of a Service: the hosts that its project holds, also while the Ingress is missing.
-const HOSTS_ANNOTATION: &str = "compose.quorate.dev/hosts";
 /// Suffix of the Service and the NetworkPolicy that the Ingress needs.
 const SUFFIX: &str = "-ingress";
 /// Where the Traefik addon and ingress-nginx are installed.
 const CONTROLLER_NAMESPACES: [&str; 2] = ["ingress-nginx", "traefik"];
 const HTTP_PORT: u16 = 80;
 const HTTPS_PORT: u16 = 443;
-/// Let's Encrypt's limit for one certificate.
-const MAX_HOSTS: usize = 100;
 
 /// The message and the remedy if a lowercase name cannot be an Ingress's host.
 fn check_host(host: &str, tls: bool) -> Option<(String, &'static str)> {
@@ -76,7 +72,7 @@ impl Builder<'_, '_> {
         ingress["spec"]["rules"] = hosts.iter().map(rule).collect::<Value>();
         if *tls {
             let secret = format!("{}-tls", self.name);
-            ingress["metadata"]["annotations"][ACME_ANNOTATION] = json!("true");
+            ingress["metadata"]["annotations"][acme::ANNOTATION] = json!("true");
             ingress["spec"]["tls"] = json!([{"hosts": hosts, "secretName": secret}]);
         }
         self.supporting.push(ingress);

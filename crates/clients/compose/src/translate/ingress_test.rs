@@ -5,7 +5,7 @@ use crate::translate::testing::*;
 fn a_host_name_gives_an_ingress_with_a_certificate() {
     let app = web("expose: [8080], x-quorate: {host: Shop.example.com}");
     let ingress = app.find("Ingress", "web");
-    assert_eq!(ingress["metadata"]["annotations"][ACME_ANNOTATION], "true");
+    assert_eq!(ingress["metadata"]["annotations"][acme::ANNOTATION], "true");
     let tls = json!([{"hosts": ["shop.example.com"], "secretName": "web-tls"}]);
     assert_eq!(ingress["spec"]["tls"], tls);
     let backend = &ingress["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"];

@@ -1,5 +1,6 @@
-//! Kubernetes' rules for names and labels, and the conversion of Compose's laxer names.
+//! Conversion of Compose's names to valid Kubernetes names and labels.
 
+use quorate_objects::names as rules;
 use sha2::{Digest as _, Sha256};
 
 const MAX_LABEL_BYTES: usize = 63;
@@ -14,14 +15,14 @@ pub fn namespace_name(project: &str) -> String {
     dns_label(project)
 }
 
-/// The value of [`PROJECT_LABEL`](super::PROJECT_LABEL). Unlike [`namespace_name`], it differs for
+/// The value of the project label. Unlike [`namespace_name`], it differs for
 /// different projects.
 #[must_use]
 pub fn project_label(project: &str) -> String {
     label_value(project)
 }
 
-/// The value of [`SERVICE_LABEL`](super::SERVICE_LABEL), which is also the name of a service's
+/// The value of the service label, which is also the name of a service's
 /// workload, container and Service.
 #[must_use]
 pub fn service_label(service: &str) -> String {
@@ -52,13 +53,7 @@ pub(super) fn label_value(name: &str) -> String {
 
 /// A key of a ConfigMap or Secret.
 pub(super) fn data_key(name: &str) -> String {
-    let allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-    let valid = name.chars().all(allowed) && (1..=MAX_SUBDOMAIN_BYTES).contains(&name.len());
-    if valid && name != "." && !name.starts_with("..") {
-        name.to_owned()
-    } else {
-        label_value(name)
-    }
+    if rules::config_key(name).is_ok() { name.to_owned() } else { label_value(name) }
 }
 
 /// Lowercase letters, digits and inner hyphens. A name that is too long ends in a hash.
@@ -76,24 +71,17 @@ pub(super) fn hash(content: &str) -> String {
     hex::encode(&Sha256::digest(content)[..HASH_DIGITS / 2])
 }
 
-/// Whether `text` begins and ends with a letter or digit, and has only those and `inner` between.
-fn is_word(text: &str, inner: &str) -> bool {
-    let edge = |c: char| c.is_ascii_alphanumeric();
-    text.starts_with(edge)
-        && text.ends_with(edge)
-        && text.chars().all(|c| edge(c) || inner.contains(c))
-}
-
 pub(super) fn is_dns_label(text: &str) -> bool {
-    text.len() <= MAX_LABEL_BYTES && is_word(text, "-") && text == text.to_ascii_lowercase()
+    rules::dns1123_label(text).is_ok()
 }
 
+/// Unlike the API, it also limits the length of each label, as DNS does.
 pub(super) fn is_dns_subdomain(text: &str) -> bool {
     text.len() <= MAX_SUBDOMAIN_BYTES && text.split('.').all(is_dns_label)
 }
 
 pub(super) fn is_label_value(text: &str) -> bool {
-    text.is_empty() || (text.len() <= MAX_LABEL_BYTES && is_word(text, "-_."))
+    rules::label_value(text).is_ok()
 }
 
 /// Whether `text` can be the key of a label or an annotation.

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use quorate_objects::compose::PROJECT_LABEL;
 use serde_json::{Value, json};
 
 use super::context::Context;
@@ -73,7 +74,7 @@ pub(super) fn policies(context: &mut Context<'_>) -> Vec<Value> {
         let mut policy = context.object("NetworkPolicy", &name, &origin.location);
         context.add_labels(&mut policy["metadata"], labels, origin, "labels");
         let mut selected = members(project, key)["podSelector"].take();
-        selected["matchLabels"][super::PROJECT_LABEL] = json!(names::project_label(&project.name));
+        selected["matchLabels"][PROJECT_LABEL] = json!(names::project_label(&project.name));
         policy["spec"] = json!({
             "podSelector": selected,
             "policyTypes": ["Ingress"],

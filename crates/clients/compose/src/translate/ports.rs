@@ -6,9 +6,9 @@ use std::net::IpAddr;
 use serde_json::{Value, json};
 
 use super::context::push;
+use super::names;
 use super::networks::Reach;
 use super::service::Builder;
-use super::{Exposure, PublishedPort, names};
 use crate::Location;
 use crate::model::{Port, Protocol};
 
@@ -18,6 +18,25 @@ const RESERVED: [(u16, &str); 3] = [(7001, "TCP"), (7101, "TCP"), (7201, "UDP")]
 const FIXED_SUFFIX: &str = "-published";
 const RANDOM_SUFFIX: &str = "-nodeport";
 
+/// A port that is reachable from outside the project.
+#[derive(PartialEq, Eq)]
+struct PublishedPort {
+    /// The container's port.
+    target: u16,
+    protocol: &'static str,
+    exposure: Exposure,
+}
+
+#[derive(PartialEq, Eq)]
+enum Exposure {
+    /// At this port of a LoadBalancer Service.
+    LoadBalancer(u16),
+    /// On every node, at a port that the cluster chooses.
+    NodePort,
+    /// Only on the node that runs the pod; by default on all of its addresses.
+    HostPort { address: Option<String>, port: u16 },
+}
+
 fn protocol_name(protocol: Protocol) -> &'static str {
     match protocol {
         Protocol::Tcp => "TCP",
@@ -26,18 +45,8 @@ fn protocol_name(protocol: Protocol) -> &'static str {
     }
 }
 
-/// The name of a Service's port, which is unique in it.
-fn port_name(protocol: &str, number: u16) -> String {
-    format!("{}-{number}", protocol.to_ascii_lowercase())
-}
-
 impl Builder<'_, '_> {
-    pub fn ports(
-        &mut self,
-        ports: &[Port],
-        expose: &[(u16, Protocol)],
-        reach: Reach,
-    ) -> Vec<PublishedPort> {
+    pub fn ports(&mut self, ports: &[Port], expose: &[(u16, Protocol)], reach: Reach) {
         let mut published = Vec::new();
         let (mut fixed, mut random) = (Value::Null, Value::Null);
         for port in ports {
@@ -49,13 +58,11 @@ impl Builder<'_, '_> {
                 continue;
             }
             match &one.exposure {
-                Exposure::LoadBalancer { port: number, .. } => {
+                Exposure::LoadBalancer(number) => {
                     self.reserve(*number, protocol, &port.location);
                     push(&mut fixed, self.service_port(port, *number));
                 }
-                Exposure::NodePort { .. } => {
-                    push(&mut random, self.service_port(port, port.target))
-                }
+                Exposure::NodePort => push(&mut random, self.service_port(port, port.target)),
                 Exposure::HostPort { .. } => {}
             }
             published.push(one);
@@ -70,7 +77,6 @@ impl Builder<'_, '_> {
         if reach == Reach::Isolated {
             self.admit_clients(&published);
         }
-        published
     }
 
     /// How a port is published; none, with a diagnostic, if it is not.
@@ -106,19 +112,13 @@ impl Builder<'_, '_> {
             let message = format!("only {first}, the first port of the range, is published");
             self.warn(location, message, "give one port");
         }
-        let service = |suffix: &str| format!("{}{suffix}", self.name);
         match (published.filter(|port| *port != 0), address) {
             // A Service would listen on every node's public address.
             (Some(port), _) if *host_mode || address.is_some() => {
                 Some(Exposure::HostPort { address: address.map(|a| a.to_string()), port })
             }
-            (Some(port), _) => {
-                Some(Exposure::LoadBalancer { service: service(FIXED_SUFFIX), port })
-            }
-            (None, None) => Some(Exposure::NodePort {
-                service: service(RANDOM_SUFFIX),
-                port_name: port_name(protocol_name(*protocol), *target),
-            }),
+            (Some(port), _) => Some(Exposure::LoadBalancer(port)),
+            (None, None) => Some(Exposure::NodePort),
             (None, Some(address)) => {
                 let message = format!("a random port cannot be limited to {address}");
                 self.refuse(
@@ -146,7 +146,7 @@ impl Builder<'_, '_> {
 
     fn service_port(&mut self, port: &Port, number: u16) -> Value {
         let protocol = protocol_name(port.protocol);
-        let name = port_name(protocol, number);
+        let name = format!("{}-{number}", protocol.to_ascii_lowercase());
         let mut entry =
             json!({"name": name, "protocol": protocol, "port": number, "targetPort": port.target});
         match &port.app_protocol {

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use super::*;
 use crate::translate::testing::*;
 
@@ -12,7 +10,7 @@ fn fixed_ports_share_a_load_balancer_and_others_get_node_ports() {
     ]);
     assert_eq!(app.find("Service", "web-published")["spec"]["ports"], expected);
     assert_eq!(app.find("Service", "web-nodeport")["spec"]["ports"][0]["targetPort"], 9000);
-    assert_eq!(app.workload("web").ports.len(), 3);
+    assert_eq!(app.container("web")["ports"].as_array().unwrap().len(), 3);
 }
 
 #[test]
@@ -24,7 +22,7 @@ fn a_port_on_loopback_never_becomes_public() {
     assert_eq!(app.workload("web").supporting.len(), 1, "only the headless Service");
     assert_refused("ports: ['127.0.0.1::80']", "cannot be limited to 127.0.0.1");
     let ipv6 = web("ports: ['[::1]:80:80']");
-    assert_eq!(ipv6.workload("web").ports, []);
+    assert!(ipv6.container("web")["ports"].is_null() && ipv6.of_kind("Service").len() == 1);
     ipv6.assert_warns("only IPv4");
 }
 
@@ -37,7 +35,7 @@ fn published_ports_pass_the_isolation_of_networks_that_are_not_internal() {
     let rules = &app.find("NetworkPolicy", "web-published")["spec"]["ingress"];
     assert_eq!(rules, &json!([{"ports": [{"port": 80, "protocol": "TCP"}]}]));
     let internal = application(&file("{internal: true}"));
-    assert_eq!(internal.workload("web").ports, []);
+    assert!(internal.container("web")["ports"].is_null() && internal.of_kind("Service").len() == 1);
     internal.assert_warns("publishes no ports");
 }
 

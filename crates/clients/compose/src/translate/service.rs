@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use quorate_objects::compose::{PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION};
+use quorate_objects::own::release::{Dependency, WaitFor};
 use serde_json::{Value, json};
 
 use super::context::{Context, push};
 use super::workload::{self, Lifetime};
-use super::{
-    Dependency, PROJECT_LABEL, SERVICE_LABEL, SERVICE_NAME_ANNOTATION, WaitFor, Workload, names,
-};
-use crate::model::{self, Condition, Service};
+use super::{Workload, names};
+use crate::model::{self, Service};
 use crate::{Diagnostic, Location};
 
 /// Annotation of a pod template: hashes of the dependencies whose update restarts it.
@@ -60,7 +60,7 @@ pub(super) fn translate<'a>(context: &mut Context<'a>, service: &'a Service) -> 
     let dependencies = b.dependencies(depends_on);
 
     let reach = b.networks(networks, network_mode.as_ref());
-    let ports = b.ports(ports, expose, reach);
+    b.ports(ports, expose, reach);
     b.ingress(route.as_ref(), reach);
     b.hostname(hostname.as_deref(), domainname.as_deref());
     b.name_service(container_name.as_deref(), links, deploy.endpoint_mode);
@@ -92,7 +92,6 @@ pub(super) fn translate<'a>(context: &mut Context<'a>, service: &'a Service) -> 
         has_healthcheck: unhealthy_after.is_some(),
         unhealthy_after,
         dependencies,
-        ports,
         build,
     }
 }
@@ -199,21 +198,18 @@ impl<'a, 'c> Builder<'a, 'c> {
             }
             let awaits_inspection = self.context.options.image_configs.is_some()
                 && self.context.image_config(name).is_none();
-            let wait_for = match condition {
-                Condition::Started => WaitFor::Started,
-                Condition::CompletedSuccessfully => WaitFor::Completed,
-                Condition::Healthy if awaits_inspection || self.context.checked.contains(name) => {
-                    WaitFor::Healthy
-                }
-                Condition::Healthy => {
-                    let message = format!(
-                        "{name} has no healthcheck.test and runs no HEALTHCHECK of its image, so \
-                         it counts as healthy once it has started"
-                    );
-                    self.warn(location, message, format!("add healthcheck.test to {name}"));
-                    WaitFor::Started
-                }
-            };
+            let mut wait_for = *condition;
+            if wait_for == WaitFor::Healthy
+                && !awaits_inspection
+                && !self.context.checked.contains(name)
+            {
+                let message = format!(
+                    "{name} has no healthcheck.test and runs no HEALTHCHECK of its image, so it \
+                     counts as healthy once it has started"
+                );
+                self.warn(location, message, format!("add healthcheck.test to {name}"));
+                wait_for = WaitFor::Started;
+            }
             if *restart {
                 hashes.extend(self.context.template_hashes.get(name).cloned());
             }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use quorate_objects::pod_extensions::{HOSTNAME, SLOT};
 use serde_json::json;
 
 use super::context::push;
@@ -14,10 +15,6 @@ use super::{WorkloadKind, names};
 use crate::Location;
 use crate::model::{Mode, Project, Service};
 
-/// Annotation of a pod: its host name, with variables that the agent replaces.
-const HOSTNAME_ANNOTATION: &str = "quorate.dev/hostname";
-/// Annotation of a pod: its number among the replicas, which the ReplicaSet controller sets.
-const SLOT_ANNOTATION: &str = "quorate.dev/slot";
 /// The API's limit.
 const MAX_HOSTNAME_TEMPLATE_BYTES: usize = 253;
 /// No placeholder is longer, so that a text full of `{{` is not searched again and again.
@@ -169,7 +166,7 @@ impl Builder<'_, '_> {
             self.warn(at, format!("{unknown} is not replaced"), remedy);
         }
         if template.fields.iter().any(|(_, field)| *field == Field::Slot) {
-            self.metadata["annotations"][SLOT_ANNOTATION] = json!("1");
+            self.metadata["annotations"][SLOT] = json!("1");
             self.slot_use = Some(at.clone());
         }
         template
@@ -195,24 +192,16 @@ impl Builder<'_, '_> {
         if !is_valid || name.len() > MAX_HOSTNAME_TEMPLATE_BYTES {
             let remedy = "use a few letters, digits, '-', '_' and '.' around the placeholders";
             self.refuse(at, "the template does not give a valid host name", remedy);
-        } else if let Some(problem) = self.context.outdated_nodes() {
-            let message =
-                format!("{problem} cannot fill in a host name, so the pod's name is used");
-            self.warn(at, message, "upgrade the nodes");
         } else {
-            self.metadata["annotations"][HOSTNAME_ANNOTATION] = json!(name);
+            self.metadata["annotations"][HOSTNAME] = json!(name);
         }
     }
 
     /// Refuses `.Task.Slot` where several replicas would all get 1.
     pub fn check_slots(&mut self, kind: WorkloadKind, replicas: u32) {
-        let Some(at) = self.slot_use.take().filter(|_| replicas > 1) else { return };
-        if kind == WorkloadKind::Job {
+        if let Some(at) = self.slot_use.take().filter(|_| replicas > 1 && kind == WorkloadKind::Job)
+        {
             self.refuse(&at, "the replicas of a job have no slots", "use .Task.ID");
-        } else if let Some(problem) = self.context.outdated_nodes() {
-            // Masters are upgraded before the nodes, so only upgraded nodes vouch for them.
-            let message = format!("{problem} shows that the cluster may not assign slots yet");
-            self.refuse(&at, message, "finish the upgrade, or use .Task.ID");
         }
     }
 

@@ -1,10 +1,6 @@
-#![allow(clippy::unwrap_used)]
-
 use serde_json::Value;
 
 use super::*;
-use crate::MemoryFiles;
-use crate::translate::TranslateOptions;
 use crate::translate::testing::*;
 
 fn variable(text: &str) -> Value {
@@ -43,11 +39,11 @@ fn other_templates_stay() {
 fn host_names_are_filled_in_by_the_agent() {
     let app = web("hostname: 'zk{{.Task.Slot}}-{{.Node.Hostname}}'");
     let annotations = &app.template("web")["metadata"]["annotations"];
-    assert_eq!(annotations[HOSTNAME_ANNOTATION], "zk$(slot)-$(node)");
-    assert_eq!(annotations[SLOT_ANNOTATION], "1");
+    assert_eq!(annotations[HOSTNAME], "zk$(slot)-$(node)");
+    assert_eq!(annotations[SLOT], "1");
     assert!(app.warnings.is_empty() && app.pod("web")["hostnameOverride"].is_null());
     let global = web("hostname: '{{.Task.Slot}}', deploy: {mode: global}");
-    assert_eq!(global.template("web")["metadata"]["annotations"][HOSTNAME_ANNOTATION], "$(node)");
+    assert_eq!(global.template("web")["metadata"]["annotations"][HOSTNAME], "$(node)");
     assert_refused("hostname: 'a b{{.Task.ID}}'", "does not give a valid host name");
 }
 
@@ -55,10 +51,6 @@ fn host_names_are_filled_in_by_the_agent() {
 fn slots_are_never_silently_equal() {
     let slot = "environment: {A: '{{.Task.Slot}}'}";
     assert_refused(&format!("{slot}, deploy: {{mode: replicated-job, replicas: 2}}"), "no slots");
-    let options = TranslateOptions { outdated_nodes: vec!["n2".into()], ..Default::default() };
-    let file = web_file(&format!("{slot}, scale: 2"));
-    let found = try_with(&file, MemoryFiles::default(), &options).unwrap_err().to_string();
-    assert!(found.contains("may not assign slots"), "{found}");
 }
 
 #[test]

@@ -1,7 +1,5 @@
 //! Helpers for the tests: translate the text of a Compose file in `/app`.
 
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use serde_json::Value;
 
 use super::{Application, TranslateOptions, Workload, translate};

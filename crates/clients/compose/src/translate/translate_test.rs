@@ -1,5 +1,5 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
+use quorate_objects::compose::{PROJECT_LABEL, SERVICE_LABEL};
+use quorate_objects::own::release::WaitFor;
 use serde_json::json;
 
 use super::testing::*;

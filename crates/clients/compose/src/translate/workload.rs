@@ -2,23 +2,22 @@
 
 use std::time::Duration;
 
+use quorate_objects::compose::{DEPENDS_ON_ANNOTATION, SPEC_HASH_ANNOTATION};
+use quorate_objects::own::release::WaitFor;
+use quorate_objects::rollback;
 use serde_json::{Value, json};
 
 use super::context::{count, seconds};
 use super::process::DEFAULT_GRACE;
 use super::service::Builder;
 use super::{
-    DEPENDS_ON_ANNOTATION, IMAGE_CONFIG_ANNOTATION, IMAGE_VOLUMES_ANNOTATION, ImageVolumes,
-    SPEC_HASH_ANNOTATION, WorkloadKind, names, volumes,
+    IMAGE_CONFIG_ANNOTATION, IMAGE_VOLUMES_ANNOTATION, ImageVolumes, WorkloadKind, names, volumes,
 };
 use crate::Location;
 use crate::model::{
-    Condition, Deploy, Mode, Restart, RestartCondition, RestartPolicy, Rollback, UpdateConfig,
-    UpdateOrder,
+    Deploy, Mode, Restart, RestartCondition, RestartPolicy, Rollback, UpdateConfig, UpdateOrder,
 };
 
-/// Annotation of a Deployment: its controller undoes a rollout that fails.
-const ROLLBACK_ANNOTATION: &str = "quorate.dev/rollback-on-failure";
 /// Annotation of a Job's pod: a successful exit does not count if the pod was told to stop.
 const RERUN_ANNOTATION: &str = "compose.quorate.dev/rerun-if-deleted";
 /// Swarm's default of `update_config.monitor`.
@@ -60,7 +59,7 @@ pub(super) fn finish(
     let (kind, must_complete) = b.kind(*mode, restart);
     // A migration that borrows a server's image would never pass that image's check.
     let inherits =
-        kind != WorkloadKind::Job || !b.has_own_command() || b.is_awaited(Condition::Healthy);
+        kind != WorkloadKind::Job || !b.has_own_command() || b.is_awaited(WaitFor::Healthy);
     let unhealthy_after = if inherits { b.image_healthcheck() } else { None }.or(unhealthy_after);
     b.check_replicas(kind, replicas);
     b.check_slots(kind, replicas);
@@ -92,7 +91,7 @@ pub(super) fn finish(
             json!(names::hash(&spec.to_string()));
     }
     if rolls_back {
-        object["metadata"]["annotations"][ROLLBACK_ANNOTATION] = json!("true");
+        object["metadata"]["annotations"][rollback::ANNOTATION] = json!("true");
     }
     let dependencies: Vec<&str> = b.service.depends_on.keys().map(String::as_str).collect();
     if !dependencies.is_empty() {
@@ -138,7 +137,7 @@ impl Builder<'_, '_> {
     /// The kind of the workload, and whether it is known to end.
     fn kind(&mut self, mode: Mode, restart: Stated<'_>) -> (WorkloadKind, bool) {
         let service = self.service;
-        let awaited = self.is_awaited(Condition::CompletedSuccessfully);
+        let awaited = self.is_awaited(WaitFor::Completed);
         let never = restart.is_some_and(|(policy, _)| policy.condition == RestartCondition::None);
         let is_server = !service.ports.is_empty()
             || service.route.is_some()
@@ -162,7 +161,7 @@ impl Builder<'_, '_> {
         }
     }
 
-    fn is_awaited(&self, condition: Condition) -> bool {
+    fn is_awaited(&self, condition: WaitFor) -> bool {
         let others = self.context.project.services.values();
         let mut dependents = others.filter_map(|other| other.depends_on.get(&self.service.name));
         dependents.any(|one| one.condition == condition)
@@ -183,7 +182,7 @@ impl Builder<'_, '_> {
             && deploy.rollback.is_none()
             && service.expose.is_empty()
             && image.is_none_or(|image| image.is_known() && !image.is_server())
-            && !self.is_awaited(Condition::Healthy)
+            && !self.is_awaited(WaitFor::Healthy)
             && !self.context.options.long_running.contains(&self.name)
     }
 

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use super::*;
 use crate::translate::testing::*;
 
@@ -106,7 +104,7 @@ fn failure_action_rollback_annotates_the_deployment() {
         "{check}, deploy: {{update_config: {{failure_action: rollback, monitor: 20s}}}}"
     ));
     let object = &app.workload("web").object;
-    assert_eq!(object["metadata"]["annotations"][ROLLBACK_ANNOTATION], "true");
+    assert_eq!(object["metadata"]["annotations"][rollback::ANNOTATION], "true");
     assert_eq!(object["spec"]["minReadySeconds"], 20);
     assert_eq!(object["spec"]["progressDeadlineSeconds"], 20 + 9 + 10);
     assert_eq!(app.template("web"), web(check).template("web"));

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use quorate_objects::own::release::WaitFor;
+
 use super::fields::{Fields, boolean, bytes, choice, count, duration, located, string, unique};
 use super::{build, deploy, devices, environment, extension, mounts, networking, unsupported};
 use crate::load::Result;
 use crate::load::syntax::words::{self, Words};
 use crate::load::tree::{Tree, Value};
 use crate::model::{
-    Condition, Dependency, HealthTest, Healthcheck, Hook, NamespaceMode, PullPolicy, Restart,
-    Service,
+    Dependency, HealthTest, Healthcheck, Hook, NamespaceMode, PullPolicy, Restart, Service,
 };
 
 pub fn parse(name: &str, fields: &Fields<'_>) -> Service {
@@ -107,14 +108,14 @@ fn command(fields: &Fields<'_>, tree: &Tree) -> Result<Vec<String>> {
 
 fn dependencies(fields: &Fields<'_>) -> BTreeMap<String, Dependency> {
     let conditions = [
-        ("service_started", Condition::Started),
-        ("service_healthy", Condition::Healthy),
-        ("service_completed_successfully", Condition::CompletedSuccessfully),
+        ("service_started", WaitFor::Started),
+        ("service_healthy", WaitFor::Healthy),
+        ("service_completed_successfully", WaitFor::Completed),
     ];
     fields.map("depends_on", |_, tree| {
         fields.nested(tree, |fields| {
             Ok(Dependency {
-                condition: fields.choice("condition", &conditions).unwrap_or(Condition::Started),
+                condition: fields.choice("condition", &conditions).unwrap_or(WaitFor::Started),
                 required: fields.get("required", boolean).unwrap_or(true),
                 restart: fields.flag("restart"),
                 location: tree.at.clone(),
