@@ -23,8 +23,8 @@ pub const VOLUME_OWNERS: &str = "quorate.dev/volume-owners";
 /// The replica's number, from 1. If a template has it, the ReplicaSet controller sets its value.
 pub const SLOT: &str = "quorate.dev/slot";
 
-/// A pod with devices must list this directory as a hostPath volume. Masters of earlier releases
-/// and other policy engines do not know the annotation, but they do restrict such volumes.
+/// A pod with devices must list this directory as a hostPath volume. Policy engines do not
+/// know the annotation, but they do restrict such volumes.
 const DEVICE_DIRECTORY: &str = "/dev";
 const MAX_DEVICES: usize = 64;
 const HOSTNAME_VARIABLES: [&str; 4] = ["$(node)", "$(pod)", "$(uid)", "$(slot)"];
@@ -112,7 +112,7 @@ pub fn check(key: &str, value: &str, spec: &PodSpec) -> Result<(), String> {
 /// The devices of a container.
 ///
 /// # Errors
-/// If its annotation is invalid, which masters of earlier releases do not check.
+/// If its annotation is invalid, as it may be in a stored pod.
 pub fn devices(pod: &Pod, container: &str) -> Result<Devices, String> {
     let key = format!("{DEVICES_PREFIX}{container}");
     let (Some(text), Some(spec)) = (annotation(&pod.metadata, &key), &pod.spec) else {

@@ -1,7 +1,7 @@
 //! Runtime handler labels. An agent labels its node with each runtime of its container engine, and
 //! admission adds the label of a RuntimeClass's handler to the pod's node affinity. That keeps the
 //! pod off nodes without the runtime, and tells the agent the handler in a field that is immutable.
-//! Agents up to 0.3 look for it only in the `nodeSelector`, and start no sandbox without it.
+//! Stored pods may have it in their `nodeSelector` instead.
 
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, PodSpec};
 

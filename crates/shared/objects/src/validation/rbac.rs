@@ -3,6 +3,7 @@
 use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule, RoleRef, Subject};
 
 use crate::error::{Errors, FieldError};
+use crate::validation::names;
 use crate::validation::pod_spec::default_text;
 
 /// The group of roles and of the names of users and groups.
@@ -74,11 +75,7 @@ pub(crate) fn validate_binding(
     let roles: &[&str] = if namespaced { &["Role", "ClusterRole"] } else { &["ClusterRole"] };
     errors.one_of("roleRef.apiGroup", role.api_group.as_deref(), &[GROUP]);
     errors.one_of("roleRef.kind", Some(&role.kind), roles);
-    if role.name.is_empty() {
-        errors.required("roleRef.name", "");
-    } else if let Err(message) = crate::validation::names::path_segment(&role.name) {
-        errors.invalid("roleRef.name", &role.name, message);
-    }
+    errors.required_name("roleRef.name", &role.name, names::path_segment);
     for (index, subject) in subjects.into_iter().flatten().enumerate() {
         validate_subject(subject, &format!("subjects[{index}]"), namespaced, errors);
     }
@@ -92,7 +89,7 @@ fn validate_subject(subject: &Subject, path: &str, namespaced: bool, errors: &mu
     match subject.kind.as_str() {
         "ServiceAccount" => {
             if !subject.name.is_empty()
-                && let Err(message) = crate::validation::names::dns1123_subdomain(&subject.name)
+                && let Err(message) = names::dns1123_subdomain(&subject.name)
             {
                 errors.invalid(format!("{path}.name"), &subject.name, message);
             }
