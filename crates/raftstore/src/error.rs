@@ -61,6 +61,14 @@ pub enum RaftStoreError {
         /// The version found, and how to fix the problem.
         reason: String,
     },
+    /// Other masters are running, and their cluster is below [`quorate_store::SERVING_VERSION`].
+    #[error(
+        "this release cannot run beside {masters}: an earlier release is running there, below \
+         cluster version 4. Either put the previous binary back, upgrade all masters to release 0.4 \
+         and run `quorate upgrade finalize` first; or stop all masters, and start them with this \
+         release (docs/reference/upgrades.md)"
+    )]
+    Outdated { masters: String },
     /// A snapshot file is corrupt or incomplete.
     #[error("cannot use snapshot {}: {reason}", path.display())]
     Snapshot { path: PathBuf, reason: String },

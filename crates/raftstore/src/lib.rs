@@ -27,6 +27,7 @@ mod write;
 pub use error::RaftStoreError;
 pub use failpoint::Defect;
 pub use maintenance::quota::wait_for_disk_space;
+pub use membership::outdated::check_peers;
 pub use membership::voters::{ChooseSuccessor, VoterChange};
 pub use options::{AutoCompaction, FindBackup, InitialMember, Options, PeerListen};
 pub use peer::presence::Starting;

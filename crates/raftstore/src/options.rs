@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate_host::Bound;
 use quorate_pki::Gate;
-use quorate_store::{ClusterVersion, DEFAULT_LEADER_PRIORITY, MemberId, NEWEST_VERSION};
+use quorate_store::{DEFAULT_LEADER_PRIORITY, MemberId};
 
 use crate::error::RaftStoreError;
 use crate::raft::timers::{DEFAULT_HEARTBEAT, Timers};
@@ -125,8 +125,6 @@ pub struct Options {
     /// Whether this start may bootstrap the cluster if no initial member has data. False for a
     /// master that is known to have run before.
     pub may_found: bool,
-    /// The version of a cluster that this member founds, unless a peer supports only an older one.
-    pub founding_version: ClusterVersion,
     /// TLS for peer connections, whose URLs must then use `https`. `None` means plaintext, which is
     /// for loopback only.
     pub tls: Option<Gate>,
@@ -169,7 +167,6 @@ impl Options {
             standby: false,
             leader_priority: DEFAULT_LEADER_PRIORITY,
             may_found: true,
-            founding_version: NEWEST_VERSION,
             tls: None,
         }
     }

@@ -3,6 +3,7 @@
 #![cfg_attr(not(doc), doc = "See OVERVIEW.md.")]
 
 mod cluster;
+pub mod format;
 mod volumes;
 
 use quorate_controllers::CompatHooks;

@@ -256,7 +256,7 @@ pub(crate) fn common_options(args: &MasterArgs) -> Vec<String> {
         format!("--election-ms={}", args.election_ms),
         format!("--score-weights={}", args.score_weights),
     ];
-    // Left out at their defaults, so that a master of release 0.1, which lacks them, can still join.
+    // Left out at their defaults, as release 0.4 does, with whose list this one is compared.
     let defaults = LeaderOptions::default();
     if args.node_grace_seconds != defaults.node_grace.as_secs() {
         options.push(format!("--node-grace-seconds={}", args.node_grace_seconds));

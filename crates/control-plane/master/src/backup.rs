@@ -98,6 +98,16 @@ fn verifier(keys: Keys) -> Verifier {
     })
 }
 
+/// The options for the backup before a migration. Its verifier needs no keys, so that one Secret that
+/// does not decrypt cannot keep the cluster down.
+pub(crate) fn before_migration(options: &BackupOptions) -> BackupOptions {
+    let verifier: Verifier = Arc::new(|file: &Path, scratch: &Path| {
+        quorate_raftstore::trial_restore(file, scratch, |_| false, |_, _| Ok(()))
+            .map_err(|error| error.to_string())
+    });
+    BackupOptions { verifier, ..options.clone() }
+}
+
 #[cfg(test)]
 #[path = "backup_test.rs"]
 mod tests;

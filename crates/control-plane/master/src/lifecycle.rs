@@ -5,8 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use quorate_admin::backup::{BackupOptions, Backups};
 use quorate_admin::restore::finish_rebuild;
 use quorate_api::{ApiOptions, Server};
+use quorate_compat::format;
 use quorate_controllers::operations::deploy_steps;
 use quorate_controllers::{ApiAccess, ApiAddressHealth, lead};
 use quorate_host::Bound;
@@ -111,7 +113,7 @@ async fn start_and_serve(
 async fn serve(
     args: &MasterArgs,
     store: &Arc<RaftStore>,
-    Prepared { secrets, backup, audit, founding, on_ready, restart, commit }: Prepared,
+    Prepared { secrets, backup, audit, founding, mut on_ready, restart, commit }: Prepared,
     listener: Bound,
     shutdown: &CancellationToken,
     base: CancellationToken,
@@ -120,7 +122,9 @@ async fn serve(
     let shared: SharedStore = store.clone();
     let options = registry_options(args, secrets.keys.clone());
     let registry = Registry::start(shared.clone(), options, base.clone());
-    if let Some(end) = prepare_rebuilt(args, store, &registry, shutdown).await {
+    let migration = crate::backup::before_migration(&backup);
+    let prepared = prepare(args, &shared, &registry, &migration, &mut on_ready);
+    if let Some(end) = unless_stopped(Box::pin(prepared), store, &registry, shutdown).await {
         base.cancel();
         store.shutdown().await;
         return end;
@@ -139,13 +143,15 @@ async fn serve(
     options.api_address = Some(Arc::clone(&api_address));
     options.operations = crate::rotation::options(shared.clone(), tls.clone());
     let pause = options.pause.clone();
+    let admin = admin::start((&shared, &registry), (secrets, backup), pause, &serving);
+    let backups = admin.backups.clone();
     let api_options = ApiOptions {
         tls,
         commit,
         explain: Some(explain(explainer)),
         what_if: Some(what_if(registry.clone(), shared.clone(), options.forecast())),
         etcd_admin: args.etcd_admin,
-        admin: admin::start((&shared, &registry), (secrets, backup), pause, &serving),
+        admin,
         master_options: common_options(args),
         join_options: join_options(args),
         collectors: options.collectors(),
@@ -157,11 +163,7 @@ async fn serve(
     let deploy = deploy_steps(move |release, term, warnings| delegates.of(release, term, warnings));
     options.operations.procedures.push((Type::Deploy, deploy));
     options.operations.procedures.push((Type::Upgrade, crate::upgrade::steps(&server, restart)));
-    let task =
-        notify::run(server.monitor(), shared.clone(), server.sender(), args.data_dir.clone());
-    tokio::spawn(serving.clone().run_until_cancelled_owned(Box::pin(task)));
-    let task = membership::run(args, Arc::clone(store), registry.clone(), server.monitor());
-    tokio::spawn(serving.clone().run_until_cancelled_owned(task));
+    spawn_monitor_tasks(args, store, &registry, &server, backups, &serving);
     tracing::info!(name = args.name, listen = %args.listen, "master started");
     on_ready();
 
@@ -169,8 +171,11 @@ async fn serve(
     let cancel = serving.clone();
     let mut api: Task = tokio::spawn(async move { Ok(server.run(cancel).await?) });
     let (leadership, led, cancel) = (shared.leadership(), registry.clone(), serving.clone());
-    let mut lead: Task =
-        tokio::spawn(async move { Ok(lead(leadership, led, options, cancel).await?) });
+    let mut lead: Task = tokio::spawn(async move {
+        // A master that began with an empty directory may have joined before the migration.
+        cancel.run_until_cancelled(Box::pin(format::migrate(shared, migration))).await;
+        Ok(lead(leadership, led, options, cancel).await?)
+    });
     let end = tokio::select! {
         () = shutdown.cancelled() => Ok(End::Cancelled),
         () = store.should_restart() => Ok(End::Restart),
@@ -189,21 +194,57 @@ async fn serve(
     end
 }
 
-/// Finishes `init --from-snapshot` before anything is served. Returns the master's end, if that comes
-/// first.
-async fn prepare_rebuilt(
+/// Migrates the data of an earlier release, and finishes `init --from-snapshot`.
+async fn prepare(
     args: &MasterArgs,
+    store: &SharedStore,
+    registry: &Registry,
+    backup: &BackupOptions,
+    on_ready: &mut Box<dyn FnOnce() + Send + Sync>,
+) {
+    if format::is_needed(&store.status()) {
+        // The migration needs a quorum, and the next master may be started only once this one is ready.
+        std::mem::replace(on_ready, Box::new(|| ()))();
+        Box::pin(format::migrate(Arc::clone(store), backup.clone())).await;
+    }
+    finish_rebuild(&args.data_dir, registry).await;
+}
+
+/// Runs `work` before anything is served. Returns the master's end, if that comes first.
+async fn unless_stopped(
+    work: impl Future<Output = ()>,
     store: &RaftStore,
     registry: &Registry,
     shutdown: &CancellationToken,
 ) -> Option<Result<End, MasterError>> {
     tokio::select! {
         biased;
-        () = finish_rebuild(&args.data_dir, registry) => None,
+        () = work => None,
         () = shutdown.cancelled() => Some(Ok(End::Cancelled)),
         () = store.should_restart() => Some(Ok(End::Restart)),
         reason = store.fatal() => Some(Err(MasterError::StoreStopped(reason))),
         reason = registry.failed() => Some(Err(MasterError::RegistryFailed(reason))),
+    }
+}
+
+/// Spawns the tasks that read the monitor's verdict or add findings to it. They end with `serving`.
+fn spawn_monitor_tasks(
+    args: &MasterArgs,
+    store: &Arc<RaftStore>,
+    registry: &Registry,
+    server: &Server,
+    backups: Option<Arc<Backups>>,
+    serving: &CancellationToken,
+) {
+    let (shared, monitor): (SharedStore, _) = (store.clone(), server.monitor());
+    let task = notify::run(monitor.clone(), shared.clone(), server.sender(), args.data_dir.clone());
+    tokio::spawn(serving.clone().run_until_cancelled_owned(Box::pin(task)));
+    let task = membership::run(args, Arc::clone(store), registry.clone(), monitor.clone());
+    tokio::spawn(serving.clone().run_until_cancelled_owned(task));
+    if let Some(backups) = backups {
+        let show = move |findings| monitor.set_own_findings("migration", findings);
+        let task = format::report_way_back(shared, backups, show);
+        tokio::spawn(serving.clone().run_until_cancelled_owned(task));
     }
 }
 

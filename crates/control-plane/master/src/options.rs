@@ -35,10 +35,12 @@ pub(crate) struct Prepared {
 
 impl MasterOptions {
     /// Validates the flags, loads certificates and encryption keys, and opens the audit log. The
-    /// master will call `on_ready` when it starts to serve; the cluster may have no leader yet.
+    /// master will call `on_ready` when it starts to serve, or to wait for a migration; the cluster may
+    /// have no leader yet.
     ///
     /// # Errors
-    /// When a flag, or a file that it names, cannot be used.
+    /// When a flag, or a file that it names, cannot be used, or another master runs a release that is
+    /// too old.
     pub async fn load(
         args: MasterArgs,
         installation: Installation,
@@ -51,6 +53,8 @@ impl MasterOptions {
         let founding =
             Founding::examine(installation, args.tls_dir.as_deref(), &args.cluster_id, args.join);
         let mut store_options = store_options(&args, &founding, secrets.gate());
+        let checked = Box::pin(quorate_raftstore::check_peers(&store_options)).await;
+        checked.map_err(MasterError::StoreStart)?;
         let keys = Box::pin(args.encryption.load(args.tls_dir.as_deref(), &args.data_dir));
         secrets.keys = Starting::LoadingKeys.during(&store_options, keys).await?;
         let backup = args.backup.options(&store_options, secrets.keys.clone())?;

@@ -154,6 +154,12 @@ pub struct Command {
 }
 
 impl Command {
+    /// The command that raises the cluster version.
+    #[must_use]
+    pub fn upgrade(version: ClusterVersion) -> Self {
+        CommandKind::Upgrade(UpgradeRequest { version }).into()
+    }
+
     /// The transactions that the command contains.
     #[must_use]
     pub fn txns(&self) -> &[TxnRequest] {

@@ -37,7 +37,9 @@ pub use staging::{RestoreRequest, STAGING_PREFIX, StagedChange, StagedChanges};
 pub use stall_history::StallHistory;
 pub use store::*;
 pub use types::*;
-pub use version::{ClusterInfo, ClusterVersion, Feature, NEWEST_VERSION, OLDEST_VERSION, too_new};
+pub use version::{
+    ClusterInfo, ClusterVersion, Feature, NEWEST_VERSION, OLDEST_VERSION, SERVING_VERSION, too_new,
+};
 pub use watch::{EncodedEvent, History, WatchBatch, WatchHub, Watcher};
 pub use watcher_index::Notifier;
 

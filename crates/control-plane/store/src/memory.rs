@@ -138,9 +138,8 @@ impl MemoryStore {
             this: this.clone(),
             expiry: Once::new(),
         });
-        let upgrade = CommandKind::Upgrade(crate::UpgradeRequest { version });
         #[expect(clippy::expect_used, reason = "this binary knows its own version")]
-        store.apply(0, Some(upgrade.into())).expect("the newest version");
+        store.apply(0, Some(Command::upgrade(version))).expect("the newest version");
         store.set_term(1);
         store
     }

@@ -18,7 +18,7 @@ use crate::types::{
     HashKv, KeyRange, LeaseId, MemberId, RangeRequest, RangeResponse, Revision, Term, TxnRequest,
     TxnResponse,
 };
-use crate::version::{ClusterVersion, NEWEST_VERSION};
+use crate::version::{ClusterVersion, NEWEST_VERSION, SERVING_VERSION};
 use crate::watch::Watcher;
 
 /// Consistency level of a read.
@@ -461,6 +461,15 @@ pub trait Store: Send + Sync + 'static {
     /// [`StoreError::Membership`] when a member does not answer or does not support that version.
     async fn finalize_upgrade(&self, _dry_run: bool) -> Result<ClusterVersion, StoreError> {
         Ok(NEWEST_VERSION)
+    }
+
+    /// Raises the cluster version to [`SERVING_VERSION`], unless the term `fence` is over. Unlike
+    /// [`Store::finalize_upgrade`], it needs only a quorum.
+    ///
+    /// # Errors
+    /// [`StoreError::Membership`] while a member runs a release that is too old.
+    async fn migrate(&self, fence: Term) -> Result<(), StoreError> {
+        self.propose(Command { fence, ..Command::upgrade(SERVING_VERSION) }).await.map(drop)
     }
 
     /// Sets the handler for queries from other members.

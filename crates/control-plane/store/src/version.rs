@@ -1,42 +1,31 @@
 //! Cluster version: the feature gate for the commands, fields and `apply` semantics that members
 //! may use.
 //!
-//! The version is replicated state. It only increases, through [`crate::CommandKind::Upgrade`], and
-//! only once every member supports the new one. Until then a newer binary writes and sends nothing
-//! that an older one would misread, so the operator can roll back. `docs/reference/upgrades.md`
-//! lists the versions.
+//! The version is replicated state. It only increases, through [`crate::CommandKind::Upgrade`]: up to
+//! [`SERVING_VERSION`] by the migration, and beyond it only once every member supports the new one.
+//! Until then a newer binary writes and sends nothing that an older one would misread, so the operator
+//! can roll back. `docs/reference/upgrades.md` lists the versions.
 
 /// The version of a cluster, and with it of its peer protocol, data directories and snapshots.
 pub type ClusterVersion = u32;
 
 /// The version of an empty state, and the oldest one that this binary reads.
 pub const OLDEST_VERSION: ClusterVersion = 1;
+/// The oldest version at which masters serve. A cluster below it is migrated first.
+pub const SERVING_VERSION: ClusterVersion = 4;
 /// The newest version that this binary supports.
 pub const NEWEST_VERSION: ClusterVersion = 4;
 
-/// Behaviour that needs a cluster version.
+/// Behaviour that needs a cluster version. Up to [`SERVING_VERSION`], these only decide how the
+/// entries of an old log are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
     /// [`crate::Command::essential`] bypasses the NOSPACE alarm.
     EssentialWrites,
     /// Request ids expire by age, not only by count.
     RequestIdAge,
-    /// Snapshots are compressed between masters.
-    CompressedSnapshots,
-    /// Secrets and signing keys may be stored encrypted.
-    Encryption,
-    /// Certificates are short-lived and can be revoked, and the CA can be rotated.
-    Credentials,
     /// The state can be replaced by that of a snapshot while the cluster runs.
     LiveRestore,
-    /// A member's URLs can change.
-    MemberUpdate,
-    /// Objects of the group `quorate.dev` may be stored.
-    OwnKinds,
-    /// Members may have a zone and a leader priority, and be standbys.
-    MemberAttributes,
-    /// EndpointSlices have Kubernetes' `managed-by` values, which earlier leaders take as foreign.
-    StandardSlices,
 }
 
 impl Feature {
@@ -44,9 +33,8 @@ impl Feature {
     #[must_use]
     pub fn is_enabled(self, version: ClusterVersion) -> bool {
         let since = match self {
-            Self::EssentialWrites | Self::RequestIdAge | Self::CompressedSnapshots => 2,
-            Self::Encryption | Self::Credentials | Self::LiveRestore | Self::MemberUpdate => 3,
-            Self::OwnKinds | Self::MemberAttributes | Self::StandardSlices => 4,
+            Self::EssentialWrites | Self::RequestIdAge => 2,
+            Self::LiveRestore => 3,
         };
         version >= since
     }

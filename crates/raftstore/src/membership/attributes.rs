@@ -7,7 +7,7 @@ use openraft::ChangeMembers;
 use openraft::async_runtime::WatchReceiver as _;
 use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
-use quorate_store::{DEFAULT_LEADER_PRIORITY, Feature, StoreError};
+use quorate_store::{DEFAULT_LEADER_PRIORITY, SERVING_VERSION, StoreError};
 
 use super::{AdminError, Members};
 use crate::options::Options;
@@ -39,7 +39,7 @@ fn merge(old: &MemberInfo, new: &pb::Member) -> MemberInfo {
     }
 }
 
-/// Defaults are left out, so that they need no cluster version.
+/// Defaults are left out, so that they need no change of the membership.
 pub(crate) fn configured(options: &Options) -> pb::Member {
     let priority = options.leader_priority;
     pb::Member {
@@ -70,15 +70,8 @@ pub(crate) async fn publish(store: Arc<RaftStore>, own: pb::Member) {
 async fn send(store: &RaftStore, own: pb::Member) -> Result<(), StoreError> {
     store.catch_up().await?;
     let mut cluster = store.state.machine.watch_cluster();
-    let now = *cluster.borrow();
-    // A new cluster gets its version before its incarnation.
-    if now.incarnation.is_some() && !Feature::MemberAttributes.is_enabled(now.version) {
-        tracing::warn!(
-            "--zone, --standby and --leader-priority take effect only at cluster version 4: \
-             upgrade all masters, then run `quorate upgrade finalize`"
-        );
-    }
-    // Cannot fail: the store owns the sender.
-    drop(cluster.wait_for(|now| Feature::MemberAttributes.is_enabled(now.version)).await);
+    // An earlier release must be able to read the backup from before the migration. The wait cannot
+    // fail: the store owns the sender.
+    drop(cluster.wait_for(|now| now.version >= SERVING_VERSION).await);
     store.admin(Change::Attributes(own)).await.map(drop)
 }

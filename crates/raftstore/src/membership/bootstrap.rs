@@ -17,13 +17,11 @@ use std::time::Duration;
 use openraft::async_runtime::WatchReceiver as _;
 use quorate_proto::peer as pb;
 use quorate_store::{
-    ClusterVersion, Command, CommandKind, MemberId, NewMember, RegisterRequest, Store as _,
-    StoreError,
+    Command, CommandKind, MemberId, NewMember, RegisterRequest, Store as _, StoreError,
 };
 use tokio::time::Instant;
 
 use crate::error::RaftStoreError;
-use crate::membership::cluster_version::newest_version;
 use crate::membership::epoch::{self, NO_MEMBER};
 use crate::membership::probe::query_states;
 use crate::membership::update::publish_urls;
@@ -169,13 +167,8 @@ fn own_id(name: &str, own_url: &str, mut replies: Vec<pb::StateReply>) -> Option
 }
 
 /// Background task for a master with an empty directory. Lets it join Raft once that is safe, and
-/// bootstraps the cluster if none exists and this is the first initial member. Its version is then
-/// at most `newest`.
-pub(crate) async fn admit(
-    store: Arc<RaftStore>,
-    nodes: BTreeMap<MemberId, MemberNode>,
-    newest: ClusterVersion,
-) {
+/// bootstraps the cluster if none exists and this is the first initial member.
+pub(crate) async fn admit(store: Arc<RaftStore>, nodes: BTreeMap<MemberId, MemberNode>) {
     let begin = Instant::now();
     let first = nodes.first_key_value().is_some_and(|(id, _)| *id == store.id);
     let name = nodes.get(&store.id).map(|info| info.name.clone()).unwrap_or_default();
@@ -184,16 +177,12 @@ pub(crate) async fn admit(
         let mut replies = query_states(&store.peers, store.id, &nodes).await;
         // A damaged master may have lost this member's registration.
         replies.retain(|reply| !reply.corrupt && is_evidence(reply, store.id));
-        let version = replies.iter().map(newest_version).fold(newest, ClusterVersion::min);
         let answers: Vec<_> = replies.into_iter().map(PeerState::new).collect();
         let late = begin.elapsed() >= BOOTSTRAP_WAIT;
         match judge(store.id, nodes.len(), store.joins, &answers) {
             JoinDecision::NoCluster if first && !late && !majority_votes(&answers, nodes.len()) => {
             }
-            JoinDecision::NoCluster => {
-                store.founding_version.get_or_init(|| version);
-                return form(&store, first.then_some(nodes)).await;
-            }
+            JoinDecision::NoCluster => return form(&store, first.then_some(nodes)).await,
             JoinDecision::New => {
                 tracing::info!("joining the cluster as a new member");
                 return take_part(&store);

@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
-use quorate_proto::peer as pb;
 use quorate_store::{
-    ClusterVersion, CommandKind, NEWEST_VERSION, OLDEST_VERSION, RegisterRequest, Store as _,
-    StoreError, UpgradeRequest,
+    ClusterVersion, Command, CommandKind, NEWEST_VERSION, RegisterRequest, Revision, Store as _,
+    StoreError,
 };
 
 use crate::disk::identity::{Identity, KnownPeer};
@@ -19,15 +18,11 @@ use crate::store::RaftStore;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Timeout for querying a member's version.
 const STATE_QUERY_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// The newest cluster version that the sender of `state` supports.
-pub(crate) fn newest_version(state: &pb::StateReply) -> ClusterVersion {
-    state.newest_version.max(OLDEST_VERSION)
-}
+/// The revision of a store to which nothing was ever written.
+const EMPTY_REVISION: Revision = 1;
 
 /// Background task that sets the cluster's incarnation ID if it has none when this member becomes
-/// leader. A newly bootstrapped cluster gets its version first, so that it never serves at an older
-/// one.
+/// leader. An empty cluster first gets the newest version, since it has nothing to migrate.
 pub(crate) async fn establish(store: Arc<RaftStore>) {
     let incarnation = RegisterRequest::incarnation(rand::random_range(1..=u64::MAX));
     let mut leadership = store.leadership();
@@ -40,8 +35,8 @@ pub(crate) async fn establish(store: Arc<RaftStore>) {
             return;
         }
         let proposed = async {
-            if let Some(&version) = store.founding_version.get().filter(|v| **v > OLDEST_VERSION) {
-                store.propose(CommandKind::Upgrade(UpgradeRequest { version }).into()).await?;
+            if store.read_revision().await? == EMPTY_REVISION {
+                store.propose(Command::upgrade(NEWEST_VERSION)).await?;
             }
             store.propose(CommandKind::Register(incarnation).into()).await
         };
@@ -120,7 +115,7 @@ pub(crate) async fn finalize(
         .iter()
         .filter_map(|(id, info)| match states.iter().find(|(other, _)| other == id) {
             None => Some(format!("master {} is unreachable: start it or remove it", info.name)),
-            Some((_, state)) if newest_version(state) < NEWEST_VERSION => {
+            Some((_, state)) if state.newest_version < NEWEST_VERSION => {
                 Some(format!("master {} runs an older release: upgrade it", info.name))
             }
             Some(_) => None,
@@ -130,9 +125,7 @@ pub(crate) async fn finalize(
         return Err(StoreError::Membership(obstacles.join("; ")));
     }
     if !dry_run {
-        store
-            .propose(CommandKind::Upgrade(UpgradeRequest { version: NEWEST_VERSION }).into())
-            .await?;
+        store.propose(Command::upgrade(NEWEST_VERSION)).await?;
         tracing::info!(version = NEWEST_VERSION, "finalized the upgrade");
     }
     Ok(NEWEST_VERSION)

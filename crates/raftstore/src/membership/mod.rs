@@ -5,6 +5,7 @@ pub(crate) mod attributes;
 pub(crate) mod bootstrap;
 pub(crate) mod cluster_version;
 pub(crate) mod epoch;
+pub(crate) mod outdated;
 mod probe;
 mod transfer;
 pub(crate) mod update;

@@ -3,8 +3,7 @@
 //! stop only when the whole process is frozen or partitioned.
 //!
 //! A follower subscribes on a separate connection to the peer port, with the same TLS as gRPC. The
-//! first byte is [`BEACON`], which never starts an HTTP/2 connection in either direction. A master
-//! that predates beacons closes the connection.
+//! first byte is [`BEACON`], which never starts an HTTP/2 connection in either direction.
 
 use std::io;
 use std::time::Duration;
@@ -102,9 +101,7 @@ async fn next_beacon(
         Some(connection) => connection,
         None => Box::pin(subscribe(peers, leader)).await?,
     };
-    if connection.read_u8().await? != BEACON {
-        return Err(io::Error::other("the leader does not support beacons"));
-    }
+    connection.read_u8().await?;
     #[cfg(test)]
     leader.beacons.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
     Ok(connection)

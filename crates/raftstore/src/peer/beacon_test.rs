@@ -32,16 +32,3 @@ async fn only_masters_receive_beacons() {
     first_beacon(&url, gate("system:masters")).await.unwrap();
     first_beacon(&url, gate("system:nodes")).await.unwrap_err();
 }
-
-#[tokio::test]
-async fn http2_settings_frame_is_not_a_beacon() {
-    let port = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let url = format!("http://{}", port.local_addr().unwrap());
-    let older = async {
-        let (mut connection, _) = port.accept().await.unwrap();
-        connection.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.unwrap();
-        connection
-    };
-    let (received, _connection) = tokio::join!(first_beacon(&url, None), older);
-    assert!(received.unwrap_err().to_string().contains("does not support"));
-}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 use parking_lot::Mutex;
-use quorate_store::{ClusterInfo, MemberId, NEWEST_VERSION, OLDEST_VERSION};
+use quorate_store::{ClusterInfo, MemberId, NEWEST_VERSION, OLDEST_VERSION, SERVING_VERSION};
 use tonic::metadata::{Ascii, MetadataValue};
 use tonic::service::Interceptor;
 use tonic::{Request, Status};
@@ -16,8 +16,7 @@ use crate::membership::epoch::{self, NO_MEMBER};
 const CLUSTER_HEADER: &str = "quorate-cluster";
 pub(crate) const MEMBER_HEADER: &str = "quorate-member";
 const INCARNATION_HEADER: &str = "quorate-incarnation";
-/// The oldest protocol version that the caller supports, which is its cluster version. A version 1
-/// master requires exactly "1" here, so it can participate until the upgrade is finalized.
+/// The oldest protocol version that the caller supports; see [`oldest_protocol`].
 const PROTOCOL_HEADER: &str = "quorate-protocol";
 /// The newest protocol version that the caller supports.
 const PROTOCOL_MAX_HEADER: &str = "quorate-protocol-max";
@@ -29,6 +28,23 @@ pub(crate) struct Credentials {
     /// [`NO_MEMBER`] while this master does not know its id yet.
     member: Arc<AtomicU64>,
     cluster: Arc<Mutex<ClusterInfo>>,
+    /// Makes this master answer as one of an earlier release does.
+    #[cfg(test)]
+    pub(crate) accepts_old_protocols: Arc<std::sync::atomic::AtomicBool>,
+}
+
+/// A master speaks no protocol older than its cluster's version, nor any from before the migration.
+fn oldest_protocol(cluster: ClusterInfo) -> u32 {
+    cluster.version.max(SERVING_VERSION)
+}
+
+/// A request that offers only the protocol versions from before the migration, and names no member.
+pub(crate) fn outdated_request<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(MEMBER_HEADER, NO_MEMBER.into());
+    request.metadata_mut().insert(PROTOCOL_HEADER, OLDEST_VERSION.into());
+    request.metadata_mut().insert(PROTOCOL_MAX_HEADER, (SERVING_VERSION - 1).into());
+    request
 }
 
 impl Credentials {
@@ -38,7 +54,13 @@ impl Credentials {
                 "cluster id {cluster_id:?} contains invalid characters"
             ))
         })?;
-        Ok(Self { cluster_id, member: Arc::default(), cluster: Arc::default() })
+        Ok(Self {
+            cluster_id,
+            member: Arc::default(),
+            cluster: Arc::default(),
+            #[cfg(test)]
+            accepts_old_protocols: Arc::default(),
+        })
     }
 
     pub(crate) fn set(&self, member: MemberId, cluster: ClusterInfo) {
@@ -74,11 +96,13 @@ impl Credentials {
         }
         let oldest = number(PROTOCOL_HEADER).unwrap_or(OLDEST_VERSION.into());
         let newest = number(PROTOCOL_MAX_HEADER).unwrap_or(oldest);
-        if oldest > NEWEST_VERSION.into() || newest < ours.version.into() {
+        let needed = oldest_protocol(ours);
+        #[cfg(test)]
+        let needed = if self.accepts_old_protocols.load(Relaxed) { ours.version } else { needed };
+        if oldest > NEWEST_VERSION.into() || newest < needed.into() {
             return refuse(format!(
-                "this master supports protocol versions {} to {NEWEST_VERSION}, the caller \
-                 {oldest} to {newest}: upgrade the older one",
-                ours.version
+                "this master supports protocol versions {needed} to {NEWEST_VERSION}, the caller \
+                 {oldest} to {newest}: upgrade the older one"
             ));
         }
         let caller = number(MEMBER_HEADER).unwrap_or(NO_MEMBER);
@@ -91,17 +115,19 @@ impl Credentials {
 
 impl Interceptor for Credentials {
     fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        let ClusterInfo { version, incarnation } = self.cluster();
+        let cluster = self.cluster();
         let metadata = request.metadata_mut();
         metadata.insert(CLUSTER_HEADER, self.cluster_id.clone());
         if !metadata.contains_key(MEMBER_HEADER) {
             metadata.insert(MEMBER_HEADER, self.member.load(Relaxed).into());
         }
-        if let Some(incarnation) = incarnation {
+        if let Some(incarnation) = cluster.incarnation {
             metadata.insert(INCARNATION_HEADER, incarnation.into());
         }
-        metadata.insert(PROTOCOL_HEADER, version.into());
-        metadata.insert(PROTOCOL_MAX_HEADER, NEWEST_VERSION.into());
+        if !metadata.contains_key(PROTOCOL_HEADER) {
+            metadata.insert(PROTOCOL_HEADER, oldest_protocol(cluster).into());
+            metadata.insert(PROTOCOL_MAX_HEADER, NEWEST_VERSION.into());
+        }
         Ok(request)
     }
 }

@@ -14,16 +14,24 @@ fn call(mut from: Credentials) -> Request<()> {
 
 #[test]
 fn peers_need_a_common_protocol_version() {
-    let mut released = call(master(1, None));
-    released.metadata_mut().remove(PROTOCOL_MAX_HEADER);
-    assert_eq!(released.metadata().get(PROTOCOL_HEADER).unwrap(), "1", "what version 1 demands");
-    master(1, Some(7)).check(&released).unwrap();
-    let refused = master(2, Some(7)).check(&released).unwrap_err();
-    assert!(refused.message().contains("upgrade the older one"), "{refused}");
-    // A peer that has not applied the upgrade yet is compatible in both directions.
-    master(2, None).check(&call(master(1, None))).unwrap();
-    master(1, None).check(&call(master(2, None))).unwrap();
-    master(2, None).check(&call(master(NEWEST_VERSION + 1, None))).unwrap_err();
+    let offering = |oldest: u32, newest: u32| {
+        let mut request = call(master(1, None));
+        request.metadata_mut().insert(PROTOCOL_HEADER, oldest.into());
+        request.metadata_mut().insert(PROTOCOL_MAX_HEADER, newest.into());
+        request
+    };
+    for version in [1, SERVING_VERSION] {
+        let own = master(version, None);
+        own.check(&call(master(1, None))).unwrap();
+        // Release 0.4, before it has applied the cluster version.
+        own.check(&offering(1, 4)).unwrap();
+        for request in [offering(3, 3), offering(NEWEST_VERSION + 1, NEWEST_VERSION + 1)] {
+            let refused = own.check(&request).unwrap_err();
+            assert!(refused.message().contains("upgrade the older one"), "{refused}");
+        }
+    }
+    let unmigrated = call(master(3, None));
+    assert_eq!(unmigrated.metadata().get(PROTOCOL_HEADER).unwrap(), "4", "so that 0.3 refuses it");
 }
 
 #[test]

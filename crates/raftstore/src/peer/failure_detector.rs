@@ -155,7 +155,7 @@ impl FailureDetector {
     /// Waits until a quorum receives neither heartbeats nor beacons. `None` if Raft has stopped.
     async fn process_silent(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
         let mut beacons = pin!(beacon::receive(&self.peers, leader));
-        // Wait for a first beacon: an older leader sends none, and is left to the election timeout.
+        // Silence counts from the first beacon, because subscribing may take a while.
         beacons.next().await;
         loop {
             let (mut overdue, last) = (false, Instant::now());
@@ -206,8 +206,7 @@ impl FailureDetector {
     async fn suspect(&self, vote: Vote, leader: &Peer) -> Option<Followers> {
         leader.suspected_term.store(vote.leader_id.term, Relaxed);
         let others = self.ask_followers(leader.id).await;
-        quorum_suspects(self.members().membership(), self.id, vote, self.timeout.current(), &others)
-            .then_some(others)
+        quorum_suspects(self.members().membership(), self.id, vote, &others).then_some(others)
     }
 
     /// Queries the state of all voters except this member and the leader, omitting those that time
@@ -303,18 +302,12 @@ fn quorum_suspects(
     members: &Membership,
     own: MemberId,
     vote: Vote,
-    overdue: Duration,
     others: &[(MemberId, pb::StateReply)],
 ) -> bool {
     let term = vote.leader_id.term;
     let lost = others.iter().filter(|(_, state)| {
         let theirs = state.vote.unwrap_or_default();
-        // A version 1 master reports only heartbeat age, which also grows when the leader is merely
-        // busy.
-        let long_silent = state.newest_version == 0
-            && theirs.term == term
-            && Duration::from_millis(state.silence_ms) >= overdue * 2;
-        state.suspected_term == term || (theirs.term > term && !theirs.committed) || long_silent
+        state.suspected_term == term || (theirs.term > term && !theirs.committed)
     });
     is_quorum(members, &lost.map(|(id, _)| *id).chain([own]).collect::<Vec<_>>())
 }

@@ -117,16 +117,15 @@ async fn split_vote_is_retried_early() {
     cluster.stop().await;
 }
 
-/// A follower's state, as a master of this version reports it.
 fn state(vote: Vote, suspected_term: u64, silence_ms: u64) -> pb::StateReply {
-    let (vote, newest_version) = (Some(codec::vote_to(&vote)), quorate_store::NEWEST_VERSION);
-    pb::StateReply { vote, suspected_term, silence_ms, newest_version, ..Default::default() }
+    let vote = Some(codec::vote_to(&vote));
+    pb::StateReply { vote, suspected_term, silence_ms, ..Default::default() }
 }
 
 /// Whether `own` may depose member 1, the leader of term 7. Members beyond `voters` are learners.
 fn deposes(voters: u64, own: MemberId, others: &[(MemberId, pb::StateReply)]) -> bool {
     let members = Membership::new_with_defaults(vec![(1..=voters).collect()], 1..=5);
-    quorum_suspects(&members, own, Vote::new_committed(7, 1), Duration::from_millis(250), others)
+    quorum_suspects(&members, own, Vote::new_committed(7, 1), others)
 }
 
 #[test]
@@ -148,14 +147,4 @@ fn firewalled_follower_cannot_depose_leader() {
     assert!(!with(state(vote, 0, 900)), "the leader is busy, or the other follower stalled");
     assert!(!with(state(Vote::new_committed(8, 3), 0, 500)), "there is a new leader");
     assert!(with(state(Vote::new(8, 3), 0, 0)), "the other follower stands already");
-}
-
-#[test]
-fn v1_follower_counts_after_longer_silence() {
-    let with = |vote, silence_ms| {
-        deposes(3, 2, &[(3, pb::StateReply { newest_version: 0, ..state(vote, 0, silence_ms) })])
-    };
-    assert!(!with(Vote::new_committed(7, 1), 499));
-    assert!(with(Vote::new_committed(7, 1), 500));
-    assert!(!with(Vote::new_committed(8, 3), 500), "there is a new leader");
 }

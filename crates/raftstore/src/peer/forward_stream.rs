@@ -9,11 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use futures::{Stream, StreamExt as _, stream};
 use parking_lot::Mutex;
 use prost::Message as _;
-use quorate_net_util::never_sent;
 use quorate_proto::peer::{ForwardReply, ForwardRequest};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::Peer;
 
@@ -93,31 +92,18 @@ async fn deliver(
 impl Peer {
     /// Forwards writes to this member. Cancel-safe; has no timeout of its own.
     pub(crate) async fn forward(&self, request: ForwardRequest) -> Answer {
-        match self.forwards().await {
-            Ok(stream) => {
-                let reply = stream.call(request).await?;
-                // If the lock is held, a replacement stream is usually being opened already.
-                if reply.encoded_len() > LARGE_REPLY_BYTES
-                    && let Ok(mut kept) = self.forwards.try_lock()
-                {
-                    *kept = None;
-                }
-                Ok(reply)
-            }
-            // During an upgrade the leader may lack the streaming RPC, so fall back to the unary
-            // one.
-            Err(status) if status.code() == Code::Unimplemented => {
-                match Box::pin(self.urgent().forward(request)).await {
-                    Ok(reply) => Ok(reply.into_inner()),
-                    Err(status) if never_sent(&status).is_some() => Err(ForwardError::NotTaken),
-                    Err(status) => Err(ForwardError::Broken(status.message().to_owned())),
-                }
-            }
-            Err(status) => {
-                tracing::debug!(member = self.id, %status, "failed to open the forwarding stream");
-                Err(ForwardError::NotTaken)
-            }
+        let stream = self.forwards().await.map_err(|status| {
+            tracing::debug!(member = self.id, %status, "failed to open the forwarding stream");
+            ForwardError::NotTaken
+        })?;
+        let reply = stream.call(request).await?;
+        // If the lock is held, a replacement stream is usually being opened already.
+        if reply.encoded_len() > LARGE_REPLY_BYTES
+            && let Ok(mut kept) = self.forwards.try_lock()
+        {
+            *kept = None;
         }
+        Ok(reply)
     }
 
     /// Returns the open forwarding stream, or opens a new one.

@@ -44,7 +44,7 @@ use crate::raft::types::{MemberInfo, MemberNode};
 pub(crate) use channels::Generation;
 use channels::LiveChannels;
 use credentials::Credentials;
-pub(crate) use credentials::MEMBER_HEADER;
+pub(crate) use credentials::{MEMBER_HEADER, outdated_request};
 pub(crate) use forward_stream::ForwardError;
 use forward_stream::ForwardStream;
 use presence::Callers;

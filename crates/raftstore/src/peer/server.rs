@@ -225,9 +225,9 @@ impl Peer for Handlers {
 
     async fn forward(
         &self,
-        request: Request<pb::ForwardRequest>,
+        _request: Request<pb::ForwardRequest>,
     ) -> Result<Response<pb::ForwardReply>, Status> {
-        Ok(Response::new(self.proposer.handle(request.into_inner()).await))
+        Err(Status::unimplemented("use the stream Forwards"))
     }
 
     async fn read_index(

@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use quorate_proto::peer as pb;
 use quorate_proto::peer::snapshot_chunk::Part;
-use quorate_store::{Feature, MAX_COMMAND_BYTES};
+use quorate_store::MAX_COMMAND_BYTES;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
@@ -76,13 +76,12 @@ pub(super) async fn send(
     }
     let (_transfer, begin) = (Transfer::begin(peers), Instant::now());
     tracing::info!(member, index, "snapshot transfer started");
-    let compress = Feature::CompressedSnapshots.is_enabled(peers.credentials.cluster().version);
     let (chunks, outgoing) = mpsc::channel(QUEUED_CHUNKS);
     let (report, progress) = watch::channel(Progress::default());
     // The task exits when the checkpoint is fully read or the call is dropped. On failure the
     // stream ends without a trailer, which the receiver rejects.
     quorate_host::spawn_blocking(move || {
-        if let Err(error) = read(vote, &snapshot, compress, &chunks, &report) {
+        if let Err(error) = read(vote, &snapshot, &chunks, &report) {
             tracing::error!(%error, "failed to read the snapshot");
             fatal.check_for_damage(&error);
         }
@@ -112,7 +111,6 @@ pub(super) async fn send(
 fn read(
     vote: Vote,
     snapshot: &Snapshot,
-    compress: bool,
     chunks: &mpsc::Sender<pb::SnapshotChunk>,
     progress: &watch::Sender<Progress>,
 ) -> std::io::Result<()> {
@@ -128,12 +126,12 @@ fn read(
     }
     let digest = snapshot.snapshot.send(|data| {
         let bytes = data.len() as u64;
-        let data = if compress { lz4_flex::compress_prepend_size(&data) } else { data };
+        let data = lz4_flex::compress_prepend_size(&data);
         progress.send_modify(|progress| {
             progress.bytes += bytes;
             progress.wire_bytes += data.len() as u64;
         });
-        send(if compress { Part::Lz4Data(data.into()) } else { Part::Data(data.into()) })
+        send(Part::Lz4Data(data.into()))
     })?;
     if let Some(Digest { records, checksum }) = digest {
         send(Part::Trailer(pb::SnapshotTrailer { records, checksum }));

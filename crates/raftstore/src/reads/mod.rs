@@ -58,13 +58,12 @@ impl ReadIndex {
         });
         // No lingering: each caller is a master that has already batched its own readers.
         let leading =
-            Rounds::new(1, None, cancel.clone(), move |_| Box::pin(Arc::clone(&confirmer).round()));
+            Rounds::new(1, None, cancel.clone(), move || Box::pin(Arc::clone(&confirmer).round()));
         let stream = RequestStream::default();
         let locator = Arc::new(Locator { raft, peers, leading: leading.clone(), stream });
-        let anywhere =
-            Rounds::new(FULL_BATCH_READERS, Some(state), cancel.clone(), move |readers| {
-                Box::pin(Arc::clone(&locator).round(readers))
-            });
+        let anywhere = Rounds::new(FULL_BATCH_READERS, Some(state), cancel.clone(), move || {
+            Box::pin(Arc::clone(&locator).round())
+        });
         Self { leading, anywhere }
     }
 
@@ -140,7 +139,7 @@ struct Locator {
 }
 
 impl Locator {
-    async fn round(self: Arc<Self>, readers: usize) -> Answer {
+    async fn round(self: Arc<Self>) -> Answer {
         loop {
             let leader = {
                 let metrics = self.raft.server_metrics();
@@ -156,7 +155,7 @@ impl Locator {
             let info = info.ok_or("the leader is not a member")?;
             let peer = self.peers.get(leader, &info).map_err(|status| status.to_string())?;
             tokio::select! {
-                answer = self.ask_leader(&peer, readers) => return answer,
+                answer = self.ask_leader(&peer) => return answer,
                 // Retry with the new leader.
                 () = replaced(&self.raft, leader) => {}
             }
@@ -165,10 +164,9 @@ impl Locator {
 
     /// Requests the index from a remote leader. If the cached stream has closed, the round fails
     /// and the readers retry on a new stream.
-    async fn ask_leader(&self, leader: &Peer, readers: usize) -> Answer {
+    async fn ask_leader(&self, leader: &Peer) -> Answer {
         let confirmation = quorum::confirmation(&self.raft).await.ok();
-        // Leaders of earlier versions use the reader count to pace their rounds.
-        let question = pb::ReadIndexRequest { readers: readers as u64, confirmation };
+        let question = pb::ReadIndexRequest { confirmation, ..Default::default() };
         let open =
             |mut client: Client, questions| async move { client.read_index(questions).await };
         let reply = self.stream.ask(leader, question, open).await;

@@ -22,8 +22,7 @@ type Reader = Waiter<Answer>;
 /// Invariant: a reader is answered only by a round that started after the reader arrived.
 pub(super) struct Rounds {
     waiting: Mutex<Batcher<Reader>>,
-    /// Runs one round for the given number of readers.
-    round: Box<dyn Fn(usize) -> BoxFuture<'static, Answer> + Send + Sync>,
+    round: Box<dyn Fn() -> BoxFuture<'static, Answer> + Send + Sync>,
     state: Option<Arc<State>>,
     runtime: Handle,
     cancel: CancellationToken,
@@ -37,7 +36,7 @@ impl Rounds {
         full: usize,
         state: Option<Arc<State>>,
         cancel: CancellationToken,
-        round: impl Fn(usize) -> BoxFuture<'static, Answer> + Send + Sync + 'static,
+        round: impl Fn() -> BoxFuture<'static, Answer> + Send + Sync + 'static,
     ) -> Arc<Self> {
         let (waiting, round) = (Mutex::new(Batcher::with_linger(1, full)), Box::new(round));
         Arc::new(Self { waiting, round, state, runtime: Handle::current(), cancel })
@@ -59,7 +58,7 @@ impl Rounds {
 
     async fn run(self: Arc<Self>) {
         while let Some(readers) = self.take() {
-            let round = tokio::time::timeout(ROUND_TIMEOUT, (self.round)(readers.len()));
+            let round = tokio::time::timeout(ROUND_TIMEOUT, (self.round)());
             let answer = match self.cancel.run_until_cancelled(round).await {
                 Some(answer) => {
                     answer.unwrap_or_else(|_| Err("timed out waiting for a quorum".into()))

@@ -14,7 +14,7 @@ const ROUND: Duration = Duration::from_millis(1);
 fn numbered() -> (Arc<Rounds>, Arc<AtomicU64>) {
     let begun = Arc::new(AtomicU64::new(0));
     let counter = Arc::clone(&begun);
-    let rounds = Rounds::new(usize::MAX, None, CancellationToken::new(), move |_| {
+    let rounds = Rounds::new(usize::MAX, None, CancellationToken::new(), move || {
         let number = counter.fetch_add(1, SeqCst) + 1;
         Box::pin(async move {
             sleep(ROUND).await;

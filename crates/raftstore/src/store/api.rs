@@ -13,10 +13,10 @@ use quorate_proto::peer::admin_request::Change;
 use quorate_store::metrics::Scrape;
 use quorate_store::{
     Alarm, ClusterVersion, Command, CommandKind, CommandResult, CompactRequest, Consistency,
-    Feature, HashKv, Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId, MemberStatus,
-    NewMember, PeerQueryHandler, RangeRequest, RangeResponse, Revision, Role, Roster, Snapshot,
-    Store, StoreError, StoreStatus, StoreWarning, TxnRequest, TxnResponse, WatchRequest, Watcher,
-    check_command, grant_lease, reads_only, single_operations,
+    HashKv, Leadership, LeaseGranted, LeaseId, LeaseInfo, Member, MemberId, MemberStatus,
+    NewMember, PeerQueryHandler, RangeRequest, RangeResponse, Revision, Role, Roster,
+    SERVING_VERSION, Snapshot, Store, StoreError, StoreStatus, StoreWarning, Term, TxnRequest,
+    TxnResponse, WatchRequest, Watcher, check_command, grant_lease, reads_only, single_operations,
 };
 use tokio::sync::watch;
 
@@ -104,6 +104,8 @@ impl Store for RaftStore {
         warnings.extend(scrub_failure.map(|text| (StoreWarning::ScrubFailed, text)));
         let vote_withheld = self.vote_withheld.lock().clone();
         warnings.extend(vote_withheld.map(|text| (StoreWarning::VoteWithheld, text)));
+        // After a crash the state is older than the file until the log is replayed.
+        let recorded_version = self.identity.lock().version;
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
@@ -152,7 +154,7 @@ impl Store for RaftStore {
             alarms,
             damage: damage.or_else(|| self.unconfirmed.lock().clone()),
             warnings,
-            cluster_version: self.cluster().version,
+            cluster_version: self.cluster().version.max(recorded_version),
             disk_stalled: self.disk_stalled.load(Relaxed),
             disk_low: self.space.is_disk_low(),
             declared_standby: self.declared_standby,
@@ -232,17 +234,6 @@ impl Store for RaftStore {
         peer_url: String,
         client_url: String,
     ) -> Result<Member, StoreError> {
-        let is_enabled = || Feature::MemberUpdate.is_enabled(self.state.machine.cluster().version);
-        if !is_enabled() {
-            self.catch_up().await?;
-        }
-        if !is_enabled() {
-            return Err(StoreError::Membership(
-                "a master's URLs can change only at cluster version 3: upgrade all masters, then \
-                 run `quorate upgrade finalize`"
-                    .into(),
-            ));
-        }
         let new = pb::Member { id, peer_url, client_url, ..pb::Member::default() };
         let updated = self.admin(Change::Update(new)).await?.ok_or_else(|| {
             StoreError::Internal("the update-member response contains no member".into())
@@ -337,6 +328,12 @@ impl Store for RaftStore {
 
     async fn finalize_upgrade(&self, dry_run: bool) -> Result<ClusterVersion, StoreError> {
         membership::cluster_version::finalize(self, dry_run).await
+    }
+
+    async fn migrate(&self, fence: Term) -> Result<(), StoreError> {
+        let checked = membership::outdated::check_members(self).await;
+        checked.map_err(|error| StoreError::Membership(error.to_string()))?;
+        self.propose(Command { fence, ..Command::upgrade(SERVING_VERSION) }).await.map(drop)
     }
 
     fn answer_members(&self, answerer: PeerQueryHandler) {

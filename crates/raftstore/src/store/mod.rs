@@ -8,9 +8,9 @@ mod start;
 pub(crate) mod storage;
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -21,8 +21,8 @@ use quorate_net_util::never_sent;
 use quorate_proto::peer as pb;
 use quorate_proto::peer::admin_request::Change;
 use quorate_store::{
-    ClusterInfo, ClusterVersion, Command, CommandKind, CommandResult, Feature, Leadership, LeaseId,
-    Member, MemberId, Op, Revision, StoreError, TxnRequest, check_command,
+    ClusterInfo, Command, CommandKind, CommandResult, Leadership, LeaseId, Member, MemberId, Op,
+    Revision, SERVING_VERSION, StoreError, TxnRequest, check_command,
 };
 use tokio::sync::{Semaphore, watch};
 use tokio::time::Instant;
@@ -94,9 +94,6 @@ pub struct RaftStore {
     pub(crate) ends: watch::Sender<bool>,
     /// Whether this member knows that the cluster exists, even if it has no data.
     pub(crate) joins: bool,
-    /// The newest cluster version that all initial members support. Set only if this process took
-    /// part in bootstrapping the cluster.
-    pub(crate) founding_version: OnceLock<ClusterVersion>,
     pub(crate) space: Arc<SpacePressure>,
     pub(crate) suspicion: Arc<SuspicionTimeout>,
     pub(crate) disk_stalled: AtomicBool,
@@ -384,10 +381,6 @@ impl RaftStore {
     fn encode(&self, mut command: Command) -> Result<Bytes, StoreError> {
         // The leader appends its own timestamp.
         command.time_ms = 0;
-        if command.essential {
-            let version = self.state.machine.cluster().version;
-            command.essential = Feature::EssentialWrites.is_enabled(version);
-        }
         // A corrupt member must still be able to raise and clear alarms.
         if !matches!(command.kind, Some(CommandKind::Alarm(_))) {
             self.check_not_corrupt()?;
@@ -401,10 +394,7 @@ impl RaftStore {
     /// Gives a transaction a request ID when that is cheap, so that it can be retried safely after
     /// a leader change. The state machine caches its result for 30 s.
     fn with_request_id(&self, mut command: Command) -> Command {
-        if self.proposer.is_lightly_loaded()
-            && command.txns().iter().all(has_small_result)
-            && Feature::RequestIdAge.is_enabled(self.state.machine.cluster().version)
-        {
+        if self.proposer.is_lightly_loaded() && command.txns().iter().all(has_small_result) {
             command.request_id = Bytes::copy_from_slice(&rand::random::<[u8; 16]>());
         }
         command
@@ -414,6 +404,10 @@ impl RaftStore {
     /// only if it has a request ID.
     async fn submit(&self, command: Command) -> Result<CommandResult, StoreError> {
         let is_repeatable = !command.request_id.is_empty();
+        let needs_version = !matches!(
+            command.kind,
+            Some(CommandKind::Register(_) | CommandKind::Alarm(_) | CommandKind::Upgrade(_))
+        );
         let command = self.encode(command)?;
         self.check_not_bypassed().await?;
         // Subscribe before the first attempt, so that a leader elected during it triggers an
@@ -421,7 +415,13 @@ impl RaftStore {
         let mut search = self.search();
         let mut unknown = None;
         loop {
-            let error = match self.try_propose(&command, search.deadline).await {
+            // Data is written only once the cluster is founded or migrated.
+            let is_early = needs_version && self.state.machine.cluster().version < SERVING_VERSION;
+            let proposed = match is_early {
+                true => Err(ProposeError::NotLeader),
+                false => self.try_propose(&command, search.deadline).await,
+            };
+            let error = match proposed {
                 Ok((CommandResult { rejection: Some(rejection), .. }, _)) => {
                     return Err(rejection.into());
                 }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver as _;
@@ -25,7 +25,7 @@ use crate::maintenance::quota::QuotaMonitor;
 use crate::maintenance::{disk_stall, idle_flush, mvcc_gc};
 use crate::membership::Members;
 use crate::membership::bootstrap::{admit, notice_removal, register};
-use crate::membership::{attributes, cluster_version};
+use crate::membership::{attributes, cluster_version, outdated};
 use crate::options::{Options, PeerListen, initial_nodes};
 use crate::peer::failure_detector::FailureDetector;
 use crate::peer::heartbeat::{HeartbeatTask, QuorumCheck};
@@ -94,11 +94,12 @@ impl RaftStore {
             return Ok(store);
         }
         store.spawn_while_running(cluster_version::record(this()));
+        store.spawn_while_running(outdated::watch(this()));
         store.spawn_tasks(&options);
         store.spawn_while_running(attributes::publish(this(), attributes::configured(&options)));
         if pristine {
             let nodes = nodes_around(store.id, &options);
-            store.spawn_while_running(admit(this(), nodes, options.founding_version));
+            store.spawn_while_running(admit(this(), nodes));
         } else if !Defect::TrustLog.is_present() {
             store.spawn_while_running(vote_guard::ask_witnesses(this()));
         }
@@ -161,7 +162,6 @@ impl RaftStore {
             scrub_failure: Mutex::default(),
             vote_withheld: Mutex::default(),
             declared_standby: options.standby,
-            founding_version: OnceLock::new(),
             space: Arc::default(),
             suspicion: Arc::new(SuspicionTimeout::new(
                 options.leader_overdue(),

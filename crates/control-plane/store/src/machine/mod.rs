@@ -352,12 +352,7 @@ impl<B: Backend> StateMachine<B> {
 
     /// The state hash after a recently applied log entry.
     pub fn hash_at_index(&self, index: u64) -> Option<StateHash> {
-        self.contents.lock().find(|at, _| at == index)
-    }
-
-    /// The state hash at a recent revision with which a log entry ended.
-    pub fn hash_at_revision(&self, revision: Revision) -> Option<StateHash> {
-        self.contents.lock().find(|_, hash| hash.revision == revision)
+        self.contents.lock().at(index)
     }
 
     /// Prepares the state for a new membership: clears alarms and registrations, and writes `extra`

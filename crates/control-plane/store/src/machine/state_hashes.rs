@@ -43,7 +43,7 @@ impl StateHashes {
         self.last
     }
 
-    pub fn find(&self, wanted: impl Fn(u64, StateHash) -> bool) -> Option<StateHash> {
-        self.entries.iter().rfind(|(index, hash)| wanted(*index, *hash)).map(|(_, hash)| *hash)
+    pub fn at(&self, index: u64) -> Option<StateHash> {
+        self.entries.iter().rfind(|(at, _)| *at == index).map(|(_, hash)| *hash)
     }
 }

@@ -83,14 +83,9 @@ async fn compare_all(store: &RaftStore) -> Vec<(MemberId, Comparison)> {
 
 async fn compare(store: &RaftStore, reply: &pb::StateReply) -> Comparison {
     // A follower may apply an entry before the leader does.
-    let index = reply.applied.or(reply.last).map_or(0, |id| id.index);
+    let index = reply.applied.map_or(0, |id| id.index);
     let _ = tokio::time::timeout(STATE_QUERY_TIMEOUT, store.state.wait_applied(index)).await;
-    let ours = match reply.applied {
-        Some(_) => store.state.machine.hash_at_index(index),
-        // Release 0.3 reports only its revision.
-        None => store.state.machine.hash_at_revision(reply.revision),
-    };
-    match ours {
+    match store.state.machine.hash_at_index(index) {
         None => Comparison::Impossible,
         Some(ours) if ours == (StateHash { revision: reply.revision, content: reply.content }) => {
             Comparison::Equal

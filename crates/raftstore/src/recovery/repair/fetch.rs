@@ -31,9 +31,7 @@ pub(super) fn sources(survey: &Survey, needed: Option<LogId>) -> Vec<(MemberId, 
     if pairs.any(|((_, a), (_, b))| a.revision == b.revision && a.content != b.content) {
         return Vec::new();
     }
-    // Release 0.3 does not report what it has applied.
-    intact
-        .retain(|(_, it)| it.applied.or(it.last).is_some_and(|id| Some(log_id_from(id)) >= needed));
+    intact.retain(|(_, it)| it.applied.is_some_and(|id| Some(log_id_from(id)) >= needed));
     intact.into_iter().map(|(node, reply)| (reply.member, node)).collect()
 }
 

@@ -359,6 +359,15 @@ pub static UPGRADE_NOT_FINALIZED: Code = Code {
              release",
 };
 
+pub static MIGRATION_BACKUP_KEPT: Code = Code {
+    name: "MigrationBackupKept",
+    section: Section::Cluster,
+    severity: Severity::Info,
+    meaning: "A master keeps the backup that it made before it migrated the cluster. Only that file \
+              leads back to the earlier release.",
+    remedy: "delete the file once you no longer need it",
+};
+
 pub static STANDBY_DOWN: Code = Code {
     name: "StandbyDown",
     section: Section::Cluster,
@@ -451,4 +460,5 @@ pub static ALL: &[&Code] = &[
     &BINARY_REPLACED,
     &RELEASES_DIFFER,
     &UPGRADE_NOT_FINALIZED,
+    &MIGRATION_BACKUP_KEPT,
 ];

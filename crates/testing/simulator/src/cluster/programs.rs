@@ -103,9 +103,6 @@ async fn run_master(
     if let Some(entries) = store.snapshot_every {
         (unusual.snapshot_every, unusual.log_keep) = (entries, entries / 4);
     }
-    if let Some(version) = store.older_version {
-        unusual.founding_version = version;
-    }
     unusual.scrub_every = SCRUB_INTERVAL;
     unusual.max_repairs = usize::MAX;
     match launch.terminate.run_until_cancelled(options.wait_for_disk_space()).await {

@@ -47,7 +47,7 @@ pub enum Action {
     Backup,
     /// Changes a namespace, and restores it from a snapshot.
     Restore,
-    /// Raises the cluster version. Rotations and restores need that, and begin with it.
+    /// Finalizes an upgrade, which changes nothing.
     Finalize,
 }
 
@@ -121,8 +121,6 @@ pub enum Founding {
 pub struct StoreSettings {
     /// The log entries between two snapshots, if not the default.
     pub snapshot_every: Option<u64>,
-    /// The cluster version at the start, if not the newest.
-    pub older_version: Option<u32>,
     /// `--autopilot-remove-after`.
     pub autopilot_seconds: Option<u64>,
 }
@@ -159,8 +157,8 @@ impl Plan {
             founding: pick(random, [Founding::List, Founding::Init]),
             store: StoreSettings {
                 snapshot_every: pick(random, [None, None, Some(60), Some(300)]),
-                older_version: pick(random, [None, None, Some(1), Some(2)]),
-                autopilot_seconds: None,
+                // Drawn, so that the seeds that tests name keep their plans.
+                autopilot_seconds: pick(random, [None; 4]),
             },
             clients: pick(random, [3, 3, 6]),
             pause_ms: pick(random, [30, 100, 100]),

@@ -60,7 +60,7 @@ impl Plan {
             nodes: ZONES.len(),
             placements,
             loses_zone,
-            store: StoreSettings { older_version: None, autopilot_seconds, ..base.store },
+            store: StoreSettings { autopilot_seconds, ..base.store },
             clients: 3,
             pause_ms: 200,
             physics: Physics { tick_ms: 4, zone_ms: pick(random, [0, 10, 20]), ..base.physics },

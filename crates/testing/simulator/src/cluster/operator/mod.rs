@@ -30,12 +30,8 @@ pub async fn act(
     number: usize,
 ) -> Result<()> {
     let client = cluster.client(0)?;
-    if matches!(action, Action::Finalize | Action::RotateKey | Action::RotateCa | Action::Restore) {
-        repeat("the upgrade is finalized", async || Ok(client.finalize_upgrade(false).await?))
-            .await?;
-    }
     let outcome = match action {
-        Action::Finalize => Ok(()),
+        Action::Finalize => client.finalize_upgrade(false).await.map(drop).map_err(Into::into),
         Action::Replace => return members::replace(cluster, victim).await,
         Action::TransferLeadership => {
             client.transfer_leader(None).await.map(drop).map_err(Into::into)
