@@ -64,8 +64,8 @@ impl LogLinks {
         }
         let links = directory.links(pod, &logging);
         let (directory, pod_dir) = (directory.clone(), directory.pod_dir(pod));
-        let written = quorate_host::spawn_blocking(move || directory.write(&pod_dir, &links)).await;
-        if self.is_settled(pod, written.unwrap_or_else(|error| Err(io::Error::other(error)))) {
+        let written = quorate_host::blocking_io(move || directory.write(&pod_dir, &links)).await;
+        if self.is_settled(pod, written) {
             self.linked.lock().insert(pod.uid.clone(), ids);
         }
     }

@@ -3,7 +3,7 @@ use proptest::prelude::*;
 use serde_json::{Value, json};
 
 use crate::decide::{Decision, Policy, decide};
-use crate::fixtures::{as_node, as_pod, node, pod};
+use crate::fixtures::{as_pod, cluster, pod};
 use crate::snapshot::ClusterSnapshot;
 
 fn on(name: &str, cpu: &str, priority: i32, node: &str) -> Value {
@@ -12,17 +12,6 @@ fn on(name: &str, cpu: &str, priority: i32, node: &str) -> Value {
     p["spec"]["nodeName"] = json!(node);
     p["metadata"]["labels"] = json!({"app": name});
     p
-}
-
-fn cluster(nodes: &[&str], pods: &[Value]) -> ClusterSnapshot {
-    let mut snapshot = ClusterSnapshot::new();
-    for name in nodes {
-        snapshot.set_node(&as_node(&node(name, "4", "4Gi")));
-    }
-    for pod in pods {
-        snapshot.set_pod(&as_pod(pod));
-    }
-    snapshot
 }
 
 fn urgent(cpu: &str) -> Value {

@@ -47,6 +47,14 @@ fn queue() -> Tested {
     Tested { queue: Queue::new(FIRST, LONGEST), snapshot: ClusterSnapshot::new() }
 }
 
+/// A queue whose only pod, "a", is being scheduled; its key; and the present time.
+fn attempting() -> (Tested, PodKey, Instant) {
+    let mut queue = queue();
+    queue.upsert(named("a"), 1);
+    let (key, _) = queue.pop().expect("it is active");
+    (queue, key, Instant::now())
+}
+
 fn named(name: &str) -> Arc<Pod> {
     Arc::new(as_pod(&pod(name, "1", "1Gi")))
 }
@@ -82,10 +90,7 @@ fn backoff_doubles_up_to_limit() {
 
 #[test]
 fn unschedulable_pod_waits_for_cluster_change() {
-    let mut queue = queue();
-    let now = Instant::now();
-    queue.upsert(named("a"), 1);
-    let (key, _) = queue.pop().expect("it is active");
+    let (mut queue, key, now) = attempting();
     queue.unschedulable(&key, now);
     queue.tick(now + LONGEST * 10);
     assert!(!queue.has_active());
@@ -105,10 +110,7 @@ fn unschedulable_pod_waits_for_cluster_change() {
 
 #[test]
 fn changed_requirements_requeue_immediately() {
-    let mut queue = queue();
-    let now = Instant::now();
-    queue.upsert(named("a"), 1);
-    let (key, _) = queue.pop().expect("it is active");
+    let (mut queue, key, now) = attempting();
     queue.unschedulable(&key, now);
     let mut tolerant = pod("a", "1", "1Gi");
     tolerant["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
@@ -118,10 +120,7 @@ fn changed_requirements_requeue_immediately() {
 
 #[test]
 fn pod_change_during_attempt_triggers_retry() {
-    let mut queue = queue();
-    let now = Instant::now();
-    queue.upsert(named("a"), 1);
-    let (key, _) = queue.pop().expect("it is active");
+    let (mut queue, key, now) = attempting();
     let mut tolerant = pod("a", "1", "1Gi");
     tolerant["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
     queue.upsert(Arc::new(as_pod(&tolerant)), 2);
@@ -154,10 +153,7 @@ fn removed_pod_is_never_requeued() {
 
 #[test]
 fn cluster_change_during_attempt_triggers_retry() {
-    let mut queue = queue();
-    let now = Instant::now();
-    queue.upsert(named("a"), 1);
-    let (key, _) = queue.pop().expect("it is active");
+    let (mut queue, key, now) = attempting();
     queue.wake(now);
     queue.unschedulable(&key, now);
     queue.tick(now + FIRST);
@@ -166,10 +162,7 @@ fn cluster_change_during_attempt_triggers_retry() {
 
 #[test]
 fn only_relevant_changes_requeue_pod() {
-    let mut queue = queue();
-    let now = Instant::now();
-    queue.upsert(named("a"), 1);
-    let (key, _) = queue.pop().expect("it is active");
+    let (mut queue, key, now) = attempting();
     queue.unschedulable(&key, now);
     let later = now + LONGEST;
     queue.queue.wake(FilterSet::from([Filter::TaintToleration]), |_, _| true, later);
@@ -185,10 +178,7 @@ fn only_relevant_changes_requeue_pod() {
 
 #[test]
 fn irrelevant_change_during_attempt_is_ignored() {
-    let mut queue = queue();
-    let now = Instant::now();
-    queue.upsert(named("a"), 1);
-    let (key, _) = queue.pop().expect("it is active");
+    let (mut queue, key, now) = attempting();
     queue.queue.wake(FilterSet::from([Filter::TaintToleration]), |_, _| true, now);
     queue.unschedulable(&key, now);
     assert_eq!(queue.next_due(), None, "it waits for a change, not for a time");

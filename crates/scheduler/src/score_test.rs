@@ -2,7 +2,7 @@ use k8s_openapi::api::core::v1::Pod;
 use serde_json::json;
 
 use super::*;
-use crate::fixtures::{as_node, as_pod, node, pod};
+use crate::fixtures::{as_node, as_pod, cluster, node, pod};
 use crate::snapshot::{ClusterSnapshot, FilterCache};
 
 /// Scores the named nodes against each other.
@@ -20,9 +20,7 @@ fn scored<const N: usize>(
 
 #[test]
 fn replica_spread_outweighs_resource_usage() {
-    let mut snapshot = ClusterSnapshot::new();
-    snapshot.set_node(&as_node(&node("busy", "4", "4Gi")));
-    snapshot.set_node(&as_node(&node("used", "4", "4Gi")));
+    let mut snapshot = cluster(&["busy", "used"], &[]);
     let owned = |name: &str, on: &str, owner: &str| {
         let mut p = pod(name, "1900m", "1900Mi");
         p["metadata"]["ownerReferences"] = json!([{"apiVersion": "apps/v1", "kind": "ReplicaSet", "name": "r", "uid": owner, "controller": true}]);
@@ -98,10 +96,7 @@ fn scores_soft_taints_and_node_affinity() {
 
 #[test]
 fn pod_affinity_score_is_symmetric() {
-    let mut snapshot = ClusterSnapshot::new();
-    for name in ["near", "far", "none"] {
-        snapshot.set_node(&as_node(&node(name, "4", "4Gi")));
-    }
+    let mut snapshot = cluster(&["near", "far", "none"], &[]);
     let term = |app: &str| {
         json!({"weight": 50, "podAffinityTerm": {
             "topologyKey": "kubernetes.io/hostname", "labelSelector": {"matchLabels": {"app": app}},
@@ -183,10 +178,7 @@ fn parses_weights_by_score_name() {
 
 #[test]
 fn most_allocated_weight_packs_nodes() {
-    let mut snapshot = ClusterSnapshot::new();
-    for name in ["n1", "n2"] {
-        snapshot.set_node(&as_node(&node(name, "4", "4Gi")));
-    }
+    let mut snapshot = cluster(&["n1", "n2"], &[]);
     let mut there = pod("there", "1", "1Gi");
     there["spec"]["nodeName"] = json!("n2");
     snapshot.set_pod(&as_pod(&there));

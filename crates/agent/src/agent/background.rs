@@ -49,8 +49,7 @@ pub(crate) fn save_masters(
         while named.changed().await.is_ok() {
             let (urls, folder) = (named.borrow_and_update().clone(), data_dir.clone());
             let write = move || crate::data_dir::save_masters(&folder, &urls);
-            let written = quorate_host::spawn_blocking(write).await;
-            if let Err(error) = written.unwrap_or_else(|e| Err(std::io::Error::other(e))) {
+            if let Err(error) = quorate_host::blocking_io(write).await {
                 // Not fatal: the next start still has the URLs on its command line.
                 warn!(%error, "failed to save the master URLs");
             }

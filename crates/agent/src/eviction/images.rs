@@ -103,8 +103,7 @@ impl PulledImages {
         }
         let text = serde_json::to_vec(&*self.records.lock()).unwrap_or_default();
         let write = move || replace_file(&file, &text, PRIVATE_FILE_MODE);
-        let written = quorate_host::spawn_blocking(write).await;
-        if let Err(error) = written.unwrap_or_else(|e| Err(e.into())) {
+        if let Err(error) = quorate_host::blocking_io(write).await {
             warn!(%error, "failed to save the list of pulled images");
             self.unsaved.store(true, Ordering::Relaxed);
         }

@@ -1,7 +1,7 @@
 //! Fake in-memory container runtime, for unit tests of the code that uses the `Runtime` trait.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -23,7 +23,6 @@ pub(crate) struct State {
     pub(crate) records: Vec<ContainerInfo>,
     pub(crate) missing_images: BTreeSet<String>,
     pub(crate) stopped: Vec<String>,
-    pub(crate) volumes: Vec<String>,
     pub(crate) down: bool,
     /// Number of `list` calls, including those made while `down`.
     pub(crate) looks: usize,
@@ -46,24 +45,12 @@ pub(crate) struct State {
     pub(crate) graces: Vec<Duration>,
     /// Makes `info` and `events` hang forever.
     pub(crate) hangs: bool,
-    /// The image store. `missing_images` alone decides whether an image can be used.
-    pub(crate) images: Vec<StoredImage>,
-    /// The names that `remove_image` removed, in order.
-    pub(crate) removed_images: Vec<String>,
-    /// Images whose names the engine rejects.
-    pub(crate) malformed_images: BTreeSet<String>,
-    /// Sizes of writable layers, by container id; default: 0.
-    pub(crate) layer_bytes: BTreeMap<String, u64>,
     /// Every successful `update`: the container id and the new limits.
     pub(crate) updates: Vec<(String, Resources)>,
     /// Makes `update` fail with this message.
     pub(crate) update_error: Option<String>,
-    /// The spec of every sandbox that was started.
-    pub(crate) sandbox_specs: Vec<SandboxSpec>,
     /// The spec of every container that was started.
     pub(crate) container_specs: Vec<ContainerSpec>,
-    /// The specs of `volumes`, for those that `ensure_volume` created.
-    pub(crate) volume_specs: Vec<VolumeSpec>,
     next: u32,
 }
 
@@ -167,22 +154,13 @@ impl Runtime for Fake {
         let mut made = record(&spec.pod.uid, Role::Sandbox, "", spec.attempt);
         made.pod = spec.pod.clone();
         made.ip = spec.address.map(Into::into).or(made.ip);
-        let mut state = self.state.lock();
-        state.records.push(made);
-        state.sandbox_specs.push(spec.clone());
+        self.state.lock().records.push(made);
         Ok(())
     }
 
     async fn image(&self, image: &str) -> Result<Option<ImageInfo>, RuntimeError> {
         self.check()?;
-        let state = self.state.lock();
-        if state.malformed_images.contains(image) {
-            return Err(RuntimeError::Failed("invalid reference format".into()));
-        }
-        let stored = state.images.iter().find(|i| i.names.iter().any(|name| name == image));
-        let id = stored.map(|stored| stored.id.clone()).unwrap_or_default();
-        Ok((!state.missing_images.contains(image))
-            .then(|| ImageInfo { id, ..ImageInfo::default() }))
+        Ok((!self.state.lock().missing_images.contains(image)).then(ImageInfo::default))
     }
 
     async fn pull_image(&self, image: &str, _by: &[Credentials]) -> Result<(), ImageError> {
@@ -223,59 +201,28 @@ impl Runtime for Fake {
         Ok(())
     }
 
-    async fn writable_layer_bytes(&self, id: &str) -> Result<u64, RuntimeError> {
-        self.check()?;
-        Ok(self.state.lock().layer_bytes.get(id).copied().unwrap_or(0))
+    async fn writable_layer_bytes(&self, _id: &str) -> Result<u64, RuntimeError> {
+        self.check().map(|()| 0)
     }
 
     async fn images(&self) -> Result<Vec<StoredImage>, RuntimeError> {
-        self.check()?;
-        Ok(self.state.lock().images.clone())
+        self.check().map(|()| Vec::new())
     }
 
-    async fn remove_image(&self, name: &str) -> Result<(), RuntimeError> {
-        self.check()?;
-        let mut state = self.state.lock();
-        let named = |i: &StoredImage| i.id == name || i.names.iter().any(|n| n == name);
-        let Some(index) = state.images.iter().position(named) else { return Ok(()) };
-        let image = &mut state.images[index];
-        if image.in_use {
-            return Err(RuntimeError::Failed(format!("a container uses {name}")));
-        }
-        image.names.retain(|other| other != name);
-        if image.names.is_empty() || image.id == name {
-            state.images.remove(index);
-        }
-        state.removed_images.push(name.to_owned());
-        Ok(())
+    async fn remove_image(&self, _name: &str) -> Result<(), RuntimeError> {
+        self.check()
     }
 
-    async fn remove_pod_volumes(&self, pod_uid: &str) -> Result<(), RuntimeError> {
-        self.check()?;
-        let mut state = self.state.lock();
-        let State { volumes, volume_specs, .. } = &mut *state;
-        let of_pod = |spec: &VolumeSpec| spec.pod_uid.as_deref() == Some(pod_uid);
-        volumes.retain(|name| !volume_specs.iter().any(|s| of_pod(s) && s.name == *name));
-        volume_specs.retain(|spec| !of_pod(spec));
-        Ok(())
+    async fn remove_pod_volumes(&self, _pod_uid: &str) -> Result<(), RuntimeError> {
+        self.check()
     }
 
     async fn ensure_volume(&self, spec: &VolumeSpec) -> Result<PathBuf, RuntimeError> {
-        self.check()?;
-        let mut state = self.state.lock();
-        if !state.volumes.contains(&spec.name) {
-            state.volumes.push(spec.name.clone());
-            state.volume_specs.push(spec.clone());
-        }
-        Ok(PathBuf::from("/volumes").join(&spec.name))
+        self.check().map(|()| PathBuf::from("/volumes").join(&spec.name))
     }
 
-    async fn remove_volume(&self, name: &str) -> Result<(), RuntimeError> {
-        self.check()?;
-        let mut state = self.state.lock();
-        state.volumes.retain(|volume| volume != name);
-        state.volume_specs.retain(|spec| spec.name != name);
-        Ok(())
+    async fn remove_volume(&self, _name: &str) -> Result<(), RuntimeError> {
+        self.check()
     }
 
     async fn stop(&self, id: &str, grace: Duration) -> Result<(), RuntimeError> {

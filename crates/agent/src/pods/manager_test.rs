@@ -127,6 +127,10 @@ async fn sync_pod(fixture: &mut Fixture, down: bool) {
     fixture.until("a whole turn", |fake, _| fake.state.lock().looks > 1).await;
 }
 
+fn is_terminated(fake: &Fake, outbox: &Outbox) -> bool {
+    fake.records().is_empty() && told(outbox).is_some_and(|(_, terminated)| terminated)
+}
+
 fn running(fake: &Fake, container: &str) -> bool {
     fake.records().iter().any(|r| r.container == container && r.state == RunState::Running)
 }
@@ -169,11 +173,7 @@ async fn reports_status_from_start_to_deletion() {
     }
     object.metadata.deletion_timestamp = serde_json::from_str("\"2026-01-01T00:00:00Z\"").unwrap();
     fixture.manager.assign(&[Arc::new(object)]);
-    fixture
-        .until("terminated", |fake, outbox| {
-            fake.records().is_empty() && told(outbox).is_some_and(|(_, terminated)| terminated)
-        })
-        .await;
+    fixture.until("terminated", is_terminated).await;
     fixture.manager.assign(&[]);
     let deadline = Instant::now() + Duration::from_secs(20);
     while !fixture.manager.is_empty() {
@@ -221,11 +221,7 @@ async fn pod_update_does_not_restart_termination() {
     fixture.manager.assign(&[echo(&ending, "in its hook")]);
     fixture.until("stopping", |fake, _| fake.state.lock().stopped.len() == 1).await;
     fixture.manager.assign(&[echo(&ending, "stopping")]);
-    fixture
-        .until("terminated", |fake, outbox| {
-            fake.records().is_empty() && told(outbox).is_some_and(|(_, terminated)| terminated)
-        })
-        .await;
+    fixture.until("terminated", is_terminated).await;
     let state = fixture.fake.state.lock();
     assert_eq!((state.execs, state.stopped.len()), (1, 2), "{:?}", state.stopped);
     // The hook took 2 s and the first stop 5 s, which leaves 3 s for the sidecar.

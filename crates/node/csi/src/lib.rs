@@ -266,8 +266,7 @@ async fn blocking<T: Send + 'static>(
     work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
 ) -> Result<T, CsiError> {
     let owned = path.to_owned();
-    let done = quorate_host::spawn_blocking(move || work(&owned)).await;
-    done.unwrap_or_else(|error| Err(error.into())).map_err(CsiError::at(path))
+    quorate_host::blocking_io(move || work(&owned)).await.map_err(CsiError::at(path))
 }
 
 #[cfg(test)]

@@ -84,10 +84,9 @@ pub async fn blocking<T: Send + 'static>(
     timeout: Duration,
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> Result<T, ResticError> {
-    let source = match tokio::time::timeout(timeout, quorate_host::spawn_blocking(work)).await {
-        Ok(Ok(Ok(value))) => return Ok(value),
-        Ok(Ok(Err(error))) => error,
-        Ok(Err(error)) => io::Error::other(error.to_string()),
+    let source = match tokio::time::timeout(timeout, quorate_host::blocking_io(work)).await {
+        Ok(Ok(value)) => return Ok(value),
+        Ok(Err(error)) => error,
         Err(_) => io::ErrorKind::TimedOut.into(),
     };
     Err(ResticError::Io { what: what.to_owned(), source })

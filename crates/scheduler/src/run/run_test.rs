@@ -26,19 +26,14 @@ async fn registry(store: &Arc<MemoryStore>, cancel: &CancellationToken) -> Regis
 }
 
 async fn create_node(registry: &Registry, name: &str, cpu: &str) {
-    let mut value = node(name, cpu, "16Gi");
-    value["apiVersion"] = json!("v1");
-    value["kind"] = json!("Node");
+    let value = node(name, cpu, "16Gi");
     registry.create(value.clone(), &WriteOptions::default()).await.unwrap();
     let written = registry.update_status(value, &WriteOptions::default()).await.unwrap();
     registry.cache().wait(written.revision, WAIT_TIMEOUT).await.unwrap();
 }
 
 async fn create_pod(registry: &Registry, name: &str, cpu: &str) {
-    let mut value = pod(name, cpu, "1Mi");
-    value["apiVersion"] = json!("v1");
-    value["kind"] = json!("Pod");
-    registry.create(value, &WriteOptions::default()).await.unwrap();
+    create(registry, pod(name, cpu, "1Mi")).await;
 }
 
 async fn until(registry: &Registry, what: &str, condition: impl Fn() -> bool) {
@@ -114,9 +109,7 @@ fn is_bound(registry: &Registry, name: &str) -> bool {
     pod_of(registry, name).is_some_and(|pod| pod::node_name(&pod).is_some())
 }
 
-async fn create(registry: &Registry, mut value: serde_json::Value) {
-    value["apiVersion"] = json!("v1");
-    value["kind"] = json!("Pod");
+async fn create(registry: &Registry, value: serde_json::Value) {
     registry.create(value, &WriteOptions::default()).await.unwrap();
 }
 
@@ -357,7 +350,6 @@ async fn standby_tracks_set_and_cleared_nominations() {
     let registry = registry(&MemoryStore::new(), &cancel).await;
     create_node(&registry, "n1", "1").await;
     let mut value = pod("high", "1", "1Mi");
-    (value["apiVersion"], value["kind"]) = (json!("v1"), json!("Pod"));
     value["metadata"]["uid"].take();
     let pod = registry.create(value.clone(), &WriteOptions::default()).await.unwrap();
     registry.cache().wait(pod.revision, WAIT_TIMEOUT).await.unwrap();
@@ -384,11 +376,7 @@ async fn failed_create_releases_assumed_capacity() {
     let explainer = Explainer::default();
     let options = SchedulerOptions { explainer: explainer.clone(), ..Default::default() };
     let task = tokio::spawn(run(Standby::new(registry.clone(), options), 1, cancel.clone()));
-    let with_name = |name: &str| {
-        let mut value = pod(name, "1", "1Mi");
-        (value["apiVersion"], value["kind"]) = (json!("v1"), json!("Pod"));
-        value
-    };
+    let with_name = |name: &str| pod(name, "1", "1Mi");
     let options = WriteOptions::default();
     // The scheduler is running once it answers explain requests.
     while explainer.explain("default", "a").await == Err(ExplainError::NotRunning) {

@@ -27,8 +27,8 @@ pub use identity::{boot_id, file_id, system_file};
 pub use listener::{Accept, Bound, Listener};
 pub use stream::{Io, Stream};
 pub use thread::{
-    Thread, blocking_recv, blocking_send, parallelism, sleep, spawn_blocking, spawn_event_loop,
-    spawn_thread,
+    Thread, blocking_io, blocking_recv, blocking_send, parallelism, sleep, spawn_blocking,
+    spawn_event_loop, spawn_thread,
 };
 
 static SIMULATOR: OnceLock<Box<dyn Simulator>> = OnceLock::new();

@@ -76,6 +76,16 @@ pub fn spawn_blocking<T: Send + 'static>(
     spawn_boxed(Box::new(work))
 }
 
+/// Runs file or socket operations with [`spawn_blocking`].
+///
+/// # Errors
+/// If `work` fails or panics.
+pub async fn blocking_io<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    spawn_blocking(work).await?
+}
+
 fn spawn_boxed<T: Send + 'static>(work: Box<dyn FnOnce() -> T + Send>) -> JoinHandle<T> {
     let Some(simulator) = simulator() else { return tokio::task::spawn_blocking(work) };
     let result = spawn_simulated(simulator, work);

@@ -147,7 +147,7 @@ async fn set_group(
 ) -> Result<(), StepError> {
     let (pod, directory) = (Arc::clone(pod), directory.to_owned());
     let apply = move || disk::apply_fs_group(&pod, &directory.canonicalize()?);
-    match quorate_host::spawn_blocking(apply).await.unwrap_or_else(|e| Err(e.into())) {
+    match quorate_host::blocking_io(apply).await {
         Err(error) if disk::is_refusal(&error) => {
             ignored.push(format!("fsGroup is not applied to every file: {error}"));
             Ok(())

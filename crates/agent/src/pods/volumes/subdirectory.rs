@@ -97,8 +97,9 @@ impl Subdirectory {
             match mounter::mount(runtime, owner, &self.parent.name).await.map_err(failed)? {
                 Some(parent) => {
                     let name = self.name.clone();
-                    let done = quorate_host::spawn_blocking(move || work(&parent, &name)).await;
-                    done.unwrap_or_else(|e| Err(e.into())).map_err(VolumeError::from)
+                    quorate_host::blocking_io(move || work(&parent, &name))
+                        .await
+                        .map_err(VolumeError::from)
                 }
                 None => Err(VolumeError::NotVisible),
             };

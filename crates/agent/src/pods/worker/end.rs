@@ -232,8 +232,8 @@ impl Worker {
     async fn release_volumes(&self, pod: &Arc<Pod>) -> bool {
         let Some(folder) = self.context.data_dir.clone() else { return true };
         let pod = Arc::clone(pod);
-        let released = quorate_host::spawn_blocking(move || volumes::release(&folder, &pod)).await;
-        let Err(error) = released.unwrap_or_else(|e| Err(e.into())) else { return true };
+        let released = quorate_host::blocking_io(move || volumes::release(&folder, &pod)).await;
+        let Err(error) = released else { return true };
         warn!(pod = %self.pod, %error, "failed to free the volumes of an ended pod");
         error.kind() == io::ErrorKind::PermissionDenied
     }
@@ -297,8 +297,8 @@ impl Worker {
     async fn remove_volumes(&self) -> bool {
         let Some(folder) = self.context.data_dir.clone() else { return true };
         let uid = self.pod.uid.clone();
-        let removed = quorate_host::spawn_blocking(move || volumes::remove(&folder, &uid)).await;
-        let Err(error) = removed.unwrap_or_else(|e| Err(e.into())) else { return true };
+        let removed = quorate_host::blocking_io(move || volumes::remove(&folder, &uid)).await;
+        let Err(error) = removed else { return true };
         warn!(pod = %self.pod, %error, "failed to remove pod volumes");
         error.kind() == io::ErrorKind::PermissionDenied
     }

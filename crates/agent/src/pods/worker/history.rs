@@ -80,8 +80,7 @@ impl History {
         let Some(folder) = context.data_dir.as_deref().filter(|_| !self.loaded) else { return };
         let owner = pod_ref(pod);
         let path = pod_dir(folder, &owner.uid).join(FILE);
-        let read = quorate_host::spawn_blocking(move || read(&path)).await;
-        self.saved = read.unwrap_or_else(|e| Err(e.into())).unwrap_or_else(|error| {
+        self.saved = quorate_host::blocking_io(move || read(&path)).await.unwrap_or_else(|error| {
             warn!(pod = %owner, %error, "failed to read container history; using the pod's status");
             Saved::default()
         });
@@ -147,9 +146,7 @@ impl History {
             return;
         }
         let folder = pod_dir(folder, &pod.uid);
-        let written =
-            quorate_host::spawn_blocking(move || write(&folder, &content).map(|()| content));
-        match written.await.unwrap_or_else(|e| Err(e.into())) {
+        match quorate_host::blocking_io(move || write(&folder, &content).map(|()| content)).await {
             Ok(content) => (self.saved, self.save_failed) = (content, false),
             Err(error) => {
                 if !std::mem::replace(&mut self.save_failed, true) {

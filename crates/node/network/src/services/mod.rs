@@ -327,9 +327,7 @@ async fn apply(
     *applied = Some((ruleset, Arc::clone(table)));
     if !changed.is_empty() {
         let table = Arc::clone(table);
-        let deleted =
-            quorate_host::spawn_blocking(move || conntrack::delete_stale(&table, &changed)).await;
-        match deleted.unwrap_or_else(|panic| Err(panic.into())) {
+        match quorate_host::blocking_io(move || conntrack::delete_stale(&table, &changed)).await {
             Ok(flows) => debug!(flows, "deleted stale conntrack entries"),
             Err(error) => warn!(%error, "failed to delete stale conntrack entries"),
         }

@@ -42,8 +42,7 @@ impl Resets {
         self.done.retain(|endpoint| lost.contains(endpoint));
         let new = &lost - &self.done;
         if !new.is_empty() {
-            let sent = quorate_host::spawn_blocking(move || challenge_clients(&new)).await;
-            sent.unwrap_or_else(|panic| Err(panic.into()))?;
+            quorate_host::blocking_io(move || challenge_clients(&new)).await?;
         }
         self.done = lost;
         Ok(())

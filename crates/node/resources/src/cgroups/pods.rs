@@ -1,10 +1,9 @@
 //! The pod workers' interface to the cgroup tree, and the fallback for nodes that cannot have one.
 
-use std::io;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
-use quorate_host::spawn_blocking;
+use quorate_host::{blocking_io, spawn_blocking};
 use quorate_objects::pod::qos_class;
 use quorate_runtime::HostInfo;
 use tracing::{info, warn};
@@ -59,7 +58,7 @@ impl PodCgroups {
         } else if !nix::unistd::geteuid().is_root() {
             Err(CgroupError::Unprivileged)
         } else {
-            blocking(move || Tree::open(&root, driver, &settings)).await.map_err(CgroupError::Io)
+            blocking_io(move || Tree::open(&root, driver, &settings)).await.map_err(CgroupError::Io)
         };
         let state = match tree {
             Ok(tree) => {
@@ -120,7 +119,7 @@ impl PodCgroups {
             return Ok(Some(name));
         }
         let class = pod.spec.as_ref().map_or("BestEffort", qos_class);
-        let name = blocking(move || tree.ensure(&uid, class, limits)).await;
+        let name = blocking_io(move || tree.ensure(&uid, class, limits)).await;
         name.map(Some).map_err(|source| CgroupError::SetUp { source })
     }
 
@@ -168,12 +167,6 @@ impl PodCgroups {
     pub fn machine_usage(&self) -> MachineUsage {
         self.cgroups.usage()
     }
-}
-
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    spawn_blocking(work).await?
 }
 
 #[cfg(test)]

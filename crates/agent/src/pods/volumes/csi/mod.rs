@@ -132,8 +132,7 @@ async fn prepare_for_driver(
         names.contains(&mount.name) && matches!(mode, Some("Bidirectional" | "HostToContainer"))
     });
     let directory = csi.directory().clone();
-    let prepared = quorate_host::spawn_blocking(move || directory.prepare(share)).await;
-    let prepared = prepared.unwrap_or_else(|error| Err(error.into()));
+    let prepared = quorate_host::blocking_io(move || directory.prepare(share)).await;
     prepared.map_err(|source| CsiVolumeError::KubeletDir { path: root.to_owned(), source })
 }
 
@@ -236,7 +235,7 @@ pub async fn release(context: &Context, uid: &str, scope: Scope) -> Result<(), C
     // The driver cannot see a subPath's mount, which would keep the file system in use.
     if let Some(memory) = context.data_dir.as_deref().and_then(|dir| paths::pod_memory(dir, uid)) {
         let remove = move || mount_points::remove_sub_paths(&memory.join(paths::MOUNTS_DIR));
-        let removed = quorate_host::spawn_blocking(remove).await.unwrap_or_else(|e| Err(e.into()));
+        let removed = quorate_host::blocking_io(remove).await;
         removed.map_err(|source| CsiVolumeError::UnmountSubPath { source })?;
     }
     csi.release(uid, scope).await.map_err(CsiVolumeError::from)

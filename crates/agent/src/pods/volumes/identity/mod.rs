@@ -304,8 +304,3 @@ fn has_run(object: &Pod) -> bool {
     pod::phase(object) == "Running"
 }
 
-async fn blocking<T: Send + 'static>(
-    work: impl FnOnce() -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    quorate_host::spawn_blocking(work).await?
-}

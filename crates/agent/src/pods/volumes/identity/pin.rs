@@ -10,6 +10,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::{Pod, VolumeMount};
 use quorate_assignments::SharedLookup;
 use quorate_assignments::lookup::Lookup as _;
+use quorate_host::blocking_io;
 use quorate_node_fs::exchange::{Directory, Journal};
 use quorate_node_fs::mark::{self, Verdict};
 use quorate_objects::storage;
@@ -21,7 +22,7 @@ use quorate_resources::storage::tree_usage;
 use quorate_runtime::VolumeSpec;
 
 use super::site::{Site, docker_volume};
-use super::{IdentityError, Purpose, Result, Subject, blocking, claim_of};
+use super::{IdentityError, Purpose, Result, Subject, claim_of};
 use crate::pods::events::Recorder;
 use crate::pods::metadata::pod_ref;
 use crate::pods::volumes::volumes_of;
@@ -79,7 +80,7 @@ impl<'a> Pin<'a> {
         }
         self.check_directory(&site, purpose).await?;
         let path = PathBuf::from(&self.path);
-        if is_access && !blocking(move || Ok(path.is_dir())).await? {
+        if is_access && !blocking_io(move || Ok(path.is_dir())).await? {
             return Err(IdentityError::NotDirectory(self.path.clone()));
         }
         Ok(Some(PathBuf::from(&self.path)))
@@ -146,7 +147,7 @@ impl<'a> Pin<'a> {
             }
             let journal = Journal { volume, inode, mark: None };
             self.write_journal(Some(journal.clone())).await?;
-            let mark = blocking(move || target.fill_from(&source)).await?;
+            let mark = blocking_io(move || target.fill_from(&source)).await?;
             // Docker may have pruned the source meanwhile.
             let still = Site::Docker(self.own.clone()).check(subject, true).await?;
             if let Verdict::Lost(cause) = still {
@@ -171,7 +172,7 @@ impl<'a> Pin<'a> {
                 return holder.record(&holder.marked(mark, None)).await;
             }
         }
-        if blocking(move || mark::is_empty(&path)).await? {
+        if blocking_io(move || mark::is_empty(&path)).await? {
             return Ok(());
         }
         let volumes = self.subject.context.objects.read().volumes();
@@ -225,19 +226,19 @@ impl<'a> Pin<'a> {
         let target = open(self.subject.context.runtime.ensure_volume(spec).await?).await?;
         let _space = self.reserve(source, &target).await?;
         let source = Arc::clone(source);
-        Ok(blocking(move || target.fill_from(&source)).await?)
+        Ok(blocking_io(move || target.fill_from(&source)).await?)
     }
 
     async fn reserve(&self, source: &Directory, target: &Directory) -> Result<Reservation> {
         let (from, to) = (source.path(), target.path());
         let growth = move || Ok(tree_usage(&from).bytes.saturating_sub(tree_usage(&to).bytes));
-        let bytes = blocking(growth).await?;
+        let bytes = blocking_io(growth).await?;
         Ok(self.subject.context.disk.reserve(&target.path(), bytes).await?)
     }
 
     async fn require_unused(&self, directory: &Directory) -> Result<()> {
         let path = directory.path();
-        let real = blocking(move || path.canonicalize()).await?;
+        let real = blocking_io(move || path.canonicalize()).await?;
         let mounts = self.subject.context.runtime.bind_mounts().await?;
         let is_inside = |source: &Path| source.starts_with(&self.path) || source.starts_with(&real);
         match mounts.into_iter().find(|(_, source)| is_inside(source)) {
@@ -248,13 +249,13 @@ impl<'a> Pin<'a> {
 
     async fn read_journal(&self) -> Result<Option<Journal>> {
         let file = self.journal.clone();
-        Ok(blocking(move || Journal::read(&file)).await?)
+        Ok(blocking_io(move || Journal::read(&file)).await?)
     }
 
     async fn write_journal(&self, journal: Option<Journal>) -> Result<()> {
         let file = self.journal.clone();
         let write = move || journal.map_or_else(|| Journal::remove(&file), |it| it.write(&file));
-        Ok(blocking(write).await?)
+        Ok(blocking_io(write).await?)
     }
 }
 
@@ -264,7 +265,7 @@ async fn confirm(subject: &Subject) -> Result<()> {
 }
 
 async fn open(path: PathBuf) -> Result<Arc<Directory>> {
-    Ok(Arc::new(blocking(move || Directory::open(&path)).await?))
+    Ok(Arc::new(blocking_io(move || Directory::open(&path)).await?))
 }
 
 fn mounts_of(pod: &Pod) -> impl Iterator<Item = &VolumeMount> {

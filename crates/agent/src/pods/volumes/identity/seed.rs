@@ -8,6 +8,7 @@ use std::sync::Arc;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_assignments::SharedLookup;
 use quorate_assignments::lookup::Lookup as _;
+use quorate_host::blocking_io;
 use quorate_node_fs::seed::Seed;
 use quorate_objects::compose_probe::{ANSWERED, MAX_SEED_BYTES, SEED_ROOT};
 use quorate_objects::storage;
@@ -17,7 +18,7 @@ use quorate_runtime::footprint::Footprint;
 use tokio::time::timeout;
 
 use super::pin::writable_type;
-use super::{CHECK_TIMEOUT, IdentityError, Result, Subject, blocking, is_enabled};
+use super::{CHECK_TIMEOUT, IdentityError, Result, Subject, is_enabled};
 use crate::pods::context::{CONFIG_ERROR, CONTAINER_CREATING, Context, StepError};
 use crate::pods::env;
 use crate::pods::volumes::error::VolumeError;
@@ -91,7 +92,7 @@ async fn seed(subject: &Subject, path: PathBuf, archive: Vec<u8>) -> Result<bool
         let _space = disk.reserve_blocking(existing, amount).map_err(io::Error::other)?;
         seed.install(&path)
     };
-    Ok(blocking(install).await?)
+    Ok(blocking_io(install).await?)
 }
 
 /// A path that any pin has used, in whole or in part, is lost if it is absent, and not new.

@@ -2,11 +2,12 @@
 
 use std::path::{Path, PathBuf};
 
+use quorate_host::blocking_io;
 use quorate_node_fs::mark::{self, Verdict};
 use quorate_objects::storage::{self, VolumeDriver};
 use quorate_runtime::VolumeSpec;
 
-use super::{IdentityError, Result, Subject, blocking, claim_of};
+use super::{IdentityError, Result, Subject, claim_of};
 use crate::pods::context::Context;
 use crate::pods::volumes::host_path;
 use crate::pods::volumes::subdirectory::Subdirectory;
@@ -61,7 +62,7 @@ impl Site {
             }
             mark::check(&path, &identity, is_needed)
         };
-        Ok(blocking(check).await?)
+        Ok(blocking_io(check).await?)
     }
 
     pub async fn create(&self, context: &Context) -> Result<()> {
@@ -79,7 +80,7 @@ impl Site {
             }
             Self::Path { path, kind } => (path.clone(), kind.clone()),
         };
-        let created = blocking(move || Ok(host_path(&path, &kind))).await?;
+        let created = blocking_io(move || Ok(host_path(&path, &kind))).await?;
         created.map(drop).map_err(IdentityError::HostPath)
     }
 }
