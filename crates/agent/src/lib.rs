@@ -48,7 +48,7 @@ use tracing::{debug, info, warn};
 pub use allocatable::Reservation;
 pub use data_dir::{known_masters, save_masters};
 pub use error::AgentError;
-pub use eviction::{EvictionOptions, Thresholds};
+pub use eviction::EvictionOptions;
 pub use faults::{FaultMode, run_fault};
 pub use fence::{FenceOptions, run_fence};
 pub use host_files::{clean_up_node, purge};
@@ -58,6 +58,7 @@ pub use pods::volumes::remove_all as remove_pod_files;
 pub use quorate_network::dns::{DnsOptions, run_dns};
 pub use quorate_network::inputs::AvoidedMasters;
 pub use quorate_node_fs::safe_path::remove as remove_tree;
+pub use quorate_resources::eviction::thresholds::Thresholds;
 pub use quorate_runtime::docker::{Purged, Subnet, subnets};
 pub use shutdown::{DEFAULT_SHUTDOWN_GRACE_PERIOD, ShutdownRequest, request_shutdown};
 

@@ -1,14 +1,11 @@
 //! Eviction: detects memory, disk and PID pressure, enforces storage limits, and garbage collects
 //! unused images.
 //!
-//! The tasks in `eviction_monitor` measure, and the pure functions in `pressure`, `ranking` and
-//! `limits` decide. The decisions are published in [`Evictions`], and pod workers carry them out.
+//! The tasks in `eviction_monitor` measure, and the pure functions in
+//! [`quorate_resources::eviction`] decide. The decisions are published in [`Evictions`], and pod
+//! workers carry them out.
 
 pub mod images;
-pub mod limits;
-pub mod pressure;
-pub mod ranking;
-pub mod thresholds;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,6 +13,8 @@ use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
 use parking_lot::Mutex;
+use quorate_resources::eviction::pressure::{Pressure, UnderPressure};
+use quorate_resources::eviction::thresholds::{Signal, ThresholdError, Thresholds};
 use quorate_resources::reservation::Reservations;
 use quorate_resources::storage::{PodStorage, filesystem};
 use quorate_runtime::HostInfo;
@@ -23,9 +22,6 @@ use quorate_runtime::footprint::Footprint;
 use tokio::sync::Notify;
 
 pub use self::images::PulledImages;
-pub use self::pressure::{Pressure, UnderPressure};
-pub use self::thresholds::Thresholds;
-use self::thresholds::{Signal, ThresholdError};
 
 /// Thresholds for pod eviction and image garbage collection.
 #[derive(Debug, Clone)]

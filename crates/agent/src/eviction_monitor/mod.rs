@@ -14,15 +14,15 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::{pod, pushed_image, volume_access};
 use quorate_resources::ballast;
+use quorate_resources::eviction::pressure::{self, History, Pressure, Reading, Shortage};
+use quorate_resources::eviction::thresholds::Signal;
 use quorate_resources::storage::{Filesystem, filesystem};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use crate::eviction::images::is_fuller_than;
-use crate::eviction::pressure::{self, History, Reading, Shortage};
-use crate::eviction::thresholds::Signal;
-use crate::eviction::{Eviction, EvictionOptions, Pressure};
+use crate::eviction::{Eviction, EvictionOptions};
 use crate::images::Pushed;
 use crate::pods::context::Context;
 

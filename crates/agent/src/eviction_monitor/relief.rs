@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::Pod;
+use quorate_resources::eviction::pressure::Shortage;
+use quorate_resources::eviction::ranking::{self, Candidate};
+use quorate_resources::eviction::thresholds::Signal;
 use quorate_runtime::{ContainerInfo, Role, RunState};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
 use super::{Monitor, READ_INTERVAL, blocking, uid};
 use crate::eviction::Eviction;
-use crate::eviction::pressure::Shortage;
-use crate::eviction::ranking::{self, Candidate};
-use crate::eviction::thresholds::Signal;
 use crate::pods::metadata::pod_ref;
 
 /// Grace period for pods evicted under pressure. Honouring their own grace period could exhaust the

@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::Pod;
 use quorate_fs_util::replace_file;
 use quorate_node_fs::PRIVATE_FILE_MODE;
+use quorate_resources::eviction::limits;
 use quorate_resources::storage::PodStorage;
 use tracing::warn;
 
 use super::{Monitor, uid};
-use crate::eviction::{Eviction, limits};
+use crate::eviction::Eviction;
 use crate::pods::events::Recorder;
 use crate::pods::metadata::pod_ref;
 

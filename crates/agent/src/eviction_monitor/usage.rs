@@ -5,6 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use k8s_openapi::api::core::v1::Pod;
+use quorate_resources::eviction::limits::directory_bytes;
+use quorate_resources::eviction::thresholds::Signal;
 use quorate_resources::storage::{
     PodStorage, TreeUsage, log_bytes, tree_usage, usage_since, usage_without,
 };
@@ -13,8 +15,6 @@ use quorate_runtime::{ContainerInfo, Role};
 use tracing::debug;
 
 use super::{Monitor, blocking, uid};
-use crate::eviction::limits::directory_bytes;
-use crate::eviction::thresholds::Signal;
 use crate::pods::volumes::disk_volumes;
 use crate::pods::volumes::paths::pod_dir;
 

@@ -118,7 +118,7 @@ pub struct Exited {
 pub enum AgentError {
     #[error("it is not connected")]
     NotConnected,
-    #[error("its agent is too old for volume backups; upgrade it")]
+    #[error("it is hollow, or its agent is too old")]
     TooOld,
     #[error("timed out")]
     Timeout,

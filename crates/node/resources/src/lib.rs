@@ -1,8 +1,9 @@
-//! The node's resources: QoS settings of containers, pod cgroups, disk usage and reservations.
+//! The node's resources: QoS settings, pod cgroups, disk usage, reservations and eviction rules.
 
 pub mod ballast;
 mod budget;
 mod cgroups;
+pub mod eviction;
 pub mod freezer;
 pub mod qos;
 pub mod reservation;

@@ -3,10 +3,10 @@
 use k8s_openapi::api::core::v1::{Container, Pod};
 use quorate_assignments::SharedLookup;
 use quorate_objects::image_name;
+use quorate_resources::eviction::ranking::is_critical;
 use quorate_runtime::{ContainerInfo, ImageError, ImageInfo, PullPolicy, Role, RuntimeError};
 
 use super::pushed_image;
-use crate::eviction::ranking::is_critical;
 use crate::images;
 use crate::pods::context::{Context, StepError};
 use crate::pods::events::Recorder;

@@ -6,13 +6,13 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::volume_access::{HOLDER_PATH, rescue_bytes};
 use quorate_resources::ballast;
+use quorate_resources::eviction::ranking::is_critical;
 use quorate_resources::reservation::{Reservation, UNRESERVED_BYTES};
 use quorate_resources::storage::tree_usage;
 use quorate_runtime::footprint::Footprint;
 use quorate_runtime::{ContainerSpec, ImageInfo, Role};
 use tracing::warn;
 
-use crate::eviction::ranking::is_critical;
 use crate::pods::context::{Context, StepError};
 use crate::pods::events::Recorder;
 use crate::pods::volumes::image::are_kept;

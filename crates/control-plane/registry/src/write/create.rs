@@ -192,7 +192,7 @@ impl Registry {
         if !complete {
             decoded = None;
             self.admitter().mutate(kind, &mut value)?;
-            chain.apply_runtime_class(&key.name, self.has_own_kinds(), &mut value)?;
+            chain.apply_runtime_class(&key.name, &mut value)?;
             if chain.has_webhooks() {
                 Box::pin(self.mutate_create(&chain, &key, generated, &mut value)).await?;
             }
@@ -232,7 +232,7 @@ impl Registry {
         self.admitter().admit_pod(kind, &mut new)?;
         *value = new.value;
         self.admitter().mutate(kind, value)?;
-        chain.apply_runtime_class(&key.name, self.has_own_kinds(), value)
+        chain.apply_runtime_class(&key.name, value)
     }
 
     /// Charges the quotas and stores the object, under the namespace's quota lock. Retries

@@ -4,7 +4,8 @@
 use k8s_openapi::api::core::v1::{Container, Pod, PodSpec};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use quorate_objects::{pod, quantity};
-use quorate_resources::storage::PodStorage;
+
+use crate::storage::PodStorage;
 
 fn bytes(limit: &Quantity) -> u64 {
     u64::try_from(quantity::bytes(limit)).unwrap_or(0)
