@@ -1,4 +1,4 @@
-//! The commands of the full binary, in the order of `--help`.
+//! The commands of the full binary.
 
 use clap::Subcommand;
 use quorate_cli::context::{Context, Running};

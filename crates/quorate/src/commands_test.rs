@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser};
 use quorate_cli::context::Globals;
 use quorate_cli::{parse, with_values};
-use quorate_workstation::client_only;
+use quorate_workstation::{client_only, help};
 
 use super::*;
 
@@ -29,11 +29,33 @@ fn the_command_line_is_consistent() {
 #[test]
 fn the_client_knows_what_it_lacks() {
     let (full, client) = (crate::Cli::command(), client_only::Cli::command());
-    let mut lacking: Vec<_> = full.get_subcommands().map(clap::Command::get_name).collect();
-    lacking.retain(|name| client.find_subcommand(name).is_none());
-    lacking.sort_unstable();
+    let names = full.get_subcommands().map(clap::Command::get_name);
+    let lacking = sorted(names.filter(|name| client.find_subcommand(name).is_none()));
     assert_eq!(lacking, client_only::SERVER_COMMANDS);
     client.debug_assert();
+}
+
+#[test]
+fn help_lists_each_visible_command_once() {
+    let visible = |root: &clap::Command| {
+        let commands = root.get_subcommands().filter(|command| !command.is_hide_set());
+        sorted(commands.map(clap::Command::get_name))
+    };
+    let grouped = sorted(help::GROUPS.iter().flat_map(|(_, names)| names.split(' ')));
+    assert_eq!(grouped, visible(&crate::Cli::command()));
+    for mut root in [crate::Cli::command(), client_only::Cli::command()] {
+        let (expected, text) = (visible(&root), root.render_help().to_string());
+        let entries = text.lines().filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+        assert_eq!(sorted(entries.filter(|it| it.starts_with(char::is_alphabetic))), expected);
+        assert!(text.contains("\n\nDeploy commands:\n  compose "), "{text}");
+        assert!(text.contains("\n\nOptions:\n      --cluster "), "{text}");
+    }
+}
+
+fn sorted<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
+    let mut names: Vec<String> = names.map(str::to_owned).collect();
+    names.sort();
+    names
 }
 
 #[test]
@@ -70,6 +92,8 @@ fn lines_that_people_write() {
         "quorate rollout undo deploy web --to-revision=2",
         "quorate label pod a x=y z- --overwrite",
         "quorate wait --for=condition=Ready pod/a --timeout=30s",
+        "quorate context list",
+        "quorate image remove web",
         "quorate completion bash",
         "quorate version --client",
         "quorate get pods --request-timeout=5s --cluster d",

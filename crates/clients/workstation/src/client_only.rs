@@ -36,6 +36,7 @@ const VERSION: &str = concat!(env!("QUORATE_VERSION"), ", client only");
 /// The client of Quorate, a container orchestrator.
 #[derive(Parser)]
 #[command(name = "quorate", version = VERSION, max_term_width = 100)]
+#[command(defer(crate::help::group_commands))]
 pub struct Cli {
     #[command(flatten)]
     globals: Globals,

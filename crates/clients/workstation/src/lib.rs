@@ -10,6 +10,7 @@ pub mod client_only;
 mod commands;
 pub mod detached;
 pub mod failover_proxy;
+pub mod help;
 pub mod logging;
 pub mod rlimit;
 mod setup;

@@ -42,8 +42,10 @@ fn describe(command: &[&str], page: &mut String) -> Result<()> {
         writeln!(page, "{}", line.trim_end())?;
     }
     page.push_str("```\n");
-    let listed =
-        help.lines().skip_while(|line| *line != "Commands:").take_while(|line| !line.is_empty());
+    let is_list = |part: &&str| {
+        part.lines().next().is_some_and(|it| it.to_lowercase().ends_with("commands:"))
+    };
+    let listed = help.split("\n\n").filter(is_list).flat_map(str::lines);
     for line in listed.filter_map(|line| line.strip_prefix("  ")) {
         let name = line.split(' ').next().unwrap_or_default();
         if !name.is_empty() && name != "help" {
