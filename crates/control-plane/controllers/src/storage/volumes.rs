@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{Node, PersistentVolume, PersistentVolumeClaim};
-use quorate_objects::node_features::{self, Feature};
 use quorate_objects::storage::{self, CLEANUP_NODE, DATA_FINALIZER, VOLUME_PROTECTION};
 use quorate_objects::{csi, kinds, node};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
@@ -117,12 +116,10 @@ impl Volumes {
     }
 
     /// A ready node to delete a shared volume, if `current` cannot.
-    fn other_cleanup_node(&self, volume: &PersistentVolume, current: &str) -> Option<String> {
-        let is_subdirectory = storage::subdirectory_of(volume).is_some();
+    fn other_cleanup_node(&self, current: &str) -> Option<String> {
         let able = |node: &Node| {
             let hollow = node.metadata.labels.as_ref().is_some_and(|all| all.contains_key(HOLLOW));
-            let is_able = !is_subdirectory || node_features::supports(node, Feature::VolumeAccess);
-            node::is_ready(node) && !hollow && is_able
+            node::is_ready(node) && !hollow
         };
         if self.context.get::<Node>("", current).is_some_and(|node| able(&node)) {
             return None;
@@ -141,7 +138,7 @@ impl Volumes {
         let mut changed = release(&mut freed.metadata, VOLUME_PROTECTION);
         match storage::data_to_remove(&freed) {
             Some(data) if storage::driver_of(volume).shared => {
-                if let Some(other) = self.other_cleanup_node(volume, data.node) {
+                if let Some(other) = self.other_cleanup_node(data.node) {
                     let annotations = freed.metadata.annotations.get_or_insert_default();
                     annotations.insert(CLEANUP_NODE.to_owned(), other);
                     changed = true;
