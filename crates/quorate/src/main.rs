@@ -23,7 +23,7 @@ use std::process::ExitCode;
 use clap::{CommandFactory, Parser, Subcommand};
 use quorate_admin::backup::{check_bucket, download};
 use quorate_cli::context::{Context, Globals, Hooks, Purged};
-use quorate_workstation::{failover_proxy, logging, rlimit};
+use quorate_workstation::{failover_proxy, help, logging, rlimit};
 
 /// glibc's malloc takes a fifth of a loaded master's time, and mimalloc keeps each thread's peak.
 /// `.cargo/config.toml` has the settings.
@@ -33,6 +33,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// A container orchestrator whose masters may die at any moment without anyone noticing.
 #[derive(Parser)]
 #[command(name = "quorate", version = env!("QUORATE_VERSION"), max_term_width = 100)]
+#[command(defer(help::group_commands))]
 struct Cli {
     #[command(flatten)]
     globals: Globals,
@@ -175,29 +176,21 @@ async fn daemon(log: logging::LogArgs, run: impl Future<Output = anyhow::Result<
 
 fn hooks() -> Hooks {
     Hooks {
-        verify_snapshot: Box::new(|file, keys| {
-            Box::pin(async { Ok(snapshot::verify(file, keys).await?) })
-        }),
-        inspect_snapshot: Box::new(|file| Ok(snapshot::inspect(file)?)),
-        download_backup: Box::new(|url, to, variables| {
+        verify_snapshot: |file, keys| Box::pin(async { Ok(snapshot::verify(file, keys).await?) }),
+        inspect_snapshot: |file| Ok(snapshot::inspect(file)?),
+        download_backup: |url, to, variables| {
             Box::pin(async move { download(url, to, variables).await.map_err(Into::into) })
-        }),
-        check_bucket: Box::new(|url, variables| {
+        },
+        check_bucket: |url, variables| {
             Box::pin(async move { check_bucket(url, variables).await.map_err(Into::into) })
-        }),
-        restore_snapshot: Box::new(|request| {
-            Box::pin(async { Ok(snapshot::restore(request).await?) })
-        }),
+        },
+        restore_snapshot: |request| Box::pin(async { Ok(snapshot::restore(request).await?) }),
         purge: Box::new(|docker, cluster, volumes| {
             Box::pin(async move {
-                let purged = quorate_agent::purge(&docker, &cluster, volumes).await;
-                purged
-                    .map(|p| Purged {
-                        containers: p.containers,
-                        networks: p.networks,
-                        volumes: p.volumes,
-                    })
-                    .map_err(Into::into)
+                let done = quorate_agent::purge(&docker, &cluster, volumes).await?;
+                let (containers, networks, volumes) =
+                    (done.containers, done.networks, done.volumes);
+                Ok(Purged { containers, networks, volumes })
             })
         }),
         subnets: Box::new(|docker| {

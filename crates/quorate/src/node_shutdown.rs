@@ -45,7 +45,7 @@ pub async fn run(args: ShutdownArgs) -> anyhow::Result<String> {
              stopped until `quorate shutdown --cancel`."
         );
     }
-    let absent = format!("no agent of release 0.3 or later runs in {}", args.data_dir.display());
+    let absent = format!("no agent runs in {}", args.data_dir.display());
     match request_shutdown(&args.data_dir, request).await? {
         Some(report) => Ok(report),
         None if args.systemd && args.cancel => Ok("no shutdown is in progress".to_owned()),

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::Timestamp;
+use quorate_client::Client;
 use quorate_client::v1::{ArchivedLog, ArchivedLogsRequest, ArchivedLogsResponse, LogOptions};
-use quorate_client::{Client, Code};
 use quorate_objects::time;
 
 use crate::error::{CliError, Result};
@@ -48,14 +48,7 @@ impl ArchivedLogs {
             since,
             ..Self::default()
         };
-        match client.archived_logs(request, |answer| found.add(answer)).await {
-            Err(error) if error.code == Code::Unimplemented => {
-                return Err(CliError::local(
-                    "--archived needs masters of release 0.4; upgrade them",
-                ));
-            }
-            searched => searched?,
-        }
+        client.archived_logs(request, |answer| found.add(answer)).await?;
         Ok(found)
     }
 

@@ -16,8 +16,9 @@ use quorate_encryption::Keys;
 use quorate_objects::net::Ipv4Net;
 use quorate_objects::{Kind, Selector, duration, time};
 
-use crate::error::{CliError, HookError, Result};
-use crate::saved_cluster;
+use crate::error::{CliError, HookError, Result, ServerOnly};
+use crate::s3::S3Variables;
+use crate::{saved_cluster, skew};
 
 /// The default of `--cluster`.
 pub const CLUSTER_VARIABLE: &str = "QUORATE_CLUSTER";
@@ -50,8 +51,8 @@ pub struct File {
     pub bytes: Vec<u8>,
 }
 
-/// Applies or deletes the project of these Compose files; also takes whether it is a dry run.
-pub type ComposeHook = fn(&Context, Vec<File>, bool) -> Running<'_>;
+/// The result of an asynchronous hook.
+pub type Pending<T> = BoxFuture<'static, Result<T, HookError>>;
 
 /// Finds a daemon of a local cluster, given its recorded process ID and its data directory.
 pub type FindProcessHook = fn(u32, &Path) -> Option<u32>;
@@ -59,26 +60,17 @@ pub type FindProcessHook = fn(u32, &Path) -> Option<u32>;
 /// What was removed from a Docker daemon.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Purged {
-    /// Number of containers.
     pub containers: usize,
-    /// Number of networks.
     pub networks: usize,
-    /// Number of volumes.
     pub volumes: usize,
 }
 
-/// Removes all containers and networks of a cluster from a Docker daemon: takes the daemon's
-/// address, the cluster's id, and whether the volumes of its claims go too. The binary provides
-/// it, as only the agent speaks to Docker.
-pub type PurgeHook = Box<
-    dyn Fn(String, String, bool) -> BoxFuture<'static, Result<Purged, HookError>> + Send + Sync,
->;
+/// Removes a cluster's containers and networks from a Docker daemon. Takes the daemon's address, the
+/// cluster ID, and whether the volumes of PVCs go too.
+pub type PurgeHook = Box<dyn Fn(String, String, bool) -> Pending<Purged> + Send + Sync>;
 
-/// Address ranges of a Docker daemon's networks, each with the network's name; takes the
-/// daemon's address.
-pub type SubnetsHook = Box<
-    dyn Fn(String) -> BoxFuture<'static, Result<Vec<(String, Ipv4Net)>, HookError>> + Send + Sync,
->;
+/// The names and CIDRs of the networks of the Docker daemon at an address.
+pub type SubnetsHook = Box<dyn Fn(String) -> Pending<Vec<(String, Ipv4Net)>> + Send + Sync>;
 
 /// Removes a directory with everything in it. Containers write to those of nodes, and can make
 /// directories deeper than the standard library's way of removing them has stack and files for.
@@ -87,35 +79,6 @@ pub type RemoveTreeHook = Box<dyn Fn(&Path) -> io::Result<()> + Send + Sync>;
 /// Removes the cgroups, log links and mounts of a stopped agent whose containers are gone: takes
 /// its data directory, and whether its pods' files are kept.
 pub type CleanUpNodeHook = Box<dyn Fn(&Path, bool) -> io::Result<()> + Send + Sync>;
-
-/// Verifies a snapshot file and describes it. With keys, also checks that they open its encrypted
-/// values.
-pub type VerifySnapshotHook = Box<
-    dyn Fn(PathBuf, Option<Keys>) -> BoxFuture<'static, Result<String, HookError>> + Send + Sync,
->;
-
-/// Creates a master's data directory from a snapshot file, and describes the result.
-pub type RestoreSnapshotHook =
-    Box<dyn Fn(RestoreRequest) -> BoxFuture<'static, Result<String, HookError>> + Send + Sync>;
-
-/// Reads the settings that a cluster restored from a snapshot file must have.
-pub type InspectSnapshotHook =
-    Box<dyn Fn(PathBuf) -> Result<SnapshotSummary, HookError> + Send + Sync>;
-
-/// Downloads the backup at an `s3://` URL to a file, with these `AWS_*` variables, and describes the
-/// result.
-pub type DownloadBackupHook = Box<
-    dyn Fn(String, PathBuf, Vec<(String, String)>) -> BoxFuture<'static, Result<String, HookError>>
-        + Send
-        + Sync,
->;
-
-/// Checks that an `s3://` URL can be listed with these `AWS_*` variables.
-pub type CheckBucketHook = Box<
-    dyn Fn(String, Vec<(String, String)>) -> BoxFuture<'static, Result<(), HookError>>
-        + Send
-        + Sync,
->;
 
 /// The settings of the cluster that a snapshot was taken from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -165,51 +128,60 @@ pub struct RestoreRequest {
 /// Operations that the binary provides, because they need Docker, the store, Linux or the
 /// Compose engine.
 pub struct Hooks {
-    /// See [`VerifySnapshotHook`].
-    pub verify_snapshot: VerifySnapshotHook,
-    /// See [`RestoreSnapshotHook`].
-    pub restore_snapshot: RestoreSnapshotHook,
-    /// See [`InspectSnapshotHook`].
-    pub inspect_snapshot: InspectSnapshotHook,
-    /// See [`DownloadBackupHook`].
-    pub download_backup: DownloadBackupHook,
-    /// See [`CheckBucketHook`].
-    pub check_bucket: CheckBucketHook,
-    /// See [`PurgeHook`].
+    /// Verifies a snapshot file and describes it. With keys, also checks that they open it.
+    pub verify_snapshot: fn(PathBuf, Option<Keys>) -> Pending<String>,
+    /// Creates a master's data directory from a snapshot file, and describes the result.
+    pub restore_snapshot: fn(RestoreRequest) -> Pending<String>,
+    /// Reads the settings that a cluster restored from a snapshot file must have.
+    pub inspect_snapshot: fn(PathBuf) -> Result<SnapshotSummary, HookError>,
+    /// Downloads the backup at an `s3://` URL to a file, and describes the result.
+    pub download_backup: fn(String, PathBuf, S3Variables) -> Pending<String>,
+    /// Checks that an `s3://` URL can be listed.
+    pub check_bucket: fn(String, S3Variables) -> Pending<()>,
     pub purge: PurgeHook,
-    /// See [`SubnetsHook`].
     pub subnets: SubnetsHook,
-    /// See [`CleanUpNodeHook`].
     pub clean_up_node: CleanUpNodeHook,
-    /// See [`RemoveTreeHook`].
     pub remove_tree: RemoveTreeHook,
-    /// See [`FindProcessHook`].
     pub find_process: FindProcessHook,
-    /// `apply -f` with Compose files.
-    pub apply_compose: ComposeHook,
-    /// `delete -f` with Compose files.
-    pub delete_compose: ComposeHook,
+    /// `apply -f` with Compose files; also takes whether it is a dry run.
+    pub apply_compose: fn(&Context, Vec<File>, bool) -> Running<'_>,
+    /// `delete -f` with Compose files, likewise.
+    pub delete_compose: fn(&Context, Vec<File>, bool) -> Running<'_>,
     /// Version of the binary.
     pub version: &'static str,
+}
+
+impl Default for Hooks {
+    /// Hooks that fail with [`ServerOnly`].
+    fn default() -> Self {
+        fn lacking<T: 'static>() -> Pending<T> {
+            Box::pin(async { Err(ServerOnly.into()) })
+        }
+        Self {
+            verify_snapshot: |_, _| lacking(),
+            restore_snapshot: |_| lacking(),
+            inspect_snapshot: |_| Err(ServerOnly.into()),
+            download_backup: |_, _, _| lacking(),
+            check_bucket: |_, _| lacking(),
+            purge: Box::new(|_, _, _| lacking()),
+            subnets: Box::new(|_| lacking()),
+            clean_up_node: Box::new(|_, _| Err(io::Error::other(ServerOnly))),
+            remove_tree: Box::new(|_| Err(io::Error::other(ServerOnly))),
+            find_process: |_, _| None,
+            apply_compose: |_, _, _| Box::pin(async { Err(io::Error::other(ServerOnly).into()) }),
+            delete_compose: |_, _, _| Box::pin(async { Err(io::Error::other(ServerOnly).into()) }),
+            version: env!("CARGO_PKG_VERSION"),
+        }
+    }
 }
 
 impl Hooks {
     /// Hooks that fail or do nothing.
     pub fn for_tests() -> Self {
         Self {
-            verify_snapshot: Box::new(|_, _| Box::pin(async { Err(CliError::Reported.into()) })),
-            restore_snapshot: Box::new(|_| Box::pin(async { Err(CliError::Reported.into()) })),
-            inspect_snapshot: Box::new(|_| Err(CliError::Reported.into())),
-            download_backup: Box::new(|_, _, _| Box::pin(async { Err(CliError::Reported.into()) })),
-            check_bucket: Box::new(|_, _| Box::pin(async { Err(CliError::Reported.into()) })),
-            purge: Box::new(|_, _, _| Box::pin(async { Err(CliError::Reported.into()) })),
-            subnets: Box::new(|_| Box::pin(async { Err(CliError::Reported.into()) })),
             clean_up_node: Box::new(|_, _| Ok(())),
             remove_tree: Box::new(|_| Ok(())),
-            find_process: |_, _| None,
-            apply_compose: |_, _, _| Box::pin(async { Err(CliError::Reported) }),
-            delete_compose: |_, _, _| Box::pin(async { Err(CliError::Reported) }),
-            version: "",
+            ..Self::default()
         }
     }
 }
@@ -228,8 +200,6 @@ pub struct Context {
     client: OnceLock<Client>,
 }
 
-/// Used in place of a timeout of 0, so that nothing waits forever.
-const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 /// How long before its certificate expires a context warns.
 const EXPIRY_NOTICE_SECONDS: i64 = 30 * 24 * 3600;
 
@@ -293,25 +263,40 @@ impl Context {
         Ok(file)
     }
 
-    /// If no master of a context has answered, says that the context may be stale.
-    pub(crate) fn explain_unreachable(&self, error: &CliError) {
-        if let (CliError::Unanswered(error), Some(file)) = (error, self.file.get())
-            && let Some(name) = context_name(file)
-            && !error.tried.is_empty()
-        {
-            let remedy = renewal(name);
-            eprintln!(
-                "This is context {name:?}. If its masters or its CA were replaced, {remedy}."
-            );
+    /// Adds to a command's failure that its context may be stale, or that the cluster is too old.
+    pub(crate) async fn explain(&self, error: &CliError) {
+        match error {
+            CliError::Unanswered(error) => {
+                if let Some(name) = self.file.get().and_then(context_name)
+                    && !error.tried.is_empty()
+                {
+                    let remedy = renewal(name);
+                    eprintln!(
+                        "This is context {name:?}. If its masters or its CA were replaced, {remedy}."
+                    );
+                }
+            }
+            CliError::TooOld(_) => {}
+            _ => {
+                if let Some(client) = self.client.get()
+                    && let Err(too_old) = skew::check(client).await
+                {
+                    eprintln!("{too_old}");
+                }
+            }
         }
     }
 
     /// How long a request may take.
     pub fn timeout(&self) -> Duration {
-        match self.globals.request_timeout {
-            Duration::ZERO => MAX_TIMEOUT,
-            limit => limit,
-        }
+        bounded(self.globals.request_timeout)
+    }
+
+    /// [`Self::client`] for a request that an old master would accept but partly ignore.
+    pub(crate) async fn supported_client(&self) -> Result<Client> {
+        let client = self.client()?;
+        skew::check(&client).await?;
+        Ok(client)
     }
 
     /// A client of all masters.
@@ -358,6 +343,11 @@ impl Context {
     pub fn namespace_for(&self, kind: &Kind) -> &str {
         if kind.namespaced { self.namespace() } else { "" }
     }
+}
+
+/// The value of a timeout flag. 0 means 24 hours, so that nothing waits forever.
+pub(crate) fn bounded(timeout: Duration) -> Duration {
+    if timeout.is_zero() { Duration::from_hours(24) } else { timeout }
 }
 
 /// The context that a cluster file belongs to.

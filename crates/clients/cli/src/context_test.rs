@@ -1,25 +1,14 @@
-use clap::Parser as _;
 use quorate_objects::kinds;
 
 use super::*;
 
-#[derive(clap::Parser)]
-struct Line {
-    #[command(flatten)]
-    globals: Globals,
-}
-
-fn context(args: &[&str]) -> Context {
-    let globals = Line::parse_from(["quorate"].iter().chain(args)).globals;
-    Context::new(globals, Hooks::for_tests(), clap::Command::new("quorate"))
-}
-
 /// `-n "$NS"` of a script in which NS is not set.
 #[test]
 fn an_empty_namespace_is_not_all_of_them() {
-    let cases = [(&["-n", "a"][..], "a"), (&["-n", ""][..], "default"), (&[][..], "default")];
+    let cases = [("-n a", "a"), ("--namespace=", "default"), ("", "default")];
     for (args, namespace) in cases {
-        let context = context(args);
+        let globals = crate::testing::parse(args).unwrap();
+        let context = Context::new(globals, Hooks::default(), clap::Command::new("quorate"));
         assert_eq!(context.namespace(), namespace);
         assert_eq!(context.namespace_for(&kinds::POD), namespace);
         assert_eq!(context.namespace_for(&kinds::NODE), "");

@@ -5,6 +5,9 @@ use std::io;
 use quorate_client::{ClientError, Code};
 use quorate_pki::Refusal;
 
+/// The oldest cluster version at which all commands work.
+pub(crate) const OLDEST_CLUSTER_VERSION: u32 = 4;
+
 /// Why a command failed. Its text is what goes to standard error.
 #[derive(Debug, thiserror::Error)]
 pub enum CliError {
@@ -21,6 +24,13 @@ pub enum CliError {
         reason: String,
         message: String,
     },
+    /// The cluster's version is older than this CLI supports.
+    #[error(
+        "error: the cluster is too old for this CLI: its cluster version is {0}, and \
+         {OLDEST_CLUSTER_VERSION} is needed; upgrade it as `quorate upgrade plan` says, or use the CLI \
+         of the masters' release"
+    )]
+    TooOld(u32),
     /// A message that needs no prefix.
     #[error("{0}")]
     Plain(String),
@@ -58,6 +68,7 @@ impl CliError {
         match self {
             Self::Local(message) | Self::Server { message, .. } => message.clone(),
             Self::Unanswered(error) => error.message.clone(),
+            Self::TooOld(_) => self.to_string().replacen("error: ", "", 1),
             other => other.to_string(),
         }
     }

@@ -13,12 +13,16 @@ pub mod error;
 pub mod json;
 pub mod local;
 mod manifests;
+mod object_watch;
 mod operation;
 mod pods;
 pub mod resource;
 pub mod s3;
 pub mod saved_cluster;
+mod skew;
 pub mod terminal;
+#[cfg(test)]
+mod testing;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -82,7 +86,7 @@ pub async fn run(context: &Context, command: Running<'_>) -> ExitCode {
         Err(CliError::Reported) => ExitCode::FAILURE,
         Err(error) => {
             eprintln!("{error}");
-            context.explain_unreachable(&error);
+            Box::pin(context.explain(&error)).await;
             ExitCode::FAILURE
         }
     }

@@ -1,11 +1,8 @@
-//! The commands of both binaries, in the order of `--help`.
-
-use std::io;
+//! The commands of both binaries.
 
 use clap::Subcommand;
 use quorate_cli::commands::{AdminCommand, HealthCommand, WorkloadCommand};
 use quorate_cli::context::{Context, Hooks, Running};
-use quorate_cli::error::ServerOnly;
 use quorate_compose_engine::Compose;
 
 use crate::setup::Setup;
@@ -48,21 +45,11 @@ impl Command {
     }
 }
 
-/// The portable hooks. The others fail with [`ServerOnly`], and the full binary replaces them.
+/// The portable hooks. The full binary adds the others.
 pub fn hooks() -> Hooks {
     Hooks {
-        version: env!("CARGO_PKG_VERSION"),
         apply_compose: quorate_compose_engine::apply_files,
         delete_compose: quorate_compose_engine::delete_files,
-        verify_snapshot: Box::new(|_, _| Box::pin(async { Err(ServerOnly.into()) })),
-        restore_snapshot: Box::new(|_| Box::pin(async { Err(ServerOnly.into()) })),
-        inspect_snapshot: Box::new(|_| Err(ServerOnly.into())),
-        download_backup: Box::new(|_, _, _| Box::pin(async { Err(ServerOnly.into()) })),
-        check_bucket: Box::new(|_, _| Box::pin(async { Err(ServerOnly.into()) })),
-        purge: Box::new(|_, _, _| Box::pin(async { Err(ServerOnly.into()) })),
-        subnets: Box::new(|_| Box::pin(async { Err(ServerOnly.into()) })),
-        clean_up_node: Box::new(|_, _| Err(io::Error::other(ServerOnly))),
-        remove_tree: Box::new(|_| Err(io::Error::other(ServerOnly))),
-        find_process: |_, _| None,
+        ..Hooks::default()
     }
 }

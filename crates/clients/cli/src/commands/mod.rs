@@ -6,9 +6,18 @@ pub mod kubectl;
 pub mod release;
 pub mod volume;
 
+use std::process::ExitCode;
+
 use clap::Subcommand;
+use futures::TryFutureExt as _;
 
 use crate::context::{Context, Running};
+use crate::error::Result;
+
+/// Boxes a command whose exit code is 0 unless it returns an error.
+fn running<'a>(command: impl Future<Output = Result<()>> + 'a) -> Running<'a> {
+    Box::pin(command.map_ok(|()| ExitCode::SUCCESS))
+}
 
 /// Commands that assess a cluster.
 #[derive(Subcommand, Debug)]
@@ -38,22 +47,31 @@ impl HealthCommand {
 #[derive(Subcommand, Debug)]
 pub enum AdminCommand {
     /// List, select and save the clusters that this CLI remembers
+    #[command(subcommand)]
     Context(cluster::contexts::ContextCommand),
     /// Issue, list and revoke the credentials of users
+    #[command(subcommand)]
     User(cluster::user::User),
     /// Show and rotate the cluster CA and the service account signing key
+    #[command(subcommand)]
     Ca(cluster::ca::Ca),
     /// Manage the encryption of Secrets at rest
+    #[command(subcommand)]
     Encryption(cluster::encryption::Encryption),
     /// Show the state of the pod network, and turn its encryption on or off
+    #[command(subcommand)]
     Network(cluster::network::Network),
     /// Manage automatic HTTPS: certificates for Ingresses from an ACME CA
+    #[command(subcommand)]
     Acme(cluster::acme::Acme),
     /// Send findings to a chat, a phone or a webhook
+    #[command(subcommand)]
     Notify(cluster::notify::Notify),
     /// Install optional components, such as the Traefik ingress controller
+    #[command(subcommand)]
     Addon(cluster::addon::Addon),
     /// List the masters' verified backups, or make one now
+    #[command(subcommand)]
     Backup(cluster::backup::Backup),
     /// Roll the running cluster, a namespace or single objects back to a backup or snapshot
     ///
@@ -63,12 +81,15 @@ pub enum AdminCommand {
     /// --from-snapshot`.
     Restore(cluster::restore::Restore),
     /// Manage join tokens
+    #[command(subcommand)]
     Token(cluster::token::Token),
     /// Manage control-plane membership: list, add, remove and replace masters
     ///
     /// Membership changes are also written to the cluster file in use.
+    #[command(subcommand)]
     Members(cluster::members::Members),
     /// Save, verify and restore snapshots of the cluster state
+    #[command(subcommand)]
     Snapshot(cluster::snapshot::Snapshot),
     /// Compact the revision history and reclaim disk space on every master
     ///
@@ -83,20 +104,20 @@ pub enum AdminCommand {
 impl AdminCommand {
     pub fn run(self, context: &Context) -> Running<'_> {
         match self {
-            Self::Context(command) => Box::pin(async move { command.run(context) }),
-            Self::User(command) => Box::pin(command.run(context)),
-            Self::Ca(command) => Box::pin(command.run(context)),
-            Self::Encryption(command) => Box::pin(command.run(context)),
-            Self::Network(command) => Box::pin(command.run(context)),
-            Self::Acme(command) => Box::pin(command.run(context)),
-            Self::Notify(command) => Box::pin(command.run(context)),
-            Self::Addon(command) => Box::pin(command.run(context)),
-            Self::Backup(command) => Box::pin(command.run(context)),
-            Self::Restore(command) => Box::pin(command.run(context)),
-            Self::Token(command) => Box::pin(command.run(context)),
-            Self::Members(command) => Box::pin(command.run(context)),
-            Self::Snapshot(command) => Box::pin(command.run(context)),
-            Self::Compact(command) => Box::pin(command.run(context)),
+            Self::Context(command) => running(async move { command.run(context) }),
+            Self::User(command) => running(command.run(context)),
+            Self::Ca(command) => running(command.run(context)),
+            Self::Encryption(command) => running(command.run(context)),
+            Self::Network(command) => running(command.run(context)),
+            Self::Acme(command) => running(command.run(context)),
+            Self::Notify(command) => running(command.run(context)),
+            Self::Addon(command) => running(command.run(context)),
+            Self::Backup(command) => running(command.run(context)),
+            Self::Restore(command) => running(command.run(context)),
+            Self::Token(command) => running(command.run(context)),
+            Self::Members(command) => running(command.run(context)),
+            Self::Snapshot(command) => running(command.run(context)),
+            Self::Compact(command) => running(command.run(context)),
             Self::Upgrade(command) => Box::pin(command.run(context)),
         }
     }
@@ -109,6 +130,7 @@ pub enum WorkloadCommand {
     ///
     /// Images belong to a namespace and are stored on two nodes. Pods of that namespace name them
     /// by their tag.
+    #[command(subcommand)]
     Image(image::Image),
     /// Back up, restore and move the data of PVCs
     Volume(volume::Volume),
@@ -129,6 +151,7 @@ pub enum WorkloadCommand {
     /// Create a HorizontalPodAutoscaler for a workload
     Autoscale(kubectl::autoscale::Autoscale),
     /// Update the container images of a workload
+    #[command(subcommand)]
     Set(kubectl::set::Set),
     /// Print a container's logs
     Logs(kubectl::logs::Logs),
@@ -150,21 +173,23 @@ pub enum WorkloadCommand {
     /// credentials. Requests go to any reachable master.
     Proxy(kubectl::proxy::Proxy),
     /// Show CPU and memory usage of nodes or pods
+    #[command(subcommand)]
     Top(kubectl::top::Top),
     /// List events, oldest first
     Events(kubectl::events::Events),
     /// Manage the rollout of a Deployment, StatefulSet or DaemonSet
+    #[command(subcommand)]
     Rollout(kubectl::rollout::Rollout),
     /// Add, update or remove labels
-    Label(kubectl::label::Label),
+    Label(kubectl::label::Change),
     /// Add, update or remove annotations
-    Annotate(kubectl::label::Annotate),
+    Annotate(kubectl::label::Change),
     /// Mark nodes as unschedulable
     Cordon(kubectl::cordon::Cordon),
     /// Cordon nodes and evict their pods, respecting PodDisruptionBudgets
     Drain(kubectl::drain::Drain),
     /// Mark nodes as schedulable
-    Uncordon(kubectl::cordon::Uncordon),
+    Uncordon(kubectl::cordon::Cordon),
     /// Wait for a condition, a field value, or the creation or deletion of objects
     Wait(kubectl::wait::Wait),
     /// Print a kubeconfig for kubectl and other Kubernetes clients
@@ -190,34 +215,34 @@ impl WorkloadCommand {
             Self::Image(command) => Box::pin(command.run(context)),
             Self::Volume(command) => Box::pin(command.run(context)),
             Self::Get(command) => Box::pin(command.run(context)),
-            Self::Describe(command) => Box::pin(command.run(context)),
+            Self::Describe(command) => running(command.run(context)),
             Self::Create(command) => Box::pin(command.run(context)),
             Self::Apply(command) => Box::pin(command.run(context)),
-            Self::Run(command) => Box::pin(command.run(context)),
+            Self::Run(command) => running(command.run(context)),
             Self::Delete(command) => Box::pin(command.run(context)),
-            Self::Scale(command) => Box::pin(command.run(context)),
-            Self::Autoscale(command) => Box::pin(command.run(context)),
-            Self::Set(command) => Box::pin(command.run(context)),
-            Self::Logs(command) => Box::pin(command.run(context)),
-            Self::Why(command) => Box::pin(command.run(context)),
+            Self::Scale(command) => running(command.run(context)),
+            Self::Autoscale(command) => running(command.run(context)),
+            Self::Set(command) => running(command.run(context)),
+            Self::Logs(command) => running(command.run(context)),
+            Self::Why(command) => running(command.run(context)),
             Self::Exec(command) => Box::pin(command.run(context)),
             Self::Attach(command) => Box::pin(command.run(context)),
-            Self::Cp(command) => Box::pin(command.run(context)),
-            Self::PortForward(command) => Box::pin(command.run(context)),
-            Self::Proxy(command) => Box::pin(command.run(context)),
-            Self::Top(command) => Box::pin(command.run(context)),
-            Self::Events(command) => Box::pin(command.run(context)),
-            Self::Rollout(command) => Box::pin(command.run(context)),
-            Self::Label(command) => Box::pin(command.run(context)),
-            Self::Annotate(command) => Box::pin(command.run(context)),
-            Self::Cordon(command) => Box::pin(command.run(context)),
-            Self::Drain(command) => Box::pin(command.run(context)),
-            Self::Uncordon(command) => Box::pin(command.run(context)),
+            Self::Cp(command) => running(command.run(context)),
+            Self::PortForward(command) => running(command.run(context)),
+            Self::Proxy(command) => running(command.run(context)),
+            Self::Top(command) => running(command.run(context)),
+            Self::Events(command) => running(command.run(context)),
+            Self::Rollout(command) => running(command.run(context)),
+            Self::Label(command) => running(command.run(context, "labels", "labeled")),
+            Self::Annotate(command) => running(command.run(context, "annotations", "annotated")),
+            Self::Cordon(command) => running(command.run(context, true)),
+            Self::Drain(command) => running(command.run(context)),
+            Self::Uncordon(command) => running(command.run(context, false)),
             Self::Wait(command) => Box::pin(command.run(context)),
-            Self::FailoverCredential(command) => Box::pin(command.run()),
-            Self::Kubeconfig(command) => Box::pin(command.run(context)),
-            Self::Completion(command) => Box::pin(async move { command.run(context) }),
-            Self::Version(command) => Box::pin(command.run(context)),
+            Self::FailoverCredential(command) => running(command.run()),
+            Self::Kubeconfig(command) => running(command.run(context)),
+            Self::Completion(command) => running(async move { command.run(context) }),
+            Self::Version(command) => running(command.run(context)),
         }
     }
 }

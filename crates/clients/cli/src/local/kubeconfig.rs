@@ -38,7 +38,7 @@ const DEFAULT_ENDPOINT: &str = "https://127.0.0.1:7000";
 /// # Errors
 /// When the certificates cannot be read, or no server is known.
 pub fn of(file: &ClusterFile, server: Option<&str>) -> Result<Value> {
-    let tls = file.tls().map_err(|error| CliError::local(error.to_string()))?;
+    let tls = file.tls()?;
     for_user(file, server, &Identity { user: USER, tls: tls.as_ref(), namespace: None })
 }
 
@@ -160,9 +160,6 @@ pub struct Identity<'a> {
 }
 
 /// [`of`] with other credentials than the administrator's.
-///
-/// # Errors
-/// When no server is known.
 pub fn for_user(
     file: &ClusterFile,
     server: Option<&str>,
@@ -209,10 +206,7 @@ pub fn for_user(
 }
 
 /// Writes one beside the `cluster.json` in the folder, for its owner alone. A cluster of `quorate up`
-/// gets its failover proxy, unless its load balancer is still a process of an older release.
-///
-/// # Errors
-/// As [`of`], and when the disk refuses.
+/// gets its failover proxy, if that is running.
 pub fn write(dir: &Path) -> Result<()> {
     let file = ClusterFile::load(dir)?;
     let local = file.endpoint.as_ref().filter(|endpoint| endpoint.pid.is_some());

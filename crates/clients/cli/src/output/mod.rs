@@ -13,17 +13,41 @@ pub mod table;
 
 use std::str::FromStr;
 
-use crate::output::columns::Columns;
+use clap::ValueEnum;
 use quorate_objects::jsonpath::JsonPath;
+use serde::Serialize;
 
-/// The value of `-o`.
+use self::columns::Columns;
+use crate::error::Result;
+
+/// The value of `-o` for a command that prints text or JSON.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum JsonFormat {
+    Json,
+}
+
+/// The value of `-o` for a command that prints text, JSON or YAML.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum DataFormat {
+    Json,
+    Yaml,
+}
+
+impl DataFormat {
+    pub fn print(self, value: &impl Serialize) -> Result<()> {
+        match self {
+            Self::Json => print::json(value),
+            Self::Yaml => print::yaml(value),
+        }
+    }
+}
+
+/// The value of `-o` for a command that prints objects.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Format {
     /// Table with more columns.
     Wide,
-    /// JSON.
     Json,
-    /// YAML.
     Yaml,
     /// `pod/web`
     Name,

@@ -1,43 +1,39 @@
 //! Standard output writer, and JSON, YAML and JSONPath rendering. Commands print their results only
-//! through this module.
+//! through this module. Writes fail with [`CliError::BrokenPipe`] when the reader has exited.
 
 use std::io::{self, Write as _};
 
 use quorate_objects::jsonpath::JsonPath;
-use serde::Serialize as _;
+use serde::Serialize;
 use serde_json::Value;
 
 use super::escape;
 use crate::error::{CliError, Result};
 
 /// Writes text for people, with its control characters escaped.
-///
-/// # Errors
-/// When the reader has gone.
 pub fn text(text: &str) -> Result<()> {
     data(&escape::text(text))
 }
 
 /// [`text`] and a line feed.
-///
-/// # Errors
-/// When the reader has gone.
 pub fn line(line: &str) -> Result<()> {
     text(&format!("{line}\n"))
 }
 
 /// Writes JSON, YAML or the result of a JSONPath, which programs must get unchanged.
-///
-/// # Errors
-/// When the reader has gone.
 pub fn data(data: &str) -> Result<()> {
     bytes(data.as_bytes())
 }
 
+pub fn json(value: &impl Serialize) -> Result<()> {
+    data(&to_json(&serde_json::to_value(value)?)?)
+}
+
+pub fn yaml(value: &impl Serialize) -> Result<()> {
+    data(&to_yaml(&serde_json::to_value(value)?)?)
+}
+
 /// Writes bytes as they are, at once.
-///
-/// # Errors
-/// When the reader has gone.
 pub fn bytes(bytes: &[u8]) -> Result<()> {
     let mut out = io::stdout().lock();
     out.write_all(bytes)?;
@@ -45,9 +41,6 @@ pub fn bytes(bytes: &[u8]) -> Result<()> {
 }
 
 /// JSON with four spaces, as `kubectl` prints it.
-///
-/// # Errors
-/// Never for values made of JSON.
 pub fn to_json(value: &Value) -> Result<String> {
     let mut buffer = Vec::new();
     let formatter = serde_json::ser::PrettyFormatter::with_indent(b"    ");
@@ -56,10 +49,6 @@ pub fn to_json(value: &Value) -> Result<String> {
     Ok(String::from_utf8_lossy(&buffer).into_owned())
 }
 
-/// YAML.
-///
-/// # Errors
-/// Never for values made of JSON.
 pub fn to_yaml(value: &Value) -> Result<String> {
     quorate_yaml::to_string(value).map_err(|e| CliError::local(format!("cannot write YAML: {e}")))
 }

@@ -9,6 +9,13 @@ pub fn render(rows: &[Vec<String>]) -> String {
     StreamingTable::default().render(rows)
 }
 
+/// [`render`] with a first row of headings.
+#[must_use]
+pub fn with_headings(headings: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let headings = headings.iter().map(|heading| (*heading).to_owned()).collect();
+    render(&Vec::from_iter(std::iter::once(headings).chain(rows)))
+}
+
 /// A table printed row by row, for watches. Column widths only grow.
 #[derive(Debug, Default)]
 pub struct StreamingTable {

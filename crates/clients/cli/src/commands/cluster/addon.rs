@@ -1,9 +1,7 @@
 //! The `addon` command: installs the manifests of `deploy/addons`, which are part of the binary.
 
-use std::process::ExitCode;
-
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Subcommand, ValueEnum};
 use quorate_client::{Change, Client, PatchOptions, PatchType, WriteOptions};
 use quorate_objects::{Kind, kinds, manifest};
 use serde_json::{Value, json};
@@ -16,15 +14,9 @@ const TRAEFIK: &str = include_str!("../../../../../../deploy/addons/traefik.yaml
 /// Where an addon's only workload names its image.
 const IMAGE_POINTER: &str = "/spec/template/spec/containers/0/image";
 
-/// Arguments of `quorate addon`.
-#[derive(Args, Debug)]
-pub struct Addon {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate addon`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum Addon {
     /// Install an addon in the namespace of its name, or update it to this release's version
     ///
     /// An update keeps your settings: it changes only an older official image, and creates the
@@ -45,16 +37,15 @@ pub enum Name {
 }
 
 impl Addon {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let Action::Install { name, image } = self.action;
+    pub async fn run(self, context: &Context) -> Result<()> {
+        let Self::Install { name, image } = self;
         let own = name.as_str();
         if context.globals.namespace.as_deref().is_some_and(|namespace| namespace != own) {
             return Err(CliError::local(format!(
                 "--namespace: the addon is installed in the namespace {own}; omit the flag"
             )));
         }
-        name.install(&context.client()?, image.as_deref()).await?;
-        Ok(ExitCode::SUCCESS)
+        name.install(&context.client()?, image.as_deref()).await
     }
 }
 

@@ -2,12 +2,11 @@
 //! from S3.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use futures::future::join_all;
-use quorate_client::{Client, ClientError, ClientOptions, Code, v1};
+use quorate_client::v1;
 use quorate_objects::time;
 use serde_json::{Value, json};
 
@@ -22,15 +21,9 @@ const CREATE_TIMEOUT: Duration = Duration::from_secs(3 * 3_600);
 /// Longer than a master waits for S3, so that its error arrives.
 const S3_LIST_TIMEOUT: Duration = Duration::from_secs(25);
 
-/// Arguments of `quorate backup`.
-#[derive(Args, Debug)]
-pub struct Backup {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate backup`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum Backup {
     /// List the verified backups on every master and in S3, the oldest first
     List {
         /// Output format
@@ -52,24 +45,26 @@ enum Action {
 }
 
 impl Backup {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        match self.action {
-            Action::List { output } => list(context, output.is_some()).await?,
-            Action::Now => now(context).await?,
-            Action::Download { url, file } => {
-                let done = (context.hooks.download_backup)(url, file, s3::environment()).await;
-                print::line(&done?)?;
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Self::List { output } => list(context, output.is_some()).await,
+            Self::Now => now(context).await,
+            Self::Download { url, file } => {
+                print::line(&(context.hooks.download_backup)(url, file, s3::environment()).await?)
             }
         }
-        Ok(ExitCode::SUCCESS)
     }
 }
 
 /// Prints what the reachable masters have. Fails only if none of them answers.
 async fn list(context: &Context, as_json: bool) -> Result<()> {
-    let masters = context.client()?.members().await?;
-    let options = client_options(context)?;
-    let answers = join_all(masters.iter().map(|master| list_on(&options, master, false))).await;
+    let client = context.client()?;
+    let masters = client.members().await?;
+    let list_on = async |master: &v1::Member, include_uploaded: bool| {
+        let least = if include_uploaded { S3_LIST_TIMEOUT } else { Duration::ZERO };
+        client.of_member(master, context.timeout().max(least))?.list_backups(include_uploaded).await
+    };
+    let answers = join_all(masters.iter().map(|master| list_on(master, false))).await;
     let (mut backups, mut problems, mut listed_urls) = (Vec::new(), Vec::new(), Vec::new());
     let none_answered = answers.iter().all(|answer| answer.is_err());
     for (master, answer) in masters.iter().zip(answers) {
@@ -85,7 +80,7 @@ async fn list(context: &Context, as_json: bool) -> Result<()> {
             continue;
         }
         listed_urls.push(answer.url);
-        match list_on(&options, master, true).await {
+        match list_on(master, true).await {
             Ok(answer) if answer.s3_error.is_empty() => backups.extend(answer.uploaded),
             Ok(answer) => problems.push(answer.s3_error),
             Err(error) => problems.push(format!("cannot list the backups in S3: {error}")),
@@ -108,24 +103,19 @@ async fn list(context: &Context, as_json: bool) -> Result<()> {
     print::text(&render(&backups, time::timestamp().as_second()))
 }
 
-async fn list_on(
-    options: &ClientOptions,
-    master: &v1::Member,
-    include_uploaded: bool,
-) -> Result<v1::ListBackupsResponse, RequestError> {
-    let least = if include_uploaded { S3_LIST_TIMEOUT } else { Duration::ZERO };
-    let client = client_of(options, master, options.timeout.max(least))?;
-    client.list_backups(include_uploaded).await.map_err(explain)
-}
-
 /// One master at a time, because a backup reads the whole state.
 async fn now(context: &Context) -> Result<()> {
-    let masters = context.client()?.members().await?;
-    let (options, mut problems) = (client_options(context)?, Vec::new());
+    let (client, mut problems) = (context.client()?, Vec::new());
     let (mut any_has_url, mut leader_without_url) = (false, None);
-    for master in masters {
+    for master in client.members().await? {
         let name = &master.name;
-        let (status, created) = match create_on(&options, &master).await {
+        let create = async {
+            // The long timeout is for the work, not for a master that is unreachable.
+            let status = client.of_member(&master, context.timeout())?.status().await?;
+            let created = client.of_member(&master, CREATE_TIMEOUT)?.create_backup().await;
+            created.map(|created| (status, created))
+        };
+        let (status, created) = match Box::pin(create).await {
             Ok(answers) => answers,
             Err(error) => {
                 let remedy = super::members::standby_remedy(&master);
@@ -154,46 +144,6 @@ async fn now(context: &Context) -> Result<()> {
         ));
     }
     if problems.is_empty() { Ok(()) } else { Err(CliError::local(problems.join("\n  "))) }
-}
-
-async fn create_on(
-    options: &ClientOptions,
-    master: &v1::Member,
-) -> Result<(v1::StatusResponse, v1::CreateBackupResponse), RequestError> {
-    // The long timeout is for the work, not for a master that is unreachable.
-    let status = client_of(options, master, options.timeout)?.status().await.map_err(explain)?;
-    let created = client_of(options, master, CREATE_TIMEOUT)?.create_backup().await;
-    Ok((status, created.map_err(explain)?))
-}
-
-fn client_options(context: &Context) -> Result<ClientOptions> {
-    let tls = context.cluster()?.tls().map_err(|error| CliError::local(error.to_string()))?;
-    Ok(ClientOptions { timeout: context.timeout(), tls, ..ClientOptions::default() })
-}
-
-fn client_of(
-    options: &ClientOptions,
-    master: &v1::Member,
-    timeout: Duration,
-) -> Result<Client, RequestError> {
-    let options = ClientOptions { timeout, attempt_timeout: timeout, ..options.clone() };
-    Client::new(vec![master.client_url.clone()], options).map_err(explain)
-}
-
-/// Why a request to one master failed.
-#[derive(Debug, thiserror::Error)]
-enum RequestError {
-    #[error("it runs an older release; use `quorate snapshot save`")]
-    OlderRelease,
-    #[error(transparent)]
-    Failed(ClientError),
-}
-
-fn explain(error: ClientError) -> RequestError {
-    match error.code {
-        Code::Unimplemented => RequestError::OlderRelease,
-        _ => RequestError::Failed(error),
-    }
 }
 
 fn to_json(backup: &v1::Backup) -> Value {

@@ -1,11 +1,9 @@
 //! The `compact` command: discards the revision history and reclaims disk space on one master at a
 //! time.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::{Client, ClientOptions, Code};
 
 use crate::context::Context;
 use crate::error::{CliError, Result};
@@ -20,27 +18,19 @@ const COMPACT_TIMEOUT: Duration = Duration::from_secs(1_800);
 pub struct Compact {}
 
 impl Compact {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let tls = context.cluster()?.tls().map_err(|error| CliError::local(error.to_string()))?;
-        let options = ClientOptions {
-            timeout: COMPACT_TIMEOUT,
-            attempt_timeout: COMPACT_TIMEOUT,
-            tls,
-            ..ClientOptions::default()
-        };
+    pub async fn run(self, context: &Context) -> Result<()> {
+        let client = context.client()?;
         let (mut revision, mut problems) = (0, Vec::new());
-        for master in context.client()?.members().await? {
+        for master in client.members().await? {
             let remedy = super::members::standby_remedy(&master);
-            let name = master.name;
+            let name = &master.name;
             let compact = async {
-                let urls = vec![master.client_url];
                 // The long timeout is for the work, not for a master that is cut off.
-                let quick = ClientOptions { tls: options.tls.clone(), ..ClientOptions::default() };
-                let probe = Client::new(urls.clone(), quick)?.probe().await?;
+                let probe = client.of_member(&master, context.timeout())?.probe().await?;
                 if !probe.read_error.is_empty() {
                     return Ok(Err(probe.read_error));
                 }
-                Client::new(urls, options.clone())?.compact(revision).await.map(Ok)
+                client.of_member(&master, COMPACT_TIMEOUT)?.compact(revision).await.map(Ok)
             };
             match compact.await {
                 Ok(Ok(done)) => {
@@ -56,9 +46,6 @@ impl Compact {
                     }
                 }
                 Ok(Err(reason)) => problems.push(format!("{name} was not compacted: {reason}")),
-                Err(error) if error.code == Code::Unimplemented => {
-                    problems.push(format!("{name} was not compacted: it runs an older release"));
-                }
                 Err(error) => {
                     problems.push(format!("{name} was not compacted: {}{remedy}", error.message))
                 }
@@ -67,9 +54,6 @@ impl Compact {
         if revision > 0 {
             print::line(&format!("discarded the history before revision {revision}"))?;
         }
-        match problems.is_empty() {
-            true => Ok(ExitCode::SUCCESS),
-            false => Err(CliError::local(problems.join("\n  "))),
-        }
+        if problems.is_empty() { Ok(()) } else { Err(CliError::local(problems.join("\n  "))) }
     }
 }

@@ -1,9 +1,8 @@
 //! The `context` command: the clusters that the CLI remembers. It contacts none of them.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::Subcommand;
 use quorate_client::{ClusterFile, ClusterFileError, Contexts};
 use serde::Serialize;
 use serde_json::json;
@@ -11,24 +10,18 @@ use serde_json::json;
 use super::ca::format_time;
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::output::{print, table};
+use crate::output::{JsonFormat, print, table};
 use crate::saved_cluster::{self, SavedCluster, warn_if_overridden};
 
-/// Arguments of `quorate context`.
-#[derive(Args, Debug)]
-pub struct ContextCommand {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate context`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum ContextCommand {
     /// List the contexts
-    #[command(visible_alias = "list")]
+    #[command(alias = "list")]
     Ls {
         /// Output format
         #[arg(long, short)]
-        output: Option<Format>,
+        output: Option<JsonFormat>,
     },
     /// Print the name of the current context
     Show,
@@ -45,7 +38,7 @@ enum Action {
         dir: PathBuf,
     },
     /// Delete a context's credentials; keeps its encryption keys, and does not change the cluster
-    #[command(visible_alias = "remove")]
+    #[command(alias = "remove")]
     Rm {
         /// Name of the context
         name: String,
@@ -55,29 +48,24 @@ enum Action {
     },
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
-    Json,
-}
-
 impl ContextCommand {
-    pub fn run(self, context: &Context) -> Result<ExitCode> {
+    pub fn run(self, context: &Context) -> Result<()> {
         if context.globals.context.is_some() || context.cluster_flag().is_some() {
             return Err(CliError::local("`quorate context` takes neither --context nor --cluster"));
         }
         let contexts = Contexts::of_user();
-        match self.action {
-            Action::Ls { output } => list(&contexts, output)?,
-            Action::Show => print::line(&contexts.current()?)?,
-            Action::Use { name } => {
+        match self {
+            Self::Ls { output } => list(&contexts, output)?,
+            Self::Show => print::line(&contexts.current()?)?,
+            Self::Use { name } => {
                 contexts.select(&name)?;
                 print::line(&format!("Switched to context {name:?}."))?;
             }
-            Action::Import { name, dir } => import(&contexts, &name, &dir)?,
-            Action::Rm { name, force } => remove(&contexts, &name, force)?,
+            Self::Import { name, dir } => import(&contexts, &name, &dir)?,
+            Self::Rm { name, force } => remove(&contexts, &name, force)?,
         }
         warn_if_overridden();
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 }
 
@@ -174,7 +162,7 @@ impl Entry {
     }
 }
 
-fn list(contexts: &Contexts, output: Option<Format>) -> Result<()> {
+fn list(contexts: &Contexts, output: Option<JsonFormat>) -> Result<()> {
     let mut names = saved_cluster::names(contexts)?;
     if !matches!(ClusterFile::of_machine(), Err(ClusterFileError::NoCurrent(_))) {
         names.insert(0, Contexts::DEFAULT.to_owned());
@@ -186,17 +174,14 @@ fn list(contexts: &Contexts, output: Option<Format>) -> Result<()> {
     }
     let entries: Vec<Entry> = names.into_iter().map(|name| Entry::of(contexts, name)).collect();
     if output.is_some() {
-        let entries = serde_json::to_value(entries)?;
-        return print::data(&print::to_json(&json!({"contexts": entries}))?);
+        return print::json(&json!({"contexts": serde_json::to_value(entries)?}));
     }
     if entries.is_empty() {
         eprintln!("No contexts found; `quorate setup` or `quorate context import` saves one.");
         return Ok(());
     }
     let header = ["CURRENT", "NAME", "USER", "EXPIRES", "MASTERS"];
-    let mut rows = vec![header.map(str::to_owned).to_vec()];
-    rows.extend(entries.iter().map(Entry::row));
-    print::text(&table::render(&rows))?;
+    print::text(&table::with_headings(&header, entries.iter().map(Entry::row)))?;
     for problem in entries.into_iter().filter_map(|entry| entry.problem) {
         eprintln!("warning: {problem}");
     }

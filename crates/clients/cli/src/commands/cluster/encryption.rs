@@ -1,11 +1,10 @@
 //! The `encryption` commands: show the state of encryption at rest, enable it, and rotate its key.
 
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
-use quorate_client::{Client, Code};
+use clap::Subcommand;
+use quorate_client::Client;
 use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Work};
 use quorate_proto::v1::{self, EncryptionStatusResponse};
 
@@ -17,15 +16,9 @@ use crate::output::{print, table};
 /// How long a master may take to report. It runs its key command, and may read every Secret.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// Arguments of `quorate encryption`.
-#[derive(Args, Debug)]
-pub struct Encryption {
-    #[command(subcommand)]
-    action: Action,
-}
-
-#[derive(Subcommand, Debug, Clone, Copy, PartialEq, Eq)]
-enum Action {
+/// The subcommands of `quorate encryption`.
+#[derive(Subcommand, Debug)]
+pub enum Encryption {
     /// Show the active key, how many values each key encrypts, and the keys of each master
     Status,
     /// Encrypt all Secrets, and erase their plaintext from the masters' disks. Also finishes an
@@ -42,15 +35,14 @@ struct Master {
 }
 
 impl Encryption {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let client = context.client()?;
         let change = |work| operation::run(&client, CLUSTER_NAMESPACE, work);
-        match self.action {
-            Action::Status => Box::pin(status(&client)).await?,
-            Action::Enable => change(Work::EnableEncryption).await?,
-            Action::Rotate => change(Work::RotateEncryptionKey).await?,
+        match self {
+            Self::Status => Box::pin(status(&client)).await,
+            Self::Enable => change(Work::EnableEncryption).await,
+            Self::Rotate => change(Work::RotateEncryptionKey).await,
         }
-        Ok(ExitCode::SUCCESS)
     }
 }
 
@@ -72,9 +64,6 @@ async fn status(client: &Client) -> Result<()> {
                 }
                 masters.push(Master { member, status });
             }
-            Err(error) if error.code == Code::Unimplemented => problems.push(format!(
-                "{name} runs an older release: upgrade it, then run `quorate upgrade finalize`"
-            )),
             Err(error) => {
                 let remedy = super::members::standby_remedy(&member);
                 problems.push(format!("{name}: {}{remedy}", error.message));

@@ -2,7 +2,6 @@
 //! the user's certificate. Kubeconfigs store its arguments, so they must not change.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::Args;
 use quorate_client::ClusterFile;
@@ -25,7 +24,7 @@ pub struct FailoverCredential {
 }
 
 impl FailoverCredential {
-    pub async fn run(self) -> Result<ExitCode> {
+    pub async fn run(self) -> Result<()> {
         // Not through the context, which would then wait for a master to refresh the file.
         let file = ClusterFile::load(&std::path::absolute(&self.file)?).map_err(|error| {
             CliError::local(format!(
@@ -45,7 +44,6 @@ impl FailoverCredential {
             )));
         }
         OnDemandProxy { file: &file, port: self.port }.ensure_running().await?;
-        print::data(&print::to_json(&kubeconfig::exec_credential(&tls))?)?;
-        Ok(ExitCode::SUCCESS)
+        print::json(&kubeconfig::exec_credential(&tls))
     }
 }

@@ -1,7 +1,6 @@
 //! The `kubeconfig` command: prints a kubeconfig for the cluster.
 
 use std::net::SocketAddr;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
@@ -40,7 +39,7 @@ pub struct Kubeconfig {
 }
 
 impl Kubeconfig {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let file = context.cluster()?;
         let config = if self.failover && file.endpoint.is_none() && file.tls()?.is_some() {
             let file = ClusterFile::load(&std::path::absolute(&file.path)?)?;
@@ -54,8 +53,7 @@ impl Kubeconfig {
             let server = server_or_api_address(self.server, &file).await?;
             kubeconfig::of(&file, server.as_deref())?
         };
-        print::data(&print::to_yaml(&config)?)?;
-        Ok(ExitCode::SUCCESS)
+        print::yaml(&config)
     }
 }
 

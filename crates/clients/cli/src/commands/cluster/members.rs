@@ -1,8 +1,6 @@
 //! The `members` command: manages the Raft membership of the control plane, and records changes in
 //! `cluster.json`.
 
-use std::process::ExitCode;
-
 use clap::{ArgGroup, Args, Subcommand};
 use quorate_client::{Client, ClusterFile, v1};
 use serde_json::{Map, Value};
@@ -13,15 +11,9 @@ use crate::local::file;
 use crate::local::kubeconfig::{self, KUBECONFIG};
 use crate::output::{print, table};
 
-/// Arguments of `quorate members`.
-#[derive(Args, Debug)]
-pub struct Members {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate members`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum Members {
     /// List the masters
     List {
         /// Output format
@@ -69,7 +61,7 @@ enum Action {
 }
 
 #[derive(Args, Debug)]
-struct Add {
+pub struct Add {
     /// Name of the new master
     name: String,
     /// URL at which the other masters reach it
@@ -84,16 +76,16 @@ struct Add {
 }
 
 impl Members {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let client = context.client()?;
-        match self.action {
-            Action::List { output } => list(&client, output.is_some()).await?,
-            Action::Add(new) => add(context, &client, new).await?,
-            Action::Promote { name } => {
+        match self {
+            Self::List { output } => list(&client, output.is_some()).await?,
+            Self::Add(new) => add(context, &client, new).await?,
+            Self::Promote { name } => {
                 client.promote_member(&name).await?;
                 print::line(&format!("{name} promoted to voter"))?;
             }
-            Action::Update { name, peer_url, client_url } => {
+            Self::Update { name, peer_url, client_url } => {
                 let request = v1::UpdateMemberRequest {
                     name,
                     peer_url: peer_url.unwrap_or_default(),
@@ -104,14 +96,14 @@ impl Members {
                 let v1::Member { name, client_url, peer_url, .. } = member;
                 print::line(&format!("{name} updated: clients {client_url}, peers {peer_url}"))?;
             }
-            Action::Remove { name } => drop(remove(context, &client, &name).await?),
-            Action::Replace { old, new } => Box::pin(replace(context, &client, &old, new)).await?,
-            Action::TransferLeader { name } => {
+            Self::Remove { name } => drop(remove(context, &client, &name).await?),
+            Self::Replace { old, new } => Box::pin(replace(context, &client, &old, new)).await?,
+            Self::TransferLeader { name } => {
                 let now = client.transfer_leader(name.as_deref()).await?;
                 print::line(&format!("{} is the leader in term {}", now.leader, now.term))?;
             }
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -12,26 +11,17 @@ use quorate_objects::k8s_openapi::ByteString;
 use quorate_objects::k8s_openapi::api::core::v1::Secret;
 use quorate_objects::{duration, names};
 
-use crate::commands::release::is_older;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::{print, table};
 
-/// The first release whose masters send notifications.
-const FIRST_RELEASE: &str = "0.4.0";
 /// More than any valid URL.
 const MAX_FILE_BYTES: u64 = 8192;
 const NO_RECEIVERS: &str = "there are no receivers; add one with `quorate notify add`";
 
-/// Arguments of `quorate notify`.
-#[derive(Args, Debug)]
-pub struct Notify {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate notify`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum Notify {
     /// Add a receiver, or replace the one with this name
     Add(Add),
     /// List the receivers, without their URLs
@@ -49,7 +39,7 @@ enum Action {
 }
 
 #[derive(Args, Debug)]
-struct Add {
+pub struct Add {
     /// Name of the receiver
     name: String,
     /// URL to post to
@@ -79,22 +69,20 @@ enum FormatArg {
 }
 
 impl Notify {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        match self.action {
-            Action::Add(add) => Box::pin(add.run(context)).await?,
-            Action::List => Box::pin(list(&context.client()?)).await?,
-            Action::Remove { name } => Box::pin(remove(&context.client()?, &name)).await?,
-            Action::Test { name } => Box::pin(test(&context.client()?, name.as_deref())).await?,
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Self::Add(add) => Box::pin(add.run(context)).await,
+            Self::List => Box::pin(list(&context.client()?)).await,
+            Self::Remove { name } => Box::pin(remove(&context.client()?, &name)).await,
+            Self::Test { name } => Box::pin(test(&context.client()?, name.as_deref())).await,
         }
-        Ok(ExitCode::SUCCESS)
     }
 }
 
 impl Add {
     async fn run(self, context: &Context) -> Result<()> {
         let (name, receiver) = (&self.name, self.receiver()?);
-        let client = context.client()?;
-        Box::pin(check_masters(&client)).await?;
+        let client = context.supported_client().await?;
         let mut secret = load(&client).await?;
         let data = secret.data.get_or_insert_default();
         let earlier = data.insert(name.clone(), ByteString(serde_json::to_vec(&receiver)?));
@@ -149,19 +137,6 @@ fn read_url(path: &Path) -> Result<String> {
     Ok(text.trim().to_owned())
 }
 
-/// Any master may become the leader, and an older one would ignore the receivers.
-async fn check_masters(client: &Client) -> Result<()> {
-    let mut statuses = client.statuses().await.into_iter().filter_map(|(_, status)| status.ok());
-    match statuses.find(|status| is_older(&status.version, FIRST_RELEASE)) {
-        Some(status) => Err(CliError::local(format!(
-            "the master {} runs release {}, and notifications need {FIRST_RELEASE}; upgrade all \
-             masters first",
-            status.name, status.version
-        ))),
-        None => Ok(()),
-    }
-}
-
 async fn load(client: &Client) -> Result<Secret> {
     let (namespace, name) = SECRET;
     match Box::pin(client.get_as::<Secret>(namespace, name)).await {
@@ -211,7 +186,6 @@ async fn remove(client: &Client, name: &str) -> Result<()> {
 }
 
 async fn test(client: &Client, name: Option<&str>) -> Result<()> {
-    Box::pin(check_masters(client)).await?;
     let tested = Box::pin(client.test_receivers(name.unwrap_or_default())).await?.receivers;
     if tested.is_empty() {
         return Err(if name.is_some() { unknown() } else { CliError::local(NO_RECEIVERS) });

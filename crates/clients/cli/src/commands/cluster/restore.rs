@@ -3,12 +3,11 @@
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, IsTerminal as _};
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::v1::{RestoreObject, RestoreResponse, RestoreSelection};
-use quorate_client::{Client, ClientOptions, Code};
+use quorate_client::Client;
+use quorate_client::v1::{Member, RestoreObject, RestoreResponse, RestoreSelection};
 
 use crate::context::Context;
 use crate::error::{CliError, Result, ServerOnly};
@@ -36,14 +35,14 @@ pub struct Restore {
 }
 
 impl Restore {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let (selection, what) = Box::pin(self.selection(context)).await?;
         self.check_file(context).await?;
         let (leader, client) = Box::pin(connect_to_leader(context)).await?;
         if selection.is_some() {
             eprintln!("Only {what} will be restored; the rest of the cluster stays as it is.");
         }
-        let preview = Box::pin(self.send(&client, &leader, selection.as_ref(), true)).await?;
+        let preview = Box::pin(self.send(&client, selection.as_ref(), true)).await?;
         // Another cluster's snapshot is worth the question even through `2>&1 | tee`.
         let is_seen = io::stderr().is_terminal() || preview.other_cluster == Some(true);
         let asks = !self.yes && io::stdin().is_terminal() && is_seen;
@@ -52,23 +51,16 @@ impl Restore {
             print_changes(&preview)?;
         }
         preview.warnings.iter().for_each(|warning| eprintln!("Warning: {warning}"));
-        if preview.other_cluster.is_none() {
-            eprintln!(
-                "Warning: the leader {leader} runs an older release: it does not check which \
-                 cluster the file is from, and stops the pods of later rollouts all at once"
-            );
-        }
         if self.dry_run {
-            print::line("dry run: nothing was changed")?;
-            return Ok(ExitCode::SUCCESS);
+            return print::line("dry run: nothing was changed");
         }
         if asks && preview.resources.is_empty() {
-            return Ok(ExitCode::SUCCESS);
+            return Ok(());
         }
         if asks {
             confirm(&what, preview.other_cluster == Some(true)).await?;
         }
-        let done = Box::pin(self.send(&client, &leader, selection.as_ref(), false)).await?;
+        let done = Box::pin(self.send(&client, selection.as_ref(), false)).await?;
         if !shows_preview || done.resources != preview.resources {
             print_changes(&done)?;
         }
@@ -79,8 +71,7 @@ impl Restore {
         print::line(&format!(
             "restored {part}the snapshot of revision {snapshot_revision} as revision {revision}\n\
              the previous state is in {safety_backup} on {leader}"
-        ))?;
-        Ok(ExitCode::SUCCESS)
+        ))
     }
 
     /// Fails early. The leader verifies the file too, but sees an unreadable one as empty.
@@ -131,26 +122,13 @@ impl Restore {
     async fn send(
         &self,
         client: &Client,
-        leader: &str,
         selection: Option<&RestoreSelection>,
         dry_run: bool,
     ) -> Result<RestoreResponse> {
-        let (result, remedy) = match selection {
-            Some(selection) => (
-                Box::pin(client.restore_selected(&self.file, selection.clone(), dry_run)).await,
-                "nothing was restored; upgrade all masters to restore a namespace or single objects",
-            ),
-            None => (
-                Box::pin(client.restore(&self.file, dry_run)).await,
-                "upgrade all masters, then run `quorate upgrade finalize`",
-            ),
-        };
-        match result {
-            Err(error) if error.code == Code::Unimplemented => {
-                Err(CliError::local(format!("the leader {leader} runs an older release: {remedy}")))
-            }
-            result => Ok(result?),
-        }
+        Ok(match selection.cloned() {
+            Some(part) => Box::pin(client.restore_selected(&self.file, part, dry_run)).await?,
+            None => Box::pin(client.restore(&self.file, dry_run)).await?,
+        })
     }
 }
 
@@ -172,14 +150,14 @@ async fn confirm(what: &str, other_cluster: bool) -> Result<()> {
 
 /// The leader's name, and a client of only that master.
 async fn connect_to_leader(context: &Context) -> Result<(String, Client)> {
-    let (file, client) = (context.cluster()?, context.client()?);
+    let (file, client) = (context.cluster()?, context.supported_client().await?);
     let mut statuses = client.statuses().await;
     // The load balancer may send the next connection to another master.
     statuses.retain(|(url, _)| file.fallback().as_ref() != Some(url));
     let leaders = statuses.into_iter().filter_map(|(url, status)| Some((url, status.ok()?)));
     let leader = leaders.filter(|(_, status)| status.has_quorum).max_by_key(|(_, one)| one.term);
-    let (name, url) = match leader {
-        Some((url, status)) => (status.name, url),
+    let leader = match leader {
+        Some((client_url, status)) => Member { name: status.name, client_url, ..Member::default() },
         // The cluster file may not list the leader.
         None => {
             let name = client.status().await?.leader;
@@ -187,12 +165,11 @@ async fn connect_to_leader(context: &Context) -> Result<(String, Client)> {
             let no_leader = "the cluster has no leader, so it cannot be restored in place; see \
                              `quorate status`, then use `quorate recover` or `quorate init \
                              --from-snapshot`";
-            (name, member.ok_or_else(|| CliError::local(no_leader))?.client_url)
+            member.ok_or_else(|| CliError::local(no_leader))?
         }
     };
-    let tls = file.tls().map_err(|error| CliError::local(error.to_string()))?;
-    let options = ClientOptions { timeout: RESTORE_TIMEOUT, tls, ..ClientOptions::default() };
-    Ok((name, Client::new(vec![url], options)?))
+    let client = client.of_member(&leader, RESTORE_TIMEOUT)?;
+    Ok((leader.name, client))
 }
 
 fn render(response: &RestoreResponse) -> String {

@@ -4,13 +4,11 @@ use std::fs::{File, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_client::{Client, ListOptions};
+use quorate_client::Client;
 use quorate_encryption::{KEY_FILE, KeySource, Keys};
-use quorate_objects::kinds;
 
 use crate::context::{Context, RestoreRequest, SnapshotSummary};
 use crate::error::{CliError, Result, ServerOnly};
@@ -19,15 +17,9 @@ use crate::output::print;
 /// A master that sends nothing for this long has stalled.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Arguments of `quorate snapshot`.
-#[derive(Args, Debug)]
-pub struct Snapshot {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate snapshot`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum Snapshot {
     /// Save the cluster state to a file, including every acknowledged write
     Save {
         /// File to write; must not exist
@@ -56,7 +48,7 @@ enum Action {
 
 /// Where the keys of an encrypted snapshot come from.
 #[derive(Args, Debug)]
-struct KeyFlags {
+pub struct KeyFlags {
     /// File with the snapshot's encryption keys [default: pki/encryption.key of the selected cluster]
     #[arg(long, value_name = "FILE", conflicts_with = "encryption_key_command")]
     encryption_key_file: Option<PathBuf>,
@@ -89,9 +81,9 @@ impl KeyFlags {
 }
 
 impl Snapshot {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let text = match self.action {
-            Action::Save { file, stale } => {
+    pub async fn run(self, context: &Context) -> Result<()> {
+        let text = match self {
+            Self::Save { file, stale } => {
                 let text = save(&context.client()?, &file, stale).await?;
                 // A snapshot of a newer cluster version is saved although it cannot be read here.
                 let summary = (context.hooks.inspect_snapshot)(file).unwrap_or_else(|error| {
@@ -115,17 +107,16 @@ impl Snapshot {
                 }
                 text
             }
-            Action::Verify { file, keys } => {
+            Self::Verify { file, keys } => {
                 let keys = keys.load(context, &file).await?;
                 (context.hooks.verify_snapshot)(file, keys).await?
             }
-            Action::Restore { mut request, keys } => {
+            Self::Restore { mut request, keys } => {
                 request.keys = keys.load(context, &request.file).await?.unwrap_or_default();
                 (context.hooks.restore_snapshot)(request).await?
             }
         };
-        print::line(&text)?;
-        Ok(ExitCode::SUCCESS)
+        print::line(&text)
     }
 }
 
@@ -135,31 +126,18 @@ async fn save(client: &Client, path: &Path, stale: bool) -> Result<String> {
     }
     let failed = |error| CliError::local(format!("cannot write {}: {error}", path.display()));
     let mut out = NewFile::create(path).map_err(failed)?;
-    let mut least = None;
-    let (mut chunks, first) = loop {
-        let mut chunks = client.snapshot(stale).await.map_err(|mut error| {
-            if !stale && error.code == quorate_client::Code::Unavailable {
-                error
-                    .message
-                    .push_str("\n  Without a quorum, --stale saves one master's local state.");
-            }
-            error
-        })?;
-        let first = next(chunks.message()).await?.unwrap_or_default();
-        match least {
-            _ if stale || first.linearizable => break (chunks, first),
-            Some(least) if first.revision >= least => break (chunks, first),
-            Some(_) => {
-                let text = "the responding master is lagging; try again, or accept it with --stale";
-                return Err(CliError::local(text));
-            }
-            // A master of release 0.1 confirms nothing, so compare with a linearizable read.
-            None => {
-                let one = ListOptions { limit: 1, ..ListOptions::default() };
-                least = Some(client.list(&kinds::NAMESPACE, &one).await?.revision);
-            }
+    let mut chunks = client.snapshot(stale).await.map_err(|mut error| {
+        if !stale && error.code == quorate_client::Code::Unavailable {
+            error.message.push_str("\n  Without a quorum, --stale saves one master's local state.");
         }
-    };
+        error
+    })?;
+    let first = next(chunks.message()).await?.unwrap_or_default();
+    if !stale && !first.linearizable {
+        return Err(CliError::local(
+            "the master is too old to confirm that its state is current; accept that with --stale",
+        ));
+    }
     let (revision, mut bytes, mut chunk) = (first.revision, 0, Some(first));
     while let Some(data) = chunk.map(|chunk| chunk.data) {
         bytes += data.len();

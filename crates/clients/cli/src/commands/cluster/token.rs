@@ -1,10 +1,9 @@
 //! The `token` command: creates, lists and deletes join tokens, which are stored as bootstrap token
 //! Secrets.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Subcommand, ValueEnum};
 use quorate_client::{DeleteOptions, JoinToken, ListOptions, WriteOptions};
 use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::k8s_openapi::api::core::v1::Secret;
@@ -17,15 +16,9 @@ use crate::output::{print, table};
 
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 
-/// Arguments of `quorate token`.
-#[derive(Args, Debug)]
-pub struct Token {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate token`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum Token {
     /// Create a join token for `quorate join` and print it
     Create {
         /// Role that the joining machine gets
@@ -46,7 +39,7 @@ enum Action {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Role {
+pub enum Role {
     /// A node, which runs pods
     Node,
     /// A master. Anyone who has this token can gain full control of the cluster
@@ -63,13 +56,12 @@ impl Role {
 }
 
 impl Token {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        match self.action {
-            Action::Create { role, ttl } => create(context, role, ttl).await?,
-            Action::List => list(context).await?,
-            Action::Delete { id } => delete(context, &id).await?,
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Self::Create { role, ttl } => create(context, role, ttl).await,
+            Self::List => list(context).await,
+            Self::Delete { id } => delete(context, &id).await,
         }
-        Ok(ExitCode::SUCCESS)
     }
 }
 

@@ -3,32 +3,25 @@
 use std::fs::DirBuilder;
 use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use quorate_client::{ClusterFile, v1};
 use quorate_objects::duration;
 use quorate_pki::{CertificateInfo, Tls};
 use serde_json::{Value, json};
 
-use super::ca::{ADMIN, PKI, explain, format_time};
+use super::ca::{ADMIN, PKI, format_time};
 use super::kubeconfig::server_or_api_address;
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::local::file::write_atomically;
 use crate::local::kubeconfig::{self, Identity, KUBECONFIG};
-use crate::output::{print, table};
+use crate::output::{JsonFormat, print, table};
 
-/// Arguments of `quorate user`.
-#[derive(Args, Debug)]
-pub struct User {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate user`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum User {
     /// Issue a certificate to a user, bind the user to a role, and print a kubeconfig
     ///
     /// With -n the role applies in that namespace only. For an existing user this renews the
@@ -38,7 +31,7 @@ enum Action {
     List {
         /// Output format
         #[arg(long, short)]
-        output: Option<Format>,
+        output: Option<JsonFormat>,
     },
     /// Revoke all certificates of a user, close the user's connections and remove the role
     Revoke {
@@ -48,7 +41,7 @@ enum Action {
 }
 
 #[derive(Args, Debug)]
-struct Add {
+pub struct Add {
     /// Name of the user
     name: String,
     /// ClusterRole to grant, for example view, edit, admin or cluster-admin
@@ -67,22 +60,16 @@ struct Add {
     output_dir: Option<PathBuf>,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
-    Json,
-}
-
 impl User {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        match self.action {
-            Action::Add(add) => add.run(context).await?,
-            Action::List { output } => list(context, output).await?,
-            Action::Revoke { name } => {
-                context.client()?.revoke_user(&name).await.map_err(explain)?;
-                print::line(&format!("user {name:?} revoked"))?;
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Self::Add(add) => add.run(context).await,
+            Self::List { output } => list(context, output).await,
+            Self::Revoke { name } => {
+                context.client()?.revoke_user(&name).await?;
+                print::line(&format!("user {name:?} revoked"))
             }
         }
-        Ok(ExitCode::SUCCESS)
     }
 }
 
@@ -102,7 +89,7 @@ impl Add {
             signing_request,
         };
         let granted = describe_role(&request.role, &request.namespace);
-        let added = context.client()?.add_user(request).await.map_err(explain)?;
+        let added = context.client()?.add_user(request).await?;
         let tls = Tls { ca: added.bundle, cert: added.certificate, key };
 
         // The load balancer of an installed machine listens on its loopback address only.
@@ -209,8 +196,8 @@ fn describe_role(role: &str, namespace: &str) -> String {
     }
 }
 
-async fn list(context: &Context, output: Option<Format>) -> Result<()> {
-    let mut users = context.client()?.users().await.map_err(explain)?;
+async fn list(context: &Context, output: Option<JsonFormat>) -> Result<()> {
+    let mut users = context.client()?.users().await?;
     if let Some(namespace) = &context.globals.namespace {
         users.retain(|user| user.namespace == *namespace);
     }
@@ -222,12 +209,10 @@ async fn list(context: &Context, output: Option<Format>) -> Result<()> {
             })
         };
         let users: Vec<Value> = users.iter().map(user).collect();
-        return print::data(&print::to_json(&json!({"users": users}))?);
+        return print::json(&json!({"users": users}));
     }
     let header = ["NAME", "ROLE", "NAMESPACE", "EXPIRES", "STATE"];
-    let mut rows = vec![header.map(str::to_owned).to_vec()];
-    rows.extend(users.into_iter().map(row));
-    print::text(&table::render(&rows))
+    print::text(&table::with_headings(&header, users.into_iter().map(row)))
 }
 
 fn row(user: v1::UserCredential) -> Vec<String> {

@@ -1,14 +1,12 @@
 //! The `version` command: prints the versions of the client, the cluster, the masters and the
 //! agents.
 
-use std::process::ExitCode;
-
-use clap::{Args, ValueEnum};
+use clap::Args;
 use serde_json::json;
 
 use crate::context::Context;
 use crate::error::Result;
-use crate::output::{print, table};
+use crate::output::{DataFormat, print, table};
 
 /// Arguments of `quorate version`.
 #[derive(Args, Debug)]
@@ -18,23 +16,18 @@ pub struct Version {
     client: bool,
     /// Output format
     #[arg(long, short)]
-    output: Option<Format>,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
-    Json,
-    Yaml,
+    output: Option<DataFormat>,
 }
 
 impl Version {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let own = context.hooks.version;
         let mut value = json!({"clientVersion": own});
         let mut text = format!("Client Version: {own}\n");
         if !self.client {
             let server = context.client()?.status().await?.version;
             let report = super::status::versions(&context.cluster()?).await?;
+            report.warn_if_too_old();
             let masters =
                 report.masters.iter().map(|master| ("master", &master.name, &master.version));
             let agents = report.nodes.iter().map(|node| ("agent", &node.name, &node.version));
@@ -54,10 +47,8 @@ impl Version {
             });
         }
         match self.output {
-            Some(Format::Json) => print::data(&print::to_json(&value)?)?,
-            Some(Format::Yaml) => print::data(&print::to_yaml(&value)?)?,
-            None => print::text(&text)?,
+            Some(format) => format.print(&value),
+            None => print::text(&text),
         }
-        Ok(ExitCode::SUCCESS)
     }
 }

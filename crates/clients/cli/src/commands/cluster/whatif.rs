@@ -6,10 +6,9 @@ use clap::Args;
 use quorate_client::v1::{LossFinding, MachineLoss, WhatIfRequest, WhatIfResponse};
 use serde_json::{Value, json};
 
-use super::status::Format;
 use crate::context::Context;
-use crate::error::{CliError, Result};
-use crate::output::print;
+use crate::error::Result;
+use crate::output::{DataFormat, print};
 
 /// Arguments of `quorate whatif`.
 #[derive(Args, Debug)]
@@ -22,23 +21,16 @@ pub struct Whatif {
     zones: Vec<String>,
     /// Output format
     #[arg(long, short)]
-    output: Option<Format>,
+    output: Option<DataFormat>,
 }
 
 impl Whatif {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let request = WhatIfRequest {
-            machines: self.machines,
-            zones: self.zones.clone(),
-            verdict_only: false,
-        };
-        let response = context.client()?.what_if(request).await?;
-        if response.losses.iter().any(|loss| loss.zones != self.zones) {
-            return Err(CliError::local("--zone: a master is too old for it; upgrade all masters"));
-        }
+        let request =
+            WhatIfRequest { machines: self.machines, zones: self.zones, verdict_only: false };
+        let response = context.supported_client().await?.what_if(request).await?;
         match self.output {
-            Some(Format::Json) => print::data(&print::to_json(&to_json(&response))?)?,
-            Some(Format::Yaml) => print::data(&print::to_yaml(&to_json(&response))?)?,
+            Some(format) => format.print(&to_json(&response))?,
             None => print::text(&render(&response))?,
         }
         Ok(if response.critical { ExitCode::FAILURE } else { ExitCode::SUCCESS })

@@ -1,6 +1,6 @@
 //! `image ls`.
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use jiff::Timestamp;
 use quorate_client::{Client, Code, v1};
 use quorate_health::applications::images::backup_findings;
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use crate::error::Result;
 use crate::output::size::bytes;
-use crate::output::{print, table};
+use crate::output::{DataFormat, print, table};
 
 /// `sha256:` and the twelve digits that Docker shows.
 const SHORT_DIGEST: usize = 19;
@@ -25,13 +25,7 @@ pub struct List {
     no_trunc: bool,
     /// Output format
     #[arg(long, short)]
-    output: Option<Format>,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
-    Json,
-    Yaml,
+    output: Option<DataFormat>,
 }
 
 impl List {
@@ -39,8 +33,7 @@ impl List {
         let namespace = if self.all_namespaces { "" } else { namespace };
         let listed = client.list_images(namespace, false).await?;
         match self.output {
-            Some(Format::Json) => print::data(&print::to_json(&to_value(&listed))?),
-            Some(Format::Yaml) => print::data(&print::to_yaml(&to_value(&listed))?),
+            Some(format) => format.print(&to_value(&listed)),
             None if listed.images.is_empty() => {
                 let place = match namespace {
                     "" => String::new(),
@@ -123,13 +116,11 @@ fn to_value(listed: &v1::ListImagesResponse) -> Value {
     json!({"items": listed.images.iter().map(item).collect::<Vec<_>>()})
 }
 
-/// The pinned reference of what the tag `image` names in a namespace. `None` also if the cluster
-/// has no pushed images, or the user may not list them.
+/// The pinned reference of what the tag `image` names in a namespace. `None` also if the user
+/// may not list images.
 pub async fn find(client: &Client, namespace: &str, image: &str) -> Result<Option<String>> {
     let listed = match client.list_images(namespace, false).await {
-        Err(error) if matches!(error.code, Code::Unimplemented | Code::PermissionDenied) => {
-            return Ok(None);
-        }
+        Err(error) if error.code == Code::PermissionDenied => return Ok(None),
         other => other?,
     };
     let tag = image_name::tagged(image);

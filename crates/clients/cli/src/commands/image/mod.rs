@@ -10,7 +10,7 @@ pub mod variants;
 
 use std::process::ExitCode;
 
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 
 pub use self::docker::repositories;
 pub use self::list::find;
@@ -19,15 +19,9 @@ use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::output::print;
 
-/// Arguments of `quorate image`.
-#[derive(Args, Debug)]
-pub struct Image {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate image`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum Image {
     /// Send images from this machine's Docker to the namespace, and print their pinned names
     ///
     /// Only layers that the cluster lacks are sent. Containers that start afterwards get the new
@@ -41,13 +35,13 @@ enum Action {
         variant: Option<String>,
     },
     /// List pushed images and the nodes that store them
-    #[command(visible_alias = "list")]
+    #[command(alias = "list")]
     Ls(list::List),
     /// Remove pushed images
     ///
     /// A tag is removed with its earlier images; REPOSITORY@DIGEST removes one image. Nodes free
     /// the disk space about an hour later.
-    #[command(visible_alias = "remove")]
+    #[command(alias = "remove")]
     Rm {
         /// Tags, or REPOSITORY@DIGEST
         #[arg(required = true)]
@@ -62,8 +56,8 @@ impl Image {
     pub async fn run(self, context: &Context) -> Result<ExitCode> {
         let (client, namespace) = (context.client()?, context.namespace());
         let mut code = ExitCode::SUCCESS;
-        match self.action {
-            Action::Push { image, variant } => {
+        match self {
+            Self::Push { image, variant } => {
                 match (image.as_slice(), variant) {
                     (_, None) => {}
                     ([name], Some(variant)) => Box::pin(variants::add(name, &variant)).await?,
@@ -76,8 +70,8 @@ impl Image {
                     }
                 }
             }
-            Action::Ls(list) => list.run(&client, namespace).await?,
-            Action::Rm { image, force } => {
+            Self::Ls(list) => list.run(&client, namespace).await?,
+            Self::Rm { image, force } => {
                 for name in &image {
                     match client.remove_image(namespace, name, force).await {
                         Ok(()) => print::line(&format!("image \"{name}\" removed"))?,

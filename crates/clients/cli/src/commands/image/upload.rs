@@ -29,7 +29,7 @@ const BAR_WIDTH: u64 = 24;
 pub enum Push {
     /// The image is stored, and pods can name it as `reference`, which is pinned to its digest.
     Done { reference: String },
-    /// The cluster is too old. The text says what to do.
+    /// No node can store pushed images. The text says what to do.
     Unsupported(String),
 }
 
@@ -44,9 +44,6 @@ pub async fn push(client: &Client, namespace: &str, image: &str) -> Result<Push>
     checked.map_err(|why| CliError::local(format!("invalid image name {image:?}: {why}")))?;
     let name = image_name::tagged(image);
     let stored = match client.list_images(namespace, false).await {
-        Err(error) if error.code == Code::Unimplemented => {
-            return Ok(Push::Unsupported(error.message));
-        }
         // The list only saves an export, and pushing needs no permission for it.
         Err(error) if error.code == Code::PermissionDenied => v1::ListImagesResponse::default(),
         other => other?,
@@ -79,15 +76,8 @@ pub async fn push(client: &Client, namespace: &str, image: &str) -> Result<Push>
         let pinned = format!("{name}@{}", variant.digest());
         let mut upload = Upload::new(client, namespace, &pinned, variant);
         upload.title = title(variant);
-        match Box::pin(upload.run(&mut progress)).await {
-            Ok(Push::Done { .. }) => {}
-            // The refusal of release 0.3.
-            Err(error) if error.message().ends_with("push a tag, not a digest") => {
-                return Err(CliError::local(format!(
-                    "{name} has several architectures, which needs release 0.4; upgrade the cluster"
-                )));
-            }
-            other => return other,
+        if let unsupported @ Push::Unsupported(_) = Box::pin(upload.run(&mut progress)).await? {
+            return Ok(unsupported);
         }
     }
     let mut upload = Upload::new(client, namespace, &name, &main);

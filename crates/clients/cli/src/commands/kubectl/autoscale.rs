@@ -1,7 +1,5 @@
 //! The `autoscale` command: creates a HorizontalPodAutoscaler for a workload.
 
-use std::process::ExitCode;
-
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -39,7 +37,7 @@ pub struct Autoscale {
 }
 
 impl Autoscale {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let client = context.client()?;
         for target in resource::parse(&self.what)? {
             let kind = target.kind;
@@ -55,7 +53,7 @@ impl Autoscale {
             let value = self.autoscaler(&kind.api_version(), kind.kind, context.namespace(), name);
             self.write.create(&client, value).await?;
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 
     fn autoscaler(&self, api_version: &str, kind: &str, namespace: &str, name: &str) -> Value {
@@ -93,20 +91,13 @@ fn metric(name: &str, amount: &str) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        verb: Autoscale,
-    }
+    use crate::testing::parse;
 
     #[test]
     fn targets_are_shares_or_amounts() {
-        let args = "x deploy/web --min 2 --max 5 --cpu-percent 70 --memory 200Mi";
-        let verb = Line::try_parse_from(args.split(' ')).unwrap().verb;
+        let args = "deploy/web --min 2 --max 5 --cpu-percent 70 --memory 200Mi";
+        let verb: Autoscale = parse(args).unwrap();
         let value = verb.autoscaler("apps/v1", "Deployment", "default", "web");
         let metrics = &value["spec"]["metrics"];
         assert_eq!(metrics[0]["resource"]["target"]["averageUtilization"], 70);
@@ -115,6 +106,6 @@ mod tests {
             (&value["spec"]["minReplicas"], &value["metadata"]["name"]),
             (&json!(2), &json!("web"))
         );
-        assert!(Line::try_parse_from("x deploy/web".split(' ')).is_err(), "--max is needed");
+        assert!(parse::<Autoscale>("deploy/web").is_err(), "--max is needed");
     }
 }

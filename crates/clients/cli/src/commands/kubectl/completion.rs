@@ -1,7 +1,5 @@
 //! The `completion` command: prints a shell completion script.
 
-use std::process::ExitCode;
-
 use clap::Args;
 use clap_complete::Shell;
 
@@ -17,10 +15,9 @@ pub struct Completion {
 }
 
 impl Completion {
-    pub fn run(self, context: &Context) -> Result<ExitCode> {
+    pub fn run(self, context: &Context) -> Result<()> {
         let mut script = Vec::new();
         clap_complete::generate(self.shell, &mut context.root.clone(), "quorate", &mut script);
-        print::bytes(&script)?;
-        Ok(ExitCode::SUCCESS)
+        print::bytes(&script)
     }
 }

@@ -1,7 +1,5 @@
 //! The `cordon` and `uncordon` commands: mark nodes as unschedulable or schedulable.
 
-use std::process::ExitCode;
-
 use clap::Args;
 use quorate_client::{PatchOptions, PatchType};
 use serde_json::json;
@@ -11,7 +9,7 @@ use crate::error::Result;
 use crate::output::print;
 use crate::resource;
 
-/// Arguments of `quorate cordon`.
+/// Arguments of `quorate cordon` and `quorate uncordon`.
 #[derive(Args, Debug)]
 pub struct Cordon {
     /// Node names
@@ -19,27 +17,13 @@ pub struct Cordon {
     nodes: Vec<String>,
 }
 
-/// Arguments of `quorate uncordon`.
-#[derive(Args, Debug)]
-pub struct Uncordon {
-    /// Node names
-    #[arg(required = true, value_name = "NODE")]
-    nodes: Vec<String>,
-}
-
 impl Cordon {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        set(context, &self.nodes, true).await
+    pub async fn run(self, context: &Context, unschedulable: bool) -> Result<()> {
+        set(context, &self.nodes, unschedulable).await
     }
 }
 
-impl Uncordon {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        set(context, &self.nodes, false).await
-    }
-}
-
-pub async fn set(context: &Context, nodes: &[String], unschedulable: bool) -> Result<ExitCode> {
+pub async fn set(context: &Context, nodes: &[String], unschedulable: bool) -> Result<()> {
     let client = context.client()?;
     let kind = resource::by_name("nodes")?;
     let done = if unschedulable { "cordoned" } else { "uncordoned" };
@@ -55,5 +39,5 @@ pub async fn set(context: &Context, nodes: &[String], unschedulable: bool) -> Re
         client.patch(kind, "", name, PatchType::Merge, &patch, &PatchOptions::default()).await?;
         print::line(&format!("node/{name} {done}"))?;
     }
-    Ok(ExitCode::SUCCESS)
+    Ok(())
 }

@@ -2,7 +2,6 @@
 
 use std::io::{self, Read, Write};
 use std::path::{Component, Path, PathBuf};
-use std::process::ExitCode;
 
 use bytes::{Buf as _, Bytes};
 use clap::Args;
@@ -69,7 +68,7 @@ struct Container {
 }
 
 impl Cp {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         match (Location::parse(&self.source)?, Location::parse(&self.destination)?) {
             (Location::Local(source), Location::Pod { namespace, pod, path }) => {
                 let container = self.find(context, namespace, &pod).await?;
@@ -84,7 +83,7 @@ impl Cp {
                 return Err(CliError::local(text));
             }
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 
     async fn find(

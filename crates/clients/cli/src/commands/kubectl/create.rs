@@ -190,8 +190,8 @@ impl WriteFlags {
                 print::line(&format!("{name} {verb}{note}"))
             }
             Some(Format::Name) => print::line(&name),
-            Some(Format::Json) => print::data(&print::to_json(value)?),
-            Some(Format::Yaml) => print::data(&print::to_yaml(value)?),
+            Some(Format::Json) => print::json(value),
+            Some(Format::Yaml) => print::yaml(value),
             Some(Format::JsonPath(path)) => print::data(&print::to_path(path, value)?),
             Some(Format::Columns(columns)) => print::line(&columns.row(value).join("   ")),
         }

@@ -6,19 +6,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::{Client, DeleteOptions, Event, WatchOptions};
+use quorate_client::{Client, DeleteOptions};
 use quorate_objects::Kind;
 use quorate_objects::duration;
 use tokio::time::{Instant, timeout_at};
 
-use crate::context::{Context, Selectors, list_all};
+use crate::context::{Context, Selectors, bounded, list_all};
 use crate::error::{CliError, Result};
 use crate::manifests::{self, Input, Item, Items};
+use crate::object_watch::ObjectWatch;
 use crate::output::print;
 use crate::{json, resource};
-
-/// Used in place of a timeout of 0, so that nothing waits forever.
-const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Arguments of `quorate delete`.
 #[derive(Args, Debug)]
@@ -272,8 +270,7 @@ impl Delete {
     }
 
     async fn wait_gone(&self, client: &Client, dying: &[PendingDeletion]) -> Result<()> {
-        let limit = if self.timeout.is_zero() { MAX_TIMEOUT } else { self.timeout };
-        let deadline = Instant::now() + limit;
+        let deadline = Instant::now() + bounded(self.timeout);
         for one in dying {
             timeout_at(deadline, gone(client, one)).await.map_err(|_| {
                 CliError::local(format!(
@@ -289,25 +286,11 @@ impl Delete {
 /// Waits until the object is gone, or another one has its name.
 async fn gone(client: &Client, dying: &PendingDeletion) -> Result<()> {
     let ObjectRef { kind, namespace, name } = &dying.victim;
-    let watch = || {
-        let options = WatchOptions {
-            namespace: namespace.clone(),
-            fields: format!("metadata.name={name}"),
-            ..WatchOptions::default()
-        };
-        (client.watch(kind, options), false)
-    };
-    let (mut changes, mut seen) = watch();
+    let mut watch = ObjectWatch::new(client, kind, namespace, name);
     loop {
-        match changes.next().await {
-            Ok(Event::Added(object) | Event::Modified(object)) if object.uid == dying.uid => {
-                seen = true;
-            }
-            Ok(Event::Bookmark(_)) if seen => {}
-            // Deleted, replaced by another one, or all that is there has come without it.
+        match watch.next().await {
+            Ok(Some(object)) if object.uid == dying.uid => {}
             Ok(_) => return Ok(()),
-            // History ran away from us: begin again with what is there.
-            Err(error) if error.is_gone() => (changes, seen) = watch(),
             // The master no longer knows the kind, and a CRD outlives all of its objects.
             Err(error)
                 if kind.is_custom() && (error.is_not_found() || error.reason == "BadRequest") =>
@@ -321,19 +304,11 @@ async fn gone(client: &Client, dying: &PendingDeletion) -> Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        delete: Delete,
-    }
+    use crate::testing::parse;
 
     fn grace(line: &str) -> Result<Option<u32>> {
-        let args = ["delete"].into_iter().chain(line.split(' '));
-        Line::try_parse_from(args).unwrap().delete.grace()
+        parse::<Delete>(line).unwrap().grace()
     }
 
     #[test]
@@ -351,7 +326,7 @@ mod tests {
     #[test]
     fn flags_that_a_compose_project_cannot_honour_are_refused() {
         let accepted = |flag: &str| {
-            let delete = Line::try_parse_from(["delete", "-f", "a", flag]).unwrap().delete;
+            let delete: Delete = parse(&format!("-f a {flag}")).unwrap();
             delete.check_compose_flags(delete.grace().unwrap()).is_ok()
         };
         assert!(accepted("--ignore-not-found"));
@@ -363,14 +338,9 @@ mod tests {
 
     #[test]
     fn wait_can_be_switched_off() {
-        let wait = |args: &[&str]| {
-            let args = ["delete", "pod", "a"].iter().chain(args);
-            Line::try_parse_from(args).map(|line| line.delete.wait)
-        };
-        assert!(wait(&[]).unwrap());
-        assert!(wait(&["--wait"]).unwrap());
-        assert!(!wait(&["--wait=false"]).unwrap());
-        assert!(Line::try_parse_from(["delete"]).is_err(), "nothing to delete");
+        let wait = |line| parse::<Delete>(line).unwrap().wait;
+        assert!(wait("pod a") && wait("pod a --wait") && !wait("pod a --wait=false"));
+        assert!(parse::<Delete>("").is_err(), "nothing to delete");
     }
 
     #[test]
@@ -382,29 +352,24 @@ mod tests {
             format!("apiVersion: v1\nkind: ConfigMap\nmetadata: {metadata}\n")
         };
         std::fs::write(&file, format!("{}---\n{}", map("web"), map("db"))).unwrap();
-        let file = file.to_str().unwrap();
-        let names = |args: &[&str]| {
-            let args = ["delete", "-f", file].into_iter().chain(args.iter().copied());
-            let delete = Line::try_parse_from(args).unwrap().delete;
-            let Ok(Input::Manifests(found)) = manifests::read(&delete.filename, false) else {
-                panic!("{file} is a manifest");
-            };
+        let Ok(Input::Manifests(found)) = manifests::read(&[file], false) else {
+            panic!("it is a manifest");
+        };
+        let names = |flags: &str| {
+            let delete: Delete = parse(&format!("-f a.yaml {flags}")).unwrap();
             let selected = delete.selected(&found).unwrap();
             selected.iter().map(|item| json::name(&item.value).to_owned()).collect::<Vec<_>>()
         };
-        assert_eq!(names(&[]), ["web", "db"]);
-        assert_eq!(names(&["-l", "app=web"]), ["web"]);
-        assert!(names(&["-l", "app=cache"]).is_empty());
-        let by_field = ["delete", "-f", file, "--field-selector", "metadata.name=web"];
-        assert!(Line::try_parse_from(by_field).is_err(), "files have no fields to ask");
+        assert_eq!(names(""), ["web", "db"]);
+        assert_eq!(names("-l app=web"), ["web"]);
+        assert!(names("-l app=cache").is_empty());
+        let by_field = "-f a.yaml --field-selector metadata.name=web";
+        assert!(parse::<Delete>(by_field).is_err(), "files have no fields to ask");
     }
 
     #[test]
     fn what_was_found_and_not_named_may_be_gone() {
-        let may = |line: &str| {
-            let args = ["delete"].into_iter().chain(line.split(' '));
-            Line::try_parse_from(args).unwrap().delete.may_be_gone()
-        };
+        let may = |line| parse::<Delete>(line).unwrap().may_be_gone();
         assert!(!may("pod a"));
         assert!(may("pod a --ignore-not-found"));
         assert!(may("deploy,rs,pods -l app=web") && may("pods --all"));

@@ -1,6 +1,5 @@
 //! The `drain` command: cordons nodes and evicts their pods, respecting PodDisruptionBudgets.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
@@ -10,7 +9,7 @@ use serde_json::Value;
 use tokio::time::{Instant, timeout_at};
 
 use crate::commands::kubectl::cordon;
-use crate::context::{Context, list_all};
+use crate::context::{Context, bounded, list_all};
 use crate::error::{CliError, Result};
 use crate::json::{list, text};
 use crate::output::print;
@@ -20,8 +19,6 @@ use crate::resource::{self, is_traefik};
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Between looks whether a pod is gone.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Used in place of a timeout of 0, so that nothing waits forever.
-const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
 /// Arguments of `quorate drain`.
 #[derive(Args, Debug)]
@@ -62,9 +59,9 @@ enum Verdict {
 }
 
 impl Drain {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let client = context.client()?;
-        let limit = if self.timeout.is_zero() { MAX_TIMEOUT } else { self.timeout };
+        let limit = bounded(self.timeout);
         let deadline = Instant::now() + limit;
         cordon::set(context, &self.nodes, true).await?;
         for name in &self.nodes {
@@ -75,7 +72,7 @@ impl Drain {
             })??;
             print::line(&format!("node/{name} drained"))?;
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 
     /// The pods that have to go; an error when some may not.
@@ -172,20 +169,13 @@ impl Drain {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
     use serde_json::json;
 
     use super::*;
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        verb: Drain,
-    }
+    use crate::testing::parse;
 
     fn verdict(flags: &str, pod: &Value) -> Verdict {
-        let args = format!("x n1 {flags}");
-        Line::try_parse_from(args.split_whitespace()).unwrap().verb.verdict(pod)
+        parse::<Drain>(&format!("n1 {flags}")).unwrap().verdict(pod)
     }
 
     fn owned(kind: &str) -> Value {

@@ -1,16 +1,13 @@
 //! The `events` command: lists or watches Kubernetes Events, oldest first.
 
-use std::process::ExitCode;
-
 use clap::Args;
 use quorate_client::{Client, Event, WatchOptions};
 use serde_json::{Value, json};
 
-use crate::commands::kubectl::get::View;
+use crate::commands::kubectl::get::{Printer, View};
 use crate::context::{Context, list_all};
 use crate::error::{CliError, Result};
 use crate::json;
-use crate::output::table::{self, StreamingTable};
 use crate::output::{Format, print};
 use crate::resource;
 
@@ -38,7 +35,7 @@ pub struct Events {
 }
 
 impl Events {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let client = context.client()?;
         let kind = resource::by_name("events")?;
         let namespace = if self.all_namespaces { "" } else { context.namespace() };
@@ -58,13 +55,11 @@ impl Events {
             labels: false,
             prefixed: false,
         };
+        let mut printer = Printer::new(view, self.output.as_ref(), !self.no_headers);
         if !self.watch {
-            self.print(&view, &found, namespace)?;
-            return Ok(ExitCode::SUCCESS);
+            return self.print_list(&mut printer, &found, namespace);
         }
-        let mut table = StreamingTable::default();
-        let mut first = !self.no_headers;
-        self.stream(&view, &mut table, &mut first, &found)?;
+        printer.print(&found)?;
         let watch = WatchOptions {
             namespace: options.namespace,
             fields: options.fields,
@@ -76,7 +71,7 @@ impl Events {
             if let Event::Added(object) | Event::Modified(object) = watch.next().await?
                 && self.wanted(&object.value)
             {
-                self.stream(&view, &mut table, &mut first, &[object.value])?;
+                printer.print(&[object.value])?;
             }
         }
     }
@@ -95,11 +90,16 @@ impl Events {
         self.types.is_empty() || self.types.iter().any(|t| t.eq_ignore_ascii_case(own))
     }
 
-    fn print(&self, view: &View, found: &[Value], namespace: &str) -> Result<()> {
+    fn print_list(
+        &self,
+        printer: &mut Printer<'_>,
+        found: &[Value],
+        namespace: &str,
+    ) -> Result<()> {
         let list = || json!({"apiVersion": "v1", "kind": "List", "items": found});
         match &self.output {
-            Some(Format::Json) => print::data(&print::to_json(&list())?),
-            Some(Format::Yaml) => print::data(&print::to_yaml(&list())?),
+            Some(Format::Json) => print::json(&list()),
+            Some(Format::Yaml) => print::yaml(&list()),
             Some(Format::JsonPath(path)) => print::data(&print::to_path(path, &list())?),
             _ if found.is_empty() => {
                 let place = if namespace.is_empty() {
@@ -110,53 +110,8 @@ impl Events {
                 eprintln!("No events found{place}.");
                 Ok(())
             }
-            format => {
-                let mut rows: Vec<_> =
-                    found.iter().map(|e| row(view, format.as_ref(), e)).collect();
-                if !self.no_headers {
-                    rows.insert(0, headings(view, format.as_ref()));
-                }
-                print::text(&table::render(&rows))
-            }
+            _ => printer.print(found),
         }
-    }
-
-    fn stream(
-        &self,
-        view: &View,
-        table: &mut StreamingTable,
-        first: &mut bool,
-        events: &[Value],
-    ) -> Result<()> {
-        let format = self.output.as_ref();
-        if matches!(format, Some(Format::Json | Format::Yaml | Format::JsonPath(_))) {
-            return events.iter().try_for_each(|event| match format {
-                Some(Format::Json) => print::data(&print::to_json(event)?),
-                Some(Format::JsonPath(path)) => print::data(&(print::to_path(path, event)? + "\n")),
-                _ => print::data(&format!("---\n{}", print::to_yaml(event)?)),
-            });
-        }
-        let mut rows: Vec<_> = events.iter().map(|event| row(view, format, event)).collect();
-        if !rows.is_empty() && std::mem::take(first) {
-            rows.insert(0, headings(view, format));
-        }
-        print::text(&table.render(&rows))
-    }
-}
-
-fn headings(view: &View, format: Option<&Format>) -> Vec<String> {
-    match format {
-        Some(Format::Columns(columns)) => columns.headings(),
-        Some(Format::Name) => vec!["NAME".into()],
-        _ => view.headings(),
-    }
-}
-
-fn row(view: &View, format: Option<&Format>, event: &Value) -> Vec<String> {
-    match format {
-        Some(Format::Columns(columns)) => columns.row(event),
-        Some(Format::Name) => vec![resource::reference(view.kind, json::name(event))],
-        _ => view.row(event, quorate_objects::time::timestamp()),
     }
 }
 

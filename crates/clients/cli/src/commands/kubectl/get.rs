@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use clap::Args;
 use jiff::Timestamp;
-use quorate_client::{Client, Event, WatchOptions};
+use quorate_client::{Client, Event, ListOptions, WatchOptions};
 use quorate_objects::Kind;
 use serde_json::{Value, json};
 
@@ -134,12 +134,9 @@ impl Get {
         match &self.output {
             None | Some(Format::Wide) => return self.print_tables(context, &groups, failed),
             Some(Format::Name) => {
-                for (kind, items) in &groups {
-                    for item in items {
-                        print::line(&reference(kind, json::name(item)))?;
-                    }
-                }
-                return Ok(());
+                return groups
+                    .iter()
+                    .try_for_each(|(kind, items)| self.printer(kind, false).print(items));
             }
             Some(Format::Columns(columns)) => {
                 let items = groups.iter().flat_map(|(_, items)| items);
@@ -166,9 +163,9 @@ impl Get {
             }
         };
         match &self.output {
-            Some(Format::Yaml) => print::data(&print::to_yaml(&whole)?),
+            Some(Format::Yaml) => print::yaml(&whole),
             Some(Format::JsonPath(path)) => print::data(&print::to_path(path, &whole)?),
-            _ => print::data(&print::to_json(&whole)?),
+            _ => print::json(&whole),
         }
     }
 
@@ -191,29 +188,25 @@ impl Get {
             }
             return Ok(());
         }
-        let now = quorate_objects::time::timestamp();
         for (at, (kind, items)) in filled.iter().enumerate() {
-            let view = self.view(kind, groups.len() > 1);
-            let mut rows: Vec<_> = items.iter().map(|item| view.row(item, now)).collect();
-            if !self.no_headers {
-                rows.insert(0, view.headings());
-            }
             if at > 0 {
                 print::line("")?;
             }
-            print::text(&table::render(&rows))?;
+            self.printer(kind, groups.len() > 1).print(items)?;
         }
         Ok(())
     }
 
-    fn view(&self, kind: &'static Kind, prefixed: bool) -> View {
-        View {
+    fn printer(&self, kind: &'static Kind, prefixed: bool) -> Printer<'_> {
+        let view = View {
             kind,
             wide: self.output == Some(Format::Wide),
             namespace: self.all_namespaces && kind.namespaced,
             labels: self.show_labels,
             prefixed,
-        }
+        };
+        let headings = !self.no_headers && self.output != Some(Format::Name);
+        Printer::new(view, self.output.as_ref(), headings)
     }
 
     async fn watch(
@@ -234,65 +227,59 @@ impl Get {
             // A name that does not exist is an error at once, not an endless wait.
             client.get_with(kind, &list.namespace, name, self.stale).await?;
         }
-        let view = self.view(kind, false);
-        let mut printer = Stream { table: StreamingTable::default(), headings: !self.no_headers };
+        let mut printer = self.printer(kind, false);
         let (revision, items) = list_all(client, kind, list.clone()).await?;
         if !self.watch_only {
-            let items: Vec<Value> = items.into_iter().map(|object| object.value).collect();
-            printer.show(&view, self.output.as_ref(), &items)?;
+            printer.print(&Vec::from_iter(items.into_iter().map(|object| object.value)))?;
         }
-        let mut watch = client.watch(
-            kind,
-            WatchOptions {
-                namespace: list.namespace,
-                labels: list.labels,
-                fields: list.fields,
-                revision,
-                ..WatchOptions::default()
-            },
-        );
+        let ListOptions { namespace, labels, fields, .. } = list;
+        let options =
+            WatchOptions { namespace, labels, fields, revision, ..WatchOptions::default() };
+        let mut watch = client.watch(kind, options);
         loop {
-            match watch.next().await? {
-                Event::Added(object) | Event::Modified(object) | Event::Deleted(object) => {
-                    printer.show(&view, self.output.as_ref(), &[object.value])?;
-                }
-                Event::Bookmark(_) => {}
+            if let Event::Added(object) | Event::Modified(object) | Event::Deleted(object) =
+                watch.next().await?
+            {
+                printer.print(&[object.value])?;
             }
         }
     }
 }
 
-/// Prints objects as they change.
-struct Stream {
+/// Prints objects of one kind, in batches. A table has one heading, and keeps its columns.
+pub struct Printer<'a> {
+    view: View,
+    format: Option<&'a Format>,
     table: StreamingTable,
+    /// Whether the headings are yet to be printed.
     headings: bool,
 }
 
-impl Stream {
-    fn show(&mut self, view: &View, format: Option<&Format>, items: &[Value]) -> Result<()> {
+impl<'a> Printer<'a> {
+    pub fn new(view: View, format: Option<&'a Format>, headings: bool) -> Self {
+        Self { view, format, table: StreamingTable::default(), headings }
+    }
+
+    pub fn print(&mut self, items: &[Value]) -> Result<()> {
         let now = quorate_objects::time::timestamp();
         let mut rows: Vec<Vec<String>> = Vec::new();
         for item in items {
-            match format {
-                None | Some(Format::Wide) => rows.push(view.row(item, now)),
+            match self.format {
+                None | Some(Format::Wide) => rows.push(self.view.row(item, now)),
                 Some(Format::Columns(columns)) => rows.push(columns.row(item)),
-                Some(Format::Json) => print::data(&print::to_json(item)?)?,
+                Some(Format::Name) => rows.push(vec![reference(self.view.kind, json::name(item))]),
+                Some(Format::Json) => print::json(item)?,
                 Some(Format::Yaml) => print::data(&format!("---\n{}", print::to_yaml(item)?))?,
-                Some(Format::Name) => print::line(&reference(view.kind, json::name(item)))?,
                 Some(Format::JsonPath(path)) => print::data(&(print::to_path(path, item)? + "\n"))?,
             }
         }
-        if rows.is_empty() {
-            return Ok(());
-        }
-        if std::mem::take(&mut self.headings) {
-            rows.insert(
-                0,
-                match format {
-                    Some(Format::Columns(columns)) => columns.headings(),
-                    _ => view.headings(),
-                },
-            );
+        if !rows.is_empty() && std::mem::take(&mut self.headings) {
+            let headings = match self.format {
+                Some(Format::Columns(columns)) => columns.headings(),
+                Some(Format::Name) => vec!["NAME".to_owned()],
+                _ => self.view.headings(),
+            };
+            rows.insert(0, headings);
         }
         print::text(&self.table.render(&rows))
     }
@@ -301,7 +288,6 @@ impl Stream {
 /// Which columns of a kind are shown.
 #[derive(Clone, Copy, Debug)]
 pub struct View {
-    /// The kind.
     pub kind: &'static Kind,
     /// The columns of `-o wide` too.
     pub wide: bool,
@@ -314,7 +300,6 @@ pub struct View {
 }
 
 impl View {
-    /// The heading row.
     pub fn headings(&self) -> Vec<String> {
         let mut row: Vec<String> = Vec::new();
         if self.namespace {
@@ -327,7 +312,6 @@ impl View {
         row
     }
 
-    /// An object's row.
     pub fn row(&self, object: &Value, now: Timestamp) -> Vec<String> {
         let mut row = Vec::new();
         if self.namespace {

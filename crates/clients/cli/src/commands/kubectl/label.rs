@@ -1,7 +1,5 @@
 //! The `label` and `annotate` commands: add, update or remove labels and annotations.
 
-use std::process::ExitCode;
-
 use clap::Args;
 use quorate_client::{PatchOptions, PatchType};
 use serde_json::{Map, Value, json};
@@ -11,22 +9,9 @@ use crate::error::{CliError, Result};
 use crate::output::print;
 use crate::resource::{self, reference};
 
-/// Arguments of `quorate label`.
+/// Arguments of `quorate label` and `quorate annotate`.
 #[derive(Args, Debug)]
-pub struct Label {
-    #[command(flatten)]
-    change: Change,
-}
-
-/// Arguments of `quorate annotate`.
-#[derive(Args, Debug)]
-pub struct Annotate {
-    #[command(flatten)]
-    change: Change,
-}
-
-#[derive(Args, Debug)]
-struct Change {
+pub struct Change {
     /// Objects (`pod NAME`, `deploy/web`), followed by KEY=VALUE to set or KEY- to remove
     #[arg(required = true, value_name = "TYPE[/NAME] [NAME…] KEY=VALUE|KEY-")]
     words: Vec<String>,
@@ -40,20 +25,9 @@ struct Change {
     selectors: Selectors,
 }
 
-impl Label {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        self.change.run(context, "labels", "labeled").await
-    }
-}
-
-impl Annotate {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        self.change.run(context, "annotations", "annotated").await
-    }
-}
-
 impl Change {
-    async fn run(self, context: &Context, field: &str, done: &str) -> Result<ExitCode> {
+    /// Changes `metadata.FIELD`, and prints `done` for each object.
+    pub async fn run(self, context: &Context, field: &str, done: &str) -> Result<()> {
         self.selectors.check()?;
         let (objects, changes) = split(&self.words)?;
         let client = context.client()?;
@@ -91,7 +65,7 @@ impl Change {
                 print::line(&format!("{} {word}", reference(kind, &object.name)))?;
             }
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 }
 

@@ -1,6 +1,5 @@
 //! The `logs` command: prints or follows the logs of one or more containers.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
@@ -98,12 +97,12 @@ struct Source {
 }
 
 impl Logs {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         self.selectors.check()?;
         if self.archived {
             return match Box::pin(self.print_archived(context)).await {
-                Err(CliError::Reported) if self.ignore_errors => Ok(ExitCode::SUCCESS),
-                printed => printed.map(|()| ExitCode::SUCCESS),
+                Err(CliError::Reported) if self.ignore_errors => Ok(()),
+                printed => printed,
             };
         }
         let mut sources = Vec::new();
@@ -131,7 +130,7 @@ impl Logs {
                 other => other?,
             }
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 
     async fn print_archived(&self, context: &Context) -> Result<()> {

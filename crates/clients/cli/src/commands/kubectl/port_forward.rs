@@ -1,7 +1,6 @@
 //! The `port-forward` command: forwards local TCP ports to a pod.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -57,7 +56,7 @@ struct Destination {
 }
 
 impl PortForward {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let client = context.client()?;
         let pod = pods::one(context, &client, &self.what).await?;
         let service = self.service(context, &client).await?;
@@ -82,7 +81,7 @@ impl PortForward {
             () = async { drop(futures::future::join_all(serving).await) } => {}
             interrupted = tokio::signal::ctrl_c() => interrupted?,
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 
     /// The service, when one is forwarded to: its ports are others than its pods'.

@@ -5,7 +5,6 @@ mod upgrade;
 
 use std::convert::Infallible;
 use std::net::{IpAddr, SocketAddr};
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Args;
@@ -46,7 +45,7 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let address = SocketAddr::new(self.address, self.port);
         if !address.ip().is_loopback() {
             let text = format!(
@@ -67,7 +66,7 @@ impl Proxy {
             failed = accept(listener, client, Arc::new(upgrader)) => failed?,
             interrupted = tokio::signal::ctrl_c() => interrupted?,
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 }
 

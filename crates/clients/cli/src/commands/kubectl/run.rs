@@ -1,7 +1,5 @@
 //! The `run` command: creates a single pod from an image.
 
-use std::process::ExitCode;
-
 use clap::{Args, ValueEnum};
 use serde_json::{Value, json};
 
@@ -53,10 +51,9 @@ enum Restart {
 }
 
 impl Run {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let pod = self.pod(context.namespace())?;
-        self.write.create(&context.client()?, pod).await?;
-        Ok(ExitCode::SUCCESS)
+        self.write.create(&context.client()?, pod).await
     }
 
     fn pod(&self, namespace: &str) -> Result<Value> {
@@ -111,19 +108,11 @@ fn pair<'a>(text: &'a str, flag: &str) -> Result<(&'a str, &'a str)> {
 
 #[cfg(test)]
 mod tests {
-    use clap::Parser;
-
     use super::*;
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        run: Run,
-    }
+    use crate::testing::parse;
 
     fn pod(line: &str) -> Result<Value> {
-        let args = ["run"].into_iter().chain(line.split(' '));
-        Line::try_parse_from(args).unwrap().run.pod("default")
+        parse::<Run>(line).unwrap().pod("default")
     }
 
     #[test]

@@ -1,6 +1,5 @@
 //! The `scale` command: sets the replica count of a workload.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
@@ -39,7 +38,7 @@ pub struct Scale {
 }
 
 impl Scale {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         self.selectors.check()?;
         let client = context.client()?;
         for target in resource::parse(&self.what)? {
@@ -64,7 +63,7 @@ impl Scale {
                 self.scale(&client, kind, namespace, &name).await?;
             }
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 
     async fn scale(

@@ -1,8 +1,6 @@
 //! The `set image` command: updates the container images of a pod or workload.
 
-use std::process::ExitCode;
-
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use quorate_client::{PatchOptions, PatchType};
 use serde_json::{Value, json};
 
@@ -12,15 +10,9 @@ use crate::json::{list, text};
 use crate::output::print;
 use crate::resource::{self, reference};
 
-/// Arguments of `quorate set`.
-#[derive(Args, Debug)]
-pub struct Set {
-    #[command(subcommand)]
-    verb: Verb,
-}
-
+/// The subcommands of `quorate set`.
 #[derive(Subcommand, Debug)]
-enum Verb {
+pub enum Set {
     /// Update container images
     Image {
         /// Objects as TYPE/NAME, followed by CONTAINER=IMAGE pairs; `*` matches all containers
@@ -30,8 +22,8 @@ enum Verb {
 }
 
 impl Set {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        let Verb::Image { args } = self.verb;
+    pub async fn run(self, context: &Context) -> Result<()> {
+        let Self::Image { args } = self;
         let (images, what): (Vec<String>, Vec<String>) =
             args.into_iter().partition(|arg| arg.contains('=') && !arg.starts_with('='));
         if images.is_empty() {
@@ -53,7 +45,7 @@ impl Set {
             client.patch(kind, namespace, name, how, &patch, &options).await?;
             print::line(&format!("{} image updated", reference(kind, name)))?;
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 }
 

@@ -1,7 +1,6 @@
 //! The `top` command: shows the CPU and memory usage of nodes and pods.
 
 use std::collections::BTreeMap;
-use std::process::ExitCode;
 
 use clap::{Args, Subcommand, ValueEnum};
 use quorate_client::v1::{PodUsage, Usage};
@@ -12,15 +11,9 @@ use crate::error::{CliError, Result};
 use crate::output::{print, table};
 use crate::{json, resource};
 
-/// Arguments of `quorate top`.
-#[derive(Args, Debug)]
-pub struct Top {
-    #[command(subcommand)]
-    what: Resource,
-}
-
+/// The subcommands of `quorate top`.
 #[derive(Subcommand, Debug)]
-enum Resource {
+pub enum Top {
     /// Show CPU and memory usage of nodes
     #[command(visible_aliases = ["nodes", "no"])]
     Node(UsageArgs),
@@ -30,7 +23,7 @@ enum Resource {
 }
 
 #[derive(Args, Debug)]
-struct UsageArgs {
+pub struct UsageArgs {
     /// Show only the object with this name
     name: Option<String>,
     #[command(flatten)]
@@ -44,7 +37,7 @@ struct UsageArgs {
 }
 
 #[derive(Args, Debug)]
-struct Pods {
+pub struct Pods {
     #[command(flatten)]
     which: UsageArgs,
     /// Include objects in all namespaces
@@ -84,12 +77,11 @@ fn add(total: Usage, one: Option<Usage>) -> Usage {
 type Row = (Vec<String>, Usage);
 
 impl Top {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        match self.what {
-            Resource::Node(which) => nodes(context, &which).await?,
-            Resource::Pod(pods) => self::pods(context, &pods).await?,
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Self::Node(which) => nodes(context, &which).await,
+            Self::Pod(pods) => self::pods(context, &pods).await,
         }
-        Ok(ExitCode::SUCCESS)
     }
 }
 

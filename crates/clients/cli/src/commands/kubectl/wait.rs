@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use quorate_client::{Client, Event, Object, WatchOptions};
+use quorate_client::{Client, Object};
 use quorate_objects::Kind;
 use quorate_objects::duration;
 use serde_json::Value;
@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 use crate::context::{Context, Selectors, list_all};
 use crate::error::{CliError, Result};
 use crate::json;
+use crate::object_watch::ObjectWatch;
 use crate::output::print;
 use crate::resource::{self, reference};
 use quorate_objects::jsonpath::JsonPath;
@@ -152,7 +153,7 @@ impl Wait {
         let done = if self.goal == Goal::Deleted { "deleted" } else { "condition met" };
         for (kind, namespace, name) in waiting {
             let mut met = self.is_met(&client, kind, &namespace, &name).await?;
-            let watch = self.watch(&client, kind, &namespace, &name);
+            let watch = self.watch(ObjectWatch::new(&client, kind, &namespace, &name));
             if !met && let Ok(watched) = timeout_at(deadline, watch).await {
                 watched?;
                 met = true;
@@ -186,46 +187,9 @@ impl Wait {
     }
 
     /// Returns when the goal is met.
-    async fn watch(
-        &self,
-        client: &Client,
-        kind: &'static Kind,
-        namespace: &str,
-        name: &str,
-    ) -> Result<()> {
-        loop {
-            let options = WatchOptions {
-                namespace: namespace.to_owned(),
-                fields: format!("metadata.name={name}"),
-                ..WatchOptions::default()
-            };
-            match self.follow(client.watch(kind, options)).await {
-                Ok(()) => return Ok(()),
-                Err(error) if error.is_gone() => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-    }
-
-    async fn follow(
-        &self,
-        mut watch: quorate_client::Watch,
-    ) -> Result<(), quorate_client::ClientError> {
-        let mut seen = false;
-        loop {
-            let met = match watch.next().await? {
-                Event::Added(object) | Event::Modified(object) => {
-                    seen = true;
-                    self.goal.met(Some(&object.value))
-                }
-                Event::Deleted(_) => self.goal.met(None),
-                // All that is there has come; an object that has not is not there.
-                Event::Bookmark(_) => !seen && self.goal.met(None),
-            };
-            if met {
-                return Ok(());
-            }
-        }
+    async fn watch(&self, mut watch: ObjectWatch<'_>) -> Result<()> {
+        while !self.goal.met(watch.next().await?.as_ref().map(|object| &object.value)) {}
+        Ok(())
     }
 }
 

@@ -1,8 +1,6 @@
 //! The `why` command: explains a pod's scheduling decision, with filters, scores, preemption and
 //! events, and what will happen to the pod during an outage of its node.
 
-use std::process::ExitCode;
-
 use clap::Args;
 use jiff::Timestamp;
 use quorate_client::{Client, ListOptions};
@@ -46,7 +44,7 @@ struct Explanation {
 }
 
 impl Why {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let name = match self.pod.split_once('/') {
             None => self.pod.as_str(),
             Some((kind, name)) if resource::by_name(kind)?.kind == "Pod" => name,
@@ -57,13 +55,12 @@ impl Why {
         };
         let known = Explanation::ask(&context.client()?, context.namespace(), name).await?;
         match &self.output {
-            Some(Format::Json) => print::data(&print::to_json(&known.json())?)?,
-            Some(Format::Yaml) => print::data(&print::to_yaml(&known.json())?)?,
-            Some(Format::JsonPath(path)) => print::data(&print::to_path(path, &known.json())?)?,
-            Some(_) => return Err(CliError::local("-o must be json, yaml or jsonpath=TEMPLATE")),
-            None => print::text(&known.render(quorate_objects::time::timestamp()))?,
+            Some(Format::Json) => print::json(&known.json()),
+            Some(Format::Yaml) => print::yaml(&known.json()),
+            Some(Format::JsonPath(path)) => print::data(&print::to_path(path, &known.json())?),
+            Some(_) => Err(CliError::local("-o must be json, yaml or jsonpath=TEMPLATE")),
+            None => print::text(&known.render(quorate_objects::time::timestamp())),
         }
-        Ok(ExitCode::SUCCESS)
     }
 }
 

@@ -4,13 +4,12 @@ mod report;
 
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use clap::builder::NonEmptyStringValueParser;
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use quorate_client::{Client, Code, DeleteOptions, PatchOptions, PatchType, WriteOptions};
 use quorate_objects::acme::{self, Account, NAMESPACE, SETTINGS, Settings};
 use quorate_objects::k8s_openapi::api::core::v1::ConfigMap;
@@ -18,28 +17,18 @@ use quorate_objects::kinds;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use crate::commands::release::is_older;
 use crate::context::Context;
 use crate::error::{CliError, Result};
-use crate::output::print;
+use crate::output::{JsonFormat, print};
 
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const MAX_CA_FILE_BYTES: u64 = 512 * 1024;
-/// The first release whose masters answer challenges.
-const FIRST_RELEASE: &str = "0.3.0";
-const FIRST_BINDING_RELEASE: &str = "0.4.0";
 const MAX_KEY_FILE_BYTES: u64 = 4096;
 
-/// Arguments of `quorate acme`.
-#[derive(Args, Debug)]
-pub struct Acme {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate acme`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum Acme {
     /// Register with a CA, and obtain certificates for Ingresses annotated quorate.dev/acme=true
     ///
     /// Replaces all earlier settings. With another directory, every certificate is ordered again.
@@ -48,7 +37,7 @@ enum Action {
     Status {
         /// Output format
         #[arg(long, short)]
-        output: Option<Format>,
+        output: Option<JsonFormat>,
     },
     /// Verify the account, and order failed certificates again without waiting for their backoff
     Retry,
@@ -57,7 +46,7 @@ enum Action {
 }
 
 #[derive(Args, Debug)]
-struct Enable {
+pub struct Enable {
     /// URL of the CA's ACME directory
     #[arg(long, value_name = "URL", value_parser = parse_directory)]
     directory: String,
@@ -78,11 +67,6 @@ struct Enable {
     accept_terms: bool,
 }
 
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
-    Json,
-}
-
 fn parse_directory(text: &str) -> Result<String, String> {
     match text.parse::<hyper::Uri>() {
         Ok(uri) if text.starts_with("https://") && uri.host().is_some() => Ok(text.to_owned()),
@@ -101,14 +85,13 @@ fn parse_email(text: &str) -> Result<String, String> {
 }
 
 impl Acme {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
-        match self.action {
-            Action::Enable(enable) => Box::pin(enable.run(context)).await?,
-            Action::Status { output } => Box::pin(report::show(context, output.is_some())).await?,
-            Action::Retry => Box::pin(retry(&context.client()?)).await?,
-            Action::Disable => Box::pin(disable(&context.client()?)).await?,
+    pub async fn run(self, context: &Context) -> Result<()> {
+        match self {
+            Self::Enable(enable) => Box::pin(enable.run(context)).await,
+            Self::Status { output } => Box::pin(report::show(context, output.is_some())).await,
+            Self::Retry => Box::pin(retry(&context.client()?)).await,
+            Self::Disable => Box::pin(disable(&context.client()?)).await,
         }
-        Ok(ExitCode::SUCCESS)
     }
 }
 
@@ -123,11 +106,7 @@ impl Enable {
         }
         let ca_bundle = self.ca_file.as_deref().map(read_ca_file).transpose()?;
         let key = self.eab_key_file.as_deref().map(read_key_file).transpose()?;
-        let client = context.client()?;
-        Box::pin(check_masters(&client, "ACME", FIRST_RELEASE)).await?;
-        if key.is_some() {
-            Box::pin(check_masters(&client, "--eab-key-id", FIRST_BINDING_RELEASE)).await?;
-        }
+        let client = context.supported_client().await?;
         Box::pin(replace_binding(&client, &self.directory, self.eab_key_id.zip(key))).await?;
         let data = json!({
             acme::DIRECTORY_KEY: self.directory,
@@ -200,22 +179,6 @@ async fn replace_binding(
     Ok(())
 }
 
-/// A challenge may reach any master, and any may lead, so all need the release `first`.
-async fn check_masters(client: &Client, feature: &str, first: &str) -> Result<()> {
-    for (_, status) in client.statuses().await {
-        if let Ok(status) = status
-            && is_older(&status.version, first)
-        {
-            return Err(CliError::local(format!(
-                "the master {} runs release {}, and {feature} needs {first}; upgrade all masters \
-                 first",
-                status.name, status.version
-            )));
-        }
-    }
-    Ok(())
-}
-
 /// Changes keys of the settings. Returns false if ACME is disabled.
 async fn patch(client: &Client, data: &Value) -> Result<bool> {
     let (patch, options) = (json!({"data": data}), PatchOptions::default());
@@ -246,8 +209,8 @@ async fn await_account(client: &Client) -> Result<String> {
         }
         if Instant::now() >= deadline {
             return Err(CliError::local(format!(
-                "the leader has not registered an account within {REGISTRATION_TIMEOUT:?}; check \
-                 that all masters are upgraded, and see `quorate acme status`"
+                "the leader has not registered an account within {REGISTRATION_TIMEOUT:?}; see \
+                 `quorate acme status`"
             )));
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -80,7 +80,7 @@ pub async fn show(context: &Context, as_json: bool) -> Result<()> {
     let (_, ingresses) = Box::pin(list_all(&client, &kinds::INGRESS, options)).await?;
     report.certificates = rows(&ingresses);
     if as_json {
-        return print::data(&print::to_json(&serde_json::to_value(&report)?)?);
+        return print::json(&report);
     }
     print::text(&render(&report))
 }
@@ -100,19 +100,17 @@ fn render(report: &Report) -> String {
         return format!("{heading}No Ingress has the annotation {}.\n", acme::ANNOTATION);
     }
     let headings = ["NAMESPACE", "INGRESS", "SECRET", "HOSTS", "STATE", "EXPIRES", "MESSAGE"];
-    let mut lines = vec![headings.map(str::to_owned).to_vec()];
-    for Row { namespace, ingress, hosts, status } in &report.certificates {
-        let hosts: Vec<&str> = hosts.iter().map(String::as_str).collect();
+    let rows = report.certificates.iter().map(|Row { namespace, ingress, hosts, status }| {
         let cells = [
             namespace.clone(),
             ingress.clone(),
             status.secret.clone(),
-            hosts.join(","),
+            Vec::from_iter(hosts.iter().map(String::as_str)).join(","),
             format!("{:?}", status.state),
             status.not_after.clone().unwrap_or_default(),
             status.message.clone(),
         ];
-        lines.push(cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).to_vec());
-    }
-    format!("{heading}{}", table::render(&lines))
+        cells.map(|cell| if cell.is_empty() { "-".to_owned() } else { cell }).to_vec()
+    });
+    format!("{heading}{}", table::with_headings(&headings, rows))
 }

@@ -7,7 +7,7 @@ use quorate_client::v1::CaPhase;
 use quorate_client::{CaProgress, Client, ClientOptions, ClusterFile};
 use quorate_pki::{Tls, issuer_in, save_bundle, split_bundle};
 
-use super::{ADMIN, PKI, explain};
+use super::{ADMIN, PKI};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::local::kubeconfig::{self, KUBECONFIG};
@@ -40,7 +40,7 @@ impl Masters {
 
     /// Asks every current member.
     pub async fn progress(&self) -> Result<CaProgress> {
-        Box::pin(self.any()?.ca_progress()).await.map_err(explain)
+        Ok(Box::pin(self.any()?.ca_progress()).await?)
     }
 
     /// Updates the CLI's certificates and the kubeconfig beside them. Where it shares them with a

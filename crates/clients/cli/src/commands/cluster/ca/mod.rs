@@ -3,19 +3,17 @@
 
 mod masters;
 
-use std::process::ExitCode;
-
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use jiff::Timestamp;
+use quorate_client::CaProgress;
 use quorate_client::v1::CaPhase;
-use quorate_client::{CaProgress, ClientError, Code};
 use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Work};
 use quorate_objects::time;
 use quorate_pki::{CertificateInfo, fingerprint, split_bundle};
 
 use self::masters::Masters;
 use crate::context::Context;
-use crate::error::{CliError, Result};
+use crate::error::Result;
 use crate::operation;
 use crate::output::{print, table};
 
@@ -32,15 +30,9 @@ Both CAs are trusted now. Before you run `quorate ca finish`:
   - copy the tokens of service account token Secrets again where they are used outside the cluster
   - restart the pods that read their service account's ca.crt only at startup";
 
-/// Arguments of `quorate ca`.
-#[derive(Args, Debug)]
-pub struct Ca {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate ca`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum Ca {
     /// Show the trusted CAs and the progress of a rotation
     Status,
     /// Start or resume a rotation: add a new CA and service account key, and move the nodes to them
@@ -56,26 +48,14 @@ enum Action {
 }
 
 impl Ca {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let masters = Masters::new(context)?;
-        match self.action {
-            Action::Status => Box::pin(status(&masters)).await?,
-            Action::Rotate => Box::pin(rotate(&masters)).await?,
-            Action::Finish { force } => Box::pin(finish(&masters, force)).await?,
+        match self {
+            Self::Status => Box::pin(status(&masters)).await,
+            Self::Rotate => Box::pin(rotate(&masters)).await,
+            Self::Finish { force } => Box::pin(finish(&masters, force)).await,
         }
-        Ok(ExitCode::SUCCESS)
     }
-}
-
-/// Adds the remedy to the error of a master that lacks the `Credentials` service.
-pub(super) fn explain(error: ClientError) -> CliError {
-    if error.code == Code::Unimplemented {
-        return CliError::local(
-            "a master runs an older release: upgrade all masters, then run `quorate upgrade \
-             finalize`",
-        );
-    }
-    error.into()
 }
 
 /// Unix seconds in RFC 3339.

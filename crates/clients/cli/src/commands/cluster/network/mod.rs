@@ -3,10 +3,9 @@
 pub mod setting;
 mod status;
 
-use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use quorate_client::{Client, ListOptions};
 use quorate_objects::duration;
 use quorate_objects::k8s_openapi::api::core::v1::Node;
@@ -15,21 +14,16 @@ use quorate_objects::own::operation::{CLUSTER_NAMESPACE, Work};
 use crate::context::Context;
 use crate::error::{CliError, Result};
 use crate::operation;
+use crate::output::JsonFormat;
 
-/// Arguments of `quorate network`.
-#[derive(Args, Debug)]
-pub struct Network {
-    #[command(subcommand)]
-    action: Action,
-}
-
+/// The subcommands of `quorate network`.
 #[derive(Subcommand, Debug)]
-enum Action {
+pub enum Network {
     /// Show the result of each node's network check, and whether its traffic is encrypted
     Status {
         /// Output format
         #[arg(long, short)]
-        output: Option<Format>,
+        output: Option<JsonFormat>,
     },
     /// Encrypt pod traffic between nodes with WireGuard
     ///
@@ -41,15 +35,10 @@ enum Action {
 }
 
 #[derive(Args, Debug)]
-struct Wait {
+pub struct Wait {
     /// How long to wait for the nodes at each step
     #[arg(long, default_value = "1m", value_name = "DURATION", value_parser = duration::parse)]
     timeout: Duration,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-enum Format {
-    Json,
 }
 
 impl Wait {
@@ -73,14 +62,13 @@ impl Wait {
 }
 
 impl Network {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let client = context.client()?;
-        match self.action {
-            Action::Status { output } => Box::pin(status::show(&client, output.is_some())).await?,
-            Action::Encrypt(wait) => Box::pin(wait.switch(&client, true)).await?,
-            Action::Decrypt(wait) => Box::pin(wait.switch(&client, false)).await?,
+        match self {
+            Self::Status { output } => Box::pin(status::show(&client, output.is_some())).await,
+            Self::Encrypt(wait) => Box::pin(wait.switch(&client, true)).await,
+            Self::Decrypt(wait) => Box::pin(wait.switch(&client, false)).await,
         }
-        Ok(ExitCode::SUCCESS)
     }
 }
 

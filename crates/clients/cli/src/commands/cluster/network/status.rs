@@ -66,10 +66,9 @@ pub async fn show(client: &Client, as_json: bool) -> Result<()> {
     let nodes = list_nodes(client).await?;
     let rows: Vec<Row<'_>> = nodes.iter().map(Row::new).collect();
     if as_json {
-        return print::data(&print::to_json(&json!({"encryption": encryption, "nodes": rows}))?);
+        return print::json(&json!({"encryption": encryption, "nodes": rows}));
     }
     let headings = ["NODE", "STATUS", "CHECK", "ENCRYPTION", "MESSAGE"];
-    let mut cells = vec![headings.map(str::to_owned).to_vec()];
-    cells.extend(rows.iter().map(Row::cells));
-    print::text(&format!("Encryption: {encryption}\n\n{}", table::render(&cells)))
+    let table = table::with_headings(&headings, rows.iter().map(Row::cells));
+    print::text(&format!("Encryption: {encryption}\n\n{table}"))
 }

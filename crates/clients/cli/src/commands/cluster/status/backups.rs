@@ -8,9 +8,6 @@ use quorate_objects::volume_protection::{Summary, assess, claims};
 
 use super::report::Report;
 
-/// Masters that support this cluster version report backups, certificates and encryption.
-pub const REPORTS_OPERATIONS: u32 = 3;
-
 /// The `--backup-url` of the first master that has one.
 pub fn url(answers: &[&StatusResponse]) -> Option<String> {
     let mut options = answers.iter().flat_map(|answer| &answer.options);

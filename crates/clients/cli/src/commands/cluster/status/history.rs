@@ -10,7 +10,6 @@ use quorate_objects::time;
 use serde::Serialize;
 
 use super::masters::client_within;
-use super::observe::FINDINGS_SINCE;
 use super::report::Report;
 use crate::error::{CliError, Result};
 use crate::output::table;
@@ -33,7 +32,7 @@ struct Entry {
     finding: Finding,
 }
 
-/// Reads it from the most current master that keeps one.
+/// Reads it from the most current master.
 pub async fn read(
     file: &ClusterFile,
     report: &Report,
@@ -41,9 +40,9 @@ pub async fn read(
     timeout: Duration,
 ) -> Result<History> {
     let failed = |why: &str| CliError::local(format!("--since: cannot read the history: {why}"));
-    let masters = report.masters.iter().filter(|it| it.newest_cluster_version >= FINDINGS_SINCE);
+    let masters = report.masters.iter().filter(|it| it.reachable);
     let master = masters.max_by_key(|it| (it.serving, it.revision));
-    let master = master.ok_or_else(|| failed("no master of release 0.4 or later is reachable"))?;
+    let master = master.ok_or_else(|| failed("no master is reachable"))?;
     let tls = file.tls().map_err(|error| failed(&error.to_string()))?;
     let client = client_within(&master.url, tls.as_ref(), timeout)?;
     let request = HistoryRequest { since_seconds: since.as_secs().max(1) };

@@ -184,6 +184,7 @@ async fn probe(master: &mut MasterResponse, tls: Option<&Tls>) {
     let probed = async { client_within(&master.entry.url, tls, PROBE_TIMEOUT)?.probe().await };
     master.probe = match probed.await {
         Ok(probe) => Some(probe),
+        // A cluster of release 0.1 must not appear to have lost its quorum.
         Err(error) if error.code == Code::Unimplemented => None,
         Err(error) => Some(ProbeResponse { read_error: error.message, ..ProbeResponse::default() }),
     };

@@ -1,5 +1,5 @@
 //! The `status` command: a one-screen summary of cluster health. It shows the leader's verdict.
-//! Without a quorum, or with masters of an older release, it runs the same rules itself.
+//! Without one, it runs the same rules itself.
 
 mod backups;
 mod history;
@@ -14,15 +14,15 @@ mod whatif;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::{Args, ValueEnum};
+use clap::Args;
 use futures::future::join;
 use quorate_client::ClusterFile;
 use quorate_health::{Seen, evaluate};
 use quorate_objects::{duration, kinds};
 
 use crate::context::{Context, FindProcessHook};
-use crate::error::{CliError, Result};
-use crate::output::print;
+use crate::error::Result;
+use crate::output::{DataFormat, print};
 pub use lines::{Heading, Line, lines};
 pub use masters::{api_url, client};
 pub use report::{Master, Report};
@@ -35,16 +35,10 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(6);
 pub struct Status {
     /// Output format
     #[arg(long, short)]
-    output: Option<Format>,
+    output: Option<DataFormat>,
     /// Also show the findings, elections and operations of this past period, such as 12h
     #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
     since: Option<Duration>,
-}
-
-#[derive(Clone, Copy, Debug, ValueEnum)]
-pub(super) enum Format {
-    Json,
-    Yaml,
 }
 
 impl Status {
@@ -57,12 +51,11 @@ impl Status {
             let read = history::read(&file, &report, since, context.timeout()).await;
             history = read.map(|read| report.history = Some(read));
         }
-        let value = || serde_json::to_value(&report);
         match self.output {
-            Some(Format::Json) => print::data(&print::to_json(&value()?)?)?,
-            Some(Format::Yaml) => print::data(&print::to_yaml(&value()?)?)?,
+            Some(format) => format.print(&report)?,
             None => print::text(&render::render(&report))?,
         }
+        report.warn_if_too_old();
         // The present state is shown even if the past cannot be.
         history?;
         Ok(if report.quorum { ExitCode::SUCCESS } else { ExitCode::FAILURE })
@@ -77,7 +70,7 @@ pub async fn show(file: &ClusterFile, find_process: FindProcessHook) -> Result<(
 
 /// A report in which only names and versions count.
 pub(super) async fn versions(file: &ClusterFile) -> Result<Report> {
-    let tls = file.tls().map_err(|error| CliError::local(error.to_string()))?;
+    let tls = file.tls()?;
     let (members, mut seen) =
         observe::members(Box::pin(masters::discover(file, tls.as_ref())).await);
     if let Some(source) = masters::most_current(&members) {
@@ -90,7 +83,7 @@ pub(super) async fn versions(file: &ClusterFile) -> Result<Report> {
 
 /// The full report, as `status` prints it.
 pub async fn health(file: &ClusterFile, find_process: FindProcessHook) -> Result<Report> {
-    let tls = file.tls().map_err(|error| CliError::local(error.to_string()))?;
+    let tls = file.tls()?;
     let tls = tls.as_ref();
     let mut asked = Box::pin(masters::discover(file, tls)).await;
     let floating = Box::pin(masters::probe_all(&mut asked, tls)).await;
@@ -99,7 +92,7 @@ pub async fn health(file: &ClusterFile, find_process: FindProcessHook) -> Result
     }
     let (members, mut seen) = observe::members(asked);
     seen.api_address =
-        floating.map(|it| (it.entry.url, observe::required(it.answer.map(|status| status.name))));
+        floating.map(|it| (it.entry.url, observe::outcome(it.answer.map(|status| status.name))));
     let mut verdict = evaluate(&seen);
     let quorum = verdict.quorum;
     let leader =
@@ -110,14 +103,12 @@ pub async fn health(file: &ClusterFile, find_process: FindProcessHook) -> Result
         let timeout = if leader.is_some() { LEADER_TIMEOUT } else { masters::STATUS_TIMEOUT };
         let client = masters::client_within(&source.entry.url, tls, timeout)?;
         let request = async {
-            match leader {
-                Some(_) => observe::verdict(&client, &members).await,
-                None => Seen::Unknown("no leader is reachable".to_owned()),
-            }
+            leader?;
+            observe::verdict(&client).await
         };
         let served;
         (served, pods) = Box::pin(join(request, observe::inventory(&client, &mut seen))).await;
-        verdict = if let Seen::Known(response) = served {
+        verdict = if let Some(response) = served {
             omitted = response.omitted;
             local::combine(response.into(), verdict)
         } else {

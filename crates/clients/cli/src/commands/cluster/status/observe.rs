@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use quorate_client::v1::{FaultFilter, VerdictRequest, VerdictResponse};
-use quorate_client::{Client, ClientError, Code, ListOptions, Object};
+use quorate_client::{Client, ClientError, ListOptions, Object};
 use quorate_health::applications::tls_secret_names;
 use quorate_health::control_plane::codes::OBJECT_UNREADABLE;
 use quorate_health::model::TlsSecret;
@@ -14,9 +14,6 @@ use quorate_objects::{Kind, Typed, kinds, time};
 
 use super::masters::{self, MasterResponse};
 
-/// Masters that support this cluster version serve a verdict, and it has Operations.
-pub const FINDINGS_SINCE: u32 = 4;
-
 /// Returns the members among `asked`, and what their responses show.
 pub fn members(asked: Vec<MasterResponse>) -> (Vec<MasterResponse>, Observations) {
     let (members, others) = masters::partition(asked);
@@ -24,7 +21,7 @@ pub fn members(asked: Vec<MasterResponse>) -> (Vec<MasterResponse>, Observations
         name: master.entry.name.clone(),
         url: master.entry.url.clone(),
         learner: master.learner,
-        status: required(master.answer.clone()),
+        status: outcome(master.answer.clone()),
         probe: master.probe.clone().map_or(Seen::Unsupported, Seen::Known),
     };
     let seen = Observations {
@@ -36,38 +33,20 @@ pub fn members(asked: Vec<MasterResponse>) -> (Vec<MasterResponse>, Observations
     (members, seen)
 }
 
-/// The outcome of a request that every release supports.
-pub fn required<T>(result: Result<T, ClientError>) -> Seen<T> {
+pub fn outcome<T>(result: Result<T, ClientError>) -> Seen<T> {
     result.map_or_else(|error| Seen::Unknown(error.to_string()), Seen::Known)
 }
 
-/// The outcome of a request for a method or a kind that an older release may lack.
-fn optional<T>(result: Result<T, ClientError>) -> Seen<T> {
-    match result {
-        Err(error) if matches!(error.code, Code::Unimplemented | Code::InvalidArgument) => {
-            Seen::Unsupported
-        }
-        other => required(other),
-    }
-}
-
-/// A fresh verdict of this master, unless some master is of an older release.
-pub async fn verdict(client: &Client, members: &[MasterResponse]) -> Seen<VerdictResponse> {
-    if masters::answers(members).any(|status| status.newest_cluster_version < FINDINGS_SINCE) {
-        return Seen::Unsupported;
-    }
-    match optional(Box::pin(client.verdict(VerdictRequest { refresh: true })).await) {
-        Seen::Known(response) if !response.quorum => {
-            Seen::Unknown("the leader has no current verdict".to_owned())
-        }
-        other => other,
-    }
+/// A fresh verdict of this master, if it has a quorum.
+pub async fn verdict(client: &Client) -> Option<VerdictResponse> {
+    let response = Box::pin(client.verdict(VerdictRequest { refresh: true })).await;
+    response.ok().filter(|response| response.quorum)
 }
 
 /// Lists from the master's cache, which needs no quorum.
 pub async fn list(client: &Client, kind: &Kind) -> Seen<Vec<Object>> {
     let options = ListOptions { stale: true, ..ListOptions::default() };
-    optional(Box::pin(client.list(kind, &options)).await.map(|list| list.items))
+    outcome(Box::pin(client.list(kind, &options)).await.map(|list| list.items))
 }
 
 /// An object that cannot be decoded is `reported`, and hides no other.
@@ -124,23 +103,18 @@ pub async fn applications(client: &Client, seen: &mut Observations, quorum: bool
     seen.tls_secrets = tls_secrets(&seen.ingresses);
     seen.storage_classes = decode(&classes, &mut seen.reported);
     seen.attachments = decode(&attachments, &mut seen.reported);
-    seen.images = optional(images);
-    let version =
-        seen.masters.iter().filter_map(|it| Some(it.status.known()?.cluster_version)).max();
-    seen.operations = match version >= Some(FINDINGS_SINCE) {
-        true => decode(&list(client, &operation::KIND).await, &mut seen.reported),
-        false => Seen::Unsupported,
-    };
+    seen.images = outcome(images);
+    seen.operations = decode(&list(client, &operation::KIND).await, &mut seen.reported);
     if quorum {
         let listed = Box::pin(client.list_faults(FaultFilter::default())).await;
-        seen.faults = optional(listed.map(|listed| listed.faults));
+        seen.faults = outcome(listed.map(|listed| listed.faults));
     }
 }
 
 /// The CLI does not fetch these Secrets, because they hold the sites' private keys.
 pub fn tls_secrets(ingresses: &Listed<Ingress>) -> Seen<Vec<TlsSecret>> {
     if ingresses.known().into_iter().flatten().any(|it| tls_secret_names(it).next().is_some()) {
-        Seen::Unknown("that needs a leader's verdict, and release 0.4 on all masters".to_owned())
+        Seen::Unknown("that needs a leader's verdict".to_owned())
     } else {
         Seen::Known(Vec::new())
     }

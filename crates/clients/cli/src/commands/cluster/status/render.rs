@@ -3,7 +3,7 @@
 use quorate_health::Health;
 use quorate_objects::time;
 
-use super::backups::{self, REPORTS_OPERATIONS};
+use super::backups;
 use super::lines::{Heading, lines};
 use super::report::{Master, Node, Report};
 use crate::commands::cluster::member_columns;
@@ -40,7 +40,7 @@ pub fn render(report: &Report) -> String {
     if report.cluster_version > 0 {
         line(&format!("Version:   cluster version {}", report.cluster_version));
     }
-    if report.masters.iter().any(|master| master.newest_cluster_version >= REPORTS_OPERATIONS) {
+    if report.masters.iter().any(|master| master.reachable) {
         let now = time::timestamp().as_second();
         line(&format!("Backup:    {}", backups::cluster_line(report, now)));
         if let Some(volumes) = report.volumes.as_ref().and_then(|it| backups::volume_line(it, now))
@@ -61,14 +61,10 @@ pub fn render(report: &Report) -> String {
     member_columns::append(&mut rows, &extra.collect::<Vec<_>>());
     text.push_str(&table::render(&rows));
     if !report.nodes.is_empty() {
-        let mut rows = vec![
-            ["NODE", "STATUS", "ADDRESS", "PODS READY", "PID", "VERSION"]
-                .map(str::to_owned)
-                .to_vec(),
-        ];
-        rows.extend(report.nodes.iter().map(|one| node(one, report.pods_unknown)));
+        let headings = ["NODE", "STATUS", "ADDRESS", "PODS READY", "PID", "VERSION"];
+        let rows = report.nodes.iter().map(|one| node(one, report.pods_unknown));
         text.push('\n');
-        text.push_str(&table::render(&rows));
+        text.push_str(&table::with_headings(&headings, rows));
     }
     text.push_str(&findings(report));
     if let Some(history) = &report.history {

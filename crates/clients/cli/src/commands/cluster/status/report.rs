@@ -17,7 +17,7 @@ use super::history::History;
 use super::lines::{Heading, lines};
 use super::masters::{self, MasterResponse};
 use super::{backups, local};
-use crate::error::is_revoked;
+use crate::error::{CliError, OLDEST_CLUSTER_VERSION, is_revoked};
 use crate::json::{self, text};
 
 /// The status of an agent in the cluster file whose Node is not known.
@@ -73,6 +73,15 @@ pub struct Report {
     pub omitted_findings: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub history: Option<History>,
+}
+
+impl Report {
+    /// The report of an old cluster is incomplete, but still names its masters and their releases.
+    pub(crate) fn warn_if_too_old(&self) {
+        if (1..OLDEST_CLUSTER_VERSION).contains(&self.cluster_version) {
+            eprintln!("warning: {}", CliError::TooOld(self.cluster_version).message());
+        }
+    }
 }
 
 fn verdict_fields<S: Serializer>(verdict: &Verdict, serializer: S) -> Result<S::Ok, S::Error> {

@@ -371,18 +371,9 @@ fn a_shutdown_is_recognized_by_its_reason() {
 
 #[test]
 fn nodes_and_their_pods() {
-    let object = |name: &str, value| Object {
-        api_version: "v1".into(),
-        kind: "X".into(),
-        namespace: String::new(),
-        name: name.into(),
-        uid: String::new(),
-        revision: 1,
-        value,
-    };
     let pod = |phase: &str, ready: &str| {
         let status = json!({"phase": phase, "conditions": [{"type": "Ready", "status": ready}]});
-        object("p", json!({"spec": {"nodeName": "n1"}, "status": status}))
+        crate::testing::object("Pod", json!({"spec": {"nodeName": "n1"}, "status": status}))
     };
     let agents = [(NodeEntry { name: "n3".into(), ..NodeEntry::default() }, None)];
     let pods = [pod("Running", "True"), pod("Pending", "False"), pod("Succeeded", "False")];

@@ -6,7 +6,7 @@ use quorate_client::v1::WhatIfRequest;
 use super::client;
 use super::report::{Report, WhatIf};
 
-/// `None` without a quorum or the permission, from an older leader, or if it takes too long.
+/// `None` without a quorum or the permission, or if it takes too long.
 pub async fn verdict(file: &ClusterFile, report: &Report) -> Option<WhatIf> {
     let leader = report.masters.iter().find(|it| report.quorum && it.name == report.leader)?;
     let client = client(&leader.url, file.tls().ok()?.as_ref()).ok()?;

@@ -6,8 +6,6 @@ mod signing_request;
 mod workload;
 mod writer;
 
-use std::process::ExitCode;
-
 use clap::Args;
 use quorate_client::{Client, ListOptions, Object};
 use quorate_objects::{Kind, kinds};
@@ -34,7 +32,7 @@ pub struct Describe {
 }
 
 impl Describe {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         self.selectors.check()?;
         let client = context.client()?;
         let mut found: Vec<(&'static Kind, Object)> = Vec::new();
@@ -64,7 +62,7 @@ impl Describe {
             events(&client, kind, object, &mut writer).await?;
             print::text(&writer.finish())?;
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 }
 

@@ -2,19 +2,19 @@
 
 pub mod progress;
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
-use quorate_client::{Client, Event, ListOptions, Object, PatchOptions, PatchType, WatchOptions};
+use quorate_client::{Client, ListOptions, Object, PatchOptions, PatchType};
 use quorate_objects::Kind;
 use quorate_objects::{duration, kinds, rollback};
 use serde_json::{Value, json};
 use tokio::time::timeout;
 
-use crate::context::{Context, list_all};
+use crate::context::{Context, bounded, list_all};
 use crate::error::{CliError, Result};
 use crate::json::{int, list, text};
+use crate::object_watch::ObjectWatch;
 use crate::output::{print, table};
 use crate::resource::{self, reference};
 use progress::{Progress, progress};
@@ -23,23 +23,14 @@ const REVISION: &str = "deployment.kubernetes.io/revision";
 const CAUSE: &str = "kubernetes.io/change-cause";
 const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 const NO_CAUSE: &str = "<none>";
-/// Used in place of a timeout of 0, so that nothing waits forever.
-const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Arguments of `quorate rollout`.
-#[derive(Args, Debug)]
-pub struct Rollout {
-    #[command(subcommand)]
-    verb: Verb,
-}
-
+/// The subcommands of `quorate rollout`.
 #[derive(Subcommand, Debug)]
-enum Verb {
+pub enum Rollout {
     /// Show the rollout's progress and wait until it is complete
     Status {
-        /// Workload: deploy/NAME, sts/NAME or ds/NAME
-        #[arg(required = true)]
-        what: Vec<String>,
+        #[command(flatten)]
+        workloads: Workloads,
         /// How long to wait; 0 means 24 hours
         #[arg(long, default_value = "0s", value_parser = duration::parse)]
         timeout: Duration,
@@ -49,50 +40,40 @@ enum Verb {
         watch: bool,
     },
     /// List the rollout revisions
-    History {
-        /// Workload: deploy/NAME, sts/NAME or ds/NAME
-        #[arg(required = true)]
-        what: Vec<String>,
-    },
+    History(Workloads),
     /// Roll back to an earlier revision
     Undo {
-        /// Workload: deploy/NAME, sts/NAME or ds/NAME
-        #[arg(required = true)]
-        what: Vec<String>,
+        #[command(flatten)]
+        workloads: Workloads,
         /// Revision to roll back to; 0 means the previous one
         #[arg(long, default_value_t = 0)]
         to_revision: i64,
     },
     /// Restart all pods with a rolling update
-    Restart {
-        /// Workload: deploy/NAME, sts/NAME or ds/NAME
-        #[arg(required = true)]
-        what: Vec<String>,
-    },
+    Restart(Workloads),
     /// Pause a Deployment, so that pod template changes do not start a rollout
-    Pause {
-        /// Workload: deploy/NAME, sts/NAME or ds/NAME
-        #[arg(required = true)]
-        what: Vec<String>,
-    },
+    Pause(Workloads),
     /// Resume a paused Deployment
-    Resume {
-        /// Workload: deploy/NAME, sts/NAME or ds/NAME
-        #[arg(required = true)]
-        what: Vec<String>,
-    },
+    Resume(Workloads),
+}
+
+#[derive(Args, Debug)]
+pub struct Workloads {
+    /// Workload: deploy/NAME, sts/NAME or ds/NAME
+    #[arg(required = true)]
+    what: Vec<String>,
 }
 
 impl Rollout {
-    pub async fn run(self, context: &Context) -> Result<ExitCode> {
+    pub async fn run(self, context: &Context) -> Result<()> {
         let client = context.client()?;
-        let (Verb::Status { what, .. }
-        | Verb::History { what }
-        | Verb::Undo { what, .. }
-        | Verb::Restart { what }
-        | Verb::Pause { what }
-        | Verb::Resume { what }) = &self.verb;
-        for target in resource::parse(what)? {
+        let (Self::Status { workloads, .. }
+        | Self::History(workloads)
+        | Self::Undo { workloads, .. }
+        | Self::Restart(workloads)
+        | Self::Pause(workloads)
+        | Self::Resume(workloads)) = &self;
+        for target in resource::parse(&workloads.what)? {
             let kind = target.kind;
             if !["Deployment", "StatefulSet", "DaemonSet"].contains(&kind.kind) {
                 return Err(CliError::local(format!(
@@ -115,16 +96,16 @@ impl Rollout {
                 found => (kind, found?),
             };
             let rollout = Workload { client: &client, kind, object };
-            match &self.verb {
-                Verb::Status { timeout, watch, .. } => rollout.status(*timeout, *watch).await?,
-                Verb::History { .. } => rollout.history().await?,
-                Verb::Undo { to_revision, .. } => rollout.undo(*to_revision).await?,
-                Verb::Restart { .. } => rollout.restart().await?,
-                Verb::Pause { .. } => rollout.pause(true).await?,
-                Verb::Resume { .. } => rollout.pause(false).await?,
+            match &self {
+                Self::Status { timeout, watch, .. } => rollout.status(*timeout, *watch).await?,
+                Self::History(_) => rollout.history().await?,
+                Self::Undo { to_revision, .. } => rollout.undo(*to_revision).await?,
+                Self::Restart(_) => rollout.restart().await?,
+                Self::Pause(_) => rollout.pause(true).await?,
+                Self::Resume(_) => rollout.pause(false).await?,
             }
         }
-        Ok(ExitCode::SUCCESS)
+        Ok(())
     }
 }
 
@@ -184,47 +165,31 @@ impl Workload<'_> {
             let (Progress::Waiting(text) | Progress::Done(text)) = progress(&self.object.value)?;
             return print::line(&text);
         }
-        let limit = if limit.is_zero() { MAX_TIMEOUT } else { limit };
-        let done = timeout(limit, self.finished())
+        let done = timeout(bounded(limit), self.finished())
             .await
             .map_err(|_| CliError::local("timed out waiting for the rollout"))??;
         print::line(&done)
     }
 
-    /// Waits until the rollout is done; returns what there is to say about it then.
+    /// Waits until the rollout is done; returns the final message.
     async fn finished(&self) -> Result<String> {
-        let options = || WatchOptions {
-            namespace: self.object.namespace.clone(),
-            fields: format!("metadata.name={}", self.object.name),
-            ..WatchOptions::default()
-        };
-        let mut watch = self.client.watch(self.kind, options());
-        let mut said = String::new();
-        loop {
-            match watch.next().await {
-                Ok(Event::Added(object) | Event::Modified(object)) => {
-                    let awaited = int(&self.object.value, "/metadata/generation");
-                    if let Some(why) = rollback::since(&object.value, awaited) {
-                        let message = format!("deployment {:?} failed: {why}", object.name);
-                        return Err(CliError::local(message));
-                    }
-                    let message = match progress(&object.value)? {
-                        Progress::Waiting(message) => message,
-                        Progress::Done(message) => return Ok(message),
-                    };
-                    if message != said {
-                        print::line(&message)?;
-                        said = message;
-                    }
+        let Object { namespace, name, value, .. } = &self.object;
+        let mut watch = ObjectWatch::new(self.client, self.kind, namespace, name);
+        let mut printed = String::new();
+        while let Some(object) = watch.next().await? {
+            if let Some(why) = rollback::since(&object.value, int(value, "/metadata/generation")) {
+                return Err(CliError::local(format!("deployment {name:?} failed: {why}")));
+            }
+            match progress(&object.value)? {
+                Progress::Done(message) => return Ok(message),
+                Progress::Waiting(message) if message == printed => {}
+                Progress::Waiting(message) => {
+                    print::line(&message)?;
+                    printed = message;
                 }
-                Ok(Event::Deleted(_)) => {
-                    return Err(CliError::local("object has been deleted"));
-                }
-                Ok(Event::Bookmark(_)) => {}
-                Err(error) if error.is_gone() => watch = self.client.watch(self.kind, options()),
-                Err(error) => return Err(error.into()),
             }
         }
+        Err(CliError::local("object has been deleted"))
     }
 
     /// The templates that there were, with their numbers and causes, the oldest first.
@@ -247,11 +212,9 @@ impl Workload<'_> {
 
     async fn history(&self) -> Result<()> {
         print::line(&reference(self.kind, &self.object.name))?;
-        let mut rows = vec![vec!["REVISION".to_owned(), "CHANGE-CAUSE".to_owned()]];
-        for revision in self.revisions().await? {
-            rows.push(vec![revision.number.to_string(), revision.cause]);
-        }
-        print::text(&table::render(&rows))
+        let rows =
+            self.revisions().await?.into_iter().map(|it| vec![it.number.to_string(), it.cause]);
+        print::text(&table::with_headings(&["REVISION", "CHANGE-CAUSE"], rows))
     }
 
     /// A paused Deployment would take the change and roll nothing.
@@ -331,22 +294,12 @@ mod tests {
     use quorate_client::ClientOptions;
 
     use super::*;
-
-    fn deployment(value: Value) -> Object {
-        Object {
-            api_version: "apps/v1".into(),
-            kind: "Deployment".into(),
-            namespace: "default".into(),
-            name: "web".into(),
-            uid: String::new(),
-            revision: 1,
-            value,
-        }
-    }
+    use crate::testing::object;
 
     #[test]
     fn a_template_comes_back_with_its_cause() {
-        let web = deployment(json!({"metadata": {"annotations": {CAUSE: "b", "other": "x"}}}));
+        let web =
+            object("Deployment", json!({"metadata": {"annotations": {CAUSE: "b", "other": "x"}}}));
         for (cause, told) in
             [("a", json!({CAUSE: "a", "other": "x"})), (NO_CAUSE, json!({"other": "x"}))]
         {
@@ -359,7 +312,7 @@ mod tests {
     async fn what_is_paused_is_neither_restarted_nor_rolled_back() {
         let options = ClientOptions { timeout: Duration::from_millis(1), ..Default::default() };
         let client = Client::new(vec!["http://127.0.0.1:1".into()], options).unwrap();
-        let object = deployment(json!({"spec": {"paused": true, "template": {}}}));
+        let object = object("Deployment", json!({"spec": {"paused": true, "template": {}}}));
         let kind = &kinds::DEPLOYMENT;
         let rollout = Workload { client: &client, kind, object };
         for refused in [rollout.restart().await, rollout.undo(0).await] {
