@@ -126,7 +126,7 @@ impl ClusterService {
             authority_key: setup.authority_key,
             service_address: setup.service.map(|ip| ip.to_string()).unwrap_or_default(),
             options: self.join_options.clone(),
-            certificate_lifetime_seconds: setup.lifetime.map_or(0, |time| time.as_secs()),
+            certificate_lifetime_seconds: setup.lifetime.as_secs(),
             encryption_keys: encryption.and_then(|e| e.key_file_text()).unwrap_or_default(),
             encryption_key_command: encryption.and_then(|e| e.key_command()).unwrap_or_default(),
             s3_variables: backups.map(Backups::s3_variables).unwrap_or_default(),

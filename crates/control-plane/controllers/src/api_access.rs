@@ -19,10 +19,7 @@ use quorate_objects::kinds;
 use quorate_objects::service_account::{KEY_NAMESPACE, KEY_SECRET, ROOT_CA};
 use quorate_registry::{Object, ObjectEvent, RegistryError};
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 const ROOT_CA_FIELD: &str = "ca.crt";
 /// Name of the API's Service in [`NAMESPACE`].
@@ -83,9 +80,7 @@ impl Controller for RootCa {
             return self.all_keys();
         }
         let ours = *object.kind == kinds::CONFIG_MAP && object.name() == ROOT_CA;
-        let name = object.namespace().to_owned();
-        let key = Key { kind: &kinds::NAMESPACE, namespace: String::new(), name };
-        ours.then_some(key).into_iter().collect()
+        Vec::from_iter(ours.then(|| Key::new(&kinds::NAMESPACE, "", object.namespace())))
     }
 
     fn all_keys(&self) -> Vec<Key> {
@@ -98,18 +93,7 @@ impl Controller for RootCa {
             return Ok(Requeue::Done);
         }
         let data = BTreeMap::from([(ROOT_CA_FIELD.to_owned(), (self.access.ca_certificate)())]);
-        match self.context.get::<ConfigMap>(&key.name, ROOT_CA) {
-            None => {
-                let metadata = meta(&key.name, ROOT_CA);
-                let map = ConfigMap { metadata, data: Some(data), ..ConfigMap::default() };
-                created(self.context.create(&map).await)?;
-            }
-            Some(present) if present.data.as_ref() == Some(&data) => {}
-            Some(present) => {
-                let map = ConfigMap { data: Some(data), ..ConfigMap::clone(&present) };
-                self.context.update(&map).await?;
-            }
-        }
+        set_config_map(&self.context, &key.name, ROOT_CA, data).await?;
         Ok(Requeue::Done)
     }
 }
@@ -149,22 +133,6 @@ impl ApiService {
         };
         created(self.context.create(&service).await)
     }
-
-    async fn endpoints(&self) -> Result<(), ControllerError> {
-        let wanted = subsets(&(self.access.urls)());
-        match self.context.get::<Endpoints>(NAMESPACE, SERVICE) {
-            None => {
-                let metadata = meta(NAMESPACE, SERVICE);
-                created(self.context.create(&Endpoints { metadata, subsets: Some(wanted) }).await)
-            }
-            Some(present) if present.subsets.as_ref() == Some(&wanted) => Ok(()),
-            Some(present) => {
-                let metadata = present.metadata.clone();
-                let endpoints = Endpoints { metadata, subsets: Some(wanted) };
-                self.context.update(&endpoints).await.map(drop)
-            }
-        }
-    }
 }
 
 #[async_trait]
@@ -181,13 +149,12 @@ impl Controller for ApiService {
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        let (namespace, name) = (NAMESPACE.to_owned(), SERVICE.to_owned());
-        vec![Key { kind: &kinds::SERVICE, namespace, name }]
+        vec![Key::new(&kinds::SERVICE, NAMESPACE, SERVICE)]
     }
 
     async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {
         self.service().await?;
-        self.endpoints().await?;
+        set_endpoints(&self.context, NAMESPACE, SERVICE, &(self.access.urls)()).await?;
         Ok(Requeue::After(MASTER_POLL_INTERVAL))
     }
 }
@@ -215,9 +182,41 @@ pub(crate) fn created<T>(result: Result<T, ControllerError>) -> Result<(), Contr
     }
 }
 
+/// Creates a ConfigMap, or replaces its data.
+pub(crate) async fn set_config_map(
+    context: &Context,
+    namespace: &str,
+    name: &str,
+    data: BTreeMap<String, String>,
+) -> Result<(), ControllerError> {
+    let (metadata, data) = (meta(namespace, name), Some(data));
+    match context.get::<ConfigMap>(namespace, name) {
+        None => created(context.create(&ConfigMap { metadata, data, ..Default::default() }).await),
+        Some(old) if old.data == data => Ok(()),
+        Some(old) => context.update(&ConfigMap { data, ..ConfigMap::clone(&old) }).await.map(drop),
+    }
+}
+
+/// Creates or updates Endpoints that list the masters with these URLs.
+pub(crate) async fn set_endpoints(
+    context: &Context,
+    namespace: &str,
+    name: &str,
+    urls: &[String],
+) -> Result<(), ControllerError> {
+    let new = Endpoints { metadata: meta(namespace, name), subsets: Some(subsets(urls)) };
+    match context.get::<Endpoints>(namespace, name) {
+        None => created(context.create(&new).await),
+        Some(old) if old.subsets.iter().flatten().eq(new.subsets.iter().flatten()) => Ok(()),
+        Some(old) => {
+            context.update(&Endpoints { metadata: old.metadata.clone(), ..new }).await.map(drop)
+        }
+    }
+}
+
 /// Groups the masters' addresses into one subset per port, sorted. URLs with a hostname are
 /// skipped, because endpoints must be IP addresses.
-pub(crate) fn subsets(urls: &[String]) -> Vec<EndpointSubset> {
+fn subsets(urls: &[String]) -> Vec<EndpointSubset> {
     let mut by_port: BTreeMap<u16, Vec<IpAddr>> = BTreeMap::new();
     for url in urls {
         let address = url.split_once("://").map(|(_, rest)| rest.trim_end_matches('/'));

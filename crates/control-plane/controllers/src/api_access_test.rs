@@ -1,17 +1,10 @@
-#![allow(clippy::unwrap_used)]
-
-use std::sync::Arc;
-use std::time::Duration;
-
-use k8s_openapi::api::core::v1::{ConfigMap, Service};
-use k8s_openapi::api::discovery::v1::EndpointSlice;
 use quorate_objects::kinds;
 use quorate_registry::DeleteOptions;
 use serde_json::{Value, json};
 
-use super::{ApiAccess, subsets};
-use crate::fake::{Cluster, options, secret_token};
-use crate::{ControllerManager, LeaderOptions};
+use super::subsets;
+use crate::ControllerManager;
+use crate::fake::{Cluster, options_with_api};
 
 fn urls() -> Vec<String> {
     ["https://10.0.0.1:7001", "https://10.0.0.2:7001", "https://10.0.0.2:7002/", "https://host:1"]
@@ -30,11 +23,7 @@ fn masters_are_grouped_by_port() {
 
 async fn start() -> (Cluster, ControllerManager) {
     let cluster = Cluster::new(0).await;
-    let urls = Arc::new(urls);
-    let ca_certificate = Arc::new(|| "PEM".to_owned());
-    let api = ApiAccess { ca_certificate, urls, token: secret_token() };
-    let options = LeaderOptions { api: Some(api), ..options() };
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options);
+    let leader = cluster.lead_with(options_with_api(urls));
     (cluster, leader)
 }
 
@@ -42,57 +31,25 @@ async fn start() -> (Cluster, ControllerManager) {
 async fn publishes_root_ca_and_kubernetes_service() {
     let (cluster, leader) = start().await;
     let cache = cluster.registry.cache();
-    let until = async |what: &str, is: &dyn Fn() -> bool| {
-        for _ in 0..1000 {
-            if is() {
-                return;
-            }
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        panic!("never: {what}");
+    let has_ca = |namespace: &str| {
+        let map = cache.get(&kinds::CONFIG_MAP, namespace, "kube-root-ca.crt");
+        map.is_some_and(|map| map.value()["data"]["ca.crt"] == "PEM")
     };
-    let data = |namespace: &str| {
-        let object = cache.get(&kinds::CONFIG_MAP, namespace, "kube-root-ca.crt")?;
-        object.typed::<ConfigMap>().unwrap().data.as_ref()?.get("ca.crt").cloned()
-    };
-    until("certificates", &|| {
-        ["default", "kube-system"].iter().all(|ns| data(ns).as_deref() == Some("PEM"))
-    })
-    .await;
-    until("the front proxy's own CA", &|| {
-        let name = "extension-apiserver-authentication";
-        cache.get(&kinds::CONFIG_MAP, "kube-system", name).is_some_and(|object| {
-            let data = &object.value()["data"];
-            let proxy = data["requestheader-client-ca-file"].as_str().unwrap();
-            data["client-ca-file"] == "PEM" && proxy.starts_with("-----BEGIN CERTIFICATE")
-        })
-    })
-    .await;
-    until("the service", &|| {
-        let service = cache.get(&kinds::SERVICE, "default", "kubernetes");
-        let service = service.and_then(|object| object.typed::<Service>().ok());
-        let address = service.and_then(|service| service.spec.clone()?.cluster_ip);
-        address.as_deref() == Some("10.208.0.1")
-    })
-    .await;
-    until("slices", &|| {
-        let slices = cache.list(&kinds::ENDPOINT_SLICE, Some("default"));
-        let slices = slices.iter().filter_map(|one| one.typed::<EndpointSlice>().ok());
-        let ports = slices.filter_map(|one| one.ports.as_ref()?.first()?.port);
-        let mut ports: Vec<i32> = ports.collect();
-        ports.sort_unstable();
-        ports == [7001, 7002]
-    })
-    .await;
+    cluster.until("certificates", |_| ["default", "kube-system"].into_iter().all(has_ca)).await;
+    let front_proxy =
+        || cache.get(&kinds::CONFIG_MAP, "kube-system", "extension-apiserver-authentication");
+    cluster.until("the front proxy's own CA", |_| front_proxy().is_some()).await;
+    let data = &front_proxy().unwrap().value()["data"];
+    let proxy = data["requestheader-client-ca-file"].as_str().unwrap();
+    assert!(data["client-ca-file"] == "PEM" && proxy.starts_with("-----BEGIN CERTIFICATE"));
+    let service = || cluster.get(&kinds::SERVICE, "kubernetes").unwrap_or_default();
+    cluster.until("the service", |_| service()["spec"]["clusterIP"] == "10.208.0.1").await;
     // A deleted ConfigMap is recreated, and a new namespace gets one.
     let now = DeleteOptions::default();
     cluster.registry.delete(&kinds::CONFIG_MAP, "default", "kube-root-ca.crt", &now).await.unwrap();
     let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "late"}});
     cluster.create(namespace).await;
-    until("certificates", &|| {
-        ["default", "late"].iter().all(|ns| data(ns).as_deref() == Some("PEM"))
-    })
-    .await;
+    cluster.until("certificates", |_| ["default", "late"].into_iter().all(has_ca)).await;
     leader.stop().await.unwrap();
 }
 

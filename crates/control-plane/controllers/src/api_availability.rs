@@ -10,23 +10,14 @@ use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::{
 use quorate_objects::{kinds, time};
 use quorate_registry::ObjectEvent;
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// Probe results are kept in memory, and no watch event reports them.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const AVAILABLE: &str = "Available";
 
 pub(crate) struct ApiAvailability {
-    context: Arc<Context>,
-}
-
-impl ApiAvailability {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+    pub context: Arc<Context>,
 }
 
 #[async_trait]

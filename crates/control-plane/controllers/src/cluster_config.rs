@@ -13,10 +13,7 @@ use quorate_objects::pod_network::{Encryption, SETTINGS_NAME, SETTINGS_NAMESPACE
 use quorate_registry::ObjectEvent;
 
 use crate::api_access::{created, meta};
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 pub(crate) struct ClusterConfigs {
     context: Arc<Context>,

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 

@@ -12,24 +12,16 @@ use quorate_objects::kinds::{self, CLEANUP_FINALIZER, CUSTOM_RESOURCE_DEFINITION
 use quorate_objects::time;
 use quorate_registry::{DeleteOptions, ObjectEvent, WriteOptions};
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// How often a terminating CRD is checked while its custom resources wait for finalizers.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct CustomResources {
-    context: Arc<Context>,
+    pub context: Arc<Context>,
 }
 
 impl CustomResources {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
-
     /// Accepts the CRD's names unless another kind in its group uses one of them.
     async fn name(&self, definition: &CustomResourceDefinition) -> Result<(), ControllerError> {
         let others = self.context.list::<CustomResourceDefinition>(None);
@@ -78,9 +70,8 @@ impl CustomResources {
         let (registry, kind) = (self.context.registry(), &CUSTOM_RESOURCE_DEFINITION);
         let done = registry.modify::<CustomResourceDefinition>(kind, "", name, &options, forget);
         match done.await {
-            Ok(_) => Ok(Requeue::Done),
-            Err(error) if error.is_not_found() => Ok(Requeue::Done),
-            Err(error) => Err(error.into()),
+            Err(error) if !error.is_not_found() => Err(error.into()),
+            _ => Ok(Requeue::Done),
         }
     }
 }

@@ -1,11 +1,8 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::Kind;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fake::{Cluster, options};
-use crate::manager::ControllerManager;
+use crate::fake::Cluster;
 
 fn definition(group: &str, plural: &str, kind: &str) -> Value {
     json!({
@@ -38,7 +35,7 @@ fn is(cluster: &Cluster, name: &str, type_: &str, status: &str) -> bool {
 #[tokio::test]
 async fn conflicting_crd_waits_until_name_is_freed() {
     let cluster = Cluster::new(0).await;
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let leader = cluster.lead();
     let group = "names.example.com";
     cluster.create(definition(group, "boxes", "Box")).await;
     let (first, second) = ("boxes.names.example.com", "crates.names.example.com");
@@ -51,12 +48,7 @@ async fn conflicting_crd_waits_until_name_is_freed() {
 
     // Deleting the CRD deletes its custom resources, and then frees its names.
     let kind = Kind::by_gvk("names.example.com/v1", "Box").unwrap();
-    cluster
-        .create(json!({
-            "apiVersion": "names.example.com/v1", "kind": "Box",
-            "metadata": {"name": "a", "namespace": "default", "finalizers": ["example.com/wait"]},
-        }))
-        .await;
+    cluster.add(kind, "a", json!({"metadata": {"finalizers": ["example.com/wait"]}})).await;
     let delete = DeleteOptions::default();
     cluster.registry.delete(&CUSTOM_RESOURCE_DEFINITION, "", first, &delete).await.unwrap();
     cluster

@@ -18,10 +18,7 @@ use quorate_objects::{Kind, Selector, kinds, pod};
 use quorate_registry::{Object, ObjectEvent};
 use serde_json::Value;
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 use crate::workloads::pod_control::{self, count, share};
 
 /// An approved eviction stops counting against the budget if the pod is not deleted in this time.
@@ -31,15 +28,10 @@ const UNKNOWN_SCALE_MESSAGE: &str = "spec.maxUnavailable and percentages require
     controller, such as a Deployment; otherwise specify spec.minAvailable as a number";
 
 pub struct DisruptionBudgets {
-    context: Arc<Context>,
+    pub context: Arc<Context>,
 }
 
 impl DisruptionBudgets {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
-
     /// The expected pod count: the sum of the replicas of the pods' distinct controllers. `None` if
     /// a controller has no scale, or no pod has a controller.
     fn expected(&self, pods: &[Arc<Pod>]) -> Option<i32> {

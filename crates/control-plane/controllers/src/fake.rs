@@ -9,14 +9,15 @@ use k8s_openapi::api::core::v1::{PersistentVolume, Pod};
 use parking_lot::Mutex;
 use quorate_objects::{Kind, kinds, pod, storage};
 use quorate_registry::{
-    Consistency, DeleteOptions, ListOptions, Object, Registry, RegistryOptions, Write, WriteOptions,
+    Consistency, DeleteOptions, ListOptions, Object, Propagation, Registry, RegistryOptions, Write,
+    WriteOptions,
 };
 use quorate_store::{MemoryStore, Store as _};
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
-use crate::api_access::SecretToken;
-use crate::framework::context::Context;
+use crate::api_access::{ApiAccess, SecretToken};
+use crate::framework::Context;
 use crate::{ControllerManager, LeaderOptions};
 
 /// Timeout for waiting on a condition in a test.
@@ -51,9 +52,11 @@ pub fn options() -> LeaderOptions {
     }
 }
 
-/// A token issuer that returns the account's name as the token.
-pub fn secret_token() -> SecretToken {
-    Arc::new(|_, account| Box::pin(async move { Ok(account) }))
+/// [`options`] with API access: the CA is `PEM`, and a token is its account's name.
+pub fn options_with_api(urls: fn() -> Vec<String>) -> LeaderOptions {
+    let token: SecretToken = Arc::new(|_, account| Box::pin(async move { Ok(account) }));
+    let (ca_certificate, urls) = (Arc::new(|| "PEM".to_owned()), Arc::new(urls));
+    LeaderOptions { api: Some(ApiAccess { ca_certificate, urls, token }), ..options() }
 }
 
 impl Cluster {
@@ -93,7 +96,25 @@ impl Cluster {
 
     /// Starts all controllers, with [`options`].
     pub fn lead(&self) -> ControllerManager {
-        ControllerManager::start(self.registry.clone(), self.term(), options())
+        self.lead_with(options())
+    }
+
+    pub fn lead_with(&self, options: LeaderOptions) -> ControllerManager {
+        ControllerManager::start(self.registry.clone(), self.term(), options)
+    }
+
+    /// Starts a cluster and its controllers, and waits until all nodes are Ready. A pod created
+    /// earlier might see only one schedulable node.
+    pub async fn running(nodes: usize) -> (Self, ControllerManager) {
+        let cluster = Self::new(nodes).await;
+        let leader = cluster.lead();
+        cluster.until("all nodes are ready", |c| c.all_nodes_are("True")).await;
+        (cluster, leader)
+    }
+
+    /// Whether the Ready condition of every node has this status.
+    pub fn all_nodes_are(&self, ready: &str) -> bool {
+        self.list(&kinds::NODE).iter().all(|it| it["status"]["conditions"][0]["status"] == ready)
     }
 
     pub fn term(&self) -> u64 {
@@ -146,6 +167,15 @@ impl Cluster {
         self.registry.delete(kind, "default", name, &options).await.unwrap();
     }
 
+    /// Creates the [`manifest`].
+    pub async fn add(&self, kind: &'static Kind, name: &str, fields: Value) -> Arc<Object> {
+        self.create(manifest(kind, name, fields)).await
+    }
+
+    pub async fn delete_with(&self, kind: &'static Kind, name: &str, propagation: Propagation) {
+        self.delete(kind, name, DeleteOptions { propagation, ..DeleteOptions::default() }).await;
+    }
+
     /// All objects of a kind in the namespace `default`.
     pub fn list(&self, kind: &'static Kind) -> Vec<Value> {
         let all = self.registry.cache().list(kind, Some("default"));
@@ -174,6 +204,13 @@ impl Cluster {
     pub async fn scale(&self, deployment: &str, replicas: i64) {
         self.change(&kinds::DEPLOYMENT, deployment, |value| {
             value["spec"]["replicas"] = json!(replicas);
+        })
+        .await;
+    }
+
+    pub async fn set_image(&self, kind: &'static Kind, name: &str, image: &str) {
+        self.change(kind, name, |value| {
+            value["spec"]["template"]["spec"]["containers"][0]["image"] = json!(image);
         })
         .await;
     }
@@ -318,23 +355,32 @@ fn ends(pod: &Pod) -> Option<i32> {
     image.strip_prefix("exits:")?.parse().ok()
 }
 
+/// An object with these `fields`, in the namespace `default` if its kind has namespaces.
+pub fn manifest(kind: &Kind, name: &str, mut fields: Value) -> Value {
+    (fields["apiVersion"], fields["kind"]) = (json!(kind.api_version()), json!(kind.kind));
+    fields["metadata"]["name"] = json!(name);
+    if kind.namespaced {
+        fields["metadata"]["namespace"] = json!("default");
+    }
+    fields
+}
+
 /// A minimal Node manifest.
 pub fn node(name: &str) -> Value {
-    json!({
-        "apiVersion": "v1", "kind": "Node",
-        "metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}},
-        "status": {},
-    })
+    let metadata = json!({"labels": {"kubernetes.io/hostname": name}});
+    manifest(&kinds::NODE, name, json!({"metadata": metadata, "status": {}}))
+}
+
+/// A pod without an owner, labelled `app=NAME`.
+pub fn bare_pod(name: &str, image: &str) -> Value {
+    manifest(&kinds::POD, name, template(name, image))
 }
 
 /// A Deployment of pods that are labelled `app=NAME`.
 pub fn deployment(name: &str, replicas: i64, image: &str) -> Value {
-    json!({
-        "apiVersion": "apps/v1", "kind": "Deployment",
-        "metadata": {"name": name, "namespace": "default"},
-        "spec": {"replicas": replicas, "selector": {"matchLabels": {"app": name}},
-            "template": template(name, image)},
-    })
+    let spec = json!({"replicas": replicas, "selector": {"matchLabels": {"app": name}},
+        "template": template(name, image)});
+    manifest(&kinds::DEPLOYMENT, name, json!({"spec": spec}))
 }
 
 /// A template of pods that are labelled `app=NAME`.
@@ -349,32 +395,23 @@ pub fn template(name: &str, image: &str) -> Value {
 pub fn stateful_set(name: &str, replicas: i64, image: &str) -> Value {
     let claim = json!({"metadata": {"name": "data"}, "spec": {"accessModes": ["ReadWriteOnce"],
         "resources": {"requests": {"storage": "1Gi"}}}});
-    json!({
-        "apiVersion": "apps/v1", "kind": "StatefulSet",
-        "metadata": {"name": name, "namespace": "default"},
-        "spec": {"replicas": replicas, "serviceName": name,
-            "selector": {"matchLabels": {"app": name}},
-            "template": template(name, image), "volumeClaimTemplates": [claim]},
-    })
+    let spec = json!({"replicas": replicas, "serviceName": name,
+        "selector": {"matchLabels": {"app": name}},
+        "template": template(name, image), "volumeClaimTemplates": [claim]});
+    manifest(&kinds::STATEFUL_SET, name, json!({"spec": spec}))
 }
 
 pub fn daemon_set(name: &str, image: &str) -> Value {
-    json!({
-        "apiVersion": "apps/v1", "kind": "DaemonSet",
-        "metadata": {"name": name, "namespace": "default"},
-        "spec": {"selector": {"matchLabels": {"app": name}}, "template": template(name, image)},
-    })
+    let spec =
+        json!({"selector": {"matchLabels": {"app": name}}, "template": template(name, image)});
+    manifest(&kinds::DAEMON_SET, name, json!({"spec": spec}))
 }
 
 /// A Job; `spec` is merged into its spec.
 pub fn job(name: &str, image: &str, spec: &Value) -> Value {
     let mut template = template(name, image);
     template["spec"]["restartPolicy"] = json!("Never");
-    let mut value = json!({
-        "apiVersion": "batch/v1", "kind": "Job",
-        "metadata": {"name": name, "namespace": "default"},
-        "spec": {"template": template},
-    });
+    let mut value = manifest(&kinds::JOB, name, json!({"spec": {"template": template}}));
     for (field, content) in spec.as_object().unwrap() {
         value["spec"][field] = content.clone();
     }

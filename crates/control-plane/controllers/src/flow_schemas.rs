@@ -10,21 +10,12 @@ use quorate_objects::flow_control::BUILT_IN_LEVELS;
 use quorate_objects::{kinds, time};
 use quorate_registry::ObjectEvent;
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 const DANGLING: &str = "Dangling";
 
 pub(crate) struct FlowSchemas {
-    context: Arc<Context>,
-}
-
-impl FlowSchemas {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+    pub context: Arc<Context>,
 }
 
 #[async_trait]

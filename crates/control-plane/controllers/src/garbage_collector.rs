@@ -11,16 +11,13 @@ use quorate_objects::{Kind, kinds, kinds::kinds as all_kinds};
 use quorate_registry::{EventKind, EventType, Object, ObjectEvent, Propagation};
 use serde_json::Value;
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";
 
 pub struct GarbageCollector {
-    context: Arc<Context>,
+    pub context: Arc<Context>,
 }
 
 /// The state of the owner that an owner reference names.
@@ -35,11 +32,6 @@ enum Owner {
 }
 
 impl GarbageCollector {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
-
     /// Looks up the owner. An object with the same name but another UID does not count.
     fn find_owner(&self, object: &Object, reference: &OwnerReference) -> Option<Arc<Object>> {
         let Key { kind, namespace, name } = owner_key(object, reference)?;
@@ -81,7 +73,7 @@ impl GarbageCollector {
     /// waiting owners instead. Returns whether any references were removed.
     async fn as_dependent(&self, object: &Arc<Object>) -> Result<bool, ControllerError> {
         let references = object.meta.owner_references.as_deref().unwrap_or_default();
-        if references.is_empty() || is_deleting(object) {
+        if references.is_empty() || object.is_deleting() {
             return Ok(false);
         }
         self.warn_invalid_owners(object, references);
@@ -129,7 +121,7 @@ impl GarbageCollector {
 
     /// Processes the finalizers of an owner that is being deleted.
     async fn as_owner(&self, object: &Arc<Object>) -> Result<Requeue, ControllerError> {
-        if !is_deleting(object) {
+        if !object.is_deleting() {
             return Ok(Requeue::Done);
         }
         if has_finalizer(object, ORPHAN) {
@@ -190,13 +182,9 @@ impl GarbageCollector {
     }
 }
 
-fn is_deleting(object: &Object) -> bool {
-    object.meta.deletion_timestamp.is_some()
-}
-
 /// Whether the object is in foreground deletion.
 fn is_waiting(object: &Object) -> bool {
-    is_deleting(object) && has_finalizer(object, FOREGROUND)
+    object.is_deleting() && has_finalizer(object, FOREGROUND)
 }
 
 fn has_finalizer(object: &Object, name: &str) -> bool {
@@ -226,7 +214,7 @@ fn owner_key(object: &Object, reference: &OwnerReference) -> Option<Key> {
 fn concerns(object: &Object) -> bool {
     let owned = object.meta.owner_references.as_ref().is_some_and(|refs| !refs.is_empty());
     owned
-        || (is_deleting(object)
+        || (object.is_deleting()
             && (has_finalizer(object, ORPHAN) || has_finalizer(object, FOREGROUND)))
 }
 
@@ -274,11 +262,10 @@ impl Controller for GarbageCollector {
 mod tests {
     use k8s_openapi::api::apps::v1::Deployment;
     use quorate_objects::{Selector, pod};
-    use quorate_registry::DeleteOptions;
     use serde_json::json;
 
     use super::*;
-    use crate::fake::{Cluster, deployment, template};
+    use crate::fake::{Cluster, bare_pod, deployment};
     use crate::workloads::pod_control::Workload;
 
     #[tokio::test]
@@ -286,15 +273,12 @@ mod tests {
         let cluster = Cluster::new(0).await;
         let stored = cluster.create(deployment("web", 1, "a")).await;
         let owner = stored.typed::<Deployment>().unwrap();
-        let mut dependent = template("web", "a");
-        (dependent["apiVersion"], dependent["kind"]) = (json!("v1"), json!("Pod"));
-        dependent["metadata"] = json!({"name": "web", "namespace": stored.namespace(),
-            "labels": dependent["metadata"]["labels"], "ownerReferences": [pod::controller_reference(&*owner)]});
+        let mut dependent = bare_pod("web", "a");
+        dependent["metadata"]["ownerReferences"] = json!([pod::controller_reference(&*owner)]);
         let dependent = cluster.create(dependent).await;
-        let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
-        let collector = GarbageCollector::new(Arc::clone(&context));
-        let orphan = DeleteOptions { propagation: Propagation::Orphan, ..DeleteOptions::default() };
-        cluster.delete(&kinds::DEPLOYMENT, "web", orphan).await;
+        let context = cluster.context();
+        let collector = GarbageCollector { context: Arc::clone(&context) };
+        cluster.delete_with(&kinds::DEPLOYMENT, "web", Propagation::Orphan).await;
         cluster.settle().await;
         collector.reconcile(&key_of(&stored)).await.unwrap();
         cluster.settle().await;

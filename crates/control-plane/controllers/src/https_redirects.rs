@@ -13,10 +13,7 @@ use quorate_objects::kinds;
 use quorate_registry::{EventKind, EventType, ObjectEvent};
 use serde_json::json;
 
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 /// The addon's namespace and IngressClass.
 const ADDON: &str = "traefik";
@@ -32,14 +29,10 @@ const PRIORITY: u32 = 999_999;
 
 /// The only key is the ConfigMap.
 pub(crate) struct HttpsRedirects {
-    context: Arc<Context>,
+    pub context: Arc<Context>,
 }
 
 impl HttpsRedirects {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
-
     /// The hosts of the Ingress's rules for which it names a Secret that exists.
     fn hosts<'a>(&self, ingress: &'a Ingress) -> Vec<&'a str> {
         let Some(spec) = &ingress.spec else { return Vec::new() };
@@ -109,8 +102,7 @@ impl Controller for HttpsRedirects {
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        let (namespace, name) = (ADDON.to_owned(), CONFIG_MAP.to_owned());
-        vec![Key { kind: &kinds::CONFIG_MAP, namespace, name }]
+        vec![Key::new(&kinds::CONFIG_MAP, ADDON, CONFIG_MAP)]
     }
 
     fn workers(&self) -> Option<usize> {

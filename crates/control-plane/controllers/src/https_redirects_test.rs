@@ -26,8 +26,8 @@ async fn only_hosts_with_a_certificate_are_redirected() {
         });
         cluster.create(ingress).await;
     }
-    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
-    let controller = HttpsRedirects::new(Arc::clone(&context));
+    let context = cluster.context();
+    let controller = HttpsRedirects { context: Arc::clone(&context) };
     let reconcile = async || {
         context.caught_up().await.unwrap();
         controller.reconcile(&controller.all_keys()[0]).await.unwrap();

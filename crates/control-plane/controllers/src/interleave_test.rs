@@ -21,10 +21,7 @@ use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
 use crate::fake::{self, Cluster};
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 const CASES: u64 = 40;
 /// Maximum steps from the user's last change to convergence.

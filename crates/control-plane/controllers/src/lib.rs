@@ -39,7 +39,6 @@ pub use rebalance::RebalanceOptions;
 #[allow(clippy::unwrap_used)]
 pub mod fake;
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 mod interleave_test;
 #[cfg(test)]
 mod owners_test;

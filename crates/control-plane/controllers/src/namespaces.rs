@@ -8,24 +8,16 @@ use async_trait::async_trait;
 use quorate_objects::{OnRestore, kinds};
 use quorate_registry::{EventKind, Object, ObjectEvent, Propagation};
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// How often a terminating namespace is checked while its pods shut down.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 pub struct Namespaces {
-    context: Arc<Context>,
+    pub context: Arc<Context>,
 }
 
 impl Namespaces {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
-
     /// The objects that have no namespace any more, because a restore does not touch their kind.
     fn left_behind(&self, namespace: Option<&str>) -> Vec<Arc<Object>> {
         let cache = self.context.registry().cache();
@@ -62,11 +54,8 @@ impl Controller for Namespaces {
 
     fn all_keys(&self) -> Vec<Key> {
         let mut keys = self.context.keys(&kinds::NAMESPACE);
-        keys.extend(self.left_behind(None).iter().map(|object| Key {
-            kind: &kinds::NAMESPACE,
-            namespace: String::new(),
-            name: object.namespace().to_owned(),
-        }));
+        let left = self.left_behind(None);
+        keys.extend(left.iter().map(|object| Key::new(&kinds::NAMESPACE, "", object.namespace())));
         keys.dedup();
         keys
     }

@@ -1,23 +1,18 @@
 //! Tests of owner references: their scope (the same namespace, or a cluster-scoped owner), and
 //! cycles.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 
 use quorate_objects::kinds;
-use quorate_registry::{DeleteOptions, Object, Propagation};
+use quorate_registry::{Object, Propagation};
 use serde_json::{Value, json};
 
-use crate::fake::{Cluster, deployment, options, template};
-use crate::manager::ControllerManager;
+use crate::fake::{Cluster, deployment, manifest, template};
 
 /// A pod in `kube-public` whose controller reference has the uid of `owner`.
 fn guest(owner: &Object, api_version: &str, kind: &str) -> Value {
-    let mut pod = template("web", "a");
-    pod["apiVersion"] = json!("v1");
-    pod["kind"] = json!("Pod");
+    let mut pod = manifest(&kinds::POD, "guest", template("web", "a"));
     let meta = &mut pod["metadata"];
-    meta["name"] = json!("guest");
     meta["namespace"] = json!("kube-public");
     meta["ownerReferences"] = json!([{
         "apiVersion": api_version, "kind": kind, "name": owner.name(), "uid": owner.uid(),
@@ -38,11 +33,10 @@ async fn ignores_cross_namespace_owner_references() {
     let set = cluster.create(set).await;
     // An unknown kind keeps the garbage collector from deleting it.
     let before = cluster.create(guest(&set, "example.com/v1", "Unknown")).await;
-    let _leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let _leader = cluster.lead();
     cluster.until("the set has a pod of its own", |c| c.list(&kinds::POD).len() == 1).await;
 
-    let orphan = DeleteOptions { propagation: Propagation::Orphan, ..DeleteOptions::default() };
-    cluster.delete(&kinds::REPLICA_SET, "web", orphan).await;
+    cluster.delete_with(&kinds::REPLICA_SET, "web", Propagation::Orphan).await;
     cluster.until("the set is gone", |c| c.get(&kinds::REPLICA_SET, "web").is_none()).await;
     let after = stored_guest(&cluster).unwrap();
     assert_eq!(after.meta.owner_references, before.meta.owner_references);
@@ -55,10 +49,9 @@ async fn cluster_scoped_owner_spans_namespaces() {
     let role = json!({"apiVersion": api_version, "kind": kind, "metadata": {"name": "owner"}});
     let role = cluster.create(role).await;
     cluster.create(guest(&role, api_version, kind)).await;
-    let _leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let _leader = cluster.lead();
 
-    let orphan = DeleteOptions { propagation: Propagation::Orphan, ..DeleteOptions::default() };
-    cluster.delete(&kinds::CLUSTER_ROLE, "owner", orphan).await;
+    cluster.delete_with(&kinds::CLUSTER_ROLE, "owner", Propagation::Orphan).await;
     cluster.until("the role is gone", |c| c.get(&kinds::CLUSTER_ROLE, "owner").is_none()).await;
     let orphaned = stored_guest(&cluster).unwrap();
     assert_eq!(orphaned.meta.owner_references.iter().flatten().count(), 0);
@@ -72,9 +65,7 @@ async fn foreground_deletion_breaks_ownership_cycle() {
         let cluster = Cluster::new(0).await;
         let mut ring = Vec::new();
         for number in 0..size {
-            let meta = json!({"name": format!("ring-{number}"), "namespace": "default"});
-            let value = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta});
-            ring.push(cluster.create(value).await);
+            ring.push(cluster.add(kind, &format!("ring-{number}"), json!({})).await);
         }
         for (member, owner) in ring.iter().zip(ring.iter().cycle().skip(1)) {
             let references = json!([{"apiVersion": "v1", "kind": "ConfigMap",
@@ -83,11 +74,9 @@ async fn foreground_deletion_breaks_ownership_cycle() {
             cluster.change(kind, member.name(), own).await;
         }
         for member in &ring[..deleted] {
-            let propagation = Propagation::Foreground;
-            let foreground = DeleteOptions { propagation, ..DeleteOptions::default() };
-            cluster.delete(kind, member.name(), foreground).await;
+            cluster.delete_with(kind, member.name(), Propagation::Foreground).await;
         }
-        let _leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+        let _leader = cluster.lead();
         let gone = |c: &Cluster| ring.iter().all(|member| c.get(kind, member.name()).is_none());
         cluster.until("the ring is gone", gone).await;
     }

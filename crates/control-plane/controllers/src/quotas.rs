@@ -9,24 +9,14 @@ use k8s_openapi::api::core::v1::{Pod, ResourceQuota};
 use quorate_objects::kinds;
 use quorate_registry::{EventKind, Object, ObjectEvent, quota};
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// Delay before a new quota is recounted. Masters whose cache does not show it yet admit objects
 /// without charging them.
 const QUOTA_PROPAGATION_DELAY: Duration = Duration::from_secs(5);
 
 pub struct Quotas {
-    context: Arc<Context>,
-}
-
-impl Quotas {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+    pub context: Arc<Context>,
 }
 
 /// Whether the event may have lowered the object's quota usage. The registry charges increases.

@@ -1,29 +1,23 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_registry::{PatchKind, Subresource, WriteOptions};
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fake::{Cluster, options};
-use crate::manager::ControllerManager;
+use crate::fake::Cluster;
+
+async fn add_quota(cluster: &Cluster, hard: &Value) -> Arc<Object> {
+    cluster.add(&kinds::RESOURCE_QUOTA, "few", json!({"spec": {"hard": hard}})).await
+}
 
 /// Creations are charged at admission, so only deletions and reductions need a recount.
 #[tokio::test]
 async fn recounts_only_when_usage_may_drop() {
     let cluster = Cluster::new(0).await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
-    let quotas = Quotas::new(context);
-    let few = json!({"apiVersion": "v1", "kind": "ResourceQuota",
-        "metadata": {"name": "few", "namespace": "default"},
-        "spec": {"hard": {"pods": "3", "services": "3"}}});
-    let few = cluster.create(few).await;
-    let pod = json!({"apiVersion": "v1", "kind": "Pod",
-        "metadata": {"name": "a", "namespace": "default"},
-        "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "a"}]}});
-    let pending = cluster.create(pod).await;
-    let service = json!({"apiVersion": "v1", "kind": "Service",
-        "metadata": {"name": "web", "namespace": "default"}, "spec": {"ports": [{"port": 80}]}});
-    let service = cluster.create(service).await;
+    let quotas = Quotas { context: cluster.context() };
+    let few = add_quota(&cluster, &json!({"pods": "3", "services": "3"})).await;
+    let spec = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "a"}]});
+    let pending = cluster.add(&kinds::POD, "a", json!({"spec": spec})).await;
+    let service =
+        cluster.add(&kinds::SERVICE, "web", json!({"spec": {"ports": [{"port": 80}]}})).await;
     cluster.settle().await;
     let wanted = |kind: EventKind, object: &Arc<Object>| {
         let (object, revision) = (Some(Arc::clone(object)), object.revision);
@@ -49,11 +43,8 @@ async fn recounts_only_when_usage_may_drop() {
 #[tokio::test]
 async fn new_quota_is_recounted_after_delay() {
     let cluster = Cluster::new(0).await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
-    let quotas = Quotas::new(context);
-    let few = json!({"apiVersion": "v1", "kind": "ResourceQuota",
-        "metadata": {"name": "few", "namespace": "default"}, "spec": {"hard": {"pods": "3"}}});
-    let few = cluster.create(few).await;
+    let quotas = Quotas { context: cluster.context() };
+    let few = add_quota(&cluster, &json!({"pods": "3"})).await;
     cluster.settle().await;
     let again = quotas.reconcile(&key_of(&few)).await.unwrap();
     assert_eq!(again, Requeue::After(QUOTA_PROPAGATION_DELAY));
@@ -77,14 +68,12 @@ async fn written_status_returns_to_spec() {
     let cluster = Cluster::new(0).await;
     let [small, medium, large] = [("500m", "500Mi"), ("1", "1Gi"), ("2", "2Gi")]
         .map(|(cpu, memory)| json!({"cpu": cpu, "memory": memory}));
-    let few = json!({"apiVersion": "v1", "kind": "ResourceQuota",
-        "metadata": {"name": "few", "namespace": "default"}, "spec": {"hard": small}});
-    let mut few = cluster.create(few).await.value();
+    let mut few = add_quota(&cluster, &small).await.value();
     few["status"] = json!({"hard": small});
     let updated = cluster.registry.update_status(few, &WriteOptions::default()).await.unwrap();
     assert_eq!(updated.value()["status"]["hard"], small);
 
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let leader = cluster.lead();
     let follows =
         |c: &Cluster| c.get(&kinds::RESOURCE_QUOTA, "few").unwrap()["status"]["hard"] == medium;
     patch(&cluster, Subresource::Main, json!({"spec": {"hard": medium}})).await;

@@ -1,8 +1,5 @@
 //! Resync tests: check which pods each controller enqueues in its periodic resync.
 
-#![allow(clippy::unwrap_used)]
-
-use std::sync::Arc;
 use std::time::Duration;
 
 use quorate_objects::kinds;
@@ -10,17 +7,13 @@ use quorate_registry::DeleteOptions;
 use serde_json::{Value, json};
 
 use crate::fake::{self, Cluster};
-use crate::framework::context::Context;
-use crate::framework::controller::Controller;
+use crate::framework::Controller;
 use crate::nodes::{PodCollector, TaintEviction};
 use crate::storage::EphemeralClaims;
 
 fn pod(name: &str, node: &str) -> Value {
-    json!({
-        "apiVersion": "v1", "kind": "Pod",
-        "metadata": {"namespace": "default", "name": name},
-        "spec": {"nodeName": node, "containers": [{"name": "main", "image": "app:1"}]},
-    })
+    let spec = json!({"nodeName": node, "containers": [{"name": "main", "image": "app:1"}]});
+    fake::manifest(&kinds::POD, name, json!({"spec": spec}))
 }
 
 fn all(controller: &impl Controller) -> Vec<String> {
@@ -58,7 +51,7 @@ async fn resync_enqueues_only_pods_needing_work() {
     cluster.delete(&kinds::POD, "leaves", DeleteOptions::default()).await;
     cluster.settle().await;
 
-    let context = || Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
+    let context = || cluster.context();
     let collector = PodCollector::new(context(), Duration::from_secs(60), Duration::from_secs(60));
     assert_eq!(all(&collector), ["leaves", "lost"]);
     assert_eq!(all(&TaintEviction::new(context(), Some(300))), ["out"]);
@@ -70,7 +63,7 @@ async fn missing_node_grace_resets_when_node_returns() {
     let cluster = Cluster::new(0).await;
     cluster.create(pod("a", "late")).await;
     cluster.settle().await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
+    let context = cluster.context();
     let grace = Duration::from_millis(200);
     let collector = PodCollector::new(context, Duration::from_secs(60), grace);
     let key = collector.all_keys().remove(0);

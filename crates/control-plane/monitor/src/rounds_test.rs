@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use std::future::ready;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

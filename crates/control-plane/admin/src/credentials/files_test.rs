@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_pki::{NODE_LIFETIME, Tls};
 
 use super::*;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::kinds;
 use quorate_pki::request_for;
 use quorate_registry::DeleteOptions;

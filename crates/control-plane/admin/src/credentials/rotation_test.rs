@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use futures::StreamExt as _;
 use quorate_objects::service_account::{KEY_NAMESPACE, KEY_SECRET, PREVIOUS_KEY_FIELD};
 use quorate_pki::{Profile, Tls};

@@ -1,5 +1,4 @@
 //! A single master over an in-memory store, for tests.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use bytes::Bytes;
 use quorate_encryption::ETCD_AUTH_KEY;
 use quorate_store::{Command, MemoryStore, Op, Store as _};

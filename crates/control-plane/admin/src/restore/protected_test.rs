@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use k8s_openapi::ByteString;
 use quorate_pki::{CertificateAuthority, Profile};
 use serde_json::json;

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_encryption::{ACTIVE_KEY, sealed_with};
 use quorate_store::{CommandKind, KeyRange, RegisterRequest, Store as _, WatchRequest};
 use serde_json::{Value, json};

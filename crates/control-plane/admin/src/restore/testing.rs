@@ -1,7 +1,5 @@
 //! Test fixture: a cluster in memory, and builders of stored objects.
 
-#![allow(clippy::unwrap_used)]
-
 use futures::StreamExt as _;
 use quorate_store::{
     Consistency, KeyRange, MemoryStore, RangeRequest, STAGING_PREFIX, Store as _, TxnRequest,

@@ -5,10 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::ConfigMap;
-use quorate_controllers::framework::context::Context;
-use quorate_controllers::framework::controller::{Controller, Requeue};
-use quorate_controllers::framework::error::ControllerError;
-use quorate_controllers::framework::queue::Key;
+use quorate_controllers::framework::{Context, Controller, ControllerError, Key, Requeue};
 use quorate_objects::acme::{ACCOUNT_KEY, Account, NAMESPACE, SETTINGS, Spec};
 use quorate_objects::kinds;
 use quorate_objects::own::cluster_config::{self, ClusterConfig, NAME};

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use k8s_openapi::api::core::v1::ConfigMap;
 use quorate_controllers::fake::Cluster;
 use quorate_objects::acme::{Account, NAMESPACE, SETTINGS, Spec};
@@ -66,18 +64,13 @@ async fn acme_keeps_its_account_and_follows_either_side() {
 
 #[tokio::test]
 async fn old_slices_are_relabelled_in_place() {
-    let cluster = Cluster::new(0).await;
-    let leader = cluster.lead();
+    let (cluster, leader) = Cluster::running(0).await;
     for (name, selector) in [("db", json!({})), ("web", json!({"app": "web"}))] {
-        let service = json!({"apiVersion": "v1", "kind": "Service",
-            "metadata": {"name": name, "namespace": "default"},
-            "spec": {"selector": selector, "ports": [{"port": 80}]}});
-        cluster.create(service).await;
+        let spec = json!({"selector": selector, "ports": [{"port": 80}]});
+        cluster.add(&kinds::SERVICE, name, json!({"spec": spec})).await;
     }
-    let endpoints = json!({"apiVersion": "v1", "kind": "Endpoints",
-        "metadata": {"name": "db", "namespace": "default"},
-        "subsets": [{"addresses": [{"ip": "10.1.2.3"}], "ports": [{"port": 80}]}]});
-    cluster.create(endpoints).await;
+    let subset = json!({"addresses": [{"ip": "10.1.2.3"}], "ports": [{"port": 80}]});
+    cluster.add(&kinds::ENDPOINTS, "db", json!({"subsets": [subset]})).await;
     let slices = || cluster.list(&kinds::ENDPOINT_SLICE);
     cluster.until("both have a slice", |_| slices().len() == 2).await;
     leader.stop().await.unwrap();

@@ -8,9 +8,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, TryStreamExt as _};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use quorate_controllers::framework::context::Context;
-use quorate_controllers::framework::controller::Controller;
-use quorate_controllers::framework::error::ControllerError;
+use quorate_controllers::framework::{Context, Controller, ControllerError};
 use quorate_controllers::{MANAGED_BY, SLICE_MANAGER};
 use quorate_objects::kinds;
 use quorate_registry::{Consistency, DeleteOptions, Object, RegistryError, WriteOptions};

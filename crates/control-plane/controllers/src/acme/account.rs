@@ -20,10 +20,7 @@ use super::record::Record;
 use super::transport::CaClient;
 use super::{AcmeError, config, now, solver, tolerate};
 use crate::api_access::ApiAccess;
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 /// The record with the account's key. It is kept when ACME is disabled.
 const RECORD: &str = "acme-account";

@@ -1,8 +1,6 @@
 //! Tests of what the certificate controller decides before it contacts a CA. The end-to-end tests
 //! cover orders.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -22,8 +20,7 @@ use super::record::Record;
 use super::{AcmeCertificates, now, secret, solver};
 use crate::cluster_config::ClusterConfigs;
 use crate::fake::Cluster;
-use crate::framework::context::Context;
-use crate::framework::controller::Controller as _;
+use crate::framework::{Context, Controller as _};
 
 const DIRECTORY: &str = "https://ca.test/directory";
 /// What a certificate that may be ordered waits for, since no ingress controller runs.
@@ -39,7 +36,7 @@ impl Fixture {
         let cluster = Cluster::new(0).await;
         let other = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "other"}});
         cluster.create(other).await;
-        let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
+        let context = cluster.context();
         Self { cluster, context }
     }
 

@@ -26,10 +26,7 @@ use super::secret::{self, Issued};
 use super::solver::{self, Solver};
 use super::transport::CaClient;
 use super::{AcmeError, config, configuration, format_time, now, status, tolerate};
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 /// The delay of a pass that continues the work of this one.
 const SOON: Duration = Duration::from_secs(1);

@@ -18,8 +18,7 @@ use super::record::Record;
 use super::route::{Route, RouteError};
 use super::transport::CaClient;
 use super::{AcmeError, NAMESPACE_LABEL, account, format_time, now, secret, solver, weekly};
-use crate::framework::context::Context;
-use crate::framework::error::ControllerError;
+use crate::framework::{Context, ControllerError};
 
 /// Bounds of the interval between two steps, which grows with the time spent.
 const MIN_INTERVAL: Duration = Duration::from_secs(1);

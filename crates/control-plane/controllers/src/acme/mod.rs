@@ -24,8 +24,7 @@ use quorate_objects::time;
 
 pub(crate) use self::account::AcmeAccount;
 pub(crate) use self::certificates::AcmeCertificates;
-use crate::framework::context::Context;
-use crate::framework::error::ControllerError;
+use crate::framework::{Context, ControllerError};
 
 /// On the solver Ingresses and ledgers in the system namespace: the namespace that they serve.
 const NAMESPACE_LABEL: &str = "quorate.dev/acme-namespace";

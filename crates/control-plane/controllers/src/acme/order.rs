@@ -7,7 +7,7 @@ use instant_acme::{
     Identifier, NewOrder, Order, Problem,
 };
 
-use crate::framework::error::ControllerError;
+use crate::framework::ControllerError;
 
 const MAX_MESSAGE_CHARS: usize = 400;
 

@@ -12,8 +12,7 @@ use serde::de::DeserializeOwned;
 
 use super::AcmeError;
 use crate::api_access::meta;
-use crate::framework::context::Context;
-use crate::framework::error::ControllerError;
+use crate::framework::{Context, ControllerError};
 
 const SECRET_TYPE: &str = "quorate.dev/acme";
 const DATA_KEY: &str = "state";

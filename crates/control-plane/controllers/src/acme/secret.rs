@@ -10,8 +10,7 @@ use quorate_pki::SiteCertificate;
 
 use super::AcmeError;
 use crate::api_access::meta;
-use crate::framework::context::Context;
-use crate::framework::error::ControllerError;
+use crate::framework::{Context, ControllerError};
 
 const CERTIFICATE_KEY: &str = "tls.crt";
 const PRIVATE_KEY: &str = "tls.key";

@@ -14,8 +14,7 @@ use serde_json::{Value, json};
 
 use super::{NAMESPACE_LABEL, tolerate};
 use crate::api_access::{PORT, created};
-use crate::framework::context::Context;
-use crate::framework::error::ControllerError;
+use crate::framework::{Context, ControllerError};
 
 pub(super) const SERVICE: &str = "acme-solver";
 

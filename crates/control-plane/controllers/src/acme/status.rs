@@ -10,8 +10,7 @@ use quorate_registry::{EventType, Propagation};
 
 use super::{secret, tolerate};
 use crate::api_access::meta;
-use crate::framework::context::Context;
-use crate::framework::error::ControllerError;
+use crate::framework::{Context, ControllerError};
 
 /// Creates or updates a Certificate.
 pub(super) async fn record(

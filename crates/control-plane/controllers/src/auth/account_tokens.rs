@@ -15,10 +15,7 @@ use quorate_objects::service_account::{
 use quorate_registry::{Object, ObjectEvent, Propagation};
 
 use crate::api_access::{ApiAccess, is_signing_key};
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// Annotations on the Secret. The user sets the account name; the controller adds the account's UID
 /// when it writes the token.

@@ -1,37 +1,22 @@
-#![allow(clippy::unwrap_used)]
-
-use std::sync::Arc;
-
 use quorate_objects::kinds;
 use quorate_registry::DeleteOptions;
 use serde_json::{Value, json};
 
 use super::{ACCOUNT, KEY_ID, KEY_NAMESPACE, KEY_SECRET, TOKEN_SECRET_TYPE};
-use crate::fake::{Cluster, options, secret_token};
-use crate::{ApiAccess, ControllerManager, LeaderOptions};
+use crate::fake::{Cluster, manifest, options_with_api};
 
 fn secret(name: &str, account: &str) -> Value {
-    json!({
-        "apiVersion": "v1", "kind": "Secret", "type": TOKEN_SECRET_TYPE,
-        "metadata": {
-            "name": name, "namespace": "default", "annotations": {ACCOUNT: account},
-        },
-    })
+    let metadata = json!({"annotations": {ACCOUNT: account}});
+    manifest(&kinds::SECRET, name, json!({"type": TOKEN_SECRET_TYPE, "metadata": metadata}))
 }
 
 #[tokio::test]
 async fn token_secrets_are_populated_and_deleted_with_account() {
     let cluster = Cluster::new(0).await;
-    let urls = Arc::new(Vec::<String>::new);
-    let ca_certificate = Arc::new(|| "PEM".to_owned());
-    let api = ApiAccess { ca_certificate, urls, token: secret_token() };
-    let options = LeaderOptions { api: Some(api), ..options() };
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options);
+    let leader = cluster.lead_with(options_with_api(Vec::new));
     // This Secret is created before its service account.
     cluster.create(secret("early", "robot")).await;
-    let account = json!({"apiVersion": "v1", "kind": "ServiceAccount",
-                         "metadata": {"name": "robot", "namespace": "default"}});
-    cluster.create(account).await;
+    cluster.add(&kinds::SERVICE_ACCOUNT, "robot", json!({})).await;
     cluster.create(secret("late", "robot")).await;
     cluster.create(secret("waiting", "nobody")).await;
     let data = |cluster: &Cluster, name: &str| {
@@ -53,13 +38,8 @@ async fn token_secrets_are_populated_and_deleted_with_account() {
 #[tokio::test]
 async fn signing_key_rotation_replaces_tokens() {
     let cluster = Cluster::new(0).await;
-    let (ca_certificate, urls) = (Arc::new(String::new), Arc::new(Vec::<String>::new));
-    let api = ApiAccess { ca_certificate, urls, token: secret_token() };
-    let options = LeaderOptions { api: Some(api), ..options() };
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options);
-    let account = json!({"apiVersion": "v1", "kind": "ServiceAccount",
-                         "metadata": {"name": "robot", "namespace": "default"}});
-    cluster.create(account).await;
+    let leader = cluster.lead_with(options_with_api(Vec::new));
+    cluster.add(&kinds::SERVICE_ACCOUNT, "robot", json!({})).await;
     let mut old = secret("old", "robot");
     old["data"] = json!({"token": "b2xk"});
     cluster.create(old).await;

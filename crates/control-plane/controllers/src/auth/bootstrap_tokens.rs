@@ -9,21 +9,11 @@ use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::{kinds, time};
 use quorate_registry::{Object, ObjectEvent, Propagation};
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// Deletes expired bootstrap token Secrets. Keys are the token Secrets.
 pub struct BootstrapTokens {
-    context: Arc<Context>,
-}
-
-impl BootstrapTokens {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+    pub context: Arc<Context>,
 }
 
 #[async_trait]

@@ -1,17 +1,14 @@
-#![allow(clippy::unwrap_used)]
-
 use std::time::Duration;
 
 use quorate_objects::bootstrap_token::{self, BootstrapToken};
 use quorate_objects::{kinds, time};
 
-use crate::ControllerManager;
-use crate::fake::{Cluster, options};
+use crate::fake::Cluster;
 
 #[tokio::test]
 async fn deletes_only_expired_tokens() {
     let cluster = Cluster::new(0).await;
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let leader = cluster.lead();
     let create = async |id: &str, left: Option<u64>| {
         let expires = left.map(|seconds| time::timestamp() + Duration::from_secs(seconds));
         let token = BootstrapToken { id: id.into(), expires, ..BootstrapToken::default() };

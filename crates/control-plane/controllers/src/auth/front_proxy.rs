@@ -8,16 +8,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use k8s_openapi::ByteString;
-use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use k8s_openapi::api::core::v1::Secret;
 use quorate_objects::kinds;
 use quorate_registry::ObjectEvent;
 use quorate_registry::remote::FRONT_PROXY_SECRET;
 
-use crate::api_access::{ApiAccess, created, is_signing_key, meta};
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::api_access::{ApiAccess, created, is_signing_key, meta, set_config_map};
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 const NAMESPACE: &str = FRONT_PROXY_SECRET.0;
 const SECRET: &str = FRONT_PROXY_SECRET.1;
@@ -87,26 +84,14 @@ impl Controller for FrontProxy {
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        let (namespace, name) = (NAMESPACE.to_owned(), CONFIG_MAP.to_owned());
-        vec![Key { kind: &kinds::CONFIG_MAP, namespace, name }]
+        vec![Key::new(&kinds::CONFIG_MAP, NAMESPACE, CONFIG_MAP)]
     }
 
     async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {
         let Some(secret) = self.context.get::<Secret>(NAMESPACE, SECRET) else {
             return self.create_secret().await;
         };
-        let data = Some(self.settings(&secret));
-        match self.context.get::<ConfigMap>(NAMESPACE, CONFIG_MAP) {
-            None => {
-                let metadata = meta(NAMESPACE, CONFIG_MAP);
-                let map = ConfigMap { metadata, data, ..ConfigMap::default() };
-                created(self.context.create(&map).await)?;
-            }
-            Some(present) if present.data == data => {}
-            Some(present) => {
-                self.context.update(&ConfigMap { data, ..ConfigMap::clone(&present) }).await?;
-            }
-        }
+        set_config_map(&self.context, NAMESPACE, CONFIG_MAP, self.settings(&secret)).await?;
         Ok(Requeue::Done)
     }
 }

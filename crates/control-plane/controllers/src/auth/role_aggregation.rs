@@ -11,21 +11,11 @@ use k8s_openapi::api::rbac::v1::{ClusterRole, PolicyRule};
 use quorate_objects::{Selector, kinds, rbac};
 use quorate_registry::ObjectEvent;
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// Fills in the rules of aggregated ClusterRoles. Keys are those roles.
 pub struct RoleAggregation {
-    context: Arc<Context>,
-}
-
-impl RoleAggregation {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+    pub context: Arc<Context>,
 }
 
 #[async_trait]

@@ -1,16 +1,13 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::kinds;
 use quorate_registry::DeleteOptions;
 use serde_json::json;
 
-use crate::ControllerManager;
-use crate::fake::{Cluster, options};
+use crate::fake::Cluster;
 
 #[tokio::test]
 async fn aggregated_roles_follow_their_sources() {
     let cluster = Cluster::new(0).await;
-    let _leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let _leader = cluster.lead();
     let has = |cluster: &Cluster, name: &str, word: &str| {
         let role = cluster.registry.cache().get(&kinds::CLUSTER_ROLE, "", name);
         role.is_some_and(|role| role.value()["rules"].to_string().contains(word))

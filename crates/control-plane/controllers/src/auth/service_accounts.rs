@@ -4,25 +4,15 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use k8s_openapi::api::core::v1::ServiceAccount;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::kinds;
 use quorate_registry::{DEFAULT_SERVICE_ACCOUNT, EventKind, ObjectEvent};
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::api_access::{created, meta};
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// Creates the `default` service accounts. Keys are namespaces.
 pub struct ServiceAccounts {
-    context: Arc<Context>,
-}
-
-impl ServiceAccounts {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+    pub context: Arc<Context>,
 }
 
 #[async_trait]
@@ -39,10 +29,7 @@ impl Controller for ServiceAccounts {
         let ours = *object.kind == kinds::SERVICE_ACCOUNT
             && event.kind == EventKind::Deleted
             && object.name() == DEFAULT_SERVICE_ACCOUNT;
-        let name = object.namespace().to_owned();
-        ours.then(|| Key { kind: &kinds::NAMESPACE, namespace: String::new(), name })
-            .into_iter()
-            .collect()
+        Vec::from_iter(ours.then(|| Key::new(&kinds::NAMESPACE, "", object.namespace())))
     }
 
     fn all_keys(&self) -> Vec<Key> {
@@ -56,17 +43,8 @@ impl Controller for ServiceAccounts {
         if present.is_some() || namespace.is_none_or(|namespace| namespace.is_deleting()) {
             return Ok(Requeue::Done);
         }
-        let account = ServiceAccount {
-            metadata: ObjectMeta {
-                name: Some(DEFAULT_SERVICE_ACCOUNT.to_owned()),
-                namespace: Some(key.name.clone()),
-                ..ObjectMeta::default()
-            },
-            ..ServiceAccount::default()
-        };
-        match self.context.create(&account).await {
-            Ok(_) | Err(ControllerError::AlreadyExists(_)) => Ok(Requeue::Done),
-            Err(error) => Err(error),
-        }
+        let metadata = meta(&key.name, DEFAULT_SERVICE_ACCOUNT);
+        created(self.context.create(&ServiceAccount { metadata, ..Default::default() }).await)?;
+        Ok(Requeue::Done)
     }
 }

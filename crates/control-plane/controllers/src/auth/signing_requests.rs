@@ -10,10 +10,7 @@ use quorate_objects::signing_request::{DENIED, FAILED, conditions, has};
 use quorate_objects::{Kind, kinds, time};
 use quorate_registry::{ObjectEvent, Propagation};
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 static KIND: &Kind = &kinds::CERTIFICATE_SIGNING_REQUEST;
 /// How long a denied or failed request is kept after its last condition was written.
@@ -23,13 +20,7 @@ const KEEP_REFUSED: Duration = Duration::from_secs(3600);
 const KEEP_OTHERS: Duration = Duration::from_secs(24 * 3600);
 
 pub(crate) struct SigningRequestCleaner {
-    context: Arc<Context>,
-}
-
-impl SigningRequestCleaner {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+    pub context: Arc<Context>,
 }
 
 #[async_trait]
@@ -39,12 +30,7 @@ impl Controller for SigningRequestCleaner {
     }
 
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
-        event
-            .object
-            .iter()
-            .filter(|object| object.kind == KIND)
-            .map(|object| key_of(object))
-            .collect()
+        Vec::from_iter(event.object.as_deref().filter(|object| object.kind == KIND).map(key_of))
     }
 
     fn all_keys(&self) -> Vec<Key> {

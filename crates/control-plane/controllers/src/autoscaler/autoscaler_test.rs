@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use k8s_openapi::kube_aggregator::pkg::apis::apiregistration::v1::APIService;
 use quorate_registry::remote::{Aggregator, Availability};
 use serde_json::json;
@@ -218,28 +216,19 @@ async fn scaled_by(kind: &str, mut source: Value) -> (Value, Value) {
     cluster.registry.set_aggregator(Arc::downgrade(&adapter));
     cluster.create(fake::deployment("web", 2, "web:1")).await;
     for name in ["a", "b"] {
-        let value = json!({
-            "apiVersion": "v1", "kind": "Pod",
-            "metadata": {"name": name, "namespace": "default", "labels": {"app": "web"}},
-            "spec": {"nodeName": "n1", "containers": [{"name": "c", "image": "web:1"}]},
-        });
-        cluster.create(value).await;
+        let mut value = fake::template("web", "web:1");
+        value["spec"]["nodeName"] = json!("n1");
+        cluster.add(&kinds::POD, name, value).await;
     }
     cluster.until("two ready pods", |cluster| cluster.ready() == 2).await;
     source["target"] = json!({"type": "AverageValue", "averageValue": "30"});
     let mut metric = json!({"type": kind});
     metric[kind.to_lowercase()] = source;
-    let value = json!({
-        "apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler",
-        "metadata": {"name": "web", "namespace": "default"},
-        "spec": {
-            "scaleTargetRef": {"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"},
-            "maxReplicas": 10, "metrics": [metric],
-        },
-    });
-    let created = cluster.create(value).await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
-    let controller = Autoscalers::new(context, Duration::from_secs(15));
+    let target = json!({"apiVersion": "apps/v1", "kind": "Deployment", "name": "web"});
+    let spec = json!({"scaleTargetRef": target, "maxReplicas": 10, "metrics": [metric]});
+    let created =
+        cluster.add(&kinds::HORIZONTAL_POD_AUTOSCALER, "web", json!({"spec": spec})).await;
+    let controller = Autoscalers::new(cluster.context(), Duration::from_secs(15));
     controller.reconcile(&key_of(&created)).await.unwrap();
     cluster.settle().await;
     let stored = cluster.get(&kinds::HORIZONTAL_POD_AUTOSCALER, "web").unwrap();

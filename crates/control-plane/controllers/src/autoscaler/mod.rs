@@ -25,10 +25,7 @@ use quorate_registry::metrics::{PodUsage, Usage};
 use quorate_registry::{EventType, Object, ObjectEvent};
 use serde_json::Value;
 
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 use adapter::{Adapter, Measured};
 use behavior::ScalingHistory;
 use proposal::{Proposal, Sample, Target, Tolerance};

@@ -1,21 +1,10 @@
-#![allow(clippy::unwrap_used)]
-
-use std::sync::Arc;
-
 use quorate_objects::{Kind, kinds};
 use quorate_registry::{Consistency, DeleteOptions};
 use serde_json::{Value, json};
 
 use super::{IpAddresses, ServiceCidrs};
 use crate::fake::Cluster;
-use crate::framework::context::Context;
-use crate::framework::controller::Controller;
-
-const NETWORKING: &str = "networking.k8s.io/v1";
-
-fn context(cluster: &Cluster) -> Arc<Context> {
-    Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"))
-}
+use crate::framework::Controller;
 
 async fn resync(cluster: &Cluster, controller: &dyn Controller) {
     cluster.registry.sync_cache(Consistency::Linearizable).await.unwrap();
@@ -33,13 +22,9 @@ fn get(cluster: &Cluster, kind: &'static Kind, name: &str) -> Value {
 async fn only_the_clusters_service_cidr_is_ready() {
     let cluster = Cluster::new(0).await;
     for name in ["kubernetes", "extra"] {
-        let cidr = json!({
-            "apiVersion": NETWORKING, "kind": "ServiceCIDR", "metadata": {"name": name},
-            "spec": {"cidrs": ["192.0.2.0/24"]},
-        });
-        cluster.create(cidr).await;
+        cluster.add(&kinds::SERVICE_CIDR, name, json!({"spec": {"cidrs": ["192.0.2.0/24"]}})).await;
     }
-    let controller = ServiceCidrs::new(context(&cluster));
+    let controller = ServiceCidrs { context: cluster.context() };
     for _ in 0..2 {
         resync(&cluster, &controller).await;
     }
@@ -55,18 +40,12 @@ async fn each_cluster_ip_has_an_ip_address_while_it_is_allocated() {
     let cluster = Cluster::new(0).await;
     let (allocated, foreign) = ("10.208.0.9", "192.0.2.1");
     for ip in [allocated, foreign] {
-        let address = json!({
-            "apiVersion": NETWORKING, "kind": "IPAddress", "metadata": {"name": ip},
-            "spec": {"parentRef": {"resource": "things", "name": "mine"}},
-        });
-        cluster.create(address).await;
+        let spec = json!({"parentRef": {"resource": "things", "name": "mine"}});
+        cluster.add(&kinds::IP_ADDRESS, ip, json!({"spec": spec})).await;
     }
-    let service = json!({
-        "apiVersion": "v1", "kind": "Service", "metadata": {"namespace": "default", "name": "web"},
-        "spec": {"clusterIP": allocated, "ports": [{"port": 80}]},
-    });
-    cluster.create(service).await;
-    let controller = IpAddresses::new(context(&cluster));
+    let spec = json!({"clusterIP": allocated, "ports": [{"port": 80}]});
+    cluster.add(&kinds::SERVICE, "web", json!({"spec": spec})).await;
+    let controller = IpAddresses { context: cluster.context() };
     let address = |ip: &str| get(&cluster, &kinds::IP_ADDRESS, ip);
     resync(&cluster, &controller).await;
     let published = address(allocated);

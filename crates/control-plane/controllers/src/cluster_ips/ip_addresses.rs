@@ -13,10 +13,7 @@ use quorate_objects::{Kind, kinds};
 use quorate_registry::{ObjectEvent, Propagation};
 
 use crate::api_access::created;
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 static KIND: &Kind = &kinds::IP_ADDRESS;
 const MANAGED_BY: &str = "ipaddress.kubernetes.io/managed-by";
@@ -25,14 +22,10 @@ const FAMILY: &str = "ipaddress.kubernetes.io/ip-family";
 
 /// Keys are Services, which may lack their IPAddress, and IPAddresses, which may be stale.
 pub(crate) struct IpAddresses {
-    context: Arc<Context>,
+    pub context: Arc<Context>,
 }
 
 impl IpAddresses {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
-
     fn cluster_ip_of(&self, service: &Key) -> Option<String> {
         cluster_ip(&*self.context.get::<Service>(&service.namespace, &service.name)?)
     }

@@ -9,10 +9,7 @@ use quorate_objects::{Kind, kinds, time};
 use quorate_registry::{ObjectEvent, Propagation};
 
 use crate::api_access::created;
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 static KIND: &Kind = &kinds::SERVICE_CIDR;
 /// The ServiceCIDR that shows the cluster's CIDR.
@@ -20,13 +17,7 @@ const DEFAULT: &str = "kubernetes";
 const READY: &str = "Ready";
 
 pub(crate) struct ServiceCidrs {
-    context: Arc<Context>,
-}
-
-impl ServiceCidrs {
-    pub(crate) fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+    pub context: Arc<Context>,
 }
 
 #[async_trait]
@@ -36,17 +27,12 @@ impl Controller for ServiceCidrs {
     }
 
     fn keys_for_event(&self, event: &ObjectEvent) -> Vec<Key> {
-        event
-            .object
-            .iter()
-            .filter(|object| object.kind == KIND)
-            .map(|object| key_of(object))
-            .collect()
+        Vec::from_iter(event.object.as_deref().filter(|object| object.kind == KIND).map(key_of))
     }
 
     fn all_keys(&self) -> Vec<Key> {
         let mut keys = self.context.keys(KIND);
-        keys.push(Key { kind: KIND, namespace: String::new(), name: DEFAULT.to_owned() });
+        keys.push(Key::new(KIND, "", DEFAULT));
         keys
     }
 

@@ -1,7 +1,5 @@
 //! Endpoints and EndpointSlices from creation to deletion, with the full controller manager.
 
-#![allow(clippy::unwrap_used)]
-
 use std::collections::HashMap;
 use std::time::Instant;
 
@@ -10,16 +8,13 @@ use quorate_registry::DeleteOptions;
 use serde_json::{Value, json};
 
 use super::SERVICE_NAME;
-use crate::fake::{Cluster, WAIT_TIMEOUT, deployment, options};
+use crate::fake::{Cluster, WAIT_TIMEOUT, deployment};
 use crate::manager::ControllerManager;
 
 /// Starts the controllers, and creates the Service `web`.
 async fn with_service(spec: Value) -> (Cluster, ControllerManager) {
-    let cluster = Cluster::new(0).await;
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
-    let service = json!({"apiVersion": "v1", "kind": "Service",
-        "metadata": {"name": "web", "namespace": "default"}, "spec": spec});
-    cluster.create(service).await;
+    let (cluster, leader) = Cluster::running(0).await;
+    cluster.add(&kinds::SERVICE, "web", json!({"spec": spec})).await;
     (cluster, leader)
 }
 
@@ -50,9 +45,7 @@ async fn empty_endpoints_come_and_go_with_service() {
 async fn mirror_follows_create_update_and_delete() {
     let (cluster, leader) = with_service(json!({"ports": [{"name": "http", "port": 80}]})).await;
     let subsets = |ip: &str| json!([{"addresses": [{"ip": ip}], "ports": [{"port": 80}]}]);
-    let endpoints = json!({"apiVersion": "v1", "kind": "Endpoints",
-        "metadata": {"name": "web", "namespace": "default"}, "subsets": subsets("10.1.2.3")});
-    cluster.create(endpoints).await;
+    cluster.add(&kinds::ENDPOINTS, "web", json!({"subsets": subsets("10.1.2.3")})).await;
     cluster.until("it is mirrored", |c| slices(c) == json!([[[80], [["10.1.2.3"]]]])).await;
     cluster.change(&kinds::ENDPOINTS, "web", |value| value["subsets"] = subsets("10.2.3.4")).await;
     cluster.until("the slice follows", |c| slices(c) == json!([[[80], [["10.2.3.4"]]]])).await;

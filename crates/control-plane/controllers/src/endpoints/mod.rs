@@ -25,10 +25,7 @@ use quorate_registry::{Object, ObjectEvent, Propagation};
 
 use self::readiness::NodeState;
 use self::selectors::SelectorIndex;
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// The label by which readers find a Service's slices.
 pub const SERVICE_NAME: &str = "kubernetes.io/service-name";

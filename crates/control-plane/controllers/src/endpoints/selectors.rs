@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use crate::framework::queue::Key;
+use crate::framework::Key;
 
 type Labels = BTreeMap<String, String>;
 /// A namespace, and a label's name and value.

@@ -6,11 +6,7 @@ use super::*;
 fn index_follows_selectors() {
     let labels =
         |tier: &str| Labels::from([("app".into(), "shop".into()), ("tier".into(), tier.into())]);
-    let [web, db] = ["web", "db"].map(|name| Key {
-        kind: &kinds::SERVICE,
-        namespace: "d".into(),
-        name: name.into(),
-    });
+    let [web, db] = ["web", "db"].map(|name| Key::new(&kinds::SERVICE, "d", name));
     let mut index = SelectorIndex::default();
     index.set(&web, Some(&labels("web")));
     index.set(&db, Some(&labels("db")));

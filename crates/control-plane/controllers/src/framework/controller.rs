@@ -32,6 +32,14 @@ pub enum Requeue {
     After(Duration),
 }
 
+impl Requeue {
+    /// At once if work remains, and otherwise after `wait`, if there is one.
+    #[must_use]
+    pub fn of(has_more: bool, wait: Option<Duration>) -> Self {
+        if has_more { Self::After(Duration::ZERO) } else { wait.map_or(Self::Done, Self::After) }
+    }
+}
+
 /// A controller reconciles actual state with desired state, one key at a time.
 ///
 /// Invariant: the key is the only input of `reconcile`; events only trigger it. It reads from the

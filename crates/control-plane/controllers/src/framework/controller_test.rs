@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::kinds;
 use tokio::sync::mpsc;
 
@@ -35,11 +33,11 @@ impl Controller for Fragile {
 #[tokio::test]
 async fn reconcile_panic_does_not_block_other_keys() {
     let cluster = Cluster::new(0).await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
+    let context = cluster.context();
     let (looks, mut seen) = mpsc::unbounded_channel();
     let (queue, cancel) = (Arc::new(WorkQueue::default()), CancellationToken::new());
     for name in ["bad", "good"] {
-        queue.add(Key { kind: &kinds::POD, namespace: "default".into(), name: name.into() });
+        queue.add(Key::new(&kinds::POD, "default", name));
     }
     let worker = tokio::spawn(work(Arc::new(Fragile { looks }), queue, context, cancel.clone()));
     for expected in ["bad", "good", "bad"] {

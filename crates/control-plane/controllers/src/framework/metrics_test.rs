@@ -1,12 +1,10 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::kinds;
 
 use super::*;
 use crate::framework::queue::Key;
 
 fn key(name: &str) -> Key {
-    Key { kind: &kinds::POD, namespace: "default".into(), name: name.into() }
+    Key::new(&kinds::POD, "default", name)
 }
 
 fn value(metrics: &ControllerMetrics, name: &str) -> Option<f64> {

@@ -1,12 +1,10 @@
-#![allow(clippy::unwrap_used)]
-
 use futures::FutureExt as _;
 use quorate_objects::kinds;
 
 use super::*;
 
 fn key(name: &str) -> Key {
-    Key { kind: &kinds::POD, namespace: "default".into(), name: name.into() }
+    Key::new(&kinds::POD, "default", name)
 }
 
 fn now_or_never(queue: &WorkQueue) -> Option<String> {

@@ -24,10 +24,7 @@ use self::plan::{Decision, Inputs, affects_plan, is_local};
 use self::pool::{InUse, Pool};
 use self::status::{Outcome, READY, managed};
 use crate::endpoints::SERVICE_NAME;
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 /// The version of a Service that a write was based on.
 struct Version {
@@ -133,27 +130,36 @@ impl LoadBalancers {
         })
     }
 
-    /// Writes the status, if it differs, and records a change of its message as an event.
     async fn publish(
         &self,
         service: &Service,
         outcome: Option<&Outcome>,
     ) -> Result<(), ControllerError> {
         let new = status::with_outcome(service, outcome);
-        if new.status == service.status {
-            return Ok(());
-        }
-        if let Some(ip) = floating_address(&new) {
+        if let Some(ip) = floating_address(&new).filter(|_| new.status != service.status) {
             self.in_flight.lock().insert(ip, Version::of(service));
         }
-        self.context.update_status(&new).await?;
-        let before = condition(service, READY).map(|ready| &ready.message);
-        if let Some(ready) = condition(&new, READY).filter(|ready| before != Some(&ready.message)) {
-            let kind = if ready.status == "True" { EventType::Normal } else { EventType::Warning };
-            self.context.event(service, kind, &ready.reason, &ready.message);
-        }
-        Ok(())
+        write_status(&self.context, service, &new, READY).await
     }
+}
+
+/// Writes the status, if it differs, and records a new message of the condition `summary` as an event.
+async fn write_status(
+    context: &Context,
+    old: &Service,
+    new: &Service,
+    summary: &str,
+) -> Result<(), ControllerError> {
+    if new.status == old.status {
+        return Ok(());
+    }
+    context.update_status(new).await?;
+    let before = condition(old, summary).map(|it| &it.message);
+    if let Some(now) = condition(new, summary).filter(|now| before != Some(&now.message)) {
+        let kind = if now.status == "True" { EventType::Normal } else { EventType::Warning };
+        context.event(old, kind, &now.reason, &now.message);
+    }
+    Ok(())
 }
 
 /// The addresses of nodes and masters.
@@ -199,7 +205,7 @@ impl Controller for LoadBalancers {
 
     /// One key for all Services, because they compete for ports and addresses.
     fn all_keys(&self) -> Vec<Key> {
-        vec![Key { kind: &kinds::SERVICE, namespace: String::new(), name: "*".to_owned() }]
+        vec![Key::new(&kinds::SERVICE, "", "*")]
     }
 
     fn workers(&self) -> Option<usize> {

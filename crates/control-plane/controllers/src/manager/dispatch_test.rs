@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -10,11 +8,8 @@ use quorate_registry::{EventKind, ObjectEvent, RegistryOptions};
 use serde_json::json;
 
 use super::*;
-use crate::fake::{Cluster, WAIT_TIMEOUT, options};
-use crate::framework::context::key_of;
-use crate::framework::controller::Requeue;
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::fake::{Cluster, WAIT_TIMEOUT};
+use crate::framework::{ControllerError, Key, Requeue, key_of};
 
 /// Events kept per kind in the watch ring buffer.
 const RING: usize = 4;
@@ -89,7 +84,7 @@ async fn watch_gap_resync_loses_no_events() {
     let small = RegistryOptions { watch_ring: RING, ..RegistryOptions::default() };
     let cluster = Cluster::with_options(0, small).await;
     let slow = Arc::new(Slow {
-        context: Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test")),
+        context: cluster.context(),
         dispatching: Gate::default(),
         passing: Gate::default(),
         passes: AtomicUsize::new(0),

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use std::collections::{HashMap, HashSet};
 
 use proptest::prelude::*;
@@ -12,28 +10,13 @@ use serde_json::json;
 use super::*;
 use crate::fake::{Cluster, WAIT_TIMEOUT, deployment, options};
 
-fn start(cluster: &Cluster) -> ControllerManager {
-    ControllerManager::start(cluster.registry.clone(), cluster.term(), options())
-}
-
-/// Starts the controller manager and waits until all nodes are Ready. A pod created earlier might
-/// see only one schedulable node.
-async fn start_ready(cluster: &Cluster) -> ControllerManager {
-    let leader = start(cluster);
-    let ready = |n: &Arc<Object>| n.value()["status"]["conditions"][0]["status"] == json!("True");
-    let all = |c: &Cluster| c.registry.cache().list(&kinds::NODE, None).iter().all(ready);
-    cluster.until("all nodes are ready", all).await;
-    leader
-}
-
 fn on_node(cluster: &Cluster, node: &str) -> usize {
     cluster.active().iter().filter(|p| pod::node_name(p) == Some(node)).count()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deployment_runs_and_scales() {
-    let cluster = Cluster::new(2).await;
-    let leader = start_ready(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     cluster.create(deployment("web", 4, "a")).await;
     cluster.until("four pods are ready", |c| c.ready() == 4).await;
     assert_eq!(on_node(&cluster, "n1"), 2, "they are spread");
@@ -51,24 +34,18 @@ async fn deployment_runs_and_scales() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rollout_respects_surge_and_unavailable_limits() {
-    let cluster = Cluster::new(3).await;
-    let leader = start_ready(&cluster).await;
+    let (cluster, leader) = Cluster::running(3).await;
     let mut web = deployment("web", 4, "a");
     web["spec"]["strategy"] = json!({"rollingUpdate": {"maxSurge": 1, "maxUnavailable": 1}});
     cluster.create(web).await;
     cluster.until("it is ready", |c| c.ready() == 4).await;
-    let set_image = |image: &'static str| {
-        cluster.change(&kinds::DEPLOYMENT, "web", move |value| {
-            value["spec"]["template"]["spec"]["containers"][0]["image"] = json!(image);
-        })
-    };
     let mut watcher = cluster
         .registry
         .watch(Some(&kinds::POD), None, Selector::everything(), cluster.registry.cache().revision())
         .unwrap();
     let mut pods: HashMap<_, _> =
         cluster.active().into_iter().map(|p| (p.metadata.name.clone(), p)).collect();
-    set_image("b").await;
+    cluster.set_image(&kinds::DEPLOYMENT, "web", "b").await;
     let image =
         |p: &k8s_openapi::api::core::v1::Pod| p.spec.as_ref().unwrap().containers[0].image.clone();
     let observe = async {
@@ -101,7 +78,7 @@ async fn rollout_respects_surge_and_unavailable_limits() {
     };
     assert_eq!(revision(&cluster).as_deref(), Some("2"));
     // Rolling back to the old template reuses its ReplicaSet.
-    set_image("a").await;
+    cluster.set_image(&kinds::DEPLOYMENT, "web", "a").await;
     cluster
         .until("it is rolled back", |c| {
             c.ready() == 4 && c.active().iter().all(|p| image(p).as_deref() == Some("a"))
@@ -114,16 +91,11 @@ async fn rollout_respects_surge_and_unavailable_limits() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn broken_rollout_stalls_within_limits() {
-    let cluster = Cluster::new(2).await;
+    let (cluster, leader) = Cluster::running(2).await;
     cluster.broken.lock().insert("bad".into());
-    let leader = start_ready(&cluster).await;
     cluster.create(deployment("web", 4, "good")).await;
     cluster.until("it is ready", |c| c.ready() == 4).await;
-    cluster
-        .change(&kinds::DEPLOYMENT, "web", |value| {
-            value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("bad");
-        })
-        .await;
+    cluster.set_image(&kinds::DEPLOYMENT, "web", "bad").await;
     // 25% of 4 replicas: one surge pod and one unavailable pod.
     cluster.until("two of the new ones exist", |c| c.active().len() == 5 && c.ready() == 3).await;
     leader.stop().await.unwrap();
@@ -131,8 +103,7 @@ async fn broken_rollout_stalls_within_limits() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaces_pods_of_dead_node_until_recovery() {
-    let cluster = Cluster::new(2).await;
-    let leader = start_ready(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     cluster.create(deployment("web", 4, "a")).await;
     cluster.until("it is ready", |c| c.ready() == 4 && on_node(c, "n2") == 2).await;
     cluster.silence(&["n2"], true);
@@ -155,8 +126,7 @@ async fn replaces_pods_of_dead_node_until_recovery() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn dead_node_stays_unreachable_after_leader_change() {
     // Four nodes, because losing two of three would count as a mass outage.
-    let cluster = Cluster::new(4).await;
-    let old = start_ready(&cluster).await;
+    let (cluster, old) = Cluster::running(4).await;
     let find = |c: &Cluster, name: &str| c.registry.cache().get(&kinds::NODE, "", name).unwrap();
     let is_lost = |c: &Cluster, name: &str| c.registry.cache().lost_nodes().contains(name);
     cluster.silence(&["n2"], true);
@@ -165,7 +135,7 @@ async fn dead_node_stays_unreachable_after_leader_change() {
     cluster.settle().await;
     let before = find(&cluster, "n2").revision;
     cluster.store.set_term(cluster.term() + 1);
-    let new = start(&cluster);
+    let new = cluster.lead();
     // Once n3 is marked unreachable, the new leader's initial grace period has ended.
     cluster.silence(&["n3"], true);
     cluster.until("n3 is lost", |c| is_lost(c, "n3")).await;
@@ -179,17 +149,12 @@ async fn dead_node_stays_unreachable_after_leader_change() {
 /// unavailable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_on_unreachable_node_are_unavailable() {
-    let cluster = Cluster::new(2).await;
-    let leader = start_ready(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     let mut web = deployment("web", 4, "a");
     web["spec"]["template"]["spec"]["tolerations"] = json!([{"operator": "Exists"}]);
     cluster.create(web).await;
     let budget = json!({"minAvailable": 2, "selector": {"matchLabels": {"app": "web"}}});
-    let meta = json!({"name": "web", "namespace": "default"});
-    let kind = "PodDisruptionBudget";
-    cluster
-        .create(json!({"apiVersion": "policy/v1", "kind": kind, "metadata": meta, "spec": budget}))
-        .await;
+    cluster.add(&kinds::POD_DISRUPTION_BUDGET, "web", json!({"spec": budget})).await;
     cluster.until("it is ready", |c| c.ready() == 4 && on_node(c, "n2") == 2).await;
     let told = |c: &Cluster, kind, field: &str, number: i32| {
         c.get(kind, "web").unwrap_or_default()["status"][field] == json!(number)
@@ -211,8 +176,7 @@ async fn pods_on_unreachable_node_are_unavailable() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn mass_outage_evicts_nothing() {
-    let cluster = Cluster::new(3).await;
-    let leader = start_ready(&cluster).await;
+    let (cluster, leader) = Cluster::running(3).await;
     cluster.create(deployment("web", 3, "a")).await;
     cluster.until("it is ready", |c| c.ready() == 3).await;
     let before: HashSet<_> = cluster.active().iter().map(|p| p.metadata.uid.clone()).collect();
@@ -220,19 +184,9 @@ async fn mass_outage_evicts_nothing() {
     // failure.
     let all = ["n1", "n2", "n3"];
     cluster.silence(&all, true);
-    cluster
-        .until("all nodes are unknown", |c| {
-            let nodes = c.registry.cache().list(&kinds::NODE, None);
-            nodes.iter().all(|n| n.value()["status"]["conditions"][0]["status"] == json!("Unknown"))
-        })
-        .await;
+    cluster.until("all nodes are unknown", |c| c.all_nodes_are("Unknown")).await;
     cluster.silence(&all, false);
-    cluster
-        .until("all nodes are ready", |c| {
-            let nodes = c.registry.cache().list(&kinds::NODE, None);
-            nodes.iter().all(|n| n.value()["status"]["conditions"][0]["status"] == json!("True"))
-        })
-        .await;
+    cluster.until("all nodes are ready", |c| c.all_nodes_are("True")).await;
     let after: HashSet<_> = cluster.active().iter().map(|p| p.metadata.uid.clone()).collect();
     assert_eq!(before, after);
     leader.stop().await.unwrap();
@@ -240,16 +194,14 @@ async fn mass_outage_evicts_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deletion_follows_propagation_policy() {
-    let cluster = Cluster::new(1).await;
-    let leader = start_ready(&cluster).await;
+    let (cluster, leader) = Cluster::running(1).await;
     let count = |c: &Cluster, kind| c.registry.cache().list(kind, Some("default")).len();
     for (propagation, left) in
         [(Propagation::Background, 0), (Propagation::Foreground, 0), (Propagation::Orphan, 1)]
     {
         cluster.create(deployment("web", 2, "a")).await;
         cluster.until("it is ready", |c| c.ready() == 2).await;
-        let options = DeleteOptions { propagation, ..DeleteOptions::default() };
-        cluster.delete(&kinds::DEPLOYMENT, "web", options).await;
+        cluster.delete_with(&kinds::DEPLOYMENT, "web", propagation).await;
         cluster
             .until(&format!("{propagation:?} is done"), |c| {
                 count(c, &kinds::DEPLOYMENT) == 0
@@ -268,19 +220,17 @@ async fn owned(cluster: &Cluster, name: &str, owners: &[(&str, &Object, bool)]) 
             "uid": owner.uid(), "blockOwnerDeletion": blocks})
     };
     let references: Vec<_> = owners.iter().map(reference).collect();
-    let meta = json!({"name": name, "namespace": "default", "ownerReferences": references});
-    cluster.create(json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": meta})).await
+    cluster
+        .add(&kinds::CONFIG_MAP, name, json!({"metadata": {"ownerReferences": references}}))
+        .await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shared_dependent_does_not_block_foreground_deletion() {
-    let cluster = Cluster::new(0).await;
-    let leader = start(&cluster);
+    let (cluster, leader) = Cluster::running(0).await;
     let (a, b) = (owned(&cluster, "a", &[]).await, owned(&cluster, "b", &[]).await);
     owned(&cluster, "c", &[("v1", &a, true), ("v1", &b, true)]).await;
-    let options =
-        DeleteOptions { propagation: Propagation::Foreground, ..DeleteOptions::default() };
-    cluster.delete(&kinds::CONFIG_MAP, "a", options).await;
+    cluster.delete_with(&kinds::CONFIG_MAP, "a", Propagation::Foreground).await;
     let gone = |c: &Cluster, name: &str| c.get(&kinds::CONFIG_MAP, name).is_none();
     cluster.until("its owner is gone", |c| gone(c, "a")).await;
     let left = cluster.get(&kinds::CONFIG_MAP, "c").unwrap()["metadata"]["ownerReferences"].clone();
@@ -295,17 +245,12 @@ async fn shared_dependent_does_not_block_foreground_deletion() {
 /// the owner's deletion.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn cluster_scoped_object_ignores_namespaced_owner() {
-    let cluster = Cluster::new(0).await;
-    let leader = start(&cluster);
+    let (cluster, leader) = Cluster::running(0).await;
     let owner = owned(&cluster, "owner", &[]).await;
     let reference = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "owner",
         "uid": owner.uid(), "blockOwnerDeletion": true});
-    cluster
-        .create(json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole",
-            "metadata": {"name": "wide", "ownerReferences": [reference]}, "rules": [],
-        }))
-        .await;
+    let role = json!({"metadata": {"ownerReferences": [reference]}, "rules": []});
+    cluster.add(&kinds::CLUSTER_ROLE, "wide", role).await;
     let told = |c: &Cluster| {
         let mut events = c.list(&kinds::EVENT).into_iter();
         events.any(|event| {
@@ -314,9 +259,7 @@ async fn cluster_scoped_object_ignores_namespaced_owner() {
         })
     };
     cluster.until("it is told", told).await;
-    let options =
-        DeleteOptions { propagation: Propagation::Foreground, ..DeleteOptions::default() };
-    cluster.delete(&kinds::CONFIG_MAP, "owner", options).await;
+    cluster.delete_with(&kinds::CONFIG_MAP, "owner", Propagation::Foreground).await;
     cluster.until("it is gone", |c| c.get(&kinds::CONFIG_MAP, "owner").is_none()).await;
     // Once this later dependent is collected, the ClusterRole has been processed too.
     let next = owned(&cluster, "next", &[("v1", &owner, false)]).await;
@@ -329,32 +272,23 @@ async fn cluster_scoped_object_ignores_namespaced_owner() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn owner_reference_resolves_in_any_version() {
-    let cluster = Cluster::new(0).await;
-    let leader = start(&cluster);
+    let (cluster, leader) = Cluster::running(0).await;
     let version = |name: &str, storage: bool| {
         json!({"name": name, "served": true, "storage": storage, "schema": {"openAPIV3Schema": {
             "type": "object", "x-kubernetes-preserve-unknown-fields": true}}})
     };
     let group = "owners.example.com";
-    cluster
-        .create(json!({
-            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
-            "metadata": {"name": format!("boxes.{group}")},
-            "spec": {"group": group, "scope": "Namespaced",
-                "names": {"plural": "boxes", "kind": "Box"},
-                "versions": [version("v1", true), version("v2", false)]},
-        }))
-        .await;
+    let spec = json!({"group": group, "scope": "Namespaced",
+        "names": {"plural": "boxes", "kind": "Box"},
+        "versions": [version("v1", true), version("v2", false)]});
+    let name = format!("boxes.{group}");
+    cluster.add(&kinds::CUSTOM_RESOURCE_DEFINITION, &name, json!({"spec": spec})).await;
     let served = || quorate_objects::Kind::by_gvk("owners.example.com/v1", "Box");
     cluster.until("it is served", |_| served().is_some()).await;
-    let meta = json!({"name": "owner", "namespace": "default"});
-    let owner = json!({"apiVersion": format!("{group}/v1"), "kind": "Box", "metadata": meta});
-    let owner = cluster.create(owner).await;
+    let owner = cluster.add(served().unwrap(), "owner", json!({})).await;
     let other = format!("{group}/v2");
     owned(&cluster, "dependent", &[(&other, &owner, true)]).await;
-    let options =
-        DeleteOptions { propagation: Propagation::Foreground, ..DeleteOptions::default() };
-    cluster.delete(owner.kind, "owner", options).await;
+    cluster.delete_with(owner.kind, "owner", Propagation::Foreground).await;
     cluster
         .until("both are gone", |c| {
             c.get(&kinds::CONFIG_MAP, "dependent").is_none() && c.get(owner.kind, "owner").is_none()
@@ -365,19 +299,12 @@ async fn owner_reference_resolves_in_any_version() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn tracks_endpoints_and_allocates_node_cidrs() {
-    let cluster = Cluster::new(4).await;
-    let leader = start_ready(&cluster).await;
-    cluster
-        .create(json!({
-            "apiVersion": "v1", "kind": "Service",
-            "metadata": {"name": "web", "namespace": "default"},
-            "spec": {"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8080}]},
-        }))
-        .await;
+    let (cluster, leader) = Cluster::running(4).await;
+    let spec = json!({"selector": {"app": "web"}, "ports": [{"port": 80, "targetPort": 8080}]});
+    cluster.add(&kinds::SERVICE, "web", json!({"spec": spec})).await;
     cluster.create(deployment("web", 3, "a")).await;
     let ready = |c: &Cluster| {
-        let slices = c.registry.cache().list(&kinds::ENDPOINT_SLICE, Some("default"));
-        let slices: Vec<_> = slices.iter().map(|slice| slice.value()).collect();
+        let slices = c.list(&kinds::ENDPOINT_SLICE);
         let endpoints =
             slices.iter().flat_map(|s| s["endpoints"].as_array().cloned().unwrap_or_default());
         endpoints.filter(|e| e["conditions"]["ready"] == json!(true)).count()
@@ -386,11 +313,8 @@ async fn tracks_endpoints_and_allocates_node_cidrs() {
     cluster.scale("web", 1).await;
     cluster.until("one endpoint", |c| ready(c) == 1).await;
     let cidrs = |c: &Cluster| -> HashSet<String> {
-        let nodes = c.registry.cache().list(&kinds::NODE, None);
-        nodes
-            .iter()
-            .filter_map(|n| n.value()["spec"]["podCIDR"].as_str().map(str::to_owned))
-            .collect()
+        let nodes = c.list(&kinds::NODE);
+        nodes.iter().filter_map(|n| n["spec"]["podCIDR"].as_str().map(str::to_owned)).collect()
     };
     cluster.until("four parts", |c| cidrs(c).len() == 4).await;
     leader.stop().await.unwrap();
@@ -400,7 +324,7 @@ async fn tracks_endpoints_and_allocates_node_cidrs() {
 async fn freed_cidr_goes_to_waiting_node() {
     let cluster = Cluster::new(3).await;
     let two = LeaderOptions { pod_cidr: Ipv4Net::new([10, 9, 0, 0].into(), 23), ..options() };
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), two);
+    let leader = cluster.lead_with(two);
     let parts = |c: &Cluster| -> HashMap<String, String> {
         let nodes = c.list(&kinds::NODE).into_iter().filter_map(|node| {
             let part = node["spec"]["podCIDR"].as_str()?.to_owned();
@@ -429,7 +353,7 @@ async fn freed_cidr_goes_to_waiting_node() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deposed_leader_is_fenced_and_stops() {
     let cluster = Cluster::new(1).await;
-    let mut old = start(&cluster);
+    let mut old = cluster.lead();
     cluster.create(deployment("web", 1, "a")).await;
     cluster.until("it is ready", |c| c.ready() == 1).await;
     let term = cluster.term();
@@ -439,7 +363,7 @@ async fn deposed_leader_is_fenced_and_stops() {
     tokio::time::timeout(WAIT_TIMEOUT, old.ended()).await.unwrap().unwrap();
     cluster.settle().await;
     assert_eq!(cluster.active().len(), 1);
-    let new = start(&cluster);
+    let new = cluster.lead();
     cluster.until("the new one scales", |c| c.ready() == 3).await;
     new.stop().await.unwrap();
 }
@@ -448,12 +372,8 @@ async fn deposed_leader_is_fenced_and_stops() {
 async fn controllers_restart_in_new_term() {
     let cluster = Cluster::new(1).await;
     let cancel = CancellationToken::new();
-    let task = tokio::spawn(lead(
-        cluster.store.leadership(),
-        cluster.registry.clone(),
-        options(),
-        cancel.clone(),
-    ));
+    let (leadership, registry) = (cluster.store.leadership(), cluster.registry.clone());
+    let task = tokio::spawn(lead(leadership, registry, options(), cancel.clone()));
     cluster.create(deployment("web", 1, "a")).await;
     cluster.until("it is ready", |c| c.ready() == 1).await;
     cluster.store.step_down();
@@ -523,7 +443,7 @@ proptest! {
         runtime.block_on(async {
             let cluster = Cluster::new(2).await;
             cluster.create(deployment("web", 3, "a")).await;
-            let mut leader = start(&cluster);
+            let mut leader = cluster.lead();
             let highest = steps.iter().map(|(n, _, _)| *n).max().unwrap_or(3).max(3);
             for (replicas, pause, killed) in &steps {
                 cluster.scale("web", *replicas).await;
@@ -531,7 +451,7 @@ proptest! {
                 let present = i64::try_from(cluster.active().len()).unwrap();
                 assert!(present <= highest, "{present} pods, never more than {highest} wanted");
                 cluster.store.set_term(cluster.term() + 1);
-                let next = start(&cluster);
+                let next = cluster.lead();
                 let old = std::mem::replace(&mut leader, next);
                 if *killed {
                     // The old manager keeps running alongside the new one until it is fenced.

@@ -37,7 +37,7 @@ use crate::custom_resources::CustomResources;
 use crate::disruption::DisruptionBudgets;
 use crate::endpoints::Endpoints;
 use crate::flow_schemas::FlowSchemas;
-use crate::framework::context::Context;
+use crate::framework::Context;
 use crate::framework::controller::{self, Controller};
 use crate::framework::error::{ControllerError, LeaderError};
 use crate::framework::queue::WorkQueue;
@@ -262,19 +262,19 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("deployment-controller", &|c| Arc::new(Deployments::new(c)));
     add("replicaset-controller", &|c| Arc::new(Replicas::<ReplicaSet>::new(c)));
     add("replication-controller", &|c| Arc::new(Replicas::<ReplicationController>::new(c)));
-    add("statefulset-controller", &|c| Arc::new(StatefulSets::new(c)));
-    add("daemonset-controller", &|c| Arc::new(DaemonSets::new(c)));
+    add("statefulset-controller", &|c| Arc::new(StatefulSets { context: c }));
+    add("daemonset-controller", &|c| Arc::new(DaemonSets { context: c }));
     add("job-controller", &|c| Arc::new(Jobs::new(c, options.job_back_off)));
-    add("cronjob-controller", &|c| Arc::new(CronJobs::new(c)));
+    add("cronjob-controller", &|c| Arc::new(CronJobs { context: c }));
     add("horizontal-pod-autoscaler", &|c| {
         Arc::new(Autoscalers::new(c, options.autoscale_interval))
     });
-    add("disruption-controller", &|c| Arc::new(DisruptionBudgets::new(c)));
-    add("resourcequota-controller", &|c| Arc::new(Quotas::new(c)));
-    add("serviceaccount-controller", &|c| Arc::new(ServiceAccounts::new(c)));
-    add("clusterrole-aggregation-controller", &|c| Arc::new(RoleAggregation::new(c)));
-    add("csr-cleaner", &|c| Arc::new(SigningRequestCleaner::new(c)));
-    add("token-cleaner", &|c| Arc::new(BootstrapTokens::new(c)));
+    add("disruption-controller", &|c| Arc::new(DisruptionBudgets { context: c }));
+    add("resourcequota-controller", &|c| Arc::new(Quotas { context: c }));
+    add("serviceaccount-controller", &|c| Arc::new(ServiceAccounts { context: c }));
+    add("clusterrole-aggregation-controller", &|c| Arc::new(RoleAggregation { context: c }));
+    add("csr-cleaner", &|c| Arc::new(SigningRequestCleaner { context: c }));
+    add("token-cleaner", &|c| Arc::new(BootstrapTokens { context: c }));
     add("persistentvolume-controller", &|c| Arc::new(PvcBinder::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(Volumes::new(c)));
     add("persistentvolume-controller", &|c| Arc::new(VolumeLeases::new(c)));
@@ -285,15 +285,15 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
         add("api-service-controller", &|c| Arc::new(ApiService::new(c, access.clone())));
         add("node-role-controller", &|c| Arc::new(NodeRoles::new(c, access.clone())));
         add("front-proxy-publisher", &|c| Arc::new(FrontProxy::new(c, access)));
-        add("api-availability-controller", &|c| Arc::new(ApiAvailability::new(c)));
-        add("flow-schema-controller", &|c| Arc::new(FlowSchemas::new(c)));
-        add("service-cidr-controller", &|c| Arc::new(ServiceCidrs::new(c)));
-        add("ip-address-controller", &|c| Arc::new(IpAddresses::new(c)));
+        add("api-availability-controller", &|c| Arc::new(ApiAvailability { context: c }));
+        add("flow-schema-controller", &|c| Arc::new(FlowSchemas { context: c }));
+        add("service-cidr-controller", &|c| Arc::new(ServiceCidrs { context: c }));
+        add("ip-address-controller", &|c| Arc::new(IpAddresses { context: c }));
         add("tokens-controller", &|c| Arc::new(AccountTokens::new(c, access.clone())));
         add("cluster-config-controller", &|c| Arc::new(ClusterConfigs::new(c)));
         add("acme-controller", &|c| Arc::new(AcmeAccount::new(c, access)));
         add("acme-controller", &|c| Arc::new(AcmeCertificates::new(c)));
-        add("https-redirect-controller", &|c| Arc::new(HttpsRedirects::new(c)));
+        add("https-redirect-controller", &|c| Arc::new(HttpsRedirects { context: c }));
     }
     if let Some(health) = &options.api_address {
         add("api-address-controller", &|c| {
@@ -315,9 +315,9 @@ pub(crate) fn controllers(registry: &Registry, term: Term, options: &LeaderOptio
     add("node-address-controller", &|c| Arc::new(NodeCidrAllocator::new(c, options.pod_cidr)));
     add("endpoints-controller", &|c| Arc::new(Endpoints::new(c)));
     add("service-lb-controller", &|c| Arc::new(LoadBalancers::new(c, options.pod_cidr)));
-    add("namespace-controller", &|c| Arc::new(Namespaces::new(c)));
-    add("custom-resource-controller", &|c| Arc::new(CustomResources::new(c)));
-    add("garbage-collector", &|c| Arc::new(GarbageCollector::new(c)));
+    add("namespace-controller", &|c| Arc::new(Namespaces { context: c }));
+    add("custom-resource-controller", &|c| Arc::new(CustomResources { context: c }));
+    add("garbage-collector", &|c| Arc::new(GarbageCollector { context: c }));
     if let Some(compat) = options.compat {
         let context = context(COMPAT_COMPONENT);
         all.extend((compat.adapters)(&context).into_iter().map(|one| (one, Arc::clone(&context))));

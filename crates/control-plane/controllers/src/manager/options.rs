@@ -10,10 +10,8 @@ use quorate_scheduler::SchedulerOptions;
 
 use super::pause::Pause;
 use crate::api_access::ApiAccess;
-use crate::framework::context::Context;
-use crate::framework::controller::Controller;
-use crate::framework::error::ControllerError;
 use crate::framework::metrics::ControllerMetrics;
+use crate::framework::{Context, Controller, ControllerError};
 use crate::load_balancer::api_address::ApiAddressHealth;
 use crate::nodes::forecast::ForecastOptions;
 use crate::operations::OperationOptions;

@@ -17,9 +17,7 @@ use super::mobility::{self, Mobility};
 use super::outage::{self, Facts, Fault, Obstacle, Outage, Verdict};
 use super::{disrupt, fencing, taints_of};
 use crate::framework::context::{self, Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Controller, ControllerError, Key, Requeue};
 use crate::workloads::replica_set::cannot_create;
 
 /// How often the progress of a replacement is checked. A node that is shutting down waits for it.

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use std::collections::BTreeMap;
 
 use quorate_objects::node::{self, UNREACHABLE};
@@ -7,7 +5,7 @@ use quorate_registry::WriteOptions;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fake::{Cluster, deployment, job, options, stateful_set, template};
+use crate::fake::{Cluster, bare_pod, deployment, job, stateful_set};
 use crate::manager::ControllerManager;
 
 const NOW: i64 = 1_000_000;
@@ -43,7 +41,7 @@ async fn pod_is_pinned_only_if_no_node_of_a_large_cluster_suits() {
     for number in 10..50 {
         cluster.create(crate::fake::node(&format!("n{number}"))).await;
     }
-    let context = Context::new(cluster.registry.clone(), 1, "test");
+    let context = cluster.context();
     let is_pinned = |wanted: &str| {
         let spec = json!({"containers": [], "nodeName": "n10",
             "nodeSelector": {"kubernetes.io/hostname": wanted}});
@@ -56,7 +54,7 @@ async fn pod_is_pinned_only_if_no_node_of_a_large_cluster_suits() {
 /// Runs the workloads on n1, and then adds n2.
 async fn cluster_with(workloads: Vec<Value>, pods: usize) -> (Cluster, ControllerManager) {
     let cluster = Cluster::new(1).await;
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let leader = cluster.lead();
     for workload in workloads {
         cluster.create(workload).await;
     }
@@ -94,9 +92,6 @@ fn mount_host_path(spec: &mut Value, path: &str, read_only: bool) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn short_outage_deletes_no_pods() {
-    let mut bare = template("bare", "slow");
-    (bare["apiVersion"], bare["kind"]) = (json!("v1"), json!("Pod"));
-    (bare["metadata"]["name"], bare["metadata"]["namespace"]) = (json!("bare"), json!("default"));
     let compose = |path| {
         move |spec: &mut Value| {
             mount_host_path(spec, path, false);
@@ -108,7 +103,7 @@ async fn short_outage_deletes_no_pods() {
         (with("reader", |spec| mount_host_path(spec, "/srv", true)), "reader", "Replacing"),
         (with("writer", |spec| mount_host_path(spec, "/srv", false)), "writer", "Waiting"),
         (with("once", |spec| spec["strategy"] = json!({"type": "Recreate"})), "once", "Waiting"),
-        (bare, "bare", "Waiting"),
+        (bare_pod("bare", "slow"), "bare", "Waiting"),
         (job("job", "slow", &json!({})), "job", "Waiting"),
         (with("socket", compose("/var/run/docker.sock")), "socket", "Waiting"),
         (with("compose", compose("/srv/db")), "compose", "Pinned"),
@@ -141,7 +136,7 @@ async fn short_outage_deletes_no_pods() {
     leader.stop().await.unwrap();
     cluster.silence(&["n1"], false);
     cluster.store.set_term(cluster.term() + 1);
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let leader = cluster.lead();
     let restored = |c: &Cluster| names(c) == before && c.ready() == before.len();
     cluster.until("only the old pods remain, and are ready", restored).await;
     assert!(verdicts(&cluster).is_empty());

@@ -14,10 +14,7 @@ use tokio::time::Instant;
 
 use super::mobility::{self, Mobility};
 use super::{disrupt, outage};
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 const MARK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 

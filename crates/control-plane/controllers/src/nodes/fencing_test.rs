@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use k8s_openapi::api::storage::v1::VolumeAttachment;
 use quorate_objects::{Kind, csi};
 use quorate_registry::WriteOptions;
@@ -18,10 +16,8 @@ async fn cluster_with(features: &[&str], change: impl FnOnce(&mut Value)) -> (Cl
         cluster.create(fake::node(name)).await;
     }
     set_status(&cluster, json!({"declaredFeatures": ["QuorateFencing"]})).await;
-    let mut claim = fake::stateful_set("db", 1, "a")["spec"]["volumeClaimTemplates"][0].take();
-    (claim["apiVersion"], claim["kind"]) = (json!("v1"), json!("PersistentVolumeClaim"));
-    claim["metadata"]["namespace"] = json!("default");
-    cluster.create(claim).await;
+    let claim = fake::stateful_set("db", 1, "a")["spec"]["volumeClaimTemplates"][0].take();
+    cluster.add(&kinds::PERSISTENT_VOLUME_CLAIM, "data", claim).await;
     let owner = json!({"apiVersion": "apps/v1", "kind": "StatefulSet", "name": "db", "uid": "1",
         "controller": true});
     let mut object = json!({
@@ -34,8 +30,8 @@ async fn cluster_with(features: &[&str], change: impl FnOnce(&mut Value)) -> (Cl
     change(&mut object);
     cluster.create(object).await;
     set_status(&cluster, json!({"declaredFeatures": features})).await;
-    let context = Context::new(cluster.registry.clone(), cluster.term(), "test");
-    (cluster, Fencing::new(Arc::new(context)))
+    let fencing = Fencing::new(cluster.context());
+    (cluster, fencing)
 }
 
 async fn set_status(cluster: &Cluster, status: Value) {

@@ -18,10 +18,7 @@ use quorate_store::MemberId;
 
 use super::brake::Brake;
 use super::health::{NodeHealth, condition, most_isolated, taints, with_sync};
-use crate::framework::context::{Context, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue, key_of};
 
 /// Nodes that fail together pass their grace periods within this time of each other.
 const HEARTBEAT_SKEW: Duration = Duration::from_secs(1);

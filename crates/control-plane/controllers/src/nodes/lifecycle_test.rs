@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use k8s_openapi::api::core::v1::Taint;
 use quorate_objects::node::NETWORK_UNAVAILABLE;
 use serde_json::json;
@@ -252,8 +250,7 @@ fn leadership_moves_to_better_connected_master() {
 #[tokio::test]
 async fn healthy_node_needs_no_cluster_scan() {
     let cluster = crate::fake::Cluster::new(0).await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), 1, "test"));
-    let lifecycle = NodeLifecycle::new(context, Duration::from_secs(3600));
+    let lifecycle = NodeLifecycle::new(cluster.context(), Duration::from_secs(3600));
     let all = || -> ClusterHealth { panic!("it looks at all nodes") };
     let verdict = lifecycle.verdict(&tainted(json!([])), all, Instant::now());
     assert_eq!(verdict, NodeHealth::Ready);
@@ -262,8 +259,7 @@ async fn healthy_node_needs_no_cluster_scan() {
 #[tokio::test]
 async fn the_leaders_own_stall_is_not_a_nodes_silence() {
     let cluster = crate::fake::Cluster::new(0).await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), 1, "test"));
-    let lifecycle = NodeLifecycle::new(context, Duration::from_secs(3600));
+    let lifecycle = NodeLifecycle::new(cluster.context(), Duration::from_secs(3600));
     lifecycle.heartbeats.record("n");
     let resumed = Instant::now() + lifecycle.grace * 10;
     let verdict = |check: u32| {
@@ -279,8 +275,7 @@ async fn the_leaders_own_stall_is_not_a_nodes_silence() {
 #[tokio::test]
 async fn only_a_situation_that_defers_evictions_is_reused() {
     let cluster = crate::fake::Cluster::new(0).await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), 1, "test"));
-    let lifecycle = NodeLifecycle::new(context, Duration::from_secs(3600));
+    let lifecycle = NodeLifecycle::new(cluster.context(), Duration::from_secs(3600));
     let now = Instant::now();
     let is_limited = |at| lifecycle.current_situation(at).eviction_limit_reached;
     assert!(!is_limited(now));

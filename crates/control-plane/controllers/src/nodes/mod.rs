@@ -25,8 +25,7 @@ pub(crate) use quorate_objects::node::NO_NETWORK;
 use quorate_objects::{kinds, pod};
 use quorate_registry::{Propagation, WriteOptions};
 
-use crate::framework::context::Context;
-use crate::framework::error::ControllerError;
+use crate::framework::{Context, ControllerError};
 
 /// The taint of a node that is reachable but not ready.
 pub(crate) const NOT_READY: &str = "node.kubernetes.io/not-ready";

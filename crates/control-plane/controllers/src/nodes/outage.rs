@@ -10,7 +10,7 @@ use quorate_objects::{kinds, pod};
 
 use super::mobility::Mobility;
 use super::{NOT_READY, taints_of};
-use crate::framework::context::controller_key;
+use crate::framework::controller_key;
 
 /// How long a pod without a toleration waits for its node: Kubernetes' default.
 const TOLERATION_SECONDS: u64 = 300;

@@ -9,10 +9,7 @@ use quorate_objects::kinds;
 use quorate_objects::net::Ipv4Net;
 use quorate_registry::{EventKind, EventType, ObjectEvent};
 
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 /// Prefix length of a node's pod CIDR.
 const NODE_PREFIX: u8 = 24;
@@ -72,7 +69,7 @@ impl Controller for NodeCidrAllocator {
 
     /// One key for all nodes, because finding a free CIDR requires scanning all of them.
     fn all_keys(&self) -> Vec<Key> {
-        vec![Key { kind: &kinds::NODE, namespace: String::new(), name: "*".to_owned() }]
+        vec![Key::new(&kinds::NODE, "", "*")]
     }
 
     fn workers(&self) -> Option<usize> {

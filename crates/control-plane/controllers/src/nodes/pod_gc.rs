@@ -15,10 +15,9 @@ use quorate_objects::{kinds, node, pod};
 use quorate_registry::{EventKind, Object, ObjectEvent, Propagation, succession};
 
 use super::disrupt;
-use crate::framework::context::{Context, controller_key, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{
+    Context, Controller, ControllerError, Key, Requeue, controller_key, key_of,
+};
 use crate::workloads::pod_control::BURST;
 
 /// How many terminated pods are kept for inspection (Kubernetes' default).
@@ -123,7 +122,7 @@ fn has_ended(pod: &Object) -> bool {
 
 /// The key that stands for all terminated pods.
 fn all_ended() -> Key {
-    Key { kind: &kinds::POD, namespace: String::new(), name: "*".to_owned() }
+    Key::new(&kinds::POD, "", "*")
 }
 
 #[async_trait]

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_registry::WriteOptions;
 use serde_json::json;
 
@@ -27,7 +25,7 @@ fn unreachable_time_uses_monotonic_clock() {
 #[tokio::test]
 async fn keeps_newest_terminated_pods() {
     let cluster = Cluster::new(0).await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
+    let context = cluster.context();
     let mut collector = PodCollector::new(context, Duration::MAX, Duration::MAX);
     collector.ended_kept = 2;
     for (name, phase) in [("a", "Running"), ("b", "Failed"), ("c", "Succeeded"), ("d", "Failed")] {
@@ -57,8 +55,7 @@ async fn keeps_newest_terminated_pods() {
 #[tokio::test]
 async fn forgets_deleted_nodes_without_pods() {
     let cluster = Cluster::new(0).await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
-    let collector = PodCollector::new(context, Duration::MAX, Duration::MAX);
+    let collector = PodCollector::new(cluster.context(), Duration::MAX, Duration::MAX);
     let spec = json!({"nodeName": "used", "containers": [{"name": "c", "image": "i"}]});
     let meta = json!({"name": "a", "namespace": "default"});
     cluster

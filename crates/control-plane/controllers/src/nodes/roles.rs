@@ -10,10 +10,7 @@ use quorate_objects::node::is_on_master;
 use quorate_registry::{EventKind, ObjectEvent};
 
 use crate::api_access::ApiAccess;
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 const LABEL: &str = "node-role.kubernetes.io/control-plane";
 /// Marks the nodes whose label this controller set. A label set by a user is never removed.
@@ -69,7 +66,7 @@ impl Controller for NodeRoles {
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        vec![Key { kind: &kinds::NODE, namespace: String::new(), name: "*".to_owned() }]
+        vec![Key::new(&kinds::NODE, "", "*")]
     }
 
     async fn reconcile(&self, _: &Key) -> Result<Requeue, ControllerError> {

@@ -13,10 +13,7 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_objects::{kinds, node, pod};
 use quorate_registry::{Code, DeleteOptions, EventType, ObjectEvent};
 
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 use plan::{Move, State};
 
 /// Options of the rebalancer; the same on all masters.
@@ -107,7 +104,7 @@ impl Controller for Rebalance {
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        vec![Key { kind: &kinds::NODE, namespace: String::new(), name: "*".to_owned() }]
+        vec![Key::new(&kinds::NODE, "", "*")]
     }
 
     fn interval(&self) -> Option<Duration> {

@@ -16,10 +16,9 @@ use quorate_objects::schedule::Schedule;
 use quorate_objects::{Typed, job, kinds, pod, time};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
 
-use crate::framework::context::{Context, controller_key, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{
+    Context, Controller, ControllerError, Key, Requeue, controller_key, key_of,
+};
 
 /// The annotation that holds a Job's scheduled time.
 const SCHEDULED_AT: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
@@ -29,14 +28,7 @@ const MAX_CLOCK_SKEW: SignedDuration = SignedDuration::from_secs(60);
 const TIMER_SLACK: Duration = Duration::from_millis(20);
 
 pub struct CronJobs {
-    context: Arc<Context>,
-}
-
-impl CronJobs {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+    pub context: Arc<Context>,
 }
 
 /// The result of evaluating a schedule.

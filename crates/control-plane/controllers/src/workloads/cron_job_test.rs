@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_registry::WriteOptions;
 use serde_json::json;
 
@@ -74,8 +72,8 @@ fn interval_starts_at_creation_or_last_run() {
 /// its Jobs after each run, and checks that `status.active` lists exactly those.
 async fn two_runs(settings: serde_json::Value) -> [Vec<String>; 2] {
     let cluster = Cluster::new(0).await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
-    let controller = CronJobs::new(Arc::clone(&context));
+    let context = cluster.context();
+    let controller = CronJobs { context: Arc::clone(&context) };
     let mut owner = json!({"apiVersion": "batch/v1", "kind": "CronJob",
         "metadata": {"name": "backup", "namespace": "default"}, "spec": settings});
     owner["spec"]["schedule"] = json!("@every 1h");

@@ -16,6 +16,5 @@ mod succession_test;
 pub(crate) mod template;
 
 #[cfg(test)]
-#[allow(clippy::unwrap_used)]
 #[path = "workloads_test.rs"]
 mod tests;

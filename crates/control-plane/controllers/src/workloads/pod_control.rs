@@ -11,9 +11,7 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use quorate_objects::{MAX_REPLICAS, Selector, Typed, kinds, pod};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
 
-use crate::framework::context::{Context, controller_key, key_of};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, ControllerError, Key, controller_key, key_of};
 
 /// Maximum creations or deletions in one reconcile. An immediate requeue handles the rest.
 pub(crate) const BURST: usize = 256;

@@ -16,10 +16,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use quorate_objects::{Selector, pod, pod_data, pod_extensions};
 use quorate_registry::{ObjectEvent, succession};
 
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 use crate::workloads::pod_control::{self, BURST, Workload, count, until_available};
 use crate::workloads::replicated::Replicated;
 use crate::workloads::slots;
@@ -260,11 +257,7 @@ impl<T: Replicated> Controller for Replicas<T> {
             self.context.update_status(&updated).await?;
         }
         scaled?;
-        Ok(match wait.into_iter().chain(backoff).min() {
-            _ if again => Requeue::After(Duration::ZERO),
-            Some(wait) => Requeue::After(wait),
-            None => Requeue::Done,
-        })
+        Ok(Requeue::of(again, wait.into_iter().chain(backoff).min()))
     }
 }
 

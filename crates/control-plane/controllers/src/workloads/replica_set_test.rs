@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use k8s_openapi::api::apps::v1::ReplicaSet;
 use serde_json::{Value, json};
 

@@ -1,5 +1,4 @@
 //! Tests of ReplicationControllers and ReplicaSets, most with the full controller manager.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,26 +6,21 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use quorate_objects::{Kind, kinds, pod};
+use quorate_registry::Propagation;
 use quorate_registry::remote::{Remote, Target};
-use quorate_registry::{DeleteOptions, Propagation};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::*;
-use crate::fake::{Cluster, deployment, options, template};
-use crate::manager::{ControllerManager, LeaderOptions};
+use crate::fake::{Cluster, deployment, manifest, template};
+use crate::manager::LeaderOptions;
 
 static RC: &Kind = &kinds::REPLICATION_CONTROLLER;
-
-fn object(api_version: &str, kind: &str, name: &str, spec: &Value) -> Value {
-    let metadata = json!({"name": name, "namespace": "default"});
-    json!({"apiVersion": api_version, "kind": kind, "metadata": metadata, "spec": spec})
-}
 
 /// A ReplicationController whose selector is defaulted from its template.
 fn controller(replicas: i32) -> Value {
     let spec = json!({"replicas": replicas, "template": template("web", "a")});
-    object("v1", "ReplicationController", "web", &spec)
+    manifest(RC, "web", json!({"spec": spec}))
 }
 
 fn replica_set(name: &str) -> Value {
@@ -44,10 +38,6 @@ fn controlled(cluster: &Cluster) -> Vec<String> {
     let mut pods = cluster.active();
     pods.retain(|one| pod::controller_of(&one.metadata).is_some_and(|o| o.kind == RC.kind));
     pods.iter().filter_map(|one| one.metadata.name.clone()).collect()
-}
-
-fn start(cluster: &Cluster, options: LeaderOptions) -> ControllerManager {
-    ControllerManager::start(cluster.registry.clone(), cluster.term(), options)
 }
 
 #[test]
@@ -78,10 +68,8 @@ fn an_empty_selector_is_invalid() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn rc_adopts_releases_scales_and_cascades() {
     let cluster = Cluster::new(1).await;
-    let leader = start(&cluster, options());
-    let mut orphan = object("v1", "Pod", "orphan", &template("web", "a")["spec"]);
-    orphan["metadata"]["labels"] = json!({"app": "web"});
-    cluster.create(orphan).await;
+    let leader = cluster.lead();
+    cluster.add(&kinds::POD, "orphan", template("web", "a")).await;
     cluster.create(controller(3)).await;
     let expected = json!({"replicas": 3, "fullyLabeledReplicas": 3, "readyReplicas": 3,
         "availableReplicas": 3, "observedGeneration": 1});
@@ -97,8 +85,7 @@ async fn rc_adopts_releases_scales_and_cascades() {
     cluster.change(RC, "web", |value| value["spec"]["replicas"] = json!(1)).await;
     cluster.until("one is left", |c| controlled(c).len() == 1).await;
 
-    let cascade = DeleteOptions { propagation: Propagation::Background, ..Default::default() };
-    cluster.delete(RC, "web", cascade).await;
+    cluster.delete_with(RC, "web", Propagation::Background).await;
     cluster.until("its pod is collected", |c| c.list(&kinds::POD).len() == 1).await;
     assert!(cluster.get(&kinds::POD, "orphan").is_some());
     leader.stop().await.unwrap();
@@ -107,13 +94,13 @@ async fn rc_adopts_releases_scales_and_cascades() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hpa_and_pdb_use_rc_scale() {
     let cluster = Cluster::new(1).await;
-    let leader = start(&cluster, options());
+    let leader = cluster.lead();
     cluster.create(controller(1)).await;
     let spec = json!({"maxUnavailable": 1, "selector": {"matchLabels": {"app": "web"}}});
-    cluster.create(object("policy/v1", "PodDisruptionBudget", "web", &spec)).await;
+    cluster.add(&kinds::POD_DISRUPTION_BUDGET, "web", json!({"spec": spec})).await;
     let target = json!({"apiVersion": "v1", "kind": "ReplicationController", "name": "web"});
     let spec = json!({"scaleTargetRef": target, "minReplicas": 3, "maxReplicas": 5});
-    cluster.create(object("autoscaling/v2", "HorizontalPodAutoscaler", "web", &spec)).await;
+    cluster.add(&kinds::HORIZONTAL_POD_AUTOSCALER, "web", json!({"spec": spec})).await;
     cluster
         .until("one of three may be evicted", |c| {
             let status = status_of(c, &kinds::POD_DISRUPTION_BUDGET, "web");
@@ -179,7 +166,7 @@ async fn webhook_outage_affects_only_matching_replica_set() {
     cluster.registry.set_remote(Arc::clone(&webhook) as _);
     cluster.create(webhook_configuration()).await;
     // The hanging call occupies the only worker.
-    let leader = start(&cluster, LeaderOptions { workers: 1, ..options() });
+    let leader = cluster.lead_with(LeaderOptions { workers: 1, ..options() });
     let status = |c: &Cluster, name: &str| status_of(c, &kinds::REPLICA_SET, name);
 
     cluster.create(replica_set("guarded")).await;

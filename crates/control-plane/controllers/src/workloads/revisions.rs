@@ -15,8 +15,7 @@ use quorate_objects::{Typed, kinds, pod};
 use quorate_registry::Propagation;
 use serde_json::{Value, json};
 
-use crate::framework::context::Context;
-use crate::framework::error::ControllerError;
+use crate::framework::{Context, ControllerError};
 use crate::workloads::template::{is_same, template_hash};
 
 /// The label of pods and revisions that names the revision.

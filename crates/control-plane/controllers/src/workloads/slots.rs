@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::pod;
 use quorate_objects::pod_extensions::{SLOT, slot};
 
-use crate::framework::context::Context;
+use crate::framework::Context;
 use crate::workloads::replicated::{DESIRED, Replicated};
 
 /// Numbers the `new` pods of a set whose `active` pods keep their slots.

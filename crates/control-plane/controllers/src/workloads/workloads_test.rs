@@ -9,18 +9,6 @@ use quorate_registry::{DeleteOptions, Object, Propagation};
 use serde_json::{Value, json};
 
 use crate::fake::{Cluster, daemon_set, job, options, stateful_set};
-use crate::manager::ControllerManager;
-
-async fn start(cluster: &Cluster) -> ControllerManager {
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
-    let ready = |node: &Value| node["status"]["conditions"][0]["status"] == json!("True");
-    let nodes = |c: &Cluster| {
-        let nodes = c.registry.cache().list(&kinds::NODE, None);
-        nodes.iter().all(|node| ready(&node.value()))
-    };
-    cluster.until("all nodes are ready", nodes).await;
-    leader
-}
 
 fn ready_names(cluster: &Cluster) -> Vec<String> {
     let active = cluster.active();
@@ -34,16 +22,10 @@ fn image(object: &Pod) -> &str {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stateful_set_creates_updates_and_rolls_back() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     cluster.create(stateful_set("db", 3, "a")).await;
     cluster.until("three", |c| ready_names(c) == ["db-0", "db-1", "db-2"]).await;
     assert_eq!(cluster.list(&kinds::PERSISTENT_VOLUME_CLAIM).len(), 3);
-    let set_image = |image: &'static str| {
-        cluster.change(&kinds::STATEFUL_SET, "db", move |value| {
-            value["spec"]["template"]["spec"]["containers"][0]["image"] = json!(image);
-        })
-    };
     let all = |c: &Cluster, wanted: &str| {
         let status = c.get(&kinds::STATEFUL_SET, "db").unwrap()["status"].clone();
         c.ready() == 3
@@ -51,10 +33,10 @@ async fn stateful_set_creates_updates_and_rolls_back() {
             && status["currentRevision"] == status["updateRevision"]
             && status["readyReplicas"] == json!(3)
     };
-    set_image("b").await;
+    cluster.set_image(&kinds::STATEFUL_SET, "db", "b").await;
     cluster.until("all are b", |c| all(c, "b")).await;
     assert_eq!(cluster.list(&kinds::CONTROLLER_REVISION).len(), 2);
-    set_image("a").await;
+    cluster.set_image(&kinds::STATEFUL_SET, "db", "a").await;
     cluster.until("all are a again", |c| all(c, "a")).await;
     let revisions = cluster.list(&kinds::CONTROLLER_REVISION);
     assert_eq!(revisions.len(), 2, "a template that comes back keeps its revision");
@@ -68,8 +50,7 @@ async fn stateful_set_creates_updates_and_rolls_back() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn slots_survive_rollouts_and_scaling() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     let mut web = crate::fake::deployment("web", 4, "a");
     web["spec"]["template"]["metadata"]["annotations"] = json!({"quorate.dev/slot": "1"});
     cluster.create(web).await;
@@ -81,10 +62,7 @@ async fn slots_survive_rollouts_and_scaling() {
         slots == expected && pods.iter().all(|one| image(one) == wanted && pod::is_ready(one))
     };
     cluster.until("four slots", |c| has(c, "a", &[1, 2, 3, 4])).await;
-    let update = |web: &mut Value| {
-        web["spec"]["template"]["spec"]["containers"][0]["image"] = json!("b");
-    };
-    cluster.change(&kinds::DEPLOYMENT, "web", update).await;
+    cluster.set_image(&kinds::DEPLOYMENT, "web", "b").await;
     cluster.until("the same slots", |c| has(c, "b", &[1, 2, 3, 4])).await;
     cluster.scale("web", 2).await;
     cluster.until("the lowest slots", |c| has(c, "b", &[1, 2])).await;
@@ -94,8 +72,7 @@ async fn slots_survive_rollouts_and_scaling() {
 /// Go clients reformat quantities when they write an object back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn equivalent_quantity_triggers_no_rollout() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     let resize = |owner: &mut Value, size: &str| {
         let volume = json!({"name": "tmp", "emptyDir": {"sizeLimit": size}});
         owner["spec"]["template"]["spec"]["volumes"] = json!([volume]);
@@ -118,15 +95,11 @@ async fn equivalent_quantity_triggers_no_rollout() {
 /// `whenScaled` applies to the PVCs of scaled-down pods, not to unused PVCs with a matching name.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn scale_down_deletes_only_removed_pods_pvcs() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     let mut db = stateful_set("db", 2, "a");
     db["spec"]["persistentVolumeClaimRetentionPolicy"] = json!({"whenScaled": "Delete"});
-    let mut by_hand = db["spec"]["volumeClaimTemplates"][0].clone();
-    by_hand["apiVersion"] = json!("v1");
-    by_hand["kind"] = json!("PersistentVolumeClaim");
-    by_hand["metadata"] = json!({"name": "data-db-3", "namespace": "default"});
-    cluster.create(by_hand).await;
+    let by_hand = db["spec"]["volumeClaimTemplates"][0].clone();
+    cluster.add(&kinds::PERSISTENT_VOLUME_CLAIM, "data-db-3", by_hand).await;
     cluster.create(db).await;
     let claims = |c: &Cluster| -> Vec<String> {
         let all = c.registry.cache().list(&kinds::PERSISTENT_VOLUME_CLAIM, Some("default"));
@@ -180,15 +153,11 @@ async fn stateful_set_never_duplicates_pod_identity() {
     let cluster = Cluster::new(2).await;
     let mut quick = options();
     quick.force_delete_after = std::time::Duration::ZERO;
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), quick);
+    let leader = cluster.lead_with(quick);
     // No PVCs, because they would pin the pods to their nodes.
     let mut db = stateful_set("db", 2, "a");
     db["spec"]["volumeClaimTemplates"].take();
-    // Without this toleration, the pods would stay on an unreachable node for minutes.
-    db["spec"]["template"]["spec"]["tolerations"] = json!([{
-        "key": "node.kubernetes.io/unreachable", "operator": "Exists", "effect": "NoExecute",
-        "tolerationSeconds": 0}]);
-    cluster.create(db).await;
+    cluster.create(evicted_at_once(db)).await;
     cluster.until("two", |c| ready_names(c).len() == 2).await;
     let find = |c: &Cluster| c.registry.cache().get(&kinds::POD, "default", "db-0");
     let before = find(&cluster).unwrap();
@@ -208,23 +177,12 @@ async fn stateful_set_never_duplicates_pod_identity() {
     let node = object.field("spec.nodeName").unwrap().to_owned();
     cluster.silence(&[&node], true);
     cluster.until("it is being deleted", |c| find(c).is_none_or(|p| p.is_deleting())).await;
-    cluster
-        .registry
-        .modify::<k8s_openapi::api::core::v1::Node>(
-            &kinds::NODE,
-            "",
-            &node,
-            &quorate_registry::WriteOptions::default(),
-            |node| {
-                let taint = json!({"key": "node.kubernetes.io/out-of-service",
-                    "effect": "NoExecute"});
-                let taints = node.spec.get_or_insert_default().taints.get_or_insert_default();
-                taints.push(serde_json::from_value(taint).unwrap());
-                true
-            },
-        )
-        .await
-        .unwrap();
+    let taint = json!({"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"});
+    let add = |node: &mut Value| {
+        let present = node["spec"]["taints"].as_array().into_iter().flatten();
+        node["spec"]["taints"] = present.chain([&taint]).cloned().collect();
+    };
+    cluster.change(&kinds::NODE, &node, add).await;
     let other = |c: &Cluster| find(c).is_some_and(|new| new.uid() != object.uid());
     cluster
         .until("it runs elsewhere", |c| other(c) && ready_names(c).contains(&"db-0".into()))
@@ -234,8 +192,7 @@ async fn stateful_set_never_duplicates_pod_identity() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn daemon_set_covers_existing_and_new_nodes() {
-    let cluster = Cluster::new(3).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(3).await;
     cluster.create(daemon_set("log", "a")).await;
     let nodes = |c: &Cluster| -> HashSet<String> {
         let active = c.active();
@@ -245,11 +202,7 @@ async fn daemon_set_covers_existing_and_new_nodes() {
     cluster.until("three", |c| nodes(c).len() == 3 && c.active().len() == 3).await;
     cluster.add_node("n4").await;
     cluster.until("four", |c| nodes(c).len() == 4).await;
-    cluster
-        .change(&kinds::DAEMON_SET, "log", |value| {
-            value["spec"]["template"]["spec"]["containers"][0]["image"] = json!("b");
-        })
-        .await;
+    cluster.set_image(&kinds::DAEMON_SET, "log", "b").await;
     cluster
         .until("all are b", |c| {
             nodes(c).len() == 4 && c.active().iter().all(|object| image(object) == "b")
@@ -271,8 +224,7 @@ async fn daemon_set_covers_existing_and_new_nodes() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_complete_fail_and_expire() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     let ended = |c: &Cluster, name: &str, condition: &str| {
         let job = c.get(&kinds::JOB, name).unwrap_or_default();
         let conditions = job["status"]["conditions"].as_array().cloned().unwrap_or_default();
@@ -303,13 +255,13 @@ async fn jobs_complete_fail_and_expire() {
     leader.stop().await.unwrap();
 }
 
-/// By default, a Job's pod stays on an unreachable node for 300 s.
-fn evicted_at_once(mut job: Value) -> Value {
-    job["spec"]["template"]["spec"]["tolerations"] = json!([{
+/// By default, the pods of a Job or a StatefulSet stay on an unreachable node for minutes.
+fn evicted_at_once(mut workload: Value) -> Value {
+    workload["spec"]["template"]["spec"]["tolerations"] = json!([{
         "key": "node.kubernetes.io/unreachable", "operator": "Exists",
         "effect": "NoExecute", "tolerationSeconds": 0,
     }]);
-    job
+    workload
 }
 
 /// The pod failure policy can ignore the eviction through the DisruptionTarget condition.
@@ -318,7 +270,7 @@ async fn failure_policy_ignores_node_loss() {
     let cluster = Cluster::new(2).await;
     let mut quick = options();
     quick.force_delete_after = std::time::Duration::ZERO;
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), quick);
+    let leader = cluster.lead_with(quick);
     let rule = json!({"action": "Ignore", "onPodConditions": [{"type": "DisruptionTarget"}]});
     let spec = json!({"backoffLimit": 0, "podFailurePolicy": {"rules": [rule]}});
     cluster.create(evicted_at_once(job("sum", "runs", &spec))).await;
@@ -346,7 +298,8 @@ async fn removes_tracking_finalizer_without_job() {
     cluster.delete(&kinds::POD, "left", DeleteOptions::default()).await;
     cluster.settle().await;
     assert!(cluster.get(&kinds::POD, "left").is_some(), "its finalizer holds it");
-    let leader = start(&cluster).await;
+    let leader = cluster.lead();
+    cluster.until("the node is ready", |c| c.all_nodes_are("True")).await;
     cluster.until("it is gone", |c| c.get(&kinds::POD, "left").is_none()).await;
     // A pod of an earlier Job with the same name, created while the controllers are running.
     left["metadata"]["ownerReferences"] = json!([{"apiVersion": "batch/v1", "kind": "Job",
@@ -364,8 +317,7 @@ async fn removes_tracking_finalizer_without_job() {
 /// When the node of a Job's pod dies, the pod counts as failed and is replaced on another node.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_survives_node_failure() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     cluster.create(evicted_at_once(job("long", "runs", &json!({})))).await;
     cluster.until("it runs", |c| c.ready() == 1).await;
     let node = pod::node_name(&cluster.active()[0]).unwrap().to_owned();
@@ -386,8 +338,7 @@ async fn job_survives_node_failure() {
 /// The Deployment has the ReplicaFailure condition until the quota allows its pods.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn deployment_reports_quota_rejection() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota",
         "metadata": {"name": "few", "namespace": "default"}, "spec": {"hard": {"pods": "2"}}});
     cluster.create(quota).await;
@@ -409,8 +360,7 @@ async fn deployment_reports_quota_rejection() {
 /// Once the success policy is met, the remaining pods are stopped and the Job completes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn success_policy_completes_job() {
-    let cluster = Cluster::new(2).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(2).await;
     let spec = json!({"completions": 3, "parallelism": 3, "completionMode": "Indexed",
         "successPolicy": {"rules": [{"succeededIndexes": "1"}]}});
     cluster.create(job("fast", "runs", &spec)).await;
@@ -459,7 +409,8 @@ async fn oversized_stored_workloads_get_no_pods() {
         cluster.registry.cache().wait(revision, crate::fake::WAIT_TIMEOUT).await.unwrap();
         stored.push((object, field));
     }
-    let leader = start(&cluster).await;
+    let leader = cluster.lead();
+    cluster.until("the node is ready", |c| c.all_nodes_are("True")).await;
     for (object, _) in &stored {
         let explains = |event: &Value| {
             event["involvedObject"]["name"] == object.name()
@@ -477,8 +428,7 @@ async fn oversized_stored_workloads_get_no_pods() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_adopts_and_releases_pods() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(1).await;
     cluster.create(job("sum", "a", &json!({}))).await;
     cluster.until("it runs", |c| c.ready() == 1).await;
     let name = ready_names(&cluster).remove(0);
@@ -503,28 +453,23 @@ async fn job_adopts_and_releases_pods() {
 /// The deleted pod would keep its finalizer until it has a replacement, which cannot be created.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn job_pod_does_not_block_namespace_deletion() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
-    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "n"}});
-    cluster.create(namespace).await;
+    let (cluster, leader) = Cluster::running(1).await;
+    cluster.add(&kinds::NAMESPACE, "n", json!({})).await;
     let spec = json!({"completions": 1, "completionMode": "Indexed", "backoffLimitPerIndex": 3});
     let mut indexed = job("sum", "a", &spec);
     indexed["metadata"]["namespace"] = json!("n");
     cluster.create(indexed).await;
     cluster.until("it runs", |c| c.ready() == 1).await;
-    let kind = &kinds::NAMESPACE;
-    cluster.registry.delete(kind, "", "n", &DeleteOptions::default()).await.unwrap();
-    cluster.until("it is gone", |c| c.registry.cache().get(kind, "", "n").is_none()).await;
+    cluster.delete(&kinds::NAMESPACE, "n", DeleteOptions::default()).await;
+    cluster.until("it is gone", |c| c.get(&kinds::NAMESPACE, "n").is_none()).await;
     leader.stop().await.unwrap();
 }
 
 /// The Job's own controller may have run in the namespace, and would never release the pod.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn external_job_does_not_block_namespace_deletion() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
-    let namespace = json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "n"}});
-    cluster.create(namespace).await;
+    let (cluster, leader) = Cluster::running(1).await;
+    cluster.add(&kinds::NAMESPACE, "n", json!({})).await;
     let mut external = job("sum", "a", &json!({"managedBy": "example.com/queue"}));
     external["metadata"]["namespace"] = json!("n");
     let external = cluster.create(external).await;
@@ -543,16 +488,14 @@ async fn external_job_does_not_block_namespace_deletion() {
     });
     cluster.create(tracked).await;
     cluster.until("it runs", |c| c.ready() == 1).await;
-    let kind = &kinds::NAMESPACE;
-    cluster.registry.delete(kind, "", "n", &DeleteOptions::default()).await.unwrap();
-    cluster.until("it is gone", |c| c.registry.cache().get(kind, "", "n").is_none()).await;
+    cluster.delete(&kinds::NAMESPACE, "n", DeleteOptions::default()).await;
+    cluster.until("it is gone", |c| c.get(&kinds::NAMESPACE, "n").is_none()).await;
     leader.stop().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recreated_stateful_set_keeps_orphaned_pods() {
-    let cluster = Cluster::new(1).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(1).await;
     let kind = &kinds::STATEFUL_SET;
     let updated = |c: &Cluster| {
         let status = c.get(kind, "db").unwrap()["status"].clone();
@@ -562,8 +505,7 @@ async fn recreated_stateful_set_keeps_orphaned_pods() {
     cluster.create(stateful_set("db", 1, "a")).await;
     cluster.until("it runs", updated).await;
     let before = uid(&cluster);
-    let orphan = DeleteOptions { propagation: Propagation::Orphan, ..DeleteOptions::default() };
-    cluster.delete(kind, "db", orphan).await;
+    cluster.delete_with(kind, "db", Propagation::Orphan).await;
     cluster.until("the set is gone", |c| c.get(kind, "db").is_none()).await;
     cluster.create(stateful_set("db", 1, "a")).await;
     cluster.until("the pod is its own", updated).await;
@@ -574,8 +516,7 @@ async fn recreated_stateful_set_keeps_orphaned_pods() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn daemon_set_continues_a_history_that_users_edited() {
-    let cluster = Cluster::new(0).await;
-    let leader = start(&cluster).await;
+    let (cluster, leader) = Cluster::running(0).await;
     let kind = &kinds::CONTROLLER_REVISION;
     let numbers = |c: &Cluster| {
         let all = c.list(kind);

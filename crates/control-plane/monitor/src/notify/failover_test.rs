@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_health::Verdict;
 use quorate_health::receivers::{Format, Receiver};
 use quorate_registry::{Registry, RegistryOptions};

@@ -91,7 +91,7 @@ impl Registry {
             (value, *unknown) = decode_reporting(&value, kind, options.field_validation)?;
         }
         if kind.is_own() {
-            Box::pin(self.check_own_create(kind, &value, options)).await?;
+            self.check_own_create(kind, &value, options)?;
         }
         // A master creates its own kinds together with their status.
         let keeps_status = kind.is_own() && options.user.is_none();

@@ -167,7 +167,7 @@ fn alarm(status: &StatusResponse, alarm: &str) -> Finding {
     let finding =
         |code: &Code, text: &str| code.finding(Subject::master(name), format!("{name} {text}"));
     match alarm {
-        // Release 0.3 does not repair itself.
+        // It reports no repair of its own.
         "CORRUPT" if damage.is_empty() => {
             let text = "has diverged from the other masters (CORRUPT) and refuses requests";
             finding(&codes::MASTER_DAMAGED, text).with_remedy(

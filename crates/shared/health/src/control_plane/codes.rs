@@ -277,14 +277,6 @@ pub static FLAG_IGNORED: Code = Code {
     remedy: "correct the flag",
 };
 
-pub static MASTER_WARNING: Code = Code {
-    name: "MasterWarning",
-    section: Section::Cluster,
-    severity: Severity::Warning,
-    meaning: "A master of release 0.3 or earlier reports a warning, which has no code.",
-    remedy: "follow the warning's text",
-};
-
 pub static NOTIFICATION_FAILING: Code = Code {
     name: "NotificationFailing",
     section: Section::Cluster,
@@ -448,7 +440,6 @@ pub static ALL: &[&Code] = &[
     &ENCRYPTION_KEY_MISSING,
     &FLAGS_DIFFER,
     &FLAG_IGNORED,
-    &MASTER_WARNING,
     &NOTIFICATION_FAILING,
     &OBJECT_UNREADABLE,
     &NO_TOLERANCE,

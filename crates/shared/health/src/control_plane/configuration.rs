@@ -8,9 +8,6 @@ use quorate_proto::v1::StatusResponse;
 use super::codes;
 use crate::model::{Finding, MasterObservation, Observations, Subject};
 
-/// Masters that support this cluster version can upload their backups.
-const UPLOADS_SINCE: u32 = 3;
-
 pub(super) fn findings(seen: &Observations, answers: &[&StatusResponse]) -> Vec<Finding> {
     // Only masters know the membership.
     if answers.is_empty() {
@@ -56,7 +53,7 @@ fn flags(answers: &[&StatusResponse]) -> Vec<Finding> {
         }
     }
     for (flag, mut values) in flags {
-        // Masters leave out some flags at their defaults. Those of release 0.1 report none at all.
+        // Masters leave out some flags at their defaults.
         for answer in answers.iter().filter(|answer| !answer.options.is_empty()) {
             if values.iter().all(|(name, _)| *name != answer.name) {
                 values.push((&answer.name, "default"));
@@ -82,10 +79,9 @@ fn flags(answers: &[&StatusResponse]) -> Vec<Finding> {
 /// A cluster on loopback addresses, as of `quorate up`, needs no uploads.
 fn local_backups(seen: &Observations, answers: &[&StatusResponse]) -> Option<Finding> {
     let is_local = seen.masters.iter().all(|master| master.url.contains("://127."));
-    let can_upload = answers.iter().any(|answer| answer.newest_cluster_version >= UPLOADS_SINCE);
     let mut options = answers.iter().flat_map(|answer| &answer.options);
     let uploads = options.any(|option| option.starts_with("--backup-url="));
-    (can_upload && !uploads && !is_local).then(|| {
+    (!uploads && !is_local).then(|| {
         let cause = "no backup is kept off the cluster's machines";
         codes::BACKUPS_ONLY_ON_MASTERS.finding(Subject::cluster(), cause)
     })

@@ -116,7 +116,7 @@ fn a_follower_takes_its_broken_link_for_neither_a_death_nor_a_lost_quorum() {
 }
 
 #[test]
-fn older_masters_hold_up_no_upgrade_and_count_only_on_evidence() {
+fn a_master_needs_a_status_but_no_probe() {
     assert_eq!(three(|it| it.masters[2].probe = Seen::Unsupported), "healthy 1:");
     assert_eq!(three(|it| it.masters[2].status = Seen::Unsupported), "degraded 0: MasterDown/m3");
 }
@@ -215,17 +215,15 @@ fn flags_and_open_upgrades_are_no_failures() {
 }
 
 #[test]
-fn what_masters_report_appears_once_with_or_without_a_code() {
+fn what_masters_report_appears_once() {
     let mut seen = cluster(4);
     for n in [1, 2] {
         let finding = codes::CA_EXPIRING.finding(Subject::cluster(), format!("in {n}s"));
         own::report(status(&mut seen, n), finding);
-        let older = status(&mut seen, n + 2);
-        (older.newest_cluster_version, older.warnings) = (3, vec!["it is late".into()]);
     }
     assert_eq!(status(&mut seen, 2).warnings, ["in 2s; run `quorate ca rotate`"]);
-    assert_eq!(summary(&seen), "healthy 1: CaExpiring MasterWarning");
-    assert!(text(&seen).starts_with("in 1s; run `quorate ca rotate`\nm3, m4: it is late"));
+    assert_eq!(summary(&seen), "healthy 1: CaExpiring");
+    assert!(text(&seen).starts_with("in 1s; run `quorate ca rotate`"));
 }
 
 #[test]

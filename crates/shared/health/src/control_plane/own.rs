@@ -1,7 +1,6 @@
 //! What only a master itself can observe, such as its files and backups. It applies these rules, and
 //! puts the findings into its status.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use quorate_proto::v1::StatusResponse;
@@ -9,14 +8,12 @@ use quorate_proto::v1::StatusResponse;
 use super::codes;
 use crate::model::{Finding, Subject, expiry};
 
-/// Masters that support this cluster version give their warnings codes.
-const CODES_SINCE: u32 = 4;
 /// How late a scheduled backup may be.
 const BACKUP_GRACE: Duration = Duration::from_secs(900);
 const DAY_SECONDS: i64 = 24 * 3600;
 const NEARLY_FULL_PERCENT: u64 = 80;
 
-/// Adds a finding to a master's status, and its text for clients of release 0.3 and earlier.
+/// Adds a finding to a master's status, and its text to `warnings`, for clients that read only those.
 pub fn report(status: &mut StatusResponse, finding: Finding) {
     // Those clients put the master's name in front themselves.
     let (text, prefix) = (finding.sentence(), format!("{}: ", status.name));
@@ -105,7 +102,6 @@ pub fn store_usage(master: &str, bytes: u64, quota: u64) -> Option<Finding> {
 /// The findings in the masters' statuses.
 pub(super) fn collect(answers: &[&StatusResponse]) -> Vec<Finding> {
     let mut findings: Vec<Finding> = Vec::new();
-    let mut uncoded: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for answer in answers {
         // All masters report what they share, such as the CA, in words that depend on the instant.
         let mut own: Vec<_> = answer.findings.iter().cloned().map(Finding::from).collect();
@@ -113,18 +109,6 @@ pub(super) fn collect(answers: &[&StatusResponse]) -> Vec<Finding> {
             !findings.iter().any(|it| it.code == new.code && it.subject == new.subject)
         });
         findings.extend(own);
-        if answer.newest_cluster_version < CODES_SINCE {
-            for warning in &answer.warnings {
-                uncoded.entry(warning).or_default().insert(&answer.name);
-            }
-        }
-    }
-    for (text, names) in uncoded {
-        let names = Vec::from_iter(names);
-        let subject =
-            if let [only] = names[..] { Subject::master(only) } else { Subject::cluster() };
-        let cause = format!("{}: {text}", names.join(", "));
-        findings.push(codes::MASTER_WARNING.finding(subject, cause).with_remedy(""));
     }
     findings
 }

@@ -1,5 +1,4 @@
 //! Observations of masters for tests. Masters are numbered from 1.
-#![allow(clippy::unwrap_used)]
 
 use std::sync::Arc;
 

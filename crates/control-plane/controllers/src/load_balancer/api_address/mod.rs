@@ -11,27 +11,24 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use k8s_openapi::api::core::v1::{Endpoints, Node, Service, ServicePort};
+use k8s_openapi::api::core::v1::{Node, Service, ServicePort};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use parking_lot::Mutex;
 use quorate_objects::api_address::{CLASS, NAME, NAMESPACE, PORT, Unusable, is_service};
 use quorate_objects::load_balancer::{announcer, condition};
 use quorate_objects::node_features::{Feature, supports};
 use quorate_objects::{kinds, node};
-use quorate_registry::{EventType, ObjectEvent, Propagation};
+use quorate_registry::{ObjectEvent, Propagation};
 use quorate_store::Member;
 
 pub use self::health::ApiAddressHealth;
 use self::health::{Health, PROBE_INTERVAL};
 use self::placement::{Candidate, Placement};
-use super::machines;
 use super::plan::{HOLLOW, has_label};
 use super::status::{self, Addresses, DRAINING, NO_NODES, Outcome, Problem};
-use crate::api_access::{self, created, meta, subsets};
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use super::{machines, write_status};
+use crate::api_access::{self, created, meta, set_endpoints};
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 /// Not [`status::READY`], which would make the load balancer controller clear the status.
 const ASSIGNED: &str = "quorate.dev/ApiAddressAssigned";
@@ -85,37 +82,6 @@ impl ApiAddress {
             problem: holder.is_none().then(|| Problem::new(NO_NODES, message)),
         };
         (outcome, holder.map(|holder| holder.url.to_owned()))
-    }
-
-    async fn set_endpoint(&self, url: Option<String>) -> Result<(), ControllerError> {
-        let wanted = subsets(url.as_slice());
-        match self.context.get::<Endpoints>(NAMESPACE, NAME) {
-            None => {
-                let endpoints =
-                    Endpoints { metadata: meta(NAMESPACE, NAME), subsets: Some(wanted) };
-                created(self.context.create(&endpoints).await)
-            }
-            Some(present) if present.subsets.as_deref().unwrap_or_default() == wanted => Ok(()),
-            Some(present) => {
-                let endpoints =
-                    Endpoints { metadata: present.metadata.clone(), subsets: Some(wanted) };
-                self.context.update(&endpoints).await.map(drop)
-            }
-        }
-    }
-
-    async fn publish(&self, service: &Service, outcome: &Outcome) -> Result<(), ControllerError> {
-        let new = status::with_summary(service, Some(outcome), ASSIGNED);
-        if new.status == service.status {
-            return Ok(());
-        }
-        self.context.update_status(&new).await?;
-        let before = condition(service, ASSIGNED).map(|assigned| &assigned.message);
-        if let Some(now) = condition(&new, ASSIGNED).filter(|now| before != Some(&now.message)) {
-            let kind = if now.status == "True" { EventType::Normal } else { EventType::Warning };
-            self.context.event(service, kind, &now.reason, &now.message);
-        }
-        Ok(())
     }
 
     async fn remove(&self) -> Result<(), ControllerError> {
@@ -192,7 +158,7 @@ impl Controller for ApiAddress {
     }
 
     fn all_keys(&self) -> Vec<Key> {
-        vec![Key { kind: &kinds::SERVICE, namespace: NAMESPACE.to_owned(), name: NAME.to_owned() }]
+        vec![Key::new(&kinds::SERVICE, NAMESPACE, NAME)]
     }
 
     fn workers(&self) -> Option<usize> {
@@ -211,8 +177,9 @@ impl Controller for ApiAddress {
             let wanted = with_spec(Service::clone(&service), ip);
             if wanted.spec == service.spec {
                 let (outcome, url) = self.decide(&service, ip, &masters);
-                self.set_endpoint(url).await?;
-                self.publish(&service, &outcome).await?;
+                set_endpoints(&self.context, NAMESPACE, NAME, url.as_slice()).await?;
+                let new = status::with_summary(&service, Some(&outcome), ASSIGNED);
+                write_status(&self.context, &service, &new, ASSIGNED).await?;
             } else {
                 self.context.update(&wanted).await?;
             }
@@ -234,7 +201,7 @@ mod tests {
     #[tokio::test]
     async fn service_is_stable_and_ignored_by_lb_controller() {
         let cluster = Cluster::new(0).await;
-        let context = Context::new(cluster.registry.clone(), cluster.term(), "test");
+        let context = cluster.context();
         let ip = Ipv4Addr::new(192, 0, 2, 10);
         let service = Service { metadata: meta(NAMESPACE, NAME), ..Service::default() };
         let stored = context.create(&with_spec(service, ip)).await.unwrap();

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use k8s_openapi::api::core::v1::Pod;
 use quorate_health::control_plane::MasterVerdict;
 use quorate_objects::{kinds, pod};
@@ -8,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::ControllerManager;
-use crate::fake::{self, Cluster, daemon_set, deployment, stateful_set, template};
+use crate::fake::{self, Cluster, daemon_set, deployment, stateful_set};
 
 /// Each of `masters` has a name, and serves or not.
 async fn forecast_with(cluster: &Cluster, masters: &[(&str, bool)], lost: &[&str]) -> Vec<Finding> {
@@ -26,13 +24,6 @@ async fn forecast_with(cluster: &Cluster, masters: &[(&str, bool)], lost: &[&str
 /// With a master on a machine of its own.
 pub(super) async fn forecast(cluster: &Cluster, lost: &[&str]) -> Vec<Finding> {
     forecast_with(cluster, &[("m1", true)], lost).await
-}
-
-pub(super) fn bare_pod(name: &str) -> Value {
-    let mut bare = template(name, "a");
-    (bare["apiVersion"], bare["kind"]) = (json!("v1"), json!("Pod"));
-    (bare["metadata"]["name"], bare["metadata"]["namespace"]) = (json!(name), json!("default"));
-    bare
 }
 
 pub(super) fn anti_affinity(app: &str, key: &str) -> Value {
@@ -59,8 +50,7 @@ pub(super) async fn resize_node(cluster: &Cluster, name: &str, zone: &str, capac
 async fn on_first_node(objects: Vec<Value>, pods: usize) -> (Cluster, ControllerManager) {
     let cluster = Cluster::new(1).await;
     resize_node(&cluster, "n1", "a", json!({"cpu": "1"})).await;
-    let leader =
-        ControllerManager::start(cluster.registry.clone(), cluster.term(), fake::options());
+    let leader = cluster.lead();
     for object in objects {
         cluster.create(object).await;
     }

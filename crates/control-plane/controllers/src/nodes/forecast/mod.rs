@@ -21,7 +21,7 @@ use quorate_scheduler::{ClusterSnapshot, SchedulerOptions};
 
 pub use self::finding::{Finding, FindingKind};
 use super::brake::Brake;
-use crate::framework::context::Context;
+use crate::framework::Context;
 
 /// A master that votes, or may come to as a standby.
 #[derive(Clone, Debug)]

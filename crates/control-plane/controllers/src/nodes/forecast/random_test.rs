@@ -1,7 +1,5 @@
 //! Compares forecasts with what the controllers and the scheduler then do, on random clusters.
 
-#![allow(clippy::unwrap_used)]
-
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -13,10 +11,10 @@ use rand::seq::SliceRandom as _;
 use rand::{Rng as _, SeedableRng as _};
 use serde_json::{Value, json};
 
-use super::forecast_test::{anti_affinity, bare_pod, forecast, is_usable, resize_node};
+use super::forecast_test::{anti_affinity, forecast, is_usable, resize_node};
 use super::*;
-use crate::fake::{self, Cluster, deployment, job, stateful_set};
-use crate::{ControllerManager, LeaderOptions};
+use crate::LeaderOptions;
+use crate::fake::{self, Cluster, bare_pod, deployment, job, stateful_set};
 
 const CLUSTERS: u64 = 50;
 const SEAT: &str = "example.com/seat";
@@ -56,7 +54,7 @@ fn workloads(rng: &mut StdRng, nodes: i64, zones: i64) -> Vec<(Value, i64)> {
     all.last_mut().unwrap().0["spec"]["strategy"] = json!({"type": "Recreate"});
     let mut diskless = stateful_set("diskless", 2, "a");
     diskless["spec"]["volumeClaimTemplates"] = json!([]);
-    all.extend([(stateful_set("db", 1, "a"), 1), (diskless, 2), (bare_pod("bare"), 1)]);
+    all.extend([(stateful_set("db", 1, "a"), 1), (diskless, 2), (bare_pod("bare", "a"), 1)]);
     all.push((job("job", "a", &json!({})), 1));
     all.shuffle(rng);
     all.truncate(rng.random_range(4..=8));
@@ -119,18 +117,14 @@ async fn compare(seed: u64) -> Vec<Finding> {
         let capacity = json!({"cpu": rng.random_range(2..=3).to_string(), SEAT: "9"});
         resize_node(&cluster, &format!("n{n}"), &format!("z{}", n % zones), capacity).await;
     }
-    let leader =
-        ControllerManager::start(cluster.registry.clone(), cluster.term(), fake::options());
+    let leader = cluster.lead();
     let are_usable = |c: &Cluster| (1..=nodes).all(|n| is_usable(c, &format!("n{n}")));
     cluster.until(&format!("seed {seed}: all nodes are ready"), are_usable).await;
     let mut pods = 0;
     for (object, replicas) in workloads(&mut rng, nodes, zones) {
         if object["metadata"]["name"] == "seats" {
             let hard = json!({format!("requests.{SEAT}"): (replicas + rng.random_range(0..=1)).to_string()});
-            let metadata = json!({"name": "seats", "namespace": "default"});
-            let quota = json!({"apiVersion": "v1", "kind": "ResourceQuota", "metadata": metadata,
-                "spec": {"hard": hard}});
-            cluster.create(quota).await;
+            cluster.add(&kinds::RESOURCE_QUOTA, "seats", json!({"spec": {"hard": hard}})).await;
         }
         cluster.create(object).await;
         pods += usize::try_from(replicas).unwrap();
@@ -172,7 +166,7 @@ async fn compare(seed: u64) -> Vec<Finding> {
         .unwrap();
     cluster.store.set_term(cluster.term() + 1);
     let options = LeaderOptions { force_delete_after: Duration::ZERO, ..fake::options() };
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options);
+    let leader = cluster.lead_with(options);
     let mut finally = before;
     finally.retain(|app, count| {
         *count -= finding(app).map_or(0, |it| it.replicas_lost);

@@ -14,7 +14,7 @@ use quorate_scheduler::{ClusterSnapshot, Outcome, decide};
 
 use super::timetable::{Blocker, Case, Cause, controller_kind, plan, unreachable};
 use super::{Forecaster, Loss, Standstill};
-use crate::framework::context::Context;
+use crate::framework::Context;
 use crate::nodes::eviction::repels_beyond_node;
 use crate::nodes::outage::Outage;
 

@@ -8,7 +8,7 @@ use quorate_objects::{csi, kinds, node, pod, storage};
 use quorate_registry::{Object, succession};
 
 use super::{Forecaster, Standstill};
-use crate::framework::context::Context;
+use crate::framework::Context;
 use crate::nodes::fencing;
 use crate::nodes::health::{self, NodeHealth};
 use crate::nodes::mobility::{self, Mobility};

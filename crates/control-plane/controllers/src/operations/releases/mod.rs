@@ -16,10 +16,7 @@ use quorate_registry::ObjectEvent;
 pub use self::deploy::deploy_steps;
 pub(super) use self::retention::Retention;
 use super::runner::Journal;
-use crate::framework::context::key_of;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Controller, ControllerError, Key, Requeue, key_of};
 
 /// Followed by the release's UID. The name links the two, because a client can edit owner references.
 const OPERATION_PREFIX: &str = "deploy-";

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::compose::PROJECT_LABEL;
 use quorate_objects::{Selector, Typed as _, kinds, last_applied};
 use quorate_registry::{Consistency, DeleteOptions, ListOptions, Registry, WriteOptions};
@@ -9,7 +7,6 @@ use serde_json::{Value, json};
 use super::retention::{UNUSED_GRACE, surplus};
 use super::*;
 use crate::fake::{Cluster, deployment, options};
-use crate::framework::context::Context;
 use crate::manager::ControllerManager;
 
 /// A user who may only update. Its writes of the image `hanging` take effect, and never return.
@@ -84,7 +81,7 @@ fn lead(cluster: &Cluster, hanging: &'static str) -> ControllerManager {
     let (mut options, registry) = (options(), cluster.registry.clone());
     let steps = deploy_steps(move |_, _, _| Editor { registry: registry.clone(), hanging });
     options.operations.procedures.push((Type::Deploy, steps));
-    ControllerManager::start(cluster.registry.clone(), cluster.term(), options)
+    cluster.lead_with(options)
 }
 
 /// Waits until the releases are these, each as `NUMBER IMAGE PHASE`.
@@ -134,7 +131,7 @@ async fn releases_take_turns_across_a_failover() {
 async fn a_release_ends_if_a_rebuild_has_ended_its_operation() {
     let (cluster, leader) = Box::pin(midway()).await;
     leader.stop().await.unwrap();
-    let context = Context::new(cluster.registry.clone(), cluster.term(), "test");
+    let context = cluster.context();
     let running = context.list::<Operation>(None).remove(0);
     let end = |now: &mut Operation| {
         now.status.phase = Phase::Failed;
@@ -193,7 +190,7 @@ async fn a_file_goes_only_after_nothing_has_named_it_for_a_while() {
         json!([{"name": "v", "secret": {"secretName": "mounted"}}]);
     cluster.create(kept).await;
     cluster.create(revision).await;
-    let context = Arc::new(Context::new(cluster.registry.clone(), cluster.term(), "test"));
+    let context = cluster.context();
     let retention = Retention::new(Arc::clone(&context));
     for left in [4, 3] {
         retention.reconcile(&retention.all_keys()[0]).await.unwrap();

@@ -14,10 +14,7 @@ use quorate_objects::{Kind, kinds};
 use quorate_registry::{Object, ObjectEvent, Propagation};
 use tokio::time::Instant;
 
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 
 /// How many releases of each outcome a project keeps, so that failures never displace what worked.
 const KEPT: usize = 10;

@@ -4,7 +4,6 @@ mod plan;
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
 use k8s_openapi::api::apps::v1::DaemonSet;
@@ -12,23 +11,13 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use quorate_objects::{Selector, kinds};
 use quorate_registry::ObjectEvent;
 
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 use crate::workloads::pod_control::{self, BURST, Workload};
 use crate::workloads::revisions::{self, HASH_LABEL};
 use plan::State;
 
 pub struct DaemonSets {
-    context: Arc<Context>,
-}
-
-impl DaemonSets {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+    pub context: Arc<Context>,
 }
 
 fn selector_of(set: &DaemonSet) -> Option<Selector> {
@@ -99,10 +88,6 @@ impl Controller for DaemonSets {
         revisions::clean_up(&self.context, &history, set.spec.revision_history_limit, &live)
             .await?;
         let more = plan.create.len() > BURST || plan.delete.len() > BURST;
-        Ok(match wait.into_iter().chain(plan.wait).min() {
-            _ if more => Requeue::After(Duration::ZERO),
-            Some(wait) => Requeue::After(wait),
-            None => Requeue::Done,
-        })
+        Ok(Requeue::of(more, wait.into_iter().chain(plan.wait).min()))
     }
 }

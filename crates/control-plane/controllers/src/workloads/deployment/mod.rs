@@ -15,10 +15,9 @@ use quorate_objects::{Selector, kinds, pod};
 use quorate_registry::{EventType, ObjectEvent, Propagation};
 use tokio::time::Instant;
 
-use crate::framework::context::{Context, controller_key, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{
+    Context, Controller, ControllerError, Key, Requeue, controller_key, key_of,
+};
 use crate::workloads::replicated::Replicated as _;
 #[cfg(test)]
 pub(crate) use plan::REVISION as TEST_REVISION;

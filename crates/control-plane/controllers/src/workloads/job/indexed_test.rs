@@ -1,14 +1,11 @@
 //! Indexed Jobs from creation to their final status, with the full controller manager.
 
-#![allow(clippy::unwrap_used)]
-
 use k8s_openapi::api::core::v1::Pod;
 use quorate_objects::kinds;
 use serde_json::{Value, json};
 
 use super::plan::index_of;
-use crate::fake::{Cluster, job, options};
-use crate::manager::ControllerManager;
+use crate::fake::{Cluster, job};
 
 /// The reason of the condition, if it is true.
 fn reason<'a>(status: &'a Value, condition: &str) -> Option<&'a str> {
@@ -20,7 +17,7 @@ fn reason<'a>(status: &'a Value, condition: &str) -> Option<&'a str> {
 /// final status and all pods.
 async fn run(mut spec: Value, codes: &[i32]) -> (Value, Vec<Value>) {
     let cluster = Cluster::new(1).await;
-    let leader = ControllerManager::start(cluster.registry.clone(), cluster.term(), options());
+    let leader = cluster.lead();
     spec["completionMode"] = json!("Indexed");
     spec["completions"] = json!(codes.len());
     spec["parallelism"] = json!(2);

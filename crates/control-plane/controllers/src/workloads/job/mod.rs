@@ -18,10 +18,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use quorate_objects::{Selector, job, kinds, pod};
 use quorate_registry::{EventKind, Object, ObjectEvent, Propagation};
 
-use crate::framework::context::{Context, controller_key, key_of};
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{
+    Context, Controller, ControllerError, Key, Requeue, controller_key, key_of,
+};
 use crate::workloads::pod_control::{self, BURST, Workload};
 use plan::{NewPod, Plan, State};
 
@@ -113,11 +112,7 @@ impl Jobs {
         workload.create(&new).await?;
         // The next reconcile moves the untracked pods' UIDs into the counters.
         let more = !untrack.is_empty() || plan.delete.len() > BURST || plan.create.len() > BURST;
-        Ok(match plan.wait {
-            _ if more => Requeue::After(Duration::ZERO),
-            Some(wait) => Requeue::After(wait),
-            None => Requeue::Done,
-        })
+        Ok(Requeue::of(more, plan.wait))
     }
 }
 

@@ -1,5 +1,3 @@
-#![allow(clippy::unwrap_used)]
-
 use quorate_objects::job::{FAILURE_TARGET, SUCCESS_CRITERIA_MET};
 use serde_json::{Value, json};
 

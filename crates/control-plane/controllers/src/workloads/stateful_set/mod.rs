@@ -17,23 +17,13 @@ use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
 use quorate_objects::{Selector, kinds};
 use quorate_registry::{EventType, ObjectEvent};
 
-use crate::framework::context::Context;
-use crate::framework::controller::{Controller, Requeue};
-use crate::framework::error::ControllerError;
-use crate::framework::queue::Key;
+use crate::framework::{Context, Controller, ControllerError, Key, Requeue};
 use crate::workloads::pod_control::{self, BURST, Workload};
 use crate::workloads::revisions::{self, HASH_LABEL, History};
 use plan::{Plan, State};
 
 pub struct StatefulSets {
-    context: Arc<Context>,
-}
-
-impl StatefulSets {
-    #[must_use]
-    pub fn new(context: Arc<Context>) -> Self {
-        Self { context }
-    }
+    pub context: Arc<Context>,
 }
 
 fn selector_of(set: &StatefulSet) -> Option<Selector> {
@@ -91,11 +81,7 @@ impl Controller for StatefulSets {
         let more = acted?;
         self.clean_up(&set, &history, &state).await?;
         let backoffs = state.pods.values().filter_map(|pod| state.backoff(pod));
-        Ok(match backoffs.chain(wait).min() {
-            _ if more => Requeue::After(std::time::Duration::ZERO),
-            Some(wait) => Requeue::After(wait),
-            None => Requeue::Done,
-        })
+        Ok(Requeue::of(more, backoffs.chain(wait).min()))
     }
 }
 

@@ -1,5 +1,4 @@
 //! Runs the controller manager against the fake cluster.
-#![allow(clippy::unwrap_used)]
 
 use quorate_objects::kinds;
 use quorate_objects::rollback::{CONDITION, since};
@@ -7,14 +6,10 @@ use quorate_registry::Write;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::fake::{Cluster, deployment, options};
+use crate::fake::{Cluster, deployment};
 use crate::manager::ControllerManager;
 
 const IMAGE: &str = "/spec/template/spec/containers/0/image";
-
-fn lead(cluster: &Cluster) -> ControllerManager {
-    ControllerManager::start(cluster.registry.clone(), cluster.term(), options())
-}
 
 fn web(cluster: &Cluster) -> Value {
     cluster.get(&kinds::DEPLOYMENT, "web").unwrap()
@@ -31,7 +26,7 @@ fn reason(cluster: &Cluster, condition: &str) -> String {
 async fn start(image: &str) -> (Cluster, ControllerManager) {
     let cluster = Cluster::new(2).await;
     cluster.broken.lock().insert("bad".to_owned());
-    let leader = lead(&cluster);
+    let leader = cluster.lead();
     let mut object = deployment("web", 1, image);
     object["spec"]["revisionHistoryLimit"] = json!(0);
     object["spec"]["strategy"] = json!({"type": "Recreate"});
@@ -99,7 +94,7 @@ async fn rolls_back_once_per_apply() {
         bad_pod(&cluster).await;
         leader.stop().await.unwrap();
         crash(&cluster).await;
-        leader = lead(&cluster);
+        leader = cluster.lead();
         until_rolled_back(&cluster).await;
         let web = web(&cluster);
         assert_eq!(web["metadata"]["generation"], attempt + 1);
