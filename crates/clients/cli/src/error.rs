@@ -6,7 +6,7 @@ use quorate_client::{ClientError, Code};
 use quorate_pki::Refusal;
 
 /// The oldest cluster version at which all commands work.
-pub(crate) const OLDEST_CLUSTER_VERSION: u32 = 4;
+pub const OLDEST_CLUSTER_VERSION: u32 = 4;
 
 /// Why a command failed. Its text is what goes to standard error.
 #[derive(Debug, thiserror::Error)]

@@ -105,6 +105,7 @@ impl Setup {
             Some(_) => self.find_master(&machines, &hosts, &mut progress).await?,
             None => (0, Status::default()),
         };
+        plan::check_cluster_version(&machines, &status, version)?;
         // Before the plan, so that a refused upgrade does not leave the copy of the keys stale.
         if cluster.is_some() && !self.dry_run {
             credentials::save(&name, &hosts[master], &status).await?;

@@ -3,15 +3,18 @@
 use std::collections::BTreeSet;
 
 use quorate_cli::commands::release::is_older;
-use quorate_cli::error::{CliError, Result};
+use quorate_cli::error::{CliError, OLDEST_CLUSTER_VERSION, Result};
 use quorate_cli::output::table;
 
 use super::machine::{Docker, Machine};
 use super::status::Status;
 
 const DEFAULT_MASTERS: usize = 3;
-/// The cluster version that has `upgrade apply`.
-const UPGRADE_VERSION: u32 = 4;
+/// The oldest release from which a cluster can be upgraded while it runs.
+const OLDEST_RELEASE: &str = "0.4.0";
+const WAYS_FORWARD: &str = "setup cannot upgrade such a cluster. Either upgrade it to 0.4 and run \
+    `quorate upgrade finalize` first, or stop all masters and start them with this release: see \
+    docs/reference/upgrades.md";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -38,8 +41,12 @@ impl Step {
     }
 
     pub fn upgrades(&self) -> bool {
-        self.machine.joined().is_some_and(|member| member.replaced || self.package.is_some())
+        is_upgraded(&self.machine, self.package.is_some())
     }
+}
+
+fn is_upgraded(machine: &Machine, gets_package: bool) -> bool {
+    machine.joined().is_some_and(|member| member.replaced || gets_package)
 }
 
 /// All values, or one error with all messages.
@@ -81,7 +88,23 @@ pub fn check(machines: &[Machine], version: &str) -> Result<Option<String>> {
             ));
         }
     }
+    let is_too_old = |it: &&Machine| {
+        it.joined().is_some() && it.version != version && is_older(&it.version, OLDEST_RELEASE)
+    };
+    problems.extend(machines.iter().find(is_too_old).map(|old| {
+        format!("{}: it has Quorate {}, and {WAYS_FORWARD}", old.destination, old.version)
+    }));
     refuse(&problems).map(|()| cluster)
+}
+
+/// Refuses an upgrade of a cluster whose version is too low for it.
+pub fn check_cluster_version(machines: &[Machine], status: &Status, version: &str) -> Result<()> {
+    let upgrades = machines.iter().any(|it| is_upgraded(it, it.package(version).is_some()));
+    let found = status.cluster_version;
+    if upgrades && found < OLDEST_CLUSTER_VERSION {
+        return Err(CliError::local(format!("the cluster version is {found}, and {WAYS_FORWARD}")));
+    }
+    Ok(())
 }
 
 fn conflict(one: &Machine, other: &Machine) -> Option<String> {
@@ -166,12 +189,6 @@ fn action(machine: &Machine, status: &Status) -> Result<Action> {
 }
 
 fn check_upgrade(machines: &[Machine], status: &Status, version: &str) -> Result<()> {
-    if status.cluster_version < UPGRADE_VERSION {
-        return Err(CliError::local(format!(
-            "setup upgrades from cluster version {UPGRADE_VERSION} on: for this upgrade, follow \
-             \"Upgrade\" in docs/operations.md"
-        )));
-    }
     let mut missing = BTreeSet::from_iter(status.masters.iter().map(|it| it.name.as_str()));
     missing.extend(status.nodes.iter().map(|it| it.name.as_str()));
     missing.retain(|name| machines.iter().all(|machine| machine.name != *name));

@@ -58,3 +58,19 @@ fn conflicts_are_refused() {
         assert!(message.contains(part), "{message}");
     }
 }
+
+#[test]
+fn an_upgrade_of_an_old_cluster_is_refused_with_both_ways_forward() {
+    let running = |version: &str| [machine(1, &format!("{MASTER} version={version}"))];
+    let unfinalized = Status { cluster_version: 3, ..status(&[true]) };
+    for refused in [
+        check(&running("0.3.0"), "1.0.0").map(drop),
+        check_cluster_version(&running("0.4.0"), &unfinalized, "1.0.0"),
+    ] {
+        let message = refused.unwrap_err().message();
+        assert!(message.contains("finalize") && message.contains("stop all masters"), "{message}");
+    }
+    assert!(check(&running("0.4.0"), "1.0.0").is_ok());
+    assert!(check_cluster_version(&running("0.4.0"), &status(&[true]), "1.0.0").is_ok());
+    assert!(check_cluster_version(&running("0.4.0"), &unfinalized, "0.4.0").is_ok());
+}

@@ -2,7 +2,7 @@
 - name: Wait until the cluster is healthy
   ansible.builtin.import_tasks: healthy.yml
 
-- name: Ask for the cluster version and the machines
+- name: Ask for the machines
   ansible.builtin.command:
     argv: "{{ quorate_cli + ['upgrade', 'plan', '-o', 'json'] }}"
   register: quorate_plan
@@ -17,6 +17,4 @@
   any_errors_fatal: true
   vars:
     quorate_order: "{{ quorate_plan.stdout | from_json }}"
-  when:
-    - quorate_order.cluster_version >= 4
-    - (quorate_order.masters + quorate_order.agents) | map(attribute='name') | unique | list | length <= ansible_play_hosts | length
+  when: (quorate_order.masters + quorate_order.agents) | map(attribute='name') | unique | list | length <= ansible_play_hosts | length

@@ -11,6 +11,9 @@
       the role takes one machine at a time itself.
     quiet: true
 
+- name: Check that what runs can be upgraded
+  ansible.builtin.import_tasks: check_release.yml
+
 - name: Install the package, which restarts nothing
   ansible.builtin.import_tasks: install.yml
 
